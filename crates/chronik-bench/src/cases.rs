@@ -43,8 +43,12 @@ pub(crate) enum Case {
     ReplicatedLarge,
     /// Latency on three nodes at a fixed rate, from producer to consumer, records of 100 bytes.
     EndToEnd,
+    /// A partition's leader is killed, several times: how long until the next one acknowledges a record.
+    Failover,
     /// A node of three comes back while a fixed rate goes on, and has missed all of --megabytes.
     CatchUp,
+    /// Transactions per second on three nodes: of one producer, and of a hundred at once.
+    Transactions,
 }
 
 impl Case {
@@ -84,7 +88,9 @@ pub(crate) fn run(case: Case, system: &System, options: Options) -> Result<Figur
         Case::ReplicatedSmall => replicated::throughput(system, options.sized(SMALL), options),
         Case::ReplicatedLarge => replicated::throughput(system, options.sized(LARGE), options),
         Case::EndToEnd => replicated::end_to_end(system, options),
+        Case::Failover => replicated::failover(system),
         Case::CatchUp => replicated::catch_up(system, options),
+        Case::Transactions => replicated::transactions(system, options),
     }
 }
 

@@ -109,6 +109,17 @@ pub(crate) fn produce_frame(topic: &str, batches: &[(i32, Bytes)]) -> Result<Byt
     Ok(frame::encode_request(1, Some("chronik-bench"), &request, VERSION)?)
 }
 
+/// Produces one batch to each partition of a target, once.
+pub(crate) fn produce_once(target: &Target, topic: &str, volume: &Volume) -> Result<()> {
+    let (records, _) = batch(volume)?;
+    let mut connection = Connection::open(target.port)?;
+    for partition in target.partitions() {
+        connection.send(&produce_frame(topic, &[(partition, records.clone())])?)?;
+        check_produced(&mut connection, &mut BytesMut::new())?;
+    }
+    Ok(())
+}
+
 /// Produces one batch to each partition, again and again until its leader takes it: a topic that has just been made is
 /// known before its leaders are.
 pub(crate) fn warm_up(targets: &[Target], topic: &str, volume: &Volume) -> Result<()> {

@@ -1,4 +1,5 @@
-//! Runs Chronik and Apache Kafka in turn, on one machine and with one load, and prints ratios.
+//! Runs Chronik and a peer in turn, on one machine and with one load, and prints ratios. The peer is Apache Kafka, or
+//! another build of Chronik.
 //!
 //! Absolute figures drift with the machine; ratios of runs that take turns (A B B A …) drift little. Every case
 //! reports what the broker process itself used: CPU seconds for each GB, and resident memory. The load comes from
@@ -18,6 +19,7 @@ mod process;
 mod replicated;
 mod stats;
 mod systems;
+mod transactions;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -28,14 +30,17 @@ use clap::Parser;
 use cases::Case;
 use systems::System;
 
-/// Compares Chronik with Apache Kafka on this machine.
+/// Compares Chronik with Apache Kafka, or with another build of itself, on this machine.
 #[derive(Parser)]
 #[command(version)]
 struct Arguments {
     /// The Chronik binary.
     #[arg(long, default_value = "target/release/chronik-server")]
     chronik: PathBuf,
-    /// The directory with Apache Kafka's jars; without it only Chronik runs.
+    /// Another Chronik binary to compare with, such as an older build.
+    #[arg(long, conflicts_with = "kafka_libs")]
+    beside: Option<PathBuf>,
+    /// The directory with Apache Kafka's jars; without it and --beside only Chronik runs.
     #[arg(long, env = "KAFKA_LIBS")]
     kafka_libs: Option<PathBuf>,
     /// The heap of Kafka's JVM.
@@ -73,7 +78,10 @@ struct Arguments {
 
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
-    let mut systems = vec![System::chronik(&arguments.chronik, arguments.broker_core)];
+    let mut systems = vec![System::chronik("chronik", &arguments.chronik, arguments.broker_core)];
+    if let Some(binary) = &arguments.beside {
+        systems.push(System::chronik("beside", binary, arguments.broker_core));
+    }
     if let Some(libs) = &arguments.kafka_libs {
         systems.push(System::kafka(libs, &arguments.kafka_heap, arguments.broker_core));
     }

@@ -14,6 +14,7 @@ use crate::load::{self, Target, Volume};
 use crate::process::Running;
 use crate::stats::Figures;
 use crate::systems::{Node, System};
+use crate::transactions;
 
 const NODES: i32 = 3;
 const TOPIC: &str = "bench";
@@ -27,6 +28,9 @@ const LATENCY_RECORD_BYTES: usize = 100;
 const CHANGE_MAX: Duration = Duration::from_mins(4);
 /// How often a change is looked for.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// How many leaders are killed, and how often the next one is looked for.
+const KILLS: usize = 5;
+const NEXT_LEADER_EVERY: Duration = Duration::from_millis(2);
 
 /// Three nodes that know of each other; `None` in the place of one that is down.
 struct Cluster<'a> {
@@ -53,9 +57,13 @@ impl<'a> Cluster<'a> {
         Ok(cluster)
     }
 
-    /// A connection to the first node.
+    /// A connection to the first node that runs.
     fn connect(&self) -> Result<Connection> {
-        Connection::open(self.nodes.first().context("a first node")?.port)
+        let running = self.nodes.iter().zip(&self.running).filter(|(_, running)| running.is_some());
+        // One that has just been started again does not listen yet.
+        let mut opened = running.map(|(node, _)| Connection::open(node.port));
+        let first = opened.next().context("a node that runs")?;
+        first.or_else(|error| opened.find_map(Result::ok).ok_or(error))
     }
 
     /// CPU seconds of all nodes.
@@ -171,6 +179,67 @@ pub(crate) fn end_to_end(system: &System, options: Options) -> Result<Figures> {
         .note(&mut figures, ["produce_p50_ms", "produce_p99_ms", "produce_p999_ms", "produce_worst_ms"]);
     figures.note("cpu_percent", cpu_seconds / options.duration.as_secs_f64() * 100.0);
     Ok(figures)
+}
+
+/// How many transactions are committed, each with a record in one partition or in all.
+pub(crate) fn transactions(system: &System, options: Options) -> Result<Figures> {
+    let cluster = Cluster::start(system)?;
+    cluster.create_topic(Vec::new())?;
+    let all = cluster.connect()?.partitions(TOPIC)?;
+    let first = all.get(..1).context("a partition")?;
+    let port = cluster.nodes.first().context("a node")?.port;
+    transactions::per_second(port, TOPIC, &all, 20, options.warm_up)?;
+    let mut figures = Figures::default();
+    for (name, partitions, producer_count) in [
+        ("transactions_s", first, 1),
+        ("wide_transactions_s", &all[..], 1),
+        ("transactions_of_100_s", first, 100),
+        ("wide_transactions_of_100_s", &all[..], 100),
+    ] {
+        let duration = options.duration / 4;
+        figures.note(name, transactions::per_second(port, TOPIC, partitions, producer_count, duration)?);
+    }
+    Ok(figures)
+}
+
+/// Kills the leader of the first partition, and the next one when all replicas are back in sync.
+pub(crate) fn failover(system: &System) -> Result<Figures> {
+    let mut cluster = Cluster::start(system)?;
+    cluster.create_topic(Vec::new())?;
+    let mut times = Vec::with_capacity(KILLS);
+    for _ in 0..KILLS {
+        let leader = first_leader(&mut cluster.connect()?)?.context("a leader")?;
+        let at =
+            cluster.nodes.iter().position(|node| node.port == leader).context("a leader of the cluster")?;
+        cluster.kill(at)?;
+        let began = Instant::now();
+        let mut connection = cluster.connect()?;
+        while !first_leader(&mut connection)?.is_some_and(|next| next != leader && takes_a_record(next)) {
+            if began.elapsed() > CHANGE_MAX {
+                bail!("nobody has taken over within {CHANGE_MAX:?}");
+            }
+            sleep(NEXT_LEADER_EVERY);
+        }
+        times.push(began.elapsed().as_secs_f64() * 1_000.0);
+        cluster.start_again(at)?;
+        wait_for(&cluster, |partitions| partitions.iter().all(|partition| partition.in_sync.len() == 3))?;
+    }
+    times.sort_by(f64::total_cmp);
+    let mut figures = Figures::default();
+    figures.note("failover_p50_ms", times.get(KILLS / 2).copied().context("a middle")?);
+    figures.note("failover_worst_ms", times.last().copied().context("a last")?);
+    Ok(figures)
+}
+
+/// Where the leader of the first partition listens.
+fn first_leader(connection: &mut Connection) -> Result<Option<u16>> {
+    Ok(connection.partitions(TOPIC)?.first().and_then(|partition| partition.leader_port))
+}
+
+/// Whether a broker acknowledges a record for the first partition. One that does not lead it yet refuses.
+fn takes_a_record(port: u16) -> bool {
+    let target = Target { port, requests: vec![vec![0]] };
+    load::produce_once(&target, TOPIC, &Volume::new(LATENCY_RECORD_BYTES, LATENCY_RECORD_BYTES, 0)).is_ok()
 }
 
 /// Node 3 leads nothing. It is killed and misses the volume, then comes back while a fixed rate goes on.

@@ -53,8 +53,8 @@ impl Node {
 }
 
 impl System {
-    pub(crate) fn chronik(binary: &Path, core: Option<usize>) -> Self {
-        Self { name: "chronik", kind: Kind::Chronik { binary: binary.to_owned() }, core }
+    pub(crate) fn chronik(name: &'static str, binary: &Path, core: Option<usize>) -> Self {
+        Self { name, kind: Kind::Chronik { binary: binary.to_owned() }, core }
     }
 
     pub(crate) fn kafka(libs: &Path, heap: &str, core: Option<usize>) -> Self {

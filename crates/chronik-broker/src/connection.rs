@@ -3,19 +3,62 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use parking_lot::Mutex;
+use arc_swap::ArcSwapOption;
+use chronik_security::{Mechanism, Principal};
+use chronik_types::{MonotonicMs, NodeId};
+use parking_lot::{Mutex, RwLock};
+
+mod client_quotas;
+mod introduction;
+mod known_topics;
+mod login;
+
+pub(crate) use client_quotas::{ClientQuotas, SpentQuota};
+pub use introduction::Introduction;
+pub(crate) use known_topics::KnownTopics;
+pub(crate) use login::{Login, Session, Step};
+
+/// The connection is open to its client for as long as it lasts.
+const FOR_EVER: u64 = u64::MAX;
 
 /// Tells connections apart for as long as the process lives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId(pub u64);
 
+impl ConnectionId {
+    /// The connections over which other nodes of the cluster pass on what clients have asked them. No client has this number.
+    pub const PASSED_ON: Self = Self(u64::MAX);
+}
+
 impl fmt::Display for ConnectionId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }
+}
+
+/// The connections of all clients, as whoever runs them ends them.
+pub trait Connections: Send + Sync {
+    /// Ends a connection as soon as everything that has come over it is answered. Does not wait; one that has ended already is passed
+    /// over.
+    fn end(&self, connection: ConnectionId);
+}
+
+/// What is known of whoever has just connected, before the first request.
+#[derive(Clone, Debug, Default)]
+pub struct Access {
+    /// How clients log in who come by this listener; where there is no way, nobody has to.
+    pub mechanisms: Arc<[Mechanism]>,
+    /// Clients may log in, and may leave it: for the time in which they learn to.
+    pub is_login_optional: bool,
+    /// Who a certificate has proved to be there.
+    pub certified: Option<Principal>,
+    /// The node of the cluster that has proved to be there. It may ask as a replica, and for nothing else.
+    pub node: Option<NodeId>,
+    /// Whether what travels is encrypted.
+    pub is_encrypted: bool,
 }
 
 /// What is known of one client's connection. The server makes one for each socket that it accepts and shares it
@@ -29,8 +72,21 @@ pub struct Connection {
     pub peer: SocketAddr,
     /// The name of the listener that the client came by; `None` for the one that every broker has.
     pub listener: Option<Arc<str>>,
-    /// Name and version of the client's software, once `ApiVersions` v3 or later has told them (KIP-511).
-    pub client_software: OnceLock<(String, String)>,
+    /// What its listener wants, and what was proved when it was opened.
+    pub access: Access,
+    principal: RwLock<Arc<Principal>>,
+    login: Mutex<Login>,
+    /// Until when the client may ask for what it wants, on the monotonic clock; 0 before it has logged in.
+    open_until: AtomicU64,
+    /// The next frame is a bare message of SASL.
+    expects_token: AtomicBool,
+    /// Written where ACLs decide.
+    known_topics: ArcSwapOption<KnownTopics>,
+    /// Written where anybody has a quota.
+    quotas: ArcSwapOption<ClientQuotas>,
+    /// Until when the client is not listened to, on the monotonic clock in milliseconds.
+    muted_until: AtomicU64,
+    introduction: OnceLock<Introduction>,
     closed: AtomicBool,
     parked: Mutex<BTreeMap<u64, Arc<dyn Parked>>>,
 }
@@ -55,10 +111,100 @@ impl Connection {
             local,
             peer,
             listener: None,
-            client_software: OnceLock::new(),
+            access: Access::default(),
+            principal: RwLock::new(Arc::new(Principal::anonymous())),
+            login: Mutex::default(),
+            open_until: AtomicU64::new(FOR_EVER),
+            expects_token: AtomicBool::new(false),
+            known_topics: ArcSwapOption::empty(),
+            quotas: ArcSwapOption::empty(),
+            muted_until: AtomicU64::new(0),
+            introduction: OnceLock::new(),
             closed: AtomicBool::new(false),
             parked: Mutex::default(),
         }
+    }
+
+    /// The same connection, with what was proved when it was opened.
+    #[must_use]
+    pub fn with_access(self, access: Access) -> Self {
+        if let Some(principal) = &access.certified {
+            *self.principal.write() = Arc::new(principal.clone());
+        }
+        let is_open = access.mechanisms.is_empty()
+            || access.is_login_optional
+            || access.certified.is_some()
+            || access.node.is_some();
+        let open_until = AtomicU64::new(if is_open { FOR_EVER } else { 0 });
+        Self { access, open_until, ..self }
+    }
+
+    /// Who has proved to be there; `User:ANONYMOUS` until somebody has.
+    pub fn principal(&self) -> Arc<Principal> {
+        Arc::clone(&self.principal.read())
+    }
+
+    /// Until when no request of the client is read: it has spent more than its quotas. 0 where it never has (KIP-219).
+    pub fn muted_until(&self) -> MonotonicMs {
+        MonotonicMs(self.muted_until.load(Ordering::Relaxed))
+    }
+
+    /// Reads no request of the client until then. Of several throttles the longest counts.
+    pub(crate) fn mute(&self, until: MonotonicMs) {
+        self.muted_until.fetch_max(until.0, Ordering::Relaxed);
+    }
+
+    /// The client's quotas, as they were last looked up.
+    pub(crate) fn quotas(&self) -> Option<Arc<ClientQuotas>> {
+        self.quotas.load_full()
+    }
+
+    /// Remembers them from now on.
+    pub(crate) fn remember_quotas(&self, quotas: Arc<ClientQuotas>) {
+        self.quotas.store(Some(quotas));
+    }
+
+    /// What is remembered of the client's rights.
+    pub(crate) fn known_topics(&self) -> Option<Arc<KnownTopics>> {
+        self.known_topics.load_full()
+    }
+
+    /// Remembers it from now on.
+    pub(crate) fn remember_topics(&self, known: KnownTopics) {
+        self.known_topics.store(Some(Arc::new(known)));
+    }
+
+    /// Whether the client has proved who it is, as far as it has to.
+    pub fn is_open(&self, now: MonotonicMs) -> bool {
+        now.0 < self.open_until.load(Ordering::Acquire)
+    }
+
+    /// Whether nobody has logged in yet who has to. Each request waits for those before it then.
+    pub(crate) fn is_new(&self) -> bool {
+        self.open_until.load(Ordering::Acquire) == 0
+    }
+
+    /// Whether the next frame is a message of SASL without a header: so old clients log in (KIP-43).
+    pub fn expects_token(&self) -> bool {
+        self.expects_token.load(Ordering::Acquire)
+    }
+
+    /// Says whether the next frame is one.
+    pub(crate) fn expect_token(&self, is_bare: bool) {
+        self.expects_token.store(is_bare, Ordering::Release);
+    }
+
+    /// How far the client has come with logging in.
+    pub(crate) fn with_login<R>(&self, look: impl FnOnce(&mut Login) -> R) -> R {
+        look(&mut self.login.lock())
+    }
+
+    /// Lets somebody in who has proved who he is.
+    pub(crate) fn let_in(&self, session: Session) {
+        *self.principal.write() = Arc::clone(&session.principal);
+        let open_until = session.ends_at.map_or(FOR_EVER, |end| end.0);
+        self.with_login(|login| *login = Login { step: Step::Handshake, session: Some(session) });
+        self.open_until.store(open_until, Ordering::Release);
     }
 
     /// The same connection, by the listener of this name.

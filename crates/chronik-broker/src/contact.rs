@@ -4,10 +4,11 @@
 //! |---|---|
 //! | records below the high watermark | the records: they are committed, whoever leads |
 //! | whether there is more, or whether an offset exists | `NOT_LEADER_OR_FOLLOWER`: only the leader knows |
+//! | anything of a partition that it follows (KIP-392) | the same |
 //! | to write, and whoever waits for that | the same: a client that asks another broker finds the leader |
 //! | who leads what this broker has led | nobody |
 //! | by an operator's tools, who leads and who is in sync | only those whom this broker can still reach |
-//! | a group that it has coordinated | `NOT_COORDINATOR`; its log is read again if the lead turns out to have stayed here |
+//! | a group or transactional id that it has coordinated | `NOT_COORDINATOR`; its log is read again if the lead turns out to have stayed here |
 //! | a follower's fetch | as always: the epochs decide |
 //!
 //! What nobody else has a replica of cannot have been given to anybody, and is served as always.
@@ -15,8 +16,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
-use chronik_raft::metadata::PartitionImage;
-use chronik_types::{MonotonicMs, NodeId, Now};
+use chronik_types::{MonotonicMs, Now};
 
 use crate::broker::Broker;
 use crate::timers::Expire;
@@ -35,30 +35,12 @@ pub(crate) struct Contact {
 }
 
 impl Broker {
-    /// Whether what this node knows of the cluster is the truth at this time.
-    pub fn is_in_contact(&self, now: MonotonicMs) -> bool {
-        now <= self.metadata.contact_until()
-    }
-
-    /// The leader of a partition as clients are to know it: nobody, where it was this broker and may not be any more.
-    pub(crate) fn known_leader(&self, partition: &PartitionImage) -> Option<NodeId> {
-        partition.leader.filter(|leader| {
-            *leader != self.node_id()
-                || partition.replicas.len() < 2
-                || self.is_in_contact(self.clock.now().monotonic)
-        })
-    }
-
-    /// Whether a broker may be gone without anybody's having said so: there is no majority that could, and no connection to it.
-    pub(crate) fn is_out_of_sight(&self, node: NodeId) -> bool {
-        let is_away = || self.controller_link.get().is_some_and(|link| !link.is_connected(node));
-        node != self.node_id() && !self.is_in_contact(self.clock.now().monotonic) && is_away()
-    }
-
     /// From now on those who wait for this broker are told when it may have been replaced. Called once.
     pub(crate) fn start_contact_checks(self: &Arc<Self>, now: Now) {
-        if self.is_in_cluster() {
-            self.timers.arm(now.monotonic.plus_ms(CHECK_MS), Arc::new(ContactCheck(Arc::downgrade(self))));
+        if self.cluster.is_in_cluster() {
+            self.cluster
+                .timers
+                .arm(now.monotonic.plus_ms(CHECK_MS), Arc::new(ContactCheck(Arc::downgrade(self))));
         }
     }
 
@@ -70,12 +52,13 @@ impl Broker {
                  may lead by now"
             );
         }
-        for partition in self.topics.open_partitions() {
+        for partition in self.partitions.open_partitions() {
             partition.lose_contact(now);
         }
         // At each look: contact may have come back since the last one, and groups with it. They come last, as a shard may wait for
         // its own log's disk.
-        self.groups.lose_contact(now, &self.metadata.image());
+        self.groups.lose_contact(now);
+        self.transactions.lose_contact(now);
     }
 }
 
@@ -84,22 +67,23 @@ struct ContactCheck(Weak<Broker>);
 
 impl Expire for ContactCheck {
     fn expire(self: Arc<Self>, now: Now) {
-        let Some(broker) = self.0.upgrade().filter(|broker| !broker.is_stopping()) else { return };
-        let until = broker.metadata.contact_until();
+        let Some(broker) = self.0.upgrade().filter(|broker| !broker.cluster.is_stopping()) else { return };
+        let until = broker.cluster.metadata.contact_until();
         // At the start there has been no contact yet, and nobody is served.
         let next = if until == MonotonicMs(0) {
             now.monotonic.plus_ms(CHECK_MS)
-        } else if broker.is_in_contact(now.monotonic) {
+        } else if broker.cluster.is_in_contact(now.monotonic) {
             if broker.contact.is_lost.swap(false, Ordering::AcqRel) {
                 tracing::info!("This node has contact with the cluster again");
                 // Members' sessions run from now on, whether they come back or not.
-                broker.load_groups(now);
+                broker.groups.load(now);
+                broker.transactions.load(now);
             }
             until.plus_ms(1).min(now.monotonic.plus_ms(CHECK_MS_MAX))
         } else {
             broker.send_waiting_away(now);
             now.monotonic.plus_ms(CHECK_MS)
         };
-        broker.timers.arm(next, self);
+        broker.cluster.timers.arm(next, self);
     }
 }

@@ -51,6 +51,23 @@ impl RequestContext {
 
     /// Answers with a message of the request's version.
     pub(crate) fn reply<M: Message>(self, response: &M) {
+        let throttle_ms = self.throttle_ms();
+        if throttle_ms != 0 {
+            let mut response = response.clone();
+            response.set_throttle_time_ms(throttle_ms);
+            self.reply_as_is(&response);
+            return;
+        }
+        self.reply_as_is(response);
+    }
+
+    /// How long the client has to wait for having spent its quotas, in milliseconds.
+    pub(crate) fn throttle_ms(&self) -> i32 {
+        let muted_until = self.connection.muted_until();
+        i32::try_from(muted_until.since_ms(self.now.monotonic)).unwrap_or(i32::MAX)
+    }
+
+    fn reply_as_is<M: Message>(self, response: &M) {
         match frame::encode_response_frame(&self.header, response, self.version()) {
             Ok(bytes) => self.send(Response::from(bytes)),
             Err(error) => {
@@ -62,6 +79,14 @@ impl RequestContext {
                 );
                 self.close(&error);
             }
+        }
+    }
+
+    /// Answers with a message, after which the connection is closed; the reason is for the log.
+    pub(crate) fn reply_and_close<M: Message>(self, response: &M, reason: String) {
+        match frame::encode_response_frame(&self.header, response, self.version()) {
+            Ok(bytes) => (self.responder)(Reply::Last(Response::from(bytes), reason)),
+            Err(error) => self.close(&error),
         }
     }
 

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use chronik_raft::metadata::{Delta, MetadataImage};
+use chronik_metadata::{Delta, MetadataImage};
 use chronik_types::{LogIndex, MonotonicMs};
 use parking_lot::Mutex;
 
@@ -74,7 +74,7 @@ impl DeletedTopics {
 
 #[cfg(test)]
 mod tests {
-    use chronik_raft::metadata::{Command, CommandBatch, CreateTopic, DeleteTopic};
+    use chronik_metadata::{Command, CommandBatch, CreateTopic, DeleteTopic};
     use chronik_types::{Term, TopicId};
 
     use super::*;

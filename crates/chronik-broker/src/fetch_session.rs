@@ -19,6 +19,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use chronik_security::Principal;
 use chronik_types::{ErrorCode, MonotonicMs, NodeId, TopicId};
 use parking_lot::Mutex;
 
@@ -36,7 +37,7 @@ const NAME_BYTES_PER_PARTITION: usize = 250;
 
 /// The most sessions of one follower: one for each of its lanes, and as many that lost connections have left behind. Whoever
 /// pretends to be a follower gets no more of what consumers share than that.
-const FOLLOWER_SESSIONS_MAX: usize = 4;
+const FOLLOWER_SESSIONS_MAX: usize = 6;
 
 /// Names a partition within a session. Requests up to v12 give a name and no id, later ones an id and no name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -155,10 +156,10 @@ impl FetchSession {
     }
 
     /// Notes what the response says of a partition, and returns whether it must say it: always where there is
-    /// data, an error or a divergence (`must_tell`), otherwise only where an offset moved since the last time.
+    /// data, an error or a direction (`must_tell`), otherwise only where an offset moved since the last time.
     pub(crate) fn tell(&mut self, key: &SessionKey, told: &Told) -> bool {
         let Some(cached) = self.by_key.get_mut(key) else { return true };
-        let mut must_tell = told.turn == Turn::Records || told.has_divergence;
+        let mut must_tell = told.turn == Turn::Records || told.has_direction;
         let is_newcomer = || self.newcomers_by_turn.contains_key(&cached.turn);
         if told.turn == Turn::Records || told.turn == Turn::Nothing && is_newcomer() {
             self.by_turn.remove(&cached.turn);
@@ -181,6 +182,11 @@ impl FetchSession {
             cached.told_high_watermark = -1;
         }
         must_tell
+    }
+
+    /// The high watermark that the client was last told of a partition, −1 where it is to be told again.
+    pub(crate) fn told_high_watermark(&self, key: &SessionKey) -> i64 {
+        self.by_key.get(key).map_or(-1, |cached| cached.told_high_watermark)
     }
 
     /// The session's number.
@@ -206,7 +212,8 @@ pub(crate) struct Told {
     pub(crate) high_watermark: i64,
     pub(crate) log_start_offset: i64,
     pub(crate) turn: Turn,
-    pub(crate) has_divergence: bool,
+    /// Whether the client is told to go on elsewhere: in its log, or at another replica.
+    pub(crate) has_direction: bool,
     pub(crate) is_error: bool,
 }
 
@@ -240,6 +247,8 @@ struct Entry {
     session: Arc<Mutex<FetchSession>>,
     /// Whose it is, where that is a follower.
     follower: Option<NodeId>,
+    /// Who began it, where that matters.
+    owner: Option<Arc<Principal>>,
     last_used: MonotonicMs,
     partition_count: usize,
 }
@@ -248,6 +257,8 @@ struct Entry {
 pub(crate) struct SessionRequest<'a> {
     pub(crate) session_id: i32,
     pub(crate) session_epoch: i32,
+    /// Who asks. The sessions of others are none to him.
+    pub(crate) owner: Option<&'a Arc<Principal>>,
     pub(crate) uses_topic_ids: bool,
     pub(crate) partitions: &'a [(SessionKey, PartitionFetch)],
     pub(crate) forgotten: &'a [SessionKey],
@@ -279,13 +290,15 @@ impl FetchSessions {
         const FINAL: i32 = -1;
         if request.session_epoch == INITIAL || request.session_epoch == FINAL {
             if request.session_id != 0 {
-                self.inner.lock().remove(request.session_id);
+                let mut inner = self.inner.lock();
+                if inner.of(request).is_some() {
+                    inner.remove(request.session_id);
+                }
             }
             let wants_session = request.session_epoch == INITIAL;
             return Ok(if wants_session { FetchContext::Full } else { FetchContext::Sessionless });
         }
-        let found =
-            self.inner.lock().sessions.get(&request.session_id).map(|entry| Arc::clone(&entry.session));
+        let found = self.inner.lock().of(request).map(|entry| Arc::clone(&entry.session));
         let session = found.ok_or(ErrorCode::FetchSessionIdNotFound)?;
         // The sessions of other clients are not held up by a request that changes many partitions of this one.
         let partition_count = {
@@ -328,6 +341,7 @@ impl FetchSessions {
         &self,
         now: MonotonicMs,
         follower: Option<NodeId>,
+        owner: Option<Arc<Principal>>,
         uses_topic_ids: bool,
         partitions: impl Iterator<Item = (SessionKey, PartitionFetch)> + Clone,
     ) -> Option<Arc<Mutex<FetchSession>>> {
@@ -340,7 +354,7 @@ impl FetchSessions {
             Some(follower) => inner.make_room_for(follower, self.slots_max, self.partitions_max, weight),
             None => inner.make_room(now, self.slots_max, self.partitions_max, weight),
         };
-        has_room.then(|| inner.create(now, follower, uses_topic_ids, partitions))
+        has_room.then(|| inner.create(now, follower, owner, uses_topic_ids, partitions))
     }
 
     /// Whether there is no session.
@@ -357,6 +371,12 @@ impl FetchSessions {
 }
 
 impl Inner {
+    /// The session that a request speaks of, if it belongs to whoever asks.
+    fn of(&self, request: &SessionRequest<'_>) -> Option<&Entry> {
+        let entry = self.sessions.get(&request.session_id)?;
+        (entry.owner.as_ref() == request.owner).then_some(entry)
+    }
+
     fn remove(&mut self, id: i32) {
         if let Some(entry) = self.sessions.remove(&id) {
             self.by_last_used.remove(&(entry.last_used, id));
@@ -457,6 +477,7 @@ impl Inner {
         &mut self,
         now: MonotonicMs,
         follower: Option<NodeId>,
+        owner: Option<Arc<Principal>>,
         uses_topic_ids: bool,
         partitions: impl Iterator<Item = (SessionKey, PartitionFetch)>,
     ) -> Arc<Mutex<FetchSession>> {
@@ -471,7 +492,7 @@ impl Inner {
         let session = FetchSession::new(id, uses_topic_ids, follower.is_some(), partitions);
         let partition_count = session.weight;
         let session = Arc::new(Mutex::new(session));
-        let entry = Entry { session: Arc::clone(&session), follower, last_used: now, partition_count };
+        let entry = Entry { session: Arc::clone(&session), follower, owner, last_used: now, partition_count };
         self.sessions.insert(id, entry);
         self.partition_count += partition_count;
         self.by_last_used.insert((now, id));
@@ -509,6 +530,7 @@ mod tests {
         SessionRequest {
             session_id: id,
             session_epoch: epoch,
+            owner: None,
             uses_topic_ids: true,
             partitions,
             forgotten: &[],
@@ -527,7 +549,7 @@ mod tests {
     ) -> Option<i32> {
         let context = sessions.context(MonotonicMs(now), &request(0, 0, partitions));
         assert!(matches!(context, Ok(FetchContext::Full)), "a full fetch was asked for");
-        let session = sessions.create(MonotonicMs(now), follower, true, partitions.iter().cloned());
+        let session = sessions.create(MonotonicMs(now), follower, None, true, partitions.iter().cloned());
         session.map(|session| session.lock().id())
     }
 
@@ -549,6 +571,26 @@ mod tests {
         );
         assert_eq!(ask(id, -1), Ok(()), "the final epoch closes the session");
         assert_eq!(ask(id, 3), Err(ErrorCode::FetchSessionIdNotFound));
+    }
+
+    /// Security point 13.
+    #[test]
+    fn a_session_is_there_for_its_owner_alone() {
+        let sessions = FetchSessions::new(10, 1);
+        let [alice, bob] = ["alice", "bob"].map(|name| Arc::new(Principal::user(name)));
+        let partitions = [(key(0), fetch(0))];
+        let begun =
+            sessions.create(MonotonicMs(0), None, Some(Arc::clone(&alice)), true, partitions.into_iter());
+        let id = begun.unwrap().lock().id();
+        let ask = |owner: Option<&Arc<Principal>>, epoch| {
+            let request = SessionRequest { owner, ..request(id, epoch, &[]) };
+            sessions.context(MonotonicMs(1), &request).map(|_| ())
+        };
+        for other in [Some(&bob), None] {
+            assert_eq!(ask(other, 1), Err(ErrorCode::FetchSessionIdNotFound));
+            assert_eq!(ask(other, -1), Ok(()), "it fetches without one");
+        }
+        assert_eq!(ask(Some(&alice), 1), Ok(()), "nobody else has ended it");
     }
 
     #[test]
@@ -592,7 +634,7 @@ mod tests {
             high_watermark: 5,
             log_start_offset: 0,
             turn: Turn::None,
-            has_divergence: false,
+            has_direction: false,
             is_error: false,
         };
         assert!(session.tell(&key(0), &quiet), "the first answer is news");
@@ -619,7 +661,7 @@ mod tests {
             high_watermark: 5,
             log_start_offset: 0,
             turn: Turn::None,
-            has_divergence: false,
+            has_direction: false,
             is_error: false,
         };
         session.tell(&key(4), &told);

@@ -177,6 +177,16 @@ impl LastLife {
     }
 }
 
+/// Tells an operator what to do where the record could not be taken back: the logs may lack something, and the next start is to know.
+pub(crate) fn report(outcome: io::Result<()>) {
+    if let Err(error) = outcome {
+        tracing::error!(
+            "Before its next start, remove the file 'registration' from this node's data directory, as its logs may \
+             lack records: {error}"
+        );
+    }
+}
+
 /// What the file says.
 struct Record {
     life: PreviousLife,

@@ -7,18 +7,20 @@
 //!
 //! Locks are taken in this order: `appending`, then `replicas`. Nobody is called with either held.
 
+mod readers;
 mod replicas;
 mod replication;
+mod transactions;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 
 use bytes::BytesMut;
 use chronik_log::{
     AppendError, AppendOrigin, Appended, FlushQueue, Log, LogError, PendingBatch, ValidatedBatch,
 };
-use chronik_raft::MetadataLog;
+use chronik_metadata::MetadataLog;
 use chronik_types::{ErrorCode, LeaderEpoch, NodeId, Now, Offset, PartitionIndex, TopicId};
 use parking_lot::Mutex;
 
@@ -26,7 +28,10 @@ use crate::clock::SharedClock;
 use crate::stats::TrafficCounters;
 
 pub(crate) use replication::{Applied, LeaderAnswer, Standing, position_in};
+pub(crate) use transactions::{MarkerDone, TransactionEnd, marker_batch};
 
+pub(crate) use readers::Isolation;
+use readers::{Readers, SentReaders};
 use replicas::{Committing, Replicas, Trimming, deposed, fail, undecided};
 
 /// Called once with what became of an append, when it may be acknowledged: when it is committed, or, for those who
@@ -63,12 +68,22 @@ pub(crate) struct Partition {
     /// Others have replicas of it, so that it may be given to them.
     is_shared: AtomicBool,
     is_deleted: AtomicBool,
+    /// The partition is other nodes' now; this one has nothing to do with it any more.
+    is_given_away: AtomicBool,
+    /// A follower copies the whole log, and has not synced it yet.
+    owes_sync: AtomicBool,
+    /// How much of that has come since it was last synced.
+    copied_bytes: AtomicU64,
+    /// What has come so far is being synced, and nothing is asked for meanwhile.
+    is_syncing: AtomicBool,
+    /// This process has registered, and is in the ISR.
+    is_in_sync: AtomicBool,
     /// The disk has kept it from becoming what the image says.
     pub(crate) is_behind: AtomicBool,
     /// Nobody counts on what a follower has: the cluster knows that it may lack records.
     may_cut: AtomicBool,
-    /// While this broker leads, appends stay in the queue: another is about to take over.
-    holds_appends: AtomicBool,
+    /// While this broker leads, appends stay in the queue: another is about to take over. Counts who holds them.
+    holds_appends: AtomicUsize,
     /// The last append found the disk full. The log says so once, not for each batch that is refused.
     is_disk_full: AtomicBool,
     /// The last read failed.
@@ -81,8 +96,9 @@ pub(crate) struct Partition {
     appends: Mutex<Vec<AppendJob>>,
     appending: Mutex<()>,
     replicas: Mutex<Replicas>,
+    sent_readers: SentReaders,
     /// Told of what is committed.
-    watchers: Mutex<BTreeMap<u64, Arc<dyn Watcher>>>,
+    readers: Readers,
     /// Told of what is in the log: followers.
     append_watchers: Mutex<BTreeMap<u64, Arc<dyn Watcher>>>,
 }
@@ -125,9 +141,14 @@ impl Partition {
             is_leader: AtomicBool::new(false),
             is_shared: AtomicBool::new(false),
             is_deleted: AtomicBool::new(false),
+            is_given_away: AtomicBool::new(false),
+            owes_sync: AtomicBool::new(false),
+            copied_bytes: AtomicU64::new(0),
+            is_syncing: AtomicBool::new(false),
+            is_in_sync: AtomicBool::new(false),
             is_behind: AtomicBool::new(false),
             may_cut: AtomicBool::new(false),
-            holds_appends: AtomicBool::new(false),
+            holds_appends: AtomicUsize::new(0),
             is_disk_full: AtomicBool::new(false),
             is_unreadable: AtomicBool::new(false),
             given: GivenLately::default(),
@@ -136,7 +157,8 @@ impl Partition {
             appends: Mutex::new(Vec::new()),
             appending: Mutex::new(()),
             replicas: Mutex::default(),
-            watchers: Mutex::new(BTreeMap::new()),
+            sent_readers: SentReaders::default(),
+            readers: Readers::default(),
             append_watchers: Mutex::new(BTreeMap::new()),
         }
     }
@@ -156,10 +178,9 @@ impl Partition {
         Offset(self.high_watermark.load(Ordering::SeqCst))
     }
 
-    /// Everything below this offset is decided: no transaction below it is open.
+    /// Everything below this offset is decided: committed, and in no transaction that may yet be aborted.
     pub(crate) fn last_stable_offset(&self) -> Offset {
-        let high_watermark = self.high_watermark();
-        self.log.first_unstable_offset().map_or(high_watermark, |first| first.min(high_watermark))
+        self.log.last_stable_offset(self.high_watermark())
     }
 
     /// Says why the partition cannot be served now, if so: another broker leads it, or may do so by now.
@@ -175,6 +196,9 @@ impl Partition {
 
     /// The same, as far as this broker knows.
     pub(crate) fn check_role(&self) -> Result<(), ErrorCode> {
+        if self.is_given_away.load(Ordering::Acquire) {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
         if self.is_deleted.load(Ordering::Acquire) {
             return Err(ErrorCode::UnknownTopicOrPartition);
         }
@@ -211,10 +235,9 @@ impl Partition {
         self: &Arc<Self>,
         now: Now,
         epoch: LeaderEpoch,
-        batch: BytesMut,
+        pending: PendingBatch,
         done: AppendDone,
     ) {
-        let pending = PendingBatch { batch, origin: AppendOrigin::Coordinator };
         self.enqueue(now, pending, Confirmation::Committed, Some(epoch), done);
     }
 
@@ -287,7 +310,7 @@ impl Partition {
             }
             let Some(appending) = self.appending.try_lock() else { return };
             let is_held =
-                || self.holds_appends.load(Ordering::Acquire) && self.is_leader.load(Ordering::Acquire);
+                || 0 < self.holds_appends.load(Ordering::Acquire) && self.is_leader.load(Ordering::Acquire);
             if is_held() {
                 drop(appending);
                 // Whoever has let them go meanwhile found the lock taken.
@@ -307,7 +330,9 @@ impl Partition {
             let (batches, waiting): (Vec<_>, Vec<_>) =
                 jobs.into_iter().map(|job| (job.batch, (job.confirmation, job.done))).unzip();
             let sizes: Vec<u64> = batches.iter().map(|batch| batch.size_bytes() as u64).collect();
-            let results = if self.is_deleted.load(Ordering::Acquire) {
+            let is_gone =
+                self.is_deleted.load(Ordering::Acquire) && !self.is_given_away.load(Ordering::Acquire);
+            let results = if is_gone {
                 batches.iter().map(|_| Err(AppendError::Log(LogError::Closed))).collect()
             } else if self.is_leader.load(Ordering::Acquire) {
                 self.log.append_validated(now, batches, epoch)
@@ -363,14 +388,14 @@ impl Partition {
         }
     }
 
-    /// Has appends wait until another broker leads, or until [`release_appends`](Self::release_appends).
+    /// Has appends wait until another broker leads, or until as many calls of [`release_appends`](Self::release_appends).
     pub(crate) fn hold_appends(&self) {
-        self.holds_appends.store(true, Ordering::Release);
+        self.holds_appends.fetch_add(1, Ordering::AcqRel);
     }
 
     /// Ends what [`hold_appends`](Self::hold_appends) has begun: what has waited is written, or refused where another leads.
     pub(crate) fn release_appends(self: &Arc<Self>, now: Now) {
-        self.holds_appends.store(false, Ordering::Release);
+        self.holds_appends.fetch_sub(1, Ordering::AcqRel);
         self.drain(now);
     }
 
@@ -512,13 +537,13 @@ impl Partition {
     }
 
     /// Tells `watcher`, known as `id`, of everything that becomes readable from now on.
-    pub(crate) fn watch(&self, id: u64, watcher: Arc<dyn Watcher>) {
-        self.watchers.lock().insert(id, watcher);
+    pub(crate) fn watch(&self, id: u64, isolation: Isolation, watcher: Arc<dyn Watcher>) {
+        self.readers.insert(id, isolation, watcher);
     }
 
     /// Forgets a watcher.
     pub(crate) fn unwatch(&self, id: u64) {
-        let committed = self.watchers.lock().remove(&id);
+        let committed = self.readers.remove(id);
         let appended = self.append_watchers.lock().remove(&id);
         drop((committed, appended));
     }
@@ -526,6 +551,12 @@ impl Partition {
     /// Tells `watcher`, known as `id`, of everything that is appended from now on.
     pub(crate) fn watch_appends(&self, id: u64, watcher: Arc<dyn Watcher>) {
         self.append_watchers.lock().insert(id, watcher);
+    }
+
+    /// Other nodes hold the partition now, and this one does not. Whoever waits has been told who leads.
+    pub(crate) fn give_away(self: &Arc<Self>, now: Now) {
+        self.is_given_away.store(true, Ordering::Release);
+        self.retire(now);
     }
 
     /// The topic was deleted: nothing more is appended, and everyone who waits is woken to see it.
@@ -549,10 +580,10 @@ impl Partition {
         });
     }
 
-    /// This broker may have been replaced: whoever waits for it as the leader is told to look elsewhere. What is
+    /// This broker may have been replaced: whoever waits for it, as leader or as follower, is told to look elsewhere. What is
     /// under way may yet be committed, as with any leader that is deposed.
     pub(crate) fn lose_contact(self: &Arc<Self>, now: Now) {
-        if self.check_role().is_err() || !self.may_be_replaced() {
+        if !self.may_be_replaced() {
             return;
         }
         let (waiting, trimming) = {
@@ -560,12 +591,12 @@ impl Partition {
             (replicas.take_all(), replicas.take_all_trimming())
         };
         fail(now, waiting, trimming);
-        wake(&self.watchers, now, u64::MAX);
+        self.readers.wake_all(now);
     }
 
     /// Wakes all who wait, however little there is to see.
     fn wake_everyone(&self, now: Now) {
-        wake(&self.watchers, now, u64::MAX);
+        self.readers.wake_all(now);
         wake(&self.append_watchers, now, u64::MAX);
     }
 }

@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
-use chronik_raft::ProposeError;
-use chronik_raft::metadata::{AllocateProducerIds, CommandBatch, CommandOutput};
+use chronik_metadata::{AllocateProducerIds, CommandBatch, CommandOutput, ProposeError};
 use chronik_types::{ErrorCode, ProducerId};
 use parking_lot::Mutex;
 
-use crate::broker::Broker;
+use crate::cluster::Cluster;
 
 /// How many ids one block has. A restart skips what is left of a block; the ids are 63 bits wide.
 const BLOCK_COUNT: i32 = 1_000;
@@ -19,8 +18,10 @@ const TRY_AGAIN: ErrorCode = ErrorCode::CoordinatorLoadInProgress;
 type IdDone = Box<dyn FnOnce(Result<ProducerId, ErrorCode>) + Send>;
 
 /// The block in hand, and who waits for the next.
-#[derive(Default)]
-pub(crate) struct ProducerIds(Mutex<State>);
+pub(crate) struct ProducerIds {
+    cluster: Arc<Cluster>,
+    state: Mutex<State>,
+}
 
 #[derive(Default)]
 struct State {
@@ -31,10 +32,14 @@ struct State {
     is_fetching: bool,
 }
 
-impl Broker {
+impl ProducerIds {
+    pub(crate) fn new(cluster: Arc<Cluster>) -> Self {
+        Self { cluster, state: Mutex::default() }
+    }
+
     /// Gives `done` an id that no producer has had, at once or when the next block has come.
-    pub(crate) fn allocate_producer_id(self: &Arc<Self>, done: IdDone) {
-        let mut state = self.producer_ids.0.lock();
+    pub(crate) fn allocate(self: &Arc<Self>, done: IdDone) {
+        let mut state = self.state.lock();
         if state.next < state.end {
             let id = ProducerId(state.next);
             state.next += 1;
@@ -48,14 +53,14 @@ impl Broker {
         }
         state.is_fetching = true;
         drop(state);
-        let image = self.metadata.image();
-        let Some(registration) = image.broker(self.node_id()) else {
-            self.producer_ids_fetched(Err(TRY_AGAIN));
+        let image = self.cluster.metadata.image();
+        let Some(registration) = image.broker(self.cluster.node_id()) else {
+            self.fetched(Err(TRY_AGAIN));
             return;
         };
-        let command = AllocateProducerIds::new(self.node_id(), registration.epoch, BLOCK_COUNT);
-        let broker = Arc::clone(self);
-        self.metadata.propose(
+        let command = AllocateProducerIds::new(self.cluster.node_id(), registration.epoch, BLOCK_COUNT);
+        let ids = Arc::clone(self);
+        self.cluster.metadata.propose(
             CommandBatch::new(vec![command.into()]),
             Box::new(move |outcome| {
                 let block = outcome.map_err(|error| refused(&error)).and_then(|applied| {
@@ -67,14 +72,14 @@ impl Broker {
                     });
                     block.ok_or(ErrorCode::UnknownServerError)
                 });
-                broker.producer_ids_fetched(block);
+                ids.fetched(block);
             }),
         );
     }
 
-    fn producer_ids_fetched(&self, block: Result<(i64, i64), ErrorCode>) {
+    fn fetched(&self, block: Result<(i64, i64), ErrorCode>) {
         let (waiting, given) = {
-            let mut state = self.producer_ids.0.lock();
+            let mut state = self.state.lock();
             state.is_fetching = false;
             let waiting = std::mem::take(&mut state.waiting);
             let given = block.map(|(first, count)| {

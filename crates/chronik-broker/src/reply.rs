@@ -15,6 +15,8 @@ pub type Responder = Box<dyn FnOnce(Reply) + Send>;
 pub enum Reply {
     /// These bytes, in the order of requests on the connection.
     Response(Response),
+    /// These bytes, and then the connection is closed; the text says why, for the log.
+    Last(Response, String),
     /// Nothing is sent (Produce with `acks=0`).
     Nothing,
     /// The connection is closed once everything before has been sent; the text says why, for the log.

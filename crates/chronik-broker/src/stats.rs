@@ -8,7 +8,7 @@ use std::ops::AddAssign;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use chronik_raft::metadata::Delta;
+use chronik_metadata::Delta;
 use chronik_types::NodeId;
 
 /// The counters of one partition.

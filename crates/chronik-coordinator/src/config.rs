@@ -58,7 +58,7 @@ pub(crate) const DEPARTURE_MS_PER_MEMBER: u64 = 1;
 
 /// How long after a rebalance a group is at rest, in milliseconds. Its members ask for the offsets that are committed first. A
 /// consumer of librdkafka (2.16) whose coordinator moves in that moment may read nothing any more, and send no heartbeat.
-pub(crate) const REST_MS: i64 = 2_000;
+pub(crate) const REST_MS: u64 = 2_000;
 
 /// The longest client reason that is logged (KIP-800 has clients cut it there too).
 pub(crate) const REASON_CHARS_MAX: usize = 255;

@@ -1,32 +1,22 @@
 //! The coordinator of all groups of one partition of `__consumer_offsets`: loading, commits, timers. What each
 //! request means is in [`api`](crate::api).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use chronik_protocol::messages::JoinGroupResponse;
-use chronik_types::{ErrorCode, MonotonicMs, Now};
+use chronik_protocol::records::{ControlType, EndTxnMarker};
+use chronik_types::{ErrorCode, MonotonicMs, Now, Offset, ProducerEpoch, ProducerId};
 
 use crate::config::{GroupConfig, PENDING_WRITES_MAX};
-use crate::effects::{Effects, Waiter, WriteId, append_error};
-use crate::env::{Change, Env, PendingWrite, Writes};
+use crate::env::{Change, Changes, Effects, Env, PendingWrite};
 use crate::group::{Group, State, complete_join, complete_sync_error};
 use crate::member_id::MemberIds;
-use crate::offsets::{OffsetKey, Offsets};
+use crate::offsets::{OffsetKey, Offsets, Value};
 use crate::records::{ReplayError, Replayed, read_record};
-use crate::timers::{Timer, Timers};
-
-/// Whether requests can be served.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
-    /// The log is being read; clients get `COORDINATOR_LOAD_IN_PROGRESS`.
-    Loading,
-    /// Requests are served.
-    Active,
-    /// The partition has another leader; clients get `NOT_COORDINATOR`.
-    Unloaded,
-}
+use crate::response::Response;
+use crate::runtime::{Coordinator, Phase, Producer, Record, Timers, Waiter, WriteId, Writes, append_error};
+use crate::timers::Timer;
 
 /// The coordinator of all groups of one partition of `__consumer_offsets`. See the [crate](crate) for how it is
 /// driven.
@@ -36,9 +26,11 @@ pub struct GroupCoordinator {
     pub(crate) config: GroupConfig,
     pub(crate) groups: BTreeMap<Arc<str>, Group>,
     pub(crate) offsets: Offsets,
-    pub(crate) timers: Timers,
-    pub(crate) writes: Writes,
+    pub(crate) timers: Timers<Timer>,
+    pub(crate) writes: Writes<Changes, Response>,
     pub(crate) member_ids: MemberIds,
+    /// The newest epoch and connection of each producer that has committed offsets here.
+    pub(crate) producers: BTreeMap<ProducerId, (ProducerEpoch, u64)>,
 }
 
 /// Borrows everything but the groups and the offsets, which the caller holds apart.
@@ -55,9 +47,17 @@ macro_rules! env {
 }
 pub(crate) use env;
 
-impl GroupCoordinator {
-    /// A coordinator that has read nothing yet. `seed` makes member ids; two coordinators must not share it.
-    pub fn new(config: GroupConfig, seed: u64) -> Self {
+impl Coordinator for GroupCoordinator {
+    const TOPIC: &'static str = "__consumer_offsets";
+    const KIND: &'static str = "groups";
+    const STATE: &'static str = "groups and offsets";
+    type Config = GroupConfig;
+    type Response = Response;
+    type ReplayError = ReplayError;
+    type Errand = std::convert::Infallible;
+
+    /// `seed` makes member ids.
+    fn new(config: GroupConfig, seed: u64) -> Self {
         Self {
             phase: Phase::Loading,
             config,
@@ -66,12 +66,12 @@ impl GroupCoordinator {
             timers: Timers::default(),
             writes: Writes::default(),
             member_ids: MemberIds::new(seed),
+            producers: BTreeMap::new(),
         }
     }
 
-    /// Puts other settings in force. Timers that run keep their time, but for the look for expired offsets, which
-    /// comes after the new interval.
-    pub fn set_config(&mut self, now: Now, config: GroupConfig) {
+    /// Timers that run keep their time, but for the look for expired offsets, which comes after the new interval.
+    fn set_config(&mut self, now: Now, config: GroupConfig) {
         let before = self.config.offsets_retention_check_interval_ms;
         let is_rescheduled = before != config.offsets_retention_check_interval_ms;
         self.config = config;
@@ -80,17 +80,23 @@ impl GroupCoordinator {
         }
     }
 
-    // --- loading ----------------------------------------------------------------------------------------------
-
-    /// Takes in one record of the log, in order. Only committed records are replayed. Records of types that this
-    /// coordinator does not keep are passed over.
-    pub fn replay(&mut self, key: &Bytes, value: Option<&Bytes>) -> Result<(), ReplayError> {
-        match read_record(key, value)? {
+    /// Records of types that this coordinator does not keep are passed over.
+    fn replay(
+        &mut self,
+        offset: Offset,
+        producer: Option<Producer>,
+        record: &Record,
+    ) -> Result<(), ReplayError> {
+        match read_record(&record.key, record.value.as_ref())? {
             Replayed::Offset(key, committed) => {
                 if committed.is_some() {
                     self.ensure_group(&key.group);
                 }
-                self.offsets.replay(&key, committed);
+                let value = match (producer, committed) {
+                    (Some(producer), Some(committed)) => Value::Open(producer.id, committed),
+                    (_, committed) => Value::Plain(committed),
+                };
+                self.offsets.replay(&key, offset, value);
             }
             Replayed::Group(group) => {
                 self.groups.insert(Arc::clone(&group.id), *group);
@@ -108,9 +114,12 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    /// The whole log has been replayed: requests are served from now on, and every member has its session
-    /// timeout to be heard of.
-    pub fn loaded(&mut self, now: Now) -> Effects {
+    fn replay_marker(&mut self, _offset: Offset, producer: Producer, marker: EndTxnMarker) {
+        self.offsets.end_transaction(producer.id, marker.control_type == ControlType::Commit);
+    }
+
+    /// Every member has its session timeout to be heard of.
+    fn loaded(&mut self, now: Now) -> Effects {
         let mut fx = Effects::default();
         self.phase = Phase::Active;
         self.schedule_expiry(now);
@@ -119,6 +128,7 @@ impl GroupCoordinator {
         }
         let mut env = env!(self, now, fx);
         for group in self.groups.values_mut() {
+            group.note_load(now.monotonic);
             let ids: Vec<Arc<str>> = group.members().map(|member| Arc::clone(&member.id)).collect();
             for id in ids {
                 group.start_session(&mut env, &id);
@@ -131,8 +141,7 @@ impl GroupCoordinator {
         fx
     }
 
-    /// The partition has another leader now: everyone who waits is sent there, everything is forgotten.
-    pub fn unload(&mut self) -> Effects {
+    fn unload(&mut self) -> Effects {
         let mut fx = Effects::default();
         let mut env = env!(self, Now::default(), fx);
         for mut pending in std::mem::take(&mut env.writes.pending).into_values() {
@@ -155,18 +164,67 @@ impl GroupCoordinator {
         fx
     }
 
-    /// Whether another coordinator may take over without anybody noticing: no group is in a rebalance, or about to be in one.
+    fn committed(&mut self, now: Now, write: WriteId, first_offset: Offset) -> Effects {
+        let mut fx = Effects::default();
+        if let Some(pending) = self.writes.pending.remove(&write) {
+            self.commit(now, write, first_offset, pending, &mut fx);
+        }
+        fx
+    }
+
+    fn failed(&mut self, now: Now, write: WriteId, error: ErrorCode) -> Effects {
+        let mut fx = Effects::default();
+        let Some(mut pending) = self.writes.pending.remove(&write) else { return fx };
+        self.timers.cancel(&Timer::Write(write));
+        let refusal = append_error(error);
+        if !pending.changes.groups.is_empty() {
+            // A failed commit of offsets is not logged here: its client repeats it for as long as the disk is full.
+            tracing::warn!(write = write.0, %error, "what happened to a group could not be written");
+        }
+        for key in &pending.changes.offsets {
+            self.offsets.revert(key, write);
+        }
+        if has_departed(&pending) {
+            fx.completions.append(&mut pending.held);
+        }
+        for change in std::mem::take(&mut pending.changes.groups) {
+            self.roll_back(now, write, change, refusal, &mut fx);
+        }
+        env!(self, now, fx).refuse_held(&mut pending, refusal);
+        fx
+    }
+
+    fn topics_deleted(&mut self, now: Now, names: &BTreeSet<String>) -> Effects {
+        let mut fx = Effects::default();
+        if self.check_serving().is_ok() {
+            self.delete_offsets_of_topics(now, names, &mut fx);
+        }
+        fx
+    }
+
+    fn next_deadline(&self) -> Option<MonotonicMs> {
+        self.timers.next_deadline()
+    }
+
+    fn poll(&mut self, now: Now) -> Effects {
+        let mut fx = Effects::default();
+        while let Some(timer) = self.timers.pop_due(now.monotonic) {
+            self.fire(now, timer, &mut fx);
+        }
+        fx
+    }
+}
+
+impl GroupCoordinator {
+    /// Whether another coordinator may take over without any client's noticing: no group is in a rebalance, or about to begin
+    /// one.
     pub fn is_at_rest(&self, now: Now) -> bool {
-        self.phase == Phase::Active && self.groups.values().all(|group| group.is_at_rest(now.wall))
+        self.phase == Phase::Active && self.groups.values().all(|group| group.is_at_rest(now.monotonic))
     }
 
     /// Why a request cannot be served at the moment, if so.
     pub(crate) fn check_serving(&self) -> Result<(), ErrorCode> {
-        match self.phase {
-            Phase::Loading => Err(ErrorCode::CoordinatorLoadInProgress),
-            Phase::Unloaded => Err(ErrorCode::NotCoordinator),
-            Phase::Active => Ok(()),
-        }
+        self.phase.check_serving()
     }
 
     /// Why a request that may write cannot be served at the moment, if so.
@@ -181,27 +239,18 @@ impl GroupCoordinator {
 
     // --- commits ----------------------------------------------------------------------------------------------
 
-    /// Every write up to and including `up_to` that has not failed is committed.
-    pub fn committed(&mut self, now: Now, up_to: WriteId) -> Effects {
-        let mut fx = Effects::default();
-        while let Some(entry) = self.writes.pending.first_entry()
-            && *entry.key() <= up_to
-        {
-            let (id, pending) = entry.remove_entry();
-            self.commit(now, id, pending, &mut fx);
-        }
-        fx
-    }
-
-    fn commit(&mut self, now: Now, id: WriteId, pending: PendingWrite, fx: &mut Effects) {
+    fn commit(&mut self, now: Now, id: WriteId, at: Offset, pending: PendingWrite, fx: &mut Effects) {
         self.timers.cancel(&Timer::Write(id));
-        for key in &pending.offsets {
-            self.offsets.commit(key, id);
-            if self.offsets.committed(&key.group, &key.topic, key.partition).is_some() {
+        if let Some((producer, commits)) = pending.changes.ends {
+            self.offsets.end_transaction(producer, commits);
+        }
+        for key in &pending.changes.offsets {
+            self.offsets.commit(key, id, at);
+            if self.offsets.is_known(&key.group, &key.topic, key.partition) {
                 self.ensure_group(&key.group);
             }
         }
-        for change in pending.changes {
+        for change in pending.changes.groups {
             self.apply(now, id, change, fx);
         }
         fx.completions.extend(pending.held);
@@ -243,29 +292,6 @@ impl GroupCoordinator {
                 }
             }
         }
-    }
-
-    /// `write` is not in the log and never will be; `error` says why.
-    pub fn failed(&mut self, now: Now, write: WriteId, error: ErrorCode) -> Effects {
-        let mut fx = Effects::default();
-        let Some(mut pending) = self.writes.pending.remove(&write) else { return fx };
-        self.timers.cancel(&Timer::Write(write));
-        let refusal = append_error(error);
-        if !pending.changes.is_empty() {
-            // A commit that fails is the client's to repeat; it would fill the log on a full disk.
-            tracing::warn!(write = write.0, %error, "what happened to a group could not be written");
-        }
-        for key in &pending.offsets {
-            self.offsets.revert(key, write);
-        }
-        if has_departed(&pending) {
-            fx.completions.append(&mut pending.held);
-        }
-        for change in std::mem::take(&mut pending.changes) {
-            self.roll_back(now, write, change, refusal, &mut fx);
-        }
-        env!(self, now, fx).refuse_held(&mut pending, refusal);
-        fx
     }
 
     fn roll_back(&mut self, now: Now, write: WriteId, change: Change, error: ErrorCode, fx: &mut Effects) {
@@ -335,14 +361,14 @@ impl GroupCoordinator {
         }
     }
 
-    /// A group that is committed to without having members needs to be known too (a "simple" group).
+    /// Offsets may be committed for a group without members, which is known from then on (a "simple" group).
     pub(crate) fn ensure_group(&mut self, id: &Arc<str>) {
         if !self.groups.contains_key(id) {
             self.groups.insert(Arc::clone(id), Group::new(Arc::clone(id), None));
         }
     }
 
-    /// Offsets that outlive the tombstone of their group must still have one to expire with.
+    /// Offsets expire with their group. If some outlive the group's tombstone, the group is made anew for them.
     fn ensure_group_of_offsets(&mut self, id: &Arc<str>) {
         if self.offsets.has_any(id) {
             self.ensure_group(id);
@@ -350,36 +376,18 @@ impl GroupCoordinator {
     }
 
     /// Stages what `id` carries in the slots of the offsets.
-    pub(crate) fn stage(
-        &mut self,
-        id: WriteId,
-        values: Vec<(OffsetKey, Option<crate::offsets::CommittedOffset>)>,
-    ) {
+    pub(crate) fn stage(&mut self, id: WriteId, values: Vec<(OffsetKey, Value)>) {
         let mut keys = Vec::with_capacity(values.len());
         for (key, value) in values {
             self.offsets.stage(&key, id, value);
             keys.push(key);
         }
         if let Some(pending) = self.writes.pending.get_mut(&id) {
-            pending.offsets.extend(keys);
+            pending.changes.offsets.extend(keys);
         }
     }
 
     // --- time -------------------------------------------------------------------------------------------------
-
-    /// When [`poll`](Self::poll) has something to do next.
-    pub fn next_deadline(&self) -> Option<MonotonicMs> {
-        self.timers.next_deadline()
-    }
-
-    /// Does everything whose time has come.
-    pub fn poll(&mut self, now: Now) -> Effects {
-        let mut fx = Effects::default();
-        while let Some(timer) = self.timers.pop_due(now.monotonic) {
-            self.fire(now, timer, &mut fx);
-        }
-        fx
-    }
 
     fn fire(&mut self, now: Now, timer: Timer, fx: &mut Effects) {
         match timer {
@@ -418,8 +426,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// The replies to a write have waited long enough. What it carries may be committed yet, so nothing is
-    /// rolled back; only a rebalance does not wait any longer.
+    /// The replies that wait for a write are refused, since its commit takes too long. The write may be committed yet, so
+    /// nothing is rolled back; but a group that waits for its assignment begins another rebalance.
     fn write_timeout(&mut self, now: Now, id: WriteId, fx: &mut Effects) {
         let mut env = env!(self, now, *fx);
         let Some(mut pending) = env.writes.pending.remove(&id) else { return };
@@ -429,7 +437,7 @@ impl GroupCoordinator {
         }
         env.refuse_held(&mut pending, refusal);
         pending.refusal = Some(refusal);
-        for change in &pending.changes {
+        for change in &pending.changes.groups {
             match change {
                 Change::Assigned { group, generation, .. } => {
                     if let Some(group) = self.groups.get_mut(group)
@@ -458,9 +466,10 @@ impl GroupCoordinator {
     }
 }
 
-/// Whether the write says who has left. They have, whatever becomes of it, and are not told to leave again.
+/// Whether the write records that members have left. They have left even if it fails, so their replies are not turned into
+/// refusals, upon which they would leave again.
 fn has_departed(pending: &PendingWrite) -> bool {
-    pending.changes.iter().any(|change| matches!(change, Change::Departed { .. }))
+    pending.changes.groups.iter().any(|change| matches!(change, Change::Departed { .. }))
 }
 
 /// A `JoinGroup` that cannot be granted; Kafka names the member in most of them.
@@ -473,8 +482,9 @@ fn refuse_assignment(group: &mut Group, env: &mut Env<'_>, error: ErrorCode) {
     group.prepare_rebalance(env, &format!("{error} when the group's assignment was stored"));
 }
 
-/// Answers a static member that has taken its old place. From version 9 on its client is told not to assign
-/// anew if it leads (KIP-814); an older one is told the last leader's id, so that it does not take itself for it.
+/// Answers a static member that has taken its old place. From version 9 on a leading member's client is told not to assign
+/// partitions anew (KIP-814). An older client is told the id that the leader had before, so that it does not take itself for
+/// the leader, and assigns nothing either.
 fn answer_replaced(group: &mut Group, env: &mut Env<'_>, waiter: Waiter, id: &str, last_leader: String) {
     let mut response = group.join_response(id);
     if waiter.api_version >= 9 {

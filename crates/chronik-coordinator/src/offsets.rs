@@ -1,18 +1,17 @@
 //! The committed offsets of a shard, with what is on its way to be committed.
 //!
-//! Each partition of a group has a slot with two sides. Readers see the committed side only. Writers stage a
+//! Each partition of a group has a slot with three sides. Readers see the committed side only. Writers stage a
 //! new value (or a tombstone) under the id of the write that carries it; the commit of that write moves the value
-//! over, its failure drops it. Whoever must know what the log will say once everything in flight has landed, such
-//! as `DeleteGroups`, which has to leave nothing behind, looks at both.
-//!
-//! Offsets of open transactions (KIP-447) will be a third side of the same slot.
+//! over, its failure drops it. An offset that belongs to a transaction goes to the third side then, and waits there for the
+//! transaction's end (KIP-447). Whoever must know what the log will say once everything in flight has landed, such
+//! as `DeleteGroups`, which has to leave nothing behind, looks at all of them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use chronik_types::{TimestampMs, TopicId};
+use chronik_types::{Offset, ProducerId, TimestampMs, TopicId};
 
-use crate::WriteId;
+use crate::runtime::WriteId;
 
 /// An offset that a group has committed for a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,16 +35,34 @@ pub(crate) struct OffsetKey {
     pub(crate) partition: i32,
 }
 
+/// What a record makes of a slot.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Value {
+    /// This is the offset; `None` deletes it.
+    Plain(Option<CommittedOffset>),
+    /// This is the offset if the transaction of the producer is committed.
+    Open(ProducerId, CommittedOffset),
+}
+
 #[derive(Clone, Debug, Default)]
 struct Slot {
     committed: Option<CommittedOffset>,
+    /// Where the record of that stands. Say that a transaction writes offset 7 at 100, and a plain commit offset 9 at 101: when
+    /// the transaction is committed after that, the offset stays 9.
+    committed_at: Offset,
     /// In the order of the write ids. Bounded by the shard's bound on writes in flight.
-    staged: VecDeque<(WriteId, Option<CommittedOffset>)>,
+    staged: VecDeque<(WriteId, Value)>,
+    /// The newest offset of each open transaction, and where its record stands.
+    open: Vec<(ProducerId, Offset, CommittedOffset)>,
 }
 
 impl Slot {
     fn is_vacant(&self) -> bool {
-        self.committed.is_none() && self.staged.is_empty()
+        self.committed.is_none() && self.is_stable()
+    }
+
+    fn is_stable(&self) -> bool {
+        self.staged.is_empty() && self.open.is_empty()
     }
 }
 
@@ -55,6 +72,8 @@ type Partitions = BTreeMap<i32, Slot>;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Offsets {
     groups: BTreeMap<Arc<str>, BTreeMap<Arc<str>, Partitions>>,
+    /// The slots in which a producer's transaction has an offset.
+    open: BTreeMap<ProducerId, BTreeSet<OffsetKey>>,
 }
 
 impl Offsets {
@@ -93,7 +112,7 @@ impl Offsets {
 
     /// Whether a value of the partition is still on its way.
     pub(crate) fn is_unstable(&self, group: &str, topic: &str, partition: i32) -> bool {
-        self.slot(group, topic, partition).is_some_and(|slot| !slot.staged.is_empty())
+        self.slot(group, topic, partition).is_some_and(|slot| !slot.is_stable())
     }
 
     /// Whether the partition has an offset or will have one.
@@ -117,9 +136,9 @@ impl Offsets {
         group: &str,
     ) -> impl Iterator<Item = (&Arc<str>, i32, Option<&CommittedOffset>, bool)> {
         self.groups.get(group).into_iter().flatten().flat_map(|(topic, partitions)| {
-            partitions.iter().map(move |(partition, slot)| {
-                (topic, *partition, slot.committed.as_ref(), !slot.staged.is_empty())
-            })
+            partitions
+                .iter()
+                .map(move |(partition, slot)| (topic, *partition, slot.committed.as_ref(), !slot.is_stable()))
         })
     }
 
@@ -137,18 +156,15 @@ impl Offsets {
     }
 
     /// Notes what `write` will make of a slot.
-    pub(crate) fn stage(&mut self, key: &OffsetKey, write: WriteId, value: Option<CommittedOffset>) {
+    pub(crate) fn stage(&mut self, key: &OffsetKey, write: WriteId, value: Value) {
         self.slot_mut(key).staged.push_back((write, value));
     }
 
-    /// `write` is committed. A value of the same write that was staged later wins, as it does in the log.
-    pub(crate) fn commit(&mut self, key: &OffsetKey, write: WriteId) {
-        let slot = self.slot_mut(key);
+    /// `write` is committed, and stands at `at`. A value of the same write that was staged later wins, as it does in the log.
+    pub(crate) fn commit(&mut self, key: &OffsetKey, write: WriteId, at: Offset) {
         // Writes are committed in their order, so that this one's values are the first.
-        while slot.staged.front().is_some_and(|(id, _)| *id == write)
-            && let Some((_, value)) = slot.staged.pop_front()
-        {
-            slot.committed = value;
+        while let Some((_, value)) = self.slot_mut(key).staged.pop_front_if(|(id, _)| *id == write) {
+            self.place(key, at, value);
         }
         self.drop_if_vacant(key);
     }
@@ -160,14 +176,61 @@ impl Offsets {
     }
 
     /// What a committed record says, read back from the log.
-    pub(crate) fn replay(&mut self, key: &OffsetKey, value: Option<CommittedOffset>) {
-        self.slot_mut(key).committed = value;
+    pub(crate) fn replay(&mut self, key: &OffsetKey, at: Offset, value: Value) {
+        self.place(key, at, value);
         self.drop_if_vacant(key);
+    }
+
+    fn place(&mut self, key: &OffsetKey, at: Offset, value: Value) {
+        let slot = self.slot_mut(key);
+        match value {
+            Value::Plain(value) => {
+                // What is deleted does not come back with the end of a transaction.
+                let dropped = if value.is_none() { std::mem::take(&mut slot.open) } else { Vec::new() };
+                slot.committed = value;
+                slot.committed_at = at;
+                for (producer, ..) in dropped {
+                    self.forget_open(producer, key);
+                }
+            }
+            Value::Open(producer, value) => {
+                slot.open.retain(|(other, ..)| *other != producer);
+                slot.open.push((producer, at, value));
+                self.open.entry(producer).or_default().insert(key.clone());
+            }
+        }
+    }
+
+    fn forget_open(&mut self, producer: ProducerId, key: &OffsetKey) {
+        if let Some(keys) = self.open.get_mut(&producer) {
+            keys.remove(key);
+            if keys.is_empty() {
+                self.open.remove(&producer);
+            }
+        }
+    }
+
+    /// The transaction of a producer has ended. Gives the slots in which it had an offset.
+    pub(crate) fn end_transaction(&mut self, producer: ProducerId, commits: bool) -> BTreeSet<OffsetKey> {
+        let keys = self.open.remove(&producer).unwrap_or_default();
+        for key in &keys {
+            let slot = self.slot_mut(key);
+            if let Some(index) = slot.open.iter().position(|(other, ..)| *other == producer) {
+                let (_, at, value) = slot.open.swap_remove(index);
+                if commits && (slot.committed.is_none() || slot.committed_at < at) {
+                    slot.committed = Some(value);
+                    slot.committed_at = at;
+                }
+            }
+            self.drop_if_vacant(key);
+        }
+        keys
     }
 
     /// Forgets everything.
     pub(crate) fn clear(&mut self) {
         self.groups.clear();
+        self.open.clear();
     }
 }
 
@@ -197,14 +260,14 @@ mod tests {
     #[test]
     fn a_staged_offset_is_seen_once_its_write_is_committed() {
         let mut offsets = Offsets::default();
-        offsets.stage(&key(0), WriteId(1), Some(at(10)));
-        offsets.stage(&key(0), WriteId(2), Some(at(20)));
+        offsets.stage(&key(0), WriteId(1), Value::Plain(Some(at(10))));
+        offsets.stage(&key(0), WriteId(2), Value::Plain(Some(at(20))));
         assert_eq!(seen(&offsets, 0), None);
         assert!(offsets.is_unstable("g", "t", 0));
-        offsets.commit(&key(0), WriteId(1));
+        offsets.commit(&key(0), WriteId(1), Offset(1));
         assert_eq!(seen(&offsets, 0), Some(10));
         assert!(offsets.is_unstable("g", "t", 0));
-        offsets.commit(&key(0), WriteId(2));
+        offsets.commit(&key(0), WriteId(2), Offset(2));
         assert_eq!(seen(&offsets, 0), Some(20));
         assert!(!offsets.is_unstable("g", "t", 0));
     }
@@ -212,26 +275,60 @@ mod tests {
     #[test]
     fn a_failed_write_leaves_no_trace() {
         let mut offsets = Offsets::default();
-        offsets.stage(&key(0), WriteId(1), Some(at(10)));
+        offsets.stage(&key(0), WriteId(1), Value::Plain(Some(at(10))));
         offsets.revert(&key(0), WriteId(1));
         assert!(!offsets.has_any("g"));
-        offsets.replay(&key(0), Some(at(5)));
-        offsets.stage(&key(0), WriteId(2), None);
+        offsets.replay(&key(0), Offset(0), Value::Plain(Some(at(5))));
+        offsets.stage(&key(0), WriteId(2), Value::Plain(None));
         assert_eq!(seen(&offsets, 0), Some(5));
         offsets.revert(&key(0), WriteId(2));
         assert_eq!(seen(&offsets, 0), Some(5));
-        offsets.stage(&key(0), WriteId(3), None);
-        offsets.commit(&key(0), WriteId(3));
+        offsets.stage(&key(0), WriteId(3), Value::Plain(None));
+        offsets.commit(&key(0), WriteId(3), Offset(3));
         assert!(!offsets.has_any("g"));
     }
 
     #[test]
     fn of_two_values_in_one_write_the_later_wins() {
         let mut offsets = Offsets::default();
-        offsets.stage(&key(0), WriteId(1), Some(at(10)));
-        offsets.stage(&key(0), WriteId(1), Some(at(11)));
-        offsets.commit(&key(0), WriteId(1));
+        offsets.stage(&key(0), WriteId(1), Value::Plain(Some(at(10))));
+        offsets.stage(&key(0), WriteId(1), Value::Plain(Some(at(11))));
+        offsets.commit(&key(0), WriteId(1), Offset(1));
         assert_eq!(seen(&offsets, 0), Some(11));
         assert_eq!(offsets.keys().collect::<Vec<_>>(), [key(0)]);
+    }
+
+    /// Points 38 and 39 of what clones get wrong with transactions.
+    #[test]
+    fn an_offset_in_a_transaction_waits_for_its_end_and_the_log_decides_between_two() {
+        let (one, other) = (ProducerId(1), ProducerId(2));
+        let mut offsets = Offsets::default();
+        offsets.replay(&key(0), Offset(0), Value::Plain(Some(at(5))));
+        offsets.stage(&key(0), WriteId(1), Value::Open(one, at(10)));
+        offsets.commit(&key(0), WriteId(1), Offset(1));
+        assert_eq!(seen(&offsets, 0), Some(5));
+        assert!(offsets.is_unstable("g", "t", 0));
+        // A plain commit that came later stays.
+        offsets.replay(&key(0), Offset(2), Value::Plain(Some(at(11))));
+        offsets.replay(&key(0), Offset(3), Value::Open(other, at(12)));
+        assert_eq!(offsets.end_transaction(one, true), BTreeSet::from([key(0)]));
+        assert_eq!(seen(&offsets, 0), Some(11));
+        assert!(offsets.is_unstable("g", "t", 0), "the other transaction is open");
+        offsets.end_transaction(other, true);
+        assert_eq!(seen(&offsets, 0), Some(12));
+        assert!(!offsets.is_unstable("g", "t", 0));
+        offsets.replay(&key(0), Offset(4), Value::Open(one, at(13)));
+        offsets.end_transaction(one, false);
+        assert_eq!(seen(&offsets, 0), Some(12));
+    }
+
+    #[test]
+    fn what_is_deleted_does_not_come_back_with_a_transaction() {
+        let mut offsets = Offsets::default();
+        offsets.replay(&key(0), Offset(0), Value::Open(ProducerId(1), at(10)));
+        assert!(offsets.has_any("g"));
+        offsets.replay(&key(0), Offset(1), Value::Plain(None));
+        assert!(offsets.end_transaction(ProducerId(1), true).is_empty());
+        assert!(!offsets.has_any("g"));
     }
 }

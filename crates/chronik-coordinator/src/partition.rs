@@ -1,14 +1,14 @@
-//! Which partition of `__consumer_offsets` a group lives in.
+//! Which partition of an internal topic holds the state of a group or another thing with a name.
 
-/// The partition of `__consumer_offsets`, of `partition_count`, that coordinates `group_id`; `FindCoordinator`
-/// answers with that partition's leader. Kafka takes Java's `String.hashCode`, and so every broker of a mixed
-/// history must. `None` where `partition_count` is not positive.
-pub fn partition_for(group_id: &str, partition_count: i32) -> Option<i32> {
+/// The partition, of `partition_count`, whose leader coordinates `key`, such as a group id; `FindCoordinator` answers with that
+/// leader. The hash is Java's `String.hashCode`, as in Kafka, so that a topic that Kafka has written can be taken over. `None`
+/// where `partition_count` is not positive.
+pub fn partition_for(key: &str, partition_count: i32) -> Option<i32> {
     if partition_count <= 0 {
         return None;
     }
     // Kafka's `Utils.abs` maps the one int without a positive counterpart to 0.
-    java_hash(group_id).checked_abs().unwrap_or(0).checked_rem(partition_count)
+    java_hash(key).checked_abs().unwrap_or(0).checked_rem(partition_count)
 }
 
 /// Java's `String.hashCode`: over UTF-16 units, wrapping.

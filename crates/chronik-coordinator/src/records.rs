@@ -15,9 +15,9 @@ use chronik_protocol::messages::{
 use chronik_protocol::wire::{DecodeError, Reader, Writer};
 use chronik_types::{TimestampMs, TopicId};
 
-use crate::effects::Record;
 use crate::group::{Group, Member, Protocol};
 use crate::offsets::{CommittedOffset, OffsetKey};
+use crate::runtime::Record;
 
 /// An offset, under the key that Kafka used before 0.9; the value is the same.
 const KEY_OFFSET_LEGACY: i16 = 0;

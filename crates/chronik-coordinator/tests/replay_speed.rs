@@ -6,7 +6,7 @@ mod common;
 use std::time::Instant;
 
 use bytes::Bytes;
-use chronik_coordinator::{GroupConfig, Record};
+use chronik_coordinator::{Coordinator as _, GroupConfig, Record};
 use chronik_protocol::messages::group_metadata_value::MemberMetadata;
 use chronik_protocol::messages::{
     GroupMetadataKey, GroupMetadataValue, Message, OffsetCommitKey, OffsetCommitValue,

@@ -138,4 +138,8 @@ impl<F: FileLayer> DiskFile for F {
     fn len_bytes(&self) -> io::Result<u64> {
         self.below().len_bytes()
     }
+
+    fn forget(&self, offset_bytes: u64, len_bytes: u64) {
+        self.below().forget(offset_bytes, len_bytes);
+    }
 }

@@ -5,6 +5,8 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, IoSlice};
+#[cfg(target_os = "linux")]
+use std::num::NonZeroU64;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
@@ -332,6 +334,15 @@ impl DiskFile for RealFile {
         Ok(self.0.metadata()?.len())
     }
 
+    #[cfg(target_os = "linux")]
+    fn forget(&self, offset_bytes: u64, len_bytes: u64) {
+        // To the system a length of 0 is all the rest of the file.
+        let Some(len_bytes) = NonZeroU64::new(len_bytes) else { return };
+        // What cannot be forgotten stays.
+        rustix::fs::fadvise(&self.0, offset_bytes, Some(len_bytes), rustix::fs::Advice::DontNeed)
+            .unwrap_or_default();
+    }
+
     fn raw_fd(&self) -> Option<i32> {
         Some(self.0.as_raw_fd())
     }
@@ -340,6 +351,38 @@ impl DiskFile for RealFile {
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
+
+    /// Where the file system is one that keeps what it has read in memory: a tmpfs has no other place for it.
+    #[test]
+    fn what_is_forgotten_makes_room_in_memory_and_is_read_again() {
+        use rustix::io::{IoSliceMut, ReadWriteFlags, preadv2};
+
+        // The system forgets what it has read together as a whole, which is 2 MB at most.
+        const PART: usize = 4 << 20;
+        let dir = tempfile::tempdir().unwrap();
+        let file = RealDisk.open(&dir.path().join("file"), OpenMode::CreateNew).unwrap();
+        file.write_all_at(&vec![7; 2 * PART], 0).unwrap();
+        file.sync_data().unwrap();
+        file.forget(0, PART as u64);
+        file.forget(0, 0);
+        if syncs_as_a_whole(&File::open(dir.path()).unwrap()) {
+            let found = File::open(dir.path().join("file")).unwrap();
+            let in_memory = |position: usize| {
+                let mut byte = [0];
+                let read = preadv2(
+                    &found,
+                    &mut [IoSliceMut::new(&mut byte)],
+                    position as u64,
+                    ReadWriteFlags::NOWAIT,
+                );
+                read.is_ok()
+            };
+            assert_eq!([in_memory(PART / 2), in_memory(PART + PART / 2)], [false, true]);
+        }
+        let mut read = vec![0; 2 * PART];
+        assert_eq!(file.read_at(&mut read, 0).unwrap(), 2 * PART);
+        assert!(read.iter().all(|byte| *byte == 7));
+    }
 
     #[test]
     fn old_kernels_are_not_believed() {

@@ -8,8 +8,83 @@ use chronik_types::{LeaderEpoch, Offset, TimestampMs};
 pub enum AppendOrigin {
     /// A producer: everything is checked; offsets, leader epoch and (if so configured) time are stamped.
     Client,
+    /// The same, and the batch may open a transaction.
+    Admitted(Admission),
     /// A coordinator of this broker: stamped like a client's, with no sequence and no size limit.
     Coordinator,
+    /// The same for a producer's transaction (`TxnOffsetCommit`), which the batch may open where it is admitted.
+    InTransaction(Option<Admission>),
+    /// The coordinator of a producer's transactions, which ends one with a marker. Where none is open the marker is written only if
+    /// it tells of a later coordinator than the log knows.
+    EndOfTransaction(TransactionNumber),
+    /// The leader itself, which ends a transaction that no coordinator knows. Nothing is written unless the log has
+    /// [doubts](crate::Log::doubt_transaction) about it still.
+    EndOfDoubted,
+}
+
+impl AppendOrigin {
+    /// What a coordinator of this broker appends with that writes for a producer, where the producer itself would append with this.
+    #[must_use]
+    pub fn for_producer(self) -> Self {
+        match self {
+            Self::Admitted(admission) => Self::InTransaction(Some(admission)),
+            Self::Client => Self::InTransaction(None),
+            Self::Coordinator | Self::InTransaction(_) | Self::EndOfTransaction(_) | Self::EndOfDoubted => {
+                self
+            }
+        }
+    }
+
+    pub(crate) fn is_client(self) -> bool {
+        matches!(self, Self::Client | Self::Admitted(_))
+    }
+
+    /// The transaction that a marker ends, where its sender counts on one to be open.
+    pub(crate) fn ends(self) -> Option<TransactionNumber> {
+        if let Self::EndOfTransaction(ended) = self { Some(ended) } else { None }
+    }
+
+    /// Whether a batch may open its producer's transaction where the producer has had so many markers.
+    pub(crate) fn may_open_transaction(self, leader_epoch: LeaderEpoch, marker_count: u32) -> bool {
+        match self {
+            Self::Admitted(admission) | Self::InTransaction(Some(admission)) => {
+                admission.leader_epoch == leader_epoch && admission.marker_count == marker_count
+            }
+            Self::Client | Self::InTransaction(None) => false,
+            Self::Coordinator | Self::EndOfTransaction(_) | Self::EndOfDoubted => true,
+        }
+    }
+}
+
+/// Says that a batch may open its producer's transaction in a log (KIP-890). The transaction's coordinator knows of the partition, and
+/// was asked after this was [given](crate::Log::needs_admission). The next marker of the producer voids it, so that no batch opens a
+/// transaction that has ended, and that nobody would end again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Admission {
+    /// A leader that has followed another meanwhile may have missed a marker.
+    pub(crate) leader_epoch: LeaderEpoch,
+    /// How many markers of the producer the log had seen.
+    pub(crate) marker_count: u32,
+    /// See [`Admission::beginning_at_zero`].
+    pub(crate) begins_at_zero: bool,
+}
+
+impl Admission {
+    /// For a producer whose epoch rises with each transaction: its sequence begins with 0 where the log knows nothing of it.
+    #[must_use]
+    pub fn beginning_at_zero(self) -> Self {
+        Self { begins_at_zero: true, ..self }
+    }
+}
+
+/// Which transaction a marker ends, as far as its sender tells.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TransactionNumber {
+    /// Counts the transactions of one coordinator epoch, from 1 on; 0 where nobody counts. A marker that comes twice, the second time
+    /// when its producer has the next transaction open, ends one all the same.
+    pub number: u64,
+    /// Whether the producer's epoch rises with each transaction (`transaction.version` 2): a marker that does not raise it is late.
+    pub raises_epoch: bool,
 }
 
 /// One batch to append, with what is to be done for it.

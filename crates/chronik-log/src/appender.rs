@@ -15,8 +15,9 @@ use chronik_types::{LeaderEpoch, Now, Offset, ProducerId, TimestampMs};
 
 use crate::append::{AppendOrigin, Appended, PendingBatch, ReplicaAppended, UNKNOWN_OFFSET};
 use crate::log::{Log, Writer};
-use crate::marker::marker_epoch;
-use crate::producer_state::{BatchMetadata, Gap, Prepared, Undo};
+use crate::marker::marker_of;
+use crate::open_transactions::EndedTransaction;
+use crate::producer_state::{Applied, BatchMetadata, Gap, Prepared, Undo};
 use crate::segment::{BatchFacts, Segment};
 use crate::stats::add;
 use crate::tail_ring::TailRing;
@@ -39,6 +40,10 @@ struct Group {
     batches: Vec<GroupBatch>,
     bytes: u64,
     undo: Vec<Undo>,
+    /// Whose transactions they belong to.
+    transactional: Vec<i64>,
+    /// The transactions that they end.
+    ended: Vec<EndedTransaction>,
 }
 
 struct GroupBatch {
@@ -351,9 +356,10 @@ impl<'a> Appending<'a> {
             return Err(AppendError::LargerThanSegment { size_bytes, max_bytes });
         }
         let facts = self.make_room(self.next_offset, &header)?;
-        let check_sequence = origin == AppendOrigin::Client;
-        let marker = marker_epoch(&header, &batch);
-        let prepared = self.writer.producers.prepare(&header, facts.base_offset, marker, check_sequence);
+        let check_sequence = origin.is_client();
+        let marker = marker_of(&header, &batch);
+        let prepared =
+            self.writer.producers.prepare(&header, facts.base_offset, marker, origin, leader_epoch);
         if check_sequence
             && matches!(prepared, Ok(Prepared::Update(_)) | Err(AppendError::OutOfOrderSequence { .. }))
         {
@@ -368,6 +374,19 @@ impl<'a> Appending<'a> {
                 self.settle(index, Ok(self.duplicate_of(earlier)));
                 return Ok(());
             }
+            Prepared::Ended { is_repeated } => {
+                // Whoever is told so may go on with the next transaction, so what has ended this one must be committed. Say that the
+                // marker lies at 150, and others have written up to 900 since: whoever asks again waits for 150 all the same.
+                self.write_group()?;
+                if let (AppendOrigin::EndOfTransaction(ended), false) = (origin, is_repeated) {
+                    self.writer.producers.void_admissions(header.producer_id, ended.number);
+                }
+                let log_last = self.next_offset.saturating_sub(1);
+                let last_offset = self.writer.producers.marker_offset(header.producer_id, log_last);
+                let marker = BatchMetadata { last_offset, timestamp: -1, ..BatchMetadata::default() };
+                self.settle(index, Ok(self.duplicate_of(marker)));
+                return Ok(());
+            }
             Prepared::OldDuplicate { before } => {
                 self.write_group()?;
                 let earlier =
@@ -378,7 +397,8 @@ impl<'a> Appending<'a> {
             }
         };
         if let Some(entry) = entry {
-            self.group.undo.push(self.writer.producers.apply(header.producer_id, *entry));
+            let applied = self.writer.producers.apply(header.producer_id, *entry, facts.base_offset, marker);
+            self.note_applied(applied);
         }
         patch_append(&mut batch, Offset(facts.base_offset), leader_epoch);
         self.push(index, batch.freeze(), facts, &header, log_append_time);
@@ -449,10 +469,17 @@ impl<'a> Appending<'a> {
             // there, and none of this epoch, must not take them for the leader's.
             self.log.take_over_epoch(self.writer, epoch.get(), self.next_offset)?;
         }
-        let marker = marker_epoch(header, &bytes);
-        self.group.undo.extend(self.writer.producers.replay(header, marker));
+        let marker = marker_of(header, &bytes);
+        if let Some(applied) = self.writer.producers.replay(header, marker) {
+            self.note_applied(applied);
+        }
         self.push(index, bytes, facts, header, TimestampMs::NONE);
         Ok(())
+    }
+
+    fn note_applied(&mut self, applied: Applied) {
+        self.group.undo.push(applied.undo);
+        self.group.ended.extend(applied.ended);
     }
 
     fn push(
@@ -465,6 +492,9 @@ impl<'a> Appending<'a> {
     ) {
         self.next_offset = facts.last_offset.saturating_add(1);
         self.group.bytes += facts.size_bytes;
+        if header.attributes.is_transactional() {
+            self.group.transactional.push(header.producer_id.get());
+        }
         let record_count = u64::try_from(header.record_count).unwrap_or(0);
         self.group.batches.push(GroupBatch { bytes, facts, record_count, index, log_append_time });
     }
@@ -558,6 +588,10 @@ impl<'a> Appending<'a> {
         add(&counters.append_write_count, 1);
         add(&counters.appended_batch_count, group.batches.len() as u64);
         add(&counters.appended_bytes, group.bytes);
+        if !group.transactional.is_empty() {
+            // Before the high watermark can pass them.
+            log.publish_transactions(&mut self.writer.producers, &group.transactional, &group.ended);
+        }
         // Dropped outside the lock.
         let mut old_ring = None;
         {
@@ -583,6 +617,9 @@ impl<'a> Appending<'a> {
                         ring.push(base_offset, last_offset, &batch.bytes, bytes_max);
                     }
                 }
+                for aborted in group.ended.iter().filter_map(|ended| ended.aborted) {
+                    segment.txn_index.push(aborted);
+                }
                 segment.last_append_ms = self.now.wall.get();
                 self.writer.unsynced.insert(segment.base_offset);
             }
@@ -591,9 +628,6 @@ impl<'a> Appending<'a> {
         drop(old_ring);
         log.size_bytes.fetch_add(group.bytes, Ordering::Relaxed);
         log.dir.count_appended(group.bytes);
-        if !group.undo.is_empty() {
-            log.publish_first_unstable_offset(&self.writer.producers);
-        }
         self.writer.last_append = self.now.monotonic;
         self.writer.unsynced_since.get_or_insert(self.now.monotonic);
         self.writer.unsynced_record_count += record_count;

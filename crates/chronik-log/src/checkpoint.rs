@@ -19,6 +19,7 @@ use crate::bytes_io::{ByteReader, put_i32, put_i64, put_str, put_u32, put_u64, p
 use crate::epoch_cache::{EpochCache, EpochEntry};
 use crate::index::{Index, OffsetEntry, TimeEntry};
 use crate::names;
+use crate::open_transactions::EndedTransactions;
 use crate::producer_state::{Encoding, ProducerState};
 use crate::segment::Segment;
 
@@ -43,6 +44,9 @@ const PRODUCERS_MAX: usize = 1000;
 /// What a partition says of its producers; anything else is what earlier versions wrote.
 const WITHOUT_PRODUCERS: u8 = 0;
 const WITH_PRODUCERS: u8 = 2;
+/// Added to either where something of transactions follows: those whose markers may not be committed, and how many entries the index
+/// of aborted ones has for each segment. Earlier versions can read what is without that.
+const WITH_TRANSACTIONS: u8 = 4;
 
 /// One partition in a checkpoint.
 #[derive(Clone, Debug)]
@@ -119,9 +123,18 @@ impl CheckpointWriter {
             put_i64(out, entry.start_offset);
         }
         let producers = producers.filter(|producers| producers.len() <= PRODUCERS_MAX);
-        out.push(if producers.is_some() { WITH_PRODUCERS } else { WITHOUT_PRODUCERS });
+        let has_ended = producers.is_some_and(|producers| !producers.ended().is_empty());
+        let has_aborts = segments.iter().any(|segment| segment.txn_index.on_disk_count() > 0);
+        let transactions = if has_ended || has_aborts { WITH_TRANSACTIONS } else { 0 };
+        out.push(transactions | if producers.is_some() { WITH_PRODUCERS } else { WITHOUT_PRODUCERS });
         if let Some(producers) = producers {
             producers.encode(out);
+        }
+        if transactions != 0 {
+            producers.map_or(&EndedTransactions::default(), ProducerState::ended).encode(out);
+            for segment in segments {
+                put_u32(out, segment.txn_index.on_disk_count());
+            }
         }
         self.count += 1;
     }
@@ -205,11 +218,21 @@ fn read_partition(reader: &mut ByteReader<'_>) -> Option<PartitionCheckpoint> {
     for _ in 0..reader.read_u32()? {
         epochs.push(EpochEntry { epoch: reader.read_i32()?, start_offset: reader.read_i64()? });
     }
-    let producers = match *reader.read_bytes(1)?.first()? {
+    let kind = *reader.read_bytes(1)?.first()?;
+    let mut producers = match kind & !WITH_TRANSACTIONS {
         WITHOUT_PRODUCERS => None,
         WITH_PRODUCERS => Some(ProducerState::decode(reader, Encoding::Whole)?),
         _ => Some(ProducerState::decode(reader, Encoding::BatchesOnly)?),
     };
+    if kind & WITH_TRANSACTIONS != 0 {
+        let ended = EndedTransactions::decode(reader)?;
+        if let Some(producers) = &mut producers {
+            producers.set_ended(ended);
+        }
+        for segment in &mut segments {
+            segment.txn_index = Index::on_disk(reader.read_u32()?, None);
+        }
+    }
     Some(PartitionCheckpoint {
         partition,
         topic_id,

@@ -69,6 +69,14 @@ pub enum AppendError {
         /// The producer.
         producer_id: ProducerId,
     },
+    /// The batch would open a transaction, and nobody has [admitted](crate::Admission) it.
+    #[error(
+        "producer {producer_id} has no transaction open here, and its coordinator was not asked whether this batch may open one"
+    )]
+    NotAdmitted {
+        /// The producer.
+        producer_id: ProducerId,
+    },
     /// The marker of a coordinator that a newer one replaced.
     #[error("coordinator epoch {epoch} is older than {current_epoch} for producer {producer_id}")]
     TransactionCoordinatorFenced {
@@ -134,6 +142,8 @@ impl AppendError {
             Self::SequenceAhead { .. } => ErrorCode::LeaderNotAvailable,
             Self::InvalidProducerEpoch { .. } => ErrorCode::InvalidProducerEpoch,
             Self::InvalidTxnState { .. } => ErrorCode::InvalidTxnState,
+            // The transaction has just ended. The coordinator says why when the batch comes again.
+            Self::NotAdmitted { .. } => ErrorCode::NotEnoughReplicas,
             Self::TransactionCoordinatorFenced { .. } => ErrorCode::TransactionCoordinatorFenced,
             Self::LeaderEpochAhead { .. } => ErrorCode::CorruptMessage,
             Self::LeaderEpochRegressed { .. } | Self::Undecided { .. } => ErrorCode::NotLeaderOrFollower,

@@ -13,6 +13,7 @@ pub(crate) enum FileKind {
     Log,
     Index,
     TimeIndex,
+    TxnIndex,
 }
 
 /// Names an open file: the log by its number in this process, the segment by its base offset.
@@ -90,7 +91,7 @@ impl FileCache {
     /// Forgets the files of one segment.
     pub(crate) fn forget_segment(&self, log: u64, base_offset: i64) {
         let mut inner = self.inner.lock();
-        for kind in [FileKind::Log, FileKind::Index, FileKind::TimeIndex] {
+        for kind in [FileKind::Log, FileKind::Index, FileKind::TimeIndex, FileKind::TxnIndex] {
             inner.files.remove(&FileKey { log, base_offset, kind });
         }
     }

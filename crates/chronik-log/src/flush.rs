@@ -16,9 +16,10 @@ use parking_lot::Mutex;
 use crate::dir::{LogDir, Waker};
 use crate::error::is_out_of_files;
 use crate::identity::identify_all;
-use crate::index::encode_all;
+use crate::index::{IndexEntry, encode_all};
 use crate::log::{Log, replace_unsynced};
 use crate::stats::add;
+use crate::txn_index::AbortedTransaction;
 use crate::{LogError, names};
 
 /// Runs once what it waits for is durable, or never will be.
@@ -208,6 +209,10 @@ impl Log {
         let mut files = Vec::new();
         for base_offset in std::mem::take(&mut writer.unsynced) {
             let path = |extension| self.file_path(base_offset, extension);
+            if writer.snapshots.contains(&base_offset) {
+                // Once the segments before it are deleted, nothing else tells of producers, and of transactions that go on here.
+                files.push((path(names::SNAPSHOT), None));
+            }
             if Some(base_offset) == active {
                 files.push((
                     path(names::LOG),
@@ -218,6 +223,7 @@ impl Log {
                 files.push((path(names::LOG), None));
                 files.push((path(names::INDEX), None));
                 files.push((path(names::TIME_INDEX), None));
+                files.push((path(names::TXN_INDEX), None));
             }
         }
         if writer.dir_unsynced {
@@ -233,27 +239,35 @@ impl Log {
         SyncPlan { files, dir: std::mem::take(&mut writer.dir_unsynced), end_offset: self.log_end_offset() }
     }
 
-    /// Writes the index entries of a segment that are not in its files yet, making the files where there are none.
+    /// Writes the index entries of a segment that are not in its files yet, making the files where there are none. One of aborted
+    /// transactions is made with its first entry.
     /// The caller holds the writer's lock.
     pub(crate) fn write_indexes(&self, base_offset: i64) -> Result<(), LogError> {
-        let (offsets, times) = {
+        let (offsets, times, aborts) = {
             let view = self.view.lock();
             let Some(segment) = view.segments.iter().rev().find(|s| s.base_offset == base_offset) else {
                 return Ok(());
             };
             let offsets = segment.offset_index.unwritten();
             let times = segment.time_index.unwritten();
+            let aborts = segment.txn_index.unwritten();
+            let aborts_at = u64::from(segment.txn_index.on_disk_count()) * AbortedTransaction::BYTES as u64;
             (
                 (u64::from(segment.offset_index.on_disk_count()) * 8, offsets.len(), encode_all(offsets)),
                 (u64::from(segment.time_index.on_disk_count()) * 12, times.len(), encode_all(times)),
+                (aborts_at, aborts.len(), encode_all(aborts)),
             )
         };
         self.write_index(base_offset, names::INDEX, offsets.0, &offsets.2)?;
         self.write_index(base_offset, names::TIME_INDEX, times.0, &times.2)?;
+        if aborts.1 > 0 {
+            self.write_index(base_offset, names::TXN_INDEX, aborts.0, &aborts.2)?;
+        }
         let mut view = self.view.lock();
         if let Some(segment) = view.segments.iter_mut().rev().find(|s| s.base_offset == base_offset) {
             segment.offset_index.mark_written(offsets.1);
             segment.time_index.mark_written(times.1);
+            segment.txn_index.mark_written(aborts.1);
         }
         Ok(())
     }

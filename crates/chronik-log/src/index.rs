@@ -1,4 +1,4 @@
-//! The two sparse indexes of a segment, in Kafka's format.
+//! The two sparse indexes of a segment, in Kafka's format; the one of aborted transactions is in `txn_index.rs`.
 //!
 //! `.index` holds 8 bytes an entry: the last offset of a batch, relative to the segment's base offset, and the
 //! position of that batch. `.timeindex` holds 12: the largest timestamp so far, and the last offset of the batch
@@ -12,6 +12,9 @@ use std::io;
 use chronik_disk::DiskFile;
 
 use crate::bytes_io::{ByteReader, put_i64, put_u32};
+
+/// The size of the largest entry that any index has.
+const ENTRY_BYTES_MAX: usize = 34;
 
 /// An entry of an index.
 pub(crate) trait IndexEntry: Copy {
@@ -171,14 +174,14 @@ impl<E: IndexEntry> Index<E> {
 
 /// Reads the entry at `at`, or `None` where the file is too short.
 pub(crate) fn read_entry<E: IndexEntry>(file: &dyn DiskFile, at: u32) -> io::Result<Option<E>> {
-    let mut bytes = [0; 16];
+    let mut bytes = [0; ENTRY_BYTES_MAX];
     let bytes = bytes.get_mut(..E::BYTES).unwrap_or_default();
     let read = file.read_at(bytes, u64::from(at) * E::BYTES as u64)?;
     Ok(if read == E::BYTES { E::decode(bytes) } else { None })
 }
 
 /// How many of the first `count` entries of a file satisfy `keep`. A file that is too short counts as ending early.
-fn partition_point_on_disk<E: IndexEntry>(
+pub(crate) fn partition_point_on_disk<E: IndexEntry>(
     file: &dyn DiskFile,
     count: u32,
     keep: impl Fn(&E) -> bool,

@@ -29,6 +29,8 @@ mod maintenance;
 mod manager;
 mod marker;
 mod names;
+mod open_transactions;
+mod page_cache;
 mod partition_metadata;
 mod producer_state;
 mod reader;
@@ -44,9 +46,12 @@ mod stats;
 mod tail_ring;
 mod throttle;
 mod truncate;
+mod txn_index;
 mod validate;
 
-pub use append::{AppendOrigin, Appended, PendingBatch, ReplicaAppended, UNKNOWN_OFFSET};
+pub use append::{
+    Admission, AppendOrigin, Appended, PendingBatch, ReplicaAppended, TransactionNumber, UNKNOWN_OFFSET,
+};
 pub use cleaner::{Cleaner, CleanerOptions, CleanerWorker};
 pub use config::{CleanupPolicy, LogConfig, ManagerOptions};
 pub use error::{AppendError, LogError, RefusedRecords};
@@ -62,4 +67,5 @@ pub use scrub::{Damage, ScrubStep, Scrubber, ScrubberOptions};
 pub use startup::StartingLogManager;
 pub use stats::{LogCounters, LogStats};
 pub use tail_ring::MemoryBudget;
+pub use txn_index::AbortedTransaction;
 pub use validate::ValidatedBatch;

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use chronik_disk::{DiskFile, OpenMode, write_new};
+use chronik_protocol::records::BatchHeader;
 use chronik_types::{
     LeaderEpoch, MonotonicMs, Now, Offset, ProducerEpoch, ProducerId, TopicId, TopicPartition,
 };
@@ -26,10 +27,13 @@ use crate::epoch_cache::EpochCache;
 use crate::file_cache::{FileKey, FileKind};
 use crate::identity::OwedIdentity;
 use crate::journal::NoteKind;
+use crate::open_transactions::{EndedTransaction, Undecided};
 use crate::producer_state::ProducerState;
 use crate::segment::Segment;
 use crate::tail_ring::TailRing;
-use crate::{LogConfig, LogError, ProducerSummary, ReadRequest, holes, names};
+use crate::{
+    Admission, AppendError, AppendOrigin, LogConfig, LogError, ProducerSummary, ReadRequest, holes, names,
+};
 
 /// Stands for "no open transaction" where the first unstable offset is kept.
 const STABLE: i64 = i64::MAX;
@@ -48,7 +52,9 @@ pub struct Log {
     pub(crate) high_watermark: AtomicI64,
     /// Everything below is durable.
     pub(crate) recovery_point: AtomicI64,
+    /// Where the first transaction begins that is undecided, or [`STABLE`]. Written with `undecided` held.
     first_unstable_offset: AtomicI64,
+    undecided: Mutex<Undecided>,
     pub(crate) size_bytes: AtomicU64,
     closed: AtomicBool,
     /// See [`Log::is_unclaimed`].
@@ -159,8 +165,7 @@ impl Log {
             })
             .map(|segment| segment.base_offset)
             .collect::<BTreeSet<_>>();
-        let first_unstable_offset = parts.producers.first_unstable_offset().unwrap_or(STABLE);
-        Self {
+        let log = Self {
             partition,
             topic_id: Mutex::new(topic_id),
             dir,
@@ -171,7 +176,8 @@ impl Log {
                 parts.high_watermark.clamp(parts.log_start_offset, parts.log_end_offset),
             ),
             recovery_point: AtomicI64::new(parts.recovery_point.min(parts.log_end_offset)),
-            first_unstable_offset: AtomicI64::new(first_unstable_offset),
+            first_unstable_offset: AtomicI64::new(STABLE),
+            undecided: Mutex::default(),
             size_bytes: AtomicU64::new(size_bytes),
             closed: AtomicBool::new(false),
             unclaimed: AtomicBool::new(false),
@@ -198,7 +204,9 @@ impl Log {
                 ring: None,
                 epochs: parts.epochs,
             }),
-        }
+        };
+        log.renew_transactions(&log.writer.lock().producers);
+        log
     }
 
     /// The partition.
@@ -250,6 +258,10 @@ impl Log {
     pub fn set_high_watermark(&self, high_watermark: Offset) {
         let (start, end) = (self.log_start_offset().get(), self.log_end_offset().get());
         self.high_watermark.store(high_watermark.get().min(end).max(start), Ordering::Release);
+        if self.first_unstable_offset.load(Ordering::Acquire) != STABLE {
+            // A marker may have been committed.
+            self.publish_undecided(&mut self.undecided.lock());
+        }
     }
 
     /// Everything below this offset is durable.
@@ -257,15 +269,84 @@ impl Log {
         Offset(self.recovery_point.load(Ordering::Acquire))
     }
 
-    /// The smallest first offset of the transactions that are open, if any.
+    /// Where the first transaction begins that is undecided, if there is one: it has no marker, or its marker is not committed.
     pub fn first_unstable_offset(&self) -> Option<Offset> {
         let offset = self.first_unstable_offset.load(Ordering::Acquire);
         (offset != STABLE).then_some(Offset(offset))
     }
 
-    pub(crate) fn publish_first_unstable_offset(&self, producers: &ProducerState) {
-        let offset = producers.first_unstable_offset().unwrap_or(STABLE);
-        self.first_unstable_offset.store(offset, Ordering::Release);
+    /// Up to where everything is decided at this high watermark: committed, and in no transaction that is undecided.
+    pub fn last_stable_offset(&self, high_watermark: Offset) -> Offset {
+        // Whoever knows of the high watermark sees the transactions that began below it.
+        let first = self.first_unstable_offset().map_or(high_watermark, |first| first.min(high_watermark));
+        first.max(self.log_start_offset())
+    }
+
+    /// Whether a producer has a transaction open in this epoch. Waits for no append.
+    pub fn has_open_transaction(&self, producer_id: ProducerId, epoch: ProducerEpoch) -> bool {
+        self.undecided.lock().is_open(producer_id.get(), epoch.get())
+    }
+
+    /// Whether the coordinator has to be asked before this batch of a producer is appended, since it would open a transaction. Gives
+    /// what it is to be appended with then. A batch that is refused for another reason, or that is in the log already, needs nothing.
+    /// One without a sequence number is of a coordinator that writes for the producer.
+    pub fn needs_admission(&self, header: &BatchHeader, leader_epoch: LeaderEpoch) -> Option<Admission> {
+        let writer = self.writer.lock();
+        let next_offset = self.log_end_offset().get();
+        let origin =
+            if header.base_sequence < 0 { AppendOrigin::Client.for_producer() } else { AppendOrigin::Client };
+        let prepared = writer.producers.prepare(header, next_offset, None, origin, leader_epoch);
+        let is_needed = matches!(prepared, Err(AppendError::NotAdmitted { .. }));
+        is_needed.then(|| writer.producers.admission(header.producer_id, leader_epoch))
+    }
+
+    /// The producers that have a transaction open.
+    pub fn open_transactions(&self) -> Vec<ProducerSummary> {
+        // Mostly nobody has.
+        if self.first_unstable_offset().is_none() {
+            return Vec::new();
+        }
+        self.writer.lock().producers.open_summaries()
+    }
+
+    /// Has doubts about a transaction that begins at this offset: the producer goes on with it once its coordinator has been asked
+    /// again, which ends the doubts. False where it is not open any more.
+    ///
+    /// Say that an unclean election has lost a marker. Nobody would end the transaction, and readers of decided records would wait for
+    /// ever. Its leader has doubts, asks all coordinators, and aborts it as [`AppendOrigin::EndOfDoubted`] if none knows of it. Should
+    /// the producer have gone on meanwhile, in its next transaction, there are no doubts any more, and nothing is aborted.
+    pub fn doubt_transaction(&self, producer_id: ProducerId, first_offset: Offset) -> bool {
+        let mut writer = self.writer.lock();
+        let is_open = writer.producers.doubt(producer_id, first_offset);
+        if is_open {
+            self.renew_transactions(&writer.producers);
+        }
+        is_open
+    }
+
+    /// Takes in what these producers' batches, which have just been appended, have begun and `ended`.
+    pub(crate) fn publish_transactions(
+        &self,
+        state: &mut ProducerState,
+        producers: &[i64],
+        ended: &[EndedTransaction],
+    ) {
+        let mut undecided = self.undecided.lock();
+        undecided.appended(state, producers, ended);
+        self.publish_undecided(&mut undecided);
+        state.release_ended(self.high_watermark.load(Ordering::Acquire));
+    }
+
+    /// Takes in the transactions of a log that is not what it was.
+    pub(crate) fn renew_transactions(&self, producers: &ProducerState) {
+        let mut undecided = self.undecided.lock();
+        *undecided = Undecided::new(producers);
+        self.publish_undecided(&mut undecided);
+    }
+
+    fn publish_undecided(&self, undecided: &mut Undecided) {
+        let first_offset = undecided.first_offset(self.high_watermark.load(Ordering::Acquire));
+        self.first_unstable_offset.store(first_offset.unwrap_or(STABLE), Ordering::Release);
     }
 
     /// The settings in force.
@@ -506,6 +587,7 @@ impl Log {
             FileKind::Log => names::LOG,
             FileKind::Index => names::INDEX,
             FileKind::TimeIndex => names::TIME_INDEX,
+            FileKind::TxnIndex => names::TXN_INDEX,
         };
         self.dir.shared.files.get(FileKey { log: file_number, base_offset, kind }, || {
             let path = self.file_path(base_offset, extension);

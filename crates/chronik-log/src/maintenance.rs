@@ -1,6 +1,7 @@
 //! What is done for the logs from time to time, and at the end.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -172,9 +173,7 @@ impl Log {
             let view = self.view.lock();
             view.segments
                 .last()
-                .filter(|segment| {
-                    !segment.offset_index.unwritten().is_empty() || !segment.time_index.unwritten().is_empty()
-                })
+                .filter(|segment| segment.has_unwritten_entries())
                 .map(|segment| segment.base_offset)
         };
         if let Some(base_offset) = unwritten
@@ -204,10 +203,15 @@ impl Log {
     fn prepare_shutdown(&self) -> Result<(), LogError> {
         self.sync()?;
         let Some(base_offset) = self.write_rest()? else { return Ok(()) };
-        for extension in [names::INDEX, names::TIME_INDEX] {
+        for extension in [names::INDEX, names::TIME_INDEX, names::TXN_INDEX] {
             let path = self.file_path(base_offset, extension);
-            let file = self.dir.open(&path, OpenMode::ReadWrite);
-            let file = file.map_err(|source| self.dir.write_failed("open", &path, source))?;
+            let file = match self.dir.open(&path, OpenMode::ReadWrite) {
+                // No transaction was aborted.
+                Err(error) if error.kind() == ErrorKind::NotFound && extension == names::TXN_INDEX => {
+                    continue;
+                }
+                opened => opened.map_err(|source| self.dir.write_failed("open", &path, source))?,
+            };
             file.sync_data().map_err(|source| self.dir.sync_failed(&path, source))?;
         }
         Ok(())
@@ -227,9 +231,7 @@ impl Log {
             let mut view = self.view.lock();
             view.segments.last_mut().and_then(|segment| {
                 segment.add_time_entry();
-                let written =
-                    segment.offset_index.unwritten().is_empty() && segment.time_index.unwritten().is_empty();
-                (!written).then_some(segment.base_offset)
+                segment.has_unwritten_entries().then_some(segment.base_offset)
             })
         };
         if let Some(base_offset) = active {

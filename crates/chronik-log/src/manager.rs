@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use chronik_disk::{Disk, DiskLock};
+use chronik_disk::{Disk, DiskLock, DiskSpace};
 use chronik_types::{MonotonicMs, Now, TopicId, TopicPartition};
 use parking_lot::{Mutex, RwLock};
 
@@ -473,6 +473,12 @@ impl LogManager {
             }
         };
         self.dirs.iter().map(describe).collect()
+    }
+
+    /// The room of the first directory that works, where it is known.
+    pub fn space(&self) -> Option<DiskSpace> {
+        let home = self.dirs.iter().find(|home| home.dir.offline_reason().is_none())?;
+        self.disk.space(&home.dir.path).ok()
     }
 
     /// The directories that can no longer be written to, with the reason.

@@ -7,7 +7,7 @@
 //! | batch | known state | outcome |
 //! |---|---|---|
 //! | epoch below the known one | any | `INVALID_PRODUCER_EPOCH` |
-//! | same epoch and same sequence range as one of the last five | any | duplicate |
+//! | same epoch and same sequence range as one of the last five | any | duplicate, but for the next transaction's (ADR 12) |
 //! | same epoch, older than those five, and all of it known to be in the log | any | duplicate, with no offset |
 //! | epoch above the known one | any | sequence must be 0 |
 //! | any | none | any sequence is taken |
@@ -15,11 +15,14 @@
 
 use std::collections::BTreeMap;
 
-use chronik_protocol::records::BatchHeader;
-use chronik_types::{Offset, ProducerEpoch, ProducerId, TimestampMs};
+use chronik_protocol::records::{BatchHeader, ControlType, EndTxnMarker, TimestampType};
+use chronik_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 use crate::AppendError;
+use crate::append::{Admission, AppendOrigin, TransactionNumber};
 use crate::bytes_io::{ByteReader, put_i16, put_i32, put_i64, put_u32};
+use crate::open_transactions::{EndedTransaction, EndedTransactions, OpenTransactions};
+use crate::txn_index::AbortedTransaction;
 
 /// How many batches of a producer are remembered: as many as a client may have in flight.
 pub(crate) const BATCHES_MAX: usize = 5;
@@ -77,6 +80,15 @@ pub(crate) struct ProducerEntry {
     batch_count: u8,
     /// Every sequence number of this epoch from here to the last is known to be in the log.
     known_from: i32,
+    /// How many markers have come while this process has the log; see [`Admission`].
+    marker_count: u32,
+    /// Where its last marker lies, or an offset that it lies below or at; `None` where this process has not seen it yet.
+    marker_offset: Option<i64>,
+    /// Whether its open transaction may be one that no coordinator knows; see [`crate::Log::doubt_transaction`].
+    is_doubted: bool,
+    /// The [number](TransactionNumber::number) of the last transaction that was ended by the coordinator of this epoch, as far as this
+    /// process knows.
+    ended_number: u64,
 }
 
 impl ProducerEntry {
@@ -89,7 +101,22 @@ impl ProducerEntry {
         batches: [BatchMetadata { last_sequence: 0, last_offset: 0, offset_delta: 0, timestamp: 0 }; 5],
         batch_count: 0,
         known_from: -1,
+        marker_count: 0,
+        marker_offset: None,
+        is_doubted: false,
+        ended_number: 0,
     };
+
+    fn summary(&self, producer_id: i64) -> ProducerSummary {
+        ProducerSummary {
+            producer_id: ProducerId(producer_id),
+            producer_epoch: ProducerEpoch(self.producer_epoch),
+            last_sequence: self.last_sequence(),
+            last_timestamp: TimestampMs(self.last_timestamp),
+            coordinator_epoch: self.coordinator_epoch,
+            current_txn_start_offset: self.current_txn_first_offset.map(Offset),
+        }
+    }
 
     /// Oldest first.
     pub(crate) fn batches(&self) -> &[BatchMetadata] {
@@ -105,6 +132,20 @@ impl ProducerEntry {
             self.producer_epoch = producer_epoch;
             self.batch_count = 0;
         }
+    }
+
+    /// Whether a batch that has the numbers of a known one is another one all the same: of the next transaction, where that of the known
+    /// one has ended.
+    ///
+    /// A leader dies after it has stored 100 to 109 and before it has said so, and the application aborts. librdkafka takes these numbers
+    /// for unused, and gives them to the first records of the next transaction. What is sent again has the timestamps that it had.
+    fn is_of_ended_transaction(&self, known: &BatchMetadata, header: &BatchHeader) -> bool {
+        let is_stamped = header.attributes.timestamp_type() == TimestampType::LogAppendTime;
+        header.attributes.is_transactional()
+            && !is_stamped
+            && self.marker_offset.is_some_and(|marker| known.last_offset < marker)
+            && self.current_txn_first_offset.is_none_or(|first| known.last_offset < first)
+            && known.timestamp != header.max_timestamp.get()
     }
 
     /// Whether these sequence numbers are in the log, in batches before those that are remembered.
@@ -177,16 +218,28 @@ impl ProducerEntry {
             timestamp: header.max_timestamp.get(),
         });
         self.last_timestamp = header.max_timestamp.get();
+        self.is_doubted = false;
         if header.attributes.is_transactional() && self.current_txn_first_offset.is_none() {
             self.current_txn_first_offset = Some(base_offset);
         }
     }
 
     /// Takes over the marker that ends a transaction.
-    fn end_transaction(&mut self, header: &BatchHeader, coordinator_epoch: i32) {
+    fn end_transaction(
+        &mut self,
+        header: &BatchHeader,
+        base_offset: i64,
+        coordinator_epoch: i32,
+        number: u64,
+    ) {
         self.set_epoch(header.producer_epoch.get());
+        self.marker_count = self.marker_count.wrapping_add(1);
+        self.marker_offset = Some(base_offset);
+        self.ended_number =
+            if coordinator_epoch == self.coordinator_epoch { self.ended_number.max(number) } else { number };
         self.coordinator_epoch = coordinator_epoch;
         self.last_timestamp = header.max_timestamp.get();
+        self.is_doubted = false;
         self.current_txn_first_offset = None;
     }
 
@@ -210,6 +263,11 @@ pub(crate) enum Prepared {
     },
     /// The producer's state once the batch is appended.
     Update(Box<ProducerEntry>),
+    /// A marker of a transaction that has ended before, or of which the log has nothing.
+    Ended {
+        /// Whether the marker is here for the second time, and may be about an earlier transaction than the last one.
+        is_repeated: bool,
+    },
 }
 
 /// What is to be undone when a write fails.
@@ -217,6 +275,14 @@ pub(crate) enum Prepared {
 pub(crate) struct Undo {
     producer_id: i64,
     previous: Option<ProducerEntry>,
+}
+
+/// What a batch has changed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Applied {
+    pub(crate) undo: Undo,
+    /// The transaction that it has ended.
+    pub(crate) ended: Option<EndedTransaction>,
 }
 
 /// What of a producer must stay in the log for its state to be found there again, by a replica that copies it too.
@@ -240,6 +306,8 @@ pub(crate) enum Gap {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ProducerState {
     entries: BTreeMap<i64, ProducerEntry>,
+    open: OpenTransactions,
+    ended: EndedTransactions,
 }
 
 impl ProducerState {
@@ -252,7 +320,28 @@ impl ProducerState {
     }
 
     pub(crate) fn clear(&mut self) {
-        self.entries.clear();
+        *self = Self::default();
+    }
+
+    /// The same, with nothing known of transactions that have ended.
+    fn of(entries: BTreeMap<i64, ProducerEntry>) -> Self {
+        let mut open = OpenTransactions::default();
+        for (&producer_id, entry) in &entries {
+            open.change(producer_id, None, entry.current_txn_first_offset);
+        }
+        Self { entries, open, ended: EndedTransactions::default() }
+    }
+
+    /// Replaces what is known of a producer, and gives what was known before.
+    fn replace(&mut self, producer_id: i64, entry: Option<ProducerEntry>) -> Option<ProducerEntry> {
+        let first_offset = |entry: &ProducerEntry| entry.current_txn_first_offset;
+        let after = entry.as_ref().and_then(first_offset);
+        let previous = match entry {
+            Some(entry) => self.entries.insert(producer_id, entry),
+            None => self.entries.remove(&producer_id),
+        };
+        self.open.change(producer_id, previous.as_ref().and_then(first_offset), after);
+        previous
     }
 
     /// Whether anything is remembered of a producer in this epoch or a later one.
@@ -260,33 +349,57 @@ impl ProducerState {
         self.entries.get(&producer_id.get()).is_some_and(|entry| epoch.get() <= entry.producer_epoch)
     }
 
-    /// Where the oldest open transaction starts.
-    pub(crate) fn first_unstable_offset(&self) -> Option<i64> {
-        self.entries.values().filter_map(|entry| entry.current_txn_first_offset).min()
+    /// Where the first transaction begins that has no marker.
+    pub(crate) fn first_open_offset(&self) -> Option<i64> {
+        self.open.first_offset()
     }
 
-    /// Checks a batch that is to be appended at `base_offset`. `marker_epoch` is the coordinator epoch of the
-    /// marker in a control batch. `check_sequence` is set for clients.
+    /// The producers that have a transaction open, with the epochs in which they have.
+    pub(crate) fn open(&self) -> impl Iterator<Item = (i64, i16)> {
+        self.open.producers().filter_map(|producer_id| Some((producer_id, self.open_in(producer_id)?)))
+    }
+
+    /// The transactions whose markers may not be committed yet.
+    pub(crate) fn ended(&self) -> &EndedTransactions {
+        &self.ended
+    }
+
+    pub(crate) fn set_ended(&mut self, ended: EndedTransactions) {
+        self.ended = ended;
+    }
+
+    /// Forgets transactions that were ended below the high watermark.
+    pub(crate) fn release_ended(&mut self, high_watermark: i64) {
+        self.ended.release(high_watermark);
+    }
+
+    /// Checks a batch that is to be appended at `base_offset` by the leader of an epoch. `marker` is the one in a control batch.
     pub(crate) fn prepare(
         &self,
         header: &BatchHeader,
         base_offset: i64,
-        marker_epoch: Option<i32>,
-        check_sequence: bool,
+        marker: Option<EndTxnMarker>,
+        origin: AppendOrigin,
+        leader_epoch: LeaderEpoch,
     ) -> Result<Prepared, AppendError> {
+        let check_sequence = origin.is_client();
         let producer_id = header.producer_id.get();
         if producer_id < 0 {
             return Ok(Prepared::Stateless);
         }
         let current = self.entries.get(&producer_id).unwrap_or(&ProducerEntry::UNKNOWN);
         let epoch = header.producer_epoch.get();
+        let mut has_used_numbers = false;
         if check_sequence && epoch == current.producer_epoch {
             let range = (header.base_sequence, header.last_sequence());
-            let same = current.batches().iter().find(|b| (b.first_sequence(), b.last_sequence) == range);
-            if let Some(batch) = same {
+            let is_same = |batch: &&BatchMetadata| (batch.first_sequence(), batch.last_sequence) == range;
+            let known = current.batches().iter().rfind(is_same);
+            has_used_numbers = known.is_some_and(|known| current.is_of_ended_transaction(known, header));
+            if let Some(batch) = known.filter(|_| !has_used_numbers) {
                 return Ok(Prepared::Duplicate(*batch));
             }
-            if let Some(oldest) = current.batches().first()
+            if !has_used_numbers
+                && let Some(oldest) = current.batches().first()
                 && current.holds_older(range.0, range.1)
             {
                 return Ok(Prepared::OldDuplicate { before: oldest.first_offset() });
@@ -300,7 +413,21 @@ impl ProducerState {
             });
         }
         let mut updated = *current;
-        if let Some(coordinator_epoch) = marker_epoch {
+        if let Some(EndTxnMarker { coordinator_epoch, .. }) = marker {
+            let ended = origin.ends();
+            let is_open = current.current_txn_first_offset.is_some();
+            // An epoch that is exhausted cannot be raised.
+            if ended.is_some_and(|ended| ended.raises_epoch)
+                && epoch == current.producer_epoch
+                && is_open
+                && epoch < i16::MAX
+            {
+                return Err(AppendError::InvalidProducerEpoch {
+                    producer_id: header.producer_id,
+                    epoch: header.producer_epoch,
+                    current_epoch: ProducerEpoch(current.producer_epoch),
+                });
+            }
             if current.coordinator_epoch > coordinator_epoch {
                 return Err(AppendError::TransactionCoordinatorFenced {
                     producer_id: header.producer_id,
@@ -308,10 +435,30 @@ impl ProducerState {
                     current_epoch: current.coordinator_epoch,
                 });
             }
-            updated.end_transaction(header, coordinator_epoch);
+            if origin == AppendOrigin::EndOfDoubted && !current.is_doubted {
+                return Ok(Prepared::Ended { is_repeated: true });
+            }
+            if let Some(TransactionNumber { number, .. }) = ended {
+                let is_known = coordinator_epoch == current.coordinator_epoch;
+                let is_repeated = is_known && 0 < number && number <= current.ended_number;
+                if is_repeated || (is_known && !is_open) {
+                    return Ok(Prepared::Ended { is_repeated });
+                }
+            }
+            let number = ended.map_or(0, |ended| ended.number);
+            updated.end_transaction(header, base_offset, coordinator_epoch, number);
         } else {
-            if check_sequence {
-                check_follows(current, header)?;
+            if check_sequence && !has_used_numbers {
+                check_follows(current, header, origin)?;
+            }
+            let is_open = current.current_txn_first_offset.is_some()
+                && !current.is_doubted
+                && epoch == current.producer_epoch;
+            if header.attributes.is_transactional()
+                && !is_open
+                && !origin.may_open_transaction(leader_epoch, current.marker_count)
+            {
+                return Err(AppendError::NotAdmitted { producer_id: header.producer_id });
             }
             if current.current_txn_first_offset.is_some() && !header.attributes.is_transactional() {
                 return Err(AppendError::InvalidTxnState { producer_id: header.producer_id });
@@ -319,6 +466,43 @@ impl ProducerState {
             updated.add_batch(header, base_offset);
         }
         Ok(Prepared::Update(Box::new(updated)))
+    }
+
+    /// What a batch of this producer needs to open a transaction, which the next marker voids.
+    pub(crate) fn admission(&self, producer_id: ProducerId, leader_epoch: LeaderEpoch) -> Admission {
+        let marker_count = self.entries.get(&producer_id.get()).map_or(0, |entry| entry.marker_count);
+        Admission { leader_epoch, marker_count, begins_at_zero: false }
+    }
+
+    /// A transaction has ended of which the log has nothing: its batches are not to open it any more.
+    pub(crate) fn void_admissions(&mut self, producer_id: ProducerId, number: u64) {
+        if let Some(entry) = self.entries.get_mut(&producer_id.get()) {
+            entry.marker_count = entry.marker_count.wrapping_add(1);
+            entry.ended_number = entry.ended_number.max(number);
+        }
+    }
+
+    /// Up to where the log must be committed for a producer's last marker to be. Where nobody knows where that lies it is the log's last
+    /// offset, and the same from then on: whoever asks again must not wait for what others have written since.
+    pub(crate) fn marker_offset(&mut self, producer_id: ProducerId, last_offset: i64) -> i64 {
+        let entry = self.entries.get_mut(&producer_id.get());
+        entry.map_or(last_offset, |entry| *entry.marker_offset.get_or_insert(last_offset))
+    }
+
+    /// The epoch in which a producer has a transaction open, of which nobody has doubts.
+    pub(crate) fn open_in(&self, producer_id: i64) -> Option<i16> {
+        let entry = self.entries.get(&producer_id).filter(|entry| !entry.is_doubted)?;
+        entry.current_txn_first_offset.map(|_| entry.producer_epoch)
+    }
+
+    /// Has doubts about a transaction, if it is open still.
+    pub(crate) fn doubt(&mut self, producer_id: ProducerId, first_offset: Offset) -> bool {
+        let entry = self.entries.get_mut(&producer_id.get());
+        let entry = entry.filter(|entry| entry.current_txn_first_offset == Some(first_offset.get()));
+        entry.is_some_and(|entry| {
+            entry.is_doubted = true;
+            true
+        })
     }
 
     /// Whether earlier batches of a client's producer are missing before this one, and the last sequence number that is
@@ -340,18 +524,36 @@ impl ProducerState {
         has_gap.then_some(Gap::After(last_sequence))
     }
 
-    /// Puts a producer's new state in place.
-    pub(crate) fn apply(&mut self, producer_id: ProducerId, entry: ProducerEntry) -> Undo {
-        let previous = self.entries.insert(producer_id.get(), entry);
-        Undo { producer_id: producer_id.get(), previous }
+    /// Puts a producer's new state in place, as a batch at `base_offset` makes it.
+    pub(crate) fn apply(
+        &mut self,
+        producer_id: ProducerId,
+        entry: ProducerEntry,
+        base_offset: i64,
+        marker: Option<EndTxnMarker>,
+    ) -> Applied {
+        let previous = self.replace(producer_id.get(), Some(entry));
+        let first_offset = previous.and_then(|previous| previous.current_txn_first_offset);
+        let ended = first_offset.zip(marker).map(|(first_offset, marker)| {
+            let is_aborted = marker.control_type == ControlType::Abort;
+            let aborted = is_aborted.then(|| AbortedTransaction {
+                producer_id,
+                first_offset: Offset(first_offset),
+                marker_offset: Offset(base_offset),
+                last_stable_offset: Offset(self.first_open_offset().unwrap_or(base_offset.saturating_add(1))),
+            });
+            self.ended.insert(first_offset, base_offset);
+            EndedTransaction { first_offset, marker_offset: base_offset, aborted }
+        });
+        Applied { undo: Undo { producer_id: producer_id.get(), previous }, ended }
     }
 
     /// Takes back [`apply`](Self::apply); several are taken back last first.
     pub(crate) fn undo(&mut self, undo: Undo) {
-        match undo.previous {
-            Some(entry) => self.entries.insert(undo.producer_id, entry),
-            None => self.entries.remove(&undo.producer_id),
-        };
+        self.replace(undo.producer_id, undo.previous);
+        if let Some(open_again) = undo.previous.and_then(|entry| entry.current_txn_first_offset) {
+            self.ended.remove(open_again);
+        }
     }
 
     /// Adds what an earlier state knows of batches below `end_offset`, up to which the log is what it was then. A snapshot
@@ -365,21 +567,21 @@ impl ProducerState {
     }
 
     /// Takes over a batch that is in the log already, from the leader or in recovery: nothing is refused.
-    pub(crate) fn replay(&mut self, header: &BatchHeader, marker_epoch: Option<i32>) -> Option<Undo> {
+    pub(crate) fn replay(&mut self, header: &BatchHeader, marker: Option<EndTxnMarker>) -> Option<Applied> {
         let producer_id = header.producer_id.get();
         if producer_id < 0 {
             return None;
         }
-        let previous = self.entries.get(&producer_id).copied();
-        let mut entry = previous.unwrap_or(ProducerEntry::UNKNOWN);
-        match marker_epoch {
-            Some(coordinator_epoch) => entry.end_transaction(header, coordinator_epoch),
+        let mut entry = self.entries.get(&producer_id).copied().unwrap_or(ProducerEntry::UNKNOWN);
+        match marker {
+            Some(marker) => {
+                entry.end_transaction(header, header.base_offset.get(), marker.coordinator_epoch, 0);
+            }
             // A control batch without a marker is what compaction leaves of one.
             None if header.attributes.is_control() => return None,
             None => entry.add_batch(header, header.base_offset.get()),
         }
-        self.entries.insert(producer_id, entry);
-        Some(Undo { producer_id, previous })
+        Some(self.apply(header.producer_id, entry, header.base_offset.get(), marker))
     }
 
     /// Forgets the producers that were silent for `expiration_ms` and have no transaction open.
@@ -400,17 +602,13 @@ impl ProducerState {
     }
 
     pub(crate) fn summaries(&self) -> Vec<ProducerSummary> {
-        self.entries
-            .iter()
-            .map(|(&producer_id, entry)| ProducerSummary {
-                producer_id: ProducerId(producer_id),
-                producer_epoch: ProducerEpoch(entry.producer_epoch),
-                last_sequence: entry.last_sequence(),
-                last_timestamp: TimestampMs(entry.last_timestamp),
-                coordinator_epoch: entry.coordinator_epoch,
-                current_txn_start_offset: entry.current_txn_first_offset.map(Offset),
-            })
-            .collect()
+        self.entries.iter().map(|(&producer_id, entry)| entry.summary(producer_id)).collect()
+    }
+
+    /// Those that have a transaction open.
+    pub(crate) fn open_summaries(&self) -> Vec<ProducerSummary> {
+        let entries = self.open.producers().filter_map(|id| Some((id, self.entries.get(&id)?)));
+        entries.map(|(producer_id, entry)| entry.summary(producer_id)).collect()
     }
 
     /// Kafka's snapshot file, version 1: the version, a CRC-32C over what follows it, the producers with the last
@@ -432,6 +630,7 @@ impl ProducerState {
         }
         body.extend_from_slice(SNAPSHOT_REST);
         self.encode(&mut body);
+        self.ended.encode(&mut body);
         let mut file = Vec::with_capacity(6 + body.len());
         put_i16(&mut file, SNAPSHOT_VERSION);
         put_u32(&mut file, crc32c::crc32c(&body));
@@ -467,12 +666,18 @@ impl ProducerState {
             entries.insert(producer_id, entry);
         }
         match reader.rest().strip_prefix(SNAPSHOT_REST) {
-            Some(rest) => Self::decode(&mut ByteReader::new(rest), Encoding::Whole),
-            None => Some(Self { entries }),
+            Some(rest) => {
+                let mut reader = ByteReader::new(rest);
+                let mut state = Self::decode(&mut reader, Encoding::Whole)?;
+                // Earlier versions knew of none.
+                state.ended = EndedTransactions::decode(&mut reader).unwrap_or_default();
+                Some(state)
+            }
+            None => Some(Self::of(entries)),
         }
     }
 
-    /// All that is known: unlike Kafka's part of a snapshot, all five batches, and what is known of those before them.
+    /// All that is known of producers: unlike Kafka's part of a snapshot, all five batches, and what is known of those before them.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         put_u32(out, u32::try_from(self.entries.len()).unwrap_or(u32::MAX));
         for (&producer_id, entry) in &self.entries {
@@ -521,7 +726,7 @@ impl ProducerState {
             entry.known_from = known_from.unwrap_or(entry.known_from);
             entries.insert(producer_id, entry);
         }
-        Some(Self { entries })
+        Some(Self::of(entries))
     }
 }
 
@@ -549,12 +754,17 @@ fn is_ahead(sequence: i32, of: i32) -> bool {
 const SEQUENCES_AHEAD_MAX: i64 = 1 << 30;
 
 /// Whether a client's data batch follows what its producer appended last.
-fn check_follows(current: &ProducerEntry, header: &BatchHeader) -> Result<(), AppendError> {
+fn check_follows(
+    current: &ProducerEntry,
+    header: &BatchHeader,
+    origin: AppendOrigin,
+) -> Result<(), AppendError> {
     let sequence = header.base_sequence;
     let last_sequence = current.last_sequence();
     let follows = if current.producer_epoch == -1 {
-        // Nothing is known: the producer's records may have been deleted. Any sequence is taken.
-        true
+        // Nothing is known: the producer's records may have been deleted. Any sequence is taken, but of those who begin anew with
+        // each transaction.
+        sequence == 0 || !matches!(origin, AppendOrigin::Admitted(Admission { begins_at_zero: true, .. }))
     } else if header.producer_epoch.get() != current.producer_epoch {
         sequence == 0
     } else {
@@ -596,20 +806,66 @@ mod tests {
         state.replay(&numbers(0, max - 50), None);
         for first in [max - 49, max - 39, max - 29, max - 19, max - 9] {
             let next = numbers(first, first + 9);
-            assert!(matches!(state.prepare(&next, 0, None, true), Ok(Prepared::Update(_))), "{first}");
+            assert!(
+                matches!(
+                    state.prepare(&next, 0, None, AppendOrigin::Client, LeaderEpoch(0)),
+                    Ok(Prepared::Update(_))
+                ),
+                "{first}"
+            );
             state.replay(&next, None);
         }
         assert!(matches!(
-            state.prepare(&numbers(5, 6), 0, None, true),
+            state.prepare(&numbers(5, 6), 0, None, AppendOrigin::Client, LeaderEpoch(0)),
             Err(AppendError::OutOfOrderSequence { .. })
         ));
         for lap in 0..8 {
             let next = numbers(lap * 10, lap * 10 + 9);
-            assert!(matches!(state.prepare(&next, 0, None, true), Ok(Prepared::Update(_))), "{lap}");
+            assert!(
+                matches!(
+                    state.prepare(&next, 0, None, AppendOrigin::Client, LeaderEpoch(0)),
+                    Ok(Prepared::Update(_))
+                ),
+                "{lap}"
+            );
             state.replay(&next, None);
         }
-        let old = state.prepare(&numbers(0, 9), 0, None, true);
+        let old = state.prepare(&numbers(0, 9), 0, None, AppendOrigin::Client, LeaderEpoch(0));
         assert!(matches!(old, Ok(Prepared::OldDuplicate { .. })), "{old:?}");
+    }
+
+    #[test]
+    fn the_next_transaction_may_have_the_numbers_of_one_that_was_aborted() {
+        let batch = |offset: i64, timestamp: i64| {
+            let options = BatchOptions {
+                producer_id: ProducerId(1),
+                producer_epoch: ProducerEpoch(0),
+                base_sequence: 5,
+                is_transactional: true,
+                ..BatchOptions::default()
+            };
+            let mut builder = BatchBuilder::new(options);
+            builder.append(TimestampMs(timestamp), None, Some(b"v"), &[]).expect("there is room");
+            let batch = builder.finish().expect("there is a record");
+            let header = BatchHeader::parse(&batch).expect("it was just built");
+            BatchHeader { base_offset: Offset(offset), ..header }
+        };
+        let mut state = ProducerState::default();
+        state.replay(&batch(0, 100), None);
+        let prepare = |state: &ProducerState, header: &BatchHeader| {
+            let admission = state.admission(ProducerId(1), LeaderEpoch(0));
+            let offset = header.base_offset.get();
+            state.prepare(header, offset, None, AppendOrigin::Admitted(admission), LeaderEpoch(0))
+        };
+        let is_duplicate = |outcome| matches!(outcome, Ok(Prepared::Duplicate(_)));
+        assert!(is_duplicate(prepare(&state, &batch(1, 200))), "within its transaction");
+        let marker = EndTxnMarker { control_type: ControlType::Abort, coordinator_epoch: 0 };
+        state.replay(&batch(1, 150), Some(marker));
+        assert!(is_duplicate(prepare(&state, &batch(2, 100))), "the same one, late");
+        let next = batch(2, 200);
+        assert!(matches!(prepare(&state, &next), Ok(Prepared::Update(_))), "{:?}", prepare(&state, &next));
+        state.replay(&next, None);
+        assert!(is_duplicate(prepare(&state, &batch(3, 200))), "and that one is known now");
     }
 
     /// Checkpoints of earlier versions have four bytes less for each producer.
@@ -626,7 +882,8 @@ mod tests {
         assert_eq!(decode(&bytes, Encoding::Whole), state);
         bytes.drain(34..38);
         let decoded = decode(&bytes, Encoding::BatchesOnly);
-        let outcome = |first| decoded.prepare(&numbers(first, first), 0, None, true);
+        let outcome =
+            |first| decoded.prepare(&numbers(first, first), 0, None, AppendOrigin::Client, LeaderEpoch(0));
         assert!(matches!(outcome(2), Ok(Prepared::Duplicate(_))), "{:?}", outcome(2));
         assert!(matches!(outcome(1), Err(AppendError::OutOfOrderSequence { .. })), "{:?}", outcome(1));
         assert!(matches!(outcome(7), Ok(Prepared::Update(_))), "{:?}", outcome(7));
@@ -651,7 +908,8 @@ mod tests {
         cut.replay(&at(max - 19, max - 10, 10), None);
         cut.replay(&at(max - 9, max, 20), None);
         cut.remember(&state, 30);
-        let never_came = cut.prepare(&at(max - 39, max - 30, 30), 30, None, true);
+        let never_came =
+            cut.prepare(&at(max - 39, max - 30, 30), 30, None, AppendOrigin::Client, LeaderEpoch(0));
         assert!(matches!(never_came, Err(AppendError::OutOfOrderSequence { .. })), "{never_came:?}");
     }
 }

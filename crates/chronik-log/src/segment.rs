@@ -2,6 +2,7 @@
 
 use crate::config::LogConfig;
 use crate::index::{Found, Index, OffsetEntry, TimeEntry};
+use crate::txn_index::AbortedTransaction;
 
 /// The largest segment that positions of 31 bits can index, as in Kafka.
 pub(crate) const SEGMENT_BYTES_MAX: u64 = i32::MAX as u64;
@@ -29,6 +30,8 @@ pub(crate) struct Segment {
     pub(crate) bytes_since_index: u64,
     pub(crate) offset_index: Index<OffsetEntry>,
     pub(crate) time_index: Index<TimeEntry>,
+    /// The aborted transactions whose markers it holds.
+    pub(crate) txn_index: Index<AbortedTransaction>,
 }
 
 /// A batch as the segment must know it.
@@ -54,6 +57,7 @@ impl Segment {
             bytes_since_index: 0,
             offset_index: Index::default(),
             time_index: Index::default(),
+            txn_index: Index::default(),
         }
     }
 
@@ -136,6 +140,13 @@ impl Segment {
         {
             self.time_index.push(TimeEntry { timestamp: self.max_timestamp, relative_offset });
         }
+    }
+
+    /// Whether an index has entries that are not in its file.
+    pub(crate) fn has_unwritten_entries(&self) -> bool {
+        !self.offset_index.unwritten().is_empty()
+            || !self.time_index.unwritten().is_empty()
+            || !self.txn_index.unwritten().is_empty()
     }
 
     pub(crate) fn relative(&self, offset: i64) -> Option<u32> {

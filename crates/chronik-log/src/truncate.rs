@@ -15,6 +15,7 @@ use crate::producer_state::ProducerState;
 use crate::recovery::rebuild_producers;
 use crate::scan::{BatchWalker, ScanError};
 use crate::segment::Segment;
+use crate::txn_index::AbortedTransaction;
 use crate::{LogError, names};
 
 /// How often the place of a cut is looked for again until it is found where it was the last time.
@@ -96,7 +97,7 @@ impl Log {
             *slot = last;
         }
         self.end_at(&mut writer, end_offset)?;
-        self.publish_first_unstable_offset(&producers);
+        self.renew_transactions(&producers);
         writer.producers = producers;
         self.close_hole(offset.get())?;
         self.dir.mark_changed();
@@ -138,7 +139,7 @@ impl Log {
         }
         writer.unsynced.clear();
         writer.producers.clear();
-        self.publish_first_unstable_offset(&writer.producers);
+        self.renew_transactions(&writer.producers);
         let mut epochs = self.view.lock().epochs.clone();
         epochs.clear();
         self.store_or_owe_epochs(writer, epochs)
@@ -274,6 +275,13 @@ impl Log {
         segment
             .time_index
             .truncate(index.as_deref(), |entry: &TimeEntry| entry.relative_offset < relative_end)
+            .map_err(|source| self.dir.cut_failed("cut", &path, source))?;
+        let path = self.file_path(segment.base_offset, names::TXN_INDEX);
+        let index = self.open_index(&path, segment.txn_index.on_disk_count())?;
+        let end_offset = segment.base_offset.saturating_add(i64::from(relative_end));
+        segment
+            .txn_index
+            .truncate(index.as_deref(), |entry: &AbortedTransaction| entry.marker_offset.get() < end_offset)
             .map_err(|source| self.dir.cut_failed("cut", &path, source))
     }
 

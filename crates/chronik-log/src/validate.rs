@@ -49,8 +49,11 @@ pub(crate) fn validate(
 ) -> Result<ValidatedBatch, AppendError> {
     let PendingBatch { batch, origin } = pending;
     match origin {
-        AppendOrigin::Client => validate_client(batch, config, now),
-        AppendOrigin::Coordinator => {
+        AppendOrigin::Client | AppendOrigin::Admitted(_) => validate_client(batch, origin, config, now),
+        AppendOrigin::Coordinator
+        | AppendOrigin::InTransaction(_)
+        | AppendOrigin::EndOfTransaction(_)
+        | AppendOrigin::EndOfDoubted => {
             let header = check_own_batch(&batch).map_err(AppendError::Batch)?;
             let facts = RecordsFacts { max_timestamp: header.max_timestamp, ..RecordsFacts::default() };
             Ok(stamped(batch, header, &facts, origin, log_append_time(config, now)))
@@ -58,13 +61,17 @@ pub(crate) fn validate(
     }
 }
 
-fn validate_client(batch: BytesMut, config: &LogConfig, now: Now) -> Result<ValidatedBatch, AppendError> {
+fn validate_client(
+    batch: BytesMut,
+    origin: AppendOrigin,
+    config: &LogConfig,
+    now: Now,
+) -> Result<ValidatedBatch, AppendError> {
     // What a version of Produce may carry is the broker's to check; the log knows no versions.
     let limits = ClientBatchLimits { batch_bytes_max: config.max_message_bytes, produce_version: i16::MAX };
     let header = check_client_batch(&batch, limits).map_err(AppendError::Batch)?;
     let rules = rules(config, now);
     let log_append_time = log_append_time(config, now);
-    let origin = AppendOrigin::Client;
     let source = header.attributes.compression().unwrap_or(Compression::None);
     let target = config.compression_type.unwrap_or(source);
     if source == target {

@@ -136,6 +136,10 @@ fn message_impl(out: &mut String, message: &Message) {
         2,
         "fn write_fields(&self, w: &mut Writer, v: i16) -> Result<(), EncodeError> { self.write(w, v) }",
     );
+    let fields = message.structs.first().map_or(&[][..], |root| &root.fields);
+    if fields.iter().any(|field| field.name == "ThrottleTimeMs") {
+        line(out, 2, "fn set_throttle_time_ms(&mut self, ms: i32) { self.throttle_time_ms = ms; }");
+    }
     line(out, 1, "}");
 }
 

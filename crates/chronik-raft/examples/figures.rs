@@ -11,13 +11,11 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
 use chronik_disk::RealDisk;
-use chronik_raft::metadata::{
-    AssignPartition, Command, CommandBatch, CreateTopic, Endpoint, MetadataImage, RegisterBroker,
-    SetPartitionLeader, UpdateIsr,
+use chronik_metadata::{
+    AssignPartition, Command, CommandBatch, CreateTopic, Endpoint, MetadataImage, MetadataLog,
+    RegisterBroker, SetPartitionLeader, UpdateIsr,
 };
-use chronik_raft::{
-    Dropped, MetadataLog, NoPeers, PeerMessage, RaftConfig, RaftDriver, RaftHandle, Transport,
-};
+use chronik_raft::{Dropped, NoPeers, PeerMessage, RaftConfig, RaftDriver, RaftHandle, Transport};
 use chronik_types::{LogIndex, MonotonicMs, NodeId, PartitionEpoch, PartitionIndex, Term, TopicId};
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];

@@ -5,20 +5,22 @@
 
 use std::collections::VecDeque;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use chronik_disk::Disk;
-use chronik_types::{MonotonicMs, NodeId, Term};
+use chronik_metadata::{
+    BarrierDone, CommandBatch, Delta, LivenessListener, MetadataImage, MetadataListener, MetadataLog,
+    ProposalDone, ProposeError, QuorumChange, QuorumChangeDone, QuorumState,
+};
+use chronik_types::{DiskId, MonotonicMs, NodeId, Term};
 use parking_lot::{Condvar, Mutex};
 
-use crate::log::{BarrierDone, MetadataListener, MetadataLog, ProposalDone, ProposeError, QuorumState};
-use crate::metadata::{CommandBatch, Delta, MetadataImage};
 use crate::metrics::RaftMetrics;
-use crate::node::{LivenessListener, Observer, RaftConfig, RaftError, RaftNode, StepError};
+use crate::node::{Observer, RaftConfig, RaftError, RaftNode, StepError};
 use crate::transport::Transport;
 
 /// How long a tick is: with ten of them without a leader an election starts.
@@ -54,6 +56,7 @@ enum Event {
     TransferLeadership { to: NodeId },
     PeerGone { peer: NodeId },
     BrokerIncarnation { incarnation: u128 },
+    ChangeQuorum { term: Term, change: QuorumChange, done: QuorumChangeDone },
 }
 
 impl Event {
@@ -63,6 +66,7 @@ impl Event {
         match self {
             Self::Propose { done, .. } => done(Err(error)),
             Self::Barrier { done } => done(Err(error)),
+            Self::ChangeQuorum { done, .. } => done(Err(error)),
             Self::Message { .. }
             | Self::PeerUnreachable { .. }
             | Self::SnapshotFinished { .. }
@@ -77,6 +81,7 @@ impl Event {
 /// What the driver and its handles share.
 struct Shared {
     node_id: NodeId,
+    disk_id: OnceLock<DiskId>,
     image: ArcSwap<MetadataImage>,
     quorum: ArcSwap<QuorumState>,
     /// Held while an image is published, so that a new listener misses nothing.
@@ -138,6 +143,7 @@ impl RaftDriver {
     ) -> Result<Self, RaftError> {
         let shared = Arc::new(Shared {
             node_id: config.node_id,
+            disk_id: OnceLock::new(),
             image: ArcSwap::from_pointee(MetadataImage::default()),
             quorum: ArcSwap::from_pointee(QuorumState::default()),
             listener: Mutex::new(None),
@@ -154,6 +160,7 @@ impl RaftDriver {
         shared.image.store(Arc::clone(node.image()));
         shared.quorum.store(Arc::new(node.quorum()));
         *shared.cluster_id.lock() = node.cluster_id().cloned();
+        shared.disk_id.get_or_init(|| node.disk_id());
         Ok(Self { node, shared, last_tick: None, stopped: None })
     }
 
@@ -216,6 +223,7 @@ impl RaftDriver {
                 Event::TransferLeadership { to } => self.node.transfer_leadership(to),
                 Event::PeerGone { peer } => self.node.peer_gone(peer),
                 Event::BrokerIncarnation { incarnation } => self.node.set_broker_incarnation(incarnation),
+                Event::ChangeQuorum { term, change, done } => self.node.change_quorum(term, change, done),
             }
         }
         self.node.advance(now)?;
@@ -395,25 +403,39 @@ impl RaftHandle {
         self.shared.cluster_id.lock().clone()
     }
 
+    /// The id of this node's directory, which a node with another disk does not have; [`DiskId::UNKNOWN`] on a node that is alone.
+    pub fn disk_id(&self) -> DiskId {
+        self.shared.disk_id.get().copied().unwrap_or_default()
+    }
+
     /// What the node has counted.
     pub fn metrics(&self) -> RaftMetrics {
         *self.shared.metrics.lock()
     }
 
     fn put(&self, event: Event) {
-        {
-            let mut inbox = self.shared.inbox.lock();
-            if inbox.stopped.is_some() {
-                return;
-            }
-            if inbox.news_count == NEWS_WAITING_MAX {
-                tracing::warn!("the metadata log's thread does not keep up, and misses news of its peers");
-                return;
-            }
-            inbox.news_count += 1;
-            inbox.events.push_back(event);
+        if self.try_put(event).is_err() {
+            tracing::warn!("the metadata log's thread does not keep up, and misses news of its peers");
         }
-        self.shared.arrived.notify_one();
+    }
+
+    /// Gives an event back for which there is no room. One for a log that has stopped is refused.
+    fn try_put(&self, event: Event) -> Result<(), Event> {
+        let stopped = {
+            let mut inbox = self.shared.inbox.lock();
+            if inbox.stopped.is_none() {
+                if inbox.news_count == NEWS_WAITING_MAX {
+                    return Err(event);
+                }
+                inbox.news_count += 1;
+                inbox.events.push_back(event);
+                self.shared.arrived.notify_one();
+                return Ok(());
+            }
+            inbox.stopped.clone()
+        };
+        event.refuse(&stopped.unwrap_or_default());
+        Ok(())
     }
 
     fn put_proposal(&self, batch: CommandBatch, only_term: Option<Term>, done: ProposalDone) {
@@ -493,6 +515,14 @@ impl MetadataLog for RaftHandle {
 
     fn quorum(&self) -> QuorumState {
         QuorumState::clone(&self.shared.quorum.load())
+    }
+
+    fn change_quorum(&self, term: Term, change: QuorumChange, done: QuorumChangeDone) {
+        if let Err(Event::ChangeQuorum { done, .. }) =
+            self.try_put(Event::ChangeQuorum { term, change, done })
+        {
+            done(Err(ProposeError::Busy));
+        }
     }
 }
 

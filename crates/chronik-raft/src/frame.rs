@@ -17,6 +17,7 @@ const KIND_BARRIER_REPLY: u8 = 67;
 const KIND_HEARTBEAT: u8 = 68;
 const KIND_LOST: u8 = 69;
 const KIND_TAKEN_BACK: u8 = 70;
+const KIND_KNOWN_FORMAT: u8 = 71;
 
 /// The most that is kept of the words in which a leader refuses a proposal.
 const REASON_BYTES_MAX: usize = 1024;
@@ -48,6 +49,8 @@ pub(crate) enum Body {
     Lost { incarnation: u64, last_index: u64 },
     /// The answer to that: what is committed, all of which the node must have before it votes.
     TakenBack { incarnation: u64, committed: u64 },
+    /// The newest format of the metadata that the build of this broker knows. Builds of format 1 know no such frame, and drop it.
+    KnownFormat { broker_epoch: i64, format_version: u32 },
 }
 
 /// What became of a forwarded proposal.
@@ -116,6 +119,11 @@ impl Frame {
                 out.put_u64(*incarnation);
                 out.put_u64(*index);
             }
+            Body::KnownFormat { broker_epoch, format_version } => {
+                self.put_head(&mut out, KIND_KNOWN_FORMAT);
+                out.put_i64(*broker_epoch);
+                out.put_u32(*format_version);
+            }
         }
         out.freeze()
     }
@@ -128,7 +136,7 @@ impl Frame {
     }
 
     pub(crate) fn decode(bytes: Bytes) -> Result<Self, WireError> {
-        if bytes.get(1).is_none_or(|kind| *kind < KIND_FORWARD || KIND_TAKEN_BACK < *kind) {
+        if bytes.get(1).is_none_or(|kind| *kind < KIND_FORWARD || KIND_KNOWN_FORMAT < *kind) {
             return wire::decode_message(bytes).map(Self::raft);
         }
         let mut reader = wire::open_message(bytes)?;
@@ -147,6 +155,9 @@ impl Frame {
             }
             KIND_LOST => Body::Lost { incarnation: reader.u64()?, last_index: reader.u64()? },
             KIND_TAKEN_BACK => Body::TakenBack { incarnation: reader.u64()?, committed: reader.u64()? },
+            KIND_KNOWN_FORMAT => {
+                Body::KnownFormat { broker_epoch: reader.u64()?.cast_signed(), format_version: reader.u32()? }
+            }
             _ => Body::Heartbeat {
                 broker_epoch: reader.u64()?.cast_signed(),
                 incarnation: reader.u128()?,
@@ -195,6 +206,7 @@ mod tests {
         bodies.push(Body::Heartbeat { broker_epoch: -1, incarnation: u128::MAX - 1, applied_index: 9 });
         bodies.push(Body::Lost { incarnation: 5, last_index: 1 });
         bodies.push(Body::TakenBack { incarnation: 5, committed: 800 });
+        bodies.push(Body::KnownFormat { broker_epoch: 70, format_version: 2 });
         let mut found: Vec<Frame> = bodies.into_iter().map(|body| Frame { to: 1, from: 2, body }).collect();
         let mut message = Message { to: 1, from: 2, term: 4, ..Message::default() };
         message.set_msg_type(MessageType::MsgHeartbeat);

@@ -52,6 +52,8 @@ pub enum MessageKind {
     Lost,
     /// The answer to that.
     TakenBack,
+    /// The format that a broker's build knows.
+    KnownFormat,
 }
 
 /// A message between nodes, without what it carries.
@@ -84,6 +86,7 @@ pub fn summarize_message(bytes: Bytes) -> Result<MessageSummary, WireError> {
         Body::Heartbeat { .. } => MessageKind::BrokerHeartbeat,
         Body::Lost { .. } => MessageKind::Lost,
         Body::TakenBack { .. } => MessageKind::TakenBack,
+        Body::KnownFormat { .. } => MessageKind::KnownFormat,
         Body::Raft(message) => return summarize_raft(message),
     };
     Ok(MessageSummary {
@@ -146,6 +149,10 @@ pub struct LogSummary {
     pub last_index: LogIndex,
     /// That entry's term.
     pub last_term: Term,
+    /// The cluster that it belongs to, once it is known.
+    pub cluster_id: Option<Arc<str>>,
+    /// The last recovery from a lost majority that it has gone through; 0 where there was none.
+    pub recovery: u64,
 }
 
 /// Reads the log of a node that is not running. A torn tail is cut off, as the node itself would do.
@@ -158,5 +165,19 @@ pub fn summarize_log(disk: Arc<dyn Disk>, dir: &Path, node: NodeId) -> Result<Lo
         voted_for: node_id(hard_state.vote),
         last_index: LogIndex(last_index),
         last_term: Term(store.term(last_index).unwrap_or_default()),
+        cluster_id: store.cluster_id().cloned(),
+        recovery: store.recovery(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn arbitrary_bytes_are_no_reason_to_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
+            drop(super::summarize_message(bytes.into()));
+        }
+    }
 }

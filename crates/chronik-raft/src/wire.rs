@@ -295,16 +295,29 @@ impl Reader {
     }
 
     pub(crate) fn conf_state(&mut self) -> Result<ConfState, WireError> {
-        let state = ConfState {
+        let state = self.any_conf_state()?;
+        check_membership(&state)?;
+        Ok(state)
+    }
+
+    /// One of the disk, where a node that has yet to join has none.
+    pub(crate) fn stored_conf_state(&mut self) -> Result<ConfState, WireError> {
+        let state = self.any_conf_state()?;
+        if state != ConfState::default() {
+            check_membership(&state)?;
+        }
+        Ok(state)
+    }
+
+    fn any_conf_state(&mut self) -> Result<ConfState, WireError> {
+        Ok(ConfState {
             voters: self.ids()?,
             learners: self.ids()?,
             voters_outgoing: self.ids()?,
             learners_next: self.ids()?,
             auto_leave: self.bool()?,
             ..ConfState::default()
-        };
-        check_membership(&state)?;
-        Ok(state)
+        })
     }
 
     pub(crate) fn ids(&mut self) -> Result<Vec<u64>, WireError> {

@@ -19,6 +19,8 @@ pub struct LeaderTerm {
     pub isr: Vec<NodeId>,
     /// The eligible leader replicas (KIP-966).
     pub elr: Vec<NodeId>,
+    /// Those that are being given the partition and have not caught up yet. Nothing waits for them, and no minimum counts them.
+    pub copying: Vec<NodeId>,
     /// Whether this node, or a leader before it, was elected although it may lack records, and none has told yet that it
     /// has made do with what it has (KIP-704).
     pub is_recovering: bool,
@@ -129,6 +131,19 @@ struct Progress {
 }
 
 impl Progress {
+    /// What is known of a replica that has said nothing yet.
+    fn of(now: MonotonicMs, is_in_sync: bool) -> Self {
+        Self {
+            log_end_offset: None,
+            log_start_offset: None,
+            broker_epoch: None,
+            live_epoch: None,
+            caught_up_at: is_in_sync.then_some(now),
+            fetched_at: now,
+            leader_end_then: Offset(i64::MAX),
+        }
+    }
+
     /// Whether the registration under which it fetches is the one that is in service. A replica that was fenced, is
     /// about to stop, or fetches for an earlier life of its broker must not enter the ISR (KIP-841, KIP-903).
     fn is_eligible(&self) -> bool {
@@ -145,6 +160,7 @@ impl Progress {
 /// One partition that this node leads, in one leader epoch.
 #[derive(Clone, Debug)]
 pub struct Leader {
+    node: NodeId,
     epoch: LeaderEpoch,
     partition_epoch: PartitionEpoch,
     /// The log's end when this epoch began. Replicas below it have not seen what earlier leaders committed.
@@ -153,6 +169,7 @@ pub struct Leader {
     replicas: Vec<NodeId>,
     isr: Vec<NodeId>,
     elr: Vec<NodeId>,
+    copying: Vec<NodeId>,
     is_recovering: bool,
     pending: Option<IsrProposal>,
     followers: BTreeMap<NodeId, Progress>,
@@ -173,29 +190,22 @@ impl Leader {
         high_watermark: Offset,
         settings: LeaderSettings,
     ) -> Self {
-        let followers = term
-            .replicas
-            .iter()
-            .filter(|replica| **replica != node)
+        let others = term.replicas.iter().filter(|replica| **replica != node);
+        let followers = others
             .map(|replica| {
-                let progress = Progress {
-                    log_end_offset: None,
-                    log_start_offset: None,
-                    broker_epoch: None,
-                    live_epoch: membership.live_epoch(*replica),
-                    caught_up_at: term.isr.contains(replica).then_some(now),
-                    fetched_at: now,
-                    leader_end_then: Offset(i64::MAX),
-                };
+                let mut progress = Progress::of(now, term.isr.contains(replica));
+                progress.live_epoch = membership.live_epoch(*replica);
                 (*replica, progress)
             })
             .collect();
         Self {
+            node,
             epoch: term.leader_epoch,
             partition_epoch: term.partition_epoch,
             epoch_start_offset: log_end_offset,
             isr: in_order(&term.replicas, &term.isr),
             elr: in_order(&term.replicas, &term.elr),
+            copying: term.copying.clone(),
             is_recovering: term.is_recovering,
             replicas: term.replicas.clone(),
             pending: None,
@@ -228,9 +238,9 @@ impl Leader {
     }
 
     /// How many replicas must be in sync for anything to be committed. A partition with fewer replicas than the
-    /// topic asks for needs all of them.
+    /// topic asks for needs all of them that are not being copied.
     pub fn min_insync(&self) -> usize {
-        self.settings.min_insync.min(self.followers.len().saturating_add(1)).max(1)
+        self.settings.min_insync.min(self.replicas.len().saturating_sub(self.copying.len())).max(1)
     }
 
     /// Whether enough replicas are in sync for `acks=all`.
@@ -241,6 +251,21 @@ impl Leader {
     /// Whether any other node holds a replica.
     pub fn is_replicated(&self) -> bool {
         !self.followers.is_empty()
+    }
+
+    /// Whether a node is being given the partition and has not caught up yet.
+    pub fn is_copied_to(&self, node: NodeId) -> bool {
+        self.copying.contains(&node)
+    }
+
+    /// How many records those lack in all to whom the partition is copied; `None` where it is copied to nobody.
+    pub fn records_to_copy(&self, log_start_offset: Offset) -> Option<u64> {
+        let missing = |node: &NodeId| {
+            let end = self.followers.get(node).and_then(|progress| progress.log_end_offset);
+            let end = end.unwrap_or(log_start_offset).max(log_start_offset);
+            u64::try_from(self.log_end_offset.get().saturating_sub(end.get())).unwrap_or(0)
+        };
+        (!self.copying.is_empty()).then(|| self.copying.iter().map(missing).fold(0, u64::saturating_add))
     }
 
     /// Whether a proposal is under way.
@@ -267,6 +292,7 @@ impl Leader {
         let furthest = self
             .followers
             .iter()
+            .filter(|(node, _)| !self.copying.contains(node))
             .map(|(node, progress)| end_of(node, progress))
             .min()
             .unwrap_or(self.log_end_offset);
@@ -274,12 +300,12 @@ impl Leader {
     }
 
     /// The smallest log start of all live replicas: what DeleteRecords has reached (KIP-107). Replicas that have
-    /// said nothing yet hold it back to 0.
+    /// said nothing yet hold it back to 0, but for those that are being copied: these begin where the leader's log does.
     pub fn low_watermark(&self, own_log_start_offset: Offset) -> Offset {
         self.followers
-            .values()
-            .filter(|progress| progress.live_epoch.is_some())
-            .map(|progress| progress.log_start_offset.unwrap_or(Offset::ZERO))
+            .iter()
+            .filter(|(node, progress)| progress.live_epoch.is_some() && !self.copying.contains(node))
+            .map(|(_, progress)| progress.log_start_offset.unwrap_or(Offset::ZERO))
             .fold(own_log_start_offset, Offset::min)
     }
 
@@ -350,6 +376,7 @@ impl Leader {
             return Effects::default();
         }
         self.partition_epoch = term.partition_epoch;
+        self.take_replicas(now, term);
         self.isr = in_order(&self.replicas, &term.isr);
         self.elr = in_order(&self.replicas, &term.elr);
         self.is_recovering = term.is_recovering;
@@ -358,6 +385,20 @@ impl Leader {
         // The controller may know of a larger minimum.
         let propose = self.settle();
         Effects { propose, ..self.advanced(now) }
+    }
+
+    /// The partition is to be held by others, or by the same in another order. Of those who are new nothing is known yet, and
+    /// what is known of the others stays.
+    fn take_replicas(&mut self, now: MonotonicMs, term: &LeaderTerm) {
+        self.copying.clone_from(&term.copying);
+        if self.replicas == term.replicas {
+            return;
+        }
+        self.replicas.clone_from(&term.replicas);
+        self.followers.retain(|node, _| term.replicas.contains(node));
+        for node in term.replicas.iter().filter(|node| **node != self.node) {
+            self.followers.entry(*node).or_insert_with(|| Progress::of(now, term.isr.contains(node)));
+        }
     }
 
     /// What was proposed was refused, and will never take effect.

@@ -19,8 +19,8 @@ const STEPS_MAX: usize = 600;
 const HEALING_ROUNDS_MAX: usize = 400;
 /// The most records that one answer carries.
 const RECORDS_PER_ANSWER_MAX: usize = 3;
-/// Seeds in an ordinary run.
-const SEEDS: u64 = 3_000;
+/// Seeds in an ordinary run; `scripts/test --long` has 3,000.
+const SEEDS: u64 = 500;
 /// Seeds in which a broken rule must show.
 const MUTATED_SEEDS_MAX: u64 = 30_000;
 
@@ -221,6 +221,7 @@ impl World {
             replicas: NODES.iter().copied().map(NodeId).collect(),
             isr,
             elr: Vec::new(),
+            copying: Vec::new(),
             is_recovering: false,
             leader_epoch: epoch,
             partition_epoch: PartitionEpoch(image.partition_epoch),
@@ -745,14 +746,15 @@ fn what_was_acknowledged_stays() {
         assert_eq!(outcome.violation, None, "seed {seed}");
         return;
     }
+    let seeds = setting("CHRONIK_SIM_SEEDS").unwrap_or(SEEDS);
     let mut acknowledged = 0;
-    for seed in 0..setting("CHRONIK_SIM_SEEDS").unwrap_or(SEEDS) {
+    for seed in 0..seeds {
         let outcome = run(seed, Mutation::None);
         assert_eq!(outcome.violation, None, "CHRONIK_SIM_SEED={seed} shows how");
-        acknowledged += outcome.acknowledged;
+        acknowledged += outcome.acknowledged as u64;
     }
     println!("{acknowledged} records acknowledged");
-    assert!(acknowledged > 10_000, "the simulation must get something done: {acknowledged}");
+    assert!(acknowledged > 3 * seeds, "the simulation must get something done: {acknowledged}");
 }
 
 #[test]

@@ -20,8 +20,8 @@ use std::sync::Arc;
 use chronik_broker::LastLife;
 use chronik_disk::{DirEntry, Disk, RealDisk};
 use chronik_log::{KAFKAS_PROPERTIES, is_chroniks_own, is_kafkas_checkpoint};
+use chronik_node::{METADATA_DIR, METADATA_LOCK};
 
-use crate::node::{METADATA_DIR, METADATA_LOCK};
 use crate::system::DataDirError;
 
 /// Where Kafka 3.3 and later keep their metadata.

@@ -8,11 +8,12 @@ use std::fmt;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
 
-use chronik_raft::MetadataLog as _;
+use chronik_metadata::MetadataLog as _;
 use chronik_types::MonotonicMs;
 use serde_json::{Value, json};
 
 use crate::metrics::NodeSources;
+use crate::signals::Stop;
 
 /// A node this many metadata entries behind what it knows to be decided is not ready. An idle node is behind by none;
 /// one that follows a busy controller by some dozens.
@@ -43,6 +44,8 @@ pub struct Health {
     /// One more than the time, so that 0 is never.
     turned_at_ms: AtomicU64,
     wake_metadata: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    /// What to do about a node that was removed from its cluster.
+    removal: OnceLock<String>,
 }
 
 impl fmt::Debug for Health {
@@ -77,6 +80,15 @@ impl Health {
     /// Says that one more of them has been recovered.
     pub fn recovered_one(&self) {
         self.recovered_count.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The cluster has removed this node, which lives on to say what to do about that.
+    pub fn removed(&self, text: String) -> Stop {
+        tracing::warn!("This node serves no more: {text}");
+        // It is removed once.
+        drop(self.removal.set(text));
+        self.enter(Step::Stopping);
+        Stop::Removed
     }
 
     /// How many partitions have been recovered, and how many there are in all.
@@ -118,7 +130,10 @@ impl Health {
             (Step::RecoveringLogs, _) => {
                 Some(("recovering", format!("{recovered} of {to_recover} partitions have been recovered")))
             }
-            (Step::Stopping, _) => Some(("stopping", "the process is about to end".to_owned())),
+            (Step::Stopping, _) => Some(match self.removal.get() {
+                Some(text) => ("removed", text.clone()),
+                None => ("stopping", "the process is about to end".to_owned()),
+            }),
             (Step::Registering | Step::Serving, None) => {
                 Some(("starting", "the broker is being put together".to_owned()))
             }
@@ -132,7 +147,7 @@ impl Health {
         if let Some(fields) = body.as_object_mut() {
             if let Some(node) = node {
                 let quorum = node.metadata.quorum();
-                fields.insert("node_id".to_owned(), json!(node.broker.node_id().get()));
+                fields.insert("node_id".to_owned(), json!(node.broker.cluster.node_id().get()));
                 fields.insert("cluster_id".to_owned(), json!(node.metadata.image().cluster_id()));
                 fields.insert(
                     "metadata".to_owned(),
@@ -176,7 +191,7 @@ fn not_in_service(node: &NodeSources) -> Option<(&'static str, String)> {
         let message = "no controller is known: no majority of the cluster's voters is reached";
         return Some(("no_controller", message.to_owned()));
     }
-    match node.broker.registration(&image) {
+    match node.broker.cluster.registration(&image) {
         None => {
             return Some(("not_registered", "the broker is not registered in its cluster yet".to_owned()));
         }

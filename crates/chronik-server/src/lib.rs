@@ -5,10 +5,10 @@
 
 pub mod clock;
 pub mod config;
+pub mod events;
 mod foreign;
 pub mod health;
 pub mod http;
-mod leaving;
 mod log_output;
 pub mod loggers;
 pub mod logging;
@@ -18,8 +18,10 @@ pub mod node;
 mod open_files;
 pub mod peers;
 pub mod process;
+mod quorum;
 mod race;
 mod replica_client;
 pub mod signals;
 pub mod system;
 pub mod threads;
+pub mod tls;

@@ -7,17 +7,19 @@
 
 use std::fmt::{self, Write as _};
 use std::io;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use chronik_types::TimestampMs;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Subscriber};
+use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::layer::{Context, SubscriberExt as _};
 use tracing_subscriber::{Layer, Registry, reload};
 
 use crate::clock::Clock;
 use crate::config::{LogFilter, LogFormat};
+use crate::events::{Keeper, RecentEvents};
 use crate::log_output::{LogOutput, write_to};
 use crate::loggers::ProcessLoggers;
 
@@ -26,6 +28,12 @@ pub const FLUSH_MS_MAX: u64 = 1_000;
 
 /// The way to standard output, once logging has begun.
 static OUTPUT: OnceLock<LogOutput> = OnceLock::new();
+
+/// What this process has told of the cluster lately.
+pub fn recent_events() -> &'static Arc<RecentEvents> {
+    static EVENTS: OnceLock<Arc<RecentEvents>> = OnceLock::new();
+    EVENTS.get_or_init(Arc::default)
+}
 
 /// Sets up logging for the whole process. Only the first call has an effect. Gives what changes the levels later.
 pub fn start(filter: &LogFilter, format: LogFormat, clock: Clock) -> io::Result<ProcessLoggers> {
@@ -90,7 +98,10 @@ fn reloadable<W: Fn(String) + Send + Sync + 'static>(
     lines: Lines<W>,
 ) -> (impl Subscriber + Send + Sync + 'static, ProcessLoggers) {
     let (filter_layer, handle) = reload::Layer::<_, Registry>::new(filter.0.clone());
-    let subscriber = tracing_subscriber::registry().with(lines.with_filter(filter_layer));
+    let events = Keeper { clock: lines.clock, events: Arc::clone(recent_events()) };
+    let subscriber = tracing_subscriber::registry()
+        .with(lines.with_filter(filter_layer))
+        .with(events.with_filter(LevelFilter::INFO));
     let reload = move |filter| {
         if let Err(error) = handle.reload(filter) {
             tracing::warn!(%error, "cannot change log levels");

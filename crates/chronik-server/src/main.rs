@@ -1,9 +1,13 @@
-//! `chronik-server`: a Kafka-compatible broker.
+//! `chronik-server`: a Kafka-compatible broker, and the tool to look after it.
 
 use std::process::ExitCode;
 
-use chronik_server::{node, process};
+use chronik_cli::Called;
+use chronik_server::{http, node, process};
 
 fn main() -> ExitCode {
-    process::run(std::env::args_os(), std::env::vars_os(), node::open)
+    match Called::from_arguments(std::env::args_os()) {
+        Called::Node(arguments) => process::run(arguments, std::env::vars_os(), node::open),
+        Called::Tool(arguments) => chronik_cli::run(arguments, std::env::vars_os(), http::serve_console),
+    }
 }

@@ -3,7 +3,7 @@
 //! What the node cannot do without is set aside first: its own files, the other nodes, health checks and metrics. Clients
 //! and logs share the rest, each within its own bound, so that neither can take the other's or what is set aside.
 //!
-//! Example: a node of three that may have 1,024 files open sets 290 aside. Of the other 734 clients may have 549, and logs
+//! Example: a node of three that may have 1,024 files open sets 292 aside. Of the other 732 clients may have 549, and logs
 //! keep 45 open to append to and as many to read, and twice that while answers are under way.
 
 use crate::http;
@@ -13,7 +13,7 @@ use crate::peers;
 /// Standard streams, listening sockets, what the runtimes need, the metadata log, locks, checkpoints and journals.
 const OWN: u64 = 64;
 /// Connections that this node opens to each other one: messages, a snapshot, requests that are passed on, and replication.
-const OPENED_PER_PEER: u64 = 9;
+const OPENED_PER_PEER: u64 = 10;
 /// Clients have this many quarters of what is left.
 const QUARTERS_FOR_CLIENTS: u64 = 3;
 /// Logs keep this part of what is left open to append to, and the same to read.

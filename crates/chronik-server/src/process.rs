@@ -2,6 +2,7 @@
 
 use std::error::Error;
 use std::ffi::OsString;
+use std::fmt;
 use std::io::{self, Write as _};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -16,17 +17,18 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
 use crate::clock::Clock;
-use crate::config::{self, Command, Config, ExternalListeners, LogFormat};
+use crate::config::{self, Command, Config, ConsoleAccess, ExternalListeners, LogFormat, SecurityMode};
 use crate::health::Step;
-use crate::http::{self, HealthCheck};
+use crate::http::{self, HealthCheck, Site};
 use crate::log_output::write_to;
 use crate::loggers::ProcessLoggers;
 use crate::metrics::Telemetry;
-use crate::net::{self, Listener, LiveLimits, Service, Socket, SocketOptions};
+use crate::net::{self, Entrance, Listener, LiveLimits, Service, Socket, SocketOptions};
 use crate::race::{Either, race};
 use crate::signals::{self, Stop};
 use crate::threads::{OnPanic, Worker};
-use crate::{foreign, logging, system};
+use crate::tls::{LiveTls, TlsError};
+use crate::{foreign, logging, quorum, system};
 
 /// How long requests that have been read may take to finish once the process is to end. Kafka clients' fetches
 /// wait for half a second by default.
@@ -85,7 +87,34 @@ pub struct ClusterContext {
 }
 
 /// Ends when a node may serve its first request, or when it is clear that it never will.
-pub type Ready = Pin<Box<dyn Future<Output = Result<(), Box<dyn Error>>>>>;
+pub type Ready = Pin<Box<dyn Future<Output = Result<(), NotReady>>>>;
+
+/// Why a node will never serve.
+#[derive(Debug)]
+pub enum NotReady {
+    /// It cannot, as it is.
+    Failed(Box<dyn Error>),
+    /// It was removed from its cluster. The text says what to do.
+    Removed(String),
+}
+
+impl fmt::Display for NotReady {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Failed(error) => error.fmt(f),
+            Self::Removed(text) => f.write_str(text),
+        }
+    }
+}
+
+impl<E: Error + 'static> From<E> for NotReady {
+    fn from(error: E) -> Self {
+        Self::Failed(error.into())
+    }
+}
+
+/// Ends when a node has been removed from its cluster, with what to do.
+pub type Removed = Pin<Box<dyn Future<Output = String>>>;
 
 /// What a node that serves does before it stops serving.
 pub type Leaving = Pin<Box<dyn Future<Output = ()>>>;
@@ -102,6 +131,8 @@ pub struct Node {
     pub service: Arc<dyn Service>,
     /// Waits for that. It is polled on a tokio runtime.
     pub ready: Ready,
+    /// Waits until it may not serve any more. It is polled on a tokio runtime.
+    pub removed: Removed,
     /// Hands over to other nodes what this one leads, while it still serves. It is polled on a tokio runtime, and only
     /// where the node has served.
     pub leaving: Leaving,
@@ -128,6 +159,7 @@ pub fn run(
             };
         }
         Ok(Command::Health(url)) => return check_health(&url),
+        Ok(Command::Quorum(config)) => return describe_quorum(&config),
         Err(error) => {
             complain(&error);
             return ExitCode::from(EXIT_USAGE);
@@ -154,6 +186,19 @@ fn check_health(url: &http::Url) -> ExitCode {
         }
         Err(error) => {
             complain(&error);
+            ExitCode::from(EXIT_FAILURE)
+        }
+    }
+}
+
+/// Prints what a node that does not run has of the metadata.
+fn describe_quorum(config: &Config) -> ExitCode {
+    let written =
+        quorum::describe(config).and_then(|text| Ok(io::stdout().lock().write_all(text.as_bytes())?));
+    match written {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            complain(error.as_ref());
             ExitCode::from(EXIT_FAILURE)
         }
     }
@@ -189,7 +234,7 @@ fn complain(error: &dyn Error) {
 }
 
 fn start_and_wait(
-    config: Config,
+    mut config: Config,
     open: impl FnOnce(Context) -> Result<Node, Box<dyn Error>>,
 ) -> Result<ExitCode, Box<dyn Error>> {
     // Dropped last.
@@ -206,6 +251,15 @@ fn start_and_wait(
     for warning in config.values.warnings() {
         tracing::warn!("{warning}");
     }
+    if config.security_mode() != SecurityMode::Off
+        && config.tls_cert.is_none()
+        && config.ssl_keystore_location.is_none()
+    {
+        tracing::warn!(
+            "Clients log in without TLS: passwords do not travel, but records can be read and changed on the way. Set CHRONIK_TLS_CERT \
+             and CHRONIK_TLS_KEY"
+        );
+    }
     let (stops, mut stopped) = mpsc::unbounded_channel();
     signals::start(stops.clone())?;
     let open_files_max = system::raise_open_files_limit();
@@ -220,7 +274,7 @@ fn start_and_wait(
     let sockets = runtime.block_on(net::bind(&config.bind.0, config.kafka_port, config.socket_options()))?;
     let addresses: Vec<SocketAddr> = sockets.iter().filter_map(|socket| socket.local_addr().ok()).collect();
     let kafka_port = addresses.first().map_or(config.kafka_port, SocketAddr::port);
-    let cluster = match config.own_peer() {
+    let cluster = match &config.place {
         None => None,
         Some(own) => {
             let options = SocketOptions { port_variable: RAFT_PORT, ..SocketOptions::default() };
@@ -246,18 +300,45 @@ fn start_and_wait(
         }
     };
     let (cluster, cluster_runtimes) = cluster.unzip();
-    let mut sockets: Vec<Socket> = sockets.into_iter().map(Socket::from).collect();
+    let listener_settings = config.listener_settings()?;
+    let mut certificates = Vec::new();
+    let proof = config.node_proof()?;
+    let mut entrances = listener_settings.into_iter().map(|settings| {
+        let tls = settings.tls.map(|tls| LiveTls::open(settings.shown, tls)).transpose()?;
+        certificates.extend(tls.clone());
+        let entrance = Entrance {
+            tls,
+            is_tls_optional: settings.is_lenient,
+            rules: settings.rules,
+            mechanisms: settings.mechanisms,
+            is_login_optional: settings.is_lenient,
+            nodes: Some((config.node_id, proof.clone())),
+        };
+        Ok::<_, TlsError>(Arc::new(entrance))
+    });
+    let mut next_entrance = || entrances.next().transpose().map(Option::unwrap_or_default);
+    let entrance = next_entrance()?;
+    let socket = |socket| Socket { name: None, entrance: Arc::clone(&entrance), socket };
+    let mut sockets: Vec<Socket> = sockets.into_iter().map(socket).collect();
     for external in config.external_listeners.iter().flat_map(ExternalListeners::as_slice) {
         let options = SocketOptions { port_variable: EXTERNAL_LISTENERS, ..config.socket_options() };
         let name: Arc<str> = external.name.as_str().into();
         let host = external.bind.as_ref().unwrap_or(&config.bind.0);
         let bound = runtime.block_on(net::bind(host, external.port, options))?;
-        sockets.extend(bound.into_iter().map(|socket| Socket { name: Some(Arc::clone(&name)), socket }));
+        let entrance = next_entrance()?;
+        let socket =
+            |socket| Socket { name: Some(Arc::clone(&name)), entrance: Arc::clone(&entrance), socket };
+        sockets.extend(bound.into_iter().map(socket));
     }
     let http = match config.http_port {
-        None => None,
+        None if config.console == Some(ConsoleAccess::Off) => None,
+        None => http::open_default(),
         Some(port) => Some(http::open(&config.http_bind.as_ref().unwrap_or(&config.bind).0, port)?),
     };
+    // Others ask the cluster where this port is.
+    if let Some(address) = http.as_ref().and_then(|http| http.addresses().into_iter().next()) {
+        config.values.choose("http.port", address.port().to_string());
+    }
     let data_dir = system::prepare_data_dir(&config.data_dir)?;
 
     let on_failure: OnFailure = Arc::new(move || {
@@ -271,17 +352,29 @@ fn start_and_wait(
         failed();
     });
     let telemetry = Telemetry::new(clock, threads);
+    if let Some(token) = config.token_for_metrics() {
+        telemetry.set_token(token);
+    }
+    for certificate in &certificates {
+        runtime.spawn(Arc::clone(certificate).follow(clock));
+    }
+    telemetry.set_certificates(certificates);
+    let mut console_url = None;
     let http_worker = match http {
         None => None,
         Some(http) => {
-            let addresses: Vec<String> = http.addresses().iter().map(ToString::to_string).collect();
-            let worker = http.serve(Arc::clone(&telemetry), Arc::clone(&on_panic))?;
-            tracing::info!("Health and metrics over HTTP on {}", addresses.join(", "));
+            let listening: Vec<String> = http.addresses().iter().map(ToString::to_string).collect();
+            let is_loopback = http.addresses().iter().all(|address| address.ip().is_loopback());
+            let site = Site::of_node(&config, is_loopback, &addresses, &telemetry)?;
+            let key = site.key.as_ref().map(|key| format!("/{}", key.query())).unwrap_or_default();
+            console_url = http.url().filter(|_| site.console.is_some()).map(|url| url + &key);
+            let worker = http.serve(site, Arc::clone(&on_panic))?;
+            tracing::info!("Health and metrics over HTTP on {}", listening.join(", "));
             Some(worker)
         }
     };
     let limits = config.limits(open_files_max);
-    let start_up = StartUp::of(&config, &addresses, data_dir);
+    let start_up = StartUp::of(&config, &addresses, console_url, data_dir);
     let node = open(Context {
         config,
         kafka_port,
@@ -305,9 +398,14 @@ fn start_and_wait(
             telemetry.set_sockets(listener.gauges());
             telemetry.health.enter(Step::Serving);
             start_up.tell();
-            (Some(listener), runtime.block_on(stopped.recv()).unwrap_or(Stop::Failed))
+            let reason = match runtime.block_on(race(stopped.recv(), node.removed)) {
+                Either::First(reason) => reason.unwrap_or(Stop::Failed),
+                Either::Second(text) => telemetry.health.removed(text),
+            };
+            (Some(listener), reason)
         }
-        Either::First(Err(error)) => {
+        Either::First(Err(NotReady::Removed(text))) => (None, telemetry.health.removed(text)),
+        Either::First(Err(NotReady::Failed(error))) => {
             complain(error.as_ref());
             (None, Stop::Failed)
         }
@@ -315,13 +413,15 @@ fn start_and_wait(
     };
     let told_to_stop = clock.monotonic();
     let code = match reason {
-        Stop::Signal(_) => 0,
+        Stop::Signal(_) | Stop::Removed => 0,
         Stop::Failed => EXIT_FAILURE,
     };
-    end_at_last(ended, code)?;
-    telemetry.health.enter(Step::Stopping);
+    if reason != Stop::Removed {
+        end_at_last(ended, code)?;
+        telemetry.health.enter(Step::Stopping);
+    }
     tracing::info!("Shutting down: {reason}");
-    if listener.is_some() {
+    if listener.is_some() && reason != Stop::Removed {
         // Told to end once more, it ends at once.
         runtime.block_on(race(node.leaving, stopped.recv()));
     }
@@ -337,6 +437,10 @@ fn start_and_wait(
     let time_left_ms = STOP_MS_MAX.saturating_sub(clock.monotonic().since_ms(told_to_stop));
     let ended = end_within(time_left_ms, node.workers, node.shut_down, clock);
     ended.map_err(|error| -> Box<dyn Error> { error })?;
+    if reason == Stop::Removed {
+        // Whoever supervises the process would start it again and again.
+        runtime.block_on(stopped.recv());
+    }
     // Up to here it says that this node is stopping.
     drop(http_worker);
     runtime.shutdown_background();
@@ -402,11 +506,13 @@ struct StartUp {
     listening: String,
     /// An address that a client on this machine can use.
     address: String,
+    /// Where the console is.
+    console_url: Option<String>,
     data_dir: PathBuf,
 }
 
 impl StartUp {
-    fn of(config: &Config, addresses: &[SocketAddr], data_dir: PathBuf) -> Self {
+    fn of(config: &Config, addresses: &[SocketAddr], console_url: Option<String>, data_dir: PathBuf) -> Self {
         let everywhere = addresses.iter().any(|address| address.ip().is_unspecified());
         let port = addresses.first().map_or(config.kafka_port, SocketAddr::port);
         let first = addresses.first().map(ToString::to_string).unwrap_or_default();
@@ -421,16 +527,26 @@ impl StartUp {
         } else {
             addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
         };
-        Self { node_id: config.node_id.0, format: config.log_format, listening, address, data_dir }
+        Self {
+            node_id: config.node_id.0,
+            format: config.log_format,
+            listening,
+            address,
+            console_url,
+            data_dir,
+        }
     }
 
     fn tell(&self) {
-        let Self { node_id, listening, address, data_dir, .. } = self;
+        let Self { node_id, listening, address, console_url, data_dir, .. } = self;
         match self.format {
             LogFormat::Text => {
+                let console =
+                    console_url.as_ref().map(|url| format!("Console  {url}\n  ")).unwrap_or_default();
                 let block = format!(
                     "\nChronik {version}, node {node_id}, is ready for Kafka clients.\n  \
                      Address  {listening}\n  \
+                     {console}\
                      Data     {data}\n  \
                      Try      kcat -b {address} -L\n           \
                      kafka-topics.sh --bootstrap-server {address} --create --topic hello\n\n",
@@ -442,6 +558,7 @@ impl StartUp {
             LogFormat::Json => tracing::info!(
                 node_id,
                 address = listening.as_str(),
+                console = console_url.as_deref(),
                 data_dir = %data_dir.display(),
                 "Ready for Kafka clients"
             ),

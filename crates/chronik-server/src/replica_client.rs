@@ -4,6 +4,8 @@
 //! as the process. A request goes out when the one before it has been answered, so that nothing queues up here. Any
 //! failure closes the connection, and the next request opens another: the broker paces them. A task that panics ends the
 //! process, as a thread does: its lane would fetch nothing any more, and nobody would be told.
+//!
+//! In a secured cluster both ends prove first that they are nodes of it (`tls::replica_door`).
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,11 +23,15 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use crate::threads::{OnPanic, panic_text};
+use crate::tls::replica_door::{self, NotOpened};
+use crate::tls::{NodeProof, Stream};
 
 /// What a task is called where it is told that it has panicked.
 const TASK_NAME: &str = "replica-fetcher";
 /// How long a connection may take to open. A leader on the same network answers within milliseconds.
 const CONNECT_MAX: Duration = Duration::from_secs(1);
+/// How long both ends may take to prove that they are nodes.
+const PROOF_MAX: Duration = Duration::from_secs(2);
 /// How long a leader may be silent beyond what it was allowed to hold a request for. A host that has gone without a word
 /// is given up after this, and a connection that has waited out a cut is replaced by one that works at once.
 const SILENCE_EXTRA: Duration = Duration::from_secs(2);
@@ -41,6 +47,7 @@ const REUSED_BYTES_MAX: usize = 1 << 20;
 const WAITING_MAX: usize = 2;
 
 struct Call {
+    to: NodeId,
     address: (String, u16),
     frame: Bytes,
     done: PeerAnswer,
@@ -53,10 +60,45 @@ struct Bounds {
     silence_max: Duration,
 }
 
+/// This node, as it proves itself to others.
+#[derive(Clone, Debug)]
+pub(crate) struct Prover {
+    pub(crate) own_id: NodeId,
+    pub(crate) proof: NodeProof,
+}
+
+impl Prover {
+    /// A connection to the Kafka port of another node.
+    async fn connect(&self, to: NodeId, address: &(String, u16)) -> io::Result<Stream> {
+        let dial = || async {
+            let socket = limited(CONNECT_MAX, TcpStream::connect((address.0.as_str(), address.1))).await?;
+            socket.set_nodelay(true)?;
+            Ok::<_, io::Error>(socket)
+        };
+        let socket = dial().await?;
+        let Some(keys) = self.proof.keys() else { return Ok(Stream::Plain(socket)) };
+        let opening = async { Ok(replica_door::open(socket, keys, self.own_id, to).await) };
+        match limited(PROOF_MAX, opening).await? {
+            Ok(stream) => Ok(stream),
+            Err(NotOpened::NotSecured(_)) if !self.proof.is_wanted_of_all() => {
+                Ok(Stream::Plain(dial().await?))
+            }
+            Err(NotOpened::NotSecured(error)) => {
+                let text = format!(
+                    "the node there does not prove that it belongs to the cluster ({error}); see CHRONIK_CLUSTER_SECRET"
+                );
+                Err(io::Error::other(text))
+            }
+            Err(NotOpened::Failed(error)) => Err(error),
+        }
+    }
+}
+
 /// The connections to all leaders.
 pub(crate) struct ReplicaClient {
     runtime: Handle,
     bounds: Bounds,
+    prover: Prover,
     connections: Mutex<BTreeMap<(NodeId, Lane), mpsc::Sender<Call>>>,
     on_panic: OnPanic,
 }
@@ -68,15 +110,16 @@ impl ReplicaClient {
         runtime: Handle,
         response_bytes_max: usize,
         held_max: Duration,
+        prover: Prover,
         on_panic: OnPanic,
     ) -> Self {
         let bounds = Bounds { response_bytes_max, silence_max: held_max.saturating_add(SILENCE_EXTRA) };
-        Self { runtime, bounds, connections: Mutex::default(), on_panic }
+        Self { runtime, bounds, prover, connections: Mutex::default(), on_panic }
     }
 
     fn connection(&self) -> mpsc::Sender<Call> {
         let (sender, calls) = mpsc::channel(WAITING_MAX);
-        let task = self.runtime.spawn(serve(calls, self.bounds));
+        let task = self.runtime.spawn(serve(calls, self.prover.clone(), self.bounds));
         let on_panic = Arc::clone(&self.on_panic);
         self.runtime.spawn(async move {
             if let Err(error) = task.await
@@ -92,7 +135,7 @@ impl ReplicaClient {
 impl PeerClient for ReplicaClient {
     fn call(&self, to: NodeId, lane: Lane, address: (String, u16), frame: Bytes, done: PeerAnswer) {
         let sender = self.connections.lock().entry((to, lane)).or_insert_with(|| self.connection()).clone();
-        if let Err(refused) = sender.try_send(Call { address, frame, done }) {
+        if let Err(refused) = sender.try_send(Call { to, address, frame, done }) {
             let (mpsc::error::TrySendError::Full(call) | mpsc::error::TrySendError::Closed(call)) = refused;
             // The broker is told on another thread, as it is of everything else.
             self.runtime.spawn(async move {
@@ -105,17 +148,25 @@ impl PeerClient for ReplicaClient {
 /// A connection and the memory for what comes from it.
 struct Connection {
     address: (String, u16),
-    stream: TcpStream,
+    stream: Stream,
     /// Empty between two answers. The memory of an answer is used again for the next one where nobody holds on to it.
     received: BytesMut,
 }
 
 /// Sends one request after the other.
-async fn serve(mut calls: mpsc::Receiver<Call>, bounds: Bounds) {
+async fn serve(mut calls: mpsc::Receiver<Call>, prover: Prover, bounds: Bounds) {
     let mut connection: Option<Connection> = None;
-    while let Some(Call { address, frame, done }) = calls.recv().await {
+    while let Some(Call { to, address, frame, done }) = calls.recv().await {
         let open = connection.take().filter(|open| open.address == address);
-        match exchange(open, &address, &frame, bounds).await {
+        let connecting = async {
+            if let Some(open) = open {
+                return Ok::<_, io::Error>(open);
+            }
+            let stream = prover.connect(to, &address).await?;
+            Ok(Connection { address: address.clone(), stream, received: BytesMut::new() })
+        };
+        let answered = async { exchange(connecting.await?, &frame, bounds).await };
+        match answered.await {
             Ok((open, answer)) => {
                 connection = Some(open);
                 done(Ok(answer));
@@ -129,18 +180,10 @@ async fn serve(mut calls: mpsc::Receiver<Call>, bounds: Bounds) {
 }
 
 async fn exchange(
-    open: Option<Connection>,
-    address: &(String, u16),
+    mut connection: Connection,
     frame: &Bytes,
     Bounds { response_bytes_max, silence_max }: Bounds,
 ) -> io::Result<(Connection, Bytes)> {
-    let mut connection = if let Some(open) = open {
-        open
-    } else {
-        let stream = limited(CONNECT_MAX, TcpStream::connect((address.0.as_str(), address.1))).await?;
-        stream.set_nodelay(true)?;
-        Connection { address: address.clone(), stream, received: BytesMut::new() }
-    };
     let Connection { stream, received, .. } = &mut connection;
     limited(silence_max, stream.write_all(frame)).await?;
     // The length comes with what follows it: most answers take one system call.
@@ -216,6 +259,10 @@ mod tests {
         }
     }
 
+    fn prover() -> Prover {
+        Prover { own_id: NodeId(1), proof: NodeProof::None }
+    }
+
     fn runtime() -> tokio::runtime::Runtime {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
         runtime.expect("a runtime")
@@ -228,7 +275,7 @@ mod tests {
         let port = listener.local_addr().expect("an address").port();
         runtime.spawn(echo(listener));
         let nobody = Arc::new(|name: &str, text: &str| panic!("{name}: {text}"));
-        let client = ReplicaClient::new(runtime.handle().clone(), 1 << 20, Duration::ZERO, nobody);
+        let client = ReplicaClient::new(runtime.handle().clone(), 1 << 20, Duration::ZERO, prover(), nobody);
         let ask = |text: &str, port: u16| {
             let (sender, answer) = channel();
             let done = Box::new(move |outcome: Result<Bytes, PeerError>| {
@@ -250,7 +297,8 @@ mod tests {
         let (sender, told) = channel();
         let on_panic =
             Arc::new(move |_: &str, text: &str| sender.send(text.to_owned()).expect("somebody waits"));
-        let client = ReplicaClient::new(runtime.handle().clone(), 1 << 20, Duration::ZERO, on_panic);
+        let client =
+            ReplicaClient::new(runtime.handle().clone(), 1 << 20, Duration::ZERO, prover(), on_panic);
         let done = Box::new(|_| panic!("this cannot be"));
         client.call(NODE, Lane::Main, ("127.0.0.1".to_owned(), 1), frame("one"), done);
         assert_eq!(told.recv_timeout(Duration::from_secs(30)).as_deref(), Ok("this cannot be"));

@@ -13,6 +13,8 @@ pub enum Stop {
     Signal(&'static str),
     /// A part of the process has failed that it cannot do without.
     Failed,
+    /// The cluster has removed this node.
+    Removed,
 }
 
 impl fmt::Display for Stop {
@@ -20,6 +22,7 @@ impl fmt::Display for Stop {
         match self {
             Self::Signal(name) => write!(f, "got {name}; a second one ends the process at once"),
             Self::Failed => f.write_str("a part of this node has failed"),
+            Self::Removed => f.write_str("the cluster has removed this node"),
         }
     }
 }

@@ -141,6 +141,12 @@ fn make_dir(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Keeps everybody but this user, and the system's administrator, out of a directory.
+pub(crate) fn keep_private(path: &Path) -> io::Result<()> {
+    use std::os::unix::fs::PermissionsExt as _;
+    std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o700))
+}
+
 /// Reads a file that the user names.
 #[expect(
     clippy::disallowed_methods,

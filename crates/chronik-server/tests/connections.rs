@@ -64,6 +64,26 @@ fn a_parked_request_holds_back_the_answers_behind_it_and_no_other_connection() {
 }
 
 #[test]
+fn a_connection_that_is_to_end_has_everything_answered_first() {
+    let server = Server::start(Limits::default());
+    let mut client = server.connect();
+    let mut other = server.connect();
+    client.send(PARK, 1, b"parked");
+    eventually("it waits", || server.toy.handled() == 1);
+    let id = server.toy.connections.lock()[0].id;
+    server.toy.all.get().unwrap().end(id);
+    client.send(ECHO, 2, b"behind");
+    eventually("more is read", || server.toy.handled() == 2);
+    server.toy.release();
+    assert_eq!((client.receive().0, client.receive().0), (1, 2));
+    assert_eq!(client.stream.read(&mut [0; 1]).unwrap_or(0), 0);
+    // One that is gone is no matter, and others go on.
+    server.toy.all.get().unwrap().end(id);
+    other.send(ECHO, 3, b"");
+    assert_eq!(other.receive().0, 3);
+}
+
+#[test]
 fn who_has_to_see_what_earlier_requests_did_waits_for_their_answers() {
     let server = Server::start(Limits::default());
     let mut client = server.connect();

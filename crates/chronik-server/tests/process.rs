@@ -13,7 +13,8 @@ use std::sync::Arc;
 
 use chronik_server::process::{Context, Node, run};
 use chronik_server::system::DataDirError;
-use chronik_server::threads::{Waker, Worker, start_timers};
+use chronik_server::threads::{Waker, Worker};
+use chronik_types::Now;
 use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, setrlimit};
 use toy::{Client, ECHO, PARK, RELEASE, Toy, eventually, frame};
 
@@ -51,10 +52,11 @@ fn open(mode: &str, context: &Context) -> Result<Node, Box<dyn Error>> {
     }
     let fails = mode == "failing thread";
     let is_disk_stuck = mode == "stuck disk";
-    let timers: Worker = start_timers(
+    let timers = Worker::start(
+        "timers",
         context.clock,
         Waker::new(),
-        move |now| {
+        move |now: Now| {
             assert!(!fails || now.monotonic.0 < 300, "told to fail");
             Some(now.monotonic.plus_ms(50))
         },
@@ -62,6 +64,7 @@ fn open(mode: &str, context: &Context) -> Result<Node, Box<dyn Error>> {
     )?;
     Ok(Node {
         ready: Box::pin(std::future::ready(Ok(()))),
+        removed: Box::pin(std::future::pending()),
         leaving: Box::pin(std::future::ready(())),
         service: Arc::new(Toy::default()),
         workers: vec![timers],

@@ -6,7 +6,7 @@
 //! that the checker finds it.
 //!
 //! `cargo run --release -p chronik-sim -- cluster --seeds 0..100000` lives through any range of seeds, and tells the
-//! first history that breaks an invariant; `groups` is the other world.
+//! first history that breaks an invariant; `groups` and `transactions` are the other worlds.
 
 pub mod clock;
 pub mod cluster;
@@ -14,3 +14,4 @@ pub mod groups;
 mod log_lines;
 pub mod rng;
 pub mod trace;
+pub mod transactions;

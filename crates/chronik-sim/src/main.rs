@@ -1,11 +1,13 @@
 //! Lives through ranges of seeds, and tells the first history that breaks an invariant.
 
+use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::ops::Range;
 use std::process::ExitCode;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use chronik_sim::{cluster, groups};
+use chronik_sim::{cluster, groups, transactions};
 use clap::{Parser, ValueEnum};
 
 /// How many lines of a failed history are shown; what led to the end is near it.
@@ -19,12 +21,15 @@ const LIVED_AGAIN: u64 = 50;
 enum World {
     /// The group coordinator and its clients.
     Groups,
+    /// The transaction coordinator and its clients.
+    Transactions,
     /// Whole clusters and their clients.
     Cluster,
 }
 
 /// Lives through the histories of a world, one for each seed. A seed always tells the same history.
 #[derive(Parser)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command")]
 struct Arguments {
     world: World,
     /// The seeds, as FIRST..END without the end, or a single one.
@@ -45,9 +50,15 @@ struct Arguments {
     /// Compact the logs of each cluster, and not only where the seed draws it.
     #[arg(long)]
     compacted: bool,
+    /// Have some producers of each cluster work in transactions.
+    #[arg(long)]
+    transactions: bool,
     /// Go on after a violation, and tell the seed of each.
     #[arg(long)]
     keep_going: bool,
+    /// Print the hash of each history: two builds that behave alike print the same.
+    #[arg(long)]
+    hashes: bool,
 }
 
 fn seeds(text: &str) -> Result<Range<u64>, String> {
@@ -84,8 +95,13 @@ impl Arguments {
 
     fn live(&self, seed: u64, is_traced: bool) -> (Told, cluster::Counts) {
         match self.world {
-            World::Groups => {
-                let told = match groups::run(seed, None, is_traced) {
+            World::Groups | World::Transactions => {
+                let run = if self.world == World::Groups {
+                    groups::run(seed, None, is_traced)
+                } else {
+                    transactions::run(seed, None, is_traced)
+                };
+                let told = match run {
                     Ok((hash, lines)) => Told { finding: None, hash, lines },
                     Err(violation) => {
                         Told { finding: Some(violation.finding), hash: 0, lines: violation.lines }
@@ -98,6 +114,7 @@ impl Arguments {
                     nodes: self.nodes.map(usize::from),
                     faults: self.faults.clone(),
                     compacted: self.compacted,
+                    transactions: self.transactions,
                     is_traced,
                     ..Default::default()
                 };
@@ -116,6 +133,7 @@ fn main() -> std::io::Result<ExitCode> {
     let progress = progress::Progress::new(count);
     // Whoever finds a violation, the lowest seed that has one is told: it is the same whatever the threads do.
     let first_failed = AtomicU64::new(u64::MAX);
+    let hashes = Mutex::new(BTreeMap::new());
     let threads = arguments.threads.or_else(|| std::thread::available_parallelism().ok().map(usize::from));
     std::thread::scope(|scope| {
         for _ in 0..threads.unwrap_or(1).max(1) {
@@ -127,6 +145,11 @@ fn main() -> std::io::Result<ExitCode> {
                         return;
                     }
                     let (told, counts) = arguments.live(seed, false);
+                    if arguments.hashes
+                        && let Ok(mut hashes) = hashes.lock()
+                    {
+                        hashes.insert(seed, told.hash);
+                    }
                     let finding = told.finding.or_else(|| arguments.differs(seed, told.hash));
                     if let Some(finding) = finding {
                         first_failed.fetch_min(seed, Ordering::Relaxed);
@@ -141,6 +164,9 @@ fn main() -> std::io::Result<ExitCode> {
         }
     });
     let mut out = std::io::stdout().lock();
+    for (seed, hash) in hashes.into_inner().unwrap_or_default() {
+        writeln!(out, "{seed} {hash:016x}")?;
+    }
     writeln!(out, "{}", progress.summary())?;
     let failed = first_failed.into_inner();
     if failed == u64::MAX && !arguments.trace {
@@ -249,8 +275,14 @@ mod progress {
                 told
             } else {
                 format!(
-                    "{told}\nfaults: {}\nmessages: {}; topics deleted: {}; logs cleaned: {}",
-                    counts.faults, counts.messages, counts.topics_deleted, counts.logs_cleaned
+                    "{told}\nfaults: {}\nmessages: {}; topics deleted: {}; partitions moved: {}; nodes removed: {}; logs \
+                     cleaned: {}",
+                    counts.faults,
+                    counts.messages,
+                    counts.topics_deleted,
+                    counts.partitions_moved,
+                    counts.nodes_removed,
+                    counts.logs_cleaned
                 )
             };
             let idle = &state.idle_seeds;

@@ -1,11 +1,11 @@
-//! Thousands of histories of groups, and the proof that each checker would find what it is there for.
+//! Hundreds of histories of groups, and the proof that each checker would find what it is there for.
 
 use std::collections::BTreeSet;
 
 use chronik_sim::groups::{Sabotage, run};
 
-/// How many histories are lived through.
-const SEEDS: u64 = 2_000;
+/// How many histories are lived through; `scripts/test --long simulation` goes on to 10,000.
+const SEEDS: u64 = 400;
 /// They are lived through by so many tests at once.
 const SHARES: u64 = 4;
 /// Histories within which a sabotage must be found.

@@ -15,4 +15,4 @@ pub use ids::{
     ProducerId, Term,
 };
 pub use time::{MonotonicMs, Now, TimestampMs};
-pub use topic::{TOPIC_NAME_BYTES_MAX, TopicId, TopicNameError, TopicPartition, validate_topic_name};
+pub use topic::{DiskId, TOPIC_NAME_BYTES_MAX, TopicId, TopicNameError, TopicPartition, validate_topic_name};

@@ -61,6 +61,27 @@ impl fmt::Display for TopicId {
     }
 }
 
+/// The data directory of a node's metadata log, drawn when it is made (KIP-853's directory id): a node that comes back with
+/// another disk is told from the one before by it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct DiskId(pub u128);
+
+impl DiskId {
+    /// Of a node that has not said which disk it has.
+    pub const UNKNOWN: Self = Self(0);
+
+    /// Reads what `Display` writes: 22 characters, as of a topic's id.
+    pub fn parse(text: &str) -> Option<Self> {
+        TopicId::parse(text).map(|id| Self(id.0))
+    }
+}
+
+impl fmt::Display for DiskId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        TopicId(self.0).fmt(f)
+    }
+}
+
 /// One partition of one topic, by name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicPartition {

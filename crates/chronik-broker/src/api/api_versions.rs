@@ -3,36 +3,80 @@
 //! A request of a version that is not offered is answered in version 0 with `UNSUPPORTED_VERSION` and the range of
 //! this API alone, so that a newer client can ask again in a version that both speak.
 
-use bytes::Bytes;
+use std::sync::Arc;
+
+use chronik_metadata::{MetadataImage, SUPPORTED_FEATURES};
 use chronik_protocol::api::ApiKey;
 use chronik_protocol::frame;
-use chronik_protocol::messages::api_versions_response::ApiVersion;
+use chronik_protocol::messages::api_versions_response::{
+    ApiVersion, FinalizedFeatureKey, SupportedFeatureKey,
+};
 use chronik_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use chronik_types::ErrorCode;
 
+use crate::api::row::Api;
+use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::reply::{Reply, Responder, Response};
 
 use super::{OFFERS, Offer};
 
-pub(super) fn handle(context: RequestContext, body: &Bytes) {
-    let Some((context, request)) = context.decode::<ApiVersionsRequest>(body) else { return };
-    let mut response = ApiVersionsResponse::default();
-    if context.version() >= 3
-        && !(is_software_word(&request.client_software_name)
-            && is_software_word(&request.client_software_version))
-    {
-        response.error_code = ErrorCode::InvalidRequest.code();
+/// The row of this API.
+pub(super) struct ApiVersions;
+
+impl Api for ApiVersions {
+    type Request = ApiVersionsRequest;
+    type Response = ApiVersionsResponse;
+
+    const VERSIONS: (i16, i16) = (0, 4);
+    const RUNS_BESIDE_EARLIER: bool = true;
+
+    #[cfg(test)]
+    fn sample() -> ApiVersionsRequest {
+        let (client_software_name, client_software_version) = ("tests".to_owned(), "1".to_owned());
+        ApiVersionsRequest { client_software_name, client_software_version }
+    }
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: ApiVersionsRequest) {
+        let mut response = ApiVersionsResponse::default();
+        if context.version() >= 3
+            && !(is_software_word(&request.client_software_name)
+                && is_software_word(&request.client_software_version))
+        {
+            response.error_code = ErrorCode::InvalidRequest.code();
+            context.reply(&response);
+            return;
+        }
+        let client_id = context.header.client_id.as_deref().unwrap_or_default();
+        context.connection.introduce(
+            client_id,
+            &request.client_software_name,
+            &request.client_software_version,
+        );
+        response.api_keys = OFFERS.iter().copied().map(entry).collect();
+        tell_features(&broker.cluster.metadata.image(), &mut response);
         context.reply(&response);
-        return;
     }
-    if context.version() >= 3 {
-        // A client says this once for each connection; what it says later changes nothing.
-        let software = (request.client_software_name, request.client_software_version);
-        context.connection.client_software.get_or_init(|| software);
+}
+
+/// Which levels of features this build supports, and which are in force. Level 0 is told by saying nothing, as by Kafka.
+fn tell_features(image: &MetadataImage, response: &mut ApiVersionsResponse) {
+    response.finalized_features_epoch = i64::try_from(image.features_changed_at().get()).unwrap_or(i64::MAX);
+    for feature in &SUPPORTED_FEATURES {
+        response.supported_features.push(SupportedFeatureKey {
+            name: feature.name.to_owned(),
+            min_version: feature.min_level,
+            max_version: feature.max_level,
+        });
+        let level = image.feature_level(feature);
+        if 0 < level {
+            response.finalized_features.push(FinalizedFeatureKey {
+                name: feature.name.to_owned(),
+                max_version_level: level,
+                min_version_level: level,
+            });
+        }
     }
-    response.api_keys = OFFERS.iter().copied().map(entry).collect();
-    context.reply(&response);
 }
 
 /// Answers a request whose version is unknown.

@@ -2,15 +2,19 @@
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::sync::Arc;
+
+use chronik_security::Principal;
 
 use crate::context::RequestContext;
 
 /// How much of a client's id the log shows, in characters. An id may be 32 KB long.
 const CLIENT_ID_CHARS_MAX: usize = 100;
 
-/// The client behind a request: `client 'admin-1' at 10.0.0.7:50312`.
+/// The client behind a request: `client 'admin-1' at 10.0.0.7:50312`, with `User:alice, ` before it where somebody has logged in.
 #[derive(Clone, Debug)]
 pub(super) struct Asker {
+    principal: Arc<Principal>,
     client_id: String,
     address: SocketAddr,
 }
@@ -19,12 +23,15 @@ impl Asker {
     pub(super) fn of(context: &RequestContext) -> Self {
         let client_id = context.header.client_id.as_deref().unwrap_or_default();
         let client_id = client_id.chars().take(CLIENT_ID_CHARS_MAX).collect();
-        Self { client_id, address: context.connection.peer }
+        Self { principal: context.connection.principal(), client_id, address: context.connection.peer }
     }
 }
 
 impl fmt::Display for Asker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if *self.principal != Principal::anonymous() {
+            write!(f, "{}, ", self.principal)?;
+        }
         write!(f, "client '{}' at {}", self.client_id, self.address)
     }
 }

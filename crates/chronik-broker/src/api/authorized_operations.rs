@@ -2,6 +2,10 @@
 //!
 //! Without an authorizer everyone may do all that the kind of resource knows.
 
+use chronik_security::{Operation, Resource};
+
+use crate::rights::Rights;
+
 /// "Not asked for", as Kafka writes it.
 pub(super) const OPERATIONS_UNKNOWN: i32 = i32::MIN;
 
@@ -21,8 +25,17 @@ pub(super) const TOPIC_OPERATIONS: i32 =
     READ | WRITE | CREATE | DELETE | ALTER | DESCRIBE | DESCRIBE_CONFIGS | ALTER_CONFIGS;
 
 /// All operations on the cluster.
-pub(super) const CLUSTER_OPERATIONS: i32 =
+const CLUSTER_OPERATIONS: i32 =
     CREATE | ALTER | DESCRIBE | CLUSTER_ACTION | DESCRIBE_CONFIGS | ALTER_CONFIGS | IDEMPOTENT_WRITE;
 
 /// All operations on a group.
 pub(super) const GROUP_OPERATIONS: i32 = READ | DELETE | DESCRIBE | DESCRIBE_CONFIGS | ALTER_CONFIGS;
+
+/// What a client may do to the cluster; nothing where it may not even see it.
+pub(super) fn cluster_operations(rights: &Rights<'_>) -> i32 {
+    if rights.shows(Operation::Describe, Resource::CLUSTER) {
+        rights.operations(Resource::CLUSTER, CLUSTER_OPERATIONS)
+    } else {
+        0
+    }
+}

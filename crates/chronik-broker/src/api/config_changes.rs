@@ -4,18 +4,20 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use chronik_raft::metadata::MetadataImage;
+use chronik_controller::Refusal;
+use chronik_metadata::MetadataImage;
 use chronik_types::ErrorCode;
 
 use crate::broker::Broker;
 use crate::config::{PlannedConfigs, WantedConfigs};
 use crate::context::RequestContext;
-use crate::controller::CreationError;
 
 use super::config_lines::ConfigLines;
 pub(super) use super::config_proposals::AskedResource;
 use super::config_proposals::{PlannedChange, propose_all};
+use super::describe_configs::check_rights;
 use super::outcomes::Outcomes;
+use super::row::Operation;
 
 /// The most resources that one request may change. The largest clusters have some ten thousand topics.
 const RESOURCES_PER_REQUEST_MAX: usize = 200_000;
@@ -36,7 +38,7 @@ pub(super) struct ResourceAnswer {
 struct Planned {
     kind: i8,
     name: String,
-    result: Result<Option<usize>, CreationError>,
+    result: Result<Option<usize>, Refusal>,
 }
 
 /// Plans everything on an image as new as any answer that the client may have seen, and proposes it; `finish` makes
@@ -49,9 +51,9 @@ pub(super) fn run(
     finish: impl FnOnce(RequestContext, Vec<ResourceAnswer>) + Send + 'static,
 ) {
     let again = Arc::clone(broker);
-    broker.with_fresh_image(move |image| {
+    broker.cluster.with_fresh_image(move |image| {
         // Without a quorum nothing can be proposed either, and the proposals say so.
-        let image = image.unwrap_or_else(|_| again.metadata.image());
+        let image = image.unwrap_or_else(|_| again.cluster.metadata.image());
         run_on(&again, &image, context, validate_only, resources, finish);
     });
 }
@@ -77,6 +79,7 @@ fn run_on(
         }
     }
     let lines = ConfigLines::of(&context);
+    let rights = broker.guard.rights(&context);
     let is_too_large = RESOURCES_PER_REQUEST_MAX < order.len();
     // All resources of a request are judged by the same image.
     let mut proposals = Vec::new();
@@ -87,15 +90,17 @@ fn run_on(
             let wanted = asked.remove(&key).flatten();
             let (kind, name) = key;
             let plan = match wanted {
-                None => Err(CreationError::new(
-                    ErrorCode::InvalidRequest,
-                    "Each resource must appear at most once.",
-                )),
-                Some(_) if is_too_large => Err(CreationError::new(
+                None => {
+                    Err(Refusal::new(ErrorCode::InvalidRequest, "Each resource must appear at most once."))
+                }
+                Some(_) if is_too_large => Err(Refusal::new(
                     ErrorCode::InvalidRequest,
                     format!("One request may change {RESOURCES_PER_REQUEST_MAX} resources at most."),
                 )),
-                Some(wanted) => broker.plan_configs(image, kind, &name, &wanted).map(|plan| (plan, wanted)),
+                Some(wanted) => check_rights(&rights, Operation::AlterConfigs, kind, &name)
+                    .map_err(|(code, text)| Refusal::new(code, text))
+                    .and_then(|()| broker.cluster.configs.plan(image, kind, &name, &wanted))
+                    .map(|plan| (plan, wanted)),
             };
             let result = plan.map(|(plan, wanted)| match plan {
                 _ if validate_only => None,
@@ -106,7 +111,7 @@ fn run_on(
                     Some(proposals.len().saturating_sub(1))
                 }
                 PlannedConfigs::LogLevels(levels) => {
-                    if let Some(loggers) = broker.configs.loggers() {
+                    if let Some(loggers) = broker.cluster.configs.loggers() {
                         loggers.set(&levels);
                         for (logger, level) in &levels {
                             lines.tell_level(logger, *level);
@@ -122,7 +127,7 @@ fn run_on(
         broker,
         context,
         proposals.len(),
-        Box::new(move |context, mut outcomes: Vec<Option<Result<(), CreationError>>>| {
+        Box::new(move |context, mut outcomes: Vec<Option<Result<(), Refusal>>>| {
             let answers = planned.into_iter().map(|planned| answer(planned, &mut outcomes)).collect();
             finish(context, answers);
         }),
@@ -131,12 +136,12 @@ fn run_on(
     outcomes.wait(WAIT_MS_MAX);
 }
 
-fn answer(planned: Planned, outcomes: &mut [Option<Result<(), CreationError>>]) -> ResourceAnswer {
+fn answer(planned: Planned, outcomes: &mut [Option<Result<(), Refusal>>]) -> ResourceAnswer {
     let Planned { kind, name, result } = planned;
     let result = match result {
         Ok(None) => Ok(()),
         Ok(Some(position)) => outcomes.get_mut(position).and_then(Option::take).unwrap_or_else(|| {
-            Err(CreationError::new(ErrorCode::RequestTimedOut, "The change was not applied in time."))
+            Err(Refusal::new(ErrorCode::RequestTimedOut, "The change was not applied in time."))
         }),
         Err(error) => Err(error),
     };

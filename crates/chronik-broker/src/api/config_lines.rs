@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use chronik_raft::metadata::SetConfig;
+use chronik_metadata::SetConfig;
 
 use crate::broker::Broker;
 use crate::config::{LogLevel, resource_type};
@@ -37,7 +37,7 @@ impl ConfigLines {
 
     /// Tells of a config that has been changed.
     pub(super) fn tell(&self, broker: &Broker, change: &SetConfig) {
-        let is_sensitive = is_brokers(change) && broker.configs.is_sensitive(&change.key);
+        let is_sensitive = is_brokers(change) && broker.cluster.configs.is_sensitive(&change.key);
         self.say(&text_of(change, is_sensitive));
     }
 
@@ -102,7 +102,7 @@ fn shown(text: &str, chars_max: usize) -> String {
 
 #[cfg(test)]
 mod tests {
-    use chronik_raft::metadata::ConfigResource;
+    use chronik_metadata::ConfigResource;
     use chronik_types::NodeId;
 
     use super::*;

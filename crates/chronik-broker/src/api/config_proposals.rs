@@ -3,12 +3,11 @@
 
 use std::sync::Arc;
 
-use chronik_raft::ProposeError;
-use chronik_raft::metadata::{Command, CommandBatch, CommandError, SetConfig};
+use chronik_controller::Refusal;
+use chronik_metadata::{Command, CommandBatch, CommandError, ProposeError, SetConfig};
 
 use crate::broker::Broker;
 use crate::config::{PlannedConfigs, WantedConfigs};
-use crate::controller::CreationError;
 
 use super::config_lines::ConfigLines;
 use super::outcomes::Outcomes;
@@ -34,7 +33,7 @@ pub(super) struct PlannedChange {
 }
 
 /// The outcomes of a request's changes, in their order.
-pub(super) type ChangeOutcomes = Arc<Outcomes<Result<(), CreationError>>>;
+pub(super) type ChangeOutcomes = Arc<Outcomes<Result<(), Refusal>>>;
 
 /// Proposes all changes; each has the outcome of its position.
 pub(super) fn propose_all(
@@ -84,7 +83,7 @@ impl Proposal {
         let changes = self.members.iter().flat_map(|member| &member.changes);
         let batch = CommandBatch::new(changes.cloned().map(Command::from).collect());
         let again = Arc::clone(broker);
-        broker.metadata.propose(batch, Box::new(move |outcome| self.done(&again, outcome.err())));
+        broker.cluster.metadata.propose(batch, Box::new(move |outcome| self.done(&again, outcome.err())));
     }
 
     fn done(mut self, broker: &Arc<Broker>, error: Option<ProposeError>) {
@@ -100,8 +99,7 @@ impl Proposal {
             Some(ProposeError::Refused { command_position, error }) => {
                 let owner = self.owner_of(command_position);
                 let has_changed = matches!(error, CommandError::ConfigChanged { .. });
-                let refusal =
-                    CreationError::from_proposal(&ProposeError::Refused { command_position, error });
+                let refusal = Refusal::from(&ProposeError::Refused { command_position, error });
                 // A request that changed one of these resources may have changed all: each is planned again at once.
                 for (at, mut member) in std::mem::take(&mut self.members).into_iter().enumerate() {
                     if at == owner {
@@ -117,7 +115,7 @@ impl Proposal {
             }
             Some(error) => {
                 for member in self.members {
-                    self.outcomes.set(member.position, Err(CreationError::from_proposal(&error)));
+                    self.outcomes.set(member.position, Err(Refusal::from(&error)));
                 }
             }
         }
@@ -136,7 +134,7 @@ impl Proposal {
     /// Another request has changed the same configs meanwhile.
     fn plan_anew(&mut self, broker: &Arc<Broker>, member: Member) {
         let AskedResource { kind, name, wanted } = &member.asked;
-        match broker.plan_configs(&broker.metadata.image(), *kind, name, wanted) {
+        match broker.cluster.configs.plan(&broker.cluster.metadata.image(), *kind, name, wanted) {
             Ok(PlannedConfigs::Changes(changes)) if !changes.is_empty() => {
                 self.members.push(Member { changes, ..member });
             }

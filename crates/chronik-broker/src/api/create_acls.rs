@@ -1,23 +1,136 @@
-//! `CreateAcls` (key 30, versions 1–3): refused, as by Kafka without an authorizer: an ACL that protects nothing must not look
-//! as if it did.
+//! `CreateAcls` (key 30, versions 1–3): who may do what from now on. One that is there already stays as it is. Without an authorizer
+//! they are refused, as by Kafka: an ACL that protects nothing must not look as if it did.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use chronik_controller::Refusal;
+use chronik_metadata::{AddAcl, Command, MetadataImage};
+use chronik_protocol::messages::create_acls_request::AclCreation;
 use chronik_protocol::messages::create_acls_response::AclCreationResult;
 use chronik_protocol::messages::{CreateAclsRequest, CreateAclsResponse};
+use chronik_security::{
+    Acl, Entry, Pattern, PatternType, Permission, Principal, Resource as SecuredResource, ResourceType,
+};
 use chronik_types::ErrorCode;
 
+use super::acl_codes::{NO_AUTHORIZER, Told, check_format};
+use super::asker::Asker;
+use super::planned_change;
+use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
+use crate::cluster::Planned;
 use crate::context::RequestContext;
 
-/// What is said of each ACL that is to be created or deleted.
-pub(super) const NO_AUTHORIZER: &str = "No Authorizer is configured.";
+/// How many ACLs one request may add, as on Kafka (its `MAX_RECORDS_PER_USER_OP`).
+const CREATIONS_MAX: usize = 10_000;
 
-pub(super) fn handle(_broker: &Arc<Broker>, context: RequestContext, request: CreateAclsRequest) {
-    let refuse = |_| AclCreationResult {
-        error_code: ErrorCode::SecurityDisabled.code(),
-        error_message: Some(NO_AUTHORIZER.to_owned()),
+/// The row of this API.
+pub(super) struct CreateAcls;
+
+impl Api for CreateAcls {
+    type Request = CreateAclsRequest;
+    type Response = CreateAclsResponse;
+
+    const VERSIONS: (i16, i16) = (1, 3);
+    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Alter, resource: Resource::Cluster });
+
+    fn refused(request: CreateAclsRequest, error: ErrorCode, text: &str) -> Option<CreateAclsResponse> {
+        Some(refuse_all(request.creations.len(), &Refusal::new(error, text)))
+    }
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: CreateAclsRequest) {
+        let count = request.creations.len();
+        if broker.guard.is_off() {
+            let refusal = Refusal::new(ErrorCode::SecurityDisabled, NO_AUTHORIZER);
+            context.reply(&refuse_all(count, &refusal));
+            return;
+        }
+        if CREATIONS_MAX < count {
+            let message = format!("One request may create {CREATIONS_MAX} ACLs at most.");
+            context.reply(&refuse_all(count, &Refusal::new(ErrorCode::PolicyViolation, message)));
+            return;
+        }
+        let asker = Asker::of(&context);
+        let wanted: Vec<Result<Acl, Refusal>> = request.creations.iter().map(wanted).collect();
+        let plan = move |image: &MetadataImage| plan(image, &wanted);
+        planned_change::run(broker, context, plan, move |context, outcome| {
+            let response = match outcome {
+                Ok((added, results)) => {
+                    for acl in &added {
+                        tracing::info!(target: "audit", "Added the ACL {} for {asker}", Told(acl));
+                    }
+                    let results = results.into_iter().map(|result| answer(result.as_ref().err()));
+                    CreateAclsResponse { results: results.collect(), ..Default::default() }
+                }
+                Err(refusal) => refuse_all(count, &refusal),
+            };
+            context.reply(&response);
+        });
+    }
+}
+
+/// What is new, and what is said of each ACL of the request.
+type Outcome = (BTreeSet<Acl>, Vec<Result<(), Refusal>>);
+
+fn plan(image: &MetadataImage, wanted: &[Result<Acl, Refusal>]) -> Planned<Outcome> {
+    if let Err(refusal) = check_format(image) {
+        let results = wanted.iter().map(|_| Err(refusal.clone())).collect();
+        return Planned { commands: Vec::new(), outcome: (BTreeSet::new(), results) };
+    }
+    let is_new = |acl: &&Acl| !image.acls().contains(acl);
+    let added: BTreeSet<Acl> =
+        wanted.iter().filter_map(|acl| acl.as_ref().ok()).filter(is_new).cloned().collect();
+    let commands = added.iter().map(|acl| Command::from(AddAcl::new(acl))).collect();
+    let results = wanted.iter().map(|acl| acl.as_ref().map(|_| ()).map_err(Clone::clone)).collect();
+    Planned { commands, outcome: (added, results) }
+}
+
+/// The ACL that is to be made, with Kafka's reasons where it cannot be.
+fn wanted(creation: &AclCreation) -> Result<Acl, Refusal> {
+    let invalid = |message: String| Refusal::new(ErrorCode::InvalidRequest, message);
+    let code = |part: &str, code: i8| {
+        let name = if code == 1 { "ANY".to_owned() } else { code.to_string() };
+        invalid(format!("Invalid {part} {name}"))
     };
-    let results = request.creations.into_iter().map(refuse).collect();
-    context.reply(&CreateAclsResponse { results, ..Default::default() });
+    let resource_type = ResourceType::from_code(creation.resource_type)
+        .ok_or_else(|| code("resourceType", creation.resource_type))?;
+    let name = creation.resource_name.as_str();
+    if name.is_empty() {
+        return Err(invalid("Invalid empty resource name".to_owned()));
+    }
+    let cluster = SecuredResource::CLUSTER.name;
+    if resource_type == ResourceType::Cluster && name != cluster {
+        return Err(invalid(format!("The only valid name for the CLUSTER resource is {cluster}")));
+    }
+    let pattern_type = PatternType::from_code(creation.resource_pattern_type)
+        .ok_or_else(|| code("patternType", creation.resource_pattern_type))?;
+    let operation =
+        Operation::from_code(creation.operation).ok_or_else(|| code("operation", creation.operation))?;
+    let permission = Permission::from_code(creation.permission_type)
+        .ok_or_else(|| code("permissionType", creation.permission_type))?;
+    let principal = creation.principal.as_str();
+    if Principal::parse(principal).is_none() {
+        return Err(invalid(format!(
+            "Could not parse principal from `{principal}` (it is written as the principal's type, a colon and its name)"
+        )));
+    }
+    if creation.host.is_empty() {
+        return Err(invalid("Host should not be empty: * stands for all".to_owned()));
+    }
+    let pattern = Pattern { resource_type, pattern_type, name: name.into() };
+    let entry =
+        Entry { principal: principal.into(), host: creation.host.as_str().into(), operation, permission };
+    Ok(Acl { pattern, entry })
+}
+
+fn refuse_all(count: usize, refusal: &Refusal) -> CreateAclsResponse {
+    CreateAclsResponse { results: vec![answer(Some(refusal)); count], ..Default::default() }
+}
+
+fn answer(refusal: Option<&Refusal>) -> AclCreationResult {
+    AclCreationResult {
+        error_code: refusal.map_or(0, |refusal| refusal.code.code()),
+        error_message: refusal.map(|refusal| refusal.message.clone()),
+    }
 }

@@ -7,52 +7,69 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use chronik_controller::{OFFSETS_TOPIC, PARTITIONS_PER_REQUEST_MAX, Placer, Refusal};
+use chronik_metadata::{Command, MetadataImage, TopicImage};
 use chronik_protocol::messages::create_partitions_request::{
     CreatePartitionsAssignment, CreatePartitionsTopic,
 };
 use chronik_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use chronik_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
-use chronik_raft::metadata::{Command, MetadataImage, TopicImage};
+use chronik_security::{Resource as Secured, ResourceType};
 use chronik_types::{ErrorCode, NodeId};
 
+use crate::api::row::{Api, Needs, Operation, Quota, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
-use crate::controller::{CreationError, PARTITIONS_PER_REQUEST_MAX, Placer};
-use crate::groups::OFFSETS_TOPIC;
+use crate::rights::refusal;
 
 use super::asker::Asker;
 use super::outcomes::{Deadline, Outcomes};
 
+/// The first version whose clients know that they have changed too much.
+const QUOTA_TOLD_FROM: i16 = 3;
+
 /// What is answered for one topic: its error, or what becomes of a proposal where there is one.
 struct Answer {
     name: String,
-    planned: Result<Option<usize>, CreationError>,
+    planned: Result<Option<usize>, Refusal>,
 }
 
-pub(super) fn handle(broker: &Arc<Broker>, context: RequestContext, request: CreatePartitionsRequest) {
-    let deadline = Deadline::of(&context, request.timeout_ms);
-    if deadline.is_over(broker) {
-        time_out(context, request);
-        return;
-    }
-    let broker_then = Arc::clone(broker);
-    broker.with_fresh_image(move |image| match image {
-        Ok(_) if deadline.is_over(&broker_then) => time_out(context, request),
-        Ok(image) => create(&broker_then, context, &request, &image),
-        Err(error) => {
-            let error = CreationError::from_proposal(&error);
-            let results = request
-                .topics
-                .into_iter()
-                .map(|topic| CreatePartitionsTopicResult {
-                    name: topic.name,
-                    error_code: error.code.code(),
-                    error_message: Some(error.message.clone()),
-                })
-                .collect();
-            context.reply(&CreatePartitionsResponse { results, ..Default::default() });
+/// The row of this API.
+pub(super) struct CreatePartitions;
+
+impl Api for CreatePartitions {
+    type Request = CreatePartitionsRequest;
+    type Response = CreatePartitionsResponse;
+
+    const VERSIONS: (i16, i16) = (0, 3);
+    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Alter, resource: Resource::Topic });
+    const QUOTA: Quota = Quota::Mutation;
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: CreatePartitionsRequest) {
+        let deadline = Deadline::of(&context, request.timeout_ms);
+        if deadline.is_over(broker) {
+            time_out(context, request);
+            return;
         }
-    });
+        let broker_then = Arc::clone(broker);
+        broker.cluster.with_fresh_image(move |image| match image {
+            Ok(_) if deadline.is_over(&broker_then) => time_out(context, request),
+            Ok(image) => create(&broker_then, context, &request, &image),
+            Err(error) => {
+                let error = Refusal::from(&error);
+                let results = request
+                    .topics
+                    .into_iter()
+                    .map(|topic| CreatePartitionsTopicResult {
+                        name: topic.name,
+                        error_code: error.code.code(),
+                        error_message: Some(error.message.clone()),
+                    })
+                    .collect();
+                context.reply(&CreatePartitionsResponse { results, ..Default::default() });
+            }
+        });
+    }
 }
 
 /// Nothing of the request was begun.
@@ -85,14 +102,28 @@ fn create(
         .iter()
         .map(|name| Answer {
             name: (*name).to_owned(),
-            planned: Err(CreationError::new(ErrorCode::InvalidRequest, "Duplicate topic name.")),
+            planned: Err(Refusal::new(ErrorCode::InvalidRequest, "Duplicate topic name.")),
         })
         .collect();
+    let rights = broker.guard.rights(&context);
+    let mutations = broker.quotas.mutations(&context, QUOTA_TOLD_FROM);
     let mut batches = Vec::new();
     let mut placer = Placer::new(image);
     let mut remaining_count = PARTITIONS_PER_REQUEST_MAX;
     for topic in request.topics.iter().filter(|topic| !duplicates.contains(topic.name.as_str())) {
-        let planned = plan(image, &mut placer, topic, &mut remaining_count).map(|batch| {
+        let may_alter = || rights.may(Operation::Alter, Secured::topic(&topic.name));
+        let planned = if may_alter() {
+            plan(image, &mut placer, topic, &mut remaining_count)
+        } else {
+            let (error, text) = refusal(ResourceType::Topic);
+            Err(Refusal::new(error, text))
+        };
+        let planned = planned.and_then(|batch| {
+            let current_count = image.topic(&topic.name).map_or(0, |topic| topic.next_partition().get());
+            let count = usize::try_from(topic.count.saturating_sub(current_count)).unwrap_or_default();
+            if request.validate_only { Ok(batch) } else { mutations.take(count).map(|()| batch) }
+        });
+        let planned = planned.map(|batch| {
             (!request.validate_only).then(|| {
                 let grown = format!("Extended topic '{}' to {} partitions", topic.name, topic.count);
                 batches.push((batch, grown));
@@ -106,19 +137,19 @@ fn create(
         broker,
         context,
         batches.len(),
-        Box::new(move |context, outcomes: Vec<Option<Result<(), CreationError>>>| {
+        Box::new(move |context, outcomes: Vec<Option<Result<(), Refusal>>>| {
             answer(context, answers, outcomes);
         }),
     );
     for (position, (batch, grown)) in batches.into_iter().enumerate() {
         let (outcomes, asker) = (Arc::clone(&outcomes), asker.clone());
-        broker.propose_new_partitions(
+        broker.controller.propose_new_partitions(
             batch,
             Box::new(move |outcome| {
                 if outcome.is_ok() {
                     tracing::info!("{grown} for {asker}");
                 }
-                let outcome = outcome.map(|_| ()).map_err(|error| CreationError::from_proposal(&error));
+                let outcome = outcome.map(|_| ()).map_err(|error| Refusal::from(&error));
                 outcomes.set(position, outcome);
             }),
         );
@@ -132,28 +163,28 @@ fn plan(
     placer: &mut Placer,
     wanted: &CreatePartitionsTopic,
     remaining_count: &mut i32,
-) -> Result<Vec<Command>, CreationError> {
+) -> Result<Vec<Command>, Refusal> {
     let Some(topic) = image.topic(&wanted.name) else {
-        return Err(CreationError::new(
+        return Err(Refusal::new(
             ErrorCode::UnknownTopicOrPartition,
             "This server does not host this topic-partition.",
         ));
     };
     if wanted.name == OFFSETS_TOPIC {
-        return Err(CreationError::new(
+        return Err(Refusal::new(
             ErrorCode::InvalidPartitions,
             "The number of partitions for the offsets topic cannot be changed: groups would lose their offsets.",
         ));
     }
     let current_count = topic.next_partition().get();
     if wanted.count == current_count {
-        return Err(CreationError::new(
+        return Err(Refusal::new(
             ErrorCode::InvalidPartitions,
             format!("Topic already has {current_count} partition(s)."),
         ));
     }
     if wanted.count < current_count {
-        return Err(CreationError::new(
+        return Err(Refusal::new(
             ErrorCode::InvalidPartitions,
             format!(
                 "The topic {} currently has {current_count} partition(s); {} would not be an increase.",
@@ -168,7 +199,7 @@ fn plan(
         .map(|assignments| check_assignments(placer, topic, assignments, additional_count))
         .transpose()?;
     if *remaining_count < additional_count {
-        return Err(CreationError::new(
+        return Err(Refusal::new(
             ErrorCode::PolicyViolation,
             format!(
                 "Excessively large number of partitions per request: at most {PARTITIONS_PER_REQUEST_MAX} are possible."
@@ -180,7 +211,9 @@ fn plan(
         None => placer.place_more(topic, additional_count)?,
     };
     *remaining_count = remaining_count.saturating_sub(additional_count);
-    Ok(placer.assignment_commands(topic.id, current_count, &replicas))
+    // They have as many replicas as the first one, and are to have as many.
+    let wanted = topic.partitions().next().and_then(|(_, first)| first.wanted);
+    Ok(placer.assignment_commands(topic.id, current_count, &replicas, wanted))
 }
 
 fn check_assignments(
@@ -188,9 +221,9 @@ fn check_assignments(
     topic: &TopicImage,
     assignments: &[CreatePartitionsAssignment],
     additional_count: i32,
-) -> Result<Vec<Vec<NodeId>>, CreationError> {
+) -> Result<Vec<Vec<NodeId>>, Refusal> {
     if i32::try_from(assignments.len()) != Ok(additional_count) {
-        return Err(CreationError::new(
+        return Err(Refusal::new(
             ErrorCode::InvalidReplicaAssignment,
             format!(
                 "Attempted to add {additional_count} additional partition(s), but only {} assignment(s) were \
@@ -205,11 +238,7 @@ fn check_assignments(
     placer.check_manual(Some(topic), &lists)
 }
 
-fn answer(
-    context: RequestContext,
-    answers: Vec<Answer>,
-    mut outcomes: Vec<Option<Result<(), CreationError>>>,
-) {
+fn answer(context: RequestContext, answers: Vec<Answer>, mut outcomes: Vec<Option<Result<(), Refusal>>>) {
     let results = answers
         .into_iter()
         .map(|Answer { name, planned }| {

@@ -8,22 +8,27 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use chronik_controller::{NewTopic, PARTITIONS_PER_REQUEST_MAX, Placer, PlannedTopic, Refusal};
+use chronik_metadata::MetadataImage;
 use chronik_protocol::messages::create_topics_request::CreatableTopic;
 use chronik_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
 use chronik_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
-use chronik_raft::metadata::MetadataImage;
+use chronik_security::Resource as Secured;
 use chronik_types::ErrorCode;
 
+use crate::api::row::{Api, Needs, Operation, Quota, Resource};
 use crate::broker::Broker;
 use crate::config::{TOPIC_CONFIGS, TopicOverrides};
 use crate::context::RequestContext;
-use crate::controller::{CreationError, NewTopic, PARTITIONS_PER_REQUEST_MAX, Placer, PlannedTopic};
 
 use super::asker::Asker;
 use super::outcomes::{Deadline, Outcomes};
 
 /// The first version whose answer tells partitions, replicas and configs.
 const DETAILS_FROM: i16 = 5;
+
+/// The first version whose clients know that they have changed too much.
+const QUOTA_TOLD_FROM: i16 = 6;
 
 /// The name of the metadata log where Kafka shows it as a topic.
 const METADATA_LOG_TOPIC: &str = "__cluster_metadata";
@@ -35,33 +40,45 @@ struct Answer {
     proposal: Option<usize>,
 }
 
-pub(super) fn handle(broker: &Arc<Broker>, context: RequestContext, request: CreateTopicsRequest) {
-    let deadline = Deadline::of(&context, request.timeout_ms);
-    if deadline.is_over(broker) {
-        time_out(context, &request);
-        return;
-    }
-    if requested_partition_count(broker, &request.topics) > i64::from(PARTITIONS_PER_REQUEST_MAX) {
-        let error = CreationError::new(
-            ErrorCode::PolicyViolation,
-            format!(
-                "Excessively large number of partitions per request: at most {PARTITIONS_PER_REQUEST_MAX} are possible."
-            ),
-        );
-        let topics = request.topics.iter().map(|topic| failed(&topic.name, error.clone())).collect();
-        context.reply(&CreateTopicsResponse { topics, ..Default::default() });
-        return;
-    }
-    let broker_then = Arc::clone(broker);
-    broker.with_fresh_image(move |image| match image {
-        Ok(_) if deadline.is_over(&broker_then) => time_out(context, &request),
-        Ok(image) => create(&broker_then, context, &request, &image),
-        Err(error) => {
-            let error = CreationError::from_proposal(&error);
+/// The row of this API.
+pub(super) struct CreateTopics;
+
+impl Api for CreateTopics {
+    type Request = CreateTopicsRequest;
+    type Response = CreateTopicsResponse;
+
+    const VERSIONS: (i16, i16) = (2, 7);
+    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Create, resource: Resource::Topic });
+    const QUOTA: Quota = Quota::Mutation;
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: CreateTopicsRequest) {
+        let deadline = Deadline::of(&context, request.timeout_ms);
+        if deadline.is_over(broker) {
+            time_out(context, &request);
+            return;
+        }
+        if requested_partition_count(broker, &request.topics) > i64::from(PARTITIONS_PER_REQUEST_MAX) {
+            let error = Refusal::new(
+                ErrorCode::PolicyViolation,
+                format!(
+                    "Excessively large number of partitions per request: at most {PARTITIONS_PER_REQUEST_MAX} are possible."
+                ),
+            );
             let topics = request.topics.iter().map(|topic| failed(&topic.name, error.clone())).collect();
             context.reply(&CreateTopicsResponse { topics, ..Default::default() });
+            return;
         }
-    });
+        let broker_then = Arc::clone(broker);
+        broker.cluster.with_fresh_image(move |image| match image {
+            Ok(_) if deadline.is_over(&broker_then) => time_out(context, &request),
+            Ok(image) => create(&broker_then, context, &request, &image),
+            Err(error) => {
+                let error = Refusal::from(&error);
+                let topics = request.topics.iter().map(|topic| failed(&topic.name, error.clone())).collect();
+                context.reply(&CreateTopicsResponse { topics, ..Default::default() });
+            }
+        });
+    }
 }
 
 /// All topics of a request are judged by the same image, before the first of them is made.
@@ -81,17 +98,37 @@ fn create(
     let mut answers = Vec::with_capacity(request.topics.len());
     let mut batches = Vec::new();
     let mut placer = Placer::new(image);
+    let rights = broker.guard.rights(&context);
+    let mutations = broker.quotas.mutations(&context, QUOTA_TOLD_FROM);
+    let may_create_all = rights.has(Operation::Create, Secured::CLUSTER);
     for topic in request.topics.iter().filter(|topic| !duplicates.contains(topic.name.as_str())) {
+        let resource = Secured::topic(&topic.name);
         let planned = if topic.name == METADATA_LOG_TOPIC {
             let message = format!("Creation of internal topic {METADATA_LOG_TOPIC} is prohibited.");
-            Err(CreationError::new(ErrorCode::InvalidRequest, message))
+            Err(Refusal::new(ErrorCode::InvalidRequest, message))
+        } else if !may_create_all && !rights.may(Operation::Create, resource) {
+            Err(Refusal::new(ErrorCode::TopicAuthorizationFailed, "Authorization failed."))
         } else {
-            broker.plan_topic(image, &mut placer, &wanted(topic))
+            broker.controller.plan_topic(image, &mut placer, &wanted(topic))
         };
+        let planned = planned.and_then(|planned| {
+            let is_affordable =
+                if request.validate_only { Ok(()) } else { mutations.take(planned.replicas.len()) };
+            is_affordable.map(|()| planned)
+        });
         answers.push(match planned {
             Err(error) => Answer { result: failed(&topic.name, error), proposal: None },
             Ok(planned) => {
-                let result = made(broker, &topic.name, &planned, has_details);
+                let result = if !has_details || rights.shows(Operation::DescribeConfigs, resource) {
+                    made(broker, &topic.name, &planned, has_details)
+                } else {
+                    // What it has come to is told to those only who may see it.
+                    let error = ErrorCode::TopicAuthorizationFailed.code();
+                    CreatableTopicResult {
+                        topic_config_error_code: error,
+                        ..made(broker, &topic.name, &planned, false)
+                    }
+                };
                 let proposal = (!request.validate_only).then(|| {
                     let made = format!(
                         "Created topic '{}' with {} partitions and replication factor {}",
@@ -107,27 +144,28 @@ fn create(
         });
     }
     answers.extend(duplicates.into_iter().map(|name| {
-        let error = CreationError::new(ErrorCode::InvalidRequest, "Duplicate topic name.");
+        let error = Refusal::new(ErrorCode::InvalidRequest, "Duplicate topic name.");
         Answer { result: failed(name, error), proposal: None }
     }));
+    drop(rights);
     let asker = Asker::of(&context);
     let outcomes = Outcomes::new(
         broker,
         context,
         batches.len(),
-        Box::new(move |context, outcomes: Vec<Option<Result<(), CreationError>>>| {
+        Box::new(move |context, outcomes: Vec<Option<Result<(), Refusal>>>| {
             answer(context, answers, outcomes);
         }),
     );
     for (position, (batch, made)) in batches.into_iter().enumerate() {
         let (outcomes, asker) = (Arc::clone(&outcomes), asker.clone());
-        broker.propose_new_partitions(
+        broker.controller.propose_new_partitions(
             batch,
             Box::new(move |outcome| {
                 if outcome.is_ok() {
                     tracing::info!("{made} for {asker}");
                 }
-                let outcome = outcome.map(|_| ()).map_err(|error| CreationError::from_proposal(&error));
+                let outcome = outcome.map(|_| ()).map_err(|error| Refusal::from(&error));
                 outcomes.set(position, outcome);
             }),
         );
@@ -135,11 +173,7 @@ fn create(
     outcomes.wait(request.timeout_ms);
 }
 
-fn answer(
-    context: RequestContext,
-    answers: Vec<Answer>,
-    mut outcomes: Vec<Option<Result<(), CreationError>>>,
-) {
+fn answer(context: RequestContext, answers: Vec<Answer>, mut outcomes: Vec<Option<Result<(), Refusal>>>) {
     let topics = answers
         .into_iter()
         .map(|Answer { result, proposal }| {
@@ -159,7 +193,7 @@ fn requested_partition_count(broker: &Broker, topics: &[CreatableTopic]) -> i64 
     topics
         .iter()
         .map(|topic| match (topic.assignments.len(), topic.num_partitions) {
-            (0, -1) => i64::from(broker.config.num_partitions),
+            (0, -1) => i64::from(broker.cluster.config.num_partitions),
             (0, count) => i64::from(count.max(0)),
             (count, _) => i64::try_from(count).unwrap_or(i64::MAX),
         })
@@ -177,6 +211,7 @@ fn wanted(topic: &CreatableTopic) -> NewTopic {
             .map(|assignment| (assignment.partition_index, assignment.broker_ids.clone()))
             .collect(),
         configs: topic.configs.iter().map(|config| (config.name.clone(), config.value.clone())).collect(),
+        ..NewTopic::default()
     }
 }
 
@@ -195,7 +230,7 @@ fn timed_out(name: &str) -> CreatableTopicResult {
     }
 }
 
-fn failed(name: &str, error: CreationError) -> CreatableTopicResult {
+fn failed(name: &str, error: Refusal) -> CreatableTopicResult {
     CreatableTopicResult {
         name: name.to_owned(),
         error_code: error.code.code(),
@@ -224,11 +259,11 @@ fn made(broker: &Broker, name: &str, planned: &PlannedTopic, has_details: bool) 
 }
 
 fn effective_configs(broker: &Broker, overrides: &TopicOverrides) -> Vec<CreatableTopicConfigs> {
-    let values = broker.configs.values();
+    let values = broker.cluster.configs.values();
     TOPIC_CONFIGS
         .iter()
         .map(|def| {
-            let described = broker.configs.describe_topic(def, overrides, &values);
+            let described = broker.cluster.configs.describe_topic(def, overrides, &values);
             CreatableTopicConfigs {
                 name: def.name.to_owned(),
                 value: described.value,

@@ -1,21 +1,140 @@
-//! `DeleteAcls` (key 31, versions 1–3): refused, as by Kafka without an authorizer.
+//! `DeleteAcls` (key 31, versions 1–3): removes the ACLs that filters let through, and tells them. Without an authorizer it is refused, as
+//! by Kafka.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use chronik_protocol::messages::delete_acls_response::DeleteAclsFilterResult;
+use chronik_controller::Refusal;
+use chronik_metadata::{Command, MetadataImage, RemoveAcl};
+use chronik_protocol::messages::delete_acls_request::DeleteAclsFilter;
+use chronik_protocol::messages::delete_acls_response::{DeleteAclsFilterResult, DeleteAclsMatchingAcl};
 use chronik_protocol::messages::{DeleteAclsRequest, DeleteAclsResponse};
+use chronik_security::{Acl, AclFilter};
 use chronik_types::ErrorCode;
 
-use super::create_acls::NO_AUTHORIZER;
+use super::acl_codes::{FilterCodes, NO_AUTHORIZER, Told, check_format};
+use super::asker::Asker;
+use super::planned_change;
+use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
+use crate::cluster::Planned;
 use crate::context::RequestContext;
 
-pub(super) fn handle(_broker: &Arc<Broker>, context: RequestContext, request: DeleteAclsRequest) {
-    let refuse = |_| DeleteAclsFilterResult {
-        error_code: ErrorCode::SecurityDisabled.code(),
-        error_message: Some(NO_AUTHORIZER.to_owned()),
+/// How many ACLs one request may remove, as on Kafka (its `MAX_RECORDS_PER_USER_OP`).
+const DELETIONS_MAX: usize = 10_000;
+/// How many filters one request may have: each looks through all ACLs.
+const FILTERS_MAX: usize = 10_000;
+
+/// The row of this API.
+pub(super) struct DeleteAcls;
+
+impl Api for DeleteAcls {
+    type Request = DeleteAclsRequest;
+    type Response = DeleteAclsResponse;
+
+    const VERSIONS: (i16, i16) = (1, 3);
+    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Alter, resource: Resource::Cluster });
+
+    fn refused(request: DeleteAclsRequest, error: ErrorCode, text: &str) -> Option<DeleteAclsResponse> {
+        Some(refuse_all(request.filters.len(), &Refusal::new(error, text)))
+    }
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: DeleteAclsRequest) {
+        let count = request.filters.len();
+        if broker.guard.is_off() {
+            let refusal = Refusal::new(ErrorCode::SecurityDisabled, NO_AUTHORIZER);
+            context.reply(&refuse_all(count, &refusal));
+            return;
+        }
+        if FILTERS_MAX < count {
+            let message = format!("One request may have {FILTERS_MAX} filters at most.");
+            context.reply(&refuse_all(count, &Refusal::new(ErrorCode::InvalidRequest, message)));
+            return;
+        }
+        let asker = Asker::of(&context);
+        let filters: Vec<Result<AclFilter, Refusal>> = request.filters.into_iter().map(filter).collect();
+        let plan = move |image: &MetadataImage| plan(image, &filters);
+        planned_change::run(broker, context, plan, move |context, outcome| {
+            let response = match outcome.and_then(|planned| planned) {
+                Ok((removed, results)) => {
+                    for acl in &removed {
+                        tracing::info!(target: "audit", "Removed the ACL {} for {asker}", Told(acl));
+                    }
+                    let filter_results = results.into_iter().map(answer).collect();
+                    DeleteAclsResponse { filter_results, ..Default::default() }
+                }
+                Err(refusal) => refuse_all(count, &refusal),
+            };
+            context.reply(&response);
+        });
+    }
+}
+
+/// What is removed, and what each filter has let through.
+type Outcome = Result<(BTreeSet<Acl>, Vec<Result<Vec<Acl>, Refusal>>), Refusal>;
+
+fn plan(image: &MetadataImage, filters: &[Result<AclFilter, Refusal>]) -> Planned<Outcome> {
+    let none = |refusal| Planned { commands: Vec::new(), outcome: Err(refusal) };
+    if let Err(refusal) = check_format(image) {
+        return none(refusal);
+    }
+    let (mut removed, mut results) = (BTreeSet::new(), Vec::with_capacity(filters.len()));
+    let mut told_count = 0_usize;
+    for filter in filters {
+        let found = filter.as_ref().map_err(Clone::clone).map(|filter| image.acls().select(filter));
+        if let Ok(found) = &found {
+            removed.extend(found.iter().cloned());
+            told_count = told_count.saturating_add(found.len());
+        }
+        if DELETIONS_MAX < told_count {
+            let message =
+                format!("Cannot remove more than {DELETIONS_MAX} acls in a single delete operation.");
+            return none(Refusal::new(ErrorCode::InvalidRequest, message));
+        }
+        results.push(found);
+    }
+    let commands = removed.iter().map(|acl| Command::from(RemoveAcl::new(acl))).collect();
+    Planned { commands, outcome: Ok((removed, results)) }
+}
+
+fn filter(filter: DeleteAclsFilter) -> Result<AclFilter, Refusal> {
+    let codes = FilterCodes {
+        resource_type: filter.resource_type_filter,
+        name: filter.resource_name_filter,
+        pattern_type: filter.pattern_type_filter,
+        principal: filter.principal_filter,
+        host: filter.host_filter,
+        operation: filter.operation,
+        permission: filter.permission_type,
+    };
+    codes.filter()
+}
+
+fn refuse_all(count: usize, refusal: &Refusal) -> DeleteAclsResponse {
+    DeleteAclsResponse { filter_results: vec![answer(Err(refusal.clone())); count], ..Default::default() }
+}
+
+fn answer(found: Result<Vec<Acl>, Refusal>) -> DeleteAclsFilterResult {
+    let matching = |Acl { pattern, entry }| DeleteAclsMatchingAcl {
+        resource_type: pattern.resource_type.code(),
+        resource_name: pattern.name.to_string(),
+        pattern_type: pattern.pattern_type.code(),
+        principal: entry.principal.to_string(),
+        host: entry.host.to_string(),
+        operation: entry.operation.code(),
+        permission_type: entry.permission.code(),
         ..Default::default()
     };
-    let filter_results = request.filters.into_iter().map(refuse).collect();
-    context.reply(&DeleteAclsResponse { filter_results, ..Default::default() });
+    match found {
+        Ok(acls) => DeleteAclsFilterResult {
+            matching_acls: acls.into_iter().map(matching).collect(),
+            error_message: None,
+            ..Default::default()
+        },
+        Err(refusal) => DeleteAclsFilterResult {
+            error_code: refusal.code.code(),
+            error_message: Some(refusal.message),
+            ..Default::default()
+        },
+    }
 }

@@ -7,11 +7,14 @@ use std::sync::Arc;
 use chronik_coordinator::Response;
 use chronik_protocol::messages::delete_groups_response::DeletableGroupResult;
 use chronik_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
+use chronik_security::Resource as Secured;
 use chronik_types::ErrorCode;
 
+use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
-use crate::groups::Shard;
+use crate::coordination::asked_by;
+use crate::groups::GroupShard;
 
 use super::outcomes::Outcomes;
 
@@ -19,59 +22,81 @@ use super::outcomes::Outcomes;
 const WAIT_MS_MAX: i32 = 30_000;
 
 struct Share {
-    shard: Arc<Shard>,
+    shard: Arc<GroupShard>,
     group_ids: Vec<String>,
 }
 
-pub(super) fn handle(broker: &Arc<Broker>, context: RequestContext, request: DeleteGroupsRequest) {
-    // By the address of the shard, which is the same for all groups in it. Groups that are coordinated elsewhere have
-    // one each.
-    let mut by_shard: BTreeMap<usize, Share> = BTreeMap::new();
-    for group_id in request.groups_names {
-        let shard = broker.group_shard(context.now, &group_id);
-        let portion = by_shard
-            .entry(Arc::as_ptr(&shard).addr())
-            .or_insert_with(|| Share { shard, group_ids: Vec::new() });
-        portion.group_ids.push(group_id);
+/// The row of this API.
+pub(super) struct DeleteGroups;
+
+impl Api for DeleteGroups {
+    type Request = DeleteGroupsRequest;
+    type Response = DeleteGroupsResponse;
+
+    const VERSIONS: (i16, i16) = (0, 2);
+    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Delete, resource: Resource::Group });
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: DeleteGroupsRequest) {
+        // By the address of the shard, which is the same for all groups in it. Groups that are coordinated elsewhere have
+        // one each.
+        let mut by_shard: BTreeMap<usize, Share> = BTreeMap::new();
+        let rights = broker.guard.rights(&context);
+        let (allowed, denied): (Vec<String>, Vec<String>) = request
+            .groups_names
+            .into_iter()
+            .partition(|group_id| rights.may(Operation::Delete, Secured::group(group_id)));
+        let denied = refused(denied, ErrorCode::GroupAuthorizationFailed);
+        for group_id in allowed {
+            let shard = broker.groups.shard_of(context.now, &group_id);
+            let portion = by_shard
+                .entry(Arc::as_ptr(&shard).addr())
+                .or_insert_with(|| Share { shard, group_ids: Vec::new() });
+            portion.group_ids.push(group_id);
+        }
+        let shares: Vec<Share> = by_shard.into_values().collect();
+        if shares.is_empty() {
+            context.reply(&DeleteGroupsResponse { results: denied, ..Default::default() });
+            return;
+        }
+        let (now, connection) = (context.now, Arc::clone(&context.connection));
+        let contexts: Vec<_> = shares.iter().map(|_| asked_by(&broker.cluster, &context)).collect();
+        let asked: Vec<Vec<String>> = shares.iter().map(|share| share.group_ids.clone()).collect();
+        let outcomes = Outcomes::new(
+            broker,
+            context,
+            shares.len(),
+            Box::new(move |context, outcomes: Vec<Option<Vec<DeletableGroupResult>>>| {
+                let results = outcomes
+                    .into_iter()
+                    .zip(asked)
+                    .flat_map(|(outcome, group_ids)| outcome.unwrap_or_else(|| late(group_ids)))
+                    .chain(denied)
+                    .collect();
+                context.reply(&DeleteGroupsResponse { results, ..Default::default() });
+            }),
+        );
+        for (position, (share, asked)) in shares.into_iter().zip(contexts).enumerate() {
+            let Share { shard, group_ids } = share;
+            let outcomes = Arc::clone(&outcomes);
+            let answer = Box::new(move |response| {
+                if let Response::DeleteGroups(results) = response {
+                    outcomes.set(position, results);
+                }
+            });
+            shard.submit(now, asked.request_id, Some(&connection), answer, |coordinator| {
+                coordinator.delete_groups(now, &asked, &group_ids)
+            });
+        }
+        outcomes.wait(WAIT_MS_MAX);
     }
-    let shares: Vec<Share> = by_shard.into_values().collect();
-    if shares.is_empty() {
-        context.reply(&DeleteGroupsResponse::default());
-        return;
-    }
-    let (now, connection) = (context.now, Arc::clone(&context.connection));
-    let contexts: Vec<_> = shares.iter().map(|_| broker.group_context(&context)).collect();
-    let asked: Vec<Vec<String>> = shares.iter().map(|share| share.group_ids.clone()).collect();
-    let outcomes = Outcomes::new(
-        broker,
-        context,
-        shares.len(),
-        Box::new(move |context, outcomes: Vec<Option<Vec<DeletableGroupResult>>>| {
-            let results = outcomes
-                .into_iter()
-                .zip(asked)
-                .flat_map(|(outcome, group_ids)| outcome.unwrap_or_else(|| late(group_ids)))
-                .collect();
-            context.reply(&DeleteGroupsResponse { results, ..Default::default() });
-        }),
-    );
-    for (position, (share, asked)) in shares.into_iter().zip(contexts).enumerate() {
-        let Share { shard, group_ids } = share;
-        let outcomes = Arc::clone(&outcomes);
-        let answer = Box::new(move |response| {
-            if let Response::DeleteGroups(results) = response {
-                outcomes.set(position, results);
-            }
-        });
-        shard.submit(now, &asked, &connection, answer, |coordinator| {
-            coordinator.delete_groups(now, &asked, &group_ids)
-        });
-    }
-    outcomes.wait(WAIT_MS_MAX);
 }
 
 /// What is said of groups whose shard has not answered in time.
 fn late(group_ids: Vec<String>) -> Vec<DeletableGroupResult> {
-    let error_code = ErrorCode::CoordinatorNotAvailable.code();
+    refused(group_ids, ErrorCode::CoordinatorNotAvailable)
+}
+
+fn refused(group_ids: Vec<String>, error: ErrorCode) -> Vec<DeletableGroupResult> {
+    let error_code = error.code();
     group_ids.into_iter().map(|group_id| DeletableGroupResult { group_id, error_code }).collect()
 }

@@ -3,17 +3,21 @@
 //! Offset −1 stands for the high watermark. The answer is the low watermark: the first offset that is still there
 //! of any live replica: the request waits for followers, as long as its client wants.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use chronik_controller::is_internal_topic;
+use chronik_protocol::messages::delete_records_request::DeleteRecordsTopic;
 use chronik_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
 use chronik_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+use chronik_security::Resource as Secured;
 use chronik_types::{ErrorCode, Offset};
 
+use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
-use crate::controller::is_internal_topic;
 
 use super::outcomes::Outcomes;
 
@@ -24,48 +28,69 @@ const NO_LOW_WATERMARK: i64 = -1;
 
 type Outcome = Result<Offset, ErrorCode>;
 
-pub(super) fn handle(broker: &Arc<Broker>, context: RequestContext, request: DeleteRecordsRequest) {
-    let wanted: Vec<(String, i32, i64)> = request
-        .topics
-        .iter()
-        .flat_map(|topic| {
-            let partitions = topic.partitions.iter();
-            partitions.map(|partition| (topic.name.clone(), partition.partition_index, partition.offset))
-        })
-        .collect();
-    let topics = request.topics;
-    let outcomes = Outcomes::new(
-        broker,
-        context,
-        wanted.len(),
-        Box::new(move |context, outcomes: Vec<Option<Outcome>>| {
-            let mut outcomes = outcomes.into_iter();
-            let results = topics.into_iter().map(|topic| DeleteRecordsTopicResult {
-                partitions: topic
-                    .partitions
-                    .iter()
-                    .zip(&mut outcomes)
-                    .map(|(partition, outcome)| {
-                        let outcome = outcome.unwrap_or(Err(ErrorCode::RequestTimedOut));
-                        DeleteRecordsPartitionResult {
-                            partition_index: partition.partition_index,
-                            low_watermark: outcome.map_or(NO_LOW_WATERMARK, Offset::get),
-                            error_code: outcome.err().unwrap_or(ErrorCode::None).code(),
-                        }
-                    })
-                    .collect(),
-                name: topic.name,
-            });
-            context.reply(&DeleteRecordsResponse { topics: results.collect(), ..Default::default() });
-        }),
-    );
-    for (position, (topic, index, before)) in wanted.into_iter().enumerate() {
-        let told = Arc::clone(&outcomes);
-        if let Err(code) = delete(broker, &topic, index, before, move |outcome| told.set(position, outcome)) {
-            outcomes.set(position, Err(code));
+/// The row of this API.
+pub(super) struct DeleteRecords;
+
+impl Api for DeleteRecords {
+    type Request = DeleteRecordsRequest;
+    type Response = DeleteRecordsResponse;
+
+    const VERSIONS: (i16, i16) = (0, 2);
+    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Delete, resource: Resource::Topic });
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: DeleteRecordsRequest) {
+        let wanted: Vec<(String, i32, i64)> = request
+            .topics
+            .iter()
+            .flat_map(|topic| {
+                let partitions = topic.partitions.iter();
+                partitions.map(|partition| (topic.name.clone(), partition.partition_index, partition.offset))
+            })
+            .collect();
+        let rights = broker.guard.rights(&context);
+        let may_delete =
+            |topic: &DeleteRecordsTopic| rights.may(Operation::Delete, Secured::topic(&topic.name));
+        let allowed: BTreeSet<String> =
+            request.topics.iter().filter(|topic| may_delete(topic)).map(|topic| topic.name.clone()).collect();
+        let topics = request.topics;
+        let outcomes = Outcomes::new(
+            broker,
+            context,
+            wanted.len(),
+            Box::new(move |context, outcomes: Vec<Option<Outcome>>| {
+                let mut outcomes = outcomes.into_iter();
+                let results = topics.into_iter().map(|topic| DeleteRecordsTopicResult {
+                    partitions: topic
+                        .partitions
+                        .iter()
+                        .zip(&mut outcomes)
+                        .map(|(partition, outcome)| {
+                            let outcome = outcome.unwrap_or(Err(ErrorCode::RequestTimedOut));
+                            DeleteRecordsPartitionResult {
+                                partition_index: partition.partition_index,
+                                low_watermark: outcome.map_or(NO_LOW_WATERMARK, Offset::get),
+                                error_code: outcome.err().unwrap_or(ErrorCode::None).code(),
+                            }
+                        })
+                        .collect(),
+                    name: topic.name,
+                });
+                context.reply(&DeleteRecordsResponse { topics: results.collect(), ..Default::default() });
+            }),
+        );
+        for (position, (topic, index, before)) in wanted.into_iter().enumerate() {
+            let told = Arc::clone(&outcomes);
+            let begun = if allowed.contains(&topic) {
+                delete(broker, &topic, index, before, move |outcome| told.set(position, outcome))
+            } else {
+                Err(ErrorCode::TopicAuthorizationFailed)
+            };
+            if let Err(code) = begun {
+                outcomes.set(position, Err(code));
+            }
         }
+        outcomes.wait(request.timeout_ms);
     }
-    outcomes.wait(request.timeout_ms);
 }
 
 /// Moves the start of one partition's log; `done` hears the low watermark once all live replicas have followed.
@@ -76,7 +101,7 @@ fn delete(
     before: i64,
     done: impl FnOnce(Outcome) + Send + 'static,
 ) -> Result<(), ErrorCode> {
-    let partition = match broker.partition_by_name(topic, index) {
+    let partition = match broker.partitions.partition_by_name(topic, index) {
         // What belongs to the broker is not the client's to delete; a topic that is not there is no such topic.
         Ok(_) | Err(ErrorCode::NotLeaderOrFollower) if is_internal_topic(topic) => {
             return Err(ErrorCode::InvalidTopicException);

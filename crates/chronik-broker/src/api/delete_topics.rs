@@ -7,34 +7,40 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use chronik_controller::Refusal;
+use chronik_metadata::{CommandBatch, DeleteTopic, MetadataImage};
 use chronik_protocol::messages::delete_topics_response::DeletableTopicResult;
 use chronik_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
-use chronik_raft::metadata::{CommandBatch, DeleteTopic, MetadataImage};
+use chronik_security::Resource as Secured;
 use chronik_types::{ErrorCode, TopicId};
 
+use crate::api::row::{Api, Needs, Operation, Quota, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
-use crate::controller::CreationError;
+use crate::rights::Rights;
 
 use super::asker::Asker;
 use super::outcomes::{Deadline, Outcomes};
 
 /// The first version that names each topic or identifies it.
 const TOPIC_IDS_FROM: i16 = 6;
+/// The first version whose clients know that they have changed too much.
+const QUOTA_TOLD_FROM: i16 = 5;
 /// The first version whose clients know `TOPIC_DELETION_DISABLED`.
 const DISABLED_KNOWN_FROM: i16 = 3;
 
-type Refusal = (ErrorCode, &'static str);
+type Reason = (ErrorCode, &'static str);
 
-const DUPLICATE_NAME: Refusal = (ErrorCode::InvalidRequest, "Duplicate topic name.");
-const DUPLICATE_ID: Refusal = (ErrorCode::InvalidRequest, "Duplicate topic id.");
-const NAME_AND_ID: Refusal = (ErrorCode::InvalidRequest, "You may not specify both topic name and topic id.");
-const NEITHER: Refusal = (ErrorCode::InvalidRequest, "Neither topic name nor id were specified.");
-const SAME_TOPIC: Refusal =
+const DUPLICATE_NAME: Reason = (ErrorCode::InvalidRequest, "Duplicate topic name.");
+const DUPLICATE_ID: Reason = (ErrorCode::InvalidRequest, "Duplicate topic id.");
+const NAME_AND_ID: Reason = (ErrorCode::InvalidRequest, "You may not specify both topic name and topic id.");
+const NEITHER: Reason = (ErrorCode::InvalidRequest, "Neither topic name nor id were specified.");
+const SAME_TOPIC: Reason =
     (ErrorCode::InvalidRequest, "The provided topic name maps to an ID that was already supplied.");
-const UNKNOWN_NAME: Refusal =
+const UNKNOWN_NAME: Reason =
     (ErrorCode::UnknownTopicOrPartition, "This server does not host this topic-partition.");
-const UNKNOWN_ID: Refusal = (ErrorCode::UnknownTopicId, "This server does not host this topic ID.");
+const DENIED: Reason = (ErrorCode::TopicAuthorizationFailed, "Topic authorization failed.");
+const UNKNOWN_ID: Reason = (ErrorCode::UnknownTopicId, "This server does not host this topic ID.");
 
 /// A topic as the request speaks of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,51 +55,71 @@ struct Target {
     name: String,
 }
 
-pub(super) fn handle(broker: &Arc<Broker>, context: RequestContext, request: DeleteTopicsRequest) {
-    let version = context.version();
-    let timeout_ms = request.timeout_ms;
-    let deadline = Deadline::of(&context, timeout_ms);
-    let asked: Vec<Asked> = if TOPIC_IDS_FROM <= version {
-        request.topics.into_iter().map(|topic| Asked { name: topic.name, topic_id: topic.topic_id }).collect()
-    } else {
-        request
-            .topic_names
-            .into_iter()
-            .map(|name| Asked { name: Some(name), topic_id: TopicId::ZERO })
-            .collect()
-    };
-    if !broker.config.delete_topic_enable {
-        let refusal = if DISABLED_KNOWN_FROM <= version {
-            (ErrorCode::TopicDeletionDisabled, "Topic deletion is disabled: delete.topic.enable is false.")
-        } else {
-            (ErrorCode::InvalidRequest, "Topic deletion is disabled.")
-        };
-        let responses = asked.into_iter().map(|topic| refused(topic.name, topic.topic_id, refusal)).collect();
-        context.reply(&DeleteTopicsResponse { responses, ..Default::default() });
-        return;
-    }
-    if deadline.is_over(broker) {
-        time_out(context, asked);
-        return;
-    }
-    let broker_then = Arc::clone(broker);
-    broker.with_fresh_image(move |image| match image {
-        Ok(_) if deadline.is_over(&broker_then) => time_out(context, asked),
-        Ok(image) => delete(&broker_then, context, &image, asked, timeout_ms),
-        Err(error) => {
-            let error = CreationError::from_proposal(&error);
-            let responses = asked
+/// The row of this API.
+pub(super) struct DeleteTopics;
+
+impl Api for DeleteTopics {
+    type Request = DeleteTopicsRequest;
+    type Response = DeleteTopicsResponse;
+
+    const VERSIONS: (i16, i16) = (1, 6);
+    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Delete, resource: Resource::Topic });
+    const QUOTA: Quota = Quota::Mutation;
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: DeleteTopicsRequest) {
+        let version = context.version();
+        let timeout_ms = request.timeout_ms;
+        let deadline = Deadline::of(&context, timeout_ms);
+        let asked: Vec<Asked> = if TOPIC_IDS_FROM <= version {
+            request
+                .topics
                 .into_iter()
-                .map(|topic| DeletableTopicResult {
-                    name: topic.name,
-                    topic_id: topic.topic_id,
-                    error_code: error.code.code(),
-                    error_message: Some(error.message.clone()),
-                })
-                .collect();
+                .map(|topic| Asked { name: topic.name, topic_id: topic.topic_id })
+                .collect()
+        } else {
+            request
+                .topic_names
+                .into_iter()
+                .map(|name| Asked { name: Some(name), topic_id: TopicId::ZERO })
+                .collect()
+        };
+        if !broker.cluster.config.delete_topic_enable {
+            let refusal = if DISABLED_KNOWN_FROM <= version {
+                (
+                    ErrorCode::TopicDeletionDisabled,
+                    "Topic deletion is disabled: delete.topic.enable is false.",
+                )
+            } else {
+                (ErrorCode::InvalidRequest, "Topic deletion is disabled.")
+            };
+            let responses =
+                asked.into_iter().map(|topic| refused(topic.name, topic.topic_id, refusal)).collect();
             context.reply(&DeleteTopicsResponse { responses, ..Default::default() });
+            return;
         }
-    });
+        if deadline.is_over(broker) {
+            time_out(context, asked);
+            return;
+        }
+        let broker_then = Arc::clone(broker);
+        broker.cluster.with_fresh_image(move |image| match image {
+            Ok(_) if deadline.is_over(&broker_then) => time_out(context, asked),
+            Ok(image) => delete(&broker_then, context, &image, asked, timeout_ms),
+            Err(error) => {
+                let error = Refusal::from(&error);
+                let responses = asked
+                    .into_iter()
+                    .map(|topic| DeletableTopicResult {
+                        name: topic.name,
+                        topic_id: topic.topic_id,
+                        error_code: error.code.code(),
+                        error_message: Some(error.message.clone()),
+                    })
+                    .collect();
+                context.reply(&DeleteTopicsResponse { responses, ..Default::default() });
+            }
+        });
+    }
 }
 
 /// Nothing of the request was begun.
@@ -117,7 +143,22 @@ fn delete(
     asked: Vec<Asked>,
     timeout_ms: i32,
 ) {
-    let (targets, responses) = resolve(image, asked);
+    let rights = broker.guard.rights(&context);
+    let deletes_all = rights.has(Operation::Delete, Secured::CLUSTER);
+    let (mut targets, mut responses) = resolve(image, asked, &Permit { rights: &rights, deletes_all });
+    drop(rights);
+    let mutations = broker.quotas.mutations(&context, QUOTA_TOLD_FROM);
+    targets.retain(|target| {
+        let count = image.topic_by_id(target.topic_id).map_or(0, |topic| topic.partitions().count());
+        let refusal = mutations.take(count).err();
+        responses.extend(refusal.iter().map(|refusal| DeletableTopicResult {
+            name: Some(target.name.clone()),
+            topic_id: target.topic_id,
+            error_code: refusal.code.code(),
+            error_message: Some(refusal.message.clone()),
+        }));
+        refusal.is_none()
+    });
     let doomed: Vec<(TopicId, String)> =
         targets.iter().map(|target| (target.topic_id, target.name.clone())).collect();
     let client = Asker::of(&context);
@@ -125,7 +166,7 @@ fn delete(
         broker,
         context,
         targets.len(),
-        Box::new(move |context, outcomes: Vec<Option<Result<(), CreationError>>>| {
+        Box::new(move |context, outcomes: Vec<Option<Result<(), Refusal>>>| {
             let mut responses = responses;
             responses
                 .extend(targets.into_iter().zip(outcomes).map(|(target, outcome)| deleted(target, outcome)));
@@ -134,13 +175,13 @@ fn delete(
     );
     for (position, (topic_id, name)) in doomed.into_iter().enumerate() {
         let (outcomes, client) = (Arc::clone(&outcomes), client.clone());
-        broker.metadata.propose(
+        broker.cluster.metadata.propose(
             CommandBatch::new(vec![DeleteTopic::new(topic_id).into()]),
             Box::new(move |outcome| {
                 if outcome.is_ok() {
                     tracing::info!("Deleted topic '{name}' for {client}");
                 }
-                let outcome = outcome.map(|_| ()).map_err(|error| CreationError::from_proposal(&error));
+                let outcome = outcome.map(|_| ()).map_err(|error| Refusal::from(&error));
                 outcomes.set(position, outcome);
             }),
         );
@@ -148,9 +189,30 @@ fn delete(
     outcomes.wait(timeout_ms);
 }
 
+/// What the client may do to the topics that it names.
+struct Permit<'a> {
+    rights: &'a Rights<'a>,
+    deletes_all: bool,
+}
+
+impl Permit<'_> {
+    /// Whether it may know that a topic exists.
+    fn shows(&self, name: &str) -> bool {
+        self.deletes_all || self.rights.shows(Operation::Describe, Secured::topic(name))
+    }
+
+    fn deletes(&self, name: &str) -> bool {
+        self.deletes_all || self.rights.may(Operation::Delete, Secured::topic(name))
+    }
+}
+
 /// Finds the topics meant, and refuses what cannot be: each name and each id may stand in a request once, and a
 /// name and an id may not mean the same topic.
-fn resolve(image: &MetadataImage, asked: Vec<Asked>) -> (Vec<Target>, Vec<DeletableTopicResult>) {
+fn resolve(
+    image: &MetadataImage,
+    asked: Vec<Asked>,
+    permit: &Permit<'_>,
+) -> (Vec<Target>, Vec<DeletableTopicResult>) {
     let mut responses = Vec::new();
     let (mut names, mut ids) = (Once::default(), Once::default());
     for topic in asked {
@@ -164,6 +226,11 @@ fn resolve(image: &MetadataImage, asked: Vec<Asked>) -> (Vec<Target>, Vec<Deleta
     let mut known = BTreeMap::new();
     for name in names.once {
         match image.topic(&name) {
+            // Nobody learns whether there is a topic that he may not see.
+            _ if !permit.shows(&name) => responses.push(refused(Some(name), TopicId::ZERO, DENIED)),
+            Some(_) if !permit.deletes(&name) => {
+                responses.push(refused(Some(name), TopicId::ZERO, DENIED));
+            }
             Some(topic) => {
                 known.insert(topic.id, name);
             }
@@ -173,6 +240,10 @@ fn resolve(image: &MetadataImage, asked: Vec<Asked>) -> (Vec<Target>, Vec<Deleta
     let mut targets = Vec::new();
     for topic_id in ids.once {
         match image.topic_by_id(topic_id) {
+            Some(topic) if !permit.deletes(&topic.name) => {
+                let name = permit.shows(&topic.name).then(|| topic.name.to_string());
+                responses.push(refused(name, topic_id, DENIED));
+            }
             // The client means one topic twice. Which of the two it means is anybody's guess, so neither is done.
             Some(_) if known.contains_key(&topic_id) => {
                 responses.push(refused(known.remove(&topic_id), topic_id, SAME_TOPIC));
@@ -218,11 +289,11 @@ impl<T: Ord> Once<T> {
     }
 }
 
-fn refused(name: Option<String>, topic_id: TopicId, (code, message): Refusal) -> DeletableTopicResult {
+fn refused(name: Option<String>, topic_id: TopicId, (code, message): Reason) -> DeletableTopicResult {
     DeletableTopicResult { name, topic_id, error_code: code.code(), error_message: Some(message.to_owned()) }
 }
 
-fn deleted(target: Target, outcome: Option<Result<(), CreationError>>) -> DeletableTopicResult {
+fn deleted(target: Target, outcome: Option<Result<(), Refusal>>) -> DeletableTopicResult {
     let (code, error_message) = match outcome {
         Some(Ok(())) => (ErrorCode::None, None),
         Some(Err(error)) => (error.code, Some(error.message)),

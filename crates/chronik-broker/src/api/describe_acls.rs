@@ -1,18 +1,89 @@
-//! `DescribeAcls` (key 29, versions 1–3): there are no ACLs without an authorizer, and the answer says so as Kafka's does
-//! (KIP-140). Tools such as `MirrorMaker` 2 take this answer for "nothing to copy".
+//! `DescribeAcls` (key 29, versions 1–3): the ACLs that a filter lets through, by the resources that they are about. Without an
+//! authorizer there are none, and the answer says so as Kafka's does (KIP-140): tools such as `MirrorMaker` 2 take it for "nothing to copy".
 
 use std::sync::Arc;
 
+use chronik_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 use chronik_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
+use chronik_security::{Acl, Pattern};
 use chronik_types::ErrorCode;
 
+use super::acl_codes::FilterCodes;
+use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
-pub(super) fn handle(_broker: &Arc<Broker>, context: RequestContext, _request: DescribeAclsRequest) {
-    context.reply(&DescribeAclsResponse {
-        error_code: ErrorCode::SecurityDisabled.code(),
-        error_message: Some("No Authorizer is configured on the broker".to_owned()),
-        ..Default::default()
-    });
+/// The row of this API.
+pub(super) struct DescribeAcls;
+
+impl Api for DescribeAcls {
+    type Request = DescribeAclsRequest;
+    type Response = DescribeAclsResponse;
+
+    const VERSIONS: (i16, i16) = (1, 3);
+    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Describe, resource: Resource::Cluster });
+
+    fn refused(_request: DescribeAclsRequest, error: ErrorCode, text: &str) -> Option<DescribeAclsResponse> {
+        Some(refusal(error, text.to_owned()))
+    }
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: DescribeAclsRequest) {
+        if broker.guard.is_off() {
+            let text = "No Authorizer is configured on the broker";
+            context.reply(&refusal(ErrorCode::SecurityDisabled, text.to_owned()));
+            return;
+        }
+        let codes = FilterCodes {
+            resource_type: request.resource_type_filter,
+            name: request.resource_name_filter,
+            pattern_type: request.pattern_type_filter,
+            principal: request.principal_filter,
+            host: request.host_filter,
+            operation: request.operation,
+            permission: request.permission_type,
+        };
+        let filter = match codes.filter() {
+            Ok(filter) => filter,
+            Err(error) => {
+                context.reply(&refusal(error.code, error.message));
+                return;
+            }
+        };
+        let known = broker.cluster.metadata.image();
+        // Tools list what they have just created, and may ask another node for that. Without a quorum they hear what is known here.
+        broker.cluster.with_fresh_image(move |image| {
+            let image = image.unwrap_or(known);
+            let resources = by_resource(image.acls().select(&filter));
+            context.reply(&DescribeAclsResponse { resources, error_message: None, ..Default::default() });
+        });
+    }
+}
+
+/// They come in the order of their patterns.
+fn by_resource(acls: Vec<Acl>) -> Vec<DescribeAclsResource> {
+    let mut resources: Vec<DescribeAclsResource> = Vec::new();
+    let mut last: Option<Pattern> = None;
+    for Acl { pattern, entry } in acls {
+        let acl = AclDescription {
+            principal: entry.principal.to_string(),
+            host: entry.host.to_string(),
+            operation: entry.operation.code(),
+            permission_type: entry.permission.code(),
+        };
+        match resources.last_mut().filter(|_| last.as_ref() == Some(&pattern)) {
+            Some(resource) => resource.acls.push(acl),
+            None => resources.push(DescribeAclsResource {
+                resource_type: pattern.resource_type.code(),
+                resource_name: pattern.name.to_string(),
+                pattern_type: pattern.pattern_type.code(),
+                acls: vec![acl],
+            }),
+        }
+        last = Some(pattern);
+    }
+    resources
+}
+
+fn refusal(error: ErrorCode, text: String) -> DescribeAclsResponse {
+    DescribeAclsResponse { error_code: error.code(), error_message: Some(text), ..Default::default() }
 }

@@ -9,19 +9,28 @@ use chronik_protocol::messages::describe_cluster_response::DescribeClusterBroker
 use chronik_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use chronik_types::ErrorCode;
 
+use crate::api::row::Api;
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
-use super::authorized_operations::{CLUSTER_OPERATIONS, OPERATIONS_UNKNOWN};
+use super::authorized_operations::{OPERATIONS_UNKNOWN, cluster_operations};
 
 /// The client means the brokers.
 const ENDPOINT_BROKER: i8 = 1;
 /// The client means the controllers.
 const ENDPOINT_CONTROLLER: i8 = 2;
 
-#[expect(clippy::needless_pass_by_value, reason = "a request belongs to its handler, as with every API")]
-pub(super) fn handle(broker: &Arc<Broker>, context: RequestContext, request: DescribeClusterRequest) {
-    let refusal = match request.endpoint_type {
+/// The row of this API.
+pub(super) struct DescribeCluster;
+
+impl Api for DescribeCluster {
+    type Request = DescribeClusterRequest;
+    type Response = DescribeClusterResponse;
+
+    const VERSIONS: (i16, i16) = (0, 2);
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: DescribeClusterRequest) {
+        let refusal = match request.endpoint_type {
         ENDPOINT_BROKER => None,
         ENDPOINT_CONTROLLER => Some((
             ErrorCode::MismatchedEndpointType,
@@ -30,40 +39,41 @@ pub(super) fn handle(broker: &Arc<Broker>, context: RequestContext, request: Des
         )),
         other => Some((ErrorCode::UnsupportedEndpointType, format!("Unsupported endpoint type {other}"))),
     };
-    if let Some((code, message)) = refusal {
+        if let Some((code, message)) = refusal {
+            let response = DescribeClusterResponse {
+                error_code: code.code(),
+                error_message: Some(message),
+                ..Default::default()
+            };
+            context.reply(&response);
+            return;
+        }
+        let image = broker.cluster.metadata.image();
+        let brokers: Vec<DescribeClusterBroker> = image
+            .brokers()
+            .filter(|registered| request.include_fenced_brokers || !registered.fenced)
+            .filter_map(|registered| {
+                let (host, port) = broker.cluster.endpoint_for(registered, &context.connection)?;
+                Some(DescribeClusterBroker {
+                    broker_id: registered.id.get(),
+                    host,
+                    port,
+                    rack: registered.rack.clone(),
+                    is_fenced: registered.fenced,
+                })
+            })
+            .collect();
         let response = DescribeClusterResponse {
-            error_code: code.code(),
-            error_message: Some(message),
+            cluster_id: image.cluster_id().unwrap_or_default().to_owned(),
+            controller_id: broker.cluster.controller_id(&image, &context.connection),
+            brokers,
+            cluster_authorized_operations: if request.include_cluster_authorized_operations {
+                cluster_operations(&broker.guard.rights(&context))
+            } else {
+                OPERATIONS_UNKNOWN
+            },
             ..Default::default()
         };
         context.reply(&response);
-        return;
     }
-    let image = broker.metadata.image();
-    let brokers: Vec<DescribeClusterBroker> = image
-        .brokers()
-        .filter(|registered| request.include_fenced_brokers || !registered.fenced)
-        .filter_map(|registered| {
-            let (host, port) = broker.endpoint_for(registered, &context.connection)?;
-            Some(DescribeClusterBroker {
-                broker_id: registered.id.get(),
-                host,
-                port,
-                rack: registered.rack.clone(),
-                is_fenced: registered.fenced,
-            })
-        })
-        .collect();
-    let response = DescribeClusterResponse {
-        cluster_id: image.cluster_id().unwrap_or_default().to_owned(),
-        controller_id: broker.controller_id(&image, &context.connection),
-        brokers,
-        cluster_authorized_operations: if request.include_cluster_authorized_operations {
-            CLUSTER_OPERATIONS
-        } else {
-            OPERATIONS_UNKNOWN
-        },
-        ..Default::default()
-    };
-    context.reply(&response);
 }

@@ -7,20 +7,23 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use chronik_metadata::ConfigResource;
 use chronik_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use chronik_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
 use chronik_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
-use chronik_raft::metadata::ConfigResource;
+use chronik_security::Resource as Secured;
 use chronik_types::{ErrorCode, validate_topic_name};
 
+use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
 use crate::config::{
     BrokerConfigEntry, BrokerValues, ConfigSource, ConfigType, Described, Loggers, TOPIC_CONFIGS,
     TopicConfigDef, TopicOverrides, resource_type,
 };
 use crate::context::RequestContext;
+use crate::rights::{Rights, refusal};
 
 /// What is said of each config beside its value.
 #[derive(Clone, Copy, Debug)]
@@ -40,49 +43,89 @@ const CONFIGS_PER_ANSWER_MAX: usize = 2_000_000;
 /// Why a resource is not described, with words for the client.
 type Refusal = (ErrorCode, String);
 
-pub(super) fn handle(broker: &Arc<Broker>, context: RequestContext, request: DescribeConfigsRequest) {
-    let detail = Detail { synonyms: request.include_synonyms, documentation: request.include_documentation };
-    let config_cost = 1 + usize::from(detail.synonyms) + usize::from(detail.documentation);
-    // A kind that nobody knows makes the whole request meaningless.
-    let unknown =
-        request.resources.iter().find(|resource| !is_known(resource.resource_type)).map(|resource| {
-            let kind = resource.resource_type;
-            let name: String = resource.resource_name.chars().take(NAME_SHOWN_CHARS_MAX).collect();
-            (ErrorCode::InvalidRequest, format!("Unexpected resource type {kind} for resource {name}"))
-        });
-    // A resource that is named again would only be described again; answers must not grow with repetition.
-    let mut seen = BTreeSet::new();
-    let mut described_cost = 0_usize;
-    let results = request
-        .resources
-        .into_iter()
-        .filter(|resource| seen.insert((resource.resource_type, resource.resource_name.clone())))
-        .map(|resource| {
-            let described = match &unknown {
-                Some(refusal) => Err(refusal.clone()),
-                None if CONFIGS_PER_ANSWER_MAX <= described_cost => Err((
-                    ErrorCode::InvalidRequest,
-                    "One request asks for too many configs; ask for fewer resources at once.".to_owned(),
-                )),
-                None => describe(broker, &resource, detail),
-            };
-            let (code, error_message, configs) = match described {
-                Ok(configs) => {
-                    described_cost = described_cost.saturating_add(configs.len().saturating_mul(config_cost));
-                    (ErrorCode::None, String::new(), configs)
+/// The row of this API.
+pub(super) struct DescribeConfigs;
+
+impl Api for DescribeConfigs {
+    type Request = DescribeConfigsRequest;
+    type Response = DescribeConfigsResponse;
+
+    const VERSIONS: (i16, i16) = (1, 4);
+    const NEEDS: Option<Needs> =
+        Some(Needs { operation: Operation::DescribeConfigs, resource: Resource::Resource });
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: DescribeConfigsRequest) {
+        let detail =
+            Detail { synonyms: request.include_synonyms, documentation: request.include_documentation };
+        let config_cost = 1 + usize::from(detail.synonyms) + usize::from(detail.documentation);
+        // A kind that nobody knows makes the whole request meaningless.
+        let unknown =
+            request.resources.iter().find(|resource| !is_known(resource.resource_type)).map(|resource| {
+                let kind = resource.resource_type;
+                let name: String = resource.resource_name.chars().take(NAME_SHOWN_CHARS_MAX).collect();
+                (ErrorCode::InvalidRequest, format!("Unexpected resource type {kind} for resource {name}"))
+            });
+        // A resource that is named again would only be described again; answers must not grow with repetition.
+        let mut seen = BTreeSet::new();
+        let mut described_cost = 0_usize;
+        let rights = broker.guard.rights(&context);
+        let results = request
+            .resources
+            .into_iter()
+            .filter(|resource| seen.insert((resource.resource_type, resource.resource_name.clone())))
+            .map(|resource| {
+                let described = match &unknown {
+                    Some(refusal) => Err(refusal.clone()),
+                    None if CONFIGS_PER_ANSWER_MAX <= described_cost => Err((
+                        ErrorCode::InvalidRequest,
+                        "One request asks for too many configs; ask for fewer resources at once.".to_owned(),
+                    )),
+                    None => check_rights(
+                        &rights,
+                        Operation::DescribeConfigs,
+                        resource.resource_type,
+                        &resource.resource_name,
+                    )
+                    .and_then(|()| describe(broker, &resource, detail)),
+                };
+                let (code, error_message, configs) = match described {
+                    Ok(configs) => {
+                        described_cost =
+                            described_cost.saturating_add(configs.len().saturating_mul(config_cost));
+                        (ErrorCode::None, String::new(), configs)
+                    }
+                    Err((code, message)) => (code, message, Vec::new()),
+                };
+                DescribeConfigsResult {
+                    error_code: code.code(),
+                    error_message: Some(error_message),
+                    resource_type: resource.resource_type,
+                    resource_name: resource.resource_name,
+                    configs,
                 }
-                Err((code, message)) => (code, message, Vec::new()),
-            };
-            DescribeConfigsResult {
-                error_code: code.code(),
-                error_message: Some(error_message),
-                resource_type: resource.resource_type,
-                resource_name: resource.resource_name,
-                configs,
-            }
-        })
-        .collect();
-    context.reply(&DescribeConfigsResponse { results, ..Default::default() });
+            })
+            .collect();
+        context.reply(&DescribeConfigsResponse { results, ..Default::default() });
+    }
+}
+
+/// Topics and groups have rights of their own; brokers, their loggers and what else has configs belong to the cluster.
+pub(super) fn check_rights(
+    rights: &Rights<'_>,
+    operation: Operation,
+    kind: i8,
+    name: &str,
+) -> Result<(), Refusal> {
+    let resource = match kind {
+        resource_type::TOPIC => Secured::topic(name),
+        resource_type::GROUP => Secured::group(name),
+        _ => Secured::CLUSTER,
+    };
+    if rights.may(operation, resource) {
+        return Ok(());
+    }
+    let (error, text) = refusal(resource.resource_type);
+    Err((error, text.to_owned()))
 }
 
 fn is_known(kind: i8) -> bool {
@@ -104,23 +147,25 @@ fn describe(
         resource_type::TOPIC => describe_topic(broker, name, &wanted, detail),
         resource_type::BROKER if name.is_empty() => Ok(describe_all_brokers(broker, &wanted, detail)),
         resource_type::BROKER => {
-            let own_id = broker.node_id();
+            let own_id = broker.cluster.node_id();
             if broker_id(name)? != own_id.get() {
                 return invalid(format!(
                     "Unexpected broker id, expected {own_id} or empty string, but received {name}"
                 ));
             }
-            let values = broker.configs.values();
-            let entries = broker.configs.entries().iter().filter(|entry| wanted(&entry.name));
+            let values = broker.cluster.configs.values();
+            let entries = broker.cluster.configs.entries().iter().filter(|entry| wanted(&entry.name));
             let known = entries.map(|entry| broker_config(broker, entry, &values, detail));
-            let unknown = broker.configs.unknown_names(&values).into_iter().filter(|name| wanted(name));
-            let unknown = unknown
-                .map(|name| unknown_config(name, broker.configs.describe_unknown(name, &values), detail));
+            let unknown =
+                broker.cluster.configs.unknown_names(&values).into_iter().filter(|name| wanted(name));
+            let unknown = unknown.map(|name| {
+                unknown_config(name, broker.cluster.configs.describe_unknown(name, &values), detail)
+            });
             Ok(known.chain(unknown).collect())
         }
         resource_type::BROKER_LOGGER if name.is_empty() => invalid("Broker id must not be empty".to_owned()),
         resource_type::BROKER_LOGGER => {
-            let own_id = broker.node_id();
+            let own_id = broker.cluster.node_id();
             if broker_id(name)? != own_id.get() {
                 return invalid(format!("Unexpected broker id, expected {own_id} but received {name}"));
             }
@@ -149,7 +194,7 @@ fn describe_topic(
     if let Err(error) = validate_topic_name(name) {
         return Err((ErrorCode::InvalidTopicException, format!("Topic name is invalid: {error}")));
     }
-    let image = broker.metadata.image();
+    let image = broker.cluster.metadata.image();
     let Some(topic) = image.topic(name) else {
         let message = format!("Topic '{name}' does not exist.");
         return Err((ErrorCode::UnknownTopicOrPartition, message));
@@ -157,7 +202,7 @@ fn describe_topic(
     let none = TopicOverrides::new();
     let overrides =
         image.configs(&ConfigResource::Topic(Arc::clone(&topic.name))).map_or(&none, |found| found);
-    let values = broker.configs.values();
+    let values = broker.cluster.configs.values();
     let defs = TOPIC_CONFIGS.iter().filter(|def| wanted(def.name));
     Ok(defs.map(|def| topic_config(broker, def, overrides, &values, detail)).collect())
 }
@@ -169,7 +214,7 @@ fn topic_config(
     values: &BrokerValues,
     detail: Detail,
 ) -> DescribeConfigsResourceResult {
-    let described = broker.configs.describe_topic(def, overrides, values);
+    let described = broker.cluster.configs.describe_topic(def, overrides, values);
     DescribeConfigsResourceResult {
         name: def.name.to_owned(),
         config_type: def.config_type() as i8,
@@ -184,7 +229,7 @@ fn broker_config(
     values: &BrokerValues,
     detail: Detail,
 ) -> DescribeConfigsResourceResult {
-    let described = broker.configs.describe(entry, values);
+    let described = broker.cluster.configs.describe(entry, values);
     DescribeConfigsResourceResult {
         name: entry.name.clone(),
         read_only: entry.dynamic.is_none(),
@@ -212,19 +257,19 @@ fn describe_all_brokers(
     wanted: &dyn Fn(&str) -> bool,
     detail: Detail,
 ) -> Vec<DescribeConfigsResourceResult> {
-    let values = broker.configs.values();
+    let values = broker.cluster.configs.values();
     let mut results = Vec::new();
     for (source, layer) in values.layers().filter(|(source, _)| *source == ConfigSource::DynamicDefaultBroker)
     {
         for (name, value) in layer.iter().filter(|(name, _)| wanted(name)) {
-            let Some(entry) = broker.configs.entry(name) else {
-                let mut described = broker.configs.describe_unknown(name, &values);
+            let Some(entry) = broker.cluster.configs.entry(name) else {
+                let mut described = broker.cluster.configs.describe_unknown(name, &values);
                 described.source = source;
                 described.synonyms.retain(|synonym| synonym.source == source);
                 results.push(unknown_config(name, described, detail));
                 continue;
             };
-            let mut described = broker.configs.describe(entry, &values);
+            let mut described = broker.cluster.configs.describe(entry, &values);
             described.value = Some(value.clone()).filter(|_| !entry.is_sensitive);
             described.source = source;
             described.synonyms.retain(|synonym| synonym.source == source);
@@ -241,7 +286,7 @@ fn describe_all_brokers(
 }
 
 fn describe_loggers(broker: &Broker, wanted: &dyn Fn(&str) -> bool) -> Vec<DescribeConfigsResourceResult> {
-    let levels = broker.configs.loggers().map(Loggers::levels).unwrap_or_default();
+    let levels = broker.cluster.configs.loggers().map(Loggers::levels).unwrap_or_default();
     let shown = levels.into_iter().filter(|(name, _)| wanted(name));
     shown
         .map(|(name, level)| DescribeConfigsResourceResult {

@@ -3,31 +3,61 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use chronik_protocol::messages::describe_groups_response::DescribedGroup;
 use chronik_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse};
+use chronik_security::{Resource as Secured, ResourceType};
 use chronik_types::ErrorCode;
 
+use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
+use crate::rights::refusal;
 
 use super::authorized_operations::{GROUP_OPERATIONS, OPERATIONS_UNKNOWN};
 
-pub(super) fn handle(broker: &Arc<Broker>, context: RequestContext, request: DescribeGroupsRequest) {
-    let version = context.version();
-    let mut named = BTreeSet::new();
-    let groups = request
-        .groups
-        .iter()
-        // A group that is named again is answered once: names cost a client little, and members a lot.
-        .filter(|group_id| named.insert(group_id.as_str()))
-        .map(|group_id| {
-            let shard = broker.group_shard(context.now, group_id);
-            let mut group =
-                shard.read(context.now, |coordinator| coordinator.describe_group(version, group_id));
-            let is_asked =
-                request.include_authorized_operations && group.error_code == ErrorCode::None.code();
-            group.authorized_operations = if is_asked { GROUP_OPERATIONS } else { OPERATIONS_UNKNOWN };
-            group
-        })
-        .collect();
-    context.reply(&DescribeGroupsResponse { groups, ..Default::default() });
+/// The first version with words for errors.
+const MESSAGES_FROM: i16 = 6;
+
+/// The row of this API.
+pub(super) struct DescribeGroups;
+
+impl Api for DescribeGroups {
+    type Request = DescribeGroupsRequest;
+    type Response = DescribeGroupsResponse;
+
+    const VERSIONS: (i16, i16) = (0, 6);
+    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Describe, resource: Resource::Group });
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: DescribeGroupsRequest) {
+        let version = context.version();
+        let rights = broker.guard.rights(&context);
+        let mut named = BTreeSet::new();
+        let groups = request
+            .groups
+            .iter()
+            // A group that is named again is answered once: names cost a client little, and members a lot.
+            .filter(|group_id| named.insert(group_id.as_str()))
+            .map(|group_id| {
+                let resource = Secured::group(group_id);
+                if !rights.may(Operation::Describe, resource) {
+                    let (error, text) = refusal(ResourceType::Group);
+                    return DescribedGroup {
+                        error_code: error.code(),
+                        error_message: (MESSAGES_FROM <= version).then(|| text.to_owned()),
+                        group_id: group_id.clone(),
+                        ..Default::default()
+                    };
+                }
+                let shard = broker.groups.shard_of(context.now, group_id);
+                let mut group =
+                    shard.read(context.now, |coordinator| coordinator.describe_group(version, group_id));
+                let is_asked =
+                    request.include_authorized_operations && group.error_code == ErrorCode::None.code();
+                group.authorized_operations =
+                    if is_asked { rights.operations(resource, GROUP_OPERATIONS) } else { OPERATIONS_UNKNOWN };
+                group
+            })
+            .collect();
+        context.reply(&DescribeGroupsResponse { groups, ..Default::default() });
+    }
 }

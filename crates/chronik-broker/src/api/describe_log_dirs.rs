@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use chronik_controller::is_listed_topic;
 use chronik_log::LogDirDescription;
 use chronik_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -14,50 +15,69 @@ use chronik_protocol::messages::describe_log_dirs_response::{
 use chronik_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use chronik_types::{ErrorCode, PartitionIndex, TopicPartition};
 
+use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
-use crate::controller::is_listed_topic;
 
 /// Partitions of one topic with the bytes that each holds.
 type Sizes = BTreeMap<PartitionIndex, u64>;
 
-pub(super) fn handle(broker: &Arc<Broker>, context: RequestContext, request: DescribeLogDirsRequest) {
-    let wanted: Option<BTreeMap<String, BTreeSet<i32>>> = request.topics.map(|topics| {
-        let mut wanted = BTreeMap::<String, BTreeSet<i32>>::new();
-        for topic in topics {
-            wanted.entry(topic.topic).or_default().extend(topic.partitions);
-        }
-        wanted
-    });
-    let is_wanted = |topic: &str, index: PartitionIndex| match &wanted {
-        None => is_listed_topic(topic),
-        Some(wanted) => wanted.get(topic).is_some_and(|partitions| partitions.contains(&index.get())),
-    };
-    let dirs = broker.logs.describe_dirs();
-    let mut without_files = partitions_without_files(broker, &dirs, &is_wanted);
-    let mut results = Vec::with_capacity(dirs.len());
-    for dir in dirs {
-        let mut by_topic = BTreeMap::<Arc<str>, Sizes>::new();
-        let is_online = dir.offline_reason.is_none();
-        if is_online {
-            for (partition, size_bytes) in
-                std::mem::take(&mut without_files).into_iter().chain(dir.partitions)
-            {
-                if is_wanted(&partition.topic, partition.partition) {
-                    by_topic.entry(partition.topic).or_default().insert(partition.partition, size_bytes);
+/// The row of this API.
+pub(super) struct DescribeLogDirs;
+
+impl Api for DescribeLogDirs {
+    type Request = DescribeLogDirsRequest;
+    type Response = DescribeLogDirsResponse;
+
+    const VERSIONS: (i16, i16) = (1, 5);
+    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Describe, resource: Resource::Cluster });
+
+    fn refused(
+        _request: DescribeLogDirsRequest,
+        error: ErrorCode,
+        _text: &str,
+    ) -> Option<DescribeLogDirsResponse> {
+        Some(DescribeLogDirsResponse { error_code: error.code(), ..Default::default() })
+    }
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: DescribeLogDirsRequest) {
+        let wanted: Option<BTreeMap<String, BTreeSet<i32>>> = request.topics.map(|topics| {
+            let mut wanted = BTreeMap::<String, BTreeSet<i32>>::new();
+            for topic in topics {
+                wanted.entry(topic.topic).or_default().extend(topic.partitions);
+            }
+            wanted
+        });
+        let is_wanted = |topic: &str, index: PartitionIndex| match &wanted {
+            None => is_listed_topic(topic),
+            Some(wanted) => wanted.get(topic).is_some_and(|partitions| partitions.contains(&index.get())),
+        };
+        let dirs = broker.partitions.logs.describe_dirs();
+        let mut without_files = partitions_without_files(broker, &dirs, &is_wanted);
+        let mut results = Vec::with_capacity(dirs.len());
+        for dir in dirs {
+            let mut by_topic = BTreeMap::<Arc<str>, Sizes>::new();
+            let is_online = dir.offline_reason.is_none();
+            if is_online {
+                for (partition, size_bytes) in
+                    std::mem::take(&mut without_files).into_iter().chain(dir.partitions)
+                {
+                    if is_wanted(&partition.topic, partition.partition) {
+                        by_topic.entry(partition.topic).or_default().insert(partition.partition, size_bytes);
+                    }
                 }
             }
+            results.push(DescribeLogDirsResult {
+                error_code: if is_online { ErrorCode::None } else { ErrorCode::KafkaStorageError }.code(),
+                log_dir: dir.path.to_string_lossy().into_owned(),
+                topics: by_topic.into_iter().map(|(name, sizes)| topic(&name, sizes)).collect(),
+                total_bytes: if is_online { dir.total_bytes } else { -1 },
+                usable_bytes: if is_online { dir.usable_bytes } else { -1 },
+                ..Default::default()
+            });
         }
-        results.push(DescribeLogDirsResult {
-            error_code: if is_online { ErrorCode::None } else { ErrorCode::KafkaStorageError }.code(),
-            log_dir: dir.path.to_string_lossy().into_owned(),
-            topics: by_topic.into_iter().map(|(name, sizes)| topic(&name, sizes)).collect(),
-            total_bytes: if is_online { dir.total_bytes } else { -1 },
-            usable_bytes: if is_online { dir.usable_bytes } else { -1 },
-            ..Default::default()
-        });
+        context.reply(&DescribeLogDirsResponse { results, ..Default::default() });
     }
-    context.reply(&DescribeLogDirsResponse { results, ..Default::default() });
 }
 
 /// The partitions that this broker is to hold and has not opened yet.
@@ -68,11 +88,11 @@ fn partitions_without_files(
 ) -> Vec<(TopicPartition, u64)> {
     let present: BTreeSet<&TopicPartition> =
         dirs.iter().flat_map(|dir| &dir.partitions).map(|(partition, _)| partition).collect();
-    let image = broker.metadata.image();
+    let image = broker.cluster.metadata.image();
     let mut missing = Vec::new();
     for topic in image.topics() {
         for (index, partition) in topic.partitions() {
-            if partition.replicas.contains(&broker.node_id()) && is_wanted(&topic.name, index) {
+            if partition.replicas.contains(&broker.cluster.node_id()) && is_wanted(&topic.name, index) {
                 let name = TopicPartition { topic: Arc::clone(&topic.name), partition: index };
                 if !present.contains(&name) {
                     missing.push((name, 0));

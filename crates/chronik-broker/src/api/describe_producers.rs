@@ -8,44 +8,63 @@ use chronik_protocol::messages::describe_producers_response::{
     PartitionResponse, ProducerState, TopicResponse,
 };
 use chronik_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse};
+use chronik_security::{Resource as Secured, ResourceType};
 use chronik_types::{ErrorCode, Offset, validate_topic_name};
 
+use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
+use crate::rights::{Rights, refusal};
 
-pub(super) fn handle(broker: &Arc<Broker>, context: RequestContext, request: DescribeProducersRequest) {
-    let topics = request
-        .topics
-        .into_iter()
-        .map(|topic| {
-            let topic_error = topic_error(broker, &topic.name);
-            // A partition is described once, however often it is named: each description may be long.
-            let mut described = BTreeSet::new();
-            let partitions = topic
-                .partition_indexes
-                .iter()
-                .filter(|index| described.insert(**index))
-                .map(|index| match &topic_error {
-                    Some((code, message)) => PartitionResponse {
-                        partition_index: *index,
-                        error_code: code.code(),
-                        error_message: Some(message.clone()),
-                        ..Default::default()
-                    },
-                    None => partition(broker, &topic.name, *index),
-                })
-                .collect();
-            TopicResponse { name: topic.name, partitions }
-        })
-        .collect();
-    context.reply(&DescribeProducersResponse { topics, ..Default::default() });
+/// The row of this API.
+pub(super) struct DescribeProducers;
+
+impl Api for DescribeProducers {
+    type Request = DescribeProducersRequest;
+    type Response = DescribeProducersResponse;
+
+    const VERSIONS: (i16, i16) = (0, 0);
+    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Read, resource: Resource::Topic });
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: DescribeProducersRequest) {
+        let rights = broker.guard.rights(&context);
+        let topics = request
+            .topics
+            .into_iter()
+            .map(|topic| {
+                let topic_error = topic_error(broker, &rights, &topic.name);
+                // A partition is described once, however often it is named: each description may be long.
+                let mut described = BTreeSet::new();
+                let partitions = topic
+                    .partition_indexes
+                    .iter()
+                    .filter(|index| described.insert(**index))
+                    .map(|index| match &topic_error {
+                        Some((code, message)) => PartitionResponse {
+                            partition_index: *index,
+                            error_code: code.code(),
+                            error_message: Some(message.clone()),
+                            ..Default::default()
+                        },
+                        None => partition(broker, &topic.name, *index),
+                    })
+                    .collect();
+                TopicResponse { name: topic.name, partitions }
+            })
+            .collect();
+        context.reply(&DescribeProducersResponse { topics, ..Default::default() });
+    }
 }
 
-fn topic_error(broker: &Broker, name: &str) -> Option<(ErrorCode, String)> {
+fn topic_error(broker: &Broker, rights: &Rights<'_>, name: &str) -> Option<(ErrorCode, String)> {
     if let Err(error) = validate_topic_name(name) {
         return Some((ErrorCode::InvalidTopicException, format!("Topic name is invalid: {error}")));
     }
-    match broker.metadata.image().topic(name) {
+    if !rights.may(Operation::Read, Secured::topic(name)) {
+        let (error, text) = refusal(ResourceType::Topic);
+        return Some((error, text.to_owned()));
+    }
+    match broker.cluster.metadata.image().topic(name) {
         Some(_) => None,
         None => Some((
             ErrorCode::UnknownTopicOrPartition,
@@ -56,7 +75,7 @@ fn topic_error(broker: &Broker, name: &str) -> Option<(ErrorCode, String)> {
 
 fn partition(broker: &Broker, topic: &str, index: i32) -> PartitionResponse {
     let response = PartitionResponse { partition_index: index, ..Default::default() };
-    let found = broker.partition_by_name(topic, index);
+    let found = broker.partitions.partition_by_name(topic, index);
     match found.and_then(|found| found.check_leader().map(|()| found)) {
         Ok(partition) => PartitionResponse {
             active_producers: partition.log().active_producers().iter().map(producer).collect(),

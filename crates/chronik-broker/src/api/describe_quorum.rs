@@ -5,17 +5,19 @@
 
 use std::sync::Arc;
 
+use chronik_metadata::QuorumState;
 use chronik_protocol::frame::{FRAME_LENGTH_BYTES, encode_request};
 use chronik_protocol::messages::describe_quorum_response::{
     Listener, Node, PartitionData, ReplicaState, TopicData,
 };
 use chronik_protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
-use chronik_raft::QuorumState;
-use chronik_types::{ErrorCode, LogIndex, MonotonicMs, NodeId, Now};
+use chronik_types::{DiskId, ErrorCode, LogIndex, MonotonicMs, NodeId, Now, TopicId};
 
+use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::reply::Response;
+use crate::rights::passed_on_client_id;
 
 /// What Kafka calls the metadata log.
 const METADATA_LOG_TOPIC: &str = "__cluster_metadata";
@@ -24,35 +26,54 @@ const NODES_FROM: i16 = 2;
 /// Not known.
 const UNKNOWN: i64 = -1;
 
-#[expect(clippy::needless_pass_by_value, reason = "a request belongs to its handler, as with every API")]
-pub(super) fn handle(broker: &Arc<Broker>, context: RequestContext, request: DescribeQuorumRequest) {
-    if !asks_for_the_metadata_log(&request) {
-        context.reply(&unknown_partitions(&request));
-        return;
+/// The row of this API.
+pub(super) struct DescribeQuorum;
+
+impl Api for DescribeQuorum {
+    type Request = DescribeQuorumRequest;
+    type Response = DescribeQuorumResponse;
+
+    const VERSIONS: (i16, i16) = (0, 2);
+    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Describe, resource: Resource::Cluster });
+
+    fn refused(
+        _request: DescribeQuorumRequest,
+        error: ErrorCode,
+        text: &str,
+    ) -> Option<DescribeQuorumResponse> {
+        let error_message = Some(text.to_owned());
+        Some(DescribeQuorumResponse { error_code: error.code(), error_message, ..Default::default() })
     }
-    let quorum = broker.metadata.quorum();
-    if quorum.is_leader {
-        let response = describe(broker, context.now, context.version(), &quorum);
-        context.reply(&response);
-        return;
-    }
-    let Some((link, leader)) = broker.controller_link.get().zip(quorum.leader) else {
-        context.reply(&no_leader());
-        return;
-    };
-    let header = &context.header;
-    let frame =
-        encode_request(header.correlation_id, header.client_id.as_deref(), &request, header.api_version);
-    match frame {
-        Ok(frame) => link.ask(
-            leader,
-            frame.slice(FRAME_LENGTH_BYTES..),
-            Box::new(move |answer| match answer {
-                Some(frame) => context.send(Response::from(frame)),
-                None => context.reply(&no_leader()),
-            }),
-        ),
-        Err(error) => context.close(&error),
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: DescribeQuorumRequest) {
+        if !asks_for_the_metadata_log(&request) {
+            context.reply(&unknown_partitions(&request));
+            return;
+        }
+        let quorum = broker.cluster.metadata.quorum();
+        if quorum.is_leader {
+            let response = describe(broker, context.now, context.version(), &quorum);
+            context.reply(&response);
+            return;
+        }
+        let Some((link, leader)) = broker.cluster.controller_link.get().zip(quorum.leader) else {
+            context.reply(&no_leader());
+            return;
+        };
+        let header = &context.header;
+        let client_id = passed_on_client_id(&context);
+        let frame = encode_request(header.correlation_id, Some(&client_id), &request, header.api_version);
+        match frame {
+            Ok(frame) => link.ask(
+                leader,
+                frame.slice(FRAME_LENGTH_BYTES..),
+                Box::new(move |answer| match answer {
+                    Some(frame) => context.send(Response::from(frame)),
+                    None => context.reply(&no_leader()),
+                }),
+            ),
+            Err(error) => context.close(&error),
+        }
     }
 }
 
@@ -88,7 +109,14 @@ fn unknown_partitions(request: &DescribeQuorumRequest) -> DescribeQuorumResponse
 }
 
 fn describe(broker: &Broker, now: Now, version: i16, quorum: &QuorumState) -> DescribeQuorumResponse {
-    let replicas = |nodes: &[NodeId]| nodes.iter().map(|node| replica(now, quorum, *node)).collect();
+    let image = broker.cluster.metadata.image();
+    let replicas = |nodes: &[NodeId]| {
+        let replica = |node: &NodeId| {
+            let disk_id = image.member(*node).map_or(DiskId::UNKNOWN, |member| member.disk_id);
+            ReplicaState { replica_directory_id: TopicId(disk_id.0), ..replica(now, quorum, *node) }
+        };
+        nodes.iter().map(replica).collect()
+    };
     let partition = PartitionData {
         partition_index: 0,
         error_code: ErrorCode::None.code(),
@@ -129,17 +157,18 @@ fn replica(now: Now, quorum: &QuorumState, node: NodeId) -> ReplicaState {
     }
 }
 
-/// Where each node of the quorum is reached by the others.
+/// Where each node of the cluster is reached by the others.
 fn nodes(broker: &Broker) -> Vec<Node> {
-    let node = |node: &crate::config::ClusterNode| Node {
-        node_id: node.id.get(),
-        listeners: vec![Listener {
-            name: "CONTROLLER".to_owned(),
-            host: node.host.clone(),
-            port: node.raft_port,
-        }],
+    let node = |(id, host, port): (NodeId, &str, u16)| Node {
+        node_id: id.get(),
+        listeners: vec![Listener { name: "CONTROLLER".to_owned(), host: host.to_owned(), port }],
     };
-    broker.config.cluster_nodes.iter().map(node).collect()
+    let image = broker.cluster.metadata.image();
+    if image.members().len() != 0 {
+        return image.members().map(|member| node((member.id, &member.host, member.raft_port))).collect();
+    }
+    let known = broker.cluster.config.cluster_nodes.iter();
+    known.map(|known| node((known.id, &known.host, known.raft_port))).collect()
 }
 
 /// The offset after an entry.

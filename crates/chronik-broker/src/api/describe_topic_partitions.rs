@@ -3,66 +3,90 @@
 //! Topics are told in the order of their names, from the cursor on, until as many partitions as the client or this
 //! broker allows; the next cursor says where to go on. An empty list asks for all topics.
 
+use crate::cluster::is_reachable;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use chronik_controller::{is_internal_topic, is_listed_topic};
+use chronik_metadata::{MetadataImage, PartitionImage, TopicImage};
 use chronik_protocol::messages::describe_topic_partitions_request::Cursor;
 use chronik_protocol::messages::describe_topic_partitions_response::{
     Cursor as NextCursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
 use chronik_protocol::messages::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
-use chronik_raft::metadata::{MetadataImage, PartitionImage, TopicImage};
+use chronik_security::Resource as Secured;
 use chronik_types::{ErrorCode, NodeId, PartitionIndex, validate_topic_name};
 
+use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
 use crate::connection::Connection;
 use crate::context::RequestContext;
-use crate::controller::{is_internal_topic, is_listed_topic, is_reachable};
+use crate::rights::Rights;
 
 use super::authorized_operations::TOPIC_OPERATIONS;
 
-#[expect(clippy::needless_pass_by_value, reason = "a request belongs to its handler, as with every API")]
-pub(super) fn handle(broker: &Arc<Broker>, context: RequestContext, request: DescribeTopicPartitionsRequest) {
-    let image = broker.metadata.image();
-    let limit = request.response_partition_limit.min(broker.config.max_request_partition_size_limit).max(1);
-    let limit = usize::try_from(limit).unwrap_or(1);
-    let cursor = request.cursor.as_ref();
-    let start_name = cursor.map_or("", |cursor| cursor.topic_name.as_str());
-    let wants_all = request.topics.is_empty();
-    let is_legal = cursor.is_none_or(|cursor| {
-        let names_its_topic = wants_all || request.topics.iter().any(|topic| topic.name == cursor.topic_name);
-        0 <= cursor.partition_index && names_its_topic
-    });
-    if !is_legal {
-        let topics = request.topics.iter().map(|topic| refused(&topic.name)).collect();
-        context.reply(&DescribeTopicPartitionsResponse { topics, ..Default::default() });
-        return;
-    }
-    let connection = Arc::clone(&context.connection);
-    let mut page = Page {
-        broker,
-        connection: &connection,
-        image: &image,
-        cursor,
-        remaining_count: limit,
-        response: DescribeTopicPartitionsResponse::default(),
-    };
-    if wants_all {
-        let listed = image.topics().filter(|topic| is_listed_topic(&topic.name));
-        for topic in listed.filter(|topic| start_name <= &*topic.name) {
-            if !page.add(&topic.name) {
-                break;
-            }
+/// The row of this API.
+pub(super) struct DescribeTopicPartitions;
+
+impl Api for DescribeTopicPartitions {
+    type Request = DescribeTopicPartitionsRequest;
+    type Response = DescribeTopicPartitionsResponse;
+
+    const VERSIONS: (i16, i16) = (0, 0);
+    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Describe, resource: Resource::Topic });
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: DescribeTopicPartitionsRequest) {
+        let image = broker.cluster.metadata.image();
+        let limit = request
+            .response_partition_limit
+            .min(broker.cluster.config.max_request_partition_size_limit)
+            .max(1);
+        let limit = usize::try_from(limit).unwrap_or(1);
+        let cursor = request.cursor.as_ref();
+        let start_name = cursor.map_or("", |cursor| cursor.topic_name.as_str());
+        let wants_all = request.topics.is_empty();
+        let is_legal = cursor.is_none_or(|cursor| {
+            let names_its_topic =
+                wants_all || request.topics.iter().any(|topic| topic.name == cursor.topic_name);
+            0 <= cursor.partition_index && names_its_topic
+        });
+        if !is_legal {
+            let topics = request.topics.iter().map(|topic| refused(&topic.name)).collect();
+            context.reply(&DescribeTopicPartitionsResponse { topics, ..Default::default() });
+            return;
         }
-    } else {
-        let names: BTreeSet<&str> = request.topics.iter().map(|topic| topic.name.as_str()).collect();
-        for name in names.range(start_name..) {
-            if !page.add(name) {
-                break;
+        let rights = broker.guard.rights(&context);
+        let connection = Arc::clone(&context.connection);
+        let mut page = Page {
+            broker,
+            connection: &connection,
+            image: &image,
+            rights: &rights,
+            cursor,
+            remaining_count: limit,
+            response: DescribeTopicPartitionsResponse::default(),
+        };
+        if wants_all {
+            let is_shown = |name: &str| rights.shows(Operation::Describe, Secured::topic(name));
+            let listed = image.topics().filter(|topic| is_listed_topic(&topic.name) && is_shown(&topic.name));
+            for topic in listed.filter(|topic| start_name <= &*topic.name) {
+                if !page.add(&topic.name) {
+                    break;
+                }
             }
+        } else {
+            let names: BTreeSet<&str> = request.topics.iter().map(|topic| topic.name.as_str()).collect();
+            let may_see = |name: &&&str| rights.may(Operation::Describe, Secured::topic(name));
+            let (allowed, denied): (Vec<&str>, Vec<&str>) = names.range(start_name..).partition(may_see);
+            for name in allowed {
+                if !page.add(name) {
+                    break;
+                }
+            }
+            page.response.topics.extend(denied.into_iter().map(denial));
         }
+        context.reply(&page.response);
     }
-    context.reply(&page.response);
 }
 
 /// One answer in the making.
@@ -70,6 +94,7 @@ struct Page<'a> {
     broker: &'a Broker,
     connection: &'a Connection,
     image: &'a MetadataImage,
+    rights: &'a Rights<'a>,
     cursor: Option<&'a Cursor>,
     /// How many partitions still have room.
     remaining_count: usize,
@@ -84,7 +109,7 @@ impl Page<'_> {
             return false;
         }
         let Some(topic) = self.image.topic(name) else {
-            self.response.topics.push(unknown(name));
+            self.response.topics.push(self.unknown(name));
             return true;
         };
         let first =
@@ -96,7 +121,7 @@ impl Page<'_> {
             .filter_map(|index| topic.partition(index).map(|found| self.describe(index, found)))
             .collect();
         self.remaining_count = self.remaining_count.saturating_sub(partitions.len());
-        self.response.topics.push(described(topic, partitions));
+        self.response.topics.push(self.described(topic, partitions));
         if end < count {
             self.response.next_cursor =
                 Some(NextCursor { topic_name: name.to_owned(), partition_index: end });
@@ -111,7 +136,7 @@ impl Page<'_> {
         partition: &PartitionImage,
     ) -> DescribeTopicPartitionsResponsePartition {
         // Operators are told what this broker sees, where nobody can say what is.
-        let is_in_sight = |node: &NodeId| !self.broker.is_out_of_sight(*node);
+        let is_in_sight = |node: &NodeId| !self.broker.cluster.is_out_of_sight(*node);
         let is_live = |node: NodeId| {
             let registered = self.image.broker(node).filter(|found| !found.fenced);
             // A leader that the client has no way to is none, as on Kafka, and a replica there is offline.
@@ -119,7 +144,7 @@ impl Page<'_> {
         };
         let isr: Vec<NodeId> = partition.isr.iter().copied().filter(is_in_sight).collect();
         // A broker that may have been replaced does not name itself (ADR 13), here as in Metadata.
-        let leader = self.broker.known_leader(partition).filter(|leader| is_live(*leader));
+        let leader = self.broker.cluster.known_leader(partition).filter(|leader| is_live(*leader));
         let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.get()).collect();
         DescribeTopicPartitionsResponsePartition {
             error_code: ErrorCode::None.code(),
@@ -138,32 +163,46 @@ impl Page<'_> {
                 .collect(),
         }
     }
-}
 
-fn described(
-    topic: &TopicImage,
-    partitions: Vec<DescribeTopicPartitionsResponsePartition>,
-) -> DescribeTopicPartitionsResponseTopic {
-    DescribeTopicPartitionsResponseTopic {
-        error_code: ErrorCode::None.code(),
-        name: Some(topic.name.to_string()),
-        topic_id: topic.id,
-        is_internal: is_internal_topic(&topic.name),
-        partitions,
-        topic_authorized_operations: TOPIC_OPERATIONS,
+    fn described(
+        &self,
+        topic: &TopicImage,
+        partitions: Vec<DescribeTopicPartitionsResponsePartition>,
+    ) -> DescribeTopicPartitionsResponseTopic {
+        DescribeTopicPartitionsResponseTopic {
+            error_code: ErrorCode::None.code(),
+            name: Some(topic.name.to_string()),
+            topic_id: topic.id,
+            is_internal: is_internal_topic(&topic.name),
+            partitions,
+            topic_authorized_operations: self.operations(&topic.name),
+        }
+    }
+
+    fn unknown(&self, name: &str) -> DescribeTopicPartitionsResponseTopic {
+        let error = match validate_topic_name(name) {
+            Ok(()) => ErrorCode::UnknownTopicOrPartition,
+            Err(_) => ErrorCode::InvalidTopicException,
+        };
+        DescribeTopicPartitionsResponseTopic {
+            error_code: error.code(),
+            name: Some(name.to_owned()),
+            is_internal: is_internal_topic(name),
+            topic_authorized_operations: self.operations(name),
+            ..Default::default()
+        }
+    }
+
+    fn operations(&self, name: &str) -> i32 {
+        self.rights.operations(Secured::topic(name), TOPIC_OPERATIONS)
     }
 }
 
-fn unknown(name: &str) -> DescribeTopicPartitionsResponseTopic {
-    let error = match validate_topic_name(name) {
-        Ok(()) => ErrorCode::UnknownTopicOrPartition,
-        Err(_) => ErrorCode::InvalidTopicException,
-    };
+/// A topic that the client may not see, whether it exists or not.
+fn denial(name: &str) -> DescribeTopicPartitionsResponseTopic {
     DescribeTopicPartitionsResponseTopic {
-        error_code: error.code(),
+        error_code: ErrorCode::TopicAuthorizationFailed.code(),
         name: Some(name.to_owned()),
-        is_internal: is_internal_topic(name),
-        topic_authorized_operations: TOPIC_OPERATIONS,
         ..Default::default()
     }
 }

@@ -1,41 +1,83 @@
-//! `DescribeUserScramCredentials` (key 50, version 0): no user has credentials here (KIP-554). All users together are none, and
-//! a user that is asked for by name does not exist.
+//! `DescribeUserScramCredentials` (key 50, version 0): which users have passwords, and how these are hashed (KIP-554). Users of the
+//! configuration are not among them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use chronik_protocol::messages::describe_user_scram_credentials_response::DescribeUserScramCredentialsResult;
+use chronik_protocol::messages::describe_user_scram_credentials_response::{
+    CredentialInfo, DescribeUserScramCredentialsResult,
+};
 use chronik_protocol::messages::{DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse};
 use chronik_types::ErrorCode;
 
+use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
-pub(super) fn handle(
-    _broker: &Arc<Broker>,
-    context: RequestContext,
-    request: DescribeUserScramCredentialsRequest,
-) {
-    let mut named_counts: BTreeMap<String, usize> = BTreeMap::new();
-    for user in request.users.unwrap_or_default() {
-        let count = named_counts.entry(user.name).or_default();
-        *count = count.saturating_add(1);
-    }
-    let results = named_counts.into_iter().map(|(user, count)| {
-        let (code, why) = if count == 1 {
-            (ErrorCode::ResourceNotFound, "Attempt to describe a user credential that does not exist")
-        } else {
-            (
-                ErrorCode::DuplicateResource,
-                "Cannot describe SCRAM credentials for the same user twice in a single request",
-            )
-        };
-        DescribeUserScramCredentialsResult {
-            error_code: code.code(),
-            error_message: Some(format!("{why}: {user}")),
-            user,
+/// The row of this API.
+pub(super) struct DescribeUserScramCredentials;
+
+impl Api for DescribeUserScramCredentials {
+    type Request = DescribeUserScramCredentialsRequest;
+    type Response = DescribeUserScramCredentialsResponse;
+
+    const VERSIONS: (i16, i16) = (0, 0);
+    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Describe, resource: Resource::Cluster });
+
+    fn refused(
+        _request: DescribeUserScramCredentialsRequest,
+        error: ErrorCode,
+        text: &str,
+    ) -> Option<DescribeUserScramCredentialsResponse> {
+        Some(DescribeUserScramCredentialsResponse {
+            error_code: error.code(),
+            error_message: Some(text.to_owned()),
             ..Default::default()
+        })
+    }
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: DescribeUserScramCredentialsRequest) {
+        let image = broker.cluster.metadata.image();
+        let mut stored: BTreeMap<&str, Vec<CredentialInfo>> = BTreeMap::new();
+        for (user, mechanism, credential) in image.scram_credentials() {
+            let iterations = i32::try_from(credential.iterations).unwrap_or(i32::MAX);
+            let info = CredentialInfo { mechanism: mechanism.code(), iterations };
+            stored.entry(user).or_default().push(info);
         }
-    });
-    context.reply(&DescribeUserScramCredentialsResponse { results: results.collect(), ..Default::default() });
+        let mut named_counts: BTreeMap<String, usize> = BTreeMap::new();
+        for user in request.users.unwrap_or_default() {
+            let count = named_counts.entry(user.name).or_default();
+            *count = count.saturating_add(1);
+        }
+        // To name nobody is to ask for all.
+        if named_counts.is_empty() {
+            named_counts = stored.keys().map(|user| ((*user).to_owned(), 1)).collect();
+        }
+        let results = named_counts.into_iter().map(|(user, count)| {
+            let (code, why) = match (count, stored.remove(user.as_str())) {
+                (1, Some(credential_infos)) => {
+                    return DescribeUserScramCredentialsResult {
+                        user,
+                        credential_infos,
+                        ..Default::default()
+                    };
+                }
+                (1, None) => {
+                    (ErrorCode::ResourceNotFound, "Attempt to describe a user credential that does not exist")
+                }
+                _ => (
+                    ErrorCode::DuplicateResource,
+                    "Cannot describe SCRAM credentials for the same user twice in a single request",
+                ),
+            };
+            DescribeUserScramCredentialsResult {
+                error_code: code.code(),
+                error_message: Some(format!("{why}: {user}")),
+                user,
+                ..Default::default()
+            }
+        });
+        let results = results.collect();
+        context.reply(&DescribeUserScramCredentialsResponse { results, ..Default::default() });
+    }
 }

@@ -6,101 +6,108 @@
 
 use std::sync::Arc;
 
+use chronik_controller::{ElectionError, ElectionType, Refusal, RequestedElections, is_listed_topic};
+use chronik_metadata::{Command, MetadataImage, ProposeError};
 use chronik_protocol::messages::elect_leaders_request::TopicPartitions;
 use chronik_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use chronik_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
-use chronik_raft::ProposeError;
-use chronik_raft::metadata::{Command, CommandBatch, MetadataImage};
 use chronik_types::{ErrorCode, PartitionIndex};
 
+use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
+use crate::cluster::Planned;
 use crate::context::RequestContext;
-use crate::controller::{CreationError, ElectionError, ElectionType, OrderedElections, is_listed_topic};
 
 use super::outcomes::{Deadline, Outcomes};
 
 /// Elections that one request may ask for, as on Kafka (its `MAX_RECORDS_PER_USER_OP`).
 const ELECTIONS_PER_REQUEST_MAX: usize = 10_000;
-/// How often elections are planned anew because partitions changed meanwhile.
-const PLANS_MAX: u32 = 10;
 
-type Done = Box<dyn FnOnce(Result<Vec<ReplicaElectionResult>, CreationError>) + Send>;
+type Done = Box<dyn FnOnce(Result<Vec<ReplicaElectionResult>, Refusal>) + Send>;
 
-pub(super) fn handle(broker: &Arc<Broker>, context: RequestContext, request: ElectLeadersRequest) {
-    let named = request.topic_partitions.clone();
-    let Some(election) = ElectionType::from_kafka(request.election_type) else {
-        let message = format!("Unknown election type {}", request.election_type);
-        refuse(context, named, &CreationError::new(ErrorCode::InvalidRequest, message));
-        return;
-    };
-    let timeout_ms = request.timeout_ms;
-    let deadline = Deadline::of(&context, timeout_ms);
-    let too_late = || CreationError::new(ErrorCode::RequestTimedOut, "The elections were not begun in time.");
-    if deadline.is_over(broker) {
-        refuse(context, named, &too_late());
-        return;
+/// The row of this API.
+pub(super) struct ElectLeaders;
+
+impl Api for ElectLeaders {
+    type Request = ElectLeadersRequest;
+    type Response = ElectLeadersResponse;
+
+    const VERSIONS: (i16, i16) = (0, 2);
+    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Alter, resource: Resource::Cluster });
+
+    fn refused(request: ElectLeadersRequest, error: ErrorCode, text: &str) -> Option<ElectLeadersResponse> {
+        Some(refusal(request.topic_partitions, &Refusal::new(error, text)))
     }
-    let outcomes = Outcomes::new(
-        broker,
-        context,
-        1,
-        Box::new(
-            move |context, mut outcomes: Vec<Option<Result<Vec<ReplicaElectionResult>, CreationError>>>| {
-                match outcomes.pop().flatten() {
-                    Some(Ok(replica_election_results)) => {
-                        context
-                            .reply(&ElectLeadersResponse { replica_election_results, ..Default::default() });
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: ElectLeadersRequest) {
+        let named = request.topic_partitions.clone();
+        let Some(election) = ElectionType::from_kafka(request.election_type) else {
+            let message = format!("Unknown election type {}", request.election_type);
+            refuse(context, named, &Refusal::new(ErrorCode::InvalidRequest, message));
+            return;
+        };
+        let timeout_ms = request.timeout_ms;
+        let deadline = Deadline::of(&context, timeout_ms);
+        let too_late = || Refusal::new(ErrorCode::RequestTimedOut, "The elections were not begun in time.");
+        if deadline.is_over(broker) {
+            refuse(context, named, &too_late());
+            return;
+        }
+        let outcomes = Outcomes::new(
+            broker,
+            context,
+            1,
+            Box::new(
+                move |context, mut outcomes: Vec<Option<Result<Vec<ReplicaElectionResult>, Refusal>>>| {
+                    match outcomes.pop().flatten() {
+                        Some(Ok(replica_election_results)) => {
+                            context.reply(&ElectLeadersResponse {
+                                replica_election_results,
+                                ..Default::default()
+                            });
+                        }
+                        Some(Err(error)) => refuse(context, named, &error),
+                        None => {
+                            let message = "The elections were not applied in time, and may yet be.";
+                            refuse(context, named, &Refusal::new(ErrorCode::RequestTimedOut, message));
+                        }
                     }
-                    Some(Err(error)) => refuse(context, named, &error),
-                    None => {
-                        let message = "The elections were not applied in time, and may yet be.";
-                        refuse(context, named, &CreationError::new(ErrorCode::RequestTimedOut, message));
-                    }
-                }
-            },
-        ),
-    );
-    let told = Arc::clone(&outcomes);
-    let done: Done = Box::new(move |outcome| told.set(0, outcome));
-    let broker_then = Arc::clone(broker);
-    let wanted = request.topic_partitions;
-    broker.with_fresh_image(move |image| match image {
-        Ok(_) if deadline.is_over(&broker_then) => done(Err(too_late())),
-        Ok(image) => elect(&broker_then, &image, election, wanted, PLANS_MAX, done),
-        Err(error) => done(Err(CreationError::from_proposal(&error))),
-    });
-    outcomes.wait(timeout_ms);
+                },
+            ),
+        );
+        let told = Arc::clone(&outcomes);
+        let done: Done = Box::new(move |outcome| told.set(0, outcome));
+        let broker_then = Arc::clone(broker);
+        let wanted = request.topic_partitions;
+        broker.cluster.with_fresh_image(move |image| match image {
+            Ok(_) if deadline.is_over(&broker_then) => done(Err(too_late())),
+            Ok(image) => elect(&broker_then, &image, election, wanted, done),
+            Err(error) => done(Err(Refusal::from(&error))),
+        });
+        outcomes.wait(timeout_ms);
+    }
 }
 
 fn elect(
-    broker: &Arc<Broker>,
+    broker: &Broker,
     image: &MetadataImage,
     election: ElectionType,
     wanted: Option<Vec<TopicPartitions>>,
-    plans_left: u32,
     done: Done,
 ) {
-    let (results, commands) = plan(image, election, wanted.as_deref());
-    if ELECTIONS_PER_REQUEST_MAX < commands.len() {
-        let message = format!("More than {ELECTIONS_PER_REQUEST_MAX} elections in one request.");
-        return done(Err(CreationError::new(ErrorCode::PolicyViolation, message)));
-    }
-    if commands.is_empty() {
-        return done(Ok(results));
-    }
-    let broker_then = Arc::clone(broker);
-    broker.metadata.propose(
-        CommandBatch::new(commands),
-        Box::new(move |outcome| match outcome {
-            Ok(_) => done(Ok(results)),
-            // A partition has changed since the image that this was planned on.
-            Err(ProposeError::Refused { .. }) if plans_left > 0 => {
-                let image = broker_then.metadata.image();
-                elect(&broker_then, &image, election, wanted, plans_left - 1, done);
-            }
-            Err(error) => done(Err(CreationError::from_proposal(&error))),
-        }),
-    );
+    let plan = move |image: &MetadataImage, _is_last| {
+        let (results, commands) = plan(image, election, wanted.as_deref());
+        if ELECTIONS_PER_REQUEST_MAX < commands.len() {
+            let message = format!("More than {ELECTIONS_PER_REQUEST_MAX} elections in one request.");
+            let outcome = Err(Refusal::new(ErrorCode::PolicyViolation, message));
+            return Planned { commands: Vec::new(), outcome };
+        }
+        Planned { commands, outcome: Ok(results) }
+    };
+    let elected = |outcome: Result<Result<_, Refusal>, ProposeError>| {
+        done(outcome.unwrap_or_else(|error| Err(Refusal::from(&error))));
+    };
+    broker.cluster.propose_planned(None, image, Box::new(plan), Box::new(elected));
 }
 
 /// What is answered for each partition, and the commands that make it true. Where all partitions are meant, those that
@@ -110,7 +117,7 @@ fn plan(
     election: ElectionType,
     wanted: Option<&[TopicPartitions]>,
 ) -> (Vec<ReplicaElectionResult>, Vec<Command>) {
-    let mut orders = OrderedElections::new(image, election);
+    let mut orders = RequestedElections::new(image, election);
     let mut results = Vec::new();
     if let Some(wanted) = wanted {
         for topic in wanted {
@@ -145,7 +152,11 @@ fn result(partition_id: i32, outcome: Result<(), ElectionError>) -> PartitionRes
 }
 
 /// Refuses the request as a whole. Version 0 has no place for that, so that each partition that was named says it too.
-fn refuse(context: RequestContext, named: Option<Vec<TopicPartitions>>, error: &CreationError) {
+fn refuse(context: RequestContext, named: Option<Vec<TopicPartitions>>, error: &Refusal) {
+    context.reply(&refusal(named, error));
+}
+
+fn refusal(named: Option<Vec<TopicPartitions>>, error: &Refusal) -> ElectLeadersResponse {
     let replica_election_results = named
         .unwrap_or_default()
         .into_iter()
@@ -162,9 +173,5 @@ fn refuse(context: RequestContext, named: Option<Vec<TopicPartitions>>, error: &
                 .collect(),
         })
         .collect();
-    context.reply(&ElectLeadersResponse {
-        error_code: error.code.code(),
-        replica_election_results,
-        ..Default::default()
-    });
+    ElectLeadersResponse { error_code: error.code.code(), replica_election_results, ..Default::default() }
 }

@@ -1,21 +1,23 @@
-//! `FindCoordinator` (key 10, versions 0–6): which broker coordinates a group.
+//! `FindCoordinator` (key 10, versions 0–6): which broker coordinates a group or a transactional id.
 //!
-//! It is the leader of the group's partition of `__consumer_offsets`, which is created when it is first needed; the
-//! answer waits for that. Transactions have no coordinator yet, and are refused (`no_transactions.rs`).
+//! It is the leader of the key's partition of `__consumer_offsets` or `__transaction_state`, which are created when they are first
+//! needed; the answer waits for that.
 
 use std::sync::Arc;
 
+use chronik_controller::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use chronik_coordinator::partition_for;
 use chronik_protocol::messages::find_coordinator_response::Coordinator;
 use chronik_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
+use chronik_security::Resource as Secured;
 use chronik_types::{ErrorCode, PartitionIndex};
 
+use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
-use crate::controller::AskedBy;
-use crate::groups::OFFSETS_TOPIC;
+use crate::rights::refusal;
 
-use super::no_transactions;
+use super::lost_brokers::once_fenced;
 
 /// The type of a key that is a group id.
 const GROUP: i8 = 0;
@@ -24,20 +26,55 @@ const TRANSACTION: i8 = 1;
 /// The first version that asks for several keys at once (KIP-699).
 const BATCHES_FROM: i16 = 4;
 
-pub(super) fn handle(broker: &Arc<Broker>, context: RequestContext, request: FindCoordinatorRequest) {
-    let is_needed = request.key_type == GROUP
-        && (context.version() < BATCHES_FROM || !request.coordinator_keys.is_empty());
-    if is_needed && broker.metadata.image().topic(OFFSETS_TOPIC).is_none() {
-        let broker_then = Arc::clone(broker);
-        broker.auto_create_topics(
-            std::iter::once(OFFSETS_TOPIC.to_owned()).collect(),
-            AskedBy::Lookup,
-            // What failed is seen by the topic's not being there.
-            Box::new(move |_| answer(&broker_then, context, request)),
-        );
-        return;
+/// The row of this API.
+pub(super) struct FindCoordinator;
+
+impl Api for FindCoordinator {
+    type Request = FindCoordinatorRequest;
+    type Response = FindCoordinatorResponse;
+
+    const VERSIONS: (i16, i16) = (0, 6);
+    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Describe, resource: Resource::Group });
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: FindCoordinatorRequest) {
+        let Some((context, request)) = once_fenced(broker, context, request, Self::handle) else { return };
+        // Nobody has topics made by asking for what it may not have.
+        let rights = broker.guard.rights(&context);
+        let has = |key: &str| {
+            secured(request.key_type, key).is_none_or(|key| rights.shows(Operation::Describe, key))
+        };
+        let has_keys = if context.version() < BATCHES_FROM {
+            has(&request.key)
+        } else {
+            request.coordinator_keys.iter().any(|key| has(key))
+        };
+        drop(rights);
+        match topic_of(request.key_type).filter(|_| has_keys) {
+            Some(topic) => {
+                let broker_then = Arc::clone(broker);
+                broker.controller.with_internal_topic(topic, move || answer(&broker_then, context, request));
+            }
+            None => answer(broker, context, request),
+        }
     }
-    answer(broker, context, request);
+}
+
+/// The topic whose partitions' leaders coordinate keys of this type.
+fn topic_of(key_type: i8) -> Option<&'static str> {
+    match key_type {
+        GROUP => Some(OFFSETS_TOPIC),
+        TRANSACTION => Some(TRANSACTIONS_TOPIC),
+        _ => None,
+    }
+}
+
+/// What a key of this type is to ACLs.
+fn secured(key_type: i8, key: &str) -> Option<Secured<'_>> {
+    match key_type {
+        GROUP => Some(Secured::group(key)),
+        TRANSACTION => Some(Secured::transactional_id(key)),
+        _ => None,
+    }
 }
 
 fn answer(broker: &Broker, context: RequestContext, request: FindCoordinatorRequest) {
@@ -68,31 +105,31 @@ fn find(broker: &Broker, context: &RequestContext, key_type: i8, key: String) ->
         error_message: Some(reason.to_owned()),
         ..Default::default()
     };
-    match key_type {
-        GROUP => {}
-        TRANSACTION => {
-            return nowhere(key, no_transactions::error_code(&context.connection), no_transactions::MESSAGE);
-        }
-        _ => {
-            return nowhere(key, ErrorCode::InvalidRequest, "This broker coordinates no keys of that type.");
-        }
+    let rights = broker.guard.rights(context);
+    if let Some(resource) = secured(key_type, &key).filter(|key| !rights.may(Operation::Describe, *key)) {
+        let (error, text) = refusal(resource.resource_type);
+        return nowhere(key, error, text);
     }
-    let Some((node_id, host, port)) = group_coordinator(broker, context, &key) else {
+    let Some(topic) = topic_of(key_type) else {
+        return nowhere(key, ErrorCode::InvalidRequest, "This broker coordinates no keys of that type.");
+    };
+    let Some((node_id, host, port)) = coordinator(broker, context, topic, &key) else {
         return nowhere(key, ErrorCode::CoordinatorNotAvailable, "The coordinator is not available.");
     };
     Coordinator { key, node_id, host, port, error_code: ErrorCode::None.code(), ..Default::default() }
 }
 
-fn group_coordinator(
+fn coordinator(
     broker: &Broker,
     context: &RequestContext,
-    group_id: &str,
+    topic: &str,
+    key: &str,
 ) -> Option<(i32, String, i32)> {
-    let image = broker.metadata.image();
-    let topic = image.topic(OFFSETS_TOPIC)?;
+    let image = broker.cluster.metadata.image();
+    let topic = image.topic(topic)?;
     let partition_count = i32::try_from(topic.partitions().count()).ok()?;
-    let partition = topic.partition(PartitionIndex(partition_for(group_id, partition_count)?))?;
-    let leader = image.broker(broker.known_leader(partition)?).filter(|leader| !leader.fenced)?;
-    let (host, port) = broker.endpoint_for(leader, &context.connection)?;
+    let partition = topic.partition(PartitionIndex(partition_for(key, partition_count)?))?;
+    let leader = image.broker(broker.cluster.known_leader(partition)?).filter(|leader| !leader.fenced)?;
+    let (host, port) = broker.cluster.endpoint_for(leader, &context.connection)?;
     Some((leader.id.get(), host, port))
 }

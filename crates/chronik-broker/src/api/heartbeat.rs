@@ -2,13 +2,33 @@
 
 use std::sync::Arc;
 
-use chronik_protocol::messages::HeartbeatRequest;
+use chronik_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
+use chronik_security::Resource as Secured;
+use chronik_types::ErrorCode;
 
+use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
-pub(super) fn handle(broker: &Arc<Broker>, context: RequestContext, request: HeartbeatRequest) {
-    broker.run_group_request(context, &request.group_id, |coordinator, now, asked| {
-        coordinator.heartbeat(now, asked, &request)
-    });
+/// The row of this API.
+pub(super) struct Heartbeat;
+
+impl Api for Heartbeat {
+    type Request = HeartbeatRequest;
+    type Response = HeartbeatResponse;
+
+    const VERSIONS: (i16, i16) = (0, 4);
+    const RUNS_BESIDE_EARLIER: bool = true;
+    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Read, resource: Resource::Group });
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: HeartbeatRequest) {
+        if !broker.guard.rights(&context).may(Operation::Read, Secured::group(&request.group_id)) {
+            let error_code = ErrorCode::GroupAuthorizationFailed.code();
+            context.reply(&HeartbeatResponse { error_code, ..Default::default() });
+            return;
+        }
+        broker.groups.run(context, &request.group_id, |coordinator, now, asked| {
+            coordinator.heartbeat(now, asked, &request)
+        });
+    }
 }

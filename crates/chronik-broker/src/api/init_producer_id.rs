@@ -1,43 +1,60 @@
 //! `InitProducerId` (key 22, versions 0–5): the id under which a producer's batches are told apart (KIP-98).
 //!
-//! A producer without a transactional id gets a new id each time it asks, with epoch 0. Transactions are not
-//! possible yet, and a transactional id is refused (`no_transactions.rs`).
+//! A producer without a transactional id gets a new id each time it asks, with epoch 0. One with a transactional id is sent
+//! to the id's coordinator, and takes the id over from the producer before.
 
 use std::sync::Arc;
 
 use chronik_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
+use chronik_security::{Resource as Secured, ResourceType};
 use chronik_types::{ErrorCode, ProducerEpoch, ProducerId};
 
+use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
-use crate::connection::Connection;
 use crate::context::RequestContext;
-
-use super::no_transactions;
 
 /// The epoch of an id that nobody has used.
 const FIRST_EPOCH: ProducerEpoch = ProducerEpoch(0);
 
-#[expect(clippy::needless_pass_by_value, reason = "a request belongs to its handler, as with every API")]
-pub(super) fn handle(broker: &Arc<Broker>, context: RequestContext, request: InitProducerIdRequest) {
-    if let Err(error) = check(&request, &context.connection) {
-        answer(context, Err(error));
-        return;
-    }
-    broker.allocate_producer_id(Box::new(move |allocated| answer(context, allocated)));
-}
+/// The row of this API.
+pub(super) struct InitProducerId;
 
-fn check(request: &InitProducerIdRequest, connection: &Connection) -> Result<(), ErrorCode> {
-    // A producer that had an id says so with its epoch (version 3 on, KIP-360); half of that means nothing.
-    let has_id = request.producer_id != ProducerId::NONE.get();
-    let has_epoch = request.producer_epoch != ProducerEpoch::NONE.get();
-    if has_id != has_epoch {
-        return Err(ErrorCode::InvalidRequest);
-    }
-    match request.transactional_id.as_deref() {
-        None => Ok(()),
-        Some("") => Err(ErrorCode::InvalidRequest),
-        Some(_) if request.transaction_timeout_ms <= 0 => Err(ErrorCode::InvalidTransactionTimeout),
-        Some(_) => Err(no_transactions::error_code(connection)),
+impl Api for InitProducerId {
+    type Request = InitProducerIdRequest;
+    type Response = InitProducerIdResponse;
+
+    const VERSIONS: (i16, i16) = (0, 5);
+    const NEEDS: Option<Needs> =
+        Some(Needs { operation: Operation::Write, resource: Resource::TransactionalId });
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: InitProducerIdRequest) {
+        let rights = broker.guard.rights(&context);
+        if let Some(id) = request.transactional_id.as_deref() {
+            if !rights.may(Operation::Write, Secured::transactional_id(id)) {
+                answer(context, Err(ErrorCode::TransactionalIdAuthorizationFailed));
+                return;
+            }
+            broker.transactions.run(context, id, |coordinator, now, asked| {
+                coordinator.init_producer_id(now, asked, &request)
+            });
+            return;
+        }
+        // Producers are idempotent by default: to write to one topic must be enough (KIP-679).
+        let may_write = rights.has(Operation::IdempotentWrite, Secured::CLUSTER)
+            || rights.has_any(Operation::Write, ResourceType::Topic)
+            || rights.deny(Operation::IdempotentWrite, Secured::CLUSTER);
+        if !may_write {
+            answer(context, Err(ErrorCode::ClusterAuthorizationFailed));
+            return;
+        }
+        // A producer that had an id says so with its epoch (version 3 on, KIP-360); half of that means nothing.
+        let has_id = request.producer_id != ProducerId::NONE.get();
+        let has_epoch = request.producer_epoch != ProducerEpoch::NONE.get();
+        if has_id != has_epoch {
+            answer(context, Err(ErrorCode::InvalidRequest));
+            return;
+        }
+        broker.producer_ids.allocate(Box::new(move |allocated| answer(context, allocated)));
     }
 }
 

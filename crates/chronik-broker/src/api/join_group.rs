@@ -2,13 +2,37 @@
 
 use std::sync::Arc;
 
-use chronik_protocol::messages::JoinGroupRequest;
+use chronik_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
+use chronik_security::Resource as Secured;
+use chronik_types::ErrorCode;
 
+use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
-pub(super) fn handle(broker: &Arc<Broker>, context: RequestContext, request: JoinGroupRequest) {
-    broker.run_group_request(context, &request.group_id, |coordinator, now, asked| {
-        coordinator.join_group(now, asked, &request)
-    });
+/// The first version in which there may be no protocol.
+const NULLS_FROM: i16 = 7;
+
+/// The row of this API.
+pub(super) struct JoinGroup;
+
+impl Api for JoinGroup {
+    type Request = JoinGroupRequest;
+    type Response = JoinGroupResponse;
+
+    const VERSIONS: (i16, i16) = (0, 9);
+    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Read, resource: Resource::Group });
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: JoinGroupRequest) {
+        if !broker.guard.rights(&context).may(Operation::Read, Secured::group(&request.group_id)) {
+            let error_code = ErrorCode::GroupAuthorizationFailed.code();
+            // The first versions have no null.
+            let protocol_name = (context.version() < NULLS_FROM).then(String::new);
+            context.reply(&JoinGroupResponse { error_code, protocol_name, ..Default::default() });
+            return;
+        }
+        broker.groups.run(context, &request.group_id, |coordinator, now, asked| {
+            coordinator.join_group(now, asked, &request)
+        });
+    }
 }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use chronik_metadata::{MetadataImage, TopicImage};
 use chronik_protocol::produce::{LeaderIdAndEpoch, NodeEndpoint};
-use chronik_raft::metadata::{MetadataImage, TopicImage};
 use chronik_types::{ErrorCode, NodeId, PartitionIndex};
 
 use crate::broker::Broker;
@@ -29,10 +29,11 @@ impl LeaderHints {
         let partition = topic?.partition(index)?;
         // A broker that has just said that it does not lead must not send the client to itself, whatever its image says:
         // that may be old, or news that the partition has not taken up yet.
-        let is_other = |leader: &NodeId| *leader != broker.node_id() || error == ErrorCode::FencedLeaderEpoch;
+        let is_other =
+            |leader: &NodeId| *leader != broker.cluster.node_id() || error == ErrorCode::FencedLeaderEpoch;
         let leader = partition.leader.filter(is_other)?;
         let registered = image.broker(leader).filter(|leader| !leader.fenced)?;
-        let (host, port) = broker.endpoint_for(registered, connection)?;
+        let (host, port) = broker.cluster.endpoint_for(registered, connection)?;
         let node_id = registered.id;
         self.0.insert(node_id, NodeEndpoint { node_id, host, port, rack: registered.rack.clone() });
         Some(LeaderIdAndEpoch { leader_id: node_id, leader_epoch: partition.leader_epoch })

@@ -2,32 +2,51 @@
 
 use std::sync::Arc;
 
+use chronik_protocol::messages::list_groups_response::ListedGroup;
 use chronik_protocol::messages::{ListGroupsRequest, ListGroupsResponse};
+use chronik_security::Resource as Secured;
 use chronik_types::ErrorCode;
 
+use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
-pub(super) fn handle(broker: &Arc<Broker>, context: RequestContext, request: ListGroupsRequest) {
-    if broker.may_have_lost_groups() {
-        // Nothing would pass for a cluster without groups.
-        let error_code = ErrorCode::CoordinatorNotAvailable.code();
-        context.reply(&ListGroupsResponse { error_code, ..Default::default() });
-        return;
-    }
-    let mut response = ListGroupsResponse::default();
-    for shard in broker.group_shards(context.now) {
-        let listed = shard.read(context.now, |coordinator| {
-            coordinator.list_groups(&request.states_filter, &request.types_filter)
-        });
-        match listed {
-            Ok(groups) => response.groups.extend(groups),
-            // A list that lacks a shard's groups says so, and gives no others, as Kafka's.
-            Err(error) => {
-                response = ListGroupsResponse { error_code: error.code(), ..Default::default() };
-                break;
+/// The row of this API.
+pub(super) struct ListGroups;
+
+impl Api for ListGroups {
+    type Request = ListGroupsRequest;
+    type Response = ListGroupsResponse;
+
+    const VERSIONS: (i16, i16) = (0, 5);
+    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Describe, resource: Resource::Group });
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: ListGroupsRequest) {
+        if broker.groups.may_be_coordinated_elsewhere() {
+            // Nothing would pass for a cluster without groups.
+            let error_code = ErrorCode::CoordinatorNotAvailable.code();
+            context.reply(&ListGroupsResponse { error_code, ..Default::default() });
+            return;
+        }
+        let rights = broker.guard.rights(&context);
+        let sees_all = rights.shows(Operation::Describe, Secured::CLUSTER);
+        let is_shown = |group: &ListedGroup| {
+            sees_all || rights.shows(Operation::Describe, Secured::group(&group.group_id))
+        };
+        let mut response = ListGroupsResponse::default();
+        for shard in broker.groups.shards_led(context.now) {
+            let listed = shard.read(context.now, |coordinator| {
+                coordinator.list_groups(&request.states_filter, &request.types_filter)
+            });
+            match listed {
+                Ok(groups) => response.groups.extend(groups.into_iter().filter(is_shown)),
+                // A list that lacks a shard's groups says so, and gives no others, as Kafka's.
+                Err(error) => {
+                    response = ListGroupsResponse { error_code: error.code(), ..Default::default() };
+                    break;
+                }
             }
         }
+        context.reply(&response);
     }
-    context.reply(&response);
 }

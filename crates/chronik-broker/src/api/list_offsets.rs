@@ -13,8 +13,10 @@ use chronik_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
 use chronik_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
+use chronik_security::Resource as Secured;
 use chronik_types::{ErrorCode, LeaderEpoch, Offset, TimestampMs};
 
+use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::partition::Partition;
@@ -73,32 +75,47 @@ impl Place {
     }
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "a request belongs to its handler, as with every API")]
-pub(super) fn handle(broker: &Arc<Broker>, context: RequestContext, request: ListOffsetsRequest) {
-    let version = context.version();
-    let asker =
-        Asker { replica_id: request.replica_id, read_committed: request.isolation_level == READ_COMMITTED };
-    let mut counts = BTreeMap::<(&str, i32), usize>::new();
-    for topic in &request.topics {
-        for partition in &topic.partitions {
-            *counts.entry((&topic.name, partition.partition_index)).or_default() += 1;
+/// The row of this API.
+pub(super) struct ListOffsets;
+
+impl Api for ListOffsets {
+    type Request = ListOffsetsRequest;
+    type Response = ListOffsetsResponse;
+
+    const VERSIONS: (i16, i16) = (1, 11);
+    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Describe, resource: Resource::Topic });
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: ListOffsetsRequest) {
+        let version = context.version();
+        let asker = Asker {
+            replica_id: request.replica_id,
+            read_committed: request.isolation_level == READ_COMMITTED,
+        };
+        let mut counts = BTreeMap::<(&str, i32), usize>::new();
+        for topic in &request.topics {
+            for partition in &topic.partitions {
+                *counts.entry((&topic.name, partition.partition_index)).or_default() += 1;
+            }
         }
-    }
-    let mut topics = Vec::with_capacity(request.topics.len());
-    for topic in &request.topics {
-        let mut partitions = Vec::with_capacity(topic.partitions.len());
-        for partition in &topic.partitions {
-            // A partition that is named more than once gets one answer, which says so.
-            let found = match counts.remove(&(topic.name.as_str(), partition.partition_index)) {
-                None => continue,
-                Some(1) => find(broker, asker, &topic.name, partition, version),
-                Some(_) => Err(ErrorCode::InvalidRequest),
-            };
-            partitions.push(response(partition.partition_index, found, version));
+        let mut topics = Vec::with_capacity(request.topics.len());
+        let rights = broker.guard.rights(&context);
+        for topic in &request.topics {
+            let is_allowed = rights.may(Operation::Describe, Secured::topic(&topic.name));
+            let mut partitions = Vec::with_capacity(topic.partitions.len());
+            for partition in &topic.partitions {
+                // A partition that is named more than once gets one answer, which says so.
+                let found = match counts.remove(&(topic.name.as_str(), partition.partition_index)) {
+                    None => continue,
+                    Some(_) if !is_allowed => Err(ErrorCode::TopicAuthorizationFailed),
+                    Some(1) => find(broker, asker, &topic.name, partition, version),
+                    Some(_) => Err(ErrorCode::InvalidRequest),
+                };
+                partitions.push(response(partition.partition_index, found, version));
+            }
+            topics.push(ListOffsetsTopicResponse { name: topic.name.clone(), partitions });
         }
-        topics.push(ListOffsetsTopicResponse { name: topic.name.clone(), partitions });
+        context.reply(&ListOffsetsResponse { topics, ..Default::default() });
     }
-    context.reply(&ListOffsetsResponse { topics, ..Default::default() });
 }
 
 fn response(
@@ -128,7 +145,7 @@ fn find(
     version: i16,
 ) -> Result<Option<TimestampAndOffset>, ErrorCode> {
     let place = Place::of(wanted.timestamp, version).ok_or(ErrorCode::UnsupportedVersion)?;
-    let partition = broker.partition_by_name(topic, wanted.partition_index)?;
+    let partition = broker.partitions.partition_by_name(topic, wanted.partition_index)?;
     partition.check_leader_epoch(wanted.current_leader_epoch)?;
     if asker.replica_id != DEBUGGING {
         partition.check_leader()?;

@@ -1,18 +1,86 @@
-//! `ListPartitionReassignments` (key 46, version 0): replicas that are being moved (KIP-455).
+//! `ListPartitionReassignments` (key 46, version 0): the partitions that move to other nodes (KIP-455).
 //!
-//! None ever are: partitions stay where they were assigned. Topics that do not exist are passed over, as on Kafka.
+//! What is named and does not move, or does not exist, is passed over, as on Kafka.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use chronik_metadata::{MetadataImage, PartitionImage, TopicImage};
+use chronik_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsTopics;
+use chronik_protocol::messages::list_partition_reassignments_response::{
+    OngoingPartitionReassignment, OngoingTopicReassignment,
+};
 use chronik_protocol::messages::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
+use chronik_types::{ErrorCode, NodeId, PartitionIndex};
 
+use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
-pub(super) fn handle(
-    _broker: &Arc<Broker>,
-    context: RequestContext,
-    _request: ListPartitionReassignmentsRequest,
-) {
-    context.reply(&ListPartitionReassignmentsResponse { error_message: None, ..Default::default() });
+/// The row of this API.
+pub(super) struct ListPartitionReassignments;
+
+impl Api for ListPartitionReassignments {
+    type Request = ListPartitionReassignmentsRequest;
+    type Response = ListPartitionReassignmentsResponse;
+
+    const VERSIONS: (i16, i16) = (0, 0);
+    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Describe, resource: Resource::Cluster });
+
+    fn refused(
+        _request: ListPartitionReassignmentsRequest,
+        error: ErrorCode,
+        text: &str,
+    ) -> Option<ListPartitionReassignmentsResponse> {
+        let error_message = Some(text.to_owned());
+        Some(ListPartitionReassignmentsResponse {
+            error_code: error.code(),
+            error_message,
+            ..Default::default()
+        })
+    }
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: ListPartitionReassignmentsRequest) {
+        let image = broker.cluster.metadata.image();
+        let mut by_topic = BTreeMap::<Arc<str>, Vec<OngoingPartitionReassignment>>::new();
+        for (topic, index, state) in wanted(&image, request.topics.as_deref()) {
+            by_topic.entry(Arc::clone(&topic.name)).or_default().extend(ongoing(index, state));
+        }
+        by_topic.retain(|_, partitions| !partitions.is_empty());
+        let topics = by_topic
+            .into_iter()
+            .map(|(name, partitions)| OngoingTopicReassignment { name: name.to_string(), partitions });
+        context.reply(&ListPartitionReassignmentsResponse {
+            error_message: None,
+            topics: topics.collect(),
+            ..Default::default()
+        });
+    }
+}
+
+/// All that move, or those of them that are named.
+fn wanted<'a>(
+    image: &'a MetadataImage,
+    named: Option<&'a [ListPartitionReassignmentsTopics]>,
+) -> Box<dyn Iterator<Item = (&'a Arc<TopicImage>, PartitionIndex, &'a Arc<PartitionImage>)> + 'a> {
+    let Some(named) = named else { return Box::new(image.moving()) };
+    Box::new(named.iter().filter_map(|wanted| Some((image.topic(&wanted.name)?, wanted))).flat_map(
+        |(topic, wanted)| {
+            let indexes = wanted.partition_indexes.iter().copied().map(PartitionIndex);
+            indexes.filter_map(move |index| Some((topic, index, topic.partition(index)?)))
+        },
+    ))
+}
+
+fn ongoing(index: PartitionIndex, state: &PartitionImage) -> Option<OngoingPartitionReassignment> {
+    let moving = state.moving.as_ref()?;
+    let ids = |nodes: &[NodeId], others: &[NodeId]| -> Vec<i32> {
+        nodes.iter().filter(|node| !others.contains(node)).map(|node| node.get()).collect()
+    };
+    Some(OngoingPartitionReassignment {
+        partition_index: index.get(),
+        replicas: ids(&state.replicas, &[]),
+        adding_replicas: ids(&moving.target, &moving.origin),
+        removing_replicas: ids(&state.replicas, &moving.target),
+    })
 }

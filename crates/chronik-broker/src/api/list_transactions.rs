@@ -1,27 +1,32 @@
-//! `ListTransactions` (key 66, versions 0–2): there are no transactions here, whatever the filter (KIP-664). States that Kafka
-//! does not know are named in the answer, as by Kafka.
+//! `ListTransactions` (key 66, versions 0–2): the transactional ids that this broker coordinates, by state and producer (KIP-664),
+//! duration (KIP-994) and pattern (KIP-1152).
 
 use std::sync::Arc;
 
 use chronik_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
+use chronik_security::Resource as Secured;
 
+use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
-/// The states that a transaction of Kafka can be in.
-const STATES: [&str; 8] = [
-    "Empty",
-    "Ongoing",
-    "PrepareCommit",
-    "PrepareAbort",
-    "CompleteCommit",
-    "CompleteAbort",
-    "Dead",
-    "PrepareEpochFence",
-];
+/// The row of this API.
+pub(super) struct ListTransactions;
 
-pub(super) fn handle(_broker: &Arc<Broker>, context: RequestContext, request: ListTransactionsRequest) {
-    let is_unknown = |state: &String| !STATES.contains(&state.as_str());
-    let unknown_state_filters = request.state_filters.into_iter().filter(is_unknown).collect();
-    context.reply(&ListTransactionsResponse { unknown_state_filters, ..Default::default() });
+impl Api for ListTransactions {
+    type Request = ListTransactionsRequest;
+    type Response = ListTransactionsResponse;
+
+    const VERSIONS: (i16, i16) = (0, 2);
+    const NEEDS: Option<Needs> =
+        Some(Needs { operation: Operation::Describe, resource: Resource::TransactionalId });
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: ListTransactionsRequest) {
+        let rights = broker.guard.rights(&context);
+        let mut response = broker.transactions.list(context.now, &request);
+        response.transaction_states.retain(|state| {
+            rights.shows(Operation::Describe, Secured::transactional_id(&state.transactional_id))
+        });
+        context.reply(&response);
+    }
 }

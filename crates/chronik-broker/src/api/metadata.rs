@@ -4,97 +4,100 @@
 //! may be named by id from version 12 on. From version 4 on the client says whether a missing topic may be created;
 //! before, it always may. The answer waits for the creation, so that the client finds the topic at once.
 
+use crate::cluster::is_reachable;
 use std::collections::BTreeSet;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
+use chronik_controller::{is_internal_topic, is_listed_topic};
+use chronik_metadata::{MetadataImage, TopicImage};
 use chronik_protocol::messages::metadata_request::MetadataRequestTopic;
 use chronik_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use chronik_protocol::messages::{MetadataRequest, MetadataResponse};
-use chronik_raft::metadata::{MetadataImage, TopicImage};
-use chronik_types::{ErrorCode, NodeId, Now, TopicId, validate_topic_name};
-use parking_lot::Mutex;
+use chronik_security::Resource as Secured;
+use chronik_types::{ErrorCode, NodeId, TopicId, validate_topic_name};
 
+use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
-use crate::controller::{AskedBy, is_internal_topic, is_listed_topic, is_reachable};
-use crate::timers::Expire;
+use crate::controller::AskedBy;
+use crate::rights::Rights;
 
-use super::authorized_operations::{CLUSTER_OPERATIONS, OPERATIONS_UNKNOWN, TOPIC_OPERATIONS};
+use super::authorized_operations::{OPERATIONS_UNKNOWN, TOPIC_OPERATIONS, cluster_operations};
+use super::lost_brokers::once_fenced;
 
 /// The first version in which a client may ask for topics by id.
 const TOPIC_IDS_FROM: i16 = 12;
 /// The first version that tells a leader without the client's listener from one that is not there.
 const LISTENER_NOT_FOUND_FROM: i16 = 6;
 
-/// How long a request that waits is left alone, in milliseconds.
-const WAIT_MS: u64 = 5;
+/// The row of this API.
+pub(super) struct Metadata;
 
-/// A request that comes while a broker may have ended: who leads in its place is known in a moment.
-struct Waiting {
-    broker: Weak<Broker>,
-    request: Mutex<Option<(RequestContext, MetadataRequest)>>,
-}
+impl Api for Metadata {
+    type Request = MetadataRequest;
+    type Response = MetadataResponse;
 
-impl Expire for Waiting {
-    fn expire(self: Arc<Self>, _now: Now) {
-        let request = self.request.lock().take();
-        if let (Some(broker), Some((context, request))) = (self.broker.upgrade(), request) {
-            handle(&broker, context, request);
-        }
-    }
-}
+    const VERSIONS: (i16, i16) = (0, 13);
+    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Describe, resource: Resource::Topic });
 
-pub(super) fn handle(broker: &Arc<Broker>, context: RequestContext, request: MetadataRequest) {
-    if broker.awaits_fencing() {
-        let request = Mutex::new(Some((context, request)));
-        let waiting = Waiting { broker: Arc::downgrade(broker), request };
-        broker.timers.arm(broker.clock.now().monotonic.plus_ms(WAIT_MS), Arc::new(waiting));
-        return;
-    }
-    let version = context.version();
-    let wants_all = match &request.topics {
-        None => true,
-        Some(topics) => version == 0 && topics.is_empty(),
-    };
-    let topics = request.topics.as_deref().unwrap_or_default();
-    let is_by_id = |topic: &MetadataRequestTopic| topic.name.is_none() || topic.topic_id != TopicId::ZERO;
-    if version < TOPIC_IDS_FROM && topics.iter().any(is_by_id) {
-        let response = refuse_ids(topics);
-        context.reply(&response);
-        return;
-    }
-    let may_create = broker.config.auto_create_topics_enable
-        && (version < 4 || request.allow_auto_topic_creation)
-        && !wants_all;
-    if may_create {
-        let image = broker.metadata.image();
-        let uses_ids = topics.iter().any(|topic| topic.topic_id != TopicId::ZERO);
-        let missing: BTreeSet<String> = topics
-            .iter()
-            .filter(|_| !uses_ids)
-            .filter_map(|topic| topic.name.clone())
-            .filter(|name| {
-                image.topic(name).is_none() && validate_topic_name(name).is_ok() && !is_internal_topic(name)
-            })
-            .collect();
-        if !missing.is_empty() {
-            let broker_then = Arc::clone(broker);
-            broker.auto_create_topics(
-                missing,
-                AskedBy::Lookup,
-                Box::new(move |failures| {
-                    let failure = |name: &str| {
-                        failures.iter().find(|(failed, _)| failed == name).map(|(_, error)| *error)
-                    };
-                    answer(&broker_then, context, &request, wants_all, &failure);
-                }),
-            );
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: MetadataRequest) {
+        let Some((context, request)) = once_fenced(broker, context, request, Self::handle) else { return };
+        let version = context.version();
+        let wants_all = match &request.topics {
+            None => true,
+            Some(topics) => version == 0 && topics.is_empty(),
+        };
+        let topics = request.topics.as_deref().unwrap_or_default();
+        let is_by_id = |topic: &MetadataRequestTopic| topic.name.is_none() || topic.topic_id != TopicId::ZERO;
+        if version < TOPIC_IDS_FROM && topics.iter().any(is_by_id) {
+            let response = refuse_ids(topics);
+            context.reply(&response);
             return;
         }
+        let may_create = broker.cluster.config.auto_create_topics_enable
+            && (version < 4 || request.allow_auto_topic_creation)
+            && !wants_all;
+        if may_create {
+            let image = broker.cluster.metadata.image();
+            let uses_ids = topics.iter().any(|topic| topic.topic_id != TopicId::ZERO);
+            let rights = broker.guard.rights(&context);
+            let missing: BTreeSet<String> = topics
+                .iter()
+                .filter(|_| !uses_ids)
+                .filter_map(|topic| topic.name.clone())
+                .filter(|name| {
+                    image.topic(name).is_none()
+                        && validate_topic_name(name).is_ok()
+                        && !is_internal_topic(name)
+                        && rights.shows(Operation::Describe, Secured::topic(name))
+                        && may_create_topic(&rights, name)
+                })
+                .collect();
+            drop(rights);
+            if !missing.is_empty() {
+                let broker_then = Arc::clone(broker);
+                broker.controller.auto_create_topics(
+                    missing,
+                    AskedBy::Lookup,
+                    Box::new(move |failures| {
+                        let failure = |name: &str| {
+                            failures.iter().find(|(failed, _)| failed == name).map(|(_, error)| *error)
+                        };
+                        answer(
+                            &broker_then,
+                            context,
+                            &request,
+                            &Asked { wants_all, may_create, failure: &failure },
+                        );
+                    }),
+                );
+                return;
+            }
+        }
+        answer(broker, context, &request, &Asked { wants_all, may_create, failure: &|_| None });
     }
-    answer(broker, context, &request, wants_all, &|_| None);
 }
 
 /// Versions 10 and 11 have a field for ids that may not be used, and a null name means nothing without one.
@@ -108,31 +111,45 @@ fn refuse_ids(topics: &[MetadataRequestTopic]) -> MetadataResponse {
     MetadataResponse { topics: topics.iter().map(refused).collect(), ..Default::default() }
 }
 
-fn answer(
-    broker: &Broker,
-    context: RequestContext,
-    request: &MetadataRequest,
+/// What is known of a request when it is answered.
+struct Asked<'a> {
     wants_all: bool,
-    failure: &dyn Fn(&str) -> Option<ErrorCode>,
-) {
+    /// Whether topics that do not exist were to be made.
+    may_create: bool,
+    /// Why one of them was not.
+    failure: &'a dyn Fn(&str) -> Option<ErrorCode>,
+}
+
+/// Whether the client may have a topic made; nobody hears of it where not.
+pub(super) fn may_create_topic(rights: &Rights<'_>, name: &str) -> bool {
+    rights.has(Operation::Create, Secured::CLUSTER) || rights.shows(Operation::Create, Secured::topic(name))
+}
+
+fn answer(broker: &Broker, context: RequestContext, request: &MetadataRequest, how: &Asked<'_>) {
     let version = context.version();
-    let image = broker.metadata.image();
+    let image = broker.cluster.metadata.image();
     let asked = request.topics.as_deref().unwrap_or_default();
-    let mut topics: Vec<MetadataResponseTopic> = if wants_all {
-        let listed = image.topics().filter(|topic| is_listed_topic(&topic.name));
+    let rights = broker.guard.rights(&context);
+    let mut topics: Vec<MetadataResponseTopic> = if how.wants_all {
+        let is_shown = |topic: &&Arc<TopicImage>| {
+            is_listed_topic(&topic.name) && rights.shows(Operation::Describe, Secured::topic(&topic.name))
+        };
+        let listed = image.topics().filter(is_shown);
         listed.map(|topic| describe(broker, &context, &image, topic)).collect()
     } else if asked.iter().any(|topic| topic.topic_id != TopicId::ZERO) {
         // A request speaks of ids or of names; where it has an id, names are passed over, as on Kafka.
         let ids: BTreeSet<TopicId> =
             asked.iter().map(|topic| topic.topic_id).filter(|id| *id != TopicId::ZERO).collect();
-        ids.into_iter().map(|id| by_id(broker, &context, &image, id)).collect()
+        ids.into_iter().map(|id| by_id(broker, &context, &image, &rights, id)).collect()
     } else {
         let names: BTreeSet<&str> = asked.iter().filter_map(|topic| topic.name.as_deref()).collect();
-        names.into_iter().map(|name| by_name(broker, &context, &image, name, failure)).collect()
+        names.into_iter().map(|name| by_name(broker, &context, &image, &rights, name, how)).collect()
     };
     if version >= 8 && request.include_topic_authorized_operations {
-        for topic in &mut topics {
-            topic.topic_authorized_operations = TOPIC_OPERATIONS;
+        let denied = ErrorCode::TopicAuthorizationFailed.code();
+        for topic in topics.iter_mut().filter(|topic| topic.error_code != denied) {
+            let name = topic.name.as_deref().unwrap_or_default();
+            topic.topic_authorized_operations = rights.operations(Secured::topic(name), TOPIC_OPERATIONS);
         }
     }
     let wants_cluster_operations =
@@ -141,10 +158,10 @@ fn answer(
         throttle_time_ms: 0,
         brokers: brokers(broker, &context, &image),
         cluster_id: image.cluster_id().map(str::to_owned),
-        controller_id: broker.controller_id(&image, &context.connection),
+        controller_id: broker.cluster.controller_id(&image, &context.connection),
         topics,
         cluster_authorized_operations: if wants_cluster_operations {
-            CLUSTER_OPERATIONS
+            cluster_operations(&rights)
         } else {
             OPERATIONS_UNKNOWN
         },
@@ -154,12 +171,12 @@ fn answer(
 }
 
 fn brokers(broker: &Broker, context: &RequestContext, image: &MetadataImage) -> Vec<MetadataResponseBroker> {
-    let now = broker.clock.now().monotonic;
+    let now = broker.cluster.clock.now().monotonic;
     image
         .brokers()
-        .filter(|registered| broker.lost_brokers.is_named(registered, now))
+        .filter(|registered| broker.cluster.lost_brokers.is_named(registered, now))
         .filter_map(|registered| {
-            let (host, port) = broker.endpoint_for(registered, &context.connection)?;
+            let (host, port) = broker.cluster.endpoint_for(registered, &context.connection)?;
             Some(MetadataResponseBroker {
                 node_id: registered.id.get(),
                 host,
@@ -174,14 +191,30 @@ fn by_name(
     broker: &Broker,
     context: &RequestContext,
     image: &MetadataImage,
+    rights: &Rights<'_>,
     name: &str,
-    failure: &dyn Fn(&str) -> Option<ErrorCode>,
+    how: &Asked<'_>,
 ) -> MetadataResponseTopic {
+    let denied = |is_internal| MetadataResponseTopic {
+        error_code: ErrorCode::TopicAuthorizationFailed.code(),
+        name: Some(name.to_owned()),
+        is_internal,
+        ..Default::default()
+    };
+    if !rights.may(Operation::Describe, Secured::topic(name)) {
+        return denied(false);
+    }
     if let Some(topic) = image.topic(name) {
         return describe(broker, context, image, topic);
     }
+    if how.may_create
+        && !rights.has(Operation::Create, Secured::CLUSTER)
+        && !rights.may(Operation::Create, Secured::topic(name))
+    {
+        return denied(is_internal_topic(name));
+    }
     let error = match validate_topic_name(name) {
-        Ok(()) => failure(name).unwrap_or(ErrorCode::UnknownTopicOrPartition),
+        Ok(()) => (how.failure)(name).unwrap_or(ErrorCode::UnknownTopicOrPartition),
         Err(_) => ErrorCode::InvalidTopicException,
     };
     MetadataResponseTopic {
@@ -196,9 +229,18 @@ fn by_id(
     broker: &Broker,
     context: &RequestContext,
     image: &MetadataImage,
+    rights: &Rights<'_>,
     topic_id: TopicId,
 ) -> MetadataResponseTopic {
     match image.topic_by_id(topic_id) {
+        Some(topic) if !rights.may(Operation::Describe, Secured::topic(&topic.name)) => {
+            MetadataResponseTopic {
+                error_code: ErrorCode::TopicAuthorizationFailed.code(),
+                name: None,
+                topic_id,
+                ..Default::default()
+            }
+        }
         Some(topic) => describe(broker, context, image, topic),
         None => MetadataResponseTopic {
             error_code: ErrorCode::UnknownTopicId.code(),
@@ -221,7 +263,7 @@ fn describe(
     let partitions = topic
         .partitions()
         .map(|(index, partition)| {
-            let leader = broker.known_leader(partition).filter(|leader| live(*leader).is_some());
+            let leader = broker.cluster.known_leader(partition).filter(|leader| live(*leader).is_some());
             let told = leader.filter(|leader| can_be_told(*leader));
             let error = match (leader, told) {
                 (_, Some(_)) => ErrorCode::None,

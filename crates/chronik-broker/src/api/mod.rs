@@ -1,10 +1,17 @@
-//! Every API that this broker offers, one file each.
+//! Every API that this broker offers: a file each, and a row in the table below.
 #![allow(
     clippy::needless_pass_by_value,
     reason = "a handler owns its request, whether or not it takes it apart"
 )]
 
+mod acl_codes;
+mod add_offsets_to_txn;
+mod add_partitions_to_txn;
+mod alter_client_quotas;
 mod alter_configs;
+mod alter_partition_reassignments;
+mod alter_replica_log_dirs;
+mod alter_user_scram_credentials;
 mod api_versions;
 mod asker;
 mod authorized_operations;
@@ -27,8 +34,10 @@ mod describe_log_dirs;
 mod describe_producers;
 mod describe_quorum;
 mod describe_topic_partitions;
+mod describe_transactions;
 mod describe_user_scram_credentials;
 mod elect_leaders;
+mod end_txn;
 mod fetch;
 mod find_coordinator;
 mod heartbeat;
@@ -42,19 +51,27 @@ mod list_groups;
 mod list_offsets;
 mod list_partition_reassignments;
 mod list_transactions;
+mod lost_brokers;
 mod metadata;
-mod no_transactions;
 mod offset_commit;
 mod offset_delete;
 mod offset_fetch;
 mod offset_for_leader_epoch;
 mod outcomes;
+mod planned_change;
 mod produce;
+mod row;
+mod sasl_authenticate;
+mod sasl_handshake;
 mod sync_group;
+mod txn_offset_commit;
+mod unregister_broker;
+mod update_features;
+mod write_txn_markers;
 
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use chronik_protocol::api::ApiKey;
 use chronik_protocol::frame::{FrameError, RequestHeader};
 use chronik_protocol::wire::Reader;
@@ -65,86 +82,96 @@ use crate::connection::Connection;
 use crate::context::RequestContext;
 use crate::reply::{Reply, Responder};
 
-pub(crate) use fetch::ANY_REPLICA_READER;
+pub use row::{Needs, Offer, Operation, Quota, Resource};
 
-/// One API that is offered.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Offer {
-    /// The API.
-    pub api_key: ApiKey,
-    /// The first version that clients are told of.
-    pub min_version: i16,
-    /// The last version.
-    pub max_version: i16,
-}
-
-const fn offer(api_key: ApiKey, min_version: i16, max_version: i16) -> Offer {
-    Offer { api_key, min_version, max_version }
-}
+use row::Row;
 
 /// What clients are told that this broker can do, in the order of the keys. An API stands here when its handler
 /// works in every version named.
-///
-/// Produce is offered from version 0 although 0 to 2 are refused: librdkafka takes a broker that does not offer
-/// version 0 for one that cannot compress (KAFKA-18659).
-pub const OFFERS: &[Offer] = &[
-    offer(ApiKey::Produce, 0, 13),
-    offer(ApiKey::Fetch, 4, 18),
-    offer(ApiKey::ListOffsets, 1, 11),
-    offer(ApiKey::Metadata, 0, 13),
-    offer(ApiKey::OffsetCommit, 2, 10),
-    offer(ApiKey::OffsetFetch, 1, 10),
-    offer(ApiKey::FindCoordinator, 0, 6),
-    offer(ApiKey::JoinGroup, 0, 9),
-    offer(ApiKey::Heartbeat, 0, 4),
-    offer(ApiKey::LeaveGroup, 0, 5),
-    offer(ApiKey::SyncGroup, 0, 5),
-    offer(ApiKey::DescribeGroups, 0, 6),
-    offer(ApiKey::ListGroups, 0, 5),
-    offer(ApiKey::ApiVersions, 0, 4),
-    offer(ApiKey::CreateTopics, 2, 7),
-    offer(ApiKey::DeleteTopics, 1, 6),
-    offer(ApiKey::DeleteRecords, 0, 2),
-    offer(ApiKey::InitProducerId, 0, 5),
-    offer(ApiKey::OffsetForLeaderEpoch, 2, 4),
-    offer(ApiKey::DescribeAcls, 1, 3),
-    offer(ApiKey::CreateAcls, 1, 3),
-    offer(ApiKey::DeleteAcls, 1, 3),
-    offer(ApiKey::DescribeConfigs, 1, 4),
-    offer(ApiKey::AlterConfigs, 0, 2),
-    offer(ApiKey::DescribeLogDirs, 1, 5),
-    offer(ApiKey::CreatePartitions, 0, 3),
-    offer(ApiKey::DeleteGroups, 0, 2),
-    offer(ApiKey::ElectLeaders, 0, 2),
-    offer(ApiKey::IncrementalAlterConfigs, 0, 1),
-    offer(ApiKey::ListPartitionReassignments, 0, 0),
-    offer(ApiKey::OffsetDelete, 0, 0),
-    offer(ApiKey::DescribeClientQuotas, 0, 1),
-    offer(ApiKey::DescribeUserScramCredentials, 0, 0),
-    offer(ApiKey::DescribeQuorum, 0, 2),
-    offer(ApiKey::DescribeCluster, 0, 2),
-    offer(ApiKey::DescribeProducers, 0, 0),
-    offer(ApiKey::ListTransactions, 0, 2),
-    offer(ApiKey::ListConfigResources, 0, 1),
-    offer(ApiKey::DescribeTopicPartitions, 0, 0),
+pub(crate) const APIS: [Row; 53] = [
+    Row::of::<produce::Produce>(),
+    Row::of::<fetch::Fetch>(),
+    Row::of::<list_offsets::ListOffsets>(),
+    Row::of::<metadata::Metadata>(),
+    Row::of::<offset_commit::OffsetCommit>(),
+    Row::of::<offset_fetch::OffsetFetch>(),
+    Row::of::<find_coordinator::FindCoordinator>(),
+    Row::of::<join_group::JoinGroup>(),
+    Row::of::<heartbeat::Heartbeat>(),
+    Row::of::<leave_group::LeaveGroup>(),
+    Row::of::<sync_group::SyncGroup>(),
+    Row::of::<describe_groups::DescribeGroups>(),
+    Row::of::<list_groups::ListGroups>(),
+    Row::of::<sasl_handshake::SaslHandshake>(),
+    Row::of::<api_versions::ApiVersions>(),
+    Row::of::<create_topics::CreateTopics>(),
+    Row::of::<delete_topics::DeleteTopics>(),
+    Row::of::<delete_records::DeleteRecords>(),
+    Row::of::<init_producer_id::InitProducerId>(),
+    Row::of::<offset_for_leader_epoch::OffsetForLeaderEpoch>(),
+    Row::of::<add_partitions_to_txn::AddPartitionsToTxn>(),
+    Row::of::<add_offsets_to_txn::AddOffsetsToTxn>(),
+    Row::of::<end_txn::EndTxn>(),
+    Row::of::<write_txn_markers::WriteTxnMarkers>(),
+    Row::of::<txn_offset_commit::TxnOffsetCommit>(),
+    Row::of::<describe_acls::DescribeAcls>(),
+    Row::of::<create_acls::CreateAcls>(),
+    Row::of::<delete_acls::DeleteAcls>(),
+    Row::of::<describe_configs::DescribeConfigs>(),
+    Row::of::<alter_configs::AlterConfigs>(),
+    Row::of::<alter_replica_log_dirs::AlterReplicaLogDirs>(),
+    Row::of::<describe_log_dirs::DescribeLogDirs>(),
+    Row::of::<sasl_authenticate::SaslAuthenticate>(),
+    Row::of::<create_partitions::CreatePartitions>(),
+    Row::of::<delete_groups::DeleteGroups>(),
+    Row::of::<elect_leaders::ElectLeaders>(),
+    Row::of::<incremental_alter_configs::IncrementalAlterConfigs>(),
+    Row::of::<alter_partition_reassignments::AlterPartitionReassignments>(),
+    Row::of::<list_partition_reassignments::ListPartitionReassignments>(),
+    Row::of::<offset_delete::OffsetDelete>(),
+    Row::of::<describe_client_quotas::DescribeClientQuotas>(),
+    Row::of::<alter_client_quotas::AlterClientQuotas>(),
+    Row::of::<describe_user_scram_credentials::DescribeUserScramCredentials>(),
+    Row::of::<alter_user_scram_credentials::AlterUserScramCredentials>(),
+    Row::of::<describe_quorum::DescribeQuorum>(),
+    Row::of::<update_features::UpdateFeatures>(),
+    Row::of::<describe_cluster::DescribeCluster>(),
+    Row::of::<describe_producers::DescribeProducers>(),
+    Row::of::<unregister_broker::UnregisterBroker>(),
+    Row::of::<describe_transactions::DescribeTransactions>(),
+    Row::of::<list_transactions::ListTransactions>(),
+    Row::of::<list_config_resources::ListConfigResources>(),
+    Row::of::<describe_topic_partitions::DescribeTopicPartitions>(),
 ];
 
-fn is_offered(api_key: ApiKey, version: i16) -> bool {
-    OFFERS
-        .iter()
-        .any(|offer| offer.api_key == api_key && offer.min_version <= version && version <= offer.max_version)
+/// What clients are told that this broker can do, in the order of the keys.
+pub const OFFERS: [Offer; APIS.len()] = {
+    let mut offers = [APIS[0].offer; APIS.len()];
+    let mut at = 1;
+    while at < APIS.len() {
+        offers[at] = APIS[at].offer;
+        at += 1;
+    }
+    offers
+};
+
+fn row(api_key: ApiKey) -> Option<&'static Row> {
+    const ROWS: &[Row] = &APIS;
+    ROWS.iter().find(|row| row.offer.api_key == api_key)
 }
 
-/// What runs beside the requests before it on a connection: it asks for nothing that these could change.
-const RUN_AS_THEY_COME: [ApiKey; 5] =
-    [ApiKey::Produce, ApiKey::Fetch, ApiKey::OffsetCommit, ApiKey::Heartbeat, ApiKey::ApiVersions];
+/// What may be asked for before somebody has logged in.
+const LOGIN_APIS: [ApiKey; 3] = [ApiKey::ApiVersions, ApiKey::SaslHandshake, ApiKey::SaslAuthenticate];
 
 /// Whether a request, as it comes without its length, has to see what those before it on its connection have done. Kafka runs
 /// all requests of a connection one after the other, and clients read what they have just written: `OffsetFetch` right behind
-/// `OffsetCommit`.
-pub fn waits_for_earlier(frame: &[u8]) -> bool {
+/// `OffsetCommit`. Until somebody has logged in, everything waits.
+pub fn waits_for_earlier(connection: &Connection, frame: &[u8]) -> bool {
+    if connection.is_new() || connection.expects_token() {
+        return true;
+    }
     let api_key = frame.first_chunk().and_then(|key| ApiKey::from_key(i16::from_be_bytes(*key)));
-    !api_key.is_some_and(|api_key| RUN_AS_THEY_COME.contains(&api_key))
+    !api_key.and_then(row).is_some_and(|row| row.runs_beside_earlier)
 }
 
 /// Runs one request to its answer, or parks it.
@@ -155,6 +182,10 @@ pub(crate) fn dispatch(
     frame: BytesMut,
     responder: Responder,
 ) {
+    if connection.expects_token() {
+        sasl_authenticate::take_bare(broker, now, connection, &frame, responder);
+        return;
+    }
     let frame = frame.freeze();
     let mut reader = Reader::new(&frame);
     let header = match RequestHeader::decode(&mut reader) {
@@ -170,78 +201,33 @@ pub(crate) fn dispatch(
     };
     let body = reader.rest();
     let (api_key, version) = (header.api_key, header.api_version);
-    if !is_offered(api_key, version) {
+    if !connection.is_open(now.monotonic) && !LOGIN_APIS.contains(&api_key) {
+        let reason = if connection.is_new() {
+            "it has to log in first: its security.protocol should be SASL_SSL or SASL_PLAINTEXT, with sasl.mechanism"
+        } else {
+            "its log-in has ended, and it has not logged in again"
+        };
+        responder(Reply::Close(format!("the client asks for {api_key}, and {reason}")));
+        return;
+    }
+    let Some(row) = row(api_key).filter(|row| row.offer.has(version)) else {
         if api_key == ApiKey::ApiVersions {
             api_versions::refuse_version(header.correlation_id, responder);
         } else {
             responder(Reply::Close(format!("{api_key} version {version} is not offered by this broker")));
         }
         return;
+    };
+    if broker.guard.refuses_node(connection, api_key) {
+        responder(Reply::Close(format!(
+            "a node of the cluster asks for {api_key}, which nodes have no need of"
+        )));
+        return;
     }
     // Only the body holds the frame from here on, so that Produce can stamp batches where they lie.
     drop(frame);
     let context = RequestContext::new(now, Arc::clone(connection), header, responder);
-    route(broker, context, body);
-}
-
-macro_rules! decoded {
-    ($context:expr, $body:expr, $handler:path, $broker:expr) => {
-        if let Some((context, request)) = $context.decode(&$body) {
-            // The message owns what it needs; the frame's memory goes back now.
-            drop($body);
-            $handler($broker, context, request);
-        }
-    };
-}
-
-#[expect(clippy::wildcard_enum_match_arm, reason = "what is not routed is not offered")]
-fn route(broker: &Arc<Broker>, context: RequestContext, body: Bytes) {
-    match context.api_key() {
-        ApiKey::Produce => produce::handle(broker, context, body),
-        ApiKey::Fetch => fetch::handle(broker, context, body),
-        ApiKey::ListOffsets => decoded!(context, body, list_offsets::handle, broker),
-        ApiKey::Metadata => decoded!(context, body, metadata::handle, broker),
-        ApiKey::FindCoordinator => decoded!(context, body, find_coordinator::handle, broker),
-        ApiKey::OffsetCommit => decoded!(context, body, offset_commit::handle, broker),
-        ApiKey::OffsetFetch => decoded!(context, body, offset_fetch::handle, broker),
-        ApiKey::JoinGroup => decoded!(context, body, join_group::handle, broker),
-        ApiKey::Heartbeat => decoded!(context, body, heartbeat::handle, broker),
-        ApiKey::LeaveGroup => decoded!(context, body, leave_group::handle, broker),
-        ApiKey::SyncGroup => decoded!(context, body, sync_group::handle, broker),
-        ApiKey::DescribeGroups => decoded!(context, body, describe_groups::handle, broker),
-        ApiKey::ListGroups => decoded!(context, body, list_groups::handle, broker),
-        ApiKey::DeleteGroups => decoded!(context, body, delete_groups::handle, broker),
-        ApiKey::OffsetDelete => decoded!(context, body, offset_delete::handle, broker),
-        ApiKey::ApiVersions => api_versions::handle(context, &body),
-        ApiKey::CreateTopics => decoded!(context, body, create_topics::handle, broker),
-        ApiKey::DeleteTopics => decoded!(context, body, delete_topics::handle, broker),
-        ApiKey::DeleteRecords => decoded!(context, body, delete_records::handle, broker),
-        ApiKey::InitProducerId => decoded!(context, body, init_producer_id::handle, broker),
-        ApiKey::OffsetForLeaderEpoch => decoded!(context, body, offset_for_leader_epoch::handle, broker),
-        ApiKey::DescribeAcls => decoded!(context, body, describe_acls::handle, broker),
-        ApiKey::CreateAcls => decoded!(context, body, create_acls::handle, broker),
-        ApiKey::DeleteAcls => decoded!(context, body, delete_acls::handle, broker),
-        ApiKey::DescribeClientQuotas => decoded!(context, body, describe_client_quotas::handle, broker),
-        ApiKey::DescribeUserScramCredentials => {
-            decoded!(context, body, describe_user_scram_credentials::handle, broker);
-        }
-        ApiKey::ListTransactions => decoded!(context, body, list_transactions::handle, broker),
-        ApiKey::DescribeConfigs => decoded!(context, body, describe_configs::handle, broker),
-        ApiKey::AlterConfigs => decoded!(context, body, alter_configs::handle, broker),
-        ApiKey::IncrementalAlterConfigs => decoded!(context, body, incremental_alter_configs::handle, broker),
-        ApiKey::ListConfigResources => decoded!(context, body, list_config_resources::handle, broker),
-        ApiKey::DescribeLogDirs => decoded!(context, body, describe_log_dirs::handle, broker),
-        ApiKey::CreatePartitions => decoded!(context, body, create_partitions::handle, broker),
-        ApiKey::ListPartitionReassignments => {
-            decoded!(context, body, list_partition_reassignments::handle, broker);
-        }
-        ApiKey::ElectLeaders => decoded!(context, body, elect_leaders::handle, broker),
-        ApiKey::DescribeQuorum => decoded!(context, body, describe_quorum::handle, broker),
-        ApiKey::DescribeCluster => decoded!(context, body, describe_cluster::handle, broker),
-        ApiKey::DescribeProducers => decoded!(context, body, describe_producers::handle, broker),
-        ApiKey::DescribeTopicPartitions => decoded!(context, body, describe_topic_partitions::handle, broker),
-        other => {
-            context.close_because(format!("{other} has no handler"));
-        }
-    }
+    // What it costs is paid by whoever has asked last.
+    broker.quotas.look_up(&context);
+    (row.run)(broker, context, body);
 }

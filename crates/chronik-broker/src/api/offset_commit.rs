@@ -2,14 +2,55 @@
 
 use std::sync::Arc;
 
-use chronik_protocol::messages::OffsetCommitRequest;
+use chronik_protocol::messages::offset_commit_response::{
+    OffsetCommitResponsePartition, OffsetCommitResponseTopic,
+};
+use chronik_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
+use chronik_security::Resource as Secured;
+use chronik_types::ErrorCode;
 
+use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
+use crate::groups::AllowedTopics;
 
-pub(super) fn handle(broker: &Arc<Broker>, context: RequestContext, request: OffsetCommitRequest) {
-    broker.run_group_request(context, &request.group_id, |coordinator, now, asked| {
-        // Looked at once it is the group's turn: a topic that was deleted before has had its offsets deleted too.
-        coordinator.offset_commit(now, asked, &request, &broker.group_topics())
+/// The row of this API.
+pub(super) struct OffsetCommit;
+
+impl Api for OffsetCommit {
+    type Request = OffsetCommitRequest;
+    type Response = OffsetCommitResponse;
+
+    const VERSIONS: (i16, i16) = (2, 10);
+    const RUNS_BESIDE_EARLIER: bool = true;
+    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Read, resource: Resource::Group });
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: OffsetCommitRequest) {
+        let rights = broker.guard.rights(&context);
+        if !rights.may(Operation::Read, Secured::group(&request.group_id)) {
+            context.reply(&refused(&request, ErrorCode::GroupAuthorizationFailed));
+            return;
+        }
+        broker.groups.run(context, &request.group_id, |coordinator, now, asked| {
+            // Looked at once it is the group's turn: a topic that was deleted before has had its offsets deleted too.
+            let topics = broker.groups.topics();
+            let topics = AllowedTopics { topics, rights, operation: Operation::Read, are_named: true };
+            coordinator.offset_commit(now, asked, &request, &topics)
+        });
+    }
+}
+
+fn refused(request: &OffsetCommitRequest, error: ErrorCode) -> OffsetCommitResponse {
+    let topics = request.topics.iter().map(|topic| {
+        let partitions = topic.partitions.iter().map(|partition| OffsetCommitResponsePartition {
+            partition_index: partition.partition_index,
+            error_code: error.code(),
+        });
+        OffsetCommitResponseTopic {
+            name: topic.name.clone(),
+            topic_id: topic.topic_id,
+            partitions: partitions.collect(),
+        }
     });
+    OffsetCommitResponse { topics: topics.collect(), ..Default::default() }
 }

@@ -2,14 +2,36 @@
 
 use std::sync::Arc;
 
-use chronik_protocol::messages::OffsetDeleteRequest;
+use chronik_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
+use chronik_security::Resource as Secured;
+use chronik_types::ErrorCode;
 
+use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
+use crate::groups::AllowedTopics;
 
-pub(super) fn handle(broker: &Arc<Broker>, context: RequestContext, request: OffsetDeleteRequest) {
-    let topics = broker.group_topics();
-    broker.run_group_request(context, &request.group_id, |coordinator, now, asked| {
-        coordinator.offset_delete(now, asked, &request, &topics)
-    });
+/// The row of this API.
+pub(super) struct OffsetDelete;
+
+impl Api for OffsetDelete {
+    type Request = OffsetDeleteRequest;
+    type Response = OffsetDeleteResponse;
+
+    const VERSIONS: (i16, i16) = (0, 0);
+    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Delete, resource: Resource::Group });
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: OffsetDeleteRequest) {
+        let rights = broker.guard.rights(&context);
+        if !rights.may(Operation::Delete, Secured::group(&request.group_id)) {
+            let error_code = ErrorCode::GroupAuthorizationFailed.code();
+            context.reply(&OffsetDeleteResponse { error_code, ..Default::default() });
+            return;
+        }
+        let topics = broker.groups.topics();
+        let topics = AllowedTopics { topics, rights, operation: Operation::Read, are_named: true };
+        broker.groups.run(context, &request.group_id, |coordinator, now, asked| {
+            coordinator.offset_delete(now, asked, &request, &topics)
+        });
+    }
 }

@@ -4,26 +4,50 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use chronik_coordinator::{offset_fetch_groups, offset_fetch_response};
-use chronik_protocol::messages::OffsetFetchRequest;
+use chronik_coordinator::{offset_fetch_groups, offset_fetch_response, refuse_offset_fetch};
+use chronik_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
+use chronik_security::Resource as Secured;
+use chronik_types::ErrorCode;
 
+use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
+use crate::groups::AllowedTopics;
 
-pub(super) fn handle(broker: &Arc<Broker>, context: RequestContext, request: OffsetFetchRequest) {
-    let version = context.version();
-    let topics = broker.group_topics();
-    let mut named = BTreeSet::new();
-    let groups = offset_fetch_groups(&request, version)
-        .iter()
-        // A group that is named again is answered once: names cost a client little, and offsets a lot.
-        .filter(|group| named.insert(group.group_id.clone()))
-        .map(|group| {
-            let shard = broker.group_shard(context.now, &group.group_id);
-            shard.read(context.now, |coordinator| {
-                coordinator.offset_fetch(version, group, request.require_stable, &topics)
+/// The row of this API.
+pub(super) struct OffsetFetch;
+
+impl Api for OffsetFetch {
+    type Request = OffsetFetchRequest;
+    type Response = OffsetFetchResponse;
+
+    const VERSIONS: (i16, i16) = (1, 10);
+    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Describe, resource: Resource::Group });
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: OffsetFetchRequest) {
+        let version = context.version();
+        let mut named = BTreeSet::new();
+        let groups = offset_fetch_groups(&request, version)
+            .iter()
+            // A group that is named again is answered once: names cost a client little, and offsets a lot.
+            .filter(|group| named.insert(group.group_id.clone()))
+            .map(|group| {
+                let rights = broker.guard.rights(&context);
+                if !rights.may(Operation::Describe, Secured::group(&group.group_id)) {
+                    return refuse_offset_fetch(group, version, ErrorCode::GroupAuthorizationFailed);
+                }
+                let topics = AllowedTopics {
+                    topics: broker.groups.topics(),
+                    rights,
+                    operation: Operation::Describe,
+                    are_named: group.topics.is_some(),
+                };
+                let shard = broker.groups.shard_of(context.now, &group.group_id);
+                shard.read(context.now, |coordinator| {
+                    coordinator.offset_fetch(version, group, request.require_stable, &topics)
+                })
             })
-        })
-        .collect();
-    context.reply(&offset_fetch_response(groups, version));
+            .collect();
+        context.reply(&offset_fetch_response(groups, version));
+    }
 }

@@ -9,33 +9,54 @@ use chronik_protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderTopicResult,
 };
 use chronik_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
+use chronik_security::Resource as Secured;
 use chronik_types::{ErrorCode, LeaderEpoch};
 
+use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
-pub(super) fn handle(broker: &Arc<Broker>, context: RequestContext, request: OffsetForLeaderEpochRequest) {
-    let topics = request
-        .topics
-        .into_iter()
-        .map(|topic| {
-            let partitions = topic.partitions.iter().map(|partition| {
-                let response = EpochEndOffset { partition: partition.partition, ..Default::default() };
-                match find(broker, &topic.topic, partition) {
-                    // An epoch that the log does not know ends nowhere.
-                    Ok(None) => response,
-                    Ok(Some(end)) => EpochEndOffset {
-                        leader_epoch: end.leader_epoch.get(),
-                        end_offset: end.end_offset.get(),
-                        ..response
-                    },
-                    Err(error) => EpochEndOffset { error_code: error.code(), ..response },
-                }
-            });
-            OffsetForLeaderTopicResult { partitions: partitions.collect(), topic: topic.topic }
-        })
-        .collect();
-    context.reply(&OffsetForLeaderEpochResponse { topics, ..Default::default() });
+/// The row of this API.
+pub(super) struct OffsetForLeaderEpoch;
+
+impl Api for OffsetForLeaderEpoch {
+    type Request = OffsetForLeaderEpochRequest;
+    type Response = OffsetForLeaderEpochResponse;
+
+    const VERSIONS: (i16, i16) = (2, 4);
+    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Describe, resource: Resource::Topic });
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: OffsetForLeaderEpochRequest) {
+        let rights = broker.guard.rights(&context);
+        let may_see_all = rights.has(Operation::ClusterAction, Secured::CLUSTER);
+        let topics = request
+            .topics
+            .into_iter()
+            .map(|topic| {
+                let is_allowed = may_see_all || rights.may(Operation::Describe, Secured::topic(&topic.topic));
+                let partitions = topic.partitions.iter().map(|partition| {
+                    let response = EpochEndOffset { partition: partition.partition, ..Default::default() };
+                    let found = if is_allowed {
+                        find(broker, &topic.topic, partition)
+                    } else {
+                        Err(ErrorCode::TopicAuthorizationFailed)
+                    };
+                    match found {
+                        // An epoch that the log does not know ends nowhere.
+                        Ok(None) => response,
+                        Ok(Some(end)) => EpochEndOffset {
+                            leader_epoch: end.leader_epoch.get(),
+                            end_offset: end.end_offset.get(),
+                            ..response
+                        },
+                        Err(error) => EpochEndOffset { error_code: error.code(), ..response },
+                    }
+                });
+                OffsetForLeaderTopicResult { partitions: partitions.collect(), topic: topic.topic }
+            })
+            .collect();
+        context.reply(&OffsetForLeaderEpochResponse { topics, ..Default::default() });
+    }
 }
 
 fn find(
@@ -43,7 +64,7 @@ fn find(
     topic: &str,
     wanted: &OffsetForLeaderPartition,
 ) -> Result<Option<chronik_log::EpochEndOffset>, ErrorCode> {
-    let partition = broker.partition_by_name(topic, wanted.partition)?;
+    let partition = broker.partitions.partition_by_name(topic, wanted.partition)?;
     partition.check_leader_epoch(wanted.current_leader_epoch)?;
     partition.check_leader()?;
     Ok(partition.log().end_offset_for_readers(LeaderEpoch(wanted.leader_epoch)))

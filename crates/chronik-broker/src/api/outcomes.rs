@@ -6,12 +6,11 @@
 use std::sync::Arc;
 
 use chronik_types::{MonotonicMs, Now};
-use parking_lot::Mutex;
 
 use crate::broker::Broker;
-use crate::connection::{Connection, Parked};
+use crate::cluster::Cluster;
 use crate::context::RequestContext;
-use crate::timers::{Expire, TimerKey};
+use crate::waiting::Waiting;
 
 /// Until when a request may be begun. What is under way then goes on, as on Kafka.
 #[derive(Clone, Copy, Debug)]
@@ -25,7 +24,7 @@ impl Deadline {
 
     /// Whether it is too late to begin: nothing of the request is done, and all of it has timed out.
     pub(super) fn is_over(self, broker: &Broker) -> bool {
-        self.0 <= broker.clock.now().monotonic
+        self.0 <= broker.cluster.clock.now().monotonic
     }
 }
 
@@ -34,18 +33,15 @@ type Finish<T> = Box<dyn FnOnce(RequestContext, Vec<Option<T>>) + Send>;
 
 /// The outcomes that one request waits for, by their position.
 pub(super) struct Outcomes<T: Send + 'static> {
-    id: u64,
-    broker: Arc<Broker>,
-    connection: Arc<Connection>,
-    /// `None` once the request is answered or its client gone.
-    waiting: Mutex<Option<Waiting<T>>>,
+    waiting: Arc<Waiting<Asked<T>>>,
+    cluster: Arc<Cluster>,
+    came_at: Now,
 }
 
-struct Waiting<T> {
+struct Asked<T> {
     context: RequestContext,
     outcomes: Vec<Option<T>>,
     missing_count: usize,
-    timer: Option<TimerKey>,
     finish: Finish<T>,
 }
 
@@ -57,88 +53,38 @@ impl<T: Send + 'static> Outcomes<T> {
         count: usize,
         finish: Finish<T>,
     ) -> Arc<Self> {
-        let connection = Arc::clone(&context.connection);
+        let (connection, came_at) = (Arc::clone(&context.connection), context.now);
         let outcomes = std::iter::repeat_with(|| None).take(count).collect();
-        let waiting = Waiting { context, outcomes, missing_count: count, timer: None, finish };
-        Arc::new(Self {
-            id: broker.next_parked_id(),
-            broker: Arc::clone(broker),
-            connection,
-            waiting: Mutex::new(Some(waiting)),
-        })
+        let asked = Asked { context, outcomes, missing_count: count, finish };
+        let answer = |asked: Asked<T>, _now| (asked.finish)(asked.context, asked.outcomes);
+        let waiting = Waiting::new(&broker.cluster, &connection, |_| asked, answer);
+        Arc::new(Self { waiting, cluster: Arc::clone(&broker.cluster), came_at })
     }
 
     /// Notes an outcome, once for each position. The last one answers the request.
     pub(super) fn set(&self, position: usize, outcome: T) {
-        let complete = {
-            let mut slot = self.waiting.lock();
-            let Some(waiting) = slot.as_mut() else { return };
-            if let Some(place) = waiting.outcomes.get_mut(position)
+        let is_complete = self.waiting.look(|asked| {
+            if let Some(place) = asked.outcomes.get_mut(position)
                 && place.replace(outcome).is_none()
             {
-                waiting.missing_count = waiting.missing_count.saturating_sub(1);
+                asked.missing_count = asked.missing_count.saturating_sub(1);
             }
-            if waiting.missing_count == 0 { slot.take() } else { None }
-        };
-        if let Some(waiting) = complete {
-            self.finish(waiting);
+            asked.missing_count == 0
+        });
+        if is_complete == Some(true) {
+            self.waiting.end(self.cluster.clock.now());
         }
     }
 
     /// Waits for what is still missing, for at most `timeout_ms` from when the request came. Called once, after
     /// everything has been proposed. A timeout of 0 or less waits for nothing.
-    pub(super) fn wait(self: &Arc<Self>, timeout_ms: i32) {
-        let complete = {
-            let mut slot = self.waiting.lock();
-            let Some(waiting) = slot.as_mut() else { return };
-            if waiting.missing_count == 0 || timeout_ms <= 0 || self.connection.is_closed() {
-                slot.take()
-            } else {
-                let deadline = waiting.context.now.monotonic.plus_ms(u64::from(timeout_ms.unsigned_abs()));
-                let target: Arc<dyn Expire> = Arc::clone(self) as Arc<dyn Expire>;
-                waiting.timer = Some(self.broker.timers.arm(deadline, target));
-                self.connection.park(self.id, Arc::clone(self) as Arc<dyn Parked>);
-                None
+    pub(super) fn wait(&self, timeout_ms: i32) {
+        match self.waiting.look(|asked| asked.missing_count) {
+            None => {}
+            Some(missing_count) if 0 < missing_count && 0 < timeout_ms => {
+                self.waiting.park(self.came_at.monotonic.plus_ms(u64::from(timeout_ms.unsigned_abs())));
             }
-        };
-        if let Some(waiting) = complete {
-            self.finish(waiting);
-        } else if self.connection.is_closed() {
-            // The client went between the look and the parking.
-            self.cancel();
-        }
-    }
-
-    fn take(&self) -> Option<Waiting<T>> {
-        self.waiting.lock().take()
-    }
-
-    fn finish(&self, waiting: Waiting<T>) {
-        let Waiting { context, outcomes, timer, finish, .. } = waiting;
-        self.forget(timer);
-        finish(context, outcomes);
-    }
-
-    fn forget(&self, timer: Option<TimerKey>) {
-        if let Some(timer) = timer {
-            self.broker.timers.disarm(timer);
-            self.connection.unpark(self.id);
-        }
-    }
-}
-
-impl<T: Send + 'static> Expire for Outcomes<T> {
-    fn expire(self: Arc<Self>, _now: Now) {
-        if let Some(waiting) = self.take() {
-            self.finish(waiting);
-        }
-    }
-}
-
-impl<T: Send + 'static> Parked for Outcomes<T> {
-    fn cancel(&self) {
-        if let Some(waiting) = self.take() {
-            self.forget(waiting.timer);
+            Some(_) => self.waiting.end(self.came_at),
         }
     }
 }

@@ -13,25 +13,32 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use chronik_controller::is_internal_topic;
 use chronik_log::{AppendError, AppendOrigin, Appended, RefusedRecords, UNKNOWN_OFFSET};
+use chronik_metadata::MetadataImage;
+use chronik_protocol::messages;
 use chronik_protocol::produce::{
-    NodeEndpoint, ProducePartitionResponse, ProduceRequest, ProduceResponse, ProduceTopic,
+    NodeEndpoint, ProducePartition, ProducePartitionResponse, ProduceRequest, ProduceResponse, ProduceTopic,
     ProduceTopicResponse, RecordError, TopicRef,
 };
 use chronik_protocol::records::{BatchHeader, parse_client_batch};
-use chronik_raft::metadata::MetadataImage;
+use chronik_security::{QuotaKind, Resource as Secured};
 use chronik_types::{ErrorCode, NodeId, Now, Offset, PartitionIndex, validate_topic_name};
 use parking_lot::Mutex;
 
+use crate::api::row::{Api, Needs, Operation, Quota, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
-use crate::controller::{AskedBy, is_internal_topic};
+use crate::controller::AskedBy;
 use crate::first_batches::Sequence;
 use crate::partition::{Confirmation, Partition};
 use crate::reply::Response;
+use crate::rights::TopicRights;
 use crate::timers::{Expire, TimerKey};
+use crate::transactions::admission::{Asker, NotAdmitted, TransactionalBatch};
 
 use super::leader_hints::LeaderHints;
+use super::metadata::may_create_topic;
 
 /// The most faulty records of one batch that are described in words. Of the others the answer gives the index, and the
 /// client says of them what holds for the batch.
@@ -70,109 +77,190 @@ struct Accepted {
     sequence: Option<Sequence>,
 }
 
-pub(super) fn handle(broker: &Arc<Broker>, context: RequestContext, body: Bytes) {
-    // Nobody else holds the frame by now, so this costs nothing; a copy is the fallback of the type, not of the path.
-    let body = body.try_into_mut().unwrap_or_else(|shared| BytesMut::from(shared.as_ref()));
-    let version = context.version();
-    let frame_bytes = body.len();
-    let request = match ProduceRequest::parse(body, version) {
-        Ok(request) => request,
-        Err(error) => {
-            context.close(&error);
+/// The row of this API.
+pub(super) struct Produce;
+
+impl Api for Produce {
+    type Request = messages::ProduceRequest;
+    type Response = messages::ProduceResponse;
+
+    const VERSIONS: (i16, i16) = (0, 13);
+    const RUNS_BESIDE_EARLIER: bool = true;
+    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Write, resource: Resource::Topic });
+    const QUOTA: Quota = Quota::Produce;
+
+    #[cfg(test)]
+    fn sample() -> messages::ProduceRequest {
+        messages::ProduceRequest { acks: 1, ..Default::default() }
+    }
+
+    fn run(broker: &Arc<Broker>, context: RequestContext, body: Bytes) {
+        // Nobody else holds the frame by now, so this costs nothing; a copy is the fallback of the type, not of the path.
+        let body = body.try_into_mut().unwrap_or_else(|shared| BytesMut::from(shared.as_ref()));
+        let version = context.version();
+        let frame_bytes = body.len();
+        let request = match ProduceRequest::parse(body, version) {
+            Ok(request) => request,
+            Err(error) => {
+                context.close(&error);
+                return;
+            }
+        };
+        broker.quotas.spend(&context, QuotaKind::Produce, frame_bytes);
+        let image = broker.cluster.metadata.image();
+        let timeout_ms = u64::try_from(request.timeout_ms).unwrap_or(0);
+        let acks = request.acks;
+        let requested_topics = keep_last(request.topics);
+        let transaction = match transaction_of(request.transactional_id, &requested_topics) {
+            Ok(transaction) => transaction,
+            Err(code) => {
+                refuse_all(broker, context, requested_topics, acks, code);
+                return;
+            }
+        };
+        let topic_rights = broker.guard.topics(&context, Operation::Write);
+        if let Some(id) = &transaction
+            && !topic_rights
+                .rights_if_any()
+                .is_none_or(|rights| rights.may(Operation::Write, Secured::transactional_id(id)))
+        {
+            drop(topic_rights);
+            let code = ErrorCode::TransactionalIdAuthorizationFailed;
+            refuse_all(broker, context, requested_topics, acks, code);
             return;
         }
-    };
-    let image = broker.metadata.image();
-    let timeout_ms = u64::try_from(request.timeout_ms).unwrap_or(0);
-    let acks = request.acks;
-    let requested_topics = keep_last(request.topics);
-    if request.transactional_id.is_none() && has_transactional_records(&requested_topics) {
-        refuse_all(broker, context, requested_topics, acks, ErrorCode::TransactionalIdAuthorizationFailed);
-        return;
-    }
-    let mut accepted = Vec::new();
-    let mut missing = BTreeSet::new();
-    let mut topics = Vec::with_capacity(requested_topics.len());
-    for (topic_at, topic) in requested_topics.into_iter().enumerate() {
-        let mut partitions = Vec::with_capacity(topic.partitions.len());
-        for (partition_at, wanted) in topic.partitions.into_iter().enumerate() {
-            let request = Wanted { topic: &topic.topic, index: wanted.index, acks, frame_bytes };
-            let sequence = wanted.records.as_ref().and_then(|records| sequence_of(records));
-            match check(broker, &context, &image, &request, wanted.records).and_then(|checked| {
-                in_order(broker, context.now, &request, sequence, &checked.0).map(|()| checked)
-            }) {
-                Ok((partition, records)) => {
-                    accepted.push(Accepted { topic_at, partition_at, partition, records, sequence });
-                    partitions.push(ProducePartitionResponse::error(wanted.index, ErrorCode::None));
-                }
-                Err((code, message)) => {
-                    if code.is_retriable() {
-                        let now = context.now.monotonic;
-                        broker.first_batches.refused(now, &topic.topic, wanted.index, sequence);
+        let mut accepted = Vec::new();
+        let mut missing = BTreeSet::new();
+        let mut topics = Vec::with_capacity(requested_topics.len());
+        for (topic_at, topic) in requested_topics.into_iter().enumerate() {
+            let mut partitions = Vec::with_capacity(topic.partitions.len());
+            if !may_write(&image, &topic_rights, &topic.topic) {
+                let refused = |wanted: &ProducePartition| {
+                    ProducePartitionResponse::error(wanted.index, ErrorCode::TopicAuthorizationFailed)
+                };
+                partitions.extend(topic.partitions.iter().map(refused));
+                topics.push(ProduceTopicResponse { topic: topic.topic, partitions });
+                continue;
+            }
+            for (partition_at, wanted) in topic.partitions.into_iter().enumerate() {
+                let request = Wanted { topic: &topic.topic, index: wanted.index, acks, frame_bytes };
+                let sequence = wanted.records.as_ref().and_then(|records| sequence_of(records));
+                match check(broker, &context, &image, &request, wanted.records).and_then(|checked| {
+                    in_order(broker, context.now, &request, sequence, &checked.0).map(|()| checked)
+                }) {
+                    Ok((partition, records)) => {
+                        accepted.push(Accepted { topic_at, partition_at, partition, records, sequence });
+                        partitions.push(ProducePartitionResponse::error(wanted.index, ErrorCode::None));
                     }
-                    if let (ErrorCode::UnknownTopicOrPartition, TopicRef::Name(name)) = (code, &topic.topic)
-                        && image.topic(name).is_none()
-                        && validate_topic_name(name).is_ok()
-                        && !is_internal_topic(name)
-                        && !broker.deleted_topics.may_include(&image, name, context.now.monotonic)
-                    {
-                        missing.insert(name.clone());
+                    Err((code, message)) => {
+                        if code.is_retriable() {
+                            let now = context.now.monotonic;
+                            broker.partitions.first_batches.refused(
+                                now,
+                                &topic.topic,
+                                wanted.index,
+                                sequence,
+                            );
+                        }
+                        if let (ErrorCode::UnknownTopicOrPartition, TopicRef::Name(name)) =
+                            (code, &topic.topic)
+                            && image.topic(name).is_none()
+                            && validate_topic_name(name).is_ok()
+                            && !is_internal_topic(name)
+                            && topic_rights
+                                .rights_if_any()
+                                .is_none_or(|rights| may_create_topic(rights, name))
+                            && !broker.partitions.deleted_topics.may_include(
+                                &image,
+                                name,
+                                context.now.monotonic,
+                            )
+                        {
+                            missing.insert(name.clone());
+                        }
+                        let mut refused = ProducePartitionResponse::error(wanted.index, code);
+                        refused.error_message = message;
+                        partitions.push(refused);
                     }
-                    let mut refused = ProducePartitionResponse::error(wanted.index, code);
-                    refused.error_message = message;
-                    partitions.push(refused);
                 }
             }
+            topics.push(ProduceTopicResponse { topic: topic.topic, partitions });
         }
-        topics.push(ProduceTopicResponse { topic: topic.topic, partitions });
-    }
-    if !missing.is_empty() && broker.config.auto_create_topics_enable {
-        broker.auto_create_topics(missing, AskedBy::Produce, Box::new(|_| ()));
-    }
-    let now = context.now;
-    let progress = Arc::new(Progress {
-        broker: Arc::clone(broker),
-        state: Mutex::new(ProgressState {
-            remaining: accepted.len() + 1,
-            undecided: accepted.iter().map(|batch| (batch.topic_at, batch.partition_at)).collect(),
-            topics,
-            context: Some(context),
-            timer: None,
-            acks,
-        }),
-    });
-    let confirmation = if acks == ACKS_ALL { Confirmation::Committed } else { Confirmation::Appended };
-    for Accepted { topic_at, partition_at, partition, records, sequence } in accepted {
-        let progress = Arc::clone(&progress);
-        let appended_to = Arc::clone(&partition);
-        let log = Arc::clone(partition.log());
-        let done = move |now: Now, result: Result<Appended, AppendError>| {
-            let may_come_again = result.as_ref().is_err_and(|error| error.error_code().is_retriable());
-            if may_come_again {
-                progress.note_refused(now, (topic_at, partition_at), sequence);
-            }
-            // The minimum is looked at again now: with fewer in sync the records may yet be committed, or not.
-            let is_lonely = confirmation == Confirmation::Committed
-                && result.is_ok()
-                && appended_to.has_enough_in_sync() == Some(false);
-            progress.settle(|state| {
-                state.undecided.remove(&(topic_at, partition_at));
-                if let Some(slot) = state.slot(topic_at, partition_at) {
-                    fill(slot, log.log_start_offset(), result);
-                    if is_lonely {
-                        *slot = ProducePartitionResponse::error(
-                            slot.index,
-                            ErrorCode::NotEnoughReplicasAfterAppend,
-                        );
-                    }
+        drop(topic_rights);
+        if !missing.is_empty() && broker.cluster.config.auto_create_topics_enable {
+            broker.controller.auto_create_topics(missing, AskedBy::Produce, Box::new(|_| ()));
+        }
+        let now = context.now;
+        let progress = Arc::new(Progress {
+            broker: Arc::clone(broker),
+            state: Mutex::new(ProgressState {
+                remaining: accepted.len() + 1,
+                undecided: accepted.iter().map(|batch| (batch.topic_at, batch.partition_at)).collect(),
+                topics,
+                context: Some(context),
+                timer: None,
+                acks,
+            }),
+        });
+        let confirmation = if acks == ACKS_ALL { Confirmation::Committed } else { Confirmation::Appended };
+        let mut transactional = Vec::new();
+        for Accepted { topic_at, partition_at, partition, records, sequence } in accepted {
+            let header = transaction.as_ref().and_then(|_| transactional_header(&records));
+            let refused = header.map(|_| Arc::clone(&progress));
+            let progress = Arc::clone(&progress);
+            let appended_to = Arc::clone(&partition);
+            let log = Arc::clone(partition.log());
+            let done = move |now: Now, result: Result<Appended, AppendError>| {
+                let may_come_again = result.as_ref().is_err_and(|error| error.error_code().is_retriable());
+                if may_come_again {
+                    progress.note_refused(now, (topic_at, partition_at), sequence);
                 }
-            });
-        };
-        partition.append_with(now, records, AppendOrigin::Client, confirmation, Box::new(done));
+                // The minimum is looked at again now: with fewer in sync the records may yet be committed, or not.
+                let is_lonely = confirmation == Confirmation::Committed
+                    && result.is_ok()
+                    && appended_to.has_enough_in_sync() == Some(false);
+                progress.settle(|state| {
+                    state.undecided.remove(&(topic_at, partition_at));
+                    if let Some(slot) = state.slot(topic_at, partition_at) {
+                        fill(slot, log.log_start_offset(), result);
+                        if is_lonely {
+                            *slot = ProducePartitionResponse::error(
+                                slot.index,
+                                ErrorCode::NotEnoughReplicasAfterAppend,
+                            );
+                        }
+                    }
+                });
+            };
+            let (Some(header), Some(refused)) = (header, refused) else {
+                partition.append_with(now, records, AppendOrigin::Client, confirmation, Box::new(done));
+                continue;
+            };
+            let appended_to = Arc::clone(&partition);
+            let append = move |now: Now, decided: Result<AppendOrigin, NotAdmitted>| match decided {
+                Ok(origin) => appended_to.append_with(now, records, origin, confirmation, Box::new(done)),
+                Err(why) => refused.refuse(now, (topic_at, partition_at), sequence, why),
+            };
+            transactional.push(TransactionalBatch { partition, header, append: Box::new(append) });
+        }
+        if let Some(transactional_id) = transaction {
+            broker.admissions.admit(now, Asker::Produce(version), &transactional_id, transactional);
+        }
+        progress.settle(|_| ());
+        if acks == ACKS_ALL {
+            progress.wait_at_most(now, timeout_ms);
+        }
     }
-    progress.settle(|_| ());
-    if acks == ACKS_ALL {
-        progress.wait_at_most(now, timeout_ms);
+}
+
+/// Whether the client may write to a topic. An id that no topic has is told as such: nobody learns a name by it.
+fn may_write(image: &MetadataImage, rights: &TopicRights<'_>, topic: &TopicRef) -> bool {
+    match topic {
+        _ if rights.is_open() => true,
+        TopicRef::Name(name) => {
+            image.topic(name).map_or_else(|| rights.may_name(name), |topic| rights.may(topic))
+        }
+        TopicRef::Id(id) => image.topic_by_id(*id).is_none_or(|topic| rights.may(topic)),
     }
 }
 
@@ -213,13 +301,28 @@ fn keep_last(topics: Vec<ProduceTopic>) -> Vec<ProduceTopic> {
     kept
 }
 
-fn has_transactional_records(topics: &[ProduceTopic]) -> bool {
-    let mut batches =
+/// The transactional id of the request, if any of its batches belongs to a transaction. All of them must be of one producer then.
+fn transaction_of(
+    transactional_id: Option<String>,
+    topics: &[ProduceTopic],
+) -> Result<Option<Arc<str>>, ErrorCode> {
+    let batches =
         topics.iter().flat_map(|topic| &topic.partitions).filter_map(|found| found.records.as_ref());
-    batches.any(|records| {
-        BatchHeader::parse(records)
-            .is_ok_and(|header| header.producer_id.get() >= 0 && header.attributes.is_transactional())
-    })
+    let mut headers = batches.filter_map(|records| transactional_header(records));
+    let Some(first) = headers.next() else { return Ok(None) };
+    let transactional_id = transactional_id.ok_or(ErrorCode::TransactionalIdAuthorizationFailed)?;
+    let producer = |header: &BatchHeader| (header.producer_id, header.producer_epoch);
+    if headers.all(|header| producer(&header) == producer(&first)) {
+        Ok(Some(transactional_id.into()))
+    } else {
+        Err(ErrorCode::InvalidProducerIdMapping)
+    }
+}
+
+/// The header of a batch that belongs to a transaction.
+fn transactional_header(records: &[u8]) -> Option<BatchHeader> {
+    let header = BatchHeader::parse(records).ok()?;
+    (header.producer_id.get() >= 0 && header.attributes.is_transactional()).then_some(header)
 }
 
 /// Refuses the request as a whole.
@@ -262,12 +365,8 @@ fn check(
             Some("the request has no records for this partition".to_owned()),
         ));
     };
-    let header = parse_client_batch(&records, context.version())
+    parse_client_batch(&records, context.version())
         .map_err(|error| (error.error_code(), Some(error.to_string())))?;
-    if header.attributes.is_transactional() {
-        let message = "this cluster has no transactions yet".to_owned();
-        return Err((ErrorCode::InvalidTxnState, Some(message)));
-    }
     if !(-1..=1).contains(&wanted.acks) {
         return Err((ErrorCode::InvalidRequiredAcks, None));
     }
@@ -278,12 +377,12 @@ fn check(
             Some(format!("Cannot append to internal topic {}", topic.name)),
         ));
     }
-    let partition = broker.partition_of(topic, wanted.index).map_err(|code| (code, None))?;
+    let partition = broker.partitions.partition_of(topic, wanted.index).map_err(|code| (code, None))?;
     partition.check_leader().map_err(|code| (code, None))?;
     if wanted.acks == ACKS_ALL {
         // A topic with fewer replicas than its minimum asks for all of them.
-        let min = broker.min_insync_replicas(image, &topic.name).min(state.replicas.len());
-        check_in_sync(min, state.isr.len(), broker.node_id())?;
+        let min = broker.cluster.min_insync_replicas(image, &topic.name).min(state.settled_count());
+        check_in_sync(min, state.isr.len(), broker.cluster.node_id())?;
     }
     Ok((partition, own(records, wanted.frame_bytes)))
 }
@@ -306,12 +405,18 @@ fn in_order(
     sequence: Option<Sequence>,
     partition: &Partition,
 ) -> Result<(), Refusal> {
-    let Some(sequence) = sequence.filter(|_| broker.first_batches.has_any()) else {
+    let Some(sequence) = sequence.filter(|_| broker.partitions.first_batches.has_any()) else {
         return Ok(());
     };
     let Sequence { producer, epoch, base } = sequence;
     let is_known = || partition.log().knows_producer(producer, epoch);
-    if !broker.first_batches.is_early(now.monotonic, wanted.topic, wanted.index, sequence, is_known) {
+    if !broker.partitions.first_batches.is_early(
+        now.monotonic,
+        wanted.topic,
+        wanted.index,
+        sequence,
+        is_known,
+    ) {
         return Ok(());
     }
     let message = format!(
@@ -373,7 +478,26 @@ impl Progress {
         let Some(partition) = topic.partitions.get(partition_at) else { return };
         let (topic, index) = (topic.topic.clone(), partition.index);
         drop(state);
-        self.broker.first_batches.refused(now.monotonic, &topic, index, sequence);
+        self.broker.partitions.first_batches.refused(now.monotonic, &topic, index, sequence);
+    }
+}
+
+impl Progress {
+    /// The coordinator of the transaction has refused a batch.
+    fn refuse(&self, now: Now, at: (usize, usize), sequence: Option<Sequence>, why: NotAdmitted) {
+        let NotAdmitted { code, told } = why;
+        if code.is_retriable() {
+            self.note_refused(now, at, sequence);
+        }
+        self.settle(|state| {
+            state.undecided.remove(&at);
+            if let Some(slot) = state.slot(at.0, at.1) {
+                *slot = ProducePartitionResponse::error(slot.index, code);
+                slot.error_message = Some(format!(
+                    "the transaction's coordinator was asked whether this partition belongs to it, and answered {told}"
+                ));
+            }
+        });
     }
 }
 
@@ -419,7 +543,7 @@ impl Progress {
             (context, std::mem::take(&mut state.topics), state.acks, state.timer.take())
         };
         if let Some(timer) = timer {
-            self.broker.timers.disarm(timer);
+            self.broker.cluster.timers.disarm(timer);
         }
         answer(&self.broker, context, topics, acks);
     }
@@ -430,14 +554,14 @@ impl Progress {
             return;
         }
         let deadline = now.monotonic.plus_ms(timeout_ms);
-        let timer = self.broker.timers.arm(deadline, Arc::clone(self) as Arc<dyn Expire>);
+        let timer = self.broker.cluster.timers.arm(deadline, Arc::clone(self) as Arc<dyn Expire>);
         let is_over = {
             let mut state = self.state.lock();
             state.timer = Some(timer);
             state.context.is_none()
         };
         if is_over {
-            self.broker.timers.disarm(timer);
+            self.broker.cluster.timers.disarm(timer);
         }
     }
 }
@@ -470,7 +594,7 @@ fn hint_leaders(
     if topics.iter().flat_map(|topic| &topic.partitions).all(|partition| partition.error_code.is_none()) {
         return hints.endpoints();
     }
-    let image = broker.metadata.image();
+    let image = broker.cluster.metadata.image();
     for topic in topics {
         let named = match &topic.topic {
             TopicRef::Name(name) => image.topic(name),
@@ -503,7 +627,7 @@ fn answer(broker: &Broker, context: RequestContext, mut topics: Vec<ProduceTopic
         return;
     }
     let node_endpoints = hint_leaders(broker, &context, &mut topics);
-    let response = ProduceResponse { topics, throttle_time_ms: 0, node_endpoints };
+    let response = ProduceResponse { topics, throttle_time_ms: context.throttle_ms(), node_endpoints };
     match response.encode_frame(context.header.correlation_id, context.version()) {
         Ok(frame) => context.send(Response::from(frame)),
         Err(error) => context.close(&error),

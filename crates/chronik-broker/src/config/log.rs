@@ -3,13 +3,25 @@
 use std::sync::Arc;
 
 use chronik_log::{CleanupPolicy, LogConfig};
+use chronik_metadata::{ConfigResource, MetadataImage};
 use chronik_protocol::records::{Compression, TimestampType};
 
 use super::{BrokerValues, TopicCompression, TopicOverrides, TopicSettings};
 
 /// The log's part of a topic's effective settings.
 pub fn log_config(overrides: &TopicOverrides, broker: &BrokerValues) -> Arc<LogConfig> {
-    Arc::new(TopicSettings::resolve(overrides, broker).log_config())
+    Arc::new(to_log_config(&TopicSettings::resolve(overrides, broker)))
+}
+
+/// The settings of the logs of `topic`, as the image and the broker's own values have them. Logs are opened with it
+/// before there is a broker.
+pub fn topic_log_config(image: &MetadataImage, values: &BrokerValues, topic: &str) -> Arc<LogConfig> {
+    let overrides = image.configs(&ConfigResource::Topic(topic.into()));
+    let config = log_config(overrides.map_or(&TopicOverrides::new(), |set| set), values);
+    if image.topic(topic).is_some() {
+        return config;
+    }
+    Arc::new(LogConfig { is_topic_unknown: true, ..LogConfig::clone(&config) })
 }
 
 /// `None` for "no limit", which Kafka writes as the largest number or as −1.
@@ -22,65 +34,63 @@ fn unsigned(value: i64) -> u64 {
     u64::try_from(value).unwrap_or(0)
 }
 
-impl TopicSettings {
-    fn compression_codec(&self) -> Option<Compression> {
-        match self.compression_type {
-            TopicCompression::Producer => None,
-            TopicCompression::Codec(codec) => Some(codec),
-        }
+fn compression_codec(settings: &TopicSettings) -> Option<Compression> {
+    match settings.compression_type {
+        TopicCompression::Producer => None,
+        TopicCompression::Codec(codec) => Some(codec),
     }
+}
 
-    /// The level of the codec in which the broker compresses, where that codec has levels.
-    fn compression_level(&self) -> Option<i32> {
-        match self.compression_codec()? {
-            Compression::None | Compression::Snappy => None,
-            Compression::Gzip => Some(self.compression_gzip_level),
-            Compression::Lz4 => Some(self.compression_lz4_level),
-            Compression::Zstd => Some(self.compression_zstd_level),
-        }
+/// The level of the codec in which the broker compresses, where that codec has levels.
+fn compression_level(settings: &TopicSettings) -> Option<i32> {
+    match compression_codec(settings)? {
+        Compression::None | Compression::Snappy => None,
+        Compression::Gzip => Some(settings.compression_gzip_level),
+        Compression::Lz4 => Some(settings.compression_lz4_level),
+        Compression::Zstd => Some(settings.compression_zstd_level),
     }
+}
 
-    fn log_config(&self) -> LogConfig {
-        LogConfig {
-            segment_bytes: unsigned(self.segment_bytes.into()),
-            segment_ms: self.rolled_after_ms(),
-            segment_jitter_ms: unsigned(self.segment_jitter_ms),
-            segment_index_bytes: unsigned(self.segment_index_bytes.into()),
-            index_interval_bytes: unsigned(self.index_interval_bytes.into()),
-            retention_ms: limit(self.retention_ms),
-            retention_bytes: limit(self.retention_bytes),
-            cleanup_policy: CleanupPolicy {
-                delete: self.cleanup_policy.delete,
-                compact: self.cleanup_policy.compact,
-            },
-            compression_type: self.compression_codec(),
-            compression_level: self.compression_level(),
-            min_cleanable_dirty_ratio: self.min_cleanable_dirty_ratio,
-            min_compaction_lag_ms: unsigned(self.min_compaction_lag_ms),
-            max_compaction_lag_ms: limit(self.max_compaction_lag_ms),
-            delete_retention_ms: unsigned(self.delete_retention_ms),
-            max_message_bytes: usize::try_from(self.max_message_bytes).unwrap_or(0),
-            message_timestamp_type: if self.log_append_time {
-                TimestampType::LogAppendTime
-            } else {
-                TimestampType::CreateTime
-            },
-            message_timestamp_before_max_ms: limit(self.message_timestamp_before_max_ms),
-            message_timestamp_after_max_ms: limit(self.message_timestamp_after_max_ms),
-            flush_messages: limit(self.flush_messages),
-            flush_ms: limit(self.flush_ms),
-            file_delete_delay_ms: unsigned(self.file_delete_delay_ms),
-            is_topic_unknown: false,
-        }
-    }
-
-    /// A segment that is still appended to is not cleaned, so a compacted topic's are closed in time for that.
-    fn rolled_after_ms(&self) -> u64 {
-        if self.cleanup_policy.compact && self.max_compaction_lag_ms > 0 {
-            unsigned(self.segment_ms.min(self.max_compaction_lag_ms))
+fn to_log_config(settings: &TopicSettings) -> LogConfig {
+    LogConfig {
+        segment_bytes: unsigned(settings.segment_bytes.into()),
+        segment_ms: rolled_after_ms(settings),
+        segment_jitter_ms: unsigned(settings.segment_jitter_ms),
+        segment_index_bytes: unsigned(settings.segment_index_bytes.into()),
+        index_interval_bytes: unsigned(settings.index_interval_bytes.into()),
+        retention_ms: limit(settings.retention_ms),
+        retention_bytes: limit(settings.retention_bytes),
+        cleanup_policy: CleanupPolicy {
+            delete: settings.cleanup_policy.delete,
+            compact: settings.cleanup_policy.compact,
+        },
+        compression_type: compression_codec(settings),
+        compression_level: compression_level(settings),
+        min_cleanable_dirty_ratio: settings.min_cleanable_dirty_ratio,
+        min_compaction_lag_ms: unsigned(settings.min_compaction_lag_ms),
+        max_compaction_lag_ms: limit(settings.max_compaction_lag_ms),
+        delete_retention_ms: unsigned(settings.delete_retention_ms),
+        max_message_bytes: usize::try_from(settings.max_message_bytes).unwrap_or(0),
+        message_timestamp_type: if settings.log_append_time {
+            TimestampType::LogAppendTime
         } else {
-            unsigned(self.segment_ms)
-        }
+            TimestampType::CreateTime
+        },
+        message_timestamp_before_max_ms: limit(settings.message_timestamp_before_max_ms),
+        message_timestamp_after_max_ms: limit(settings.message_timestamp_after_max_ms),
+        flush_messages: limit(settings.flush_messages),
+        flush_ms: limit(settings.flush_ms),
+        file_delete_delay_ms: unsigned(settings.file_delete_delay_ms),
+        is_topic_unknown: false,
+    }
+}
+
+/// A segment that is still appended to is not cleaned, so a compacted topic's are closed in time for that.
+fn rolled_after_ms(settings: &TopicSettings) -> u64 {
+    if settings.cleanup_policy.compact && settings.max_compaction_lag_ms > 0 {
+        unsigned(settings.segment_ms.min(settings.max_compaction_lag_ms))
+    } else {
+        unsigned(settings.segment_ms)
     }
 }
 

@@ -1,43 +1,18 @@
 //! What can be configured, and what it is set to.
 
-mod accepted;
-mod broker;
-mod broker_rules;
-mod change;
-mod kafka_names;
+mod balance;
 mod log;
-mod loggers;
-mod passed_over;
-mod topic;
-mod values;
+mod security;
 
-pub use broker::{BrokerConfigEntry, ValuesListener};
-pub(crate) use broker::{BrokerConfigs, Described};
-pub use broker_rules::{BROKER_RULES, BrokerRule};
-pub(crate) use change::{ConfigChange, PlannedConfigs, WantedConfigs};
-pub use chronik_coordinator::GroupConfig;
-pub use kafka_names::{is_kafka_broker_config, kafka_broker_configs};
-pub use log::log_config;
-pub use loggers::{LogLevel, Loggers, ROOT_LOGGER};
-pub use topic::{
-    Allowed, ConfigSource, ConfigType, TOPIC_CONFIGS, TopicCleanup, TopicCompression, TopicConfigDef,
-    TopicOverrides, TopicSettings, check_together, effective,
-};
-pub use values::BrokerValues;
+pub use balance::BalanceConfig;
+pub(crate) use balance::{BALANCE_ENABLED, MOVE_BYTES_PER_SECOND, REPLACE_AFTER_MS};
+pub use chronik_controller::configs::*;
+pub use chronik_coordinator::{GroupConfig, TransactionConfig};
+pub use log::{log_config, topic_log_config};
+pub use security::{Authorization, SecurityConfig};
 
 use chronik_log::ScrubberOptions;
-use chronik_types::NodeId;
-
-/// Kafka's numbers of the kinds of resource that have configs.
-pub(crate) mod resource_type {
-    pub(crate) const TOPIC: i8 = 2;
-    pub(crate) const BROKER: i8 = 4;
-    pub(crate) const BROKER_LOGGER: i8 = 8;
-    pub(crate) const CLIENT_METRICS: i8 = 16;
-    pub(crate) const GROUP: i8 = 32;
-    /// All of them.
-    pub(crate) const ALL: [i8; 5] = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
-}
+use chronik_types::{DiskId, NodeId};
 
 /// Where clients of one listener find this broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,13 +25,15 @@ pub struct ExternalEndpoint {
     pub port: u16,
 }
 
-/// A node that the cluster starts with, and where the metadata log reaches it.
+/// A node that is known before there is any metadata, and where the others reach it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterNode {
     /// Its node id.
     pub id: NodeId,
     /// Its host, a name or an address.
     pub host: String,
+    /// Its Kafka port.
+    pub kafka_port: u16,
     /// Its port for the metadata log.
     pub raft_port: u16,
 }
@@ -66,8 +43,12 @@ pub struct ClusterNode {
 pub struct BrokerConfig {
     /// This node's id.
     pub node_id: NodeId,
-    /// The nodes that the cluster starts with, this one included, ascending; empty for a single node.
+    /// The disk of this node's metadata log, as far as that is known.
+    pub disk_id: DiskId,
+    /// The nodes that this one knows of when it starts, itself included, ascending; empty for a single node.
     pub cluster_nodes: Vec<ClusterNode>,
+    /// `cluster.voters.max`: how many nodes vote on metadata at the most.
+    pub cluster_voters_max: usize,
     /// The address that clients are told; without one, each is told the address that it dialled.
     pub advertised: Option<(String, u16)>,
     /// Where other brokers, and clients that found another broker first, reach this one when nothing is advertised.
@@ -104,6 +85,8 @@ pub struct BrokerConfig {
     pub replica_fetch_max_bytes: i32,
     /// `replica.fetch.response.max.bytes`: what a follower takes at a time, in bytes.
     pub replica_fetch_response_max_bytes: i32,
+    /// How the cluster moves partitions.
+    pub balance: BalanceConfig,
     /// Limits and delays of groups.
     pub groups: GroupConfig,
     /// Partitions of `__consumer_offsets` when it is created.
@@ -112,6 +95,18 @@ pub struct BrokerConfig {
     pub offsets_topic_replication_factor: i16,
     /// The size of its segments in bytes.
     pub offsets_topic_segment_bytes: i32,
+    /// Limits of transactions.
+    pub transactions: TransactionConfig,
+    /// Partitions of `__transaction_state` when it is created.
+    pub transaction_state_log_num_partitions: i32,
+    /// Replicas of each of them, as far as there are brokers.
+    pub transaction_state_log_replication_factor: i16,
+    /// How many of them must be in sync for a transaction to go on.
+    pub transaction_state_log_min_isr: i32,
+    /// The size of its segments in bytes.
+    pub transaction_state_log_segment_bytes: i32,
+    /// Logging in, and rights.
+    pub security: SecurityConfig,
     /// Values that the broker gives to topics, by the broker's name of the config.
     pub topic_values: BrokerValues,
     /// Every broker config, for DescribeConfigs.
@@ -122,7 +117,9 @@ impl Default for BrokerConfig {
     fn default() -> Self {
         Self {
             node_id: NodeId(1),
+            disk_id: DiskId::UNKNOWN,
             cluster_nodes: Vec::new(),
+            cluster_voters_max: 5,
             advertised: None,
             reached_at: ("localhost".to_owned(), 9092),
             replication_address: None,
@@ -141,10 +138,17 @@ impl Default for BrokerConfig {
             replica_fetch_wait_max_ms: 500,
             replica_fetch_max_bytes: 1 << 20,
             replica_fetch_response_max_bytes: 10 << 20,
+            balance: BalanceConfig::default(),
             groups: GroupConfig::default(),
             offsets_topic_num_partitions: 50,
             offsets_topic_replication_factor: 3,
             offsets_topic_segment_bytes: 104_857_600,
+            transactions: TransactionConfig::default(),
+            transaction_state_log_num_partitions: 50,
+            transaction_state_log_replication_factor: 3,
+            transaction_state_log_min_isr: 2,
+            transaction_state_log_segment_bytes: 104_857_600,
+            security: SecurityConfig::default(),
             topic_values: BrokerValues::new(),
             entries: Vec::new(),
         }

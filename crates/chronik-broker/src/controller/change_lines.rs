@@ -12,12 +12,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 
-use chronik_raft::QuorumState;
-use chronik_raft::metadata::{Delta, MetadataImage, PartitionChange, PartitionImage};
+use chronik_metadata::{Delta, MetadataImage, PartitionChange, PartitionImage, QuorumState};
 use chronik_types::{BrokerEpoch, LogIndex, NodeId, PartitionIndex, Term};
 use parking_lot::Mutex;
 
-use crate::broker::Broker;
+use crate::cluster::Cluster;
 
 use super::log_lines::list;
 
@@ -52,6 +51,8 @@ enum Cause {
     Eligible(NodeId),
     CaughtUp(NodeId),
     Lagging(NodeId),
+    /// The partition was moved away from it.
+    GaveAway(NodeId),
     Moved,
 }
 
@@ -69,6 +70,7 @@ impl fmt::Display for Cause {
             Self::Eligible(node) => write!(f, "replica {node} was eligible to lead"),
             Self::CaughtUp(node) => write!(f, "replica {node} has caught up"),
             Self::Lagging(node) => write!(f, "replica {node} has fallen behind"),
+            Self::GaveAway(node) => write!(f, "broker {node} does not hold it any more"),
             Self::Moved => f.write_str("it was elected"),
         }
     }
@@ -96,8 +98,8 @@ pub(crate) struct ChangeLines {
 
 impl ChangeLines {
     /// Tells what an entry of the metadata log changes, where this node leads it and it is news.
-    pub(crate) fn tell(&self, broker: &Broker, image: &MetadataImage, delta: &Delta, is_replayed: bool) {
-        self.follow(&broker.metadata.quorum(), image, delta, is_replayed, |line| tracing::info!("{line}"));
+    pub(crate) fn tell(&self, cluster: &Cluster, image: &MetadataImage, delta: &Delta, is_replayed: bool) {
+        self.follow(&cluster.metadata.quorum(), image, delta, is_replayed, |line| tracing::info!("{line}"));
     }
 
     fn follow(
@@ -223,6 +225,10 @@ fn standing(image: &MetadataImage, node: NodeId) -> Option<Standing> {
 enum What {
     Leader(Option<NodeId>),
     Isr,
+    /// It is on its way to other nodes.
+    Moving,
+    /// Other nodes hold it, or the same in another order.
+    Replicas,
 }
 
 /// One change of one partition.
@@ -250,8 +256,23 @@ impl fmt::Display for Line {
                 let isr = list(&new.isr);
                 write!(f, "ISR of {topic}-{partition} is now {isr} (partition epoch {partition_epoch})")?;
             }
+            What::Moving => {
+                let origin = list(new.moving.as_ref().map_or(&[], |moving| &moving.origin));
+                let target = list(new.target());
+                write!(
+                    f,
+                    "{topic}-{partition} moves from {origin} to {target} (partition epoch {partition_epoch})"
+                )?;
+            }
+            What::Replicas => {
+                let replicas = list(&new.replicas);
+                write!(
+                    f,
+                    "{topic}-{partition} is held by {replicas} now (partition epoch {partition_epoch})"
+                )?;
+            }
         }
-        write!(f, ": {}", Causes(&self.causes))
+        if self.causes.is_empty() { Ok(()) } else { write!(f, ": {}", Causes(&self.causes)) }
     }
 }
 
@@ -278,6 +299,8 @@ fn tell_lines(lines: Vec<Line>, mut tell: impl FnMut(fmt::Arguments<'_>)) {
                 }
                 What::Leader(None) => tell(format_args!("{names} have no leader: {causes}")),
                 What::Isr => tell(format_args!("ISR of {names} has changed: {causes}")),
+                What::Moving => tell(format_args!("{names} move to other nodes")),
+                What::Replicas => tell(format_args!("{names} are held by other nodes now")),
             }
         }
     }
@@ -316,7 +339,7 @@ fn names(places: &[Place]) -> Vec<String> {
     lines
 }
 
-/// The changes of one partition: of its leader, and of its ISR.
+/// The changes of one partition: of its leader, of its ISR, and of who holds it.
 fn lines(before: &Standings, image: &MetadataImage, change: &PartitionChange) -> impl Iterator<Item = Line> {
     let away = |node: NodeId| why_away(before.get(&node).copied(), standing(image, node), node);
     let line = |what, causes| {
@@ -328,7 +351,12 @@ fn lines(before: &Standings, image: &MetadataImage, change: &PartitionChange) ->
     let leader = leader.map(|old| line(What::Leader(new.leader), leader_causes(&away, old, new)));
     let isr = old.filter(|old| old.isr != new.isr && !old.isr.is_empty());
     let isr = isr.map(|old| line(What::Isr, isr_causes(&away, old, new)));
-    leader.into_iter().chain(isr)
+    let moving = old.filter(|old| old.moving != new.moving && new.moving.is_some());
+    let held =
+        old.filter(|old| new.moving.is_none() && (old.moving.is_some() || old.replicas != new.replicas));
+    let moving = moving.map(|_| line(What::Moving, Vec::new()));
+    let held = held.map(|_| line(What::Replicas, Vec::new()));
+    leader.into_iter().chain(isr).chain(moving).chain(held)
 }
 
 fn leader_causes(
@@ -353,7 +381,8 @@ fn leader_cause(
     {
         return Cause::Unclean;
     }
-    let left = old.leader.and_then(away);
+    let gave_away = old.leader.filter(|leader| !new.replicas.contains(leader)).map(Cause::GaveAway);
+    let left = gave_away.or_else(|| old.leader.and_then(away));
     match (left, old.leader, new.leader) {
         (Some(cause), _, _) => cause,
         (None, None, Some(leader)) => Cause::Returned(leader),
@@ -381,7 +410,14 @@ fn isr_causes(
     let why_joined = |node: NodeId| {
         if nobody_stays && old.elr.contains(&node) { Cause::Eligible(node) } else { Cause::CaughtUp(node) }
     };
-    let left = left.into_iter().map(|node| away(node).unwrap_or(Cause::Lagging(node)));
+    let why_left = |node: NodeId| {
+        if new.replicas.contains(&node) {
+            away(node).unwrap_or(Cause::Lagging(node))
+        } else {
+            Cause::GaveAway(node)
+        }
+    };
+    let left = left.into_iter().map(why_left);
     let causes: Vec<Cause> = left.chain(joined.into_iter().map(why_joined)).collect();
     if causes.is_empty() { vec![Cause::Moved] } else { causes }
 }
@@ -403,10 +439,10 @@ fn why_away(before: Option<Standing>, now: Option<Standing>, node: NodeId) -> Op
 
 #[cfg(test)]
 mod tests {
-    use chronik_raft::metadata::{
+    use chronik_metadata::{
         BeginControlledShutdown, Command, CommandBatch, Endpoint, FenceBroker, RegisterBroker, UnfenceBroker,
     };
-    use chronik_raft::{InMemoryMetadata, MetadataLog as _};
+    use chronik_metadata::{InMemoryMetadata, MetadataLog as _};
     use chronik_types::{LeaderEpoch, PartitionEpoch, PartitionIndex, TopicId};
 
     use super::*;
@@ -449,6 +485,9 @@ mod tests {
             leader: leader.map(NodeId),
             is_recovering: false,
             last_in_sync: None,
+            moving: None,
+            wanted: None,
+            dropped: Arc::new([]),
             leader_epoch: LeaderEpoch(7),
             partition_epoch: PartitionEpoch(5),
         }

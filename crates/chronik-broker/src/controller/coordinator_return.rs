@@ -12,13 +12,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use chronik_raft::metadata::{Command, CommandBatch, MetadataImage, SetPartitionLeader};
+use chronik_controller::{OFFSETS_TOPIC, preferred_elections};
+use chronik_metadata::{Command, CommandBatch, MetadataImage, SetPartitionLeader};
 use chronik_types::{MonotonicMs, NodeId, Now, PartitionIndex};
 
-use crate::broker::Broker;
-use crate::groups::OFFSETS_TOPIC;
-
-use super::elections::preferred_elections;
+use super::Controller;
 
 /// How long a partition of groups that are not at rest is left to its leader, in milliseconds.
 const RESTLESS_MS: u64 = 60_000;
@@ -62,18 +60,18 @@ impl CoordinatorReturns {
     }
 }
 
-impl Broker {
+impl Controller {
     /// Gives groups that this broker coordinates back to their preferred coordinators, if they are at rest; says when to look
     /// again.
     pub(super) fn return_coordinators(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
-        if !self.config.auto_leader_rebalance_enable {
+        if !self.cluster.config.auto_leader_rebalance_enable {
             return None;
         }
-        let image = self.metadata.image();
+        let image = self.cluster.metadata.image();
         let topic = image.topic(OFFSETS_TOPIC)?;
         let leads = |election: &SetPartitionLeader| {
             let state = topic.partition(PartitionIndex(election.partition));
-            state.is_some_and(|state| state.leader == Some(self.node_id()))
+            state.is_some_and(|state| state.leader == Some(self.cluster.node_id()))
         };
         let mut elections = preferred_elections(&image, [topic], &|_| true);
         elections.retain(leads);
@@ -84,7 +82,7 @@ impl Broker {
         let unsettled = self.unsettled(now.monotonic);
         elections.retain(|election| {
             let is_settled = election.leader.is_some_and(|node| !unsettled.contains(&NodeId(node)));
-            is_settled && self.are_groups_at_rest(now, topic.id, PartitionIndex(election.partition))
+            is_settled && self.groups.are_at_rest(now, topic.id, PartitionIndex(election.partition))
         });
         if elections.is_empty()
             || self.oversight.with_coordinators(|returns| std::mem::replace(&mut returns.is_proposing, true))
@@ -95,14 +93,14 @@ impl Broker {
             "Giving the groups of {} partitions back to their preferred coordinators",
             elections.len()
         );
-        let broker = Arc::clone(self);
-        self.metadata.propose(
+        let controller = Arc::clone(self);
+        self.cluster.metadata.propose(
             CommandBatch::new(elections.into_iter().map(Command::from).collect()),
             Box::new(move |outcome| {
                 if let Err(error) = outcome {
                     tracing::debug!("Groups are given back later: {error}");
                 }
-                broker.oversight.with_coordinators(|returns| returns.is_proposing = false);
+                controller.oversight.with_coordinators(|returns| returns.is_proposing = false);
             }),
         );
         again

@@ -14,16 +14,14 @@
 
 use std::sync::Arc;
 
-use chronik_assignment::clamp_replication_factor;
-use chronik_raft::metadata::{Command, CommandBatch, CreateTopic, MetadataImage, TopicImage};
+use chronik_controller::{META_TOPIC, Placer};
+use chronik_metadata::{Command, CommandBatch, CreateTopic, MetadataImage, TopicImage};
 use chronik_types::{MonotonicMs, NodeId, Now, Term};
 use parking_lot::Mutex;
 
-use crate::broker::Broker;
+use super::Controller;
 
-use super::META_TOPIC;
 use super::log_lines::list;
-use super::placement::Placer;
 
 /// How long a new leader waits for the listed nodes to be in service before it places topics on those that have
 /// registered, in milliseconds. Nodes that are started together take a fraction of it.
@@ -56,32 +54,29 @@ enum Phase {
     },
 }
 
-impl Broker {
-    /// Whether this node is one of several.
-    pub(crate) fn is_in_cluster(&self) -> bool {
-        !self.config.cluster_nodes.is_empty()
-    }
-
-    /// Whether the cluster has begun: its first topic is assigned. A single node has none and is ready at once.
-    pub fn is_initialized(&self) -> bool {
-        let image = self.metadata.image();
-        !self.is_in_cluster() || image.topic(META_TOPIC).is_some_and(|topic| topic.partition_count() > 0)
-    }
-
+impl Controller {
     /// Does what is due of the controller's duties, and says when to look again unless the metadata changes before.
-    pub fn run_controller(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
-        if !self.is_in_cluster() {
-            return None;
+    pub fn run(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
+        let noted = self.note_security(now);
+        if !self.cluster.is_in_cluster() {
+            return noted;
         }
-        let minded = self.mind_registration(now, &self.metadata.image());
+        let minded = self.mind_registration(now, &self.cluster.metadata.image());
         let initialized = self.initialize(now);
         let overseen = self.oversee(now);
         let returned = self.return_coordinators(now);
-        [minded, initialized, overseen, returned].into_iter().flatten().min()
+        let moved = self.end_moves(now);
+        let balanced = self.balance(now);
+        let members = self.mind_members(now);
+        let kept = self.keep_quorum(now);
+        [noted, minded, initialized, overseen, returned, moved, balanced, members, kept]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     fn initialize(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
-        let (quorum, image) = (self.metadata.quorum(), self.metadata.image());
+        let (quorum, image) = (self.cluster.metadata.quorum(), self.cluster.metadata.image());
         let soon = Some(now.monotonic.plus_ms(CHECK_MS));
         if quorum.term < image.applied_term()
             || quorum.leader.is_none() && quorum.term == image.applied_term()
@@ -120,7 +115,7 @@ impl Broker {
         let Phase::Waiting { until } = state.phase else { return None };
         let unassigned = unassigned(&image);
         let active: Vec<NodeId> = image.active_brokers().map(|broker| broker.id).collect();
-        let are_missing = self.config.cluster_nodes.iter().any(|node| !active.contains(&node.id));
+        let are_missing = self.cluster.nodes(&image).iter().any(|node| !active.contains(node));
         let has_work = is_meta_missing || !unassigned.is_empty();
         if active.is_empty()
             || image.cluster_id().is_none()
@@ -148,15 +143,15 @@ impl Broker {
         let term = state.term;
         drop(state);
         for batch in batches {
-            let broker = Arc::clone(self);
-            self.metadata.propose_as_leader(
+            let controller = Arc::clone(self);
+            self.cluster.metadata.propose_as_leader(
                 term,
                 batch,
                 Box::new(move |outcome| {
                     if let Err(error) = &outcome {
                         tracing::debug!("A topic was not assigned: {error}");
                     }
-                    broker.assigned(term, outcome.is_err());
+                    controller.assigned(term, outcome.is_err());
                 }),
             );
         }
@@ -185,12 +180,13 @@ impl Broker {
 
     /// The first topic: one partition, on as many nodes as topics usually have replicas.
     fn plan_meta(&self, placer: &mut Placer) -> Option<CommandBatch> {
-        let factor = self.default_replication_factor(placer);
-        let topic_id = self.random.uuid();
+        let wanted_count = i32::from(self.cluster.config.default_replication_factor);
+        let factor = placer.reachable(wanted_count);
+        let topic_id = self.cluster.random.uuid();
         let replicas = placer.place_topic(1, factor).ok()?;
-        let factor = i32::try_from(factor).unwrap_or(i32::MAX);
-        let mut commands: Vec<Command> = vec![CreateTopic::new(META_TOPIC, topic_id, 1, factor).into()];
-        commands.extend(placer.assignment_commands(topic_id, 0, &replicas));
+        // It gets the others as soon as there are brokers for them.
+        let mut commands: Vec<Command> = vec![CreateTopic::new(META_TOPIC, topic_id, 1, wanted_count).into()];
+        commands.extend(placer.assignment_commands(topic_id, 0, &replicas, None));
         tell_proposed(placer, META_TOPIC, &replicas);
         Some(CommandBatch::new(commands))
     }
@@ -202,11 +198,11 @@ fn unassigned(image: &MetadataImage) -> Vec<Arc<TopicImage>> {
 }
 
 fn plan_assignment(placer: &mut Placer, topic: &TopicImage) -> Option<CommandBatch> {
-    let factor = clamp_replication_factor(topic.requested_replication_factor, placer.broker_count());
+    let factor = placer.reachable(topic.requested_replication_factor);
     let count = topic.requested_partition_count.max(1);
-    let replicas = placer.place_topic(count, usize::try_from(factor).unwrap_or(1)).ok()?;
+    let replicas = placer.place_topic(count, factor).ok()?;
     tell_proposed(placer, &topic.name, &replicas);
-    Some(CommandBatch::new(placer.assignment_commands(topic.id, 0, &replicas)))
+    Some(CommandBatch::new(placer.assignment_commands(topic.id, 0, &replicas, None)))
 }
 
 fn tell_proposed(placer: &Placer, topic: &str, replicas: &[Vec<NodeId>]) {

@@ -7,10 +7,10 @@
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use chronik_raft::metadata::{Delta, MetadataImage, PartitionChange};
+use chronik_metadata::{Delta, MetadataImage, PartitionChange};
 use chronik_types::{LogIndex, NodeId, Term};
 
-use crate::broker::Broker;
+use crate::cluster::Cluster;
 
 /// A change with more new partitions than this tells the first of them one by one and the others by their number: a
 /// thread that writes tens of thousands of lines does nothing else meanwhile.
@@ -43,8 +43,8 @@ impl AssignmentLines {
     }
 
     /// Tells what a change of the image assigns.
-    pub(crate) fn tell(&self, broker: &Broker, image: &MetadataImage, delta: &Delta) {
-        if !self.has_started.swap(true, Ordering::Relaxed) || !broker.is_in_cluster() {
+    pub(crate) fn tell(&self, cluster: &Cluster, image: &MetadataImage, delta: &Delta) {
+        if !self.has_started.swap(true, Ordering::Relaxed) || !cluster.is_in_cluster() {
             return;
         }
         if self.is_replayed(image) {
@@ -55,7 +55,7 @@ impl AssignmentLines {
         if new.is_empty() {
             return;
         }
-        let is_controller = broker.metadata.is_leader();
+        let is_controller = cluster.metadata.is_leader();
         let mut told_count = 0;
         for partitions in new.chunk_by(|one, other| one.topic_id == other.topic_id) {
             let told_max = PARTITIONS_TOLD_MAX.saturating_sub(told_count).min(partitions.len());

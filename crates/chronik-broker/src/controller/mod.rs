@@ -1,48 +1,135 @@
-//! What the controller decides before it proposes: names, ids, placement, who is registered.
-//!
-//! The metadata state machine never chooses. Everything that is a choice is made here, by the node that leads the
-//! metadata log, and put into commands.
+//! What this broker does as the controller of its cluster, and for its own place in it: it proposes what `chronik-controller`
+//! decides, again where the metadata has changed meanwhile.
 
+mod balance;
 mod change_lines;
 mod controlled_shutdown;
 mod coordinator_return;
 mod duties;
-mod elections;
 mod fencing;
-mod forwarding;
+mod holding;
 mod log_lines;
+mod membership;
+mod moves;
 mod new_partitions;
-mod ordered_elections;
 mod oversight;
-mod placement;
+mod quorum;
 mod registration;
+mod secured;
 mod topic_creation;
 
-pub(crate) use change_lines::ChangeLines;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use chronik_metadata::{Delta, MetadataImage};
+use chronik_types::{BrokerEpoch, LogIndex, NodeId, Term};
+
+use crate::cluster::Cluster;
+use crate::groups::Groups;
+use crate::last_life::PreviousLife;
+use crate::partitions::Partitions;
+use crate::replication::Followers;
+
+use balance::Balance;
+pub use balance::BalanceStatus;
+use change_lines::ChangeLines;
 pub use controlled_shutdown::HandedOver;
-pub(crate) use duties::Duties;
-pub use forwarding::{Answered, ControllerLink};
-pub(crate) use log_lines::AssignmentLines;
-pub(crate) use ordered_elections::{ElectionError, ElectionType, OrderedElections};
-pub(crate) use oversight::Oversight;
-pub(crate) use placement::Placer;
-pub(crate) use registration::{REPLICATION, is_reachable};
-pub(crate) use topic_creation::{AskedBy, CreationError, NewTopic, PARTITIONS_PER_REQUEST_MAX, PlannedTopic};
+use duties::Duties;
+use log_lines::AssignmentLines;
+use membership::Membership;
+use moves::Moves;
+use oversight::Oversight;
+use quorum::QuorumKeeper;
+pub(crate) use topic_creation::AskedBy;
 
-/// The first topic of every cluster: it shows that partitions can be assigned.
-pub(crate) const META_TOPIC: &str = "__meta";
-
-/// Topics that belong to the broker itself.
-const INTERNAL_TOPICS: &[&str] =
-    &[META_TOPIC, "__consumer_offsets", "__transaction_state", "__share_group_state"];
-
-/// Whether a topic is among those that a client is told who asks for all. The first one is told to who names it: nobody
-/// writes to it or reads it, and tools would show it beside the topics that people have made.
-pub(crate) fn is_listed_topic(name: &str) -> bool {
-    name != META_TOPIC
+/// What is known of the processes of this node before this one.
+pub(crate) struct Past {
+    /// Under what the logs were last written, if nothing of them can have been lost since.
+    pub(crate) previous_life: Option<PreviousLife>,
+    /// Whether no process of this node has ever been registered with these log directories.
+    pub(crate) is_first_life: bool,
+    /// The last registration that these log directories know of, whatever they have lost since.
+    pub(crate) disk_epoch: Option<BrokerEpoch>,
 }
 
-/// Whether a topic belongs to the broker itself.
-pub(crate) fn is_internal_topic(name: &str) -> bool {
-    INTERNAL_TOPICS.contains(&name)
+/// The controller's part of this broker.
+pub struct Controller {
+    cluster: Arc<Cluster>,
+    partitions: Arc<Partitions>,
+    groups: Arc<Groups>,
+    followers: Arc<Followers>,
+    past: Past,
+    duties: Duties,
+    oversight: Oversight,
+    moves: Moves,
+    balance: Balance,
+    membership: Membership,
+    quorum_keeper: QuorumKeeper,
+    assignment_lines: AssignmentLines,
+    change_lines: ChangeLines,
+    /// This broker was registered, and may find that an earlier life of it is all the same.
+    has_registered: AtomicBool,
+    is_registering: AtomicBool,
+}
+
+impl Controller {
+    pub(crate) fn new(
+        groups: Arc<Groups>,
+        followers: Arc<Followers>,
+        past: Past,
+        partitions: &Arc<Partitions>,
+    ) -> Self {
+        Self {
+            cluster: Arc::clone(&partitions.cluster),
+            partitions: Arc::clone(partitions),
+            groups,
+            followers,
+            past,
+            duties: Duties::default(),
+            oversight: Oversight::default(),
+            moves: Moves::default(),
+            balance: Balance::default(),
+            membership: Membership::default(),
+            quorum_keeper: QuorumKeeper::default(),
+            assignment_lines: AssignmentLines::default(),
+            change_lines: ChangeLines::default(),
+            has_registered: AtomicBool::new(false),
+            is_registering: AtomicBool::new(false),
+        }
+    }
+
+    /// The metadata log of this node ended at this entry of this term when the process started: what follows is new.
+    pub(crate) fn set_replayed_to(&self, index: LogIndex, term: Term) {
+        self.assignment_lines.set_replayed_to(index, term);
+    }
+
+    /// Whether the last entry of this image was in this node's log when the process started.
+    pub(crate) fn is_replayed(&self, image: &MetadataImage) -> bool {
+        self.assignment_lines.is_replayed(image)
+    }
+
+    /// Tells in the log what a change of the image assigns and elects.
+    pub(crate) fn tell(&self, image: &MetadataImage, delta: &Delta, is_replayed: bool) {
+        self.assignment_lines.tell(&self.cluster, image, delta);
+        self.change_lines.tell(&self.cluster, image, delta, is_replayed);
+        if !is_replayed && self.cluster.metadata.is_leader() {
+            membership::tell_removed(image, delta);
+        }
+    }
+
+    /// Looks at elections again where a change of the image may have left something to do.
+    pub(crate) fn follow_image(&self, image: &MetadataImage, delta: &Delta) {
+        self.balance.follow_image(delta);
+        if !delta.configs_changed.is_empty() || needs_a_look(image, delta) {
+            self.oversight.look_again();
+        }
+    }
+}
+
+/// Whether a partition is new, or has no leader in service now. What was planned before a broker was fenced may count on it,
+/// and nobody would come back to that.
+fn needs_a_look(image: &MetadataImage, delta: &Delta) -> bool {
+    let is_active = |leader: NodeId| image.broker(leader).is_some_and(|broker| broker.is_active());
+    let mut changed = delta.partitions_changed.iter();
+    changed.any(|change| change.old.is_none() || !change.new.leader.is_some_and(is_active))
 }

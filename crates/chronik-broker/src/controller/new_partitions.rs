@@ -5,34 +5,32 @@
 
 use std::sync::Arc;
 
-use chronik_raft::metadata::{Command, CommandBatch, CommandError, CommandKind};
-use chronik_raft::{ProposalDone, ProposeError};
+use chronik_controller::Placer;
+use chronik_metadata::{Command, CommandBatch, CommandError, CommandKind, ProposalDone, ProposeError};
 use chronik_types::NodeId;
 
-use crate::broker::Broker;
-
-use super::placement::Placer;
+use super::Controller;
 
 /// How often partitions are proposed at most: once more for each broker that stops meanwhile.
 const PROPOSALS_MAX: u32 = 5;
 
-impl Broker {
+impl Controller {
     /// Proposes a batch that makes new partitions, by the commands of [`Placer::assignment_commands`].
     pub(crate) fn propose_new_partitions(self: &Arc<Self>, commands: Vec<Command>, done: ProposalDone) {
         self.propose_within(PROPOSALS_MAX, commands, done);
     }
 
     fn propose_within(self: &Arc<Self>, proposals_left: u32, commands: Vec<Command>, done: ProposalDone) {
-        let broker = Arc::clone(self);
+        let controller = Arc::clone(self);
         let batch = CommandBatch::new(commands.clone());
-        self.metadata.propose(
+        self.cluster.metadata.propose(
             batch,
             Box::new(move |outcome| match outcome {
                 Err(ProposeError::Refused { error: CommandError::IneligibleReplica { .. }, .. })
                     if 1 < proposals_left =>
                 {
-                    let placer = Placer::new(&broker.metadata.image());
-                    broker.propose_within(proposals_left - 1, in_sync_now(&placer, commands), done);
+                    let placer = Placer::new(&controller.cluster.metadata.image());
+                    controller.propose_within(proposals_left - 1, in_sync_now(&placer, commands), done);
                 }
                 outcome => done(outcome),
             }),
@@ -47,8 +45,8 @@ fn in_sync_now(placer: &Placer, commands: Vec<Command>) -> Vec<Command> {
         match &command.kind {
             Some(CommandKind::AssignPartition(assigned)) => {
                 let replicas: Vec<NodeId> = assigned.replicas.iter().copied().map(NodeId).collect();
-                let topic_id = assigned.topic_id();
-                renewed.extend(placer.assignment_commands(topic_id, assigned.partition, &[replicas]));
+                let (topic_id, index, wanted) = (assigned.topic_id(), assigned.partition, assigned.wanted);
+                renewed.extend(placer.assignment_commands(topic_id, index, &[replicas], wanted));
             }
             // They come with the partition.
             Some(CommandKind::SetPartitionLeader(_) | CommandKind::UpdateIsr(_)) => {}

@@ -8,15 +8,14 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use chronik_raft::metadata::{Command, CommandBatch, ConfigResource, MetadataImage};
+use chronik_controller::{News, OFFSETS_TOPIC, elections, preferred_elections};
+use chronik_metadata::{Command, CommandBatch, MetadataImage};
 use chronik_types::{BrokerEpoch, MonotonicMs, NodeId, Now, Term};
 use parking_lot::Mutex;
 
-use crate::broker::Broker;
-use crate::groups::OFFSETS_TOPIC;
+use super::Controller;
 
 use super::coordinator_return::CoordinatorReturns;
-use super::elections::{News, TopicRules, elections, preferred_elections};
 
 /// How often partitions go back to their preferred leaders, in milliseconds.
 const PREFERRED_LEADERS_MS: u64 = 5_000;
@@ -29,9 +28,6 @@ const SETTLED_MS_MIN: u64 = 3_000;
 /// For how long one that has returned is passed over where others can lead, in milliseconds. After that time without an attempt
 /// librdkafka begins anew (`reconnect.backoff.max.ms`).
 const PASSED_OVER_MS: u64 = 10_000;
-
-/// The config that says it, on topics and on the broker alike.
-const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 
 /// How soon it looks again while a proposal is under way, in milliseconds.
 const AGAIN_MS: u64 = 100;
@@ -140,12 +136,12 @@ impl Oversight {
     }
 }
 
-impl Broker {
+impl Controller {
     /// Sees to it that partitions are led by brokers in service; says when to look again.
     pub(super) fn oversee(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
         // An image that is looked at under the lock is as new as whatever has asked for another look.
         let mut state = self.oversight.0.lock();
-        let (quorum, image) = (self.metadata.quorum(), self.metadata.image());
+        let (quorum, image) = (self.cluster.metadata.quorum(), self.cluster.metadata.image());
         let settled_at = state.note_service(now.monotonic, &image);
         if !quorum.is_leader || image.applied_term() != quorum.term {
             state.coordinators.forget_waiting();
@@ -159,7 +155,7 @@ impl Broker {
         if state.settled.as_ref() != Some(&affairs) {
             let returned = state.returned_within(PASSED_OVER_MS, now.monotonic);
             let news = News { returned, ..News::default() };
-            let commands = elections(&image, &news, &|topic| self.topic_rules(&image, topic));
+            let commands = elections(&image, &news, &|topic| self.cluster.topic_rules(&image, topic));
             if commands.is_empty() {
                 state.settled = Some(affairs);
             } else {
@@ -170,7 +166,7 @@ impl Broker {
                 return again;
             }
         }
-        if !self.config.auto_leader_rebalance_enable {
+        if !self.cluster.config.auto_leader_rebalance_enable {
             return None;
         }
         let due = *state.preferred_at.get_or_insert(now.monotonic.plus_ms(PREFERRED_LEADERS_MS));
@@ -196,7 +192,7 @@ impl Broker {
 
     /// Who has come back into service so lately that some clients do not try to reach it yet, and when.
     pub(super) fn just_returned(&self) -> BTreeMap<NodeId, MonotonicMs> {
-        self.oversight.0.lock().returned_within(PASSED_OVER_MS, self.clock.now().monotonic)
+        self.oversight.0.lock().returned_within(PASSED_OVER_MS, self.cluster.clock.now().monotonic)
     }
 
     /// Who has come back into service so lately that no partition goes back to them yet.
@@ -204,33 +200,16 @@ impl Broker {
         self.oversight.0.lock().unsettled(now)
     }
 
-    /// What the configs of a topic say about its leaders.
-    pub(super) fn topic_rules(&self, image: &MetadataImage, topic: &Arc<str>) -> TopicRules {
-        TopicRules {
-            is_unclean_allowed: self.may_elect_unclean(image, topic),
-            min_insync: self.min_insync_replicas(image, topic),
-        }
-    }
-
-    /// Whether a topic may be led by a replica that is not in sync.
-    fn may_elect_unclean(&self, image: &MetadataImage, topic: &Arc<str>) -> bool {
-        let own = image.config(&ConfigResource::Topic(Arc::clone(topic)), UNCLEAN_ELECTION);
-        own.map_or_else(
-            || self.configs.values().get(UNCLEAN_ELECTION).is_some_and(|value| value == "true"),
-            |value| value == "true",
-        )
-    }
-
     fn propose_elections(self: &Arc<Self>, term: Term, commands: Vec<Command>) {
-        let broker = Arc::clone(self);
-        self.metadata.propose_as_leader(
+        let controller = Arc::clone(self);
+        self.cluster.metadata.propose_as_leader(
             term,
             CommandBatch::new(commands),
             Box::new(move |outcome| {
                 if let Err(error) = outcome {
                     tracing::debug!("An election is tried again: {error}");
                 }
-                broker.oversight.0.lock().is_proposing = false;
+                controller.oversight.0.lock().is_proposing = false;
             }),
         );
     }

@@ -1,165 +1,36 @@
-//! The groups that this broker coordinates: one shard for each partition of `__consumer_offsets` that it leads.
+//! The groups that this broker coordinates, in the partitions of `__consumer_offsets` that it leads.
 //!
-//! A shard belongs to one leader epoch. It comes to be when the metadata image says that this broker leads the
-//! partition, is loaded from its log in the background, and ends when the topic goes or anyone takes the lead in a
-//! later epoch: whoever waits is told `NOT_COORDINATOR` then, and finds the next one. The rules of groups are those of
-//! `chronik-coordinator`; here they meet the log, the timers and the connections.
+//! The rules of groups are those of [`GroupCoordinator`], and `coordination` runs it; here the requests and their answers
+//! find the way to it and back.
 
-mod load;
-mod loader;
 mod reply;
-mod shard;
 
-use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use chronik_coordinator::{
     Effects, GroupConfig, GroupCoordinator, GroupStats, RequestContext as GroupContext, RequestId, Response,
-    Topics, partition_for,
+    Topics,
 };
-use chronik_raft::metadata::{Delta, MetadataImage, PartitionImage};
-use chronik_types::{ErrorCode, Now, PartitionIndex, TopicId};
-use parking_lot::{Mutex, RwLock};
+use chronik_log::AppendOrigin;
+use chronik_metadata::{Delta, MetadataImage};
+use chronik_security::{Operation, Resource};
+use chronik_types::{ErrorCode, LeaderEpoch, Now, PartitionIndex, TopicId};
 
-use crate::broker::Broker;
 use crate::context::RequestContext;
+use crate::coordination::{Answer, NoErrands, Shard, Shards, asked_by};
+use crate::partition::{MarkerDone, TransactionEnd};
+use crate::partitions::Partitions;
+use crate::rights::Rights;
 
-use loader::Loader;
-use shard::Place;
-pub(crate) use shard::{Answer, Shard};
-
-/// The topic that holds groups and offsets.
-pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";
-
-/// The shards of the partitions that this broker leads.
-pub(crate) struct Groups {
-    shards: RwLock<HashMap<(TopicId, PartitionIndex), Arc<Shard>>>,
-    /// Held while shards come and go with the lead of their partitions.
-    changing: Mutex<()>,
-    /// The settings in force.
-    config: RwLock<GroupConfig>,
-    loader: Arc<Loader>,
+/// The groups that this broker coordinates.
+pub struct Groups {
+    partitions: Arc<Partitions>,
+    /// Those of `__consumer_offsets`.
+    shards: Shards<GroupCoordinator>,
 }
 
-impl Groups {
-    /// No shards, with the settings that the broker has started with.
-    pub(crate) fn new(broker: BrokerRef, config: GroupConfig) -> Self {
-        Self {
-            shards: RwLock::default(),
-            changing: Mutex::new(()),
-            config: RwLock::new(config),
-            loader: Arc::new(Loader::new(broker)),
-        }
-    }
-
-    fn config(&self) -> GroupConfig {
-        self.config.read().clone()
-    }
-
-    fn get(&self, key: (TopicId, PartitionIndex)) -> Option<Arc<Shard>> {
-        self.shards.read().get(&key).cloned()
-    }
-
-    fn remove(&self, key: (TopicId, PartitionIndex)) -> Option<Arc<Shard>> {
-        self.shards.write().remove(&key)
-    }
-
-    /// Every shard, in an order that does not change from run to run.
-    fn all(&self) -> Vec<Arc<Shard>> {
-        self.in_order().into_iter().map(|(_, shard)| shard).collect()
-    }
-
-    fn in_order(&self) -> Vec<((TopicId, PartitionIndex), Arc<Shard>)> {
-        let mut found: Vec<_> =
-            self.shards.read().iter().map(|(key, shard)| (*key, Arc::clone(shard))).collect();
-        found.sort_unstable_by_key(|(key, _)| *key);
-        found
-    }
-
-    /// Follows a change of the image: shards come and go with the lead of their partitions, offsets go with their
-    /// topics.
-    pub(crate) fn apply(&self, broker: &Arc<Broker>, delta: &Delta) {
-        let now = broker.clock.now();
-        for topic in delta.topics_deleted.iter().filter(|topic| &*topic.name == OFFSETS_TOPIC) {
-            let _changing = self.changing.lock();
-            for (index, _) in topic.partitions() {
-                if let Some(shard) = self.remove((topic.id, index)) {
-                    shard.retire(now);
-                }
-            }
-        }
-        for change in delta.partitions_changed.iter().filter(|change| &*change.topic == OFFSETS_TOPIC) {
-            self.follow(broker, now, change.topic_id, change.partition);
-        }
-        // A snapshot may tell of a deletion together with what came after it: another topic of that name, whose offsets these
-        // are by now.
-        let image = broker.metadata.image();
-        let names: BTreeSet<String> = delta
-            .topics_deleted
-            .iter()
-            .filter(|topic| image.topic(&topic.name).is_none())
-            .map(|topic| topic.name.to_string())
-            .collect();
-        if !names.is_empty() {
-            for shard in self.all() {
-                shard.topics_deleted(now, &names);
-            }
-        }
-    }
-
-    /// Others may coordinate these groups by now: whoever waits is told to look for them.
-    pub(crate) fn lose_contact(&self, now: Now, image: &MetadataImage) {
-        let _changing = self.changing.lock();
-        for ((topic_id, index), shard) in self.in_order() {
-            let state = image.topic_by_id(topic_id).and_then(|topic| topic.partition(index));
-            if state.is_some_and(|state| state.replicas.len() > 1) {
-                self.remove((topic_id, index));
-                shard.retire(now);
-            }
-        }
-    }
-
-    /// Brings one partition's shard in line with the image as it is now, and gives it if this broker leads.
-    fn follow(
-        &self,
-        broker: &Arc<Broker>,
-        now: Now,
-        topic_id: TopicId,
-        index: PartitionIndex,
-    ) -> Option<Arc<Shard>> {
-        // The image is looked at under the lock: of two threads that come here the later one acts on the later image.
-        let _changing = self.changing.lock();
-        let image = broker.metadata.image();
-        let key = (topic_id, index);
-        let led = image
-            .topic_by_id(topic_id)
-            .and_then(|topic| topic.partition(index))
-            .filter(|partition| partition.leader == Some(broker.node_id()));
-        let current = self.get(key);
-        let Some(partition) = led else {
-            if let Some(shard) = self.remove(key) {
-                shard.retire(now);
-            }
-            return None;
-        };
-        if let Some(shard) = current {
-            if partition.leader_epoch <= shard.leader_epoch() {
-                return Some(shard);
-            }
-            shard.retire(now);
-        }
-        let place = Place { topic_id, index, leader_epoch: partition.leader_epoch };
-        let shard = Arc::new(Shard::new(broker, place));
-        self.shards.write().insert(key, Arc::clone(&shard));
-        self.load(broker, now, Arc::clone(&shard));
-        Some(shard)
-    }
-
-    /// Has a shard loaded in the background.
-    fn load(&self, broker: &Arc<Broker>, now: Now, shard: Arc<Shard>) {
-        self.loader.load(broker, now, shard);
-    }
-}
+/// One partition of `__consumer_offsets` that this broker leads.
+pub(crate) type GroupShard = Shard<GroupCoordinator>;
 
 /// The metadata image, as the coordinator asks it.
 pub(crate) struct ImageTopics(pub(crate) Arc<MetadataImage>);
@@ -179,152 +50,192 @@ impl Topics for ImageTopics {
     }
 }
 
-/// The partition that a group lives in.
-fn home_of(image: &MetadataImage, group_id: &str) -> Option<(TopicId, PartitionIndex)> {
-    let topic = image.topic(OFFSETS_TOPIC)?;
-    let partition_count = i32::try_from(topic.partitions().count()).unwrap_or(i32::MAX);
-    partition_for(group_id, partition_count).map(|index| (topic.id, PartitionIndex(index)))
+/// The metadata image for a client that may not do this to every topic.
+pub(crate) struct AllowedTopics<'a> {
+    pub(crate) topics: ImageTopics,
+    pub(crate) rights: Rights<'a>,
+    pub(crate) operation: Operation,
+    /// Whether the client has named topics, and hears of those that it may not have. Otherwise they are left out.
+    pub(crate) are_named: bool,
 }
 
-impl Broker {
+impl Topics for AllowedTopics<'_> {
+    fn name_of(&self, id: TopicId) -> Option<Arc<str>> {
+        self.topics.name_of(id)
+    }
+
+    fn id_of(&self, name: &str) -> Option<TopicId> {
+        self.topics.id_of(name)
+    }
+
+    fn is_allowed(&self, name: &str) -> bool {
+        let topic = Resource::topic(name);
+        if self.are_named {
+            self.rights.may(self.operation, topic)
+        } else {
+            self.rights.shows(self.operation, topic)
+        }
+    }
+
+    fn partition_count(&self, name: &str) -> i32 {
+        self.topics.partition_count(name)
+    }
+}
+
+impl Groups {
+    /// No groups, with the settings that the broker has started with.
+    pub(crate) fn new(partitions: &Arc<Partitions>, config: GroupConfig) -> Self {
+        Self {
+            partitions: Arc::clone(partitions),
+            shards: Shards::new(Arc::downgrade(partitions), config, Arc::new(NoErrands)),
+        }
+    }
+
+    /// Follows a change of the image.
+    pub(crate) fn apply(&self, delta: &Delta) {
+        self.shards.apply(&self.partitions, delta);
+    }
+
+    /// Sends away the members of groups that another broker may coordinate by now, since this one has no contact with the
+    /// cluster.
+    pub(crate) fn lose_contact(&self, now: Now) {
+        self.shards.lose_contact(now, &self.partitions.cluster.metadata.image());
+    }
+
+    /// Hurries the load of a group's shard, which has not begun, as a request does; `meanwhile` happens in the middle of that.
+    #[cfg(test)]
+    pub(crate) fn hurry_around(&self, group_id: &str, meanwhile: impl FnOnce()) {
+        self.shards.hurry_around(&self.partitions, group_id, meanwhile);
+    }
+
     /// What the coordinator asks of the image as it is now.
-    pub(crate) fn group_topics(&self) -> ImageTopics {
-        ImageTopics(self.metadata.image())
+    pub(crate) fn topics(&self) -> ImageTopics {
+        ImageTopics(self.partitions.cluster.metadata.image())
     }
 
     /// The shard of a group. Where this broker does not coordinate the group it is one that refuses
     /// everything with `NOT_COORDINATOR`, in the form of each request.
-    pub(crate) fn group_shard(self: &Arc<Self>, now: Now, group_id: &str) -> Arc<Shard> {
-        self.find_group_shard(now, group_id).unwrap_or_else(|error| {
-            tracing::debug!(group = group_id, %error, "asked for a group that is not coordinated here");
-            Arc::new(Shard::elsewhere(self))
-        })
+    pub(crate) fn shard_of(&self, now: Now, group_id: &str) -> Arc<GroupShard> {
+        self.shards.coordinating(&self.partitions, now, group_id)
     }
 
-    /// Hurries the load of a group's shard, which has not begun, as a request does.
-    #[cfg(test)]
-    pub(crate) fn hurry_around(self: &Arc<Self>, group_id: &str, meanwhile: impl FnOnce()) {
-        let image = self.metadata.image();
-        let place = home_of(&image, group_id).expect("there is the topic of offsets");
-        let shard = self.groups.get(place).expect("it is led here");
-        self.groups.loader.hurry_around(self, &shard, meanwhile);
+    /// Every shard of groups that this broker leads, loaded or not.
+    pub(crate) fn shards_led(&self, now: Now) -> Vec<Arc<GroupShard>> {
+        self.shards.all_led(&self.partitions, now)
     }
 
-    fn find_group_shard(self: &Arc<Self>, now: Now, group_id: &str) -> Result<Arc<Shard>, ErrorCode> {
-        let image = self.metadata.image();
-        let (topic_id, index) = home_of(&image, group_id).ok_or(ErrorCode::NotCoordinator)?;
-        let topic = image.topic_by_id(topic_id).ok_or(ErrorCode::NotCoordinator)?;
-        let leader = topic.partition(index).ok_or(ErrorCode::NotCoordinator)?;
-        self.shard_of(now, topic_id, index, leader)
+    /// Whether another broker may coordinate groups by now that this one has coordinated: this one has no contact with the
+    /// cluster.
+    pub(crate) fn may_be_coordinated_elsewhere(&self) -> bool {
+        Shards::<GroupCoordinator>::may_be_deposed(&self.partitions)
     }
 
-    /// Every shard that this broker leads, loaded or not.
-    pub(crate) fn group_shards(self: &Arc<Self>, now: Now) -> Vec<Arc<Shard>> {
-        let image = self.metadata.image();
-        let Some(topic) = image.topic(OFFSETS_TOPIC) else { return Vec::new() };
-        topic
-            .partitions()
-            .filter_map(|(index, leader)| self.shard_of(now, topic.id, index, leader).ok())
-            .collect()
+    /// Whether another broker may take over the groups of a partition that this one leads without any client's noticing. Where
+    /// the shard is in use the answer is no, and the controller asks again: it must not wait for the shard's disk.
+    pub(crate) fn are_at_rest(&self, now: Now, topic_id: TopicId, index: PartitionIndex) -> bool {
+        let shard = self.shards.get(topic_id, index);
+        shard
+            .and_then(|shard| shard.try_read(now, |coordinator| coordinator.is_at_rest(now)))
+            .unwrap_or(false)
     }
 
-    /// Whether others may coordinate groups by now that this broker has coordinated: it has no contact with the cluster.
-    pub(crate) fn may_have_lost_groups(&self) -> bool {
-        let image = self.metadata.image();
-        let offsets = image.topic(OFFSETS_TOPIC).into_iter().flat_map(|topic| topic.partitions());
-        let mut led = offsets.filter(|(_, partition)| partition.leader == Some(self.node_id()));
-        led.any(|(_, partition)| self.known_leader(partition).is_none())
-    }
-
-    /// Whether another broker may take over the groups of a partition that this one leads without anybody noticing.
-    pub(crate) fn are_groups_at_rest(&self, now: Now, topic_id: TopicId, index: PartitionIndex) -> bool {
-        self.groups.get((topic_id, index)).is_some_and(|shard| shard.is_at_rest(now))
-    }
-
-    /// Begins to load every shard that this broker leads, so that members' sessions and the retention of offsets run
+    /// Begins to load every shard of groups that this broker leads, so that members' sessions and the retention of offsets run
     /// from its start and not from the first request. The loads go on with the timers.
-    pub fn load_groups(self: &Arc<Self>, now: Now) {
-        let shard_count = self.group_shards(now).len();
+    pub fn load(&self, now: Now) {
+        let shard_count = self.shards_led(now).len();
         tracing::debug!(shard_count, "coordinating groups");
     }
 
     /// Changes the settings of groups, for those that there are and those to come. A session that has begun keeps
     /// its timeout; everything else counts from now on.
-    pub fn set_group_config(self: &Arc<Self>, now: Now, config: &GroupConfig) {
-        self.groups.config.write().clone_from(config);
-        for shard in self.groups.all() {
-            shard.set_config(now, config);
-        }
+    pub fn set_config(&self, now: Now, config: &GroupConfig) {
+        self.shards.set_config(now, config);
     }
 
     /// The settings of groups that are in force.
-    pub fn group_config(&self) -> GroupConfig {
-        self.groups.config()
+    pub fn config(&self) -> GroupConfig {
+        self.shards.config()
     }
 
-    /// The groups that this broker coordinates, shard by shard and in the order of their ids within each. Shards that
-    /// nobody has asked for yet are left alone.
-    pub fn group_stats(&self) -> Vec<GroupStats> {
-        let now = self.clock.now();
-        self.groups.all().iter().flat_map(|shard| shard.read(now, GroupCoordinator::group_stats)).collect()
-    }
-
-    fn shard_of(
-        self: &Arc<Self>,
-        now: Now,
-        topic_id: TopicId,
-        index: PartitionIndex,
-        leader: &PartitionImage,
-    ) -> Result<Arc<Shard>, ErrorCode> {
-        if self.known_leader(leader) != Some(self.node_id()) {
-            return Err(ErrorCode::NotCoordinator);
-        }
-        let shard = match self.groups.get((topic_id, index)) {
-            Some(shard) if leader.leader_epoch <= shard.leader_epoch() => shard,
-            // The image has moved on, and whoever is told of that has not come here yet.
-            Some(_) | None => {
-                self.groups.follow(self, now, topic_id, index).ok_or(ErrorCode::NotCoordinator)?
-            }
-        };
-        if shard.is_loading(now) {
-            self.groups.loader.hurry(self, &shard);
-        }
-        Ok(shard)
+    /// The groups that this broker coordinates, shard by shard and in the order of their ids within each. Partitions without a
+    /// shard are left alone.
+    pub fn stats(&self) -> Vec<GroupStats> {
+        let now = self.partitions.cluster.clock.now();
+        self.shards.all().iter().flat_map(|shard| shard.read(now, GroupCoordinator::group_stats)).collect()
     }
 
     /// Hands a request to its group's shard. The answer comes at once or later, in the form of the request's
     /// version; it is dropped if the client goes first.
-    pub(crate) fn run_group_request(
-        self: &Arc<Self>,
+    pub(crate) fn run(
+        &self,
         context: RequestContext,
         group_id: &str,
-        run: impl FnOnce(&mut GroupCoordinator, Now, &GroupContext) -> Effects,
+        run: impl FnOnce(&mut GroupCoordinator, Now, &GroupContext) -> Effects<Response>,
     ) {
-        let shard = self.group_shard(context.now, group_id);
-        let asked = self.group_context(&context);
+        self.run_as(context, AppendOrigin::Coordinator, group_id, run);
+    }
+
+    /// The same for a request that writes in the transaction of a producer: what it writes is appended as `origin`.
+    pub(crate) fn run_as(
+        &self,
+        context: RequestContext,
+        origin: AppendOrigin,
+        group_id: &str,
+        run: impl FnOnce(&mut GroupCoordinator, Now, &GroupContext) -> Effects<Response>,
+    ) {
+        let shard = self.shard_of(context.now, group_id);
+        let asked = asked_by(&self.partitions.cluster, &context);
         let (now, connection) = (context.now, Arc::clone(&context.connection));
-        let answer: Answer = Box::new(move |response: Response| reply::send(context, response));
-        shard.submit(now, &asked, &connection, answer, |coordinator| {
-            // It may have waited for the group while that waited for its disk, and is heard only now.
-            run(coordinator, self.clock.now(), &asked)
+        let answer: Answer<Response> = Box::new(move |response| reply::send(context, response));
+        shard.submit_as(now, origin, asked.request_id, Some(&connection), answer, |coordinator| {
+            // The request may have waited for the shard while that waited for its disk, and is heard only now.
+            run(coordinator, self.partitions.cluster.clock.now(), &asked)
         });
     }
 
-    /// What the coordinator is told of a request beside its body.
-    pub(crate) fn group_context(&self, context: &RequestContext) -> GroupContext {
-        GroupContext {
-            request_id: RequestId(self.next_parked_id()),
-            api_version: context.version(),
-            client_id: context.header.client_id.as_deref().unwrap_or_default().to_owned(),
-            client_host: format!("/{}", context.connection.peer.ip().to_canonical()),
-        }
-    }
-
-    fn new_coordinator(&self) -> GroupCoordinator {
-        let seed = (u64::from(self.random.next_u32()) << 32) | u64::from(self.random.next_u32());
-        GroupCoordinator::new(self.groups.config(), seed)
+    /// Ends a transaction in a partition of `__consumer_offsets`: the offsets in it are committed, or go. `done` hears what a leader
+    /// of any other partition would say.
+    pub(crate) fn end_transaction(
+        &self,
+        now: Now,
+        index: PartitionIndex,
+        only_in: Option<LeaderEpoch>,
+        end: TransactionEnd,
+        done: MarkerDone,
+    ) {
+        let shard = match self.shards.of_partition(&self.partitions, now, index) {
+            Ok(shard) if only_in.is_none_or(|epoch| epoch == shard.leader_epoch()) => shard,
+            Ok(_) | Err(ErrorCode::NotCoordinator) => {
+                done(now, ErrorCode::NotLeaderOrFollower);
+                return;
+            }
+            Err(error) => {
+                done(now, error);
+                return;
+            }
+        };
+        let cluster = Arc::clone(&self.partitions.cluster);
+        let request_id = RequestId(cluster.next_parked_id());
+        let answer = Box::new(move |response| {
+            let Response::Ended(code) = response else { return };
+            let is_elsewhere = matches!(
+                code,
+                ErrorCode::CoordinatorLoadInProgress
+                    | ErrorCode::CoordinatorNotAvailable
+                    | ErrorCode::NotCoordinator
+            );
+            let code = if is_elsewhere {
+                ErrorCode::NotLeaderOrFollower
+            } else if code == ErrorCode::DuplicateSequenceNumber {
+                // It has ended already.
+                ErrorCode::None
+            } else {
+                code
+            };
+            done(cluster.clock.now(), code);
+        });
+        shard.submit_as(now, end.origin, request_id, None, answer, |coordinator| {
+            coordinator.end_transaction(now, request_id, end.producer, end.marker)
+        });
     }
 }
-
-/// Shards are held by their broker and reach it through this.
-pub(crate) type BrokerRef = Weak<Broker>;

@@ -13,9 +13,15 @@ pub(super) fn send(context: RequestContext, response: Response) {
         Response::Heartbeat(response) => context.reply(&response),
         Response::LeaveGroup(response) => context.reply(&response),
         Response::OffsetCommit(response) => context.reply(&response),
+        Response::TxnOffsetCommit(response) => context.reply(&response),
         Response::OffsetDelete(response) => context.reply(&response),
         Response::DeleteGroups(results) => {
             context.reply(&DeleteGroupsResponse { results, ..Default::default() });
         }
+        // Whoever places markers hears of them; no request of a client is one marker.
+        Response::Overtaken => context.close_because(
+            "a commit of offsets came late: its producer has gone on over a newer connection".to_owned(),
+        ),
+        Response::Ended(_) => context.close_because("a marker is no answer".to_owned()),
     }
 }

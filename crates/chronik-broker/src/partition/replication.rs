@@ -5,9 +5,8 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use chronik_log::{AppendError, Log, LogError};
+use chronik_metadata::{CommandBatch, MetadataImage, PartitionImage, ProposeError, UpdateIsr};
 use chronik_protocol::records::BatchHeader;
-use chronik_raft::ProposeError;
-use chronik_raft::metadata::{CommandBatch, MetadataImage, PartitionImage, UpdateIsr};
 use chronik_replication::follower::{self, Answer, BACKOFF_MS, EpochEnd, OwnLog, STORAGE_BACKOFF_MS, Step};
 use chronik_replication::{
     Effects, FetchPosition, FollowerFetch, IsrCause, IsrProposal, Leader, LeaderSettings, LeaderTerm,
@@ -17,6 +16,10 @@ use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Now, Offset};
 
 use super::replicas::{Committing, FailedProposal, Replicas, Role, TrimmedDone, Trimming, fail};
 use super::{Partition, wake};
+
+/// So much of a copy may be in memory alone. Larger pieces would hold up for longer who else waits for the syncing thread, such as the
+/// first record of a new topic.
+const COPIED_PIECE_BYTES: u64 = 32 << 20;
 
 /// What is left to do once the lock on the replicas is let go.
 #[derive(Default)]
@@ -105,6 +108,8 @@ impl Partition {
         standing: &Standing<'_>,
     ) -> Result<(), LogError> {
         self.is_shared.store(state.replicas.len() > 1, Ordering::Release);
+        let leaves_isr =
+            self.leaves_isr(standing.is_registered && state.isr.contains(&self.services.node_id));
         let outcome = match state.leader {
             Some(leader) if leader == self.services.node_id && standing.is_registered => {
                 self.lead(now, state, standing)
@@ -118,10 +123,17 @@ impl Partition {
                 // While the image still counts on what is here, this process has told nobody yet that it lacks records.
                 let node = self.services.node_id;
                 let is_counted_on = state.isr.contains(&node) || state.elr.contains(&node);
+                let is_empty = self.log.log_end_offset() <= self.log.log_start_offset();
+                // After a restart in the middle of a copy too.
+                let is_copied = !is_counted_on && is_empty || state.is_copying(node);
+                self.owes_sync.fetch_or(is_copied, Ordering::AcqRel);
                 self.follow(now, leader, state.leader_epoch, standing.is_registered && !is_counted_on)
             }
         };
         self.is_behind.store(outcome.is_err(), Ordering::Release);
+        if leaves_isr {
+            self.readers.wake_all(now);
+        }
         outcome
     }
 
@@ -137,6 +149,7 @@ impl Partition {
             replicas: state.replicas.to_vec(),
             isr: state.isr.to_vec(),
             elr: state.elr.to_vec(),
+            copying: state.replicas.iter().copied().filter(|node| state.is_copying(*node)).collect(),
             is_recovering: state.is_recovering,
             leader_epoch: state.leader_epoch,
             partition_epoch: state.partition_epoch,
@@ -270,6 +283,7 @@ impl Partition {
             tracing::info!("{}-{} is compacted, and copied from its beginning again", self.topic, self.index);
         }
         self.log.truncate_to(now, if begins_anew { Offset::ZERO } else { offset })?;
+        self.owes_sync.fetch_or(begins_anew, Ordering::AcqRel);
         self.note_high_watermark(self.high_watermark().min(self.log.log_end_offset()));
         Ok(())
     }
@@ -300,7 +314,7 @@ impl Partition {
     pub(super) fn run(self: &Arc<Self>, now: Now, deferred: Deferred) {
         let Deferred { committed_bytes, done, trimmed, propose } = deferred;
         if let Some(bytes) = committed_bytes {
-            wake(&self.watchers, now, bytes);
+            self.readers.wake(now, bytes, &self.log);
         }
         for Committing { appended, done } in done {
             done(now, Ok(appended));
@@ -406,6 +420,20 @@ impl Partition {
         self.replicas.lock().leader().is_some_and(|leader| leader.replica(node).is_some())
     }
 
+    /// Whether a broker is being given the partition, and reads it from its beginning.
+    pub(crate) fn is_copied_to(&self, node: NodeId) -> bool {
+        self.replicas.lock().leader().is_some_and(|leader| leader.is_copied_to(node))
+    }
+
+    /// How much those lack to whom the partition is copied, in bytes, where this broker leads. Records count as equally large.
+    pub(crate) fn bytes_to_copy(&self) -> Option<u64> {
+        let start = self.log.log_start_offset();
+        let missing_count = self.replicas.lock().leader()?.records_to_copy(start)?;
+        let count = u128::try_from(self.log.log_end_offset().get() - start.get()).unwrap_or(0).max(1);
+        let bytes = u128::from(self.log.size_bytes()) * u128::from(missing_count) / count;
+        Some(u64::try_from(bytes).unwrap_or(u64::MAX))
+    }
+
     /// Whether the newest committed offset is known here (KIP-207).
     pub(crate) fn is_settled(&self) -> bool {
         self.replicas.lock().leader().is_some_and(|leader| leader.is_settled())
@@ -454,7 +482,8 @@ impl Partition {
             | ProposeError::Busy
             | ProposeError::DiskFull
             | ProposeError::TooLarge { .. }
-            | ProposeError::UnknownFormat { .. } => FailedProposal::NotTaken,
+            | ProposeError::UnknownFormat { .. }
+            | ProposeError::FormatNotInForce { .. } => FailedProposal::NotTaken,
             // Of these it cannot be said that no leader of the metadata log has taken it.
             ProposeError::Unacceptable { .. }
             | ProposeError::LeadershipLost
@@ -481,7 +510,9 @@ impl Partition {
 
     /// Takes in what the leader answered.
     pub(crate) fn apply_answer(self: &Arc<Self>, now: Now, answer: LeaderAnswer) -> Applied {
-        let asked_from = answer.fetched_from;
+        let (asked_from, leaders_mark) = (answer.fetched_from, answer.high_watermark);
+        let size_bytes = answer.records.len() as u64;
+        let high_watermark = self.high_watermark();
         let apply = || {
             let follows = matches!(
                 self.replicas.lock().role,
@@ -490,21 +521,22 @@ impl Partition {
             let goes_on = follows && !self.is_deleted.load(Ordering::Acquire);
             goes_on.then(|| self.apply_in_order(now, answer))
         };
-        self.without_appends(now, apply, |applied| self.go_on_after(now, asked_from, applied))
+        let applied = self.without_appends(now, apply, |applied| {
+            self.wake_readers(now, high_watermark);
+            self.go_on_after(asked_from, applied)
+        });
+        if matches!(applied, Applied::At(_)) {
+            self.sync_copy(leaders_mark, size_bytes);
+        }
+        applied
     }
 
     /// Where to go on after an answer that was asked for from `asked_from`; `applied` is how long to wait, in milliseconds.
-    fn go_on_after(
-        &self,
-        now: Now,
-        asked_from: Offset,
-        applied: Option<Result<u64, AppendError>>,
-    ) -> Applied {
+    fn go_on_after(&self, asked_from: Offset, applied: Option<Result<u64, AppendError>>) -> Applied {
         let Some(applied) = applied else { return Applied::Over };
         match applied {
             Ok(delay_ms) => {
                 let position = self.fetch_position();
-                wake(&self.watchers, now, 0);
                 if delay_ms == 0 { Applied::At(position) } else { Applied::Wait { position, delay_ms } }
             }
             Err(error) => {
@@ -540,12 +572,14 @@ impl Partition {
             Step::Append => {
                 if !answer.records.is_empty() {
                     self.begin_with_batch(now, answer.log_start_offset, &answer.records)?;
+                    let len_bytes = answer.records.len() as u64;
                     let appended = self.log.append_as_follower(now, answer.records, answer.leader_epoch);
                     if let Err(AppendError::Log(LogError::DiskFull { .. })) = &appended {
                         // What is committed, or gone at the leader, may go here too, and make room.
                         self.follow_marks(answer.high_watermark, answer.log_start_offset)?;
                     }
                     let appended = appended?;
+                    self.replicas.lock().wrote(self.log.log_end_offset(), len_bytes, None);
                     if let Some(up_to) = appended.sync_up_to {
                         // The next fetch tells the leader that this replica has the records: by then they must be
                         // on its disk, or all replicas together could lose what was acknowledged.
@@ -579,10 +613,50 @@ impl Partition {
                     self.index,
                 );
                 self.log.truncate_fully_and_start_at(now, offset)?;
+                self.owes_sync.store(true, Ordering::Release);
                 self.note_high_watermark(offset);
                 Ok(0)
             }
         }
+    }
+
+    /// Syncs a log that is copied from its beginning, once it has everything that is committed, and on the way there in pieces of
+    /// [`COPIED_PIECE_BYTES`]. Until that is done the leader is not asked for more, so that it counts on nothing: the records of
+    /// years, on three disks so far, would be in the memory of new machines alone when the old copies go.
+    fn sync_copy(self: &Arc<Self>, high_watermark: Offset, size_bytes: u64) {
+        if !self.owes_sync.load(Ordering::Acquire) {
+            return;
+        }
+        let piece_bytes =
+            self.copied_bytes.fetch_add(size_bytes, Ordering::AcqRel).saturating_add(size_bytes);
+        let (start, end) = (self.log.log_start_offset(), self.log.log_end_offset());
+        let is_whole = high_watermark <= end;
+        if end <= start || !is_whole && piece_bytes < COPIED_PIECE_BYTES {
+            return;
+        }
+        self.copied_bytes.store(0, Ordering::Release);
+        if is_whole {
+            self.owes_sync.store(false, Ordering::Release);
+        }
+        self.is_syncing.store(true, Ordering::Release);
+        let partition = Arc::clone(self);
+        let synced = move |outcome: Result<Offset, LogError>| {
+            // Where that fails the log directory is offline, and nobody may count on it.
+            if outcome.is_err() {
+                return;
+            }
+            // What came last is read next, by those who are at the log's end.
+            if !is_whole {
+                partition.log.forget_end(piece_bytes);
+            }
+            partition.is_syncing.store(false, Ordering::Release);
+        };
+        self.services.flush_queue.request(&self.log, end, Some(Box::new(synced)));
+    }
+
+    /// Whether what was copied is being synced.
+    pub(crate) fn is_syncing(&self) -> bool {
+        self.is_syncing.load(Ordering::Acquire)
     }
 
     /// Moves the high watermark and the start to where the leader has them, within this log.

@@ -11,8 +11,7 @@ use chronik_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use chronik_types::{ErrorCode, LeaderEpoch, NodeId, TopicPartition};
 
 use super::request::CLIENT_ID;
-use super::{Lane, PeerError, endpoint_of};
-use crate::broker::Broker;
+use super::{Followers, Lane, PeerError, endpoint_of};
 
 /// Flexible, and known to every build.
 const VERSION: i16 = 7;
@@ -37,7 +36,7 @@ pub type BoundsTold = Box<dyn FnOnce(BTreeMap<TopicPartition, PartitionBounds>) 
 
 type OffsetsTold = Box<dyn FnOnce(BTreeMap<TopicPartition, i64>) + Send>;
 
-impl Broker {
+impl Followers {
     /// Asks a leader where these partitions begin and end. Those that it does not lead are missing in the answer, and all
     /// where it does not answer. For one question at a time to each leader.
     pub fn ask_bounds(
@@ -46,7 +45,7 @@ impl Broker {
         partitions: &Arc<[TopicPartition]>,
         done: BoundsTold,
     ) {
-        let broker = Arc::clone(self);
+        let followers = Arc::clone(self);
         let of_ends = Arc::clone(partitions);
         let with_starts = move |starts: BTreeMap<TopicPartition, i64>| {
             let with_ends = move |mut ends: BTreeMap<TopicPartition, i64>| {
@@ -56,13 +55,13 @@ impl Broker {
                 });
                 done(bounds.collect());
             };
-            broker.ask_offsets(leader, &of_ends, LATEST, Box::new(with_ends));
+            followers.ask_offsets(leader, &of_ends, LATEST, Box::new(with_ends));
         };
         self.ask_offsets(leader, partitions, EARLIEST, Box::new(with_starts));
     }
 
     fn ask_offsets(&self, leader: NodeId, partitions: &[TopicPartition], place: i64, done: OffsetsTold) {
-        let address = endpoint_of(&self.metadata.image(), leader);
+        let address = endpoint_of(&self.cluster.metadata.image(), leader);
         let (Some(address), Ok(frame)) = (address, encode(partitions, place)) else {
             done(BTreeMap::new());
             return;
@@ -75,7 +74,7 @@ impl Broker {
                 BTreeMap::new()
             }));
         };
-        self.fetchers.peers.call(leader, Lane::Bounds, address, frame, Box::new(answered));
+        self.peers.call(leader, Lane::Bounds, address, frame, Box::new(answered));
     }
 }
 

@@ -3,7 +3,7 @@
 //! What is under way is one request. Its answer is worked off on the thread that brings it, outside of all locks but
 //! those of the partitions, and then the next request goes out.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -11,8 +11,8 @@ use chronik_replication::{FetchPosition, Fetcher, follower};
 use chronik_types::{ErrorCode, MonotonicMs, NodeId, Now};
 
 use super::request::{Answered, Bounds, answer_of, decode, encode};
-use super::{Key, Lane, PeerError, endpoint_of};
-use crate::broker::Broker;
+use super::throttle::Rates;
+use super::{Followers, Key, Lane, Lanes, PeerError, endpoint_of};
 use crate::partition::Applied;
 use crate::timers::{Expire, TimerKey};
 
@@ -24,6 +24,9 @@ const BACKOFF_MS_MAX: u64 = 500;
 /// then this is what a producer may wait for them.
 const NEWCOMERS_WAIT_MS: i32 = 10;
 
+/// How soon a partition is looked at again that is being synced, in milliseconds.
+const SYNC_CHECK_MS: u64 = 5;
+
 /// The state of a lane.
 #[derive(Default)]
 pub(super) struct LaneState {
@@ -33,6 +36,11 @@ pub(super) struct LaneState {
     /// Those of the newcomers that lacked committed records when the leader last spoke of them. That it is silent about
     /// one, or gives no records, may only mean that the answer was full before its turn came.
     behind: BTreeSet<Key>,
+    /// Those that are copied no faster than is allowed until they have had everything once, and how fast that is.
+    pub(super) copies: BTreeMap<Key, Rates>,
+    pub(super) rates_known_at: Option<MonotonicMs>,
+    /// Those of which nothing is asked for until what there is has been synced.
+    syncing: BTreeSet<Key>,
     failure_count: u32,
     /// Nothing is sent before.
     not_before: Option<MonotonicMs>,
@@ -43,12 +51,49 @@ impl LaneState {
     pub(super) fn follow(&mut self, key: Key, position: FetchPosition) {
         self.caught_up.remove(&key);
         self.behind.remove(&key);
+        self.copies.remove(&key);
+        self.syncing.remove(&key);
         self.fetcher.follow(key, position);
+    }
+
+    /// Follows one that is copied no faster than is allowed.
+    pub(super) fn follow_slowly(&mut self, key: Key, position: FetchPosition, rates: Rates) {
+        self.follow(key, position);
+        self.copies.insert(key, rates);
+    }
+
+    /// Leaves copies alone until the time that each one's rates give.
+    pub(super) fn hold_copies(&mut self, until: impl Fn(&Rates) -> Option<MonotonicMs>) {
+        for (key, rates) in &self.copies {
+            if let Some(until) = until(rates) {
+                self.fetcher.delay(key, until);
+            }
+        }
+    }
+
+    /// What there is of a partition is being synced: nothing is asked for until that is done.
+    pub(super) fn wait_for_sync(&mut self, key: Key) {
+        self.syncing.insert(key);
+    }
+
+    /// Leaves alone those that are still being synced.
+    fn hold_unsynced(&mut self, now: MonotonicMs, is_syncing: impl Fn(Key) -> bool) {
+        self.syncing.retain(|key| is_syncing(*key));
+        for key in &self.syncing {
+            self.fetcher.delay(key, now.plus_ms(SYNC_CHECK_MS));
+        }
+    }
+
+    /// Where a partition is that is followed here.
+    pub(super) fn position(&self, key: &Key) -> Option<FetchPosition> {
+        self.fetcher.position(key)
     }
 
     pub(super) fn stop(&mut self, key: &Key) {
         self.caught_up.remove(key);
         self.behind.remove(key);
+        self.copies.remove(key);
+        self.syncing.remove(key);
         self.fetcher.stop(key);
     }
 
@@ -68,58 +113,66 @@ impl LaneState {
 
 /// Sends again when a pause is over.
 struct Retry {
-    broker: Weak<Broker>,
+    followers: Weak<Followers>,
     leader: NodeId,
     lane: Lane,
 }
 
 impl Expire for Retry {
     fn expire(self: Arc<Self>, now: Now) {
-        if let Some(broker) = self.broker.upgrade() {
-            broker.fetchers.lane(self.leader, self.lane).lock().timer = None;
-            broker.pump(now, self.leader, self.lane);
+        if let Some(followers) = self.followers.upgrade() {
+            followers.lane(self.leader, self.lane).lock().timer = None;
+            followers.pump(now, self.leader, self.lane);
         }
     }
 }
 
-impl Broker {
+impl Followers {
     /// Sends the next request of a lane, if there is something to ask for and nothing under way.
     pub(super) fn pump(self: &Arc<Self>, now: Now, leader: NodeId, lane: Lane) {
-        if self.is_stopping() {
+        if self.cluster.is_stopping() {
             return;
         }
         if lane == Lane::Main {
             self.take_over_newcomers(leader);
         }
-        let image = self.metadata.image();
+        let image = self.cluster.metadata.image();
         let Some(address) = endpoint_of(&image, leader) else { return };
         // Before this life of the broker is registered, a leader would take it for the one before.
-        let Some(own) = image.broker(self.node_id()).filter(|own| own.incarnation == self.incarnation) else {
+        let Some(own) =
+            image.broker(self.cluster.node_id()).filter(|own| own.incarnation == self.cluster.incarnation)
+        else {
             return;
         };
         let bounds = Bounds {
-            max_wait_ms: match lane {
-                Lane::Main => self.config.replica_fetch_wait_max_ms,
-                Lane::Newcomers | Lane::Repairs | Lane::Bounds => NEWCOMERS_WAIT_MS,
+            max_wait_ms: if lane == Lane::Main {
+                self.cluster.config.replica_fetch_wait_max_ms
+            } else {
+                NEWCOMERS_WAIT_MS
             },
-            max_bytes: self.config.replica_fetch_response_max_bytes,
-            partition_max_bytes: self.config.replica_fetch_max_bytes,
+            max_bytes: self.cluster.config.replica_fetch_response_max_bytes,
+            partition_max_bytes: self.cluster.config.replica_fetch_max_bytes,
         };
         let frame = {
-            let state = self.fetchers.lane(leader, lane);
+            let state = self.lane(leader, lane);
             let mut state = state.lock();
             if let Some(until) = state.not_before.filter(|until| now.monotonic < *until) {
                 self.rearm(&mut state, leader, lane, until);
                 return;
             }
             state.not_before = None;
+            self.hold_copies(now.monotonic, &image, &mut state);
+            if lane == Lane::Moves {
+                self.hold_for_room(now.monotonic, &mut state);
+            }
+            state.hold_unsynced(now.monotonic, |key| self.partitions.is_syncing(key));
             let Some(plan) = state.fetcher.next_request(now.monotonic) else {
                 if let Some(resume) = state.fetcher.next_resume().filter(|_| !state.fetcher.is_in_flight()) {
                     self.rearm(&mut state, leader, lane, resume);
                 }
                 return;
             };
-            match encode(self.node_id(), own.epoch, bounds, &plan) {
+            match encode(self.cluster.node_id(), own.epoch, bounds, &plan) {
                 Ok(frame) => frame,
                 Err(error) => {
                     tracing::error!("cannot ask broker {leader} for records: {error}");
@@ -130,26 +183,26 @@ impl Broker {
                 }
             }
         };
-        let broker = Arc::downgrade(self);
+        let followers = Arc::downgrade(self);
         let done = Box::new(move |answer: Result<Bytes, PeerError>| {
-            if let Some(broker) = broker.upgrade() {
-                broker.answered(leader, lane, answer);
+            if let Some(followers) = followers.upgrade() {
+                followers.answered(leader, lane, answer);
             }
         });
-        self.fetchers.peers.call(leader, lane, address, frame, done);
+        self.peers.call(leader, lane, address, frame, done);
     }
 
     fn rearm(self: &Arc<Self>, state: &mut LaneState, leader: NodeId, lane: Lane, at: MonotonicMs) {
         if let Some(timer) = state.timer.take() {
-            self.timers.disarm(timer);
+            self.cluster.timers.disarm(timer);
         }
-        let retry = Retry { broker: Arc::downgrade(self), leader, lane };
-        state.timer = Some(self.timers.arm(at, Arc::new(retry)));
+        let retry = Retry { followers: Arc::downgrade(self), leader, lane };
+        state.timer = Some(self.cluster.timers.arm(at, Arc::new(retry)));
     }
 
     /// Partitions that have caught up are fetched with all others from now on.
     fn take_over_newcomers(&self, leader: NodeId) {
-        self.fetchers.with_both_lanes(leader, |newcomers, main| {
+        self.with_lanes(leader, |Lanes { newcomers, main, .. }| {
             if main.fetcher.is_in_flight() {
                 return;
             }
@@ -165,7 +218,7 @@ impl Broker {
     /// Partitions of the main lane that lack committed records are fetched with the newcomers until they have them, so that
     /// they take nothing of the answers that others wait for. For them nobody waits: no replica in sync lacks any.
     fn hand_back(&self, leader: NodeId, keys: &[Key]) {
-        self.fetchers.with_both_lanes(leader, |newcomers, main| {
+        self.with_lanes(leader, |Lanes { newcomers, main, .. }| {
             for key in keys {
                 if let Some(position) = main.fetcher.position(key) {
                     main.stop(key);
@@ -177,11 +230,11 @@ impl Broker {
     }
 
     fn answered(self: &Arc<Self>, leader: NodeId, lane: Lane, answer: Result<Bytes, PeerError>) {
-        let now = self.clock.now();
+        let now = self.cluster.clock.now();
         let answered = answer.and_then(|frame| {
             decode(&frame).map_err(|error| PeerError(format!("its answer cannot be read: {error}")))
         });
-        let state = self.fetchers.lane(leader, lane);
+        let state = self.lane(leader, lane);
         match answered {
             Ok(answered) if answered.error.is_none() => {
                 let session_id = answered.session_id;
@@ -190,7 +243,7 @@ impl Broker {
                 state.fetcher.answered(session_id);
                 state.failure_count = 0;
                 drop(state);
-                if let Some(lasted_ms) = self.fetchers.unreached.answered(now.monotonic, leader) {
+                if let Some(lasted_ms) = self.unreached.answered(now.monotonic, leader) {
                     tracing::info!("Broker {leader} is reached again after {} s", lasted_ms / 1_000);
                 }
             }
@@ -210,19 +263,19 @@ impl Broker {
                     state.failed(now.monotonic);
                     drop(state);
                     let reason = format!("it refuses to be fetched from: {error}");
-                    self.fetchers.unreached.failed(now.monotonic, leader, reason);
+                    self.unreached.failed(now.monotonic, leader, reason);
                 }
             }
             Err(error) => {
                 tracing::debug!("no answer from broker {leader}: {error}");
                 state.lock().failed(now.monotonic);
-                self.fetchers.unreached.failed(now.monotonic, leader, error.0);
+                self.unreached.failed(now.monotonic, leader, error.0);
             }
         }
-        let now = self.clock.now();
+        let now = self.cluster.clock.now();
         self.pump(now, leader, lane);
         let main_is_idle = lane == Lane::Newcomers && {
-            let main = self.fetchers.lane(leader, Lane::Main);
+            let main = self.lane(leader, Lane::Main);
             let main = main.lock();
             !main.fetcher.is_in_flight()
         };
@@ -233,24 +286,26 @@ impl Broker {
 
     /// Gives each partition its part of the answer, and notes where it stands then.
     fn work_off(self: &Arc<Self>, now: Now, leader: NodeId, lane: Lane, answered: Answered) {
-        let state = self.fetchers.lane(leader, lane);
-        let image = self.metadata.image();
+        let state = self.lane(leader, lane);
+        let image = self.cluster.metadata.image();
         let mut named = BTreeSet::new();
         let mut fallen_behind = Vec::new();
+        let mut copied = Vec::new();
         for (key, data) in answered.partitions {
             named.insert(key);
             let Some(asked) = state.lock().fetcher.told(&key) else { continue };
             let answer = answer_of(asked, data);
             let high_watermark = answer.high_watermark;
+            let size_bytes = answer.records.len();
             let is_told = answer.error.is_none() && answer.diverging.is_none();
             let is_caught_up = is_told && answer.records.is_empty() && high_watermark <= asked.fetch_offset;
             let (topic_id, index) = key;
             let Some(topic) = image.topic_by_id(topic_id) else { continue };
-            let applied = if is_caught_up && self.is_untouched(topic, index, asked) {
+            let applied = if is_caught_up && self.partitions.is_untouched(topic, index, asked) {
                 // Nobody has written to it: it is not opened for that, so that idle partitions cost next to nothing.
                 Applied::At(asked)
             } else {
-                match self.partition_of(topic, index) {
+                match self.partitions.partition_of(topic, index) {
                     Ok(partition) => partition.apply_answer(now, answer),
                     Err(error) => {
                         tracing::debug!("cannot follow {}-{index}: {error}", topic.name);
@@ -259,25 +314,52 @@ impl Broker {
                     }
                 }
             };
+            let is_syncing = self.partitions.is_syncing(key);
             let mut state = state.lock();
+            self.count_copied(now.monotonic, &image, &mut state, &key, size_bytes);
+            if is_syncing {
+                state.wait_for_sync(key);
+            }
             match applied {
                 Applied::At(position) => {
                     state.fetcher.moved(&key, position);
                     let is_behind = position.fetch_offset < high_watermark;
                     match lane {
                         Lane::Main if is_behind => fallen_behind.push(key),
-                        Lane::Main | Lane::Repairs | Lane::Bounds => {}
-                        Lane::Newcomers if is_behind => {
+                        Lane::Newcomers | Lane::Moves if is_behind => {
                             state.behind.insert(key);
                             state.caught_up.remove(&key);
+                            if lane == Lane::Moves {
+                                let missing =
+                                    high_watermark.get().saturating_sub(position.fetch_offset.get());
+                                self.tell_lost_ground(now.monotonic, &image, key, missing);
+                            }
+                        }
+                        Lane::Newcomers | Lane::Moves if !is_told => drop(state.behind.remove(&key)),
+                        // Once that is on the disk the leader is asked again, and says whether there is more. It may wait for this
+                        // replica from then on, and its producers with it: nothing slows this one down any more.
+                        Lane::Newcomers | Lane::Moves if is_syncing => {
+                            state.behind.remove(&key);
+                            state.copies.remove(&key);
+                        }
+                        Lane::Moves => {
+                            state.behind.remove(&key);
+                            copied.push(key);
                         }
                         Lane::Newcomers => {
                             state.behind.remove(&key);
+                            state.copies.remove(&key);
                             // With records too: a producer may wait for the next ones by now.
-                            if is_told {
-                                state.caught_up.insert(key);
-                            }
+                            state.caught_up.insert(key);
                         }
+                        // Nothing is followed over them.
+                        Lane::Main
+                        | Lane::Repairs
+                        | Lane::Bounds
+                        | Lane::Disks
+                        | Lane::Markers
+                        | Lane::LateMarkers
+                        | Lane::Questions(_) => {}
                     }
                 }
                 Applied::Wait { position, delay_ms } => {
@@ -296,13 +378,20 @@ impl Broker {
                 }
             }
         }
-        if lane == Lane::Newcomers {
+        if matches!(lane, Lane::Newcomers | Lane::Moves) {
             // In a session the leader is silent about those of whom there is nothing new.
             let mut state = state.lock();
             let silent =
                 state.fetcher.asked().filter(|key| !named.contains(key) && !state.behind.contains(key));
             let silent: Vec<Key> = silent.collect();
-            state.caught_up.extend(silent);
+            if lane == Lane::Moves {
+                copied.extend(silent);
+            } else {
+                state.caught_up.extend(silent);
+            }
+        }
+        if !copied.is_empty() {
+            self.take_over_copies(leader, &copied);
         }
         if !fallen_behind.is_empty() {
             self.hand_back(leader, &fallen_behind);
@@ -330,9 +419,9 @@ mod tests {
     }
 
     /// Somebody stops a partition while it is about to go over from one lane to the other.
-    fn stop_while(begins_in: Lane, go_over: impl Fn(&Broker, NodeId) + Sync) {
+    fn stop_while(begins_in: Lane, go_over: impl Fn(&Followers, NodeId) + Sync) {
         let fixture = three_brokers();
-        let fetchers = &fixture.broker.fetchers;
+        let followers = &fixture.broker.followers;
         let leader = NodeId(2);
         let epoch = LeaderEpoch(5);
         let position = FetchPosition {
@@ -341,22 +430,22 @@ mod tests {
             current_leader_epoch: epoch,
             last_fetched_epoch: LeaderEpoch::NONE,
         };
-        let lanes = [Lane::Newcomers, Lane::Main].map(|lane| fetchers.lane(leader, lane));
+        let lanes = [Lane::Newcomers, Lane::Main].map(|lane| followers.lane(leader, lane));
         // Nobody says anything: it is a wait.
         let (_silent, nobody) = mpsc::channel::<()>();
         for held in &lanes {
-            fetchers.followed.lock().insert(key(), (leader, epoch));
+            followers.followed.lock().insert(key(), (leader, epoch));
             {
-                let lane = fetchers.lane(leader, begins_in);
+                let lane = followers.lane(leader, begins_in);
                 let mut lane = lane.lock();
                 lane.fetcher.follow(key(), position);
                 lane.caught_up.insert(key());
             }
             thread::scope(|scope| {
                 let held = held.lock();
-                scope.spawn(|| fetchers.stop(&key()));
+                scope.spawn(|| followers.stop(&key()));
                 assert!(nobody.recv_timeout(PAUSE).is_err());
-                scope.spawn(|| go_over(&fixture.broker, leader));
+                scope.spawn(|| go_over(followers, leader));
                 assert!(nobody.recv_timeout(PAUSE).is_err());
                 drop(held);
             });
@@ -368,11 +457,11 @@ mod tests {
 
     #[test]
     fn who_stops_while_newcomers_go_over_is_fetched_in_no_lane() {
-        stop_while(Lane::Newcomers, Broker::take_over_newcomers);
+        stop_while(Lane::Newcomers, Followers::take_over_newcomers);
     }
 
     #[test]
     fn who_stops_while_it_is_handed_back_is_fetched_in_no_lane() {
-        stop_while(Lane::Main, |broker, leader| broker.hand_back(leader, &[key()]));
+        stop_while(Lane::Main, |followers, leader| followers.hand_back(leader, &[key()]));
     }
 }

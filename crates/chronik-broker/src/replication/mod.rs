@@ -1,30 +1,39 @@
 //! This broker as a follower: whom it fetches from, over which connections, and what it does with the answers.
 
 mod bounds;
+mod copies;
+mod disk_use;
 mod lane;
 mod peer;
 mod repair;
 mod request;
+mod throttle;
 mod unreached;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
-use chronik_raft::metadata::{Delta, MetadataImage, PartitionImage};
+use chronik_metadata::{Delta, MetadataImage, PartitionImage};
+use chronik_replication::FetchPosition;
 use chronik_types::{LeaderEpoch, NodeId, Now, PartitionIndex, TopicId, TopicPartition};
 use parking_lot::Mutex;
 
-use crate::broker::Broker;
-use crate::controller::REPLICATION;
+use crate::cluster::Cluster;
+use crate::cluster::REPLICATION;
+use crate::partitions::Partitions;
 use crate::timers::Expire;
 
 pub use bounds::{BoundsTold, PartitionBounds};
 pub use peer::{Lane, NoPeerClient, PeerAnswer, PeerClient, PeerError};
 
+use copies::{Copies, Entry};
 use lane::LaneState;
+pub(crate) use peer::QUESTION_LANES;
 pub(crate) use repair::Repairs;
 pub use request::is_from_node;
+pub(crate) use request::{ANY_REPLICA_READER, CLIENT_ID};
+use throttle::Throttle;
 use unreached::{Told, Unreached};
 
 /// A partition, as fetchers name it.
@@ -39,7 +48,10 @@ const CHECK_MS_MAX: u64 = 1_000;
 type SharedLane = Arc<Mutex<LaneState>>;
 
 /// What this broker follows.
-pub(crate) struct Fetchers {
+pub struct Followers {
+    cluster: Arc<Cluster>,
+    partitions: Arc<Partitions>,
+    repairs: Repairs,
     peers: Arc<dyn PeerClient>,
     followed: Mutex<BTreeMap<Key, (NodeId, LeaderEpoch)>>,
     /// Partitions of which nothing is fetched because their logs could not be recovered: a fetch tells the leader that
@@ -49,16 +61,31 @@ pub(crate) struct Fetchers {
     blocked: Mutex<BTreeSet<Key>>,
     lanes: Mutex<BTreeMap<(NodeId, Lane), SharedLane>>,
     unreached: Unreached,
+    throttle: Throttle,
+    copies: Copies,
 }
 
-impl Fetchers {
-    pub(crate) fn new(peers: Arc<dyn PeerClient>) -> Self {
+/// The lanes of one leader over which partitions are followed.
+struct Lanes<'a> {
+    moves: &'a mut LaneState,
+    newcomers: &'a mut LaneState,
+    main: &'a mut LaneState,
+}
+
+impl Followers {
+    pub(crate) fn new(partitions: Arc<Partitions>, peers: Arc<dyn PeerClient>) -> Self {
+        let cluster = Arc::clone(&partitions.cluster);
         Self {
+            repairs: Repairs::new(&partitions.logs, cluster.config.scrubber),
+            cluster,
+            partitions,
             peers,
             followed: Mutex::default(),
             blocked: Mutex::default(),
             lanes: Mutex::default(),
             unreached: Unreached::default(),
+            throttle: Throttle::default(),
+            copies: Copies::default(),
         }
     }
 
@@ -69,53 +96,58 @@ impl Fetchers {
     /// Stops fetching a partition, wherever it is fetched from.
     fn stop(&self, key: &Key) {
         let Some((leader, _)) = self.followed.lock().remove(key) else { return };
-        // One that goes over from one lane to the other meanwhile would be missed in both.
-        self.with_both_lanes(leader, |newcomers, main| {
-            newcomers.stop(key);
-            main.stop(key);
+        // One that goes over from one lane to the next meanwhile would be missed in both.
+        self.with_lanes(leader, |lanes| {
+            lanes.moves.stop(key);
+            lanes.newcomers.stop(key);
+            lanes.main.stop(key);
         });
+        self.copies.leave(key);
     }
 
-    /// Holds both lanes of a leader, the newcomers' first: whoever holds two takes them in this order.
-    fn with_both_lanes<T>(&self, leader: NodeId, run: impl FnOnce(&mut LaneState, &mut LaneState) -> T) -> T {
-        let newcomers = self.lane(leader, Lane::Newcomers);
-        let main = self.lane(leader, Lane::Main);
+    /// Holds the lanes of a leader, in the order in which partitions go through them: whoever holds two takes them in this order.
+    fn with_lanes<T>(&self, leader: NodeId, run: impl FnOnce(Lanes<'_>) -> T) -> T {
+        let [moves, newcomers, main] =
+            [Lane::Moves, Lane::Newcomers, Lane::Main].map(|lane| self.lane(leader, lane));
+        let mut moves = moves.lock();
         let mut newcomers = newcomers.lock();
         let mut main = main.lock();
-        run(&mut newcomers, &mut main)
+        run(Lanes { moves: &mut moves, newcomers: &mut newcomers, main: &mut main })
     }
 }
 
-impl Broker {
+impl Followers {
     /// Follows, and stops following, as the image says.
     pub(crate) fn follow_image(self: &Arc<Self>, image: &MetadataImage, delta: &Delta) {
         let mut touched = BTreeSet::new();
         for topic in &delta.topics_deleted {
             for (index, _) in topic.partitions() {
                 let key = (topic.id, index);
-                self.fetchers.blocked.lock().remove(&key);
-                self.fetchers.stop(&key);
+                self.blocked.lock().remove(&key);
+                self.stop(&key);
+                self.copies.forget(&key);
             }
         }
         for change in &delta.partitions_changed {
-            let mut blocked = self.fetchers.blocked.lock();
+            let mut blocked = self.blocked.lock();
             let key = (change.topic_id, change.partition);
             touched.extend(self.follow_partition(&mut blocked, image, key, &change.new));
         }
         // A leader that has registered anew may listen elsewhere, and is tried at once.
-        touched.extend(delta.brokers_changed.iter().copied().filter(|node| *node != self.node_id()));
-        if delta.brokers_changed.contains(&self.node_id()) {
+        touched.extend(delta.brokers_changed.iter().copied().filter(|node| *node != self.cluster.node_id()));
+        if delta.brokers_changed.contains(&self.cluster.node_id()) {
             // Now that this broker is registered, leaders may be asked.
-            touched.extend(self.fetchers.lanes.lock().keys().map(|(leader, _)| *leader));
+            touched.extend(self.lanes.lock().keys().map(|(leader, _)| *leader));
         }
+        touched.extend(self.begin_waiting(image));
         self.fetch_at_once(touched);
     }
 
     fn fetch_at_once(self: &Arc<Self>, leaders: BTreeSet<NodeId>) {
-        let now = self.clock.now();
+        let now = self.cluster.clock.now();
         for leader in leaders {
             for lane in Lane::ALL {
-                self.fetchers.lane(leader, lane).lock().try_at_once();
+                self.lane(leader, lane).lock().try_at_once();
                 self.pump(now, leader, lane);
             }
         }
@@ -132,19 +164,26 @@ impl Broker {
     ) -> Option<NodeId> {
         let (topic_id, index) = key;
         let was_blocked = blocked.remove(&key);
-        let leader = state
-            .leader
-            .filter(|leader| *leader != self.node_id() && state.replicas.contains(&self.node_id()));
+        let leader = state.leader.filter(|leader| {
+            *leader != self.cluster.node_id() && state.replicas.contains(&self.cluster.node_id())
+        });
         let Some(leader) = leader else {
-            self.fetchers.stop(&key);
+            self.stop(&key);
+            if !state.is_copying(self.cluster.node_id()) {
+                self.copies.forget(&key);
+            }
             return None;
         };
-        if self.fetchers.followed.lock().get(&key) == Some(&(leader, state.leader_epoch)) {
+        if self.followed.lock().get(&key) == Some(&(leader, state.leader_epoch)) {
             return None;
         }
-        self.fetchers.stop(&key);
+        self.stop(&key);
         let topic = image.topic_by_id(topic_id)?;
-        if self.logs.is_failed(&TopicPartition { topic: Arc::clone(&topic.name), partition: index }) {
+        if self
+            .partitions
+            .logs
+            .is_failed(&TopicPartition { topic: Arc::clone(&topic.name), partition: index })
+        {
             blocked.insert(key);
             if !was_blocked {
                 tracing::warn!(
@@ -156,22 +195,47 @@ impl Broker {
             }
             return None;
         }
-        let position = self.fetch_position(topic, index, state.leader_epoch);
-        self.fetchers.followed.lock().insert(key, (leader, state.leader_epoch));
-        self.fetchers.lane(leader, Lane::Newcomers).lock().follow(key, position);
+        let position = self.partitions.fetch_position(topic, index, state.leader_epoch);
+        self.followed.lock().insert(key, (leader, state.leader_epoch));
+        let entry = self.copies.enter(key, state, self.cluster.node_id());
+        let Entry::Into(lane) = entry else { return None };
+        self.follow_in(image, leader, lane, key, position);
         Some(leader)
+    }
+
+    /// Fetches a partition in a lane from now on.
+    fn follow_in(
+        &self,
+        image: &MetadataImage,
+        leader: NodeId,
+        lane: Lane,
+        key: Key,
+        position: FetchPosition,
+    ) {
+        let rates = self.copy_rates(image, key);
+        let state = self.lane(leader, lane);
+        let mut state = state.lock();
+        if lane == Lane::Moves || !rates.is_empty() {
+            state.follow_slowly(key, position, rates);
+        } else {
+            state.follow(key, position);
+        }
+        // Another leader may have it counted as in sync as soon as it is asked.
+        if self.partitions.is_syncing(key) {
+            state.wait_for_sync(key);
+        }
     }
 
     /// Follows partitions whose logs are recovered by now.
     fn follow_blocked(self: &Arc<Self>) {
-        let keys = self.fetchers.blocked.lock().clone();
+        let keys = self.blocked.lock().clone();
         let mut touched = BTreeSet::new();
         for key in keys {
-            let mut blocked = self.fetchers.blocked.lock();
+            let mut blocked = self.blocked.lock();
             if !blocked.contains(&key) {
                 continue;
             }
-            let image = self.metadata.image();
+            let image = self.cluster.metadata.image();
             let state = image.topic_by_id(key.0).and_then(|topic| topic.partition(key.1));
             match state {
                 Some(state) => touched.extend(self.follow_partition(&mut blocked, &image, key, state)),
@@ -183,16 +247,16 @@ impl Broker {
 
     /// How many leaders this broker has been unable to fetch from for longer than a restart takes.
     pub fn unreached_leader_count(&self) -> usize {
-        self.fetchers.unreached.told_count()
+        self.unreached.told_count()
     }
 
     /// Warns of leaders that have been out of reach for long.
     fn tell_unreached_leaders(&self, now: Now) {
-        if self.fetchers.unreached.is_empty() {
+        if self.unreached.is_empty() {
             return;
         }
-        let followed = self.fetchers.followed.lock().values().map(|(leader, _)| *leader).collect();
-        for Told { leader, lasted_ms, reason } in self.fetchers.unreached.due(now.monotonic, &followed) {
+        let followed = self.followed.lock().values().map(|(leader, _)| *leader).collect();
+        for Told { leader, lasted_ms, reason } in self.unreached.due(now.monotonic, &followed) {
             tracing::warn!(
                 "Records of broker {leader} have not been replicated to this node for {} s: {reason}. Open that \
                  address to this node, or correct it in CHRONIK_CLUSTER_PEERS",
@@ -202,17 +266,17 @@ impl Broker {
     }
 
     /// From now on this broker looks for replicas that have fallen behind, on all partitions that it leads. Called once.
-    pub fn start_replica_checks(self: &Arc<Self>, now: Now) {
-        let pause_ms = (self.config.replica_lag_time_max_ms / LAG_CHECKS_PER_LIMIT).clamp(1, CHECK_MS_MAX);
-        let check = ReplicaCheck { broker: Arc::downgrade(self), pause_ms };
-        self.timers.arm(now.monotonic.plus_ms(pause_ms), Arc::new(check));
-        self.start_contact_checks(now);
+    pub(crate) fn start_checks(self: &Arc<Self>, now: Now) {
+        let pause_ms =
+            (self.cluster.config.replica_lag_time_max_ms / LAG_CHECKS_PER_LIMIT).clamp(1, CHECK_MS_MAX);
+        let check = ReplicaCheck { followers: Arc::downgrade(self), pause_ms };
+        self.cluster.timers.arm(now.monotonic.plus_ms(pause_ms), Arc::new(check));
     }
 }
 
 /// Where a broker is reached by the others: at the address that it has registered for them, or, where an older build has
 /// registered none, at the one that clients are told.
-fn endpoint_of(image: &MetadataImage, node: NodeId) -> Option<(String, u16)> {
+pub(crate) fn endpoint_of(image: &MetadataImage, node: NodeId) -> Option<(String, u16)> {
     let endpoints = &image.broker(node)?.endpoints;
     let endpoint = endpoints.iter().find(|endpoint| endpoint.listener == REPLICATION).or(endpoints.first())?;
     Some((endpoint.host.clone(), u16::try_from(endpoint.port).ok()?))
@@ -220,24 +284,29 @@ fn endpoint_of(image: &MetadataImage, node: NodeId) -> Option<(String, u16)> {
 
 /// Looks for replicas that have fallen behind, again and again.
 struct ReplicaCheck {
-    broker: Weak<Broker>,
+    followers: Weak<Followers>,
     pause_ms: u64,
 }
 
 impl Expire for ReplicaCheck {
     fn expire(self: Arc<Self>, now: Now) {
-        let Some(broker) = self.broker.upgrade().filter(|broker| !broker.is_stopping()) else { return };
-        for partition in broker.topics.open_partitions() {
+        let Some(followers) = self.followers.upgrade().filter(|followers| !followers.cluster.is_stopping())
+        else {
+            return;
+        };
+        for partition in followers.partitions.open_partitions() {
             if partition.is_behind.load(Ordering::Acquire) {
-                broker.take_up_again(now, &partition);
+                followers.partitions.take_up_again(now, &partition);
             }
             if partition.is_replicated() {
                 partition.check_replicas(now);
             }
         }
-        broker.follow_blocked();
-        broker.tell_unreached_leaders(now);
-        broker.first_batches.forget_old(now.monotonic);
-        broker.timers.arm(now.monotonic.plus_ms(self.pause_ms), self);
+        followers.follow_blocked();
+        let waited = followers.begin_waiting(&followers.cluster.metadata.image());
+        followers.fetch_at_once(waited);
+        followers.tell_unreached_leaders(now);
+        followers.partitions.first_batches.forget_old(now.monotonic);
+        followers.cluster.timers.arm(now.monotonic.plus_ms(self.pause_ms), self);
     }
 }

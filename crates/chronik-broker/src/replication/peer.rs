@@ -11,15 +11,28 @@ pub enum Lane {
     /// Partitions that have just been taken up, however far they are behind. They neither wait for the others nor starve
     /// them.
     Newcomers,
+    /// Partitions that this broker is given, until it has everything of them once: a few at a time, and no faster than is allowed.
+    Moves,
     /// Single batches in the place of damaged ones, of any replica. Nothing is followed over it.
     Repairs,
     /// Questions where partitions begin and end, of whoever leads them. Nothing is followed over it.
     Bounds,
+    /// The question how full the other broker's disk is, of the controller.
+    Disks,
+    /// The ends of transactions, for the partitions that the other broker leads.
+    Markers,
+    /// The same for partitions in which that takes long.
+    LateMarkers,
+    /// Questions of partition leaders about transactions that the other broker coordinates; there are [`QUESTION_LANES`].
+    Questions(u8),
 }
+
+/// How many questions about transactions one broker may ask another at a time.
+pub(crate) const QUESTION_LANES: usize = 2;
 
 impl Lane {
     /// Those over which partitions are followed.
-    pub(crate) const ALL: [Self; 2] = [Self::Main, Self::Newcomers];
+    pub(crate) const ALL: [Self; 3] = [Self::Main, Self::Newcomers, Self::Moves];
 }
 
 /// Why there is no answer. The connection is of no more use.

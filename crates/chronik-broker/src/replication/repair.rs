@@ -9,13 +9,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use chronik_log::{Damage, LogManager, Repair, ScrubStep, Scrubber, ScrubberOptions};
-use chronik_raft::metadata::MetadataImage;
+use chronik_metadata::MetadataImage;
 use chronik_types::{MonotonicMs, NodeId, Now};
 use parking_lot::Mutex;
 
 use super::request::{decode, encode_repair};
-use super::{Lane, PeerError, endpoint_of};
-use crate::broker::Broker;
+use super::{Followers, Lane, PeerError, endpoint_of};
 
 /// The state of repairs.
 pub(crate) struct Repairs {
@@ -31,7 +30,7 @@ impl Repairs {
     }
 }
 
-impl Broker {
+impl Followers {
     /// Looks through the logs for what has rotted, a little at a time, and has it repaired. Says when it wants to be called
     /// again. For one thread, which waits for the disk here.
     pub fn scrub(self: &Arc<Self>, now: Now) -> MonotonicMs {
@@ -43,7 +42,7 @@ impl Broker {
     }
 
     fn ask_for_repair(self: &Arc<Self>, damage: Damage) {
-        let image = self.metadata.image();
+        let image = self.cluster.metadata.image();
         let sources = self.other_replicas(&image, &damage);
         let (partition, offset) = (damage.log.topic_partition(), damage.offset);
         if damage.attempt == 0 && sources.is_empty() {
@@ -58,7 +57,10 @@ impl Broker {
                 damage.reason
             );
         }
-        if sources.is_empty() || self.is_stopping() || self.repairs.is_asking.swap(true, Ordering::AcqRel) {
+        if sources.is_empty()
+            || self.cluster.is_stopping()
+            || self.repairs.is_asking.swap(true, Ordering::AcqRel)
+        {
             return;
         }
         // One after the other, and then all of them again.
@@ -71,13 +73,13 @@ impl Broker {
             self.repairs.is_asking.store(false, Ordering::Release);
             return;
         };
-        let broker = Arc::downgrade(self);
+        let followers = Arc::downgrade(self);
         let done = Box::new(move |answer: Result<Bytes, PeerError>| {
-            let Some(broker) = broker.upgrade() else { return };
+            let Some(followers) = followers.upgrade() else { return };
             repair(&damage, source, answer);
-            broker.repairs.is_asking.store(false, Ordering::Release);
+            followers.repairs.is_asking.store(false, Ordering::Release);
         });
-        self.fetchers.peers.call(source, Lane::Repairs, address, frame, done);
+        self.peers.call(source, Lane::Repairs, address, frame, done);
     }
 
     /// Who else has the partition and is in service: the leader first, then those in sync, then the others.
@@ -85,10 +87,10 @@ impl Broker {
         let topic = image.topic_by_id(damage.log.topic_id());
         let index = damage.log.topic_partition().partition;
         let Some(state) = topic.and_then(|topic| topic.partition(index)) else { return Vec::new() };
-        let is_active = |node: &NodeId| image.broker(*node).is_some_and(|broker| broker.is_active());
+        let is_active = |node: &NodeId| image.broker(*node).is_some_and(|followers| followers.is_active());
         let mut sources: Vec<NodeId> = Vec::new();
         for node in state.leader.iter().chain(state.isr.iter()).chain(state.replicas.iter()) {
-            if *node != self.node_id() && is_active(node) && !sources.contains(node) {
+            if *node != self.cluster.node_id() && is_active(node) && !sources.contains(node) {
                 sources.push(*node);
             }
         }

@@ -11,13 +11,16 @@ use chronik_replication::{FetchPlan, FetchPosition};
 use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 
 use super::Key;
-use crate::api::ANY_REPLICA_READER;
 use crate::partition::LeaderAnswer;
 
 /// Names topics by id, says the broker's epoch, and carries where logs part ways.
 const VERSION: i16 = 16;
-/// What a follower calls itself.
-pub(super) const CLIENT_ID: &str = "chronik-replica-fetcher";
+/// What a broker calls itself when it asks another one.
+pub(crate) const CLIENT_ID: &str = "chronik-replica-fetcher";
+
+/// Who reads under this id reads what is committed from any replica, and not of the leader alone: Kafka's replica verification
+/// does (its "debugging consumer").
+pub(crate) const ANY_REPLICA_READER: i32 = -2;
 
 /// How many bytes are asked for to repair a damaged place: its neighbours may be damaged as well. One batch comes however
 /// large it is.
@@ -29,7 +32,17 @@ const NO_SESSION: i32 = -1;
 /// be seen. Clients of Kafka ask for versions first, and call themselves something else.
 pub fn is_from_node(beginning: &[u8]) -> Option<bool> {
     let api_key = ApiKey::from_key(i16::from_be_bytes(*beginning.first_chunk()?));
-    if !matches!(api_key, Some(ApiKey::Fetch | ApiKey::ListOffsets)) {
+    if !matches!(
+        api_key,
+        Some(
+            ApiKey::Fetch
+                | ApiKey::ListOffsets
+                | ApiKey::AddPartitionsToTxn
+                | ApiKey::WriteTxnMarkers
+                | ApiKey::ListTransactions
+                | ApiKey::DescribeLogDirs
+        )
+    ) {
         return Some(false);
     }
     // Behind the key come the version and a number that the client chooses.

@@ -1,16 +1,15 @@
-//! What concerns several brokers: `DescribeCluster`, `DescribeQuorum`, `ListPartitionReassignments`, hints of leaders.
+//! What concerns several brokers: `DescribeCluster`, `DescribeQuorum`, hints of leaders.
 
 use std::sync::Arc;
 
 use chronik_protocol::messages::describe_quorum_request;
 use chronik_protocol::messages::describe_topic_partitions_request::TopicRequest;
-use chronik_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsTopics;
 use chronik_protocol::messages::metadata_request::MetadataRequestTopic;
 use chronik_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use chronik_protocol::messages::{
     DescribeClusterRequest, DescribeClusterResponse, DescribeQuorumRequest, DescribeQuorumResponse,
-    DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, ListPartitionReassignmentsRequest,
-    ListPartitionReassignmentsResponse, MetadataRequest, MetadataResponse, ProduceRequest, ProduceResponse,
+    DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, MetadataRequest, MetadataResponse,
+    ProduceRequest, ProduceResponse,
 };
 use chronik_protocol::records::{BatchBuilder, BatchOptions};
 use chronik_types::{ErrorCode, TimestampMs};
@@ -67,22 +66,6 @@ fn only_brokers_are_found_here() {
             assert!(response.error_message.is_some_and(|message| !message.is_empty()));
             assert!(response.brokers.is_empty());
         }
-    }
-}
-
-#[test]
-fn no_partition_is_ever_moving() {
-    let fixture = Fixture::new();
-    fixture.create_topic("a", 1, &[]);
-    let topic = |name: &str| ListPartitionReassignmentsTopics {
-        name: name.to_owned(),
-        partition_indexes: vec![0, 9],
-    };
-    for topics in [None, Some(vec![]), Some(vec![topic("a"), topic("missing")])] {
-        let request = ListPartitionReassignmentsRequest { topics, ..Default::default() };
-        let response: ListPartitionReassignmentsResponse = fixture.call(0, &request);
-        assert_eq!((response.error_code, response.error_message), (0, None));
-        assert!(response.topics.is_empty());
     }
 }
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
+use chronik_metadata::{ConfigResource, SetConfig};
 use chronik_protocol::messages::fetch_request::ReplicaState;
 use chronik_protocol::records::{BatchBuilder, BatchHeader, BatchIter, BatchOptions, RecordIter};
-use chronik_raft::metadata::{ConfigResource, SetConfig};
 use chronik_replication::follower::EpochEnd;
 use chronik_types::{ErrorCode, LeaderEpoch, Offset, TimestampMs};
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use chronik_metadata::{ConfigResource, MetadataLog as _};
 use chronik_protocol::messages::alter_configs_request as legacy;
 use chronik_protocol::messages::create_topics_request::CreatableTopic;
 use chronik_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -13,8 +14,6 @@ use chronik_protocol::messages::{
     IncrementalAlterConfigsResponse, ListConfigResourcesRequest, ListConfigResourcesResponse,
 };
 use chronik_protocol::records::BatchOptions;
-use chronik_raft::MetadataLog as _;
-use chronik_raft::metadata::ConfigResource;
 use chronik_types::{ErrorCode, NodeId, PartitionIndex, TopicPartition};
 use parking_lot::Mutex;
 use proptest::prelude::*;
@@ -341,9 +340,13 @@ fn a_config_that_nobody_knows_is_stored_and_its_value_shown_to_nobody() {
 fn a_stored_value_that_would_do_harm_is_passed_over() {
     let fixture = fixture();
     let store = |resource: ConfigResource, name: &str| {
-        let command = chronik_raft::metadata::SetConfig::new(&resource, name, Some("0".to_owned()));
-        let batch = chronik_raft::metadata::CommandBatch::new(vec![command.into()]);
-        chronik_raft::MetadataLog::propose(&*fixture.metadata, batch, Box::new(|done| assert!(done.is_ok())));
+        let command = chronik_metadata::SetConfig::new(&resource, name, Some("0".to_owned()));
+        let batch = chronik_metadata::CommandBatch::new(vec![command.into()]);
+        chronik_metadata::MetadataLog::propose(
+            &*fixture.metadata,
+            batch,
+            Box::new(|done| assert!(done.is_ok())),
+        );
     };
     store(ConfigResource::BrokerDefault, "log.retention.ms");
     store(ConfigResource::Broker(NodeId(1)), "log.retention.ms");
@@ -354,7 +357,7 @@ fn a_stored_value_that_would_do_harm_is_passed_over() {
         (Some("604800000".to_owned()), 5, vec![])
     );
     assert_eq!(fixture.partition("a", 0).log().config().retention_ms, Some(604_800_000));
-    assert_eq!(fixture.broker.configs.values().get("max.connections.per.ip"), None);
+    assert_eq!(fixture.broker.cluster.configs.values().get("max.connections.per.ip"), None);
     // Other configs of the same brokers can be changed, and the value can be taken away.
     set(&fixture, BROKER, "1", &[(SET, "max.connections", Some("9"))]);
     set(
@@ -406,8 +409,8 @@ fn a_topic_that_goes_meanwhile_holds_up_no_other() {
     fixture.metadata.hold();
     let pending = fixture.send(1, &request);
     let topic_id = fixture.image().topic("b").unwrap().id;
-    let gone = chronik_raft::metadata::DeleteTopic::new(topic_id);
-    let batch = chronik_raft::metadata::CommandBatch::new(vec![gone.into()]);
+    let gone = chronik_metadata::DeleteTopic::new(topic_id);
+    let batch = chronik_metadata::CommandBatch::new(vec![gone.into()]);
     fixture.metadata.inner.propose(batch, Box::new(|done| assert!(done.is_ok())));
     assert_eq!(fixture.metadata.release(), 1);
     let response: IncrementalAlterConfigsResponse = super::response(&pending, 1);
@@ -508,7 +511,7 @@ fn changes_reach_logs_whether_or_not_anybody_uses_them() {
     let check = |fixture: &Fixture, expected: [u64; 2]| {
         for (topic, retention_ms) in ["a", "b"].into_iter().zip(expected) {
             let name = TopicPartition { topic: topic.into(), partition: PartitionIndex(0) };
-            let log = fixture.broker.logs.get(&name).unwrap();
+            let log = fixture.broker.partitions.logs.get(&name).unwrap();
             assert_eq!(log.config().retention_ms, Some(retention_ms), "{topic}");
         }
     };
@@ -543,9 +546,9 @@ fn what_was_set_outlives_the_process() {
     assert_eq!(value(&fixture, TOPIC, "a", "segment.bytes").as_deref(), Some("2000000"));
     assert_eq!(fixture.partition("a", 0).log().config().segment_bytes, 2_000_000);
     let image = fixture.image();
-    assert_eq!(fixture.broker.min_insync_replicas(&image, &"a".into()), 2);
+    assert_eq!(fixture.broker.cluster.min_insync_replicas(&image, &"a".into()), 2);
     set(&fixture, TOPIC, "a", &[(SET, "min.insync.replicas", Some("1"))]);
-    assert_eq!(fixture.broker.min_insync_replicas(&fixture.image(), &"a".into()), 1);
+    assert_eq!(fixture.broker.cluster.min_insync_replicas(&fixture.image(), &"a".into()), 1);
 }
 
 #[test]
@@ -804,9 +807,9 @@ proptest! {
 fn other_brokers_configs_are_not_ours() {
     let fixture = fixture();
     let other = ConfigResource::Broker(NodeId(2));
-    let command = chronik_raft::metadata::SetConfig::new(&other, "log.retention.ms", Some("5".to_owned()));
-    let batch = chronik_raft::metadata::CommandBatch::new(vec![command.into()]);
-    chronik_raft::MetadataLog::propose(
+    let command = chronik_metadata::SetConfig::new(&other, "log.retention.ms", Some("5".to_owned()));
+    let batch = chronik_metadata::CommandBatch::new(vec![command.into()]);
+    chronik_metadata::MetadataLog::propose(
         &*fixture.metadata,
         batch,
         Box::new(|outcome| assert!(outcome.is_ok())),

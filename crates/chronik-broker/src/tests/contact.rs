@@ -3,7 +3,9 @@
 use std::sync::{Arc, mpsc};
 
 use bytes::{Bytes, BytesMut};
+use chronik_controller::OFFSETS_TOPIC;
 use chronik_log::{AppendError, AppendOrigin, Appended};
+use chronik_metadata::SetPartitionLeader;
 use chronik_protocol::messages::describe_topic_partitions_request::TopicRequest;
 use chronik_protocol::messages::describe_topic_partitions_response::DescribeTopicPartitionsResponsePartition;
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -15,7 +17,6 @@ use chronik_protocol::messages::{
     MetadataRequest, MetadataResponse, OffsetCommitResponse, ProduceResponse,
 };
 use chronik_protocol::records::BatchOptions;
-use chronik_raft::metadata::SetPartitionLeader;
 use chronik_replication::FollowerFetch;
 use chronik_types::{ErrorCode, MonotonicMs, NodeId, Offset, PartitionIndex, TimestampMs};
 
@@ -23,7 +24,6 @@ use super::groups::{commit_request, committed_or_error, find, join};
 use super::leadership::{TOPIC, apply, batch, fetched, lead, produce, three_brokers};
 use super::{Fixture, NODE, Pending, code, response};
 use crate::clock::Clock as _;
-use crate::groups::OFFSETS_TOPIC;
 use crate::partition::Confirmation;
 use crate::{Answered, ControllerLink};
 
@@ -139,7 +139,7 @@ impl ControllerLink for NoWay {
 #[test]
 fn operators_are_told_what_a_broker_sees_that_has_no_contact() {
     let fixture = leading();
-    fixture.broker.set_controller_link(Arc::new(NoWay));
+    fixture.broker.cluster.set_controller_link(Arc::new(NoWay));
     lead(&fixture, 2);
     let before = described(&fixture, "shared");
     assert_eq!((before.leader_id, before.isr_nodes.len()), (2, 3), "while it has contact");
@@ -331,7 +331,7 @@ fn a_commit_that_has_failed_is_not_taken_for_done_with_a_later_one() {
     let (fixture, _) = coordinating_shared();
     let (first, second) = (commit(&fixture, 5), commit(&fixture, 6));
     let now = fixture.clock.now();
-    let shard = fixture.broker.group_shard(now, "g");
+    let shard = fixture.broker.groups.shard_of(now, "g");
     // Two threads write to the log, and the one whose write succeeds comes first with its word.
     shard.decide(
         now,
@@ -359,7 +359,7 @@ fn a_commit_in_the_log_of_which_nobody_can_tell_more_is_read_from_there() {
     let pending = commit(&fixture, 6);
     let now = fixture.clock.now();
     let undecided = AppendError::Undecided { last_offset: Offset(0) };
-    fixture.broker.group_shard(now, "g").decide(now, 0, Err(undecided));
+    fixture.broker.groups.shard_of(now, "g").decide(now, 0, Err(undecided));
     assert_eq!(told(&pending), ErrorCode::NotCoordinator);
     assert_eq!(committed_or_error(&fixture, "g"), Err(ErrorCode::CoordinatorLoadInProgress));
     followers_come(&fixture, OFFSETS_TOPIC, home.get());

@@ -1,6 +1,7 @@
 //! When groups go back to their preferred coordinators.
 
-use chronik_raft::metadata::{
+use chronik_controller::OFFSETS_TOPIC;
+use chronik_metadata::{
     AssignPartition, CreateTopic, FenceBroker, SetPartitionLeader, UnfenceBroker, UpdateIsr,
 };
 use chronik_types::{NodeId, TopicId};
@@ -9,7 +10,6 @@ use super::Fixture;
 use super::groups::join;
 use super::leadership::{INDEX, apply, three_brokers_with};
 use crate::config::BrokerConfig;
-use crate::groups::OFFSETS_TOPIC;
 
 const OFFSETS: TopicId = TopicId(9);
 
@@ -48,7 +48,7 @@ fn leader(fixture: &Fixture) -> Option<i32> {
 fn oversee(fixture: &Fixture, ms: u64) {
     for _ in 0..ms / 100 {
         fixture.pass(100);
-        fixture.broker.run_controller(fixture.broker.clock.now());
+        fixture.broker.controller.run(fixture.broker.cluster.clock.now());
     }
 }
 

@@ -1,7 +1,9 @@
 //! What the leader of the metadata log sees to: who is in service, and that what exists is assigned.
 
-use chronik_raft::LivenessChange;
-use chronik_raft::metadata::{BeginControlledShutdown, CommandBatch, CreateTopic, DeleteTopic, FenceBroker};
+use chronik_metadata::{
+    BeginControlledShutdown, CommandBatch, CreateTopic, DeleteTopic, FenceBroker, LivenessChange,
+    SetFormatVersion,
+};
 use chronik_types::{Term, TopicId};
 
 use super::leadership::{INDEX, TOPIC, create_shared, three_brokers};
@@ -12,7 +14,7 @@ use crate::config::ClusterNode;
 const LONG_MS: u64 = 3_000;
 
 fn cluster() -> Fixture {
-    let node = |id: i32| ClusterNode { id: NodeId(id), host: "h".to_owned(), raft_port: 1 };
+    let node = |id: i32| ClusterNode { id: NodeId(id), host: "h".to_owned(), kafka_port: 2, raft_port: 1 };
     let config = BrokerConfig { cluster_nodes: [1, 2, 3].map(node).to_vec(), ..Default::default() };
     Fixture::with_config(config)
 }
@@ -38,19 +40,19 @@ fn propose(fixture: &Fixture, batch: CommandBatch) {
 fn what_has_no_partitions_is_assigned_once_all_listed_nodes_are_there() {
     let fixture = cluster();
     propose(&fixture, CommandBatch::new(vec![CreateTopic::new("early", TopicId(9), 4, 9).into()]));
-    let again = fixture.broker.run_controller(fixture.clock.now());
+    let again = fixture.broker.controller.run(fixture.clock.now());
     assert!(again.is_some(), "it looks again while nodes are missing");
-    assert!(!fixture.broker.is_initialized());
+    assert!(!fixture.broker.cluster.is_initialized());
     assert_eq!(replicas(&fixture, "__meta"), Vec::<Vec<i32>>::new());
     fixture.add_broker(2, false);
     fixture.add_broker(3, false);
-    fixture.broker.run_controller(fixture.clock.now());
-    assert!(fixture.broker.is_initialized());
+    fixture.broker.controller.run(fixture.clock.now());
+    assert!(fixture.broker.cluster.is_initialized());
     assert_eq!(replicas(&fixture, "__meta"), [[1, 2, 3]]);
     assert_eq!(replicas(&fixture, "early"), [[2, 3, 1], [3, 1, 2], [1, 2, 3], [2, 3, 1]]);
     let image = fixture.image();
     fixture.pass(10 * LONG_MS);
-    fixture.broker.run_controller(fixture.clock.now());
+    fixture.broker.controller.run(fixture.clock.now());
     assert_eq!(fixture.image(), image, "there is nothing left to do, and nothing is assigned twice");
 }
 
@@ -58,12 +60,12 @@ fn what_has_no_partitions_is_assigned_once_all_listed_nodes_are_there() {
 fn nodes_that_do_not_come_are_not_waited_for_long() {
     let fixture = cluster();
     fixture.add_broker(3, false);
-    fixture.broker.run_controller(fixture.clock.now());
+    fixture.broker.controller.run(fixture.clock.now());
     fixture.pass(LONG_MS - 1);
-    fixture.broker.run_controller(fixture.clock.now());
-    assert!(!fixture.broker.is_initialized());
+    fixture.broker.controller.run(fixture.clock.now());
+    assert!(!fixture.broker.cluster.is_initialized());
     fixture.pass(1);
-    fixture.broker.run_controller(fixture.clock.now());
+    fixture.broker.controller.run(fixture.clock.now());
     assert_eq!(replicas(&fixture, "__meta"), [[1, 3]], "node 2 has never been there");
 }
 
@@ -73,10 +75,10 @@ fn the_first_topic_comes_again_when_it_is_deleted() {
     for id in [2, 3] {
         fixture.add_broker(id, false);
     }
-    fixture.broker.run_controller(fixture.clock.now());
+    fixture.broker.controller.run(fixture.clock.now());
     let first = fixture.image().topic("__meta").unwrap().id;
     propose(&fixture, CommandBatch::new(vec![DeleteTopic::new(first).into()]));
-    fixture.broker.run_controller(fixture.clock.now());
+    fixture.broker.controller.run(fixture.clock.now());
     assert_eq!(replicas(&fixture, "__meta"), [[1, 2, 3]]);
     assert_ne!(fixture.image().topic("__meta").unwrap().id, first);
 }
@@ -91,20 +93,20 @@ fn brokers_are_fenced_and_unfenced_as_they_are_heard_of() {
     assert_eq!(live(), [1, 2]);
     let heard = [LivenessChange::Gone { node: node(2) }, LivenessChange::Returned { node: node(3) }];
     let before = fixture.image().applied_index();
-    fixture.broker.liveness_changed(Term(1), &heard);
+    fixture.broker.controller.liveness_changed(Term(1), &heard);
     assert_eq!(live(), [1, 3]);
     assert_eq!(fixture.image().applied_index().get(), before.get() + 1, "it is one proposal");
-    fixture.broker.liveness_changed(Term(1), &heard);
+    fixture.broker.controller.liveness_changed(Term(1), &heard);
     assert_eq!(fixture.image().applied_index().get(), before.get() + 1, "what is so already is not proposed");
-    fixture.broker.liveness_changed(Term(7), &[LivenessChange::Silent { node: node(3) }]);
+    fixture.broker.controller.liveness_changed(Term(7), &[LivenessChange::Silent { node: node(3) }]);
     assert_eq!(live(), [1, 3], "what was heard in another term counts no more");
 }
 
 #[test]
 fn a_single_node_has_no_such_duties() {
     let fixture = Fixture::new();
-    assert!(fixture.broker.is_initialized());
-    assert_eq!(fixture.broker.run_controller(fixture.clock.now()), None);
+    assert!(fixture.broker.cluster.is_initialized());
+    assert_eq!(fixture.broker.controller.run(fixture.clock.now()), None);
     assert!(fixture.image().topic("__meta").is_none());
 }
 
@@ -130,7 +132,7 @@ fn a_topic_that_comes_when_another_goes_is_looked_at() {
     let look = || {
         for _ in 0..5 {
             fixture.pass(200);
-            fixture.broker.run_controller(fixture.clock.now());
+            fixture.broker.controller.run(fixture.clock.now());
         }
     };
     let isr = || {
@@ -147,4 +149,20 @@ fn a_topic_that_comes_when_another_goes_is_looked_at() {
     propose(&fixture, CommandBatch::new(commands));
     look();
     assert_eq!(isr(), [1, 2], "producers wait for a broker that is away");
+}
+
+#[test]
+fn a_cluster_of_the_new_format_writes_down_who_belongs_to_it() {
+    let fixture = cluster();
+    let run = || fixture.broker.controller.run(fixture.clock.now());
+    run();
+    assert_eq!(fixture.image().members().len(), 0, "older nodes would not know what that is");
+    propose(&fixture, CommandBatch::new(vec![SetFormatVersion::new(3).into()]));
+    run();
+    let members = || -> Vec<_> {
+        fixture.image().members().map(|member| (member.id, member.kafka_port, member.raft_port)).collect()
+    };
+    assert_eq!(members(), [(NodeId(1), 2, 1)], "all who vote, at the addresses of the list");
+    run();
+    assert_eq!(members().len(), 1);
 }

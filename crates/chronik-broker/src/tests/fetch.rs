@@ -1,9 +1,9 @@
 //! `Fetch`: what a request may name, and what it leaves behind.
 
+use chronik_metadata::{AssignPartition, CreateTopic, SetPartitionLeader, UpdateIsr};
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use chronik_protocol::messages::{FetchRequest, FetchResponse};
 use chronik_protocol::records::BatchOptions;
-use chronik_raft::metadata::{AssignPartition, CreateTopic, SetPartitionLeader, UpdateIsr};
 use chronik_types::{ErrorCode, NodeId, PartitionIndex, TopicId};
 
 use super::leadership::apply;

@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_disk::{Crash, Disk as _, Fault, FaultRule, Operation};
+use chronik_metadata::{DeleteTopic, UpdateIsr};
 use chronik_protocol::frame::{FRAME_LENGTH_BYTES, RequestHeader, decode_request, encode_response};
 use chronik_protocol::messages::fetch_request::FetchPartition;
 use chronik_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
 use chronik_protocol::messages::{FetchRequest, FetchResponse};
 use chronik_protocol::wire::Reader;
-use chronik_raft::metadata::{DeleteTopic, UpdateIsr};
 use chronik_types::{NodeId, PartitionIndex};
 use parking_lot::Mutex;
 
@@ -90,9 +90,9 @@ fn follower_of_empty(is_full: bool) -> (Fixture, Arc<Silent>) {
     fixture.partition("shared", 0);
     lead(&fixture, 2);
     fixture.pass(60_000);
-    fixture.broker.logs.maintain(fixture.clock.now());
+    fixture.broker.partitions.logs.maintain(fixture.clock.now());
     let Fixture { broker, metadata, clock, disk, .. } = fixture;
-    let config = broker.config.clone();
+    let config = broker.cluster.config.clone();
     drop(broker);
     disk.crash(Crash::Process);
     if is_full {
@@ -104,7 +104,7 @@ fn follower_of_empty(is_full: bool) -> (Fixture, Arc<Silent>) {
     let peers = Arc::new(Silent::default());
     let reached = Arc::clone(&peers) as Arc<dyn PeerClient>;
     let broker = Fixture::begin_with(config, &metadata, &clock, &disk, None, reached);
-    assert_eq!(broker.logs.failed().len(), 1);
+    assert_eq!(broker.partitions.logs.failed().len(), 1);
     let fixture = Fixture::enter(broker, metadata, clock, disk);
     fixture.broker.start_replica_checks(fixture.clock.now());
     (fixture, peers)
@@ -112,7 +112,7 @@ fn follower_of_empty(is_full: bool) -> (Fixture, Arc<Silent>) {
 
 fn pass_seconds(fixture: &Fixture, count: u64) {
     for _ in 0..count {
-        fixture.broker.logs.maintain(fixture.clock.now());
+        fixture.broker.partitions.logs.maintain(fixture.clock.now());
         fixture.pass(1_000);
     }
 }
@@ -140,7 +140,7 @@ fn a_replica_that_cannot_open_its_log_asks_for_nothing_and_does_not_enter_the_is
         let [(leader, partition)] = asked.as_slice() else { panic!("it asks its leader: {asked:?}") };
         assert_eq!((leader.get(), partition.partition, partition.fetch_offset), (2, 0, 0));
         assert_eq!(partition.current_leader_epoch, fixture.partition("shared", 0).leader_epoch().get());
-        assert!(fixture.broker.logs.failed().is_empty());
+        assert!(fixture.broker.partitions.logs.failed().is_empty());
 
         let leader = three_brokers();
         let isr = [1, 3].map(NodeId);

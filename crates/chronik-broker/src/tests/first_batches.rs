@@ -1,9 +1,9 @@
 //! A producer's first batch is taken before its others (ADR 14).
 
 use bytes::Bytes;
+use chronik_metadata::UpdateIsr;
 use chronik_protocol::messages::ProduceResponse;
 use chronik_protocol::records::{BatchBuilder, BatchOptions};
-use chronik_raft::metadata::UpdateIsr;
 use chronik_types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, TimestampMs};
 
 use super::leadership::{
@@ -68,7 +68,7 @@ fn a_first_batch_that_went_to_another_leader_is_not_waited_for() {
         diverging: None,
         records,
     };
-    let applied = partition.apply_answer(fixture.broker.clock.now(), answer);
+    let applied = partition.apply_answer(fixture.broker.cluster.clock.now(), answer);
     assert!(matches!(applied, Applied::At(_)), "{applied:?}");
     lead(&fixture, 1);
     let pending = produce_with(&fixture, 9, numbered(1));

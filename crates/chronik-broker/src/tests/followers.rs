@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use chronik_disk::{Crash, Disk as _};
-use chronik_log::{AppendError, AppendOrigin, Appended, LogError, ReadData, ReadRequest};
+use chronik_log::{AppendError, AppendOrigin, Appended, LogError, PendingBatch, ReadData, ReadRequest};
+use chronik_metadata::{ConfigResource, DeleteTopic, SetConfig, UpdateIsr};
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
 use chronik_protocol::messages::fetch_response::PartitionData;
 use chronik_protocol::messages::{FetchRequest, FetchResponse, ProduceResponse};
 use chronik_protocol::records::{BatchBuilder, BatchOptions, patch_append};
-use chronik_raft::metadata::{ConfigResource, DeleteTopic, SetConfig, UpdateIsr};
 use chronik_replication::follower::EpochEnd;
 use chronik_types::{
     ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId,
@@ -274,11 +274,11 @@ pub(super) fn restart_with_hole(fixture: Fixture, offset: i64) -> Fixture {
 
 /// The same, with what the file says.
 fn restart_with_holes(fixture: Fixture, file: &str) -> Fixture {
-    fixture.broker.logs.shutdown(fixture.clock.now()).unwrap();
+    fixture.broker.partitions.logs.shutdown(fixture.clock.now()).unwrap();
     let Fixture { broker, metadata, clock, disk, .. } = fixture;
     let path = Path::new(LOG_DIR).join("shared-0/hole");
     disk.replace_file(&path, file.as_bytes()).unwrap();
-    Fixture::start(broker.config.clone(), metadata, clock, disk)
+    Fixture::start(broker.cluster.config.clone(), metadata, clock, disk)
 }
 
 /// Where the log ends, where it lacks records, and where it goes on, by offset and epoch.
@@ -463,7 +463,8 @@ fn a_batch_of_an_earlier_epoch_is_not_written_in_a_later_one() {
         let done = Box::new(move |_, appended: Result<Appended, AppendError>| {
             *slot.lock() = Some(appended.map(|appended| appended.first_offset));
         });
-        partition.append_in(fixture.clock.now(), LeaderEpoch(epoch), batch("a"), done);
+        let pending = PendingBatch { batch: batch("a"), origin: AppendOrigin::Coordinator };
+        partition.append_in(fixture.clock.now(), LeaderEpoch(epoch), pending, done);
         outcome.lock().take()
     };
     assert!(append_in(0).is_none(), "it is written, and waits to be committed");
@@ -608,7 +609,7 @@ fn kip_516_an_id_that_no_topic_has_is_refused_and_so_is_the_log_of_another() {
     let log = fixture.partition("shared", 0);
     let name = log.log().topic_partition().clone();
     let config = log.log().config();
-    let refused = fixture.broker.logs.get_or_create(&name, TopicId(99), config);
+    let refused = fixture.broker.partitions.logs.get_or_create(&name, TopicId(99), config);
     assert!(matches!(refused, Err(LogError::InconsistentTopicId { .. })));
 }
 
@@ -626,15 +627,17 @@ fn kip_516_directories_of_another_topic_are_set_aside_and_those_of_none_stay() {
         fixture.append(topic, 0, &[1_000_000], BatchOptions::default());
     }
     let now = fixture.clock.now();
-    fixture.broker.logs.shutdown(now).unwrap();
+    fixture.broker.partitions.logs.shutdown(now).unwrap();
     // The node comes back into a cluster that knows one of the two, and that by another id.
     let metadata = Arc::new(super::HeldMetadata::new());
     let Fixture { broker, clock, disk, .. } = fixture;
-    let fixture = Fixture::start(broker.config.clone(), metadata, clock, disk);
+    let fixture = Fixture::start(broker.cluster.config.clone(), metadata, clock, disk);
     fixture.create_topic("again", 1, &[]);
-    let served = |topic: &str| fixture.broker.partition_by_name(topic, 0).map(|found| found.high_watermark());
+    let served = |topic: &str| {
+        fixture.broker.partitions.partition_by_name(topic, 0).map(|found| found.high_watermark())
+    };
     assert_eq!(served("again"), Err(ErrorCode::InconsistentTopicId), "not before it is set aside");
-    fixture.broker.retire_strays();
+    fixture.broker.partitions.retire_strays();
     assert_eq!(served("again"), Ok(Offset(0)), "the new topic is empty");
     assert_eq!(served("gone"), Err(ErrorCode::UnknownTopicOrPartition));
     let names = || {
@@ -658,12 +661,12 @@ fn a_log_that_was_left_alone_does_not_go_with_a_topic_of_its_name() {
     fixture.create_topic("gone", 1, &[]);
     fixture.append("gone", 0, &[1_000_000], BatchOptions::default());
     let Fixture { broker, clock, disk, .. } = fixture;
-    let config = broker.config.clone();
+    let config = broker.cluster.config.clone();
     drop(broker);
     disk.crash(Crash::Process);
     disk.remove_file(&Path::new(LOG_DIR).join("gone-0/partition.metadata")).unwrap();
     let fixture = Fixture::start(config, Arc::new(super::HeldMetadata::new()), clock, disk);
-    fixture.broker.retire_strays();
+    fixture.broker.partitions.retire_strays();
     fixture.create_topic("gone", 1, &[]);
     apply(&fixture, vec![DeleteTopic::new(fixture.image().topic("gone").unwrap().id).into()]);
     let entries = fixture.disk.read_dir(Path::new(LOG_DIR)).unwrap();
@@ -679,8 +682,8 @@ fn kip_516_a_directory_that_no_topic_owns_is_set_aside_also_when_a_full_disk_has
     fixture.create_topic("again", 1, &[]);
     fixture.append("again", 0, &[1_000_000], BatchOptions::default());
     let Fixture { broker, clock, disk, .. } = fixture;
-    let name = broker.partition_by_name("again", 0).unwrap().log().topic_partition().clone();
-    let config = broker.config.clone();
+    let name = broker.partitions.partition_by_name("again", 0).unwrap().log().topic_partition().clone();
+    let config = broker.cluster.config.clone();
     drop(broker);
     disk.crash(Crash::Process);
     disk.remove_file(&Path::new(LOG_DIR).join("again-0/leader-epoch-checkpoint")).unwrap();
@@ -688,13 +691,13 @@ fn kip_516_a_directory_that_no_topic_owns_is_set_aside_also_when_a_full_disk_has
     disk.set_capacity_bytes(Some(disk.used_bytes()));
     let metadata = Arc::new(super::HeldMetadata::new());
     let fixture = Fixture::start(config, metadata, clock, disk);
-    assert!(fixture.broker.logs.get(&name).is_none());
-    fixture.broker.retire_strays();
+    assert!(fixture.broker.partitions.logs.get(&name).is_none());
+    fixture.broker.partitions.retire_strays();
     fixture.disk.set_capacity_bytes(None);
-    fixture.broker.logs.maintain(fixture.clock.now());
-    assert!(fixture.broker.logs.get(&name).is_some());
+    fixture.broker.partitions.logs.maintain(fixture.clock.now());
+    assert!(fixture.broker.partitions.logs.get(&name).is_some());
     fixture.create_topic("again", 1, &[]);
-    let partition = fixture.broker.partition_by_name("again", 0).unwrap();
+    let partition = fixture.broker.partitions.partition_by_name("again", 0).unwrap();
     assert_eq!(partition.log().log_end_offset(), Offset(0), "the new topic is empty");
     let names = fixture.disk.read_dir(Path::new(LOG_DIR)).unwrap().into_iter().map(|entry| entry.name);
     assert_eq!(names.filter(|name| name.ends_with("-stray")).count(), 1);
@@ -728,19 +731,19 @@ fn kip_516_a_log_that_is_opened_while_strays_are_set_aside_is_none_of_them() {
             fixture.create_topic(topic, 1, &[]);
             fixture.append(topic, 0, &[1_000_000], BatchOptions::default());
         }
-        fixture.broker.logs.shutdown(fixture.clock.now()).unwrap();
+        fixture.broker.partitions.logs.shutdown(fixture.clock.now()).unwrap();
         let metadata = Arc::new(super::HeldMetadata::new());
         let Fixture { broker, clock, disk, .. } = fixture;
-        let fixture = Fixture::start(broker.config.clone(), metadata, clock, disk);
+        let fixture = Fixture::start(broker.cluster.config.clone(), metadata, clock, disk);
         for topic in strays.iter().map(String::as_str).chain(["made-again"]) {
             fixture.create_topic(topic, 1, &[]);
         }
-        let open = || fixture.broker.partition_by_name("made-again", 0);
+        let open = || fixture.broker.partitions.partition_by_name("made-again", 0);
         assert_eq!(open().map(|_| ()), Err(ErrorCode::InconsistentTopicId), "not before it is set aside");
         slow_writes(&fixture.disk, 60);
         std::thread::scope(|scope| {
             scope.spawn(|| while open().is_err() {});
-            fixture.broker.retire_strays();
+            fixture.broker.partitions.retire_strays();
         });
         let partition = open().expect("it is open");
         assert!(

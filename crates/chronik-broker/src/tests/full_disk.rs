@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use chronik_disk::{Crash, Disk, DiskFile, DiskLayer, FileLayer, OpenMode, SimDisk};
-use chronik_raft::metadata::{ConfigResource, SetConfig};
+use chronik_metadata::{ConfigResource, SetConfig};
 use chronik_replication::follower::EpochEnd;
 use chronik_types::{BrokerEpoch, LeaderEpoch, Offset};
 

@@ -7,20 +7,19 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
+use chronik_controller::OFFSETS_TOPIC;
+use chronik_metadata::{CommandBatch, Delta, MetadataImage, MetadataLog as _, SetPartitionLeader};
 use chronik_protocol::frame::{FRAME_LENGTH_BYTES, encode_request};
 use chronik_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use chronik_protocol::messages::{
     CreatePartitionsRequest, CreatePartitionsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
     HeartbeatRequest, JoinGroupResponse, Message, OffsetCommitResponse,
 };
-use chronik_raft::MetadataLog as _;
-use chronik_raft::metadata::{CommandBatch, Delta, MetadataImage, SetPartitionLeader};
 use chronik_types::{ErrorCode, LogIndex, NodeId, PartitionIndex};
 
 use super::groups::{commit, commit_request, committed, coordinating, heartbeat, one_member};
 use super::{Fixture, NODE, Pending, code, connection, response};
 use crate::clock::Clock as _;
-use crate::groups::OFFSETS_TOPIC;
 
 fn home(group: &str) -> PartitionIndex {
     PartitionIndex(chronik_coordinator::partition_for(group, 50).unwrap())

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use chronik_controller::OFFSETS_TOPIC;
 use chronik_disk::{Fault as DiskFault, FaultRule, Operation};
 use chronik_log::AppendOrigin;
+use chronik_metadata::{CommandBatch, MetadataImage, MetadataLog as _, SetPartitionLeader, UpdateIsr};
 use chronik_protocol::messages::{
     HeartbeatRequest, JoinGroupResponse, ListGroupsRequest, ListGroupsResponse,
 };
 use chronik_protocol::records::{BatchBuilder, BatchOptions};
-use chronik_raft::MetadataLog as _;
-use chronik_raft::metadata::{CommandBatch, MetadataImage, SetPartitionLeader, UpdateIsr};
 use chronik_types::{ErrorCode, LogIndex, NodeId, PartitionIndex};
 
 use super::groups::{
@@ -22,7 +22,6 @@ use super::groups::{
 use super::{Fixture, LOG_DIR, NODE, code, response};
 use crate::clock::Clock;
 use crate::config::{BrokerConfig, GroupConfig};
-use crate::groups::OFFSETS_TOPIC;
 
 /// The partition that the group `g` lives in.
 fn home() -> PartitionIndex {
@@ -40,7 +39,7 @@ fn set_leader(fixture: &Fixture, leader: Option<NodeId>) {
 /// The same broker after an orderly end, with its groups still to be loaded.
 fn loading(fixture: Fixture) -> Fixture {
     let fixture = fixture.restart();
-    fixture.broker.load_groups(fixture.clock.now());
+    fixture.broker.groups.load(fixture.clock.now());
     fixture
 }
 
@@ -276,7 +275,7 @@ fn a_commit_that_has_rotted_is_not_passed_over() {
             Path::new(LOG_DIR).join(format!("{OFFSETS_TOPIC}-{}/00000000000000000000.log", home().get()));
         let fixture = fixture.restart();
         fixture.disk.rot(&path, position_bytes, 3).unwrap();
-        fixture.broker.load_groups(fixture.clock.now());
+        fixture.broker.groups.load(fixture.clock.now());
         for _ in 0..5 {
             load_all(&fixture);
             fixture.pass(100);
@@ -316,10 +315,10 @@ fn settings_change_while_groups_are_in_use() {
         group_max_size: 1,
         group_min_session_timeout_ms: 9_000,
         group_initial_rebalance_delay_ms: 0,
-        ..fixture.broker.group_config()
+        ..fixture.broker.groups.config()
     };
-    fixture.broker.set_group_config(fixture.clock.now(), &narrower);
-    assert_eq!(fixture.broker.group_config(), narrower);
+    fixture.broker.groups.set_config(fixture.clock.now(), &narrower);
+    assert_eq!(fixture.broker.groups.config(), narrower);
     let full: JoinGroupResponse = fixture.call(9, &join("", None));
     assert_eq!(code(full.error_code), ErrorCode::GroupMaxSizeReached);
     assert_eq!(heartbeat(&fixture, &joined), ErrorCode::None, "who is in stays in");
@@ -395,7 +394,7 @@ fn a_shard_whose_turn_comes_while_somebody_hurries_it_is_loaded() {
     load_all(&fixture);
     set_leader(&fixture, None);
     set_leader(&fixture, Some(NODE));
-    fixture.broker.hurry_around("g", || fixture.pass(1));
+    fixture.broker.groups.hurry_around("g", || fixture.pass(1));
     load_all(&fixture);
     assert_eq!(committed(&fixture, &["g"]), [7]);
 }

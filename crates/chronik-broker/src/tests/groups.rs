@@ -1,6 +1,7 @@
 //! Groups through the broker: from the request to the log and back, and again after a restart.
 
 use bytes::Bytes;
+use chronik_controller::OFFSETS_TOPIC;
 use chronik_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use chronik_protocol::messages::leave_group_request::MemberIdentity;
 use chronik_protocol::messages::offset_commit_request::{
@@ -22,7 +23,6 @@ use chronik_types::{ErrorCode, PartitionIndex};
 
 use super::{Fixture, Pending, code, connection, response};
 use crate::clock::Clock;
-use crate::groups::OFFSETS_TOPIC;
 
 /// Longer than `group.initial.rebalance.delay.ms`.
 pub(super) const DELAY_MS: u64 = 3_001;
@@ -194,7 +194,7 @@ pub(super) fn one_member(fixture: &Fixture) -> JoinGroupResponse {
 /// The same broker after an orderly end, its groups loaded.
 fn restarted(fixture: Fixture) -> Fixture {
     let fixture = fixture.restart();
-    fixture.broker.load_groups(fixture.clock.now());
+    fixture.broker.groups.load(fixture.clock.now());
     // One turn of the loader for every sixteen logs that it opens.
     for _ in 0..10 {
         fixture.pass(1);
@@ -218,9 +218,9 @@ fn the_topic_of_the_groups_is_made_when_a_coordinator_is_looked_for() {
         fixture.call(6, &FindCoordinatorRequest { coordinator_keys: keys, ..Default::default() });
     assert!(batch.coordinators.iter().all(|found| found.node_id == 1 && found.error_code == 0));
     assert_eq!(batch.coordinators.len(), 2);
-    let transaction = FindCoordinatorRequest { key: "x".to_owned(), key_type: 1, ..Default::default() };
-    let refused: FindCoordinatorResponse = fixture.call(3, &transaction);
-    assert_eq!(code(refused.error_code), ErrorCode::TransactionalIdAuthorizationFailed);
+    let unknown = FindCoordinatorRequest { key: "x".to_owned(), key_type: 3, ..Default::default() };
+    let refused: FindCoordinatorResponse = fixture.call(3, &unknown);
+    assert_eq!(code(refused.error_code), ErrorCode::InvalidRequest);
 }
 
 #[test]

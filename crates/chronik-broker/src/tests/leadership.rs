@@ -5,6 +5,11 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use chronik_disk::{Fault, FaultRule, Operation};
 use chronik_log::AppendOrigin;
+use chronik_metadata::{
+    AssignPartition, BeginControlledShutdown, Command, CommandBatch, ConfigResource, CreateTopic,
+    FenceBroker, MetadataLog as _, ProposeError, RegisterBroker, SetConfig, SetPartitionLeader,
+    UnfenceBroker, UpdateIsr,
+};
 use chronik_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use chronik_protocol::messages::elect_leaders_request::TopicPartitions;
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -15,11 +20,6 @@ use chronik_protocol::messages::{
     FetchResponse, ListOffsetsRequest, ListOffsetsResponse, ProduceRequest, ProduceResponse,
 };
 use chronik_protocol::records::{BatchBuilder, BatchOptions};
-use chronik_raft::metadata::{
-    AssignPartition, BeginControlledShutdown, Command, CommandBatch, ConfigResource, CreateTopic,
-    FenceBroker, RegisterBroker, SetConfig, SetPartitionLeader, UnfenceBroker, UpdateIsr,
-};
-use chronik_raft::{MetadataLog as _, ProposeError};
 use chronik_replication::FollowerFetch;
 use chronik_types::{
     BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Now, Offset, PartitionIndex, ProducerEpoch, ProducerId,
@@ -29,7 +29,7 @@ use parking_lot::Mutex;
 
 use super::{Fixture, NODE, Pending, code, response};
 use crate::config::{BrokerConfig, ClusterNode};
-use crate::partition::{Applied, Confirmation, LeaderAnswer, Watcher};
+use crate::partition::{Applied, Confirmation, Isolation, LeaderAnswer, Watcher};
 
 pub(super) const TOPIC: TopicId = TopicId(7);
 pub(super) const INDEX: PartitionIndex = PartitionIndex(0);
@@ -46,7 +46,7 @@ pub(crate) fn three_brokers() -> Fixture {
 }
 
 pub(super) fn three_brokers_with(config: BrokerConfig) -> Fixture {
-    let node = |id: i32| ClusterNode { id: NodeId(id), host: "h".to_owned(), raft_port: 1 };
+    let node = |id: i32| ClusterNode { id: NodeId(id), host: "h".to_owned(), kafka_port: 2, raft_port: 1 };
     let fixture =
         Fixture::with_config(BrokerConfig { cluster_nodes: [1, 2, 3].map(node).to_vec(), ..config });
     fixture.add_broker(2, false);
@@ -123,7 +123,7 @@ pub(super) fn fetched(fixture: &Fixture, node: i32, fetch_offset: i64, log_start
         fetch_offset: Offset(fetch_offset),
         log_start_offset: Offset(log_start_offset),
     };
-    partition.replica_fetched(fixture.broker.clock.now(), partition.leader_epoch(), fetch);
+    partition.replica_fetched(fixture.broker.cluster.clock.now(), partition.leader_epoch(), fetch);
 }
 
 /// Records with `acks=1` are acknowledged before others have them. A planned stop loses none.
@@ -136,14 +136,14 @@ fn who_takes_over_from_a_broker_that_stops_has_all_that_was_acknowledged() {
         let slot = Arc::clone(&answer);
         let done = Box::new(move |_, appended: Result<_, _>| *slot.lock() = Some(appended.is_ok()));
         let records = BytesMut::from(&batch(BatchOptions::default())[..]);
-        let now = fixture.broker.clock.now();
+        let now = fixture.broker.cluster.clock.now();
         partition.append_with(now, records, AppendOrigin::Client, Confirmation::Appended, done);
         answer
     };
     assert_eq!(*write().lock(), Some(true));
     let handed_over = Arc::new(Mutex::new(None));
     let slot = Arc::clone(&handed_over);
-    fixture.broker.hand_over(Box::new(move |outcome| *slot.lock() = Some(outcome)));
+    fixture.broker.controller.hand_over(Box::new(move |outcome| *slot.lock() = Some(outcome)));
     let late = write();
     fixture.pass(1);
     assert!(handed_over.lock().is_none() && late.lock().is_none(), "nobody else has the first record");
@@ -163,7 +163,7 @@ fn a_broker_that_stops_waits_for_nobody_for_long() {
     let written = produce(&fixture, 9);
     let handed_over = Arc::new(Mutex::new(None));
     let slot = Arc::clone(&handed_over);
-    fixture.broker.hand_over(Box::new(move |outcome| *slot.lock() = Some(outcome)));
+    fixture.broker.controller.hand_over(Box::new(move |outcome| *slot.lock() = Some(outcome)));
     fixture.pass(49);
     assert!(handed_over.lock().is_none() && written.lock().is_none());
     fixture.pass(1);
@@ -241,7 +241,11 @@ fn acks_all_is_told_when_too_few_are_in_sync_at_the_end() {
     let fixture = three_brokers();
     let pending = produce(&fixture, 9);
     let alone = UpdateIsr::new(TOPIC, INDEX, &[NodeId(1)], None).into();
-    fixture.partition("shared", 0).watch(u64::MAX, Arc::new(Meanwhile(Arc::clone(&fixture.metadata), alone)));
+    fixture.partition("shared", 0).watch(
+        u64::MAX,
+        Isolation::Committed,
+        Arc::new(Meanwhile(Arc::clone(&fixture.metadata), alone)),
+    );
     fetched(&fixture, 2, 1, 0);
     assert!(pending.lock().is_none(), "the whole ISR is waited for, not the minimum");
     fetched(&fixture, 3, 1, 0);
@@ -308,12 +312,12 @@ fn kip_704_a_leader_that_may_lack_records_says_that_it_goes_on_and_takes_others_
         ],
     );
     fixture.metadata.hold();
-    let now = fixture.broker.clock.now();
+    let now = fixture.broker.cluster.clock.now();
     let resource = ConfigResource::Topic("shared".into());
     let allow = SetConfig::new(&resource, "unclean.leader.election.enable", Some("true".to_owned()));
     fixture.metadata.inner.propose(CommandBatch::new(vec![allow.into()]), Box::new(|_| ()));
     fixture.partition("shared", 0);
-    fixture.broker.run_controller(now);
+    fixture.broker.controller.run(now);
     let state = || fixture.image().topic("shared").unwrap().partition(INDEX).unwrap().as_ref().clone();
     assert_eq!((state().leader, state().is_recovering), (Some(NodeId(1)), true));
     fetched(&fixture, 3, 0, 0);
@@ -368,7 +372,7 @@ fn kip_98_a_duplicate_is_answered_with_its_first_offset_after_the_lead_has_moved
             diverging: None,
             records: batch(options),
         };
-        let applied = partition.apply_answer(fixture.broker.clock.now(), answer);
+        let applied = partition.apply_answer(fixture.broker.cluster.clock.now(), answer);
         assert!(matches!(applied, Applied::At(_)), "{applied:?}");
     }
     lead(&fixture, 1);
@@ -479,7 +483,7 @@ fn follow_one(fixture: &Fixture, asked_from: Offset) -> Applied {
         diverging: None,
         records: builder.finish().unwrap().freeze(),
     };
-    partition.apply_answer(fixture.broker.clock.now(), answer)
+    partition.apply_answer(fixture.broker.cluster.clock.now(), answer)
 }
 
 #[test]
@@ -539,7 +543,7 @@ fn begins_within_a_batch(record_count: usize) {
         }
         builder.finish().unwrap().freeze()
     };
-    let now = fixture.broker.clock.now();
+    let now = fixture.broker.cluster.clock.now();
     if record_count == 0 {
         partition.apply_answer(now, answer(ErrorCode::OffsetOutOfRange, 0, Bytes::new()));
     } else {
@@ -692,7 +696,7 @@ fn preferred_leaders_come_back_by_themselves_once_clients_can_have_found_them() 
     let oversee = |ms: u64| {
         for _ in 0..ms / 100 {
             fixture.pass(100);
-            fixture.broker.run_controller(fixture.broker.clock.now());
+            fixture.broker.controller.run(fixture.broker.cluster.clock.now());
         }
     };
     oversee(20_000);
@@ -725,7 +729,7 @@ fn leaders_stay_where_they_are_if_an_operator_wants_it() {
     lead(&fixture, 2);
     for _ in 0..200 {
         fixture.pass(100);
-        fixture.broker.run_controller(fixture.broker.clock.now());
+        fixture.broker.controller.run(fixture.broker.cluster.clock.now());
     }
     assert_eq!(leader(&fixture), Some(2));
     assert_eq!(codes(&elect(&fixture, 2, 0, None)), [("shared", 0, ErrorCode::None)], "but when asked to");
@@ -790,9 +794,9 @@ fn check_unclean_by_config(is_of_topic: bool) {
         ],
     );
     let oversee = || {
-        let now = fixture.broker.clock.now();
-        fixture.broker.run_controller(now);
-        fixture.broker.run_controller(now);
+        let now = fixture.broker.cluster.clock.now();
+        fixture.broker.controller.run(now);
+        fixture.broker.controller.run(now);
     };
     oversee();
     assert_eq!(leader(&fixture), None, "broker 2 alone has everything");
@@ -818,9 +822,9 @@ fn check_unclean_by_config(is_of_topic: bool) {
 fn kip_966_a_leader_that_was_fenced_before_it_was_elected_is_replaced() {
     let fixture = three_brokers();
     let oversee = || {
-        let now = fixture.broker.clock.now();
-        fixture.broker.run_controller(now);
-        fixture.broker.run_controller(now);
+        let now = fixture.broker.cluster.clock.now();
+        fixture.broker.controller.run(now);
+        fixture.broker.controller.run(now);
     };
     let command = UpdateIsr::new(TOPIC, INDEX, &[NodeId(1)], None).with_elr(&[NodeId(3)]);
     apply(&fixture, vec![command.into(), FenceBroker::new(NodeId(3), None).into()]);
@@ -849,10 +853,15 @@ fn kip_497_a_proposal_of_unknown_outcome_counts_until_the_outcome_is_known() {
         for outcome in outcomes {
             let (_, done) = fixture.metadata.held.lock().as_mut().unwrap().remove(0);
             done(Err(outcome));
-            partition.check_replicas(fixture.broker.clock.now());
+            partition.check_replicas(fixture.broker.cluster.clock.now());
         }
         let value = BytesMut::from(&batch(BatchOptions::default())[..]);
-        partition.append(fixture.broker.clock.now(), value, AppendOrigin::Client, Box::new(|_, _| ()));
+        partition.append(
+            fixture.broker.cluster.clock.now(),
+            value,
+            AppendOrigin::Client,
+            Box::new(|_, _| ()),
+        );
         fixture.pass(60_000);
         fetched(&fixture, 2, 1, 0);
         partition.high_watermark().get()

@@ -55,7 +55,7 @@ fn every_partition_is_found_in_every_version() {
                 .flat_map(|topic| &topic.partitions)
                 .all(|found| { found.offset_lag == 0 && !found.is_future_key })
         );
-        let described = &fixture.broker.logs.describe_dirs()[0];
+        let described = &fixture.broker.partitions.logs.describe_dirs()[0];
         let space = if version >= 4 { (described.total_bytes, described.usable_bytes) } else { (-1, -1) };
         assert_eq!((dir.total_bytes, dir.usable_bytes), space);
         assert!(!dir.is_cordoned);
@@ -83,9 +83,9 @@ fn a_deleted_topic_is_in_no_directory() {
     fixture.create_topic("a", 1, &[]);
     fixture.append("a", 0, &[1], BatchOptions::default());
     let topic_id = fixture.image().topic("a").unwrap().id;
-    let delete = chronik_raft::metadata::DeleteTopic::new(topic_id);
-    fixture.broker.metadata.propose(
-        chronik_raft::metadata::CommandBatch::new(vec![delete.into()]),
+    let delete = chronik_metadata::DeleteTopic::new(topic_id);
+    fixture.broker.cluster.metadata.propose(
+        chronik_metadata::CommandBatch::new(vec![delete.into()]),
         Box::new(|outcome| assert!(outcome.is_ok())),
     );
     assert!(sizes(&fixture.call(5, &ask(None))).is_empty());

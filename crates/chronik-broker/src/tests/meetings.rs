@@ -4,8 +4,7 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use chronik_log::{AppendError, AppendOrigin, Appended};
-use chronik_raft::MetadataLog as _;
-use chronik_raft::metadata::{CommandBatch, UpdateIsr};
+use chronik_metadata::{CommandBatch, MetadataLog as _, UpdateIsr};
 use chronik_types::{ErrorCode, NodeId, Offset, PartitionIndex};
 use parking_lot::Mutex;
 

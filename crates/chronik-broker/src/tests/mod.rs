@@ -1,14 +1,18 @@
 //! Requests as bytes, through the one way in, against a whole broker: metadata in memory, logs on a disk in memory,
 //! a clock that stands still until it is moved.
 
+mod balance;
 mod cluster;
 mod compacted_replicas;
 mod config_changes;
 mod configs;
 mod contact;
+mod coordination;
 mod coordinator_return;
+mod copies;
 mod disk;
 mod duties;
+mod features;
 mod fetch;
 mod fetchers;
 mod first_batches;
@@ -19,6 +23,7 @@ mod group_shards;
 mod groups;
 pub(crate) mod leadership;
 mod log_dirs;
+mod login;
 mod lost_brokers;
 mod meetings;
 mod offers;
@@ -26,39 +31,44 @@ mod offsets;
 mod placement;
 mod produce;
 mod producers;
+mod quorum;
+mod quotas;
+mod racks;
+mod reassignment;
 mod records;
 mod registration;
 mod repairs;
 mod replication_address;
+mod rights;
 mod syncs;
 mod topic_partitions;
 mod topics;
+mod transactional_ids;
+mod transactions;
 mod waiting;
 mod without_security;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use chronik_disk::Disk as _;
-use chronik_log::{AppendOrigin, Cleaner, CleanerOptions, LogConfig, LogManager, ManagerOptions};
+use chronik_log::{AppendOrigin, Cleaner, CleanerOptions, ManagerOptions};
+use chronik_metadata::{
+    BarrierDone, CommandBatch, Endpoint, FenceBroker, InMemoryMetadata, LivenessChange, MetadataImage,
+    MetadataListener, MetadataLog, ProposalDone, ProposeError, QuorumChange, QuorumChangeDone, QuorumState,
+    RegisterBroker, UnfenceBroker,
+};
 use chronik_protocol::frame::{FRAME_LENGTH_BYTES, decode_response, encode_request};
 use chronik_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use chronik_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, Message};
 use chronik_protocol::records::{BatchBuilder, BatchOptions};
-use chronik_raft::metadata::{
-    CommandBatch, Endpoint, FenceBroker, MetadataImage, RegisterBroker, UnfenceBroker,
-};
-use chronik_raft::{
-    BarrierDone, InMemoryMetadata, LivenessChange, MetadataListener, MetadataLog, ProposalDone, ProposeError,
-    QuorumState,
-};
-use chronik_types::{ErrorCode, MonotonicMs, NodeId, Now, Offset, Term, TimestampMs};
+use chronik_types::{ErrorCode, LogIndex, MonotonicMs, NodeId, Now, Offset, Term, TimestampMs};
 use parking_lot::Mutex;
 
-use crate::broker::{Broker, BrokerParts};
+use crate::assembly::{Recovery, Surroundings};
+use crate::broker::Broker;
 use crate::clock::Clock;
 use crate::config::BrokerConfig;
 use crate::connection::{Connection, ConnectionId};
@@ -94,6 +104,10 @@ struct HeldMetadata {
     /// An image that can be seen already, and of which the listener has not been told.
     ahead: Mutex<Option<Arc<MetadataImage>>>,
     contact_until: Mutex<MonotonicMs>,
+    /// The quorum, where a test has one of its own; it changes as is proposed.
+    quorum: Mutex<Option<QuorumState>>,
+    /// What was proposed.
+    quorum_changes: Mutex<Vec<QuorumChange>>,
 }
 
 impl HeldMetadata {
@@ -104,6 +118,8 @@ impl HeldMetadata {
             held_barriers: Mutex::new(None),
             ahead: Mutex::new(None),
             contact_until: Mutex::new(MonotonicMs(u64::MAX)),
+            quorum: Mutex::new(None),
+            quorum_changes: Mutex::default(),
         }
     }
 
@@ -176,7 +192,23 @@ impl MetadataLog for HeldMetadata {
     }
 
     fn quorum(&self) -> QuorumState {
-        self.inner.quorum()
+        self.quorum.lock().clone().unwrap_or_else(|| self.inner.quorum())
+    }
+
+    fn change_quorum(&self, _term: Term, change: QuorumChange, done: QuorumChangeDone) {
+        self.quorum_changes.lock().push(change);
+        if let Some(quorum) = &mut *self.quorum.lock()
+            && !matches!(change, QuorumChange::TransferLeadership(_))
+        {
+            quorum.voters.retain(|node| *node != change.node());
+            quorum.learners.retain(|node| *node != change.node());
+            match change {
+                QuorumChange::AddVoter(node) => quorum.voters.push(node),
+                QuorumChange::AddLearner(node) => quorum.learners.push(node),
+                QuorumChange::RemoveLearner(_) | QuorumChange::TransferLeadership(_) => {}
+            }
+        }
+        done(Ok(()));
     }
 
     fn subscribe(&self, listener: MetadataListener) {
@@ -210,14 +242,14 @@ impl Fixture {
     fn restart(self) -> Self {
         let Self { broker, metadata, clock, disk, .. } = self;
         broker.stop_waiting(clock.now());
-        broker.logs.shutdown(clock.now()).unwrap();
-        Self::start(broker.config.clone(), metadata, clock, disk)
+        broker.partitions.logs.shutdown(clock.now()).unwrap();
+        Self::start(broker.cluster.config.clone(), metadata, clock, disk)
     }
 
     /// The process is killed, and the next one reaches the others in this way.
     fn killed(self, peers: Arc<dyn PeerClient>) -> Self {
         let Self { broker, metadata, clock, disk, .. } = self;
-        let config = broker.config.clone();
+        let config = broker.cluster.config.clone();
         drop(broker);
         disk.crash(chronik_disk::Crash::Process);
         let broker = Self::begin_with(config, &metadata, &clock, &disk, None, peers);
@@ -241,9 +273,9 @@ impl Fixture {
         clock: Arc<ManualClock>,
         disk: TestDisk,
     ) -> Self {
-        broker.register(Box::new(|outcome| assert!(outcome.is_ok(), "{outcome:?}")));
+        broker.controller.register(Box::new(|outcome| assert!(outcome.is_ok(), "{outcome:?}")));
         // A single node is in service once it is registered; in a cluster the controller has to hear of it.
-        broker.liveness_changed(Term(1), &[LivenessChange::Returned { node: NODE }]);
+        broker.controller.liveness_changed(Term(1), &[LivenessChange::Returned { node: NODE }]);
         let fixture = Self { broker, metadata, clock, connection: connection(1), disk };
         assert!(fixture.image().broker(NODE).is_some_and(|broker| !broker.fenced));
         fixture
@@ -269,36 +301,27 @@ impl Fixture {
         previous_life: Option<PreviousLife>,
         peers: Arc<dyn PeerClient>,
     ) -> Arc<Broker> {
-        let is_first_life = !disk.exists(Path::new(LOG_DIR)).unwrap();
-        let starting = LogManager::open(
+        let recovery = Recovery::begin(
             Arc::new(disk.clone()),
-            vec![PathBuf::from(LOG_DIR)],
+            PathBuf::from(LOG_DIR),
             ManagerOptions::default(),
-            Arc::new(|_: &str| Arc::new(LogConfig::default())),
+            &config,
+            metadata.image(),
             clock.now(),
-        )
-        .unwrap();
-        while starting.recover_next(clock.now()) {}
+        );
+        let mut recovered = recovery.unwrap().finish(clock.now(), Box::new(|| ()));
         // Another process has another incarnation.
         let seed = if previous_life.is_some() { [8; 32] } else { [7; 32] };
-        let broker = Broker::new(BrokerParts {
-            config,
+        recovered.previous_life = previous_life;
+        let surroundings = Surroundings {
             metadata: Arc::clone(metadata) as Arc<dyn MetadataLog>,
-            logs: starting.finish(clock.now()),
+            replayed_to: (LogIndex(0), Term(0)),
+            image_changed: Box::new(|| ()),
             peers,
             clock: Arc::clone(clock) as Arc<dyn Clock>,
-            previous_life,
-            is_first_life,
-            disk_epoch: None,
             seed,
-        });
-        let told = Arc::downgrade(&broker);
-        metadata.subscribe(Box::new(move |image, delta| {
-            if let Some(broker) = told.upgrade() {
-                broker.metadata_changed(image, delta);
-            }
-        }));
-        broker
+        };
+        recovered.into_broker(config, surroundings)
     }
 
     fn image(&self) -> Arc<MetadataImage> {
@@ -340,7 +363,7 @@ impl Fixture {
     }
 
     /// Sends a request that is answered at once.
-    fn call<Q: Message, R: Message>(&self, version: i16, request: &Q) -> R {
+    pub(crate) fn call<Q: Message, R: Message>(&self, version: i16, request: &Q) -> R {
         response(&self.send(version, request), version)
     }
 
@@ -352,7 +375,8 @@ impl Fixture {
 
     /// Cleans what is committed of compacted logs.
     fn clean_logs(&self) {
-        let mut worker = Cleaner::new(Arc::clone(&self.broker.logs), CleanerOptions::default()).worker();
+        let mut worker =
+            Cleaner::new(Arc::clone(&self.broker.partitions.logs), CleanerOptions::default()).worker();
         let mut step_count = 0;
         while step_count == 0 || worker.is_busy() {
             worker.step(self.clock.now());
@@ -382,7 +406,7 @@ impl Fixture {
     }
 
     fn partition(&self, topic: &str, index: i32) -> Arc<Partition> {
-        self.broker.partition_by_name(topic, index).unwrap()
+        self.broker.partitions.partition_by_name(topic, index).unwrap()
     }
 
     /// Appends one batch with a record at each of these times; gives its first offset.
@@ -393,10 +417,12 @@ impl Fixture {
         }
         let first = Arc::new(Mutex::new(None));
         let slot = Arc::clone(&first);
+        // Nobody has to be asked whether it may begin a transaction.
+        let origin = if options.is_transactional { AppendOrigin::Coordinator } else { AppendOrigin::Client };
         self.partition(topic, index).append(
             self.clock.now(),
             builder.finish().unwrap(),
-            AppendOrigin::Client,
+            origin,
             Box::new(move |_, appended| *slot.lock() = Some(appended.unwrap().first_offset)),
         );
         let first: Offset = first.lock().take().expect("appended at once");

@@ -2,31 +2,12 @@
 
 use chronik_protocol::api::ApiKey;
 use chronik_protocol::frame::{FRAME_LENGTH_BYTES, encode_request};
-use chronik_protocol::messages::{
-    AlterConfigsRequest, AlterConfigsResponse, ApiVersionsRequest, ApiVersionsResponse, CreateAclsRequest,
-    CreateAclsResponse, CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest,
-    CreateTopicsResponse, DeleteAclsRequest, DeleteAclsResponse, DeleteGroupsRequest, DeleteGroupsResponse,
-    DeleteRecordsRequest, DeleteRecordsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
-    DescribeAclsRequest, DescribeAclsResponse, DescribeClientQuotasRequest, DescribeClientQuotasResponse,
-    DescribeClusterRequest, DescribeClusterResponse, DescribeConfigsRequest, DescribeConfigsResponse,
-    DescribeGroupsRequest, DescribeGroupsResponse, DescribeLogDirsRequest, DescribeLogDirsResponse,
-    DescribeProducersRequest, DescribeProducersResponse, DescribeQuorumRequest, DescribeQuorumResponse,
-    DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, DescribeUserScramCredentialsRequest,
-    DescribeUserScramCredentialsResponse, ElectLeadersRequest, ElectLeadersResponse, FetchRequest,
-    FetchResponse, FindCoordinatorRequest, FindCoordinatorResponse, HeartbeatRequest, HeartbeatResponse,
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, InitProducerIdRequest,
-    InitProducerIdResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse,
-    ListConfigResourcesRequest, ListConfigResourcesResponse, ListGroupsRequest, ListGroupsResponse,
-    ListOffsetsRequest, ListOffsetsResponse, ListPartitionReassignmentsRequest,
-    ListPartitionReassignmentsResponse, ListTransactionsRequest, ListTransactionsResponse, MetadataRequest,
-    MetadataResponse, OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse,
-    OffsetFetchRequest, OffsetFetchResponse, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
-    ProduceRequest, ProduceResponse, SyncGroupRequest, SyncGroupResponse,
-};
+use chronik_protocol::messages::CreateTopicsRequest;
 
 use super::Fixture;
-use crate::api::OFFERS;
+use crate::api::{APIS, OFFERS};
 use crate::reply::Reply;
+use crate::{Needs, Operation, Quota, Resource};
 
 /// The first version of Produce that is more than an offer (KAFKA-18659).
 const PRODUCE_FROM: i16 = 3;
@@ -34,104 +15,11 @@ const PRODUCE_FROM: i16 = 3;
 #[test]
 fn every_offered_version_is_answered() {
     let fixture = Fixture::new();
-    for offer in OFFERS {
-        for version in offer.min_version..=offer.max_version {
-            macro_rules! answered {
-                ($request:expr, $response:ty) => {{
-                    let _: $response = fixture.call(version, &$request);
-                }};
-            }
-            #[expect(
-                clippy::wildcard_enum_match_arm,
-                reason = "an API that is offered and not tried here fails"
-            )]
-            match offer.api_key {
-                ApiKey::Produce if version < PRODUCE_FROM => {}
-                ApiKey::Produce => {
-                    answered!(
-                        ProduceRequest { acks: 1, transactional_id: None, ..Default::default() },
-                        ProduceResponse
-                    );
-                }
-                ApiKey::Fetch => answered!(FetchRequest::default(), FetchResponse),
-                ApiKey::ElectLeaders => answered!(ElectLeadersRequest::default(), ElectLeadersResponse),
-                ApiKey::ListOffsets => answered!(ListOffsetsRequest::default(), ListOffsetsResponse),
-                ApiKey::Metadata => answered!(MetadataRequest::default(), MetadataResponse),
-                ApiKey::ApiVersions => {
-                    let (client_software_name, client_software_version) =
-                        ("tests".to_owned(), "1".to_owned());
-                    let request = ApiVersionsRequest { client_software_name, client_software_version };
-                    answered!(request, ApiVersionsResponse);
-                }
-                ApiKey::AlterConfigs => answered!(AlterConfigsRequest::default(), AlterConfigsResponse),
-                ApiKey::IncrementalAlterConfigs => {
-                    answered!(IncrementalAlterConfigsRequest::default(), IncrementalAlterConfigsResponse);
-                }
-                ApiKey::ListConfigResources => {
-                    answered!(ListConfigResourcesRequest::default(), ListConfigResourcesResponse);
-                }
-                ApiKey::CreateTopics => answered!(CreateTopicsRequest::default(), CreateTopicsResponse),
-                ApiKey::DeleteTopics => answered!(DeleteTopicsRequest::default(), DeleteTopicsResponse),
-                ApiKey::DeleteRecords => answered!(DeleteRecordsRequest::default(), DeleteRecordsResponse),
-                ApiKey::InitProducerId => answered!(InitProducerIdRequest::default(), InitProducerIdResponse),
-                ApiKey::OffsetForLeaderEpoch => {
-                    answered!(OffsetForLeaderEpochRequest::default(), OffsetForLeaderEpochResponse);
-                }
-                ApiKey::FindCoordinator => {
-                    answered!(FindCoordinatorRequest::default(), FindCoordinatorResponse);
-                }
-                ApiKey::DeleteGroups => answered!(DeleteGroupsRequest::default(), DeleteGroupsResponse),
-                ApiKey::DescribeGroups => answered!(DescribeGroupsRequest::default(), DescribeGroupsResponse),
-                ApiKey::Heartbeat => answered!(HeartbeatRequest::default(), HeartbeatResponse),
-                ApiKey::JoinGroup => answered!(JoinGroupRequest::default(), JoinGroupResponse),
-                ApiKey::LeaveGroup => answered!(LeaveGroupRequest::default(), LeaveGroupResponse),
-                ApiKey::ListGroups => answered!(ListGroupsRequest::default(), ListGroupsResponse),
-                ApiKey::OffsetCommit => answered!(OffsetCommitRequest::default(), OffsetCommitResponse),
-                ApiKey::OffsetDelete => answered!(OffsetDeleteRequest::default(), OffsetDeleteResponse),
-                ApiKey::OffsetFetch => answered!(OffsetFetchRequest::default(), OffsetFetchResponse),
-                ApiKey::SyncGroup => answered!(SyncGroupRequest::default(), SyncGroupResponse),
-                ApiKey::DescribeConfigs => {
-                    answered!(DescribeConfigsRequest::default(), DescribeConfigsResponse);
-                }
-                ApiKey::DescribeLogDirs => {
-                    answered!(DescribeLogDirsRequest::default(), DescribeLogDirsResponse);
-                }
-                ApiKey::CreatePartitions => {
-                    answered!(CreatePartitionsRequest::default(), CreatePartitionsResponse);
-                }
-                ApiKey::ListPartitionReassignments => {
-                    answered!(
-                        ListPartitionReassignmentsRequest::default(),
-                        ListPartitionReassignmentsResponse
-                    );
-                }
-                ApiKey::DescribeAcls => answered!(DescribeAclsRequest::default(), DescribeAclsResponse),
-                ApiKey::CreateAcls => answered!(CreateAclsRequest::default(), CreateAclsResponse),
-                ApiKey::DeleteAcls => answered!(DeleteAclsRequest::default(), DeleteAclsResponse),
-                ApiKey::DescribeClientQuotas => {
-                    answered!(DescribeClientQuotasRequest::default(), DescribeClientQuotasResponse);
-                }
-                ApiKey::DescribeUserScramCredentials => {
-                    answered!(
-                        DescribeUserScramCredentialsRequest::default(),
-                        DescribeUserScramCredentialsResponse
-                    );
-                }
-                ApiKey::ListTransactions => {
-                    answered!(ListTransactionsRequest::default(), ListTransactionsResponse);
-                }
-                ApiKey::DescribeCluster => {
-                    answered!(DescribeClusterRequest::default(), DescribeClusterResponse);
-                }
-                ApiKey::DescribeQuorum => answered!(DescribeQuorumRequest::default(), DescribeQuorumResponse),
-                ApiKey::DescribeProducers => {
-                    answered!(DescribeProducersRequest::default(), DescribeProducersResponse);
-                }
-                ApiKey::DescribeTopicPartitions => {
-                    answered!(DescribeTopicPartitionsRequest::default(), DescribeTopicPartitionsResponse);
-                }
-                other => panic!("{other} is offered and not tried here"),
-            }
+    for row in &APIS {
+        // The first versions of Produce are no more than an offer (KAFKA-18659).
+        let from = if row.offer.api_key == ApiKey::Produce { PRODUCE_FROM } else { row.offer.min_version };
+        for version in from..=row.offer.max_version {
+            (row.try_out)(&fixture, version);
         }
     }
 }
@@ -169,8 +57,27 @@ fn a_body_that_ends_early_closes_the_connection() {
 
 #[test]
 fn who_reads_what_was_written_waits_for_it() {
-    let waits = |api_key: ApiKey| crate::waits_for_earlier(&api_key.key().to_be_bytes());
+    let fixture = Fixture::new();
+    let waits = |api_key: ApiKey| crate::waits_for_earlier(&fixture.connection, &api_key.key().to_be_bytes());
     assert!(waits(ApiKey::OffsetFetch) && waits(ApiKey::ListOffsets) && waits(ApiKey::Metadata));
     assert!(!waits(ApiKey::Produce) && !waits(ApiKey::Fetch) && !waits(ApiKey::OffsetCommit));
-    assert!(crate::waits_for_earlier(&[0]), "and what is no request is refused in its turn");
+    assert!(
+        crate::waits_for_earlier(&fixture.connection, &[0]),
+        "and what is no request is refused in its turn"
+    );
+}
+
+#[test]
+fn each_api_says_what_kafka_asks_for_and_what_it_counts() {
+    let offer = |api_key: ApiKey| OFFERS.into_iter().find(|offer| offer.api_key == api_key).unwrap();
+    let write = Needs { operation: Operation::Write, resource: Resource::Topic };
+    assert_eq!((offer(ApiKey::Produce).needs, offer(ApiKey::Produce).quota), (Some(write), Quota::Produce));
+    let open: Vec<ApiKey> =
+        OFFERS.into_iter().filter(|offer| offer.needs.is_none()).map(|offer| offer.api_key).collect();
+    let always =
+        [ApiKey::SaslHandshake, ApiKey::ApiVersions, ApiKey::SaslAuthenticate, ApiKey::DescribeCluster];
+    assert_eq!(open, always, "nobody has to have a right for these");
+    let mutations = OFFERS.into_iter().filter(|offer| offer.quota == Quota::Mutation);
+    let mutations: Vec<ApiKey> = mutations.map(|offer| offer.api_key).collect();
+    assert_eq!(mutations, [ApiKey::CreateTopics, ApiKey::DeleteTopics, ApiKey::CreatePartitions]);
 }

@@ -1,6 +1,7 @@
 //! `ListOffsets` and `OffsetForLeaderEpoch`.
 
 use chronik_disk::Crash;
+use chronik_metadata::{CommandBatch, SetPartitionLeader};
 use chronik_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use chronik_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
@@ -9,7 +10,6 @@ use chronik_protocol::messages::{
     ListOffsetsRequest, ListOffsetsResponse, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
 };
 use chronik_protocol::records::BatchOptions;
-use chronik_raft::metadata::{CommandBatch, SetPartitionLeader};
 use chronik_types::{ErrorCode, PartitionIndex, ProducerEpoch, ProducerId};
 
 use super::{Fixture, code};
@@ -66,7 +66,7 @@ fn elect(fixture: &Fixture, topic: &str) {
     let topic_id = fixture.image().topic(topic).unwrap().id;
     let mut command = SetPartitionLeader::new(topic_id, PartitionIndex(0), Some(super::NODE));
     command.always_new_epoch = true;
-    fixture.broker.metadata.propose(
+    fixture.broker.cluster.metadata.propose(
         CommandBatch::new(vec![command.into()]),
         Box::new(|outcome| assert!(outcome.is_ok(), "{outcome:?}")),
     );
@@ -217,12 +217,12 @@ fn kip_320_a_single_node_that_has_lost_records_tells_who_has_read_them() {
     fixture.create_topic("a", 1, &[]);
     fixture.append("a", 0, &[1_000_000], BatchOptions::default());
     fixture.partition("a", 0).log().sync().unwrap();
-    fixture.broker.logs.maintain(fixture.broker.clock.now());
+    fixture.broker.partitions.logs.maintain(fixture.broker.cluster.clock.now());
     fixture.append("a", 0, &[1_000_001], BatchOptions::default());
     fixture.append("a", 0, &[1_000_002], BatchOptions::default());
     let read_in = fixture.partition("a", 0).leader_epoch();
     let Fixture { broker, metadata, clock, disk, .. } = fixture;
-    let config = broker.config.clone();
+    let config = broker.cluster.config.clone();
     drop(broker);
     disk.crash(Crash::PowerLoss { seed: 1 });
     let broker = Fixture::begin(config, &metadata, &clock, &disk, None);

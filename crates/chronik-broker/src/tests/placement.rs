@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use chronik_controller::OFFSETS_TOPIC;
 use chronik_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use chronik_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use chronik_protocol::messages::describe_topic_partitions_request::TopicRequest;
@@ -19,7 +20,6 @@ use super::leadership::{produce, three_brokers};
 use super::{Fixture, code, response};
 use crate::clock::Clock as _;
 use crate::config::{BrokerConfig, ClusterNode};
-use crate::groups::OFFSETS_TOPIC;
 
 /// A cluster of three that have all registered; some of them are away.
 fn cluster(away: &[i32]) -> Fixture {
@@ -32,7 +32,7 @@ fn cluster(away: &[i32]) -> Fixture {
 
 /// Node 1 of a cluster of so many, the only one that has registered.
 fn listed(count: i32) -> Fixture {
-    let node = |id| ClusterNode { id: NodeId(id), host: "h".to_owned(), raft_port: 1 };
+    let node = |id| ClusterNode { id: NodeId(id), host: "h".to_owned(), kafka_port: 2, raft_port: 1 };
     let cluster_nodes = (1..=count).map(node).collect();
     Fixture::with_config(BrokerConfig { cluster_nodes, ..BrokerConfig::default() })
 }
@@ -200,9 +200,9 @@ fn records_that_come_while_their_topic_is_deleted_do_not_bring_it_back() {
     assert_eq!(produced(&fixture), ErrorCode::UnknownTopicOrPartition);
     super::leadership::apply(
         &fixture,
-        vec![chronik_raft::metadata::CreateTopic::new("shared", TopicId(5), 1, 1).into()],
+        vec![chronik_metadata::CreateTopic::new("shared", TopicId(5), 1, 1).into()],
     );
-    super::leadership::apply(&fixture, vec![chronik_raft::metadata::DeleteTopic::new(TopicId(5)).into()]);
+    super::leadership::apply(&fixture, vec![chronik_metadata::DeleteTopic::new(TopicId(5)).into()]);
     assert_eq!(fixture.metadata.release_barriers(), 1);
     assert!(fixture.image().topic("shared").is_none());
 }
@@ -210,7 +210,7 @@ fn records_that_come_while_their_topic_is_deleted_do_not_bring_it_back() {
 #[test]
 fn the_first_topic_is_told_to_who_names_it() {
     let fixture = cluster(&[]);
-    fixture.broker.run_controller(fixture.clock.now());
+    fixture.broker.controller.run(fixture.clock.now());
     assert_eq!(create(&fixture, vec![wanted("orders", 3, 3)]), [ErrorCode::None]);
     let orders = || vec!["orders".to_owned()];
     let names =

@@ -91,7 +91,7 @@ fn fixture() -> Fixture {
 }
 
 fn now(fixture: &Fixture) -> i64 {
-    fixture.broker.clock.now().wall.get()
+    fixture.broker.cluster.clock.now().wall.get()
 }
 
 #[test]
@@ -347,7 +347,8 @@ fn transactional_records_need_a_transactional_id() {
     let answer: ProduceResponse = fixture.call(8, &named);
     let codes: Vec<_> =
         answer.responses[0].partition_responses.iter().map(|found| code(found.error_code)).collect();
-    assert_eq!(codes, [ErrorCode::None, ErrorCode::InvalidTxnState]);
+    // Nobody coordinates the id.
+    assert_eq!(codes, [ErrorCode::None, ErrorCode::NotEnoughReplicas]);
 }
 
 #[test]
@@ -364,7 +365,7 @@ fn the_high_watermark_waits_for_every_sync_below_it() {
     assert!(second.lock().is_none(), "the second record of two waits for its sync");
     assert!(third.lock().is_none(), "what lies behind it is not committed before it");
     assert_eq!((high_watermark(), fixture.partition("a", 0).log().log_end_offset().get()), (1, 3));
-    fixture.broker.logs.flush_queue().sync_batch();
+    fixture.broker.partitions.logs.flush_queue().sync_batch();
     for (pending, base_offset) in [(second, 1), (third, 2)] {
         let answer = answered(&pending);
         let found = &answer.responses[0].partition_responses[0];
@@ -382,7 +383,7 @@ fn a_failed_sync_fails_what_lies_behind_it_too() {
     send();
     let waiting = [send(), send()];
     fixture.disk.inject(FaultRule::always(Operation::Sync, ".log", Fault::Io));
-    fixture.broker.logs.flush_queue().sync_batch();
+    fixture.broker.partitions.logs.flush_queue().sync_batch();
     for pending in &waiting {
         let answer: ProduceResponse = response(pending, 8);
         let found = &answer.responses[0].partition_responses[0];

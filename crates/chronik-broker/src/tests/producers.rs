@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 
 use chronik_protocol::messages::describe_producers_request::TopicRequest;
 use chronik_protocol::messages::{
-    ApiVersionsRequest, ApiVersionsResponse, DescribeProducersRequest, DescribeProducersResponse,
-    FindCoordinatorRequest, FindCoordinatorResponse, InitProducerIdRequest, InitProducerIdResponse,
+    DescribeProducersRequest, DescribeProducersResponse, InitProducerIdRequest, InitProducerIdResponse,
 };
 use chronik_protocol::records::BatchOptions;
 use chronik_types::{ErrorCode, ProducerEpoch, ProducerId};
@@ -36,7 +35,7 @@ fn every_producer_gets_an_id_of_its_own() {
 }
 
 #[test]
-fn half_an_identity_and_transactions_are_refused() {
+fn half_an_identity_and_strange_timeouts_are_refused() {
     let fixture = Fixture::new();
     let named = |name: &str| InitProducerIdRequest { transactional_id: Some(name.to_owned()), ..request() };
     let cases = [
@@ -48,7 +47,8 @@ fn half_an_identity_and_transactions_are_refused() {
             InitProducerIdRequest { transaction_timeout_ms: 0, ..named("t") },
             ErrorCode::InvalidTransactionTimeout,
         ),
-        (0, named("t"), ErrorCode::TransactionalIdAuthorizationFailed),
+        // Nobody has looked for its coordinator yet.
+        (0, InitProducerIdRequest { transaction_timeout_ms: 1, ..named("t") }, ErrorCode::NotCoordinator),
     ];
     for (from, request, expected) in cases {
         for version in from..=5 {
@@ -56,34 +56,6 @@ fn half_an_identity_and_transactions_are_refused() {
             assert_eq!(code(answer.error_code), expected, "{request:?}");
             assert_eq!((answer.producer_id, answer.producer_epoch), (-1, -1));
         }
-    }
-}
-
-#[test]
-fn who_asks_for_transactions_is_told_in_the_words_that_the_client_shows_best() {
-    for (software, expected) in [
-        ("apache-kafka-java", ErrorCode::UnsupportedVersion),
-        ("kafka-python", ErrorCode::UnsupportedVersion),
-        ("librdkafka", ErrorCode::TransactionalIdAuthorizationFailed),
-    ] {
-        let fixture = Fixture::new();
-        let hello = ApiVersionsRequest {
-            client_software_name: software.to_owned(),
-            client_software_version: "1".to_owned(),
-        };
-        let _: ApiVersionsResponse = fixture.call(3, &hello);
-        let named = InitProducerIdRequest { transactional_id: Some("t".to_owned()), ..request() };
-        let answer: InitProducerIdResponse = fixture.call(5, &named);
-        assert_eq!(code(answer.error_code), expected, "{software}");
-        let find = FindCoordinatorRequest {
-            key_type: 1,
-            coordinator_keys: vec!["t".to_owned()],
-            ..Default::default()
-        };
-        let answer: FindCoordinatorResponse = fixture.call(6, &find);
-        assert_eq!(code(answer.coordinators[0].error_code), expected, "{software}");
-        let message = answer.coordinators[0].error_message.as_deref().unwrap_or_default();
-        assert!(message.contains("no transactions"), "{message}");
     }
 }
 
@@ -121,7 +93,7 @@ fn who_has_written_is_described() {
         base_sequence: 0,
         ..Default::default()
     };
-    let now = fixture.broker.clock.now().wall.get();
+    let now = fixture.broker.cluster.clock.now().wall.get();
     fixture.append("a", 1, &[now, now + 5, now + 3], options);
     let request = DescribeProducersRequest {
         topics: [("a", vec![0, 1, 9, 1, 0]), ("missing", vec![0]), ("no/slash", vec![0])]

@@ -87,7 +87,7 @@ fn traffic_is_counted_by_topic_and_outlives_it() {
     fixture.append("a", 0, &[1, 2, 3], BatchOptions::default());
     fixture.append("a", 1, &[4], BatchOptions::default());
     fixture.append("b", 0, &[5], BatchOptions::default());
-    let traffic = fixture.broker.traffic();
+    let traffic = fixture.broker.partitions.traffic();
     let messages =
         |topic: &str| traffic.topics.get(topic).map(|topic| (topic.messages_in, topic.produce_requests));
     assert_eq!((messages("a"), messages("b")), (Some((4, 2)), Some((1, 1))));
@@ -97,7 +97,7 @@ fn traffic_is_counted_by_topic_and_outlives_it() {
     let request =
         DeleteTopicsRequest { topic_names: vec!["a".to_owned()], timeout_ms: 1_000, ..Default::default() };
     let _: DeleteTopicsResponse = fixture.call(5, &request);
-    let traffic = fixture.broker.traffic();
+    let traffic = fixture.broker.partitions.traffic();
     assert!(!traffic.topics.contains_key("a"));
     assert_eq!(traffic.total.messages_in, 5, "sums never go back");
 }

@@ -2,10 +2,11 @@
 
 use std::path::Path;
 
+use chronik_controller::OFFSETS_TOPIC;
 use chronik_disk::{Crash, Disk};
-use chronik_raft::MetadataLog as _;
-use chronik_raft::metadata::{
-    AssignPartition, CreateTopic, Delta, MetadataImage, RegisterBroker, SetPartitionLeader, UpdateIsr,
+use chronik_metadata::{
+    AssignPartition, CreateTopic, Delta, MetadataImage, MetadataLog as _, RegisterBroker, SetPartitionLeader,
+    UpdateIsr,
 };
 use chronik_types::{BrokerEpoch, NodeId, PartitionIndex, TopicId};
 
@@ -14,7 +15,6 @@ use super::leadership::{INDEX, TOPIC, apply, lead, three_brokers};
 use super::{Fixture, LOG_DIR, NODE};
 use crate::PreviousLife;
 use crate::clock::Clock as _;
-use crate::groups::OFFSETS_TOPIC;
 
 /// KIP-966, replication point 6. A full disk loses nothing, and may hide what is lost.
 #[test]
@@ -25,10 +25,10 @@ fn kip_966_a_broker_tells_what_its_logs_hold_once_it_has_room_to_look_at_them() 
         super::followers::follow_first(&fixture, "a");
         fixture.partition("shared", 0).log().sync().unwrap();
         fixture.pass(60_000);
-        fixture.broker.logs.maintain(fixture.broker.clock.now());
-        let epoch = fixture.broker.registered_epoch().unwrap();
+        fixture.broker.partitions.logs.maintain(fixture.broker.cluster.clock.now());
+        let epoch = fixture.broker.cluster.registered_epoch().unwrap();
         let Fixture { broker, metadata, clock, disk, .. } = fixture;
-        let config = broker.config.clone();
+        let config = broker.cluster.config.clone();
         drop(broker);
         disk.crash(Crash::Process);
         let dir = Path::new(LOG_DIR).join("shared-0");
@@ -39,12 +39,12 @@ fn kip_966_a_broker_tells_what_its_logs_hold_once_it_has_room_to_look_at_them() 
         disk.set_capacity_bytes(Some(disk.used_bytes()));
         let previous_life = PreviousLife { epoch, incarnations: Vec::new() };
         let broker = Fixture::begin(config, &metadata, &clock, &disk, Some(previous_life));
-        assert!(broker.waits_for_room() && !broker.may_register());
+        assert!(broker.controller.waits_for_room() && !broker.controller.may_register());
         disk.set_capacity_bytes(None);
-        broker.logs.maintain(broker.clock.now());
-        assert!(!broker.waits_for_room() && broker.may_register());
-        broker.register(Box::new(|outcome| assert!(outcome.is_ok(), "{outcome:?}")));
-        let image = broker.metadata.image();
+        broker.partitions.logs.maintain(broker.cluster.clock.now());
+        assert!(!broker.controller.waits_for_room() && broker.controller.may_register());
+        broker.controller.register(Box::new(|outcome| assert!(outcome.is_ok(), "{outcome:?}")));
+        let image = broker.cluster.metadata.image();
         let state = image.topic_by_id(TOPIC).and_then(|topic| topic.partition(PartitionIndex(0))).unwrap();
         assert_eq!(state.isr.contains(&NODE), !is_damaged, "{:?}", state.isr);
         assert!(state.isr.contains(&NodeId(2)));
@@ -58,7 +58,8 @@ fn a_broker_registers_again_until_it_is_registered() {
     let fixture = three_brokers();
     let endpoints = fixture.image().broker(NODE).unwrap().endpoints.clone();
     apply(&fixture, vec![RegisterBroker::new(NODE, 99, endpoints).into()]);
-    let minded = || fixture.broker.mind_registration(fixture.broker.clock.now(), &fixture.image());
+    let minded =
+        || fixture.broker.controller.mind_registration(fixture.broker.cluster.clock.now(), &fixture.image());
     fixture.metadata.hold();
     assert!(minded().is_some(), "it looks again");
     assert!(minded().is_some(), "and while a proposal is under way");
@@ -66,7 +67,7 @@ fn a_broker_registers_again_until_it_is_registered() {
     fixture.metadata.hold();
     assert!(minded().is_some());
     assert_eq!(fixture.metadata.release(), 1);
-    assert!(fixture.broker.registered_epoch().is_some());
+    assert!(fixture.broker.cluster.registered_epoch().is_some());
     assert_eq!(minded(), None);
 }
 
@@ -87,7 +88,7 @@ fn kip_966_a_broker_with_an_empty_disk_says_so_though_it_has_led_groups() {
         ],
     );
     let Fixture { broker, metadata, clock, .. } = fixture;
-    let config = broker.config.clone();
+    let config = broker.cluster.config.clone();
     drop(broker);
     // Nothing is known of the last registration; it only makes this another process.
     let unknown = PreviousLife { epoch: BrokerEpoch(-1), incarnations: Vec::new() };
@@ -95,7 +96,7 @@ fn kip_966_a_broker_with_an_empty_disk_says_so_though_it_has_led_groups() {
     let image = metadata.image();
     broker.metadata_changed(&image, &Delta::between(&MetadataImage::default(), &image));
     broker.run_timers(clock.now());
-    broker.register(Box::new(|outcome| assert!(outcome.is_ok(), "{outcome:?}")));
+    broker.controller.register(Box::new(|outcome| assert!(outcome.is_ok(), "{outcome:?}")));
     let image = metadata.image();
     let state = image.topic_by_id(TOPIC).and_then(|topic| topic.partition(INDEX)).unwrap();
     assert_eq!(*state.isr, [], "it would lead, and the others would throw away what they have");

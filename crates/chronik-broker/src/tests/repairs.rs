@@ -88,7 +88,7 @@ fn what_is_committed_is_read_from_any_replica_by_who_says_so() {
 fn a_rotten_batch_is_written_over_with_another_replicas() {
     let fixture = follower();
     fixture.pass(60_000);
-    fixture.broker.logs.maintain(fixture.clock.now());
+    fixture.broker.partitions.logs.maintain(fixture.clock.now());
     let asked = Arc::new(Asked::default());
     let fixture = fixture.killed(Arc::clone(&asked) as Arc<dyn PeerClient>);
     let path = Path::new(LOG_DIR).join("shared-0/00000000000000000000.log");
@@ -98,7 +98,7 @@ fn a_rotten_batch_is_written_over_with_another_replicas() {
     fixture.disk.rot(&path, sound.len() as u64 - 3, 4).unwrap();
     let scrub = |fixture: &Fixture| {
         for _ in 0..200 {
-            fixture.broker.scrub(fixture.clock.now());
+            fixture.broker.followers.scrub(fixture.clock.now());
             fixture.pass(10);
         }
     };
@@ -126,7 +126,7 @@ fn every_replica_is_asked_about_every_damaged_place() {
     let fixture = three_brokers();
     let other_topic = chronik_types::TopicId(8);
     let mut commands = super::leadership::create_shared(other_topic);
-    commands[0] = chronik_raft::metadata::CreateTopic::new("other", other_topic, 1, 3).into();
+    commands[0] = chronik_metadata::CreateTopic::new("other", other_topic, 1, 3).into();
     super::leadership::apply(&fixture, commands);
     lead(&fixture, 2);
     super::leadership::lead_topic(&fixture, other_topic, 2);
@@ -138,7 +138,7 @@ fn every_replica_is_asked_about_every_damaged_place() {
         log.set_high_watermark(Offset(2));
     }
     fixture.pass(60_000);
-    fixture.broker.logs.maintain(fixture.clock.now());
+    fixture.broker.partitions.logs.maintain(fixture.clock.now());
     let asked = Arc::new(Asked::default());
     let fixture = fixture.killed(Arc::clone(&asked) as Arc<dyn PeerClient>);
     let [first, second] = records();
@@ -149,7 +149,7 @@ fn every_replica_is_asked_about_every_damaged_place() {
     let mut who = std::collections::BTreeMap::<_, Vec<i32>>::new();
     for _ in 0..2_000 {
         let now = fixture.clock.now();
-        let next = fixture.broker.scrub(now);
+        let next = fixture.broker.followers.scrub(now);
         for (to, request, done) in std::mem::take(&mut *asked.0.lock()) {
             // Nobody has anything that fits; it is enough to see who is asked.
             who.entry(request.topics[0].topic_id).or_default().push(to.get());

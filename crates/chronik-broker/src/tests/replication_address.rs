@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use chronik_metadata::{Endpoint, RegisterBroker, UnfenceBroker};
 use chronik_protocol::messages::{
     DescribeClusterRequest, DescribeClusterResponse, MetadataRequest, MetadataResponse,
 };
-use chronik_raft::metadata::{Endpoint, RegisterBroker, UnfenceBroker};
 use chronik_types::NodeId;
 use parking_lot::Mutex;
 
@@ -92,10 +92,10 @@ fn a_leader_that_stays_out_of_reach_is_counted_until_another_leads() {
         }
     };
     pass(3);
-    assert_eq!(fixture.broker.unreached_leader_count(), 0, "it may be restarting");
+    assert_eq!(fixture.broker.followers.unreached_leader_count(), 0, "it may be restarting");
     pass(5);
-    assert_eq!(fixture.broker.unreached_leader_count(), 1);
+    assert_eq!(fixture.broker.followers.unreached_leader_count(), 1);
     lead(&fixture, 1);
     pass(2);
-    assert_eq!(fixture.broker.unreached_leader_count(), 0);
+    assert_eq!(fixture.broker.followers.unreached_leader_count(), 0);
 }

@@ -1,8 +1,8 @@
 //! `DescribeTopicPartitions`.
 
+use chronik_metadata::UpdateIsr;
 use chronik_protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
 use chronik_protocol::messages::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
-use chronik_raft::metadata::UpdateIsr;
 use chronik_types::{ErrorCode, NodeId, PartitionIndex, TopicId};
 
 use super::{Fixture, code};

@@ -1,5 +1,6 @@
 //! `CreateTopics`, `DeleteTopics`, `CreatePartitions`.
 
+use chronik_metadata::ConfigResource;
 use chronik_protocol::messages::create_partitions_request::{
     CreatePartitionsAssignment, CreatePartitionsTopic,
 };
@@ -12,7 +13,6 @@ use chronik_protocol::messages::{
     DeleteTopicsRequest, DeleteTopicsResponse,
 };
 use chronik_protocol::records::BatchOptions;
-use chronik_raft::metadata::ConfigResource;
 use chronik_types::{ErrorCode, NodeId, PartitionIndex, TopicId};
 
 use super::{Fixture, by_name, code};
@@ -230,7 +230,10 @@ fn a_deleted_topic_is_gone_in_every_version() {
         assert_eq!(results["b"], ErrorCode::InvalidRequest);
         assert!(fixture.image().topic("a").is_none() && fixture.image().topic("b").is_some());
         assert_eq!(earlier.check_leader(), Err(ErrorCode::UnknownTopicOrPartition));
-        assert_eq!(fixture.broker.partition_by_name("a", 0).err(), Some(ErrorCode::UnknownTopicOrPartition));
+        assert_eq!(
+            fixture.broker.partitions.partition_by_name("a", 0).err(),
+            Some(ErrorCode::UnknownTopicOrPartition)
+        );
         delete_named(&fixture, version, &["b"]);
         assert_eq!(fixture.image().topic_count(), 0);
     }

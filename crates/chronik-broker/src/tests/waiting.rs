@@ -35,7 +35,7 @@ fn the_answer_waits_until_all_proposals_are_applied() {
     assert_eq!(fixture.metadata.release(), 2, "each topic is a proposal of its own");
     let answered: CreateTopicsResponse = response(&pending, 7);
     assert!(answered.topics.iter().all(|result| result.error_code == 0 && result.topic_id != TopicId::ZERO));
-    assert_eq!(fixture.broker.timers.armed_count(), 0);
+    assert_eq!(fixture.broker.cluster.timers.armed_count(), 0);
     fixture.pass(10);
     assert!(pending.lock().is_none(), "answered once");
 }
@@ -138,14 +138,14 @@ fn a_client_that_goes_takes_its_wait_along() {
     fixture.metadata.hold();
     let pending = fixture.send(7, &request(&["a"], 1_000));
     let pending_count = Arc::strong_count(&pending);
-    assert_eq!(fixture.broker.timers.armed_count(), 1);
+    assert_eq!(fixture.broker.cluster.timers.armed_count(), 1);
     fixture.broker.connection_closed(&fixture.connection);
-    assert_eq!(fixture.broker.timers.armed_count(), 0);
+    assert_eq!(fixture.broker.cluster.timers.armed_count(), 0);
     assert_eq!(Arc::strong_count(&pending), pending_count - 1, "the responder is dropped");
     fixture.metadata.release();
     assert!(pending.lock().is_none());
     // A request that arrives after the end waits for nothing.
     fixture.metadata.hold();
     fixture.send(7, &request(&["b"], 1_000));
-    assert_eq!(fixture.broker.timers.armed_count(), 0);
+    assert_eq!(fixture.broker.cluster.timers.armed_count(), 0);
 }

@@ -1,4 +1,4 @@
-//! What is asked of ACLs, quotas, credentials and transactions, of which there are none.
+//! What is asked of ACLs, quotas and credentials, of which there are none.
 
 use chronik_protocol::messages::create_acls_request::AclCreation;
 use chronik_protocol::messages::delete_acls_request::DeleteAclsFilter;
@@ -7,8 +7,7 @@ use chronik_protocol::messages::describe_user_scram_credentials_request::UserNam
 use chronik_protocol::messages::{
     CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse, DescribeAclsRequest,
     DescribeAclsResponse, DescribeClientQuotasRequest, DescribeClientQuotasResponse,
-    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse, ListTransactionsRequest,
-    ListTransactionsResponse,
+    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
 };
 use chronik_types::ErrorCode;
 
@@ -80,16 +79,4 @@ fn nobody_has_credentials() {
     assert_eq!(ask(Some(&[])), []);
     let expected = [("a", ErrorCode::ResourceNotFound), ("b", ErrorCode::DuplicateResource)];
     assert_eq!(ask(Some(&["b", "a", "b"])), expected.map(|(name, error)| (name.to_owned(), error)));
-}
-
-#[test]
-fn there_are_no_transactions() {
-    let fixture = Fixture::new();
-    for version in 0..=2 {
-        let state_filters = vec!["Ongoing".to_owned(), "Happy".to_owned()];
-        let request = ListTransactionsRequest { state_filters, ..Default::default() };
-        let response: ListTransactionsResponse = fixture.call(version, &request);
-        assert_eq!((response.error_code, response.transaction_states.len()), (0, 0));
-        assert_eq!(response.unknown_state_filters, ["Happy"]);
-    }
 }

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use chronik_protocol::messages::delete_groups_response::DeletableGroupResult;
 use chronik_types::{ErrorCode, Now};
 
-use crate::WriteId;
 use crate::coordinator::{GroupCoordinator, env};
-use crate::effects::{Effects, RequestContext, Response};
-use crate::env::Change;
+use crate::env::{Change, Effects};
 use crate::group::State;
-use crate::offsets::OffsetKey;
+use crate::offsets::{OffsetKey, Value};
 use crate::records::{group_tombstone, offset_tombstone};
+use crate::response::Response;
+use crate::runtime::{RequestContext, WriteId};
 
 impl GroupCoordinator {
     /// Handles this shard's share of a `DeleteGroups`.
@@ -74,14 +74,15 @@ impl GroupCoordinator {
         if records.is_empty() {
             return None;
         }
-        let changes = groups.iter().map(|id| Change::Deleted { group: Arc::clone(id) }).collect();
+        let changes: Vec<Change> =
+            groups.iter().map(|id| Change::Deleted { group: Arc::clone(id) }).collect();
         let write = env!(self, now, *fx).write(records, changes);
         for id in groups {
             if let Some(group) = self.groups.get_mut(&id) {
                 group.tombstone_write = Some(write);
             }
         }
-        self.stage(write, offsets.into_iter().map(|key| (key, None)).collect());
+        self.stage(write, offsets.into_iter().map(|key| (key, Value::Plain(None))).collect());
         Some(write)
     }
 }

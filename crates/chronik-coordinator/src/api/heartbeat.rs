@@ -4,8 +4,10 @@ use chronik_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 use chronik_types::{ErrorCode, Now};
 
 use crate::coordinator::{GroupCoordinator, env};
-use crate::effects::{Effects, RequestContext, Response};
+use crate::env::Effects;
 use crate::group::State;
+use crate::response::Response;
+use crate::runtime::RequestContext;
 
 impl GroupCoordinator {
     /// Handles a Heartbeat.

@@ -14,11 +14,11 @@ use chronik_types::{ErrorCode, Now};
 
 use crate::config::{PENDING_MEMBERS_MAX, REASON_CHARS_MAX};
 use crate::coordinator::{GroupCoordinator, env, join_refusal};
-use crate::effects::{Effects, RequestContext};
-use crate::env::{Change, Env};
+use crate::env::{Change, Effects, Env};
 use crate::group::{Group, Member, Protocol, State, complete_join, join_answer};
 use crate::member_id::MemberIds;
 use crate::records::{group_metadata_record, new_group_record};
+use crate::runtime::RequestContext;
 
 /// The first version whose dynamic members must come back with the id that they are given.
 const KNOWN_MEMBER_ID_VERSION: i16 = 4;

@@ -8,12 +8,12 @@ use chronik_protocol::messages::leave_group_response::MemberResponse;
 use chronik_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
 use chronik_types::{ErrorCode, Now};
 
-use crate::WriteId;
 use crate::config::REASON_CHARS_MAX;
 use crate::coordinator::{GroupCoordinator, env};
-use crate::effects::{Effects, RequestContext, Response};
-use crate::env::Env;
+use crate::env::{Effects, Env};
 use crate::group::{Group, State};
+use crate::response::Response;
+use crate::runtime::{RequestContext, WriteId};
 
 /// The first version that names its members in a list.
 const BATCH_VERSION: i16 = 3;

@@ -11,5 +11,6 @@ mod offset_delete;
 mod offset_expiry;
 mod offset_fetch;
 mod sync_group;
+mod txn_offset_commit;
 
-pub use offset_fetch::{offset_fetch_groups, offset_fetch_response};
+pub use offset_fetch::{offset_fetch_groups, offset_fetch_response, refuse_offset_fetch};

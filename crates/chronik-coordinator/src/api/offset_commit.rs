@@ -16,11 +16,13 @@ use chronik_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
 use chronik_types::{ErrorCode, Now, TimestampMs, TopicId};
 
 use crate::coordinator::{GroupCoordinator, env};
-use crate::effects::{Effects, RequestContext, Response, Topics};
-use crate::env::Env;
+use crate::env::{Changes, Effects, Env};
 use crate::group::{Group, State};
-use crate::offsets::{CommittedOffset, OffsetKey};
+use crate::offsets::{CommittedOffset, OffsetKey, Value};
 use crate::records::offset_record;
+use crate::response::Response;
+use crate::runtime::{Batch, Producer, RequestContext, WriteId};
+use crate::topics::Topics;
 
 /// The first version that names topics by id.
 const TOPIC_ID_VERSION: i16 = 10;
@@ -37,12 +39,28 @@ impl GroupCoordinator {
         topics: &dyn Topics,
     ) -> Effects {
         let mut fx = Effects::default();
+        let group = self.groups.get(request.group_id.as_str());
+        let checked = self.check_writing().and_then(|()| check_commit(group, context, request));
         let by_id = context.api_version >= TOPIC_ID_VERSION;
+        let (response, write) = self.commit_offsets(now, request, checked, None, by_id, topics, &mut fx);
+        env!(self, now, fx).reply_after(write, context.waiter(), Response::OffsetCommit(response));
+        fx
+    }
+
+    /// Writes offsets that are allowed to their group, and has them wait for the end of a transaction if they belong to one.
+    #[expect(clippy::too_many_arguments, reason = "two requests have this in common")]
+    pub(super) fn commit_offsets(
+        &mut self,
+        now: Now,
+        request: &OffsetCommitRequest,
+        checked: Result<(), ErrorCode>,
+        producer: Option<Producer>,
+        by_id: bool,
+        topics: &dyn Topics,
+        fx: &mut Effects,
+    ) -> (OffsetCommitResponse, Option<WriteId>) {
         let mut staged = Vec::new();
-        let checked = self
-            .check_writing()
-            .and_then(|()| check_commit(self.groups.get(request.group_id.as_str()), context, request));
-        let mut env = env!(self, now, fx);
+        let mut env = env!(self, now, *fx);
         if checked.is_ok()
             && let Some(group) = self.groups.get_mut(request.group_id.as_str())
         {
@@ -59,9 +77,9 @@ impl GroupCoordinator {
             by_id,
             topics,
         };
-        let answer = |topic| match checked {
-            Ok(()) => commit.topic(topic, &mut staged),
-            Err(error) => refuse_topic(topic, error),
+        let answer = |topic| match (commit.name_of(topic), checked) {
+            (Err(error), _) | (_, Err(error)) => refuse_topic(topic, error),
+            (Ok(name), Ok(())) => commit.topic(&name, topic, &mut staged),
         };
         let response = OffsetCommitResponse {
             topics: request.topics.iter().map(answer).collect(),
@@ -71,13 +89,16 @@ impl GroupCoordinator {
             None
         } else {
             let records = staged.iter().map(|(key, value)| offset_record(key, value)).collect();
-            Some(env.write(records, Vec::new()))
+            Some(env.write(Batch::Records { producer, records }, Changes::default()))
         };
-        env.reply_after(write, context.waiter(), Response::OffsetCommit(response));
         if let Some(write) = write {
-            self.stage(write, staged.into_iter().map(|(key, value)| (key, Some(value))).collect());
+            let value = |value| match producer {
+                Some(producer) => Value::Open(producer.id, value),
+                None => Value::Plain(Some(value)),
+            };
+            self.stage(write, staged.into_iter().map(|(key, committed)| (key, value(committed))).collect());
         }
-        fx
+        (response, write)
     }
 }
 
@@ -153,27 +174,30 @@ struct Commit<'a> {
 }
 
 impl Commit<'_> {
-    fn topic(
-        &self,
-        topic: &OffsetCommitRequestTopic,
-        staged: &mut Vec<(OffsetKey, CommittedOffset)>,
-    ) -> OffsetCommitResponseTopic {
+    /// The name of a topic that the client may commit offsets of, whether it exists or not.
+    fn name_of(&self, topic: &OffsetCommitRequestTopic) -> Result<Arc<str>, ErrorCode> {
         let name: Arc<str> = if self.by_id {
-            match self.topics.name_of(topic.topic_id) {
-                Some(name) => name,
-                None => return refuse_topic(topic, ErrorCode::UnknownTopicId),
-            }
+            self.topics.name_of(topic.topic_id).ok_or(ErrorCode::UnknownTopicId)?
         } else {
             topic.name.as_str().into()
         };
-        let partition_count = self.topics.partition_count(&name);
+        if self.topics.is_allowed(&name) { Ok(name) } else { Err(ErrorCode::TopicAuthorizationFailed) }
+    }
+
+    fn topic(
+        &self,
+        name: &Arc<str>,
+        topic: &OffsetCommitRequestTopic,
+        staged: &mut Vec<(OffsetKey, CommittedOffset)>,
+    ) -> OffsetCommitResponseTopic {
+        let partition_count = self.topics.partition_count(name);
         let partition = |partition: &OffsetCommitRequestPartition| {
             let error = if !(0..partition_count).contains(&partition.partition_index) {
                 ErrorCode::UnknownTopicOrPartition
             } else if self.is_too_long(partition.committed_metadata.as_deref()) {
                 ErrorCode::OffsetMetadataTooLarge
             } else {
-                staged.push(self.offset(&name, topic, partition));
+                staged.push(self.offset(name, topic, partition));
                 ErrorCode::None
             };
             OffsetCommitResponsePartition {

@@ -10,9 +10,12 @@ use chronik_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 use chronik_types::{ErrorCode, Now};
 
 use crate::coordinator::{GroupCoordinator, env};
-use crate::effects::{Effects, RequestContext, Response, Topics};
+use crate::env::Effects;
 use crate::group::{Group, State};
 use crate::offsets::OffsetKey;
+use crate::response::Response;
+use crate::runtime::RequestContext;
+use crate::topics::Topics;
 
 impl GroupCoordinator {
     /// Handles an `OffsetDelete`.
@@ -34,11 +37,14 @@ impl GroupCoordinator {
         };
         let mut deleted: Vec<OffsetKey> = Vec::new();
         let mut answer = |topic: &OffsetDeleteRequestTopic| {
+            let is_allowed = topics.is_allowed(&topic.name);
             let partition_count = topics.partition_count(&topic.name);
             let is_used = group.is_subscribed_to(&topic.name);
             let partition = |partition: &OffsetDeleteRequestPartition| {
                 let index = partition.partition_index;
-                let error = if !(0..partition_count).contains(&index) {
+                let error = if !is_allowed {
+                    ErrorCode::TopicAuthorizationFailed
+                } else if !(0..partition_count).contains(&index) {
                     ErrorCode::UnknownTopicOrPartition
                 } else if is_used {
                     ErrorCode::GroupSubscribedToTopic

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use chronik_types::{Now, TimestampMs};
 
 use crate::coordinator::GroupCoordinator;
-use crate::effects::Effects;
+use crate::env::Effects;
 use crate::group::{Group, State};
 use crate::offsets::{CommittedOffset, OffsetKey};
 use crate::timers::Timer;
@@ -62,18 +62,13 @@ impl GroupCoordinator {
         self.write_in_batches(now, &offsets, &groups, fx);
     }
 
-    /// The topics with these names have been deleted, and their offsets mean nothing any more.
-    pub fn topics_deleted(&mut self, now: Now, names: &BTreeSet<String>) -> Effects {
-        let mut fx = Effects::default();
-        if self.check_serving().is_ok() {
-            let offsets: Vec<OffsetKey> =
-                self.offsets.keys().filter(|key| names.contains(&*key.topic)).collect();
-            if !offsets.is_empty() {
-                tracing::info!(topics = ?names, offsets = offsets.len(), "deleting offsets of deleted topics");
-            }
-            self.write_in_batches(now, &offsets, &[], &mut fx);
+    /// Writes tombstones for the offsets of deleted topics, which mean nothing any more.
+    pub(crate) fn delete_offsets_of_topics(&mut self, now: Now, names: &BTreeSet<String>, fx: &mut Effects) {
+        let offsets: Vec<OffsetKey> = self.offsets.keys().filter(|key| names.contains(&*key.topic)).collect();
+        if !offsets.is_empty() {
+            tracing::info!(topics = ?names, offsets = offsets.len(), "deleting offsets of deleted topics");
         }
-        fx
+        self.write_in_batches(now, &offsets, &[], fx);
     }
 
     /// Offsets first, so that a group never goes before what it has committed.

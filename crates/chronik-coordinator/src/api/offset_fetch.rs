@@ -15,8 +15,8 @@ use chronik_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use chronik_types::{ErrorCode, TopicId};
 
 use crate::coordinator::GroupCoordinator;
-use crate::effects::Topics;
 use crate::offsets::CommittedOffset;
+use crate::topics::Topics;
 
 /// The first version that names several groups.
 const BATCH_VERSION: i16 = 8;
@@ -79,7 +79,7 @@ impl GroupCoordinator {
         topics: &dyn Topics,
     ) -> OffsetFetchResponseGroup {
         if let Err(error) = self.check_serving() {
-            return refuse_group(request, api_version, error);
+            return refuse_offset_fetch(request, api_version, error);
         }
         let by_id = api_version >= TOPIC_ID_VERSION;
         let topics = match &request.topics {
@@ -102,8 +102,12 @@ impl GroupCoordinator {
     ) -> OffsetFetchResponseTopics {
         let name: Option<Arc<str>> =
             if by_id { topics.name_of(asked.topic_id) } else { Some(asked.name.as_str().into()) };
+        let is_allowed = name.as_deref().is_none_or(|name| topics.is_allowed(name));
         let partition = |index: &i32| {
             let Some(name) = &name else { return none(*index, ErrorCode::UnknownTopicId) };
+            if !is_allowed {
+                return none(*index, ErrorCode::TopicAuthorizationFailed);
+            }
             if require_stable && self.offsets.is_unstable(group, name, *index) {
                 return none(*index, ErrorCode::UnstableOffsetCommit);
             }
@@ -145,7 +149,7 @@ impl GroupCoordinator {
             }
         }
         // A topic that does not exist any more has no id to be named by.
-        answer.retain(|topic| !by_id || topic.topic_id != TopicId::ZERO);
+        answer.retain(|topic| (!by_id || topic.topic_id != TopicId::ZERO) && topics.is_allowed(&topic.name));
         answer
     }
 }
@@ -175,8 +179,8 @@ fn none(partition_index: i32, error: ErrorCode) -> OffsetFetchResponsePartitions
     }
 }
 
-/// Version 1 can name an error with partitions only.
-fn refuse_group(
+/// The answer for a group of which the client hears nothing else. Version 1 can name an error with partitions only.
+pub fn refuse_offset_fetch(
     request: &OffsetFetchRequestGroup,
     api_version: i16,
     error: ErrorCode,

@@ -10,10 +10,11 @@ use chronik_protocol::messages::SyncGroupRequest;
 use chronik_types::{ErrorCode, Now};
 
 use crate::coordinator::{GroupCoordinator, env};
-use crate::effects::{Effects, RequestContext, Response};
-use crate::env::{Change, Env};
+use crate::env::{Change, Effects, Env};
 use crate::group::{Group, State, complete_sync_error};
 use crate::records::group_metadata_record;
+use crate::response::Response;
+use crate::runtime::RequestContext;
 
 /// The first version that must name the group's protocol.
 const NAMED_PROTOCOL_VERSION: i16 = 5;

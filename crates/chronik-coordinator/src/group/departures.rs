@@ -16,10 +16,10 @@ use std::sync::Arc;
 use chronik_types::MonotonicMs;
 
 use super::{Group, Member, State};
-use crate::WriteId;
 use crate::config::{DEPARTURE_MS_PER_MEMBER, EMPTY_METADATA_RETRY_MS};
 use crate::env::{Change, Env};
 use crate::records::members_record;
+use crate::runtime::WriteId;
 use crate::timers::Timer;
 
 /// The session of a member that has gone, in milliseconds: the shortest that there is.

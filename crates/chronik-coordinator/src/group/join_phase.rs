@@ -8,11 +8,11 @@ use chronik_protocol::messages::SyncGroupResponse;
 use chronik_types::ErrorCode;
 
 use super::{Group, InitialDelay, Member, State, complete_sync_error, join_answer};
-use crate::WriteId;
 use crate::config::EMPTY_METADATA_RETRY_MS;
-use crate::effects::Response;
 use crate::env::{Change, Env};
 use crate::records::group_metadata_record;
+use crate::response::Response;
+use crate::runtime::WriteId;
 use crate::timers::Timer;
 
 impl Group {

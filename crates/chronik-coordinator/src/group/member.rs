@@ -7,7 +7,7 @@ use bytes::Bytes;
 use chronik_protocol::messages::describe_groups_response::DescribedGroupMember;
 use chronik_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 
-use crate::effects::Waiter;
+use crate::runtime::Waiter;
 
 /// A protocol (for consumers, an assignor) that a member can follow, with what it tells the others under it.
 #[derive(Clone, Debug, PartialEq, Eq)]

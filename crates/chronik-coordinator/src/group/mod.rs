@@ -30,16 +30,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_protocol::messages::join_group_response::JoinGroupResponseMember;
 use chronik_protocol::messages::{JoinGroupResponse, SyncGroupResponse};
-use chronik_types::{ErrorCode, TimestampMs};
+use chronik_types::{ErrorCode, MonotonicMs, TimestampMs};
 
 use departures::Departures;
 pub(crate) use member::{Member, Protocol};
 pub(crate) use subscription::CONSUMER_PROTOCOL_TYPE;
 
-use crate::WriteId;
 use crate::config::REST_MS;
-use crate::effects::{Effects, Response, Waiter};
-use crate::env::Env;
+use crate::env::{Effects, Env};
+use crate::response::Response;
+use crate::runtime::{Waiter, WriteId};
 use crate::timers::Timer;
 
 /// Where a group stands; see the table above.
@@ -87,6 +87,8 @@ pub(crate) struct Group {
     /// When it came into this state; the clock of offset expiry in the state Empty. `None` for groups that have
     /// only ever committed offsets.
     pub(crate) state_timestamp: Option<TimestampMs>,
+    /// The same by this coordinator's own clock, which nobody puts right; when it was loaded, where it was not there before.
+    state_since: MonotonicMs,
     pub(crate) protocol_type: Option<String>,
     pub(crate) protocol_name: Option<String>,
     pub(crate) generation: i32,
@@ -119,6 +121,7 @@ impl Group {
             state: State::Empty,
             previous_state: State::Empty,
             state_timestamp,
+            state_since: MonotonicMs::default(),
             protocol_type: None,
             protocol_name: None,
             generation: 0,
@@ -208,12 +211,10 @@ impl Group {
 
     /// Whether nothing is under way that another coordinator would not know of, nor about to be: nobody joins, everyone in
     /// the group has been heard of, and has had the time to ask where to go on.
-    pub(crate) fn is_at_rest(&self, now: TimestampMs) -> bool {
+    pub(crate) fn is_at_rest(&self, now: MonotonicMs) -> bool {
         let is_settled = match self.state {
             State::PreparingRebalance | State::CompletingRebalance => false,
-            State::Stable => {
-                self.state_timestamp.is_none_or(|since| REST_MS <= now.get().saturating_sub(since.get()))
-            }
+            State::Stable => REST_MS <= now.since_ms(self.state_since),
             State::Empty => true,
         };
         is_settled && self.pending_members.is_empty() && self.members().all(|member| member.is_heard)
@@ -543,6 +544,12 @@ impl Group {
         self.previous_state = self.state;
         self.state = to;
         self.state_timestamp = Some(env.now.wall);
+        self.state_since = env.now.monotonic;
+    }
+
+    /// The coordinator has read the group from the log. How long it has been as it is there, another machine's clock has said.
+    pub(crate) fn note_load(&mut self, now: MonotonicMs) {
+        self.state_since = now;
     }
 }
 

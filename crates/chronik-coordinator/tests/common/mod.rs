@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_coordinator::{
-    Effects, GroupConfig, GroupCoordinator, Record, RequestContext, RequestId, Response, Topics, Write,
+    Batch, Coordinator as _, Effects, GroupConfig, GroupCoordinator, Record, RequestContext, RequestId,
+    Response, Topics, Write,
 };
 use chronik_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use chronik_protocol::messages::leave_group_request::MemberIdentity;
@@ -20,7 +21,7 @@ use chronik_protocol::messages::{
     HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse,
     OffsetCommitRequest, SyncGroupRequest, SyncGroupResponse,
 };
-use chronik_types::{ErrorCode, MonotonicMs, Now, TimestampMs, TopicId};
+use chronik_types::{ErrorCode, MonotonicMs, Now, Offset, TimestampMs, TopicId};
 
 /// The wall clock when the monotonic one is at 0.
 pub(crate) const START_MS: i64 = 1_700_000_000_000;
@@ -99,16 +100,17 @@ impl Harness {
             api_version: self.api_version,
             client_id: "client".to_owned(),
             client_host: "/127.0.0.1".to_owned(),
+            connection: 0,
         }
     }
 
-    pub(crate) fn carry_out(&mut self, effects: Effects) {
+    pub(crate) fn carry_out(&mut self, effects: Effects<Response>) {
         for completion in effects.completions {
             let previous = self.answers.insert(completion.request_id, completion.response);
             assert!(previous.is_none(), "request {:?} was answered twice", completion.request_id);
         }
         for write in effects.writes {
-            assert!(!write.records.is_empty());
+            assert!(!write.records().is_empty() || matches!(write.batch, Batch::Marker { .. }));
             if let Some(error) = self.append_error.take() {
                 let effects = self.coordinator.failed(self.now, write.id, error);
                 self.carry_out(effects);
@@ -124,8 +126,9 @@ impl Harness {
     /// Commits everything that is appended.
     pub(crate) fn commit_all(&mut self) {
         while let Some(write) = self.appended.pop_front() {
-            self.log.extend(write.records);
-            let effects = self.coordinator.committed(self.now, write.id);
+            let first_offset = Offset(i64::try_from(self.log.len()).expect("a test does not write for ages"));
+            self.log.extend_from_slice(write.records());
+            let effects = self.coordinator.committed(self.now, write.id, first_offset);
             self.carry_out(effects);
         }
     }
@@ -390,8 +393,8 @@ impl Harness {
 /// The coordinator that `log` makes, not yet serving.
 pub(crate) fn replayed(log: &[Record], config: &GroupConfig, seed: u64) -> GroupCoordinator {
     let mut coordinator = GroupCoordinator::new(config.clone(), seed.wrapping_add(1_000_003));
-    for record in log {
-        coordinator.replay(&record.key, record.value.as_ref()).expect("it reads what it has written");
+    for (offset, record) in (0..).map(Offset).zip(log) {
+        coordinator.replay(offset, None, record).expect("it reads what it has written");
     }
     coordinator
 }

@@ -1,5 +1,6 @@
 //! `DescribeGroups`, `ListGroups` and `DeleteGroups`.
 
+use chronik_coordinator::Coordinator as _;
 use chronik_types::ErrorCode;
 
 use crate::common::{Commit, Harness, Join, SUBSCRIBED_TO_T0};

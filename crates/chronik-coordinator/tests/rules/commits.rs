@@ -1,5 +1,6 @@
 //! How new groups come into the log, and what happens when they do not.
 
+use chronik_coordinator::Coordinator as _;
 use chronik_types::ErrorCode;
 
 use crate::common::{Harness, Join};

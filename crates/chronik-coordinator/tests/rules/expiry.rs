@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use chronik_coordinator::Coordinator as _;
 use chronik_types::ErrorCode;
 
 use crate::common::{Commit, Harness, Join};
@@ -156,7 +157,7 @@ fn a_large_sweep_is_written_in_parts() {
     }
     harness.commits_at_once = false;
     harness.advance(7 * DAY_MS + 600_000);
-    let sizes: Vec<usize> = harness.appended.iter().map(|write| write.records.len()).collect();
+    let sizes: Vec<usize> = harness.appended.iter().map(|write| write.records().len()).collect();
     assert_eq!(sizes, [2_000, 2_000, 500, 1], "the group goes last");
     // A part that fails keeps its offsets, and the group that they need to expire with.
     let failed = harness.appended.remove(1).unwrap();

@@ -1,6 +1,6 @@
 //! `JoinGroup` and the join phase.
 
-use chronik_coordinator::GroupConfig;
+use chronik_coordinator::{Coordinator as _, GroupConfig};
 use chronik_types::ErrorCode;
 
 use crate::common::{Harness, Join, error};

@@ -12,3 +12,4 @@ mod moves;
 mod offsets;
 mod static_members;
 mod sync;
+mod transactions;

@@ -1,7 +1,7 @@
 //! What a group looks like to the coordinator that takes over from another.
 
-use chronik_coordinator::GroupConfig;
-use chronik_types::ErrorCode;
+use chronik_coordinator::{Coordinator as _, GroupConfig};
+use chronik_types::{ErrorCode, TimestampMs};
 
 use crate::common::{Harness, Join};
 
@@ -169,6 +169,7 @@ fn groups_are_at_rest_when_another_coordinator_would_know_all_of_them() {
     harness.advance(2_000);
     assert!(harness.is_at_rest());
     harness.fail_over();
+    harness.advance(2_000);
     assert!(!harness.is_at_rest(), "it may have gone while nobody listened");
     assert_eq!(harness.heartbeat("g", 1, &id), ErrorCode::None);
     assert!(harness.is_at_rest());
@@ -177,4 +178,18 @@ fn groups_are_at_rest_when_another_coordinator_would_know_all_of_them() {
     assert!(harness.is_at_rest(), "an empty group is the same everywhere");
     drop(harness.coordinator.unload());
     assert!(!harness.is_at_rest());
+}
+
+/// A clock that is an hour fast is put right a second after a rebalance: the group is at rest two seconds after that, not an hour.
+#[test]
+fn a_wall_clock_that_is_put_right_keeps_no_group_from_rest() {
+    for off_by_ms in [-3_600_000, 3_600_000] {
+        let mut harness = Harness::new();
+        harness.stable_group("g", 2);
+        harness.advance(1_000);
+        harness.now.wall = TimestampMs(harness.now.wall.get() + off_by_ms);
+        assert!(!harness.is_at_rest(), "{off_by_ms}: they ask where to go on");
+        harness.now.monotonic = harness.now.monotonic.plus_ms(1_000);
+        assert!(harness.is_at_rest(), "{off_by_ms}");
+    }
 }

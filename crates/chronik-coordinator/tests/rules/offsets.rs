@@ -1,6 +1,6 @@
 //! `OffsetCommit`, `OffsetFetch` and `OffsetDelete`.
 
-use chronik_coordinator::{Response, offset_fetch_groups, offset_fetch_response};
+use chronik_coordinator::{Coordinator as _, Response, offset_fetch_groups, offset_fetch_response};
 use chronik_protocol::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };

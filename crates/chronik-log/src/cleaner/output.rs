@@ -15,8 +15,8 @@ const WRITE_BYTES: usize = 1024 * 1024;
 /// How much is written before it is synced, so that no sync takes long.
 const SYNC_BYTES: u64 = 32 * 1024 * 1024;
 
-/// The files that a cleaned segment has.
-pub(super) const EXTENSIONS: [&str; 3] = [names::INDEX, names::TIME_INDEX, names::LOG];
+/// The files that a cleaned segment has. Only one with aborted transactions has an index of them.
+pub(super) const EXTENSIONS: [&str; 4] = [names::TXN_INDEX, names::INDEX, names::TIME_INDEX, names::LOG];
 
 /// A cleaned segment while it is written.
 pub(super) struct Output {
@@ -112,12 +112,18 @@ impl Output {
         segment.last_append_ms = last.last_append_ms;
         let offsets = encode_all(segment.offset_index.unwritten());
         let times = encode_all(segment.time_index.unwritten());
-        for (extension, entries) in [(names::INDEX, &offsets), (names::TIME_INDEX, &times)] {
+        let aborts = encode_all(segment.txn_index.unwritten());
+        let indexes = [(names::INDEX, &offsets), (names::TIME_INDEX, &times), (names::TXN_INDEX, &aborts)];
+        for (extension, entries) in indexes {
+            if extension == names::TXN_INDEX && entries.is_empty() {
+                continue;
+            }
             write_index(log, segment.base_offset, extension, entries)?;
             bytes += entries.len() as u64;
         }
         segment.offset_index.mark_written(segment.offset_index.unwritten().len());
         segment.time_index.mark_written(segment.time_index.unwritten().len());
+        segment.txn_index.mark_written(segment.txn_index.unwritten().len());
         Ok((segment, bytes))
     }
 }

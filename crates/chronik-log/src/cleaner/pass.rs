@@ -4,6 +4,7 @@
 //! anew, a group of segments at a time, in order: an older value of a key is gone from the disk before the tombstone
 //! that made it go.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use crate::log::Log;
 use crate::producer_state::LastBatches;
 use crate::scan::{BatchWalker, SavedWalk, ScanError};
 use crate::segment::Segment;
+use crate::txn_index::AbortedTransaction;
 use crate::{LogConfig, LogError, names};
 
 /// Why a pass ended early.
@@ -57,6 +59,8 @@ pub(super) struct Progress {
 struct Reader {
     file: Arc<dyn DiskFile>,
     walk: SavedWalk,
+    /// What its index has of aborted transactions, by the offsets of their markers; only where it is written anew.
+    aborts: BTreeMap<i64, AbortedTransaction>,
 }
 
 enum Phase {
@@ -74,7 +78,7 @@ enum Phase {
 struct Rewriting {
     range: Range<usize>,
     output: Output,
-    last_batches: std::collections::BTreeMap<i64, LastBatches>,
+    last_batches: BTreeMap<i64, LastBatches>,
 }
 
 /// One clean of one log.
@@ -319,9 +323,13 @@ impl Pass {
     fn rewrite_segment(&mut self, rewriting: &mut Rewriting, step_bytes: u64) -> Result<(), CleanError> {
         let Some(segment) = self.segments.get(self.at) else { return Err(CleanError::Changed) };
         let (base_offset, size_bytes) = (segment.base_offset, segment.size_bytes);
-        let mut reader = match self.reader.take() {
-            Some(reader) => reader,
-            None => self.open(base_offset, 0)?,
+        let txn_index_count = segment.txn_index.on_disk_count();
+        let mut reader = if let Some(reader) = self.reader.take() {
+            reader
+        } else {
+            let aborts = self.log.aborted_in(base_offset, txn_index_count)?;
+            let aborts = aborts.into_iter().map(|abort| (abort.marker_offset.get(), abort)).collect();
+            Reader { aborts, ..self.open(base_offset, 0)? }
         };
         let filter = Filter {
             map: &self.map,
@@ -350,6 +358,10 @@ impl Pass {
                 self.met_transactions.data(header);
                 self.dirty_transactions.is_aborted(header)
             };
+            if !is_discardable && let Some(abort) = reader.aborts.remove(&header.base_offset.get()) {
+                // Its marker stays as long as anything of the transaction does.
+                rewriting.output.segment.txn_index.push(abort);
+            }
             let written = match filter.apply(header, batch, is_discardable).map_err(failed)? {
                 Filtered::Verbatim => rewriting.output.push(&self.log, header, batch)?,
                 Filtered::Rewritten(batch) => {
@@ -415,7 +427,7 @@ impl Pass {
     fn open(&self, base_offset: i64, position: u64) -> Result<Reader, CleanError> {
         let path = self.log.file_path(base_offset, names::LOG);
         match self.log.dir.open(&path, OpenMode::Read) {
-            Ok(file) => Ok(Reader { file, walk: SavedWalk::at(position) }),
+            Ok(file) => Ok(Reader { file, walk: SavedWalk::at(position), aborts: BTreeMap::new() }),
             // Retention was here.
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Err(CleanError::Changed),
             Err(source) => Err(CleanError::Read { path, source }),

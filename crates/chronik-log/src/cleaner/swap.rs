@@ -14,7 +14,8 @@
 //! The directory is synced after each change of names on which a later one relies. No other lock than `reshaping` is
 //! held while the disk works, so nobody who appends or reads waits for it.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
+use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use chronik_types::Now;
@@ -88,7 +89,7 @@ impl Log {
             let from = cleaned_path(self, base_offset, extension);
             let to = names::with_suffix(&self.file_path(base_offset, extension), names::SWAP);
             // A full disk leaves the old segments; the names are taken back with the rest of the clean.
-            let renamed = self.dir.disk.rename(&from, &to);
+            let renamed = rename_if_there(self, extension, &from, &to);
             renamed.map_err(|source| self.dir.write_failed("rename", &from, source))?;
         }
         self.sync_names()
@@ -123,10 +124,18 @@ impl Log {
         for extension in EXTENSIONS {
             let to = self.file_path(base_offset, extension);
             let from = names::with_suffix(&to, names::SWAP);
-            let renamed = self.dir.disk.rename(&from, &to);
+            let renamed = rename_if_there(self, extension, &from, &to);
             renamed.map_err(|source| self.dir.cut_failed("rename", &from, source))?;
         }
         Ok(())
+    }
+}
+
+/// Renames a file of a segment. Only the index of aborted transactions may not be there.
+fn rename_if_there(log: &Log, extension: &str, from: &Path, to: &Path) -> io::Result<()> {
+    match log.dir.disk.rename(from, to) {
+        Err(error) if error.kind() == ErrorKind::NotFound && extension == names::TXN_INDEX => Ok(()),
+        renamed => renamed,
     }
 }
 

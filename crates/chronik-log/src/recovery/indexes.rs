@@ -71,7 +71,11 @@ impl Recovery<'_> {
 
     pub(super) fn write_closed_indexes(&self, segment: &mut Segment) -> Result<(), LogError> {
         self.append_index(segment.base_offset, names::INDEX, &mut segment.offset_index)?;
-        self.append_index(segment.base_offset, names::TIME_INDEX, &mut segment.time_index)
+        self.append_index(segment.base_offset, names::TIME_INDEX, &mut segment.time_index)?;
+        if segment.txn_index.unwritten().is_empty() {
+            return Ok(());
+        }
+        self.append_index(segment.base_offset, names::TXN_INDEX, &mut segment.txn_index)
     }
 
     pub(super) fn append_index<E: IndexEntry>(

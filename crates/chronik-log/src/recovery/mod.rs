@@ -23,6 +23,7 @@ mod indexes;
 mod old_format;
 mod producers;
 mod segments;
+mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -99,6 +100,8 @@ struct Recovery<'a> {
     /// nothing: a batch that was among them would pass for a duplicate when it is sent again.
     producers_doubtful_from: Option<i64>,
     snapshots: BTreeSet<i64>,
+    /// Base offsets of segments with aborted transactions that their indexes lack.
+    unindexed_aborts: BTreeSet<i64>,
     /// Base offsets of the cleaned segments that this recovery put in place.
     put_in_place: BTreeSet<i64>,
     /// Whether a batch is not what was written. Without a power loss nothing but its last write, which nobody was told
@@ -157,6 +160,7 @@ pub(crate) fn recover(
         producers_end: None,
         producers_doubtful_from: None,
         snapshots: BTreeSet::new(),
+        unindexed_aborts: BTreeSet::new(),
         put_in_place: BTreeSet::new(),
         is_damaged: false,
         lost_from: BTreeSet::new(),
@@ -240,6 +244,7 @@ impl Recovery<'_> {
         let holes = self.settle_holes(&segments, &offsets)?;
         self.remove_orphans(&segments)?;
         let producers = self.settle_producers(&segments, offsets.log_end)?;
+        self.index_aborts(&mut segments)?;
         let cleaned_up_to = self.cleaned_up_to();
         self.epochs_changed |= self.known.has_failed_sync && !self.epochs.entries().is_empty();
         self.epochs_changed |= self.was_cut();

@@ -3,24 +3,28 @@
 use std::collections::BTreeSet;
 
 use chronik_disk::{DiskFile, OpenMode};
+use chronik_protocol::records::EndTxnMarker;
 use chronik_types::TopicPartition;
 
 use crate::dir::LogDir;
-use crate::marker::marker_epoch;
+use crate::marker::marker_of;
 use crate::producer_state::ProducerState;
 use crate::scan::{BatchWalker, FoundBatch, ScanError};
 use crate::segment::Segment;
 use crate::{LogError, names};
 
 /// The marker in a batch whose header was found.
-pub(super) fn read_marker(file: &dyn DiskFile, found: &FoundBatch) -> Result<Option<i32>, ScanError> {
+pub(super) fn read_marker(
+    file: &dyn DiskFile,
+    found: &FoundBatch,
+) -> Result<Option<EndTxnMarker>, ScanError> {
     if !found.header.attributes.is_control() {
         return Ok(None);
     }
     let mut bytes = vec![0; found.header.size_bytes];
     let read = file.read_at(&mut bytes, found.position)?;
     bytes.truncate(read);
-    Ok(marker_epoch(&found.header, &bytes))
+    Ok(marker_of(&found.header, &bytes))
 }
 
 /// The producers' state as of `end_offset`: the last good snapshot before it, and what the batches after that say. Gives

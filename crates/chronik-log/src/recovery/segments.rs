@@ -4,13 +4,12 @@ use std::io;
 use std::path::Path;
 
 use chronik_disk::{DiskFile, OpenMode};
-use chronik_protocol::records::BatchError;
+use chronik_protocol::records::{BatchError, ControlType, EndTxnMarker};
 
 use super::producers::read_marker;
 use super::{LastWriter, Recovery};
-use crate::index::{IndexEntry, OffsetEntry, TimeEntry};
 use crate::journal::NoteKind;
-use crate::marker::marker_epoch;
+use crate::marker::marker_of;
 use crate::scan::{BatchWalker, FoundBatch, ScanError};
 use crate::segment::{BatchFacts, Segment};
 use crate::{LogError, names};
@@ -35,7 +34,8 @@ impl Recovery<'_> {
         };
         let was_cleaned = base_offset < self.cleaned_end() || self.put_in_place.contains(&base_offset);
         if was_cleaned && let Some(next_base) = next_base {
-            if let Some(segment) = self.take_by_tail(base_offset, len, next_base)? {
+            if let Some(mut segment) = self.take_by_tail(base_offset, len, next_base)? {
+                self.take_txn_index(&mut segment, None)?;
                 // Its batches have told the producers' state nothing; the snapshots behind it know.
                 if self.producers_end.is_some_and(|end| end < segment.next_offset) {
                     self.producers_end = None;
@@ -48,8 +48,9 @@ impl Recovery<'_> {
             if self.known.checkpoint.is_none()
                 && self.known.last_writer == LastWriter::KafkaWhole
                 && let Some(next_base) = next_base
-                && let Some(segment) = self.take_by_tail(base_offset, len, next_base)?
+                && let Some(mut segment) = self.take_by_tail(base_offset, len, next_base)?
             {
+                self.take_txn_index(&mut segment, None)?;
                 return Ok(segment);
             }
             return self.rescan(base_offset, len, next_base, base_offset);
@@ -81,6 +82,8 @@ impl Recovery<'_> {
         if !self.indexes_are_whole(&segment)? {
             self.rebuild_indexes(&mut segment)?;
         }
+        let known_count = segment.txn_index.on_disk_count();
+        self.take_txn_index(&mut segment, Some(known_count))?;
         if checked_bytes < len {
             if !self.noted(NoteKind::Append) && !self.known.rebooted {
                 self.warn(
@@ -133,11 +136,12 @@ impl Recovery<'_> {
         check_from: i64,
     ) -> Result<Segment, LogError> {
         let mut segment = Segment::new(base_offset, self.now.wall.get());
-        for (extension, size) in [(names::INDEX, OffsetEntry::BYTES), (names::TIME_INDEX, TimeEntry::BYTES)] {
-            if self.file_len(base_offset, extension).is_some_and(|len| len > 0 && size > 0) {
+        for extension in [names::INDEX, names::TIME_INDEX] {
+            if self.file_len(base_offset, extension).is_some_and(|len| len > 0) {
                 self.cut_file(base_offset, extension, 0)?;
             }
         }
+        self.remove_txn_index(base_offset)?;
         self.scan(&mut segment, len, next_base, check_from)?;
         Ok(segment)
     }
@@ -246,7 +250,7 @@ impl Recovery<'_> {
         loop {
             batches.expect(segment.next_offset, self.epoch_at(segment.next_offset));
             let Some((found, bytes)) = batches.next_batch()? else { return Ok(()) };
-            let marker = marker_epoch(&found.header, bytes);
+            let marker = marker_of(&found.header, bytes);
             self.take_batch(segment, &found, marker, next_base)?;
             if self.known.has_failed_sync {
                 file.write_all_at(bytes, found.position).map_err(|source| {
@@ -266,7 +270,7 @@ impl Recovery<'_> {
         &mut self,
         segment: &mut Segment,
         found: &FoundBatch,
-        marker: Option<i32>,
+        marker: Option<EndTxnMarker>,
         next_base: Option<i64>,
     ) -> Result<(), ScanError> {
         let header = &found.header;
@@ -301,8 +305,15 @@ impl Recovery<'_> {
             self.epochs_changed = true;
         }
         if self.producers_end.is_some_and(|end| end <= base_offset) {
-            self.producers.replay(header, marker);
+            let applied = self.producers.replay(header, marker);
+            let ended = applied.and_then(|applied| applied.ended);
+            if let Some(aborted) = ended.and_then(|ended| ended.aborted) {
+                segment.txn_index.push(aborted);
+            }
             self.producers_end = Some(last_offset.saturating_add(1));
+        } else if marker.is_some_and(|marker| marker.control_type == ControlType::Abort) {
+            // Where its transaction began is not known yet.
+            self.unindexed_aborts.insert(segment.base_offset);
         }
         let facts = BatchFacts {
             base_offset,

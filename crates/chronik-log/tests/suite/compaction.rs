@@ -44,7 +44,7 @@ fn check_lookups(log: &chronik_log::Log, found: &[(i64, Seen)], at: &str) {
 
 #[test]
 fn random_logs_hold_what_the_model_says() {
-    for seed in 0..60 {
+    for seed in (0..60).step_by(each(6)) {
         let mut rng = Rng(seed);
         let config = LogConfig {
             segment_bytes: 1_500 + rng.below(6_000),

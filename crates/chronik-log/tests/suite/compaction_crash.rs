@@ -158,7 +158,7 @@ fn run_until(stop: u64) -> (SimDisk, Done) {
 #[test]
 fn a_process_that_dies_anywhere_in_a_clean_leaves_what_must_be_readable() {
     let operations = operations();
-    for stop in 0..operations {
+    for stop in (0..operations).step_by(each(13)) {
         let (disk, mut done) = run_until(stop);
         let at = format!("stopped after {stop} operations");
         disk.crash(Crash::Process);
@@ -179,7 +179,7 @@ fn a_process_that_dies_anywhere_in_a_clean_leaves_what_must_be_readable() {
 #[test]
 fn a_machine_that_stops_anywhere_in_a_clean_leaves_what_must_be_readable() {
     let operations = operations();
-    for stop in 0..operations {
+    for stop in (0..operations).step_by(each(13)) {
         for seed in 0..2 {
             let (disk, mut done) = run_until(stop);
             let at = format!("power lost after {stop} operations, seed {seed}");

@@ -108,7 +108,7 @@ fn interrupted(steps: usize, what: impl Fn(&Node, &Log)) -> (Node, History, chro
 
 #[test]
 fn a_cut_in_the_middle_of_a_clean_ends_it() {
-    for steps in 0..120 {
+    for steps in (0..120).step_by(each(7)) {
         let at = format!("after {steps} steps");
         let (node, mut history, mut worker) = interrupted(steps, |_, log| {
             log.truncate_to(now_at(10_000), Offset(60)).unwrap();
@@ -133,7 +133,7 @@ fn a_cut_in_the_middle_of_a_clean_ends_it() {
 
 #[test]
 fn a_topic_that_is_deleted_in_the_middle_of_a_clean_harms_nobody() {
-    for steps in (0..120).step_by(3) {
+    for steps in (0..120).step_by(each(5) * 3) {
         let (node, _, mut worker) = interrupted(steps, |node, _| {
             node.manager.delete(now_at(10_000), &partition()).unwrap();
         });

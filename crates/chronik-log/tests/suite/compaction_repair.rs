@@ -101,7 +101,7 @@ fn superseded_records_do_not_take_the_place_of_a_sound_one() {
 #[test]
 fn repairs_of_compacted_logs_lose_nothing() {
     let (mut done, mut unfit) = (0, 0);
-    for seed in 0..1_500 {
+    for seed in (0..1_500).step_by(each(11)) {
         let config = LogConfig {
             segment_bytes: 1_500,
             index_interval_bytes: 200,
@@ -173,5 +173,5 @@ fn repairs_of_compacted_logs_lose_nothing() {
             }
         }
     }
-    assert!(done > 100, "{done} repaired, {unfit} not");
+    assert!(done > 100 / each(11), "{done} repaired, {unfit} not");
 }

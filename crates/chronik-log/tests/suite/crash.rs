@@ -255,7 +255,7 @@ fn what_was_deleted_from_the_start_is_not_taken_for_lost() {
     let mut deleted_count = 0;
     // The power goes after so many operations of the deletion and the checkpoint behind it.
     for stop in (0..60).step_by(4) {
-        for seed in 0..100 {
+        for seed in (0..100).step_by(each(7)) {
             let node = Node::new(config.clone());
             append(&node.log(), batch(BASE_MS, &[b"first"])).unwrap();
             node.manager.maintain(now_at(10_000));
@@ -276,7 +276,7 @@ fn what_was_deleted_from_the_start_is_not_taken_for_lost() {
             assert_eq!(all_records(&log, 10, 100).len(), 11, "{at}");
         }
     }
-    assert!(deleted_count > 1_000);
+    assert!(deleted_count > 1_000 / each(7));
 }
 
 /// A process that ended before a sync was due leaves records in the page cache, which its successor acknowledges.
@@ -298,7 +298,7 @@ fn what_is_found_after_a_restart_is_synced_where_records_are_synced_before_they_
 #[test]
 fn closed_segments_are_read_where_no_checkpoint_vouches_for_them() {
     let config = LogConfig { segment_bytes: 4_000, index_interval_bytes: 100, ..LogConfig::default() };
-    for seed in 0..400 {
+    for seed in (0..400).step_by(each(7)) {
         let node = Node::new(config.clone());
         for at in 0..60 {
             append(&node.log(), batch(BASE_MS + at, &[&[b'v'; 90]])).unwrap();

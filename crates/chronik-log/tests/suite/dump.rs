@@ -6,11 +6,12 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
 
+use crate::common::compaction::control_batch;
 use crate::common::*;
 use chronik_disk::{Disk, OpenMode, RealDisk};
 use chronik_log::{AppendOrigin, LogConfig};
-use chronik_protocol::records::{Compression, TimestampType};
-use chronik_types::{LeaderEpoch, Offset, TopicPartition};
+use chronik_protocol::records::{BatchOptions, Compression, TimestampType};
+use chronik_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicPartition};
 
 /// What the tool prints about a fault. Of offsets that do not follow each other it says which "is followed by" which;
 /// it says so of the first record of every segment too, with −1 before it, whoever wrote the segment.
@@ -115,4 +116,46 @@ fn kafkas_tool_finds_nothing_wrong() {
     let index = dirs[0].join("00000000000000000000.index");
     RealDisk.open(&index, OpenMode::ReadWrite).unwrap().write_all_at(&[0, 0, 0, 9], 0).unwrap();
     assert_ne!(faults(&libs, &dirs, &["--verify-index-only"]), Vec::<String>::new());
+}
+
+/// The index of aborted transactions, as Kafka's own code reads it.
+#[test]
+fn kafkas_tool_reads_the_index_of_aborted_transactions() {
+    let Ok(libs) = std::env::var("KAFKA_LIBS") else {
+        println!("skipped: KAFKA_LIBS is not set");
+        return;
+    };
+    let temp = tempfile::tempdir().unwrap();
+    let disk: Arc<dyn Disk> = Arc::new(RealDisk);
+    let config = Arc::new(LogConfig::default());
+    let manager = open_manager(&disk, temp.path(), options("boot"), &config, now_at(0)).unwrap();
+    let log = manager.get_or_create(&TopicPartition::new("plain", 0), TOPIC_ID, config).unwrap();
+    let of = |producer| BatchOptions {
+        producer_id: ProducerId(producer),
+        producer_epoch: ProducerEpoch(0),
+        is_transactional: true,
+        ..BatchOptions::default()
+    };
+    for producer in [7, 8, 9] {
+        let data = batch_with(of(producer), BASE_MS, &[b"a", b"b"]);
+        log.append(now_at(0), data, AppendOrigin::Coordinator, LeaderEpoch(0)).unwrap();
+    }
+    for (producer, is_committed) in [(8, false), (9, true), (7, false)] {
+        let marker = control_batch(of(producer), BASE_MS, is_committed);
+        log.append(now_at(0), marker, AppendOrigin::Coordinator, LeaderEpoch(0)).unwrap();
+    }
+    manager.shutdown(now_at(1_000)).unwrap();
+    let index = temp.path().join("plain-0/00000000000000000000.txnindex");
+    let output = Command::new("java")
+        .args(["-cp", &format!("{libs}/*"), "org.apache.kafka.tools.DumpLogSegments", "--files"])
+        .arg(index)
+        .output()
+        .unwrap();
+    let said = String::from_utf8_lossy(&output.stdout);
+    let lines: Vec<&str> = said.lines().filter(|line| line.starts_with("version")).collect();
+    let expected = [
+        "version: 0 producerId: 8 firstOffset: 2 lastOffset: 6 lastStableOffset: 0",
+        "version: 0 producerId: 7 firstOffset: 0 lastOffset: 8 lastStableOffset: 9",
+    ];
+    assert_eq!(lines, expected, "{said}{}", String::from_utf8_lossy(&output.stderr));
 }

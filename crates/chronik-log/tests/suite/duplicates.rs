@@ -49,7 +49,7 @@ fn what_was_lost_further_back_is_no_old_duplicate_after_a_loss_of_power() {
 #[test]
 fn duplicates_are_in_the_log() {
     let (mut duplicates, mut old_duplicates) = (0, 0);
-    for seed in 0..1_000 {
+    for seed in (0..1_000).step_by(each(11)) {
         let mut rng = Rng(seed);
         let mut node = filed_on(chronik_disk::SimDisk::new(), small_segments(), "boot 0");
         let mut now_ms = 0;
@@ -131,7 +131,7 @@ fn duplicates_are_in_the_log() {
                     story.push(format!("{at}: {first}..{end} dup {}", appended.is_duplicate));
                     if appended.is_duplicate {
                         duplicates += 1;
-                        old_duplicates += u64::from(appended.first_offset == chronik_log::UNKNOWN_OFFSET);
+                        old_duplicates += usize::from(appended.first_offset == chronik_log::UNKNOWN_OFFSET);
                         let there: Vec<_> =
                             all_seen(&log, 1_000).into_iter().map(|(_, seen)| seen.value).collect();
                         let is_there = log.log_start_offset() > Offset(0)
@@ -142,7 +142,11 @@ fn duplicates_are_in_the_log() {
             }
         }
     }
-    assert!(duplicates > 500 && old_duplicates > 100, "{duplicates} duplicates, {old_duplicates} old ones");
+    let share = each(11);
+    assert!(
+        duplicates > 500 / share && old_duplicates > 100 / share,
+        "{duplicates} duplicates, {old_duplicates} old ones"
+    );
 }
 
 /// All records are deleted before anything was synced; then the power fails, after an orderly end or without one.

@@ -29,3 +29,4 @@ mod room;
 mod same_name;
 mod scrub;
 mod scrub_turns;
+mod transactions;

@@ -313,7 +313,7 @@ impl History {
 
 #[test]
 fn histories_agree_with_the_model() {
-    for seed in 0..HISTORIES {
+    for seed in (0..HISTORIES).step_by(each(5)) {
         let run = std::panic::catch_unwind(|| {
             let mut history = History::new(seed);
             for _ in 0..STEPS {

@@ -170,7 +170,7 @@ fn a_log_does_not_begin_after_a_segment_whose_contents_a_power_loss_took() {
 #[test]
 fn what_producers_had_sent_before_a_cut_is_forgotten_for_good() {
     let mut whole_count = 0;
-    for seed in 0..300 {
+    for seed in (0..300).step_by(each(7)) {
         let node = Node::new(LogConfig::default());
         let log = node.log();
         for at in 0..10 {
@@ -204,13 +204,13 @@ fn what_producers_had_sent_before_a_cut_is_forgotten_for_good() {
             log.append(now_at(0), idempotent(5, 0, 9, &[b"old"]), AppendOrigin::Client, LeaderEpoch(2));
         assert!(!again.is_ok_and(|sent| sent.is_duplicate), "seed {seed}");
     }
-    assert!(whole_count > 30, "{whole_count}");
+    assert!(whole_count > 30 / each(7), "{whole_count}");
 }
 
 /// What was noted of a log that could not be recovered is carried from checkpoint to checkpoint, and once more when it is.
 #[test]
 fn a_cut_of_a_log_that_is_recovered_later_outlasts_the_power() {
-    for seed in 0..400 {
+    for seed in (0..400).step_by(each(11)) {
         let node = Node::new(LogConfig::default());
         let log = node.log();
         for _ in 0..60 {

@@ -161,7 +161,7 @@ impl History {
 }
 
 fn histories(events: &'static [Event]) {
-    for seed in 0..300 {
+    for seed in (0..300).step_by(each(37)) {
         let mut history = History::new(seed, events);
         for _ in 0..150 {
             history.step();

@@ -360,7 +360,8 @@ fn an_open_transaction_is_known_and_ends_with_its_marker() {
         is_transactional: true,
         ..BatchOptions::default()
     };
-    append(&log, batch_with(options, BASE_MS, &[b"in it"])).unwrap();
+    let within = batch_with(options, BASE_MS, &[b"in it"]);
+    log.append(now_at(0), within, AppendOrigin::Coordinator, LeaderEpoch(0)).unwrap();
     assert_eq!(log.first_unstable_offset(), Some(Offset(1)));
     let plain = BatchOptions { base_sequence: 1, is_transactional: false, ..options };
     let error = append(&log, batch_with(plain, BASE_MS, &[b"outside"])).unwrap_err();
@@ -375,6 +376,8 @@ fn an_open_transaction_is_known_and_ends_with_its_marker() {
     builder.append_marker(chronik_types::TimestampMs(BASE_MS), end).unwrap();
     let marker = builder.finish().unwrap();
     log.append(now_at(0), marker.clone(), AppendOrigin::Coordinator, LeaderEpoch(0)).unwrap();
+    assert_eq!(log.first_unstable_offset(), Some(Offset(1)), "its marker may yet be lost");
+    log.set_high_watermark(Offset(3));
     assert_eq!(log.first_unstable_offset(), None);
     assert_eq!(log.active_producers()[0].coordinator_epoch, 4);
     // A client cannot write one.

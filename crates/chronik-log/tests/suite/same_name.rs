@@ -32,7 +32,7 @@ fn made_anew(change: impl Fn(&chronik_log::Log)) -> Node {
 }
 
 fn check(change: impl Fn(&chronik_log::Log) + Copy, what: &str) {
-    for seed in 0..SEEDS {
+    for seed in (0..SEEDS).step_by(each(7)) {
         let node = made_anew(change).restart(Crash::PowerLoss { seed }, "boot-2");
         let log = match node.manager.get_or_create(&partition(), NEXT_TOPIC, node.config.clone()) {
             Ok(log) => log,
@@ -83,7 +83,7 @@ fn a_log_that_has_lost_its_id_takes_it_from_the_checkpoint() {
 /// A replica that begins where its leader does has nothing but the journal's word for that until it has a checkpoint.
 #[test]
 fn a_log_that_was_emptied_before_its_first_batch_begins_there() {
-    for seed in 0..SEEDS {
+    for seed in (0..SEEDS).step_by(each(7)) {
         let node = Node::new(small_segments());
         node.log().truncate_fully_and_start_at(now_at(5), Offset(50)).unwrap();
         let node = node.restart(Crash::PowerLoss { seed }, "boot-2");
@@ -95,7 +95,7 @@ fn a_log_that_was_emptied_before_its_first_batch_begins_there() {
 /// A process that ends takes nothing, and the next one believes the id of a log by a checkpoint: it must be on the disk.
 #[test]
 fn the_id_of_a_log_that_a_checkpoint_knows_outlasts_the_power() {
-    for seed in 0..SEEDS * 2 {
+    for seed in (0..SEEDS * 2).step_by(each(7)) {
         let node = Node::new(LogConfig::default());
         let other = TopicPartition::new("other", 0);
         node.manager.get_or_create(&other, TopicId(3), node.config.clone()).unwrap();

@@ -32,6 +32,11 @@ pub trait Message: Clone + Debug + Default + PartialEq + Send + Sync + 'static {
     #[doc(hidden)]
     fn write_fields(&self, writer: &mut Writer, version: i16) -> Result<(), EncodeError>;
 
+    /// Says how long the client has to wait, in milliseconds, where the message has a place for that.
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        let _: i32 = ms;
+    }
+
     /// Reads a message. What follows it is left in the reader.
     fn decode(reader: &mut Reader<'_>, version: i16) -> Result<Self, DecodeError> {
         if Self::has_version(version) {

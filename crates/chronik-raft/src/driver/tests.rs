@@ -4,11 +4,10 @@ use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
 
 use chronik_disk::{Crash, Fault, FaultRule, OpenMode, Operation, SimDisk};
+use chronik_metadata::{Applied, Command, CreateTopic, DeleteTopic};
 use chronik_types::{LogIndex, TopicId};
 
 use super::*;
-use crate::log::Applied;
-use crate::metadata::{Command, CreateTopic, DeleteTopic};
 use crate::store::StoreError;
 use crate::transport::NoPeers;
 

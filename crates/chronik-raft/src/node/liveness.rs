@@ -11,12 +11,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chronik_metadata::{BrokerImage, LivenessChange};
 use chronik_types::{BrokerEpoch, MonotonicMs, NodeId, Term};
 
 use super::RaftNode;
 use super::contact::CONTACT_TIMEOUT_MS;
 use crate::frame::Body;
-use crate::metadata::BrokerImage;
 use crate::store::{node_id, raft_id};
 
 /// How often a broker in service is heard of; a sixth of the session timeout, so that five may be lost.
@@ -39,39 +39,6 @@ pub const FORMER_LEADER_MS: u64 = 1_000;
 
 /// A leader whose thread was away for longer than this has not listened.
 const HELD_UP_MS: u64 = 500;
-
-/// What the leader has heard of a broker and the image does not say yet.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum LivenessChange {
-    /// The broker is in service, and was not heard of for [`SESSION_TIMEOUT_MS`].
-    Silent {
-        /// The broker.
-        node: NodeId,
-    },
-    /// The broker is in service, and its process has ended: its connection is closed and a probe was refused.
-    Gone {
-        /// The broker.
-        node: NodeId,
-    },
-    /// The broker is fenced, is heard of, and knows all that was committed when it was first heard of.
-    Returned {
-        /// The broker.
-        node: NodeId,
-    },
-}
-
-impl LivenessChange {
-    /// The broker that it is about.
-    pub const fn node(self) -> NodeId {
-        match self {
-            Self::Silent { node } | Self::Gone { node } | Self::Returned { node } => node,
-        }
-    }
-}
-
-/// Told of what differs, on the metadata log's own thread and only where this node leads. It may propose, and must
-/// not wait.
-pub type LivenessListener = Box<dyn Fn(Term, &[LivenessChange]) + Send + Sync>;
 
 /// What a node knows of the brokers.
 #[derive(Default)]
@@ -126,7 +93,7 @@ impl RaftNode {
     }
 
     /// The registration of this node's broker, if it is that of the process that runs.
-    fn own_registration(&self) -> Option<&BrokerImage> {
+    pub(super) fn own_registration(&self) -> Option<&BrokerImage> {
         let broker = self.image.broker(self.config.node_id)?;
         (Some(broker.incarnation) == self.liveness.own_incarnation).then_some(broker)
     }

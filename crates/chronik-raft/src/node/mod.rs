@@ -4,11 +4,15 @@
 //! through [`Observer`]. The order within [`RaftNode::advance`] is what safety rests on (RAFT-4): a leader's
 //! messages may go before its own write, everyone else's promise something and wait for the sync.
 
+mod compaction;
 mod contact;
+mod formats;
 mod liveness;
 mod progress;
 mod proposals;
+mod quorum;
 mod reads;
+mod recovery;
 mod rejoin;
 
 use std::collections::BTreeMap;
@@ -17,30 +21,36 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_disk::Disk;
-use chronik_types::{LogIndex, MonotonicMs, NodeId, Term};
+use chronik_metadata::{
+    Application, ApplyError, CommandBatch, Delta, FORMAT_VERSION_MAX, MetadataImage, QuorumState,
+    SnapshotError,
+};
+use chronik_types::{BrokerEpoch, DiskId, LogIndex, MonotonicMs, NodeId, Term};
 use raft::eraftpb::{ConfChangeV2, ConfState, Entry, EntryType, Message, MessageType};
 use raft::{GetEntriesContext, RawNode, Ready, SnapshotStatus, StateRole};
 use thiserror::Error;
 
 use crate::frame::{Body, Frame};
-use crate::log::QuorumState;
 use crate::membership::{self, MembershipError};
-use crate::metadata::{Application, ApplyError, CommandBatch, Delta, MetadataImage, SnapshotError};
 use crate::metrics::RaftMetrics;
 use crate::slog_bridge;
 use crate::store::{LogStore, StoreError, node_id, raft_id};
 use crate::transport::{PeerMessage, Transport};
 use crate::wire::{self, WireError};
+use compaction::Compaction;
 use contact::Contact;
 pub use contact::{CONTACT_INTERVAL_MS, CONTACT_TIMEOUT_MS};
+use formats::Formats;
 use liveness::Liveness;
 pub use liveness::{
-    FENCED_HEARTBEAT_MS, FORMER_LEADER_MS, HEARTBEAT_MS, LIVENESS_CHECK_MS, LivenessChange, LivenessListener,
-    SESSION_TIMEOUT_MS,
+    FENCED_HEARTBEAT_MS, FORMER_LEADER_MS, HEARTBEAT_MS, LIVENESS_CHECK_MS, SESSION_TIMEOUT_MS,
 };
 use progress::Progress;
 use proposals::Proposals;
 use reads::{Asked, Reads};
+pub use recovery::QuorumRecovery;
+use recovery::Recovery;
+use rejoin::{PRIORITY_OF_ONE_OF_TWO, heed_operator};
 
 /// The largest batch, encoded: a topic of 100,000 partitions fits.
 pub const PROPOSAL_BYTES_MAX: usize = 32 << 20;
@@ -62,8 +72,8 @@ const ELECTION_TICKS: usize = 10;
 /// and collisions rare; two ticks are longer than a vote takes.
 const ELECTION_STAGGER_TICKS: usize = 2;
 
-/// How many attempts a full disk is given to take a snapshot while the log grows by what would pay another one.
-const SNAPSHOT_ATTEMPTS: u64 = 16;
+/// The ranks that raft is told of; voters beyond them start their elections together.
+const ELECTION_RANK_MAX: usize = 1_000;
 
 /// What a node needs to know to start.
 #[derive(Clone, Debug)]
@@ -75,8 +85,12 @@ pub struct RaftConfig {
     /// Drawn at random when this process started, and never used again: it tells this process's requests from those
     /// of the one before.
     pub incarnation: u64,
+    /// Drawn at random too: the id of this node's directory, if that has none yet and the node is not alone.
+    pub new_disk_id: DiskId,
     /// Whether this node votes although it has lost what it had confirmed: an operator's word that nobody has the rest of it.
     pub votes_after_loss: bool,
+    /// Whether this node is to decide alone: an operator's word that a majority is gone for good.
+    pub recovery: Option<QuorumRecovery>,
     /// How long a proposal or a barrier may wait.
     pub proposal_timeout_ms: u64,
     /// A snapshot replaces the log when the log has more entries than this,
@@ -86,6 +100,8 @@ pub struct RaftConfig {
     /// How many entries before a snapshot stay, for followers that are a little behind: they need not be sent the
     /// whole image.
     pub retained_entries_max: usize,
+    /// The newest format of the metadata that this node says it knows; in tests it may be another than its build's.
+    pub format_version_max: u32,
 }
 
 impl RaftConfig {
@@ -95,11 +111,14 @@ impl RaftConfig {
             node_id,
             voters,
             incarnation,
+            new_disk_id: DiskId(u128::from(raft_id(node_id)) << 64 | u128::from(incarnation)),
             votes_after_loss: false,
+            recovery: None,
             proposal_timeout_ms: 5_000,
             snapshot_entries_max: 10_000,
             snapshot_log_bytes_max: 4 << 20,
             retained_entries_max: 1024,
+            format_version_max: FORMAT_VERSION_MAX,
         }
     }
 }
@@ -137,6 +156,18 @@ pub enum RaftError {
         /// The cluster that the metadata names.
         found: String,
     },
+    /// An operator wants this node to decide alone, and that is not possible.
+    #[error("quorum.recover has no effect: {reason}; correct or remove it")]
+    NotRecovered {
+        /// Why.
+        reason: String,
+    },
+    /// Another node was told to decide alone, and this one's metadata counts no more.
+    #[error(
+        "a majority of the cluster was lost, and another node has gone on without what this one knew; start this node again, and it \
+         is sent the cluster's metadata"
+    )]
+    Superseded,
     /// Raft refused.
     #[error("raft failed")]
     Raft(#[from] raft::Error),
@@ -176,18 +207,41 @@ struct Leadership {
     term: u64,
 }
 
+/// Raft itself, on top of a store.
+fn raw_node(config: &RaftConfig, store: LogStore, image: &MetadataImage) -> raft::Result<RawNode<LogStore>> {
+    let rank_ticks_max = ELECTION_RANK_MAX.saturating_mul(ELECTION_STAGGER_TICKS);
+    let raft_config = raft::Config {
+        id: raft_id(config.node_id),
+        applied: image.applied_index().get(),
+        heartbeat_tick: HEARTBEAT_TICKS,
+        election_tick: ELECTION_TICKS,
+        min_election_tick: ELECTION_TICKS,
+        max_election_tick: ELECTION_TICKS.saturating_add(rank_ticks_max).saturating_add(1),
+        max_size_per_msg: APPEND_BYTES_MAX,
+        max_inflight_msgs: APPENDS_IN_FLIGHT_MAX,
+        max_uncommitted_size: UNCOMMITTED_BYTES_MAX,
+        check_quorum: true,
+        pre_vote: true,
+        ..raft::Config::default()
+    };
+    RawNode::new(&raft_config, store, &slog_bridge::logger())
+}
+
 /// One node of the metadata quorum.
 pub struct RaftNode {
     config: RaftConfig,
     raw: RawNode<LogStore>,
     image: Arc<MetadataImage>,
     conf_state: ConfState,
+    /// Whether this node is sure to know all that was committed before two voters decided alone, where it is one of two.
+    is_pair_proven: bool,
     /// The time of the turn that is being taken.
     now: MonotonicMs,
     proposals: Proposals,
     reads: Reads,
     contact: Contact,
     liveness: Liveness,
+    formats: Formats,
     progress: Progress,
     metrics: RaftMetrics,
     transport: Box<dyn Transport>,
@@ -196,10 +250,8 @@ pub struct RaftNode {
     stalled: Option<Ready>,
     /// Whether somebody was told of that: it is tried again with every tick.
     is_full_said: bool,
-    /// The last entry and the length in bytes that the log had after the last attempt to take a snapshot.
-    compacted_at: (u64, u64),
-    /// Whether that found no room.
-    is_compaction_owed: bool,
+    compaction: Compaction,
+    recovery: Option<Recovery>,
     /// What became of snapshots meanwhile, the last word for each peer.
     snapshot_news: BTreeMap<u64, bool>,
     /// When this node told a leader last that it has lost its metadata.
@@ -220,53 +272,47 @@ impl RaftNode {
         transport: Box<dyn Transport>,
         observer: Box<dyn Observer>,
     ) -> Result<Self, RaftError> {
-        let (store, image) = LogStore::open(disk, dir, config.node_id, &config.voters)?;
+        let (mut store, mut image) = LogStore::open(disk, dir, config.node_id, &config.voters)?;
+        if config.voters != [config.node_id] {
+            store.give_disk_id(config.new_disk_id)?;
+        }
+        if config.votes_after_loss {
+            heed_operator(&mut store)?;
+        }
+        if store.has_nothing() && (config.voters.is_empty() || store.rejoining_up_to().is_some()) {
+            image = store.begin_anew();
+        }
+        let recovery = Recovery::of(config.recovery.as_ref(), &store)?;
         let state = raft::Storage::initial_state(&store)?;
-        let id = raft_id(config.node_id);
-        let rank = state.conf_state.voters.iter().filter(|voter| **voter < id).count();
-        let election_ticks = ELECTION_TICKS.saturating_add(rank.saturating_mul(ELECTION_STAGGER_TICKS));
-        let raft_config = raft::Config {
-            id,
-            applied: image.applied_index().get(),
-            heartbeat_tick: HEARTBEAT_TICKS,
-            election_tick: ELECTION_TICKS,
-            min_election_tick: election_ticks,
-            max_election_tick: election_ticks.saturating_add(1),
-            max_size_per_msg: APPEND_BYTES_MAX,
-            max_inflight_msgs: APPENDS_IN_FLIGHT_MAX,
-            max_uncommitted_size: UNCOMMITTED_BYTES_MAX,
-            check_quorum: true,
-            pre_vote: true,
-            ..raft::Config::default()
-        };
+        let raw = raw_node(&config, store, &image)?;
         let seen_term = state.hard_state.term;
         let proposals = Proposals::new(config.incarnation);
-        let raw = RawNode::new(&raft_config, store, &slog_bridge::logger())?;
         let mut node = Self {
             config,
             raw,
             image: Arc::new(image),
             conf_state: state.conf_state,
+            is_pair_proven: true,
             now: MonotonicMs(0),
             proposals,
             reads: Reads::default(),
             contact: Contact::default(),
             liveness: Liveness::default(),
+            formats: Formats::default(),
             progress: Progress::default(),
             metrics: RaftMetrics::default(),
             transport,
             observer,
             stalled: None,
             is_full_said: false,
-            compacted_at: (0, 0),
-            is_compaction_owed: false,
+            compaction: Compaction::default(),
+            recovery,
             snapshot_news: BTreeMap::new(),
             lost_told_at: None,
             was_leader: false,
             seen_term,
             leader_applied_index: 0,
         };
-        node.heed_operator()?;
         if node.is_only_voter() {
             node.metrics.elections_started_count = 1;
             node.raw.campaign()?;
@@ -338,8 +384,18 @@ impl RaftNode {
     pub fn tick(&mut self) {
         // A follower needs the time for nothing but elections.
         if self.stalled.is_none() && !self.is_rejoining() {
+            self.stagger_election();
             self.raw.tick();
         }
+    }
+
+    /// Sets when this node starts an election, by its rank among those that vote now. Raft draws another time whenever it begins to
+    /// count anew.
+    fn stagger_election(&mut self) {
+        let own = raft_id(self.config.node_id);
+        let rank = self.conf_state.voters.iter().filter(|voter| **voter < own).count();
+        let delay_ticks = rank.min(ELECTION_RANK_MAX).saturating_mul(ELECTION_STAGGER_TICKS);
+        self.raw.raft.set_randomized_election_timeout(ELECTION_TICKS.saturating_add(delay_ticks));
     }
 
     /// The leader's connection is closed, and its port refuses another: the first of the other voters starts an
@@ -362,6 +418,7 @@ impl RaftNode {
             }
             return;
         }
+        self.stagger_election();
         let raft = &mut self.raw.raft;
         raft.leader_id = 0;
         raft.election_elapsed = raft
@@ -431,6 +488,9 @@ impl RaftNode {
                 self.ask_quorum(frame.from, incarnation, Asked::TakenBack { last_index });
             }
             Body::TakenBack { incarnation, committed } => return self.taken_back(incarnation, committed),
+            Body::KnownFormat { broker_epoch, format_version } => {
+                self.formats.note(from, BrokerEpoch(broker_epoch), format_version);
+            }
         }
         Ok(())
     }
@@ -440,10 +500,11 @@ impl RaftNode {
             // As if it had been lost on the way.
             return Ok(());
         }
-        if self.passes_over(&message)? {
+        if !self.is_of_same_metadata(&mut message)? || self.passes_over(&message)? {
             return Ok(());
         }
         self.note_leader_applied(&message);
+        self.note_candidate(&message);
         if message.get_msg_type() == MessageType::MsgHeartbeat && self.has_nothing() {
             // What it has lost may have been another leader's.
             message.context = Bytes::new();
@@ -512,6 +573,7 @@ impl RaftNode {
         // One that cannot follow the metadata log leads nothing (ADR 13), and is to be replaced.
         if self.stalled.is_none() {
             self.pump_heartbeat(now);
+            self.pump_formats(now);
         }
         self.expire(now);
         self.note_progress();
@@ -543,8 +605,11 @@ impl RaftNode {
         }
         self.note_role();
         self.leave_joint();
+        self.prove_pair();
+        self.cede_lead();
         self.end_rejoining()?;
         self.remember_cluster()?;
+        self.pursue_recovery()?;
         self.compact()
     }
 
@@ -579,7 +644,9 @@ impl RaftNode {
             let (snapshot, hard_state) = (ready.snapshot().clone(), ready.hs().cloned());
             let installed = self.raw.mut_store().install(&snapshot, hard_state.as_ref(), ready.entries());
             if installed.is_ok() {
-                self.conf_state = snapshot.get_metadata().get_conf_state().clone();
+                self.follow_quorum(snapshot.get_metadata().get_conf_state().clone());
+                // Nobody takes a snapshot before.
+                self.is_pair_proven = true;
                 tracing::info!(index = %image.applied_index(), "metadata snapshot installed");
                 self.metrics.snapshots_installed_count =
                     self.metrics.snapshots_installed_count.saturating_add(1);
@@ -626,10 +693,18 @@ impl RaftNode {
         }
         for mut message in messages {
             let Some(to) = node_id(message.to).filter(|_| wire::travels(&message)) else { continue };
+            let asks_for_a_vote = matches!(
+                message.get_msg_type(),
+                MessageType::MsgRequestVote | MessageType::MsgRequestPreVote
+            );
+            if asks_for_a_vote && self.is_one_of_two() {
+                message.priority = PRIORITY_OF_ONE_OF_TWO;
+            }
             if message.get_msg_type() == MessageType::MsgTimeoutNow {
                 // Raft has no use for it. All of that is applied in this turn.
                 message.commit = self.raw.raft.raft_log.committed;
             }
+            self.stamp(&mut message);
             let is_snapshot = message.get_msg_type() == MessageType::MsgSnapshot;
             let message = PeerMessage { bytes: wire::encode_message(&message), is_snapshot };
             if self.transport.send(to, message).is_err() {
@@ -668,7 +743,8 @@ impl RaftNode {
                 EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => {
                     // An empty one is no empty entry: it ends a joint configuration.
                     let change = membership::decode(entry.get_entry_type(), &entry.data)?;
-                    self.conf_state = self.raw.apply_conf_change(&change)?;
+                    let next = self.raw.apply_conf_change(&change)?;
+                    self.follow_quorum(next);
                     self.publish(self.image.skip(index, term), Some(Delta::default()));
                 }
             }
@@ -691,6 +767,11 @@ impl RaftNode {
     /// The cluster that this node belongs to. Known from the disk before anything is applied.
     pub fn cluster_id(&self) -> Option<&Arc<str>> {
         self.raw.store().cluster_id()
+    }
+
+    /// The id of this node's directory; [`DiskId::UNKNOWN`] on a node that is alone.
+    pub fn disk_id(&self) -> DiskId {
+        self.raw.store().disk_id()
     }
 
     /// Has the directory remember the cluster once the image names it.
@@ -726,50 +807,6 @@ impl RaftNode {
         }
         self.was_leader = is_leader;
         self.seen_term = term;
-    }
-
-    /// Replaces the log by a snapshot once it is long enough to pay.
-    fn compact(&mut self) -> Result<(), RaftError> {
-        let store = self.raw.store();
-        let applied_index = self.image.applied_index().get();
-        let entry_count = applied_index.saturating_sub(store.snapshot_index());
-        let log_bytes_max = self.config.snapshot_log_bytes_max.max(store.snapshot_bytes().saturating_mul(4));
-        let is_long = self.config.snapshot_entries_max <= entry_count || log_bytes_max <= store.wal_bytes();
-        // On a full disk the log makes room for what comes next, before a snapshot finds none any more.
-        let is_due = entry_count > 0 && (is_long || store.is_room_scarce());
-        let is_pressing = is_long && !self.is_compaction_owed;
-        if !is_due || !(is_pressing || self.has_grown(applied_index, store.wal_bytes())) {
-            return Ok(());
-        }
-        let data = self.image.encode_snapshot().into();
-        let (conf_state, retained_max) = (self.conf_state.clone(), self.config.retained_entries_max);
-        let compacted = self.raw.mut_store().compact(applied_index, &conf_state, &data, retained_max);
-        self.compacted_at = (applied_index, self.raw.store().wal_bytes());
-        match compacted {
-            Ok(()) => {
-                tracing::debug!(index = applied_index, "metadata snapshot written");
-                self.is_compaction_owed = false;
-                self.metrics.snapshots_written_count = self.metrics.snapshots_written_count.saturating_add(1);
-                Ok(())
-            }
-            // The log goes on growing, and the next attempt comes with some more entries.
-            Err(error @ StoreError::NoSpace { .. }) => {
-                if !std::mem::replace(&mut self.is_compaction_owed, true) {
-                    tracing::warn!(%error, "no metadata snapshot was written");
-                }
-                Ok(())
-            }
-            Err(error) => Err(error.into()),
-        }
-    }
-
-    /// Whether so much has come to the log since the last attempt that another snapshot is worth one on a full disk. Each one
-    /// encodes the whole image, and takes what room is left from others for a moment.
-    fn has_grown(&self, index_now: u64, wal_bytes_now: u64) -> bool {
-        let (index, wal_bytes) = self.compacted_at;
-        let entries_min = (self.config.snapshot_entries_max / SNAPSHOT_ATTEMPTS).max(1);
-        let bytes_min = (self.config.snapshot_log_bytes_max / SNAPSHOT_ATTEMPTS).max(1);
-        index.saturating_add(entries_min) <= index_now || wal_bytes.saturating_add(bytes_min) <= wal_bytes_now
     }
 
     /// The last entry of this node's log, committed or not.

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use chronik_metadata::ReplicaState;
 use chronik_types::{LogIndex, MonotonicMs, NodeId};
 
 use super::RaftNode;
-use crate::log::ReplicaState;
 use crate::store::{node_id, raft_id};
 
 /// When each replica was heard of, and when it had everything.

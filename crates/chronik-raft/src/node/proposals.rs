@@ -14,16 +14,15 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use chronik_metadata::{
+    Applied, BatchOutcome, COMMANDS_PER_BATCH_MAX, CommandBatch, FORMAT_VERSION_MAX, Known, ProposalDone,
+    ProposeError, REQUESTS_OUTSTANDING_MAX, RequestId,
+};
 use chronik_types::{LogIndex, MonotonicMs, Term};
 use prost::Message as _;
 
 use super::{Leadership, PROPOSAL_BYTES_MAX, RaftNode};
 use crate::frame::{Body, Verdict};
-use crate::log::{Applied, ProposalDone, ProposeError};
-use crate::metadata::{
-    BatchOutcome, COMMANDS_PER_BATCH_MAX, CommandBatch, FORMAT_VERSION_MAX, Known, REQUESTS_OUTSTANDING_MAX,
-    RequestId,
-};
 use crate::store::{node_id, raft_id};
 
 /// How long until another attempt where the leader did not take a proposal.
@@ -130,6 +129,7 @@ impl RaftNode {
         }
         let incarnation = self.proposals.incarnation;
         batch.request_id = Some(RequestId { node_id: self.config.node_id.get(), incarnation, sequence });
+        batch.format_version = self.image.format_version();
         if let Err(error) = check_batch(&batch) {
             return done(Err(error));
         }
@@ -381,5 +381,13 @@ fn check_batch(batch: &CommandBatch) -> Result<(), ProposeError> {
             unknown_command,
         });
     }
-    Ok(())
+    let in_force = batch.format_version;
+    match batch.commands.iter().find(|command| in_force < command.format_version()) {
+        None => Ok(()),
+        Some(command) => Err(ProposeError::FormatNotInForce {
+            command: command.name(),
+            needed: command.format_version(),
+            in_force,
+        }),
+    }
 }

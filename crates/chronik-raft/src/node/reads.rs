@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut};
+use chronik_metadata::{BarrierDone, ProposeError};
 use chronik_types::{LogIndex, MonotonicMs};
 use raft::ReadState;
 
 use super::contact::CONTACT_TIMEOUT_MS;
 use super::{Leadership, RaftNode};
 use crate::frame::Body;
-use crate::log::{BarrierDone, ProposeError};
 use crate::store::raft_id;
 
 /// The most barriers that wait; more are refused with [`ProposeError::Busy`].

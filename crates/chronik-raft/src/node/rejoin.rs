@@ -6,15 +6,21 @@
 //! without the silent node, and begins with it as with a new one. Then the node takes part again, but neither votes nor stands for
 //! election until it has all that was committed when it was taken back, through restarts too.
 
-use raft::eraftpb::{Message, MessageType};
+use std::sync::Arc;
 
-use super::{RaftError, RaftNode, StepError};
+use raft::eraftpb::{ConfState, Message, MessageType};
+
+use super::{RaftError, RaftNode, StepError, raw_node};
 use crate::frame::Body;
-use crate::store::{BOOTSTRAP_INDEX, NO_END_KNOWN, StoreError};
+use crate::store::{BOOTSTRAP_INDEX, LogStore, NO_END_KNOWN, StoreError, raft_id};
 
 /// How long until a node tells a leader again that it has lost its metadata, where the leader asks for something with each of its
 /// heartbeats.
 const TELL_AGAIN_MS: u64 = 100;
+
+/// What stands in the requests for votes of a node that is one of two and knows everything. Raft lets a candidate lose by a lower
+/// priority than a voter's own; they all have 0.
+pub(super) const PRIORITY_OF_ONE_OF_TWO: i64 = 2;
 
 impl RaftNode {
     /// Whether this node has yet to be sent what it has lost.
@@ -27,22 +33,29 @@ impl RaftNode {
         self.raw.store().rejoining_up_to() == Some(NO_END_KNOWN)
     }
 
-    /// Whether there are two voters. All that they have decided both have confirmed, and neither was elected without the other:
-    /// the one that has lost nothing knows everything, and needs the other's vote to say so.
+    /// Whether this node is one of two voters, and knows everything. All that two nodes decide both have confirmed, and neither was
+    /// elected without the other: where one has lost its disk, it needs nobody else's word to vote for the other. It cannot know that
+    /// by itself, as there may be three by now, and so the other one says it with its request for the vote. A change that has reached
+    /// this node's log and is not applied may be in force elsewhere.
     pub(super) fn is_one_of_two(&self) -> bool {
-        self.conf_state.voters.len() == 2 && self.conf_state.voters_outgoing.is_empty()
+        let is_pair = self.conf_state.voters.len() == 2 && self.conf_state.voters_outgoing.is_empty();
+        is_pair
+            && self.is_pair_proven
+            && self.is_voter(raft_id(self.config.node_id))
+            && !self.is_rejoining()
+            && !self.raw.store().has_change_after(self.image.applied_index().get())
     }
 
     /// Whether this node has nothing that a majority may have confirmed, so that it can confirm no leader either.
     pub(super) fn has_nothing(&self) -> bool {
-        self.raw.raft.raft_log.last_index() <= BOOTSTRAP_INDEX
+        self.raw.store().has_nothing()
     }
 
     /// Whether a message is not for a node that has lost its metadata.
     pub(super) fn passes_over(&mut self, message: &Message) -> Result<bool, StepError> {
         let kind = message.get_msg_type();
         let asks_for_a_vote = matches!(kind, MessageType::MsgRequestVote | MessageType::MsgRequestPreVote);
-        if asks_for_a_vote && self.is_one_of_two() {
+        if asks_for_a_vote && message.priority == PRIORITY_OF_ONE_OF_TWO {
             return Ok(false);
         }
         let last_index = self.raw.raft.raft_log.last_index();
@@ -70,6 +83,9 @@ impl RaftNode {
                 );
             }
             self.note_rejoining(NO_END_KNOWN)?;
+            if self.has_nothing() {
+                self.begin_anew().map_err(StepError::Fatal)?;
+            }
         }
         let is_silent = self.knows_no_end();
         // A heartbeat with a context asks others for something on somebody's behalf, perhaps this node's: an answer to each would
@@ -92,6 +108,17 @@ impl RaftNode {
         );
         // What it has not it cannot commit; the leader begins with it anew soon.
         Ok(lacks_some || (wants_a_voice && self.is_rejoining()))
+    }
+
+    /// Gives up the quorum that this node has believed in, so that it is sent a snapshot that says who votes. What raft has not
+    /// written yet is lost as in a crash, and it has told nobody of it.
+    fn begin_anew(&mut self) -> Result<(), RaftError> {
+        let mut store = self.raw.mut_store().take();
+        let image = store.begin_anew();
+        self.raw = raw_node(&self.config, store, &image)?;
+        self.conf_state = ConfState::default();
+        self.image = Arc::new(image);
+        Ok(())
     }
 
     /// Begins anew with a follower that has lost what it had confirmed, and tells it what it needs. A majority has confirmed since
@@ -124,30 +151,37 @@ impl RaftNode {
     }
 
     fn write_rejoining(&mut self, up_to: Option<u64>) -> Result<(), RaftError> {
-        match self.raw.mut_store().set_rejoining_up_to(up_to) {
-            Err(StoreError::NoSpace { .. }) | Ok(()) => Ok(()),
-            Err(error) => Err(error.into()),
-        }
+        write_rejoining(self.raw.mut_store(), up_to)
     }
 
     /// Has a voice again once all is there, or at once where an operator says so.
     pub(super) fn end_rejoining(&mut self) -> Result<(), RaftError> {
         let Some(wanted) = self.raw.store().rejoining_up_to() else { return Ok(()) };
-        if wanted <= self.image.applied_index().get() {
+        // Its log was shorter when it was taken back: all that has come since is of leaders, and as they have it.
+        if wanted <= self.raw.store().last_index() {
             self.write_rejoining(None)?;
-            tracing::info!("this node has all metadata of the cluster, and votes from now on");
+            let voice =
+                if self.is_voter(raft_id(self.config.node_id)) { ", and votes from now on" } else { "" };
+            tracing::info!("this node has all metadata of the cluster{voice}");
         } else if self.raw.store().is_rejoining_unwritten() {
             self.write_rejoining(Some(wanted))?;
         }
         Ok(())
     }
+}
 
-    /// Forgets what earlier processes of this node have lost, where an operator says that nobody has it.
-    pub(super) fn heed_operator(&mut self) -> Result<(), RaftError> {
-        if self.config.votes_after_loss && self.is_rejoining() {
-            tracing::warn!("this node votes although it has lost metadata: vote.after.loss says so");
-            self.write_rejoining(None)?;
-        }
-        Ok(())
+fn write_rejoining(store: &mut LogStore, up_to: Option<u64>) -> Result<(), RaftError> {
+    match store.set_rejoining_up_to(up_to) {
+        Err(StoreError::NoSpace { .. }) | Ok(()) => Ok(()),
+        Err(error) => Err(error.into()),
     }
+}
+
+/// Forgets what earlier processes of this node have lost, where an operator says that nobody has it.
+pub(super) fn heed_operator(store: &mut LogStore) -> Result<(), RaftError> {
+    if store.rejoining_up_to().is_some() {
+        tracing::warn!("this node votes although it has lost metadata: vote.after.loss says so");
+        write_rejoining(store, None)?;
+    }
+    Ok(())
 }

@@ -4,10 +4,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use chronik_disk::is_disk_full;
+use chronik_metadata::SnapshotError;
 use chronik_types::NodeId;
 use thiserror::Error;
-
-use crate::metadata::SnapshotError;
 
 /// What goes wrong with the files of the metadata log.
 #[derive(Debug, Error)]

@@ -4,22 +4,27 @@
 //! when the node starts. What [`LogStore::append`] and [`LogStore::install`] have returned from is on disk.
 
 mod error;
+mod notes;
+mod recovery;
 mod snapshot_file;
 mod wal;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use chronik_disk::Disk;
-use chronik_types::{LogIndex, NodeId, Term};
-use raft::eraftpb::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata};
+use chronik_metadata::MetadataImage;
+use chronik_types::{DiskId, LogIndex, NodeId, Term};
+use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot, SnapshotMetadata};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
-use crate::metadata::MetadataImage;
 use crate::wire::{self, Reader, WireError};
 pub use error::StoreError;
+pub(crate) use notes::NO_END_KNOWN;
+use notes::REJOINING;
 use snapshot_file::SnapshotFile;
 use wal::Wal;
 
@@ -27,8 +32,8 @@ use wal::Wal;
 /// a usual cluster.
 const RETAINED_BYTES_MAX: usize = 1 << 20;
 
-/// The place that every cluster starts from: a snapshot of nothing, at index 1. A node that joins later has an
-/// empty log, and is sent a snapshot because of it.
+/// The place that every cluster starts from: a snapshot of nothing, at index 1, with the first voters. A node that joins later
+/// begins before that, and is sent a snapshot because of it.
 pub(crate) const BOOTSTRAP_INDEX: u64 = 1;
 const BOOTSTRAP_TERM: u64 = 1;
 
@@ -79,18 +84,17 @@ pub(crate) struct LogStore {
     rejoining_up_to: Option<u64>,
     /// What it says is not on the disk, which had no room for it.
     rejoining_unwritten: bool,
+    /// See [`LogStore::disk_id`].
+    disk_id: DiskId,
+    recovery: recovery::Note,
+    /// Whether a node waits for a snapshot that names it, and there is none.
+    is_snapshot_wanted: AtomicBool,
 }
-
-/// Holds what a node that has lost metadata must have before it votes.
-const REJOINING: &str = "rejoining";
-
-/// Stands for an entry that nobody has named yet.
-pub(crate) const NO_END_KNOWN: u64 = u64::MAX;
 
 /// Whether a file of this name is one that the metadata log's directory has, whole or on its way there.
 pub fn is_store_file(name: &str) -> bool {
     let name = name.strip_suffix(".tmp").unwrap_or(name);
-    name == REJOINING || snapshot_file::is_name(name) || wal::sequence_of(name).is_some()
+    notes::is_name(name) || snapshot_file::is_name(name) || wal::sequence_of(name).is_some()
 }
 
 /// A node's raft id. Raft reserves 0, which is a legal node id.
@@ -126,6 +130,9 @@ impl LogStore {
         if let Some(parent) = dir.parent() {
             disk.sync_dir(parent).map_err(|source| StoreError::io("sync", parent, source))?;
         }
+        let mut store = Self::bootstrap(disk, dir, node, voters);
+        let disk = Arc::clone(&store.disk);
+        store.heed_recovery()?;
         let listed = disk.read_dir(dir).map_err(|source| StoreError::io("list", dir, source))?;
         let names: BTreeSet<String> = listed.into_iter().map(|entry| entry.name).collect();
         let newest = names.iter().filter_map(|name| wal::sequence_of(name)).max();
@@ -135,23 +142,22 @@ impl LogStore {
             if let Some(orphan) = orphan.filter(|_| !names.contains(REJOINING)) {
                 return Err(StoreError::LogMissing { snapshot: dir.join(orphan) });
             }
-            let mut store = Self::bootstrap(disk, dir, node, voters);
             store.rejoining_up_to = store.read_rejoining(&names)?;
             return Ok((store, Self::first_image()));
         };
         let (wal, frames) = Wal::open(disk.as_ref(), dir, sequence)?;
         let expected = sorted_ids(voters);
         disk.sync_dir(dir).map_err(|source| StoreError::io("sync", dir, source))?;
-        let mut store = Self::bootstrap(Arc::clone(&disk), dir, node, &[]);
         store.rejoining_up_to = store.read_rejoining(&names)?;
         store.first_voters = None;
         store.next_sequence = sequence.saturating_add(1);
         for frame in frames {
             store.replay(&wal, frame.position_bytes, frame.payload)?;
         }
-        if let Some(found) =
-            store.first_voters.as_ref().filter(|found| !voters.is_empty() && **found != expected)
-        {
+        // The list matters until the cluster has begun; then the log says who votes. One that joins is started without a list.
+        let is_founding = store.cluster_id.is_none() && !voters.is_empty();
+        let is_other = |found: &&Vec<u64>| is_founding && !found.is_empty() && **found != expected;
+        if let Some(found) = store.first_voters.as_ref().filter(is_other) {
             return Err(StoreError::OtherVoters {
                 path: wal.path().to_owned(),
                 found: found.iter().filter_map(|id| node_id(*id)).collect(),
@@ -173,6 +179,7 @@ impl LogStore {
         // commit index is written lazily, and a snapshot holds committed entries only.
         store.hard_state.commit = store.hard_state.commit.max(store.snapshot.index);
         store.remove_leftovers(&names);
+        store.end_recovery()?;
         Ok((store, image))
     }
 
@@ -199,42 +206,38 @@ impl LogStore {
             cluster_id_unwritten: false,
             rejoining_up_to: None,
             rejoining_unwritten: false,
+            disk_id: DiskId::UNKNOWN,
+            recovery: recovery::Note::default(),
+            is_snapshot_wanted: AtomicBool::new(false),
         }
     }
 
-    /// Up to where this node lacks entries that others count on its having; [`NO_END_KNOWN`] until the leader has said it.
-    pub(crate) fn rejoining_up_to(&self) -> Option<u64> {
-        self.rejoining_up_to
+    /// Whether this node has nothing that a majority may have confirmed.
+    pub(crate) fn has_nothing(&self) -> bool {
+        self.last_index() <= BOOTSTRAP_INDEX && !self.snapshot_in_file
     }
 
-    /// Whether that is not on the disk yet.
-    pub(crate) fn is_rejoining_unwritten(&self) -> bool {
-        self.rejoining_unwritten
+    /// Begins before the place that every cluster starts from, without voters, and gives the image of that. A node that is none of
+    /// the first has to be sent a snapshot: entries would change a configuration that it only believes in, for example that of a list
+    /// of four nodes where three have begun.
+    pub(crate) fn begin_anew(&mut self) -> MetadataImage {
+        self.base = Place { index: 0, term: 0 };
+        self.snapshot = self.base;
+        self.snapshot_conf_state = ConfState::default();
+        self.hard_state.commit = 0;
+        MetadataImage::default()
     }
 
-    /// Notes that, durably. Where there is no room for it, it holds for this process.
-    pub(crate) fn set_rejoining_up_to(&mut self, index: Option<u64>) -> Result<(), StoreError> {
-        let path = self.dir.join(REJOINING);
-        self.rejoining_up_to = index;
-        self.rejoining_unwritten = true;
-        let written = match index {
-            Some(index) => self.disk.replace_file(&path, index.to_string().as_bytes()),
-            None => self.disk.remove_file_if_there(&path).and_then(|()| self.disk.sync_dir(&self.dir)),
-        };
-        written.map_err(|source| StoreError::write(&path, source))?;
-        self.rejoining_unwritten = false;
-        Ok(())
+    /// The same store for another start of raft; this one is not to be used any more.
+    pub(crate) fn take(&mut self) -> Self {
+        let Some(node) = node_id(self.raft_id) else { unreachable!("raft ids are made from node ids") };
+        let unused = Self::bootstrap(Arc::clone(&self.disk), &self.dir.clone(), node, &[]);
+        std::mem::replace(self, unused)
     }
 
-    fn read_rejoining(&self, names: &BTreeSet<String>) -> Result<Option<u64>, StoreError> {
-        if !names.contains(REJOINING) {
-            return Ok(None);
-        }
-        let path = self.dir.join(REJOINING);
-        let contents = self.disk.read_file(&path).map_err(|source| StoreError::io("read", &path, source))?;
-        // The leader says it again where it cannot be read.
-        let index = std::str::from_utf8(&contents).ok().and_then(|text| text.parse().ok());
-        Ok(Some(index.unwrap_or(NO_END_KNOWN)))
+    /// Whether a node has asked for a snapshot that names it since this was called last.
+    pub(crate) fn take_snapshot_wanted(&self) -> bool {
+        self.is_snapshot_wanted.swap(false, Ordering::Relaxed)
     }
 
     /// The cluster that this node belongs to, once it is known.
@@ -256,6 +259,12 @@ impl LogStore {
     /// The image of a cluster that has done nothing yet.
     fn first_image() -> MetadataImage {
         MetadataImage::default().skip(LogIndex(BOOTSTRAP_INDEX), Term(BOOTSTRAP_TERM))
+    }
+
+    /// Whether the log has a change of the quorum after this entry.
+    pub(crate) fn has_change_after(&self, index: u64) -> bool {
+        let mut newer = self.entries.iter().rev().take_while(|entry| index < entry.index);
+        newer.any(|entry| entry.get_entry_type() != EntryType::EntryNormal)
     }
 
     pub(crate) fn last_index(&self) -> u64 {
@@ -300,12 +309,13 @@ impl LogStore {
         }
         self.hard_state = hard_state;
         self.cluster_id_unwritten = false;
-        self.take(entries);
+        self.put(entries);
         Ok(())
     }
 
-    /// Notes how far the log is committed; it reaches the disk with the next entries. Nothing depends on it: what
-    /// is committed is found out again after a restart.
+    /// Notes how far the log is committed; it reaches the disk with the next entries, and not after them. Whoever confirms the
+    /// entry after a change of the quorum has to know after a restart that the change is in force: of voters 1, 2 and 3, to which 4
+    /// and then 5 came, 2 and 3 would elect one of them otherwise, while 1, 4 and 5 elect another in the same term.
     pub(crate) fn set_commit(&mut self, commit: u64) {
         self.hard_state.commit = self.hard_state.commit.max(commit);
     }
@@ -508,7 +518,7 @@ impl LogStore {
                         let found = entry.index;
                         return Err(damaged(format!("entry {found} stands where entry {next} belongs")));
                     }
-                    self.take(&[entry]);
+                    self.put(&[entry]);
                 }
                 other => return Err(damaged(format!("{other} is no kind of record"))),
             }
@@ -517,7 +527,7 @@ impl LogStore {
     }
 
     /// Puts entries at their places, and forgets those that were there or after.
-    fn take(&mut self, entries: &[Entry]) {
+    fn put(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
         let keep = first.index.saturating_sub(self.base.index).saturating_sub(1);
         self.entries.truncate(usize::try_from(keep).unwrap_or(usize::MAX));
@@ -611,6 +621,13 @@ impl Storage for LogStore {
         if self.snapshot.index < request_index {
             return Err(raft::Error::Store(StorageError::SnapshotTemporarilyUnavailable));
         }
+        let state = &self.snapshot_conf_state;
+        if ![&state.voters, &state.learners, &state.voters_outgoing].into_iter().any(|ids| ids.contains(&to))
+        {
+            // It is older than this node's place in the quorum, and whoever is not named by a snapshot does not take it.
+            self.is_snapshot_wanted.store(true, Ordering::Relaxed);
+            return Err(raft::Error::Store(StorageError::SnapshotTemporarilyUnavailable));
+        }
         let data = if self.snapshot_in_file {
             let path = snapshot_file::path(&self.dir, self.snapshot.index, self.snapshot_sequence());
             match SnapshotFile::read(self.disk.as_ref(), &path) {
@@ -671,7 +688,7 @@ impl BaseRecord {
             base: Place { index: reader.u64()?, term: reader.u64()? },
             snapshot: Place { index: reader.u64()?, term: reader.u64()? },
             snapshot_sequence: reader.u64()?,
-            conf_state: reader.conf_state()?,
+            conf_state: reader.stored_conf_state()?,
             first_voters: None,
         })
     }

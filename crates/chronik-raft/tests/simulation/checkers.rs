@@ -5,9 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use chronik_disk::SimDisk;
+use chronik_metadata::{Delta, MetadataImage, PartitionImage};
 use chronik_raft::RaftNode;
 use chronik_raft::inspect::{LogSummary, MessageKind, MessageSummary, summarize_log};
-use chronik_raft::metadata::{Delta, MetadataImage, PartitionImage};
 use chronik_types::{LogIndex, NodeId, PartitionEpoch, Term, TopicId};
 
 /// The invariants of the architecture page, and that the cluster gets on.
@@ -228,7 +228,8 @@ impl Checkers {
             | MessageKind::BarrierReply
             | MessageKind::BrokerHeartbeat
             | MessageKind::Lost
-            | MessageKind::TakenBack => false,
+            | MessageKind::TakenBack
+            | MessageKind::KnownFormat => false,
         };
         if !promises || self.only.is_some_and(|only| only != Rule::PromisesAreDurable) {
             return;
@@ -274,7 +275,8 @@ impl Checkers {
             | MessageKind::BarrierReply
             | MessageKind::BrokerHeartbeat
             | MessageKind::Lost
-            | MessageKind::TakenBack => {
+            | MessageKind::TakenBack
+            | MessageKind::KnownFormat => {
                 message.term < durable.term || (message.term == durable.term && durable.voted_for == Some(id))
             }
         };

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use chronik_raft::metadata::{
-    AllocateProducerIds, AssignPartition, Command, CommandBatch, CommandOutput, ConfigResource, CreateTopic,
-    MetadataImage, SetConfig, SetPartitionLeader, UpdateIsr,
+use chronik_metadata::{
+    AllocateProducerIds, Applied, AssignPartition, Command, CommandBatch, CommandOutput, ConfigResource,
+    CreateTopic, MetadataImage, MetadataLog, ProposeError, SetConfig, SetPartitionLeader, UpdateIsr,
 };
-use chronik_raft::{Applied, MetadataLog, ProposeError, RaftHandle};
+use chronik_raft::RaftHandle;
 use chronik_types::{LogIndex, NodeId, PartitionIndex, TopicId};
 use parking_lot::Mutex;
 
@@ -168,7 +168,8 @@ pub(crate) fn ask(
                     | ProposeError::Busy
                     | ProposeError::DiskFull
                     | ProposeError::TooLarge { .. }
-                    | ProposeError::UnknownFormat { .. },
+                    | ProposeError::UnknownFormat { .. }
+                    | ProposeError::FormatNotInForce { .. },
                 ) => Fate::Refused,
                 Err(
                     ProposeError::LeadershipLost

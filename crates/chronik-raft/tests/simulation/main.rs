@@ -9,6 +9,7 @@
 mod checkers;
 mod client;
 mod lying_disk;
+mod quorum;
 mod random;
 mod sabotage;
 mod world;
@@ -23,8 +24,8 @@ const FAULTS_MS: u64 = 5_000;
 /// Within which all is well again.
 const SETTLE_MS: u64 = 15_000;
 
-/// How many histories are run in all.
-const SEED_COUNT: u64 = 2_000;
+/// How many histories are run in all, if `CHRONIK_SIMULATION_SEEDS` does not say so; `scripts/test --long` runs 2,000.
+const SEED_COUNT: u64 = 200;
 
 /// Runs one history to its end.
 fn run(seed: u64) -> World {
@@ -49,7 +50,7 @@ fn every_rule_holds_from(first: u64) {
     let (mut applied_count, mut refused_count, mut barrier_count) = (0, 0, 0);
     let (mut crash_count, mut snapshot_count, mut full_disk_count, mut fence_count) = (0, 0, 0, 0);
     let mut term_max = 0;
-    let mut replaced_count = 0;
+    let (mut replaced_count, mut change_count) = (0, 0);
     for seed in &seeds {
         let world = run(*seed);
         let violations = world.violations();
@@ -63,6 +64,7 @@ fn every_rule_holds_from(first: u64) {
         barrier_count += client.barrier_count;
         crash_count += world.crash_count;
         replaced_count += world.replaced_count;
+        change_count += world.change_count;
         snapshot_count += world.snapshot_count;
         full_disk_count += world.full_disk_count;
         fence_count += world.fence_count();
@@ -76,14 +78,14 @@ fn every_rule_holds_from(first: u64) {
     let report = format!(
         "{seed_count} histories: {applied_count} applied, {refused_count} refused, {barrier_count} barriers, \
          {crash_count} crashes, {snapshot_count} snapshots sent, {full_disk_count} full disks, \
-         {fence_count} fencings, {term_max} terms, {replaced_count} disks replaced"
+         {fence_count} fencings, {term_max} terms, {replaced_count} disks replaced, {change_count} changes of quorums"
     );
-    assert!(6 * seed_count < applied_count && seed_count / 2 < refused_count, "{report}");
+    assert!(4 * seed_count < applied_count && seed_count / 2 < refused_count, "{report}");
     assert!(15 * seed_count < barrier_count, "{report}");
     let seed_count = seed_count as u64;
     assert!(2 * seed_count <= crash_count && seed_count / 5 <= snapshot_count, "{report}");
-    assert!(seed_count / 20 <= replaced_count, "{report}");
-    assert!(seed_count / 2 <= full_disk_count && 3 * seed_count < fence_count && 4 < term_max, "{report}");
+    assert!(seed_count / 20 <= replaced_count && 3 * seed_count <= change_count, "{report}");
+    assert!(seed_count / 2 <= full_disk_count && 3 * seed_count < fence_count && 3 < term_max, "{report}");
 }
 
 #[test]

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use chronik_metadata::{CommandBatch, Delta, PartitionImage};
 use chronik_raft::inspect::{MessageKind, summarize_message};
-use chronik_raft::metadata::{CommandBatch, Delta, PartitionImage};
 use chronik_types::{LogIndex, NodeId, PartitionEpoch};
 
 use crate::checkers::Checkers;

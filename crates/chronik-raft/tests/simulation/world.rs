@@ -6,13 +6,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_disk::{Crash, Disk, SimDisk};
+use chronik_metadata::{
+    Command, CommandBatch, Endpoint, FenceBroker, LivenessChange, MetadataImage, MetadataLog, RegisterBroker,
+    UnfenceBroker,
+};
 use chronik_raft::inspect::summarize_message;
-use chronik_raft::metadata::{
-    Command, CommandBatch, Endpoint, FenceBroker, MetadataImage, RegisterBroker, UnfenceBroker,
-};
-use chronik_raft::{
-    Dropped, LivenessChange, MetadataLog, PeerMessage, RaftConfig, RaftDriver, RaftHandle, Transport,
-};
+use chronik_raft::{Dropped, PeerMessage, RaftConfig, RaftDriver, RaftHandle, Transport};
 use chronik_types::{MonotonicMs, NodeId};
 use parking_lot::Mutex;
 
@@ -27,13 +26,13 @@ const DIR: &str = "/data/__raft";
 /// Requests in one history, at most.
 const REQUESTS_MAX: usize = 30;
 
-struct Node {
-    id: NodeId,
+pub(crate) struct Node {
+    pub(crate) id: NodeId,
     disk: SimDisk,
-    driver: Option<RaftDriver>,
+    pub(crate) driver: Option<RaftDriver>,
     /// Goes up with every start.
     incarnation: u64,
-    wake_at: u64,
+    pub(crate) wake_at: u64,
     restart_at: u64,
     /// When the broker looks again whether it is registered.
     register_at: u64,
@@ -51,9 +50,11 @@ struct InFlight {
 pub(crate) struct World {
     seed: u64,
     sabotage: Sabotage,
-    random: Random,
-    now_ms: u64,
-    nodes: Vec<Node>,
+    pub(crate) random: Random,
+    pub(crate) now_ms: u64,
+    pub(crate) nodes: Vec<Node>,
+    /// How many of them vote in the beginning. The others join later, and the quorum changes all the time.
+    pub(crate) founder_count: usize,
     network: BTreeMap<(u64, u64), InFlight>,
     sent_count: u64,
     /// Directions that carry nothing, until when.
@@ -61,7 +62,7 @@ pub(crate) struct World {
     /// Disks that are full, until when.
     full: BTreeMap<usize, u64>,
     /// Whether a disk was replaced, and its node has had no vote since; and until all nodes have begun.
-    is_replacing: bool,
+    pub(crate) is_replacing: bool,
     pub(crate) replaced_count: u64,
     faulty: bool,
     checkers: Arc<Mutex<Checkers>>,
@@ -70,11 +71,14 @@ pub(crate) struct World {
     pub(crate) crash_count: u64,
     pub(crate) snapshot_count: u64,
     pub(crate) full_disk_count: u64,
+    /// Changes of the quorum that were proposed.
+    pub(crate) change_count: u64,
     fence_count: Arc<Mutex<u64>>,
 }
 
 impl World {
-    /// Three nodes, or five in every fourth history. With a rule, only that rule is looked at.
+    /// Three nodes, or five in every fourth history. In every third the quorum changes, of one to seven nodes. With a rule, only
+    /// that rule is looked at.
     pub(crate) fn new(seed: u64, sabotage: Sabotage, only: Option<Rule>) -> Self {
         let mut world = Self {
             seed,
@@ -82,6 +86,7 @@ impl World {
             random: Random(seed),
             now_ms: 0,
             nodes: Vec::new(),
+            founder_count: 0,
             network: BTreeMap::new(),
             sent_count: 0,
             blocked: BTreeMap::new(),
@@ -95,9 +100,16 @@ impl World {
             crash_count: 0,
             snapshot_count: 0,
             full_disk_count: 0,
+            change_count: 0,
             fence_count: Arc::default(),
         };
-        let count = if seed % 4 == 3 { 5 } else { 3 };
+        let (founder_count, count) = match (seed % 3, seed % 4) {
+            (2, founders) => (1 + founders, 5 + seed / 12 % 3),
+            (_, 3) => (5, 5),
+            _ => (3, 3),
+        };
+        world.founder_count = usize::try_from(founder_count).unwrap();
+        let count = i32::try_from(count).unwrap();
         for number in 0..count {
             let disk = SimDisk::new();
             disk.create_dir_all(Path::new("/data")).unwrap();
@@ -146,6 +158,7 @@ impl World {
         while self.now_ms < until_ms && self.checkers.lock().violations.is_empty() {
             self.break_something();
             self.ask_something();
+            self.change_something();
             self.step();
         }
     }
@@ -163,6 +176,7 @@ impl World {
         let until_ms = self.now_ms + within_ms;
         while self.checkers.lock().violations.is_empty() {
             self.step();
+            self.mend_quorum();
             if self.settled() {
                 return;
             }
@@ -189,7 +203,7 @@ impl World {
     }
 
     fn settled(&self) -> bool {
-        if !self.client.lock().is_idle() || !self.network_is_quiet() {
+        if !self.client.lock().is_idle() || !self.network_is_quiet() || !self.is_quorum_mended() {
             return false;
         }
         let mut images = Vec::new();
@@ -220,7 +234,7 @@ impl World {
         let node = self.random.index(count);
         self.is_replacing &= !self.is_whole();
         match self.random.below(2_500) {
-            24..84 if !self.is_replacing => self.replace_disk(node),
+            24..84 if !self.is_replacing && self.can_lose_a_disk() => self.replace_disk(node),
             // The machine stops within the next few operations on its disk, in the middle of a write perhaps.
             0..3 => {
                 let count = self.random.below(6);
@@ -324,7 +338,8 @@ impl World {
             // Nothing of what a process has sent comes when its machine has another disk.
             self.network.retain(|_, in_flight| in_flight.from != number);
         }
-        let voters = self.nodes.iter().map(|node| node.id).collect();
+        let founders = if number < self.founder_count { &self.nodes[..self.founder_count] } else { &[] };
+        let voters = founders.iter().map(|node| node.id).collect();
         let node = &mut self.nodes[number];
         node.incarnation += 1;
         node.register_at = self.now_ms;

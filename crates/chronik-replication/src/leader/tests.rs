@@ -25,6 +25,7 @@ fn leader(isr: &[i32], end: i64, high_watermark: i64, min_insync: usize) -> Lead
         replicas: nodes(&[1, 2, 3]),
         isr: nodes(isr),
         elr: Vec::new(),
+        copying: Vec::new(),
         is_recovering: false,
         leader_epoch: LeaderEpoch(4),
         partition_epoch: PartitionEpoch(7),
@@ -56,6 +57,7 @@ fn change(leader: &mut Leader, now: MonotonicMs, isr: &[i32], elr: &[i32], parti
         replicas: nodes(&[1, 2, 3]),
         isr: nodes(isr),
         elr: nodes(elr),
+        copying: Vec::new(),
         is_recovering: false,
         leader_epoch: leader.leader_epoch(),
         partition_epoch: PartitionEpoch(partition_epoch),
@@ -234,6 +236,7 @@ fn a_partition_with_few_replicas_needs_all_of_them_at_most() {
         replicas: nodes(&[1]),
         isr: nodes(&[1]),
         elr: Vec::new(),
+        copying: Vec::new(),
         is_recovering: false,
         leader_epoch: LeaderEpoch(0),
         partition_epoch: PartitionEpoch(0),
@@ -339,6 +342,7 @@ fn kip_704_nobody_enters_the_isr_of_a_leader_that_may_lack_records_before_it_has
         replicas: nodes(&[1, 2, 3]),
         isr: nodes(&[1]),
         elr: Vec::new(),
+        copying: Vec::new(),
         is_recovering: true,
         leader_epoch: LeaderEpoch(4),
         partition_epoch: PartitionEpoch(7),
@@ -356,4 +360,47 @@ fn kip_704_nobody_enters_the_isr_of_a_leader_that_may_lack_records_before_it_has
     leader.changed(at(5), &term);
     let proposal = fetch(&mut leader, 6, 2, 10).propose.expect("replica 2 may enter");
     assert_eq!((proposal.isr, proposal.cause), (nodes(&[1, 2]), IsrCause::CaughtUp(NodeId(2))));
+}
+
+/// Node 1 leads `[1, 2]`, which is to be `[4, 2]`: node 4 is given the partition.
+#[test]
+fn a_replica_that_is_being_copied_holds_nothing_up_until_it_has_caught_up() {
+    let mut term = LeaderTerm {
+        replicas: nodes(&[1, 2]),
+        isr: nodes(&[1, 2]),
+        elr: Vec::new(),
+        copying: Vec::new(),
+        is_recovering: false,
+        leader_epoch: LeaderEpoch(4),
+        partition_epoch: PartitionEpoch(7),
+    };
+    let settings = LeaderSettings { min_insync: 3, lag_ms_max: LAG_MS };
+    let mut leader = Leader::new(at(0), NodeId(1), &term, &all, Offset(10), Offset(10), settings);
+    fetch(&mut leader, 1, 2, 10);
+    term.replicas = nodes(&[4, 2, 1]);
+    term.copying = nodes(&[4]);
+    term.partition_epoch = PartitionEpoch(8);
+    leader.changed(at(2), &term);
+    leader.membership_changed(at(2), &all);
+    assert_eq!(leader.min_insync(), 2, "all that hold it, and no more");
+    leader.appended(at(3), Offset(20));
+    assert_eq!(fetch(&mut leader, 4, 2, 20), moved(20), "nobody waits for node 4");
+    assert_eq!((leader.replica_lag_max(), leader.low_watermark(Offset(0))), (0, Offset(0)));
+    assert_eq!(fetch(&mut leader, 5, 4, 12), Effects::default());
+    let proposal = fetch(&mut leader, 6, 4, 20).propose.expect("node 4 has caught up");
+    assert_eq!(proposal.isr, nodes(&[4, 2, 1]));
+    term.isr = nodes(&[4, 2, 1]);
+    term.copying = Vec::new();
+    term.partition_epoch = PartitionEpoch(9);
+    leader.changed(at(7), &term);
+    assert_eq!(leader.min_insync(), 3, "it counts like any other");
+    // The move is over, and node 2 has gone with it.
+    term.replicas = nodes(&[4, 1]);
+    term.isr = nodes(&[4, 1]);
+    term.partition_epoch = PartitionEpoch(10);
+    leader.changed(at(8), &term);
+    leader.appended(at(9), Offset(30));
+    assert_eq!(fetch(&mut leader, 10, 2, 30), Effects::default(), "node 2 is no replica");
+    assert_eq!(fetch(&mut leader, 11, 4, 30), moved(30));
+    assert!(leader.replica(NodeId(2)).is_none() && leader.replica(NodeId(4)).is_some());
 }

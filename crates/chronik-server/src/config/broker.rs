@@ -3,16 +3,17 @@
 use std::str::FromStr;
 
 use chronik_broker::config::{
-    Allowed, BrokerConfig, BrokerConfigEntry, BrokerValues, ClusterNode, ConfigType, ExternalEndpoint,
-    GroupConfig, TOPIC_CONFIGS, is_kafka_broker_config,
+    Allowed, BalanceConfig, BrokerConfig, BrokerConfigEntry, BrokerValues, ClusterNode, ConfigType,
+    ExternalEndpoint, GroupConfig, TOPIC_CONFIGS, TransactionConfig, is_kafka_broker_config,
 };
 
 use chronik_log::{CleanerOptions, ManagerOptions, ScrubberOptions};
+use chronik_types::DiskId;
 
 use super::external::ExternalListeners;
 use super::load::Origin;
 use super::options::{Config, OPTIONS, OptionSpec};
-use super::peers::{Peer, Peers, is_loopback};
+use super::peers::{Peer, is_loopback};
 use super::value::ValueType;
 use crate::net::{Limits, NODE_CONNECTIONS_PER_PEER, SocketOptions};
 use crate::open_files::FileShares;
@@ -42,7 +43,10 @@ impl Config {
                     port: listener.advertised.as_ref().map_or(listener.port, |(_, port)| *port),
                 })
                 .collect(),
+            // It is read when the data directory is opened.
+            disk_id: DiskId::UNKNOWN,
             cluster_nodes: self.cluster_nodes(),
+            cluster_voters_max: self.cluster_voters_max,
             advertised: self
                 .advertise
                 .as_ref()
@@ -66,10 +70,26 @@ impl Config {
             replica_fetch_wait_max_ms: self.replica_fetch_wait_max_ms,
             replica_fetch_max_bytes: self.replica_fetch_max_bytes,
             replica_fetch_response_max_bytes: self.replica_fetch_response_max_bytes,
+            balance: BalanceConfig {
+                is_enabled: self.cluster_balance_enabled,
+                replace_after_ms: self.cluster_replace_after_ms,
+                move_bytes_per_second: self.cluster_move_bytes_per_second,
+                ..BalanceConfig::default()
+            },
             groups: self.groups(),
             offsets_topic_num_partitions: self.offsets_topic_num_partitions,
             offsets_topic_replication_factor: self.offsets_topic_replication_factor,
             offsets_topic_segment_bytes: self.offsets_topic_segment_bytes,
+            transactions: TransactionConfig {
+                transaction_max_timeout_ms: self.transaction_max_timeout_ms,
+                transactional_id_expiration_ms: self.transactional_id_expiration_ms.into(),
+                expiration_check_interval_ms: self.transaction_remove_expired_transaction_cleanup_interval_ms,
+            },
+            transaction_state_log_num_partitions: self.transaction_state_log_num_partitions,
+            transaction_state_log_replication_factor: self.transaction_state_log_replication_factor,
+            transaction_state_log_min_isr: self.transaction_state_log_min_isr,
+            transaction_state_log_segment_bytes: self.transaction_state_log_segment_bytes,
+            security: self.security_config(),
             topic_values: self.topic_values(),
             entries: OPTIONS
                 .iter()
@@ -92,10 +112,13 @@ impl Config {
     }
 
     fn cluster_nodes(&self) -> Vec<ClusterNode> {
-        let peers = self.cluster_peers.as_ref().map(Peers::as_slice).unwrap_or_default();
-        let node =
-            |peer: &Peer| ClusterNode { id: peer.id, host: peer.host.clone(), raft_port: peer.raft_port };
-        peers.iter().map(node).collect()
+        let node = |peer: Peer| ClusterNode {
+            id: peer.id,
+            host: peer.host,
+            kafka_port: peer.kafka_port,
+            raft_port: peer.raft_port,
+        };
+        self.known_nodes().into_iter().map(node).collect()
     }
 
     /// What the coordinator of groups is told.
@@ -211,9 +234,9 @@ impl Config {
     /// Where the other nodes fetch records from this one: what the list of peers says. Where only this node's own list calls it
     /// `localhost`, the others would find themselves there, and are told what clients are told.
     fn replication_address(&self) -> Option<(String, u16)> {
-        let own = self.own_peer()?;
-        let mut peers = self.cluster_peers.iter().flat_map(Peers::as_slice);
-        let is_found = !is_loopback(&own.host) || peers.all(|peer| is_loopback(&peer.host));
+        let own = self.place.as_ref()?;
+        let is_found =
+            !is_loopback(&own.host) || self.known_nodes().iter().all(|peer| is_loopback(&peer.host));
         is_found.then(|| (own.host.clone(), own.kafka_port))
     }
 
@@ -282,24 +305,29 @@ impl Config {
     }
 
     fn entry(&self, spec: &OptionSpec) -> BrokerConfigEntry {
-        let is_alone = self.cluster_nodes().len() <= 1;
+        let is_alone = self.cluster_join.is_none() && self.known_nodes().len() <= 1;
         let shown = |text: &str| {
             let is_clamped = is_alone && REPLICATION_FACTORS.contains(&spec.name);
             if is_clamped { "1".to_owned() } else { text.to_owned() }
         };
         BrokerConfigEntry {
             name: spec.alias.filter(|_| !is_kafka_broker_config(spec.name)).unwrap_or(spec.name).to_owned(),
-            value: self.values.text(spec).map(shown),
+            value: self.values.text(spec).filter(|_| !spec.is_secret()).map(shown),
             default: Some(self.values.default_of(spec)).filter(|text| !text.is_empty()).map(shown),
             is_static: self.values.written(spec.name).origin != Origin::Default,
-            is_sensitive: false,
+            is_sensitive: spec.is_secret(),
             config_type: match spec.value_type {
                 ValueType::Boolean => ConfigType::Boolean,
                 ValueType::Integer if spec.range.1 > i64::from(i32::MAX) => ConfigType::Long,
                 ValueType::Integer => ConfigType::Int,
-                ValueType::Peers | ValueType::ListOf(_) | ValueType::ExternalListeners => ConfigType::List,
+                ValueType::Peers
+                | ValueType::Contacts
+                | ValueType::ListOf(_)
+                | ValueType::ExternalListeners => ConfigType::List,
                 ValueType::Number => ConfigType::Double,
+                ValueType::Secret => ConfigType::Password,
                 ValueType::Text
+                | ValueType::PrincipalRules
                 | ValueType::Path
                 | ValueType::Host
                 | ValueType::Advertise
@@ -329,10 +357,13 @@ fn allowed(spec: &OptionSpec) -> Option<Allowed> {
             Some(Allowed::Double(min as f64, if max == i64::MAX { f64::MAX } else { max as f64 }))
         }
         ValueType::Text
+        | ValueType::Secret
+        | ValueType::PrincipalRules
         | ValueType::Path
         | ValueType::Host
         | ValueType::Advertise
         | ValueType::Peers
+        | ValueType::Contacts
         | ValueType::ExternalListeners
         | ValueType::LogFilter => None,
     }

@@ -1,22 +1,50 @@
-//! What makes a node part of a cluster: settings that need one another, and what the list of peers says for them.
+//! What makes a node part of a cluster: settings that need one another, and where the node is for the others.
+//!
+//! The list of peers says where a new node is. Once the cluster has begun, its metadata does, and a node remembers that beside its
+//! metadata log. A place in the list is an id only while the cluster is founded: of `n1,n2,n3,n4` node 2 is removed, and whoever
+//! writes `n1,n3,n4` then must not make node 3 take n4's name and ports for its own.
 
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 
-use super::advertise::Advertise;
+use super::advertise::{Advertise, parse_host};
 use super::external::ExternalListeners;
 use super::load::{ConfigError, Origin, Written};
-use super::options::Config;
-use super::peers::Peer;
+use super::options::{Config, option};
+use super::peers::{Peer, Peers};
+
+/// The file below the data directory that remembers the cluster's nodes: their list in the form of `cluster.peers`.
+pub const REMEMBERED: &str = "raft/members";
+
+/// Where Linux tells the machine's name.
+const HOST_NAME: &str = "/proc/sys/kernel/hostname";
+
+/// How many others a cluster may get before its nodes restart: files and connections are set aside for so many at least.
+const PEERS_PLANNED: usize = 4;
 
 impl Config {
-    /// Finds half a cluster configuration, and one that contradicts its own list of peers.
+    /// Whether this node has others, or is to have some.
+    pub fn has_others(&self) -> bool {
+        self.cluster_enabled || self.cluster_join.is_some()
+    }
+
+    /// Finds half a cluster configuration.
     pub(super) fn check_cluster(&self) -> Result<(), ConfigError> {
         let values = &self.values;
         let written = |name: &str| values.written(name);
         // How the setting would be written in the place where its partner stands.
         let partner = |of: &str, name: &str| Written { origin: written(of).origin, name: name.to_owned() };
-        let refuse = |text: String| Err(ConfigError::Contradiction(text));
+        if self.cluster_join.is_some() && values.is_set("cluster.enabled") && !self.cluster_enabled {
+            return refuse(format!(
+                "{} is set, but {} is 'false'; leave one of them out",
+                written("cluster.join"),
+                written("cluster.enabled"),
+            ));
+        }
         let Some(peers) = &self.cluster_peers else {
+            if self.cluster_join.is_some() {
+                return self.check_id("cluster.join", "a number that no other node of the cluster has");
+            }
             if self.cluster_enabled {
                 return refuse(format!(
                     "{} is 'true', but {} is not set; it should list all nodes of the cluster as \
@@ -37,7 +65,7 @@ impl Config {
             }
             return Ok(());
         };
-        if !self.cluster_enabled {
+        if !self.has_others() {
             return refuse(format!(
                 "{} is '{peers}', but {} is not true; set it to true for a cluster, or leave out the list for a \
                  single node",
@@ -45,26 +73,128 @@ impl Config {
                 partner("cluster.peers", "cluster.enabled"),
             ));
         }
-        let ids = || peers.as_slice().iter().map(|peer| peer.id.to_string()).collect::<Vec<_>>().join(", ");
-        if written("node.id").origin == Origin::Default {
-            return refuse(format!(
-                "{} is not set, but {} is '{peers}'; it should say which node of the list this is, one of {}",
-                partner("cluster.peers", "node.id"),
-                written("cluster.peers"),
-                ids(),
-            ));
+        self.check_id("cluster.peers", &format!("which node of the list this is, one of {}", ids_of(peers)))
+    }
+
+    /// Nodes that all take the default id would be one.
+    fn check_id(&self, because_of: &str, wanted: &str) -> Result<(), ConfigError> {
+        let values = &self.values;
+        if values.written("node.id").origin != Origin::Default {
+            return Ok(());
         }
-        let Some(own) = peers.get(self.node_id) else {
+        let text = option(because_of).and_then(|spec| values.text(spec)).unwrap_or_default();
+        let shown = self.cluster_peers.as_ref().map_or_else(|| text.to_owned(), Peers::to_string);
+        let because = values.written(because_of);
+        refuse(format!(
+            "{} is not set, but {because} is '{shown}'; it should say {wanted}",
+            Written { origin: because.origin.clone(), name: "node.id".to_owned() },
+        ))
+    }
+
+    /// Finds out where this node is for the others, and fills in what nobody has set. `read` reads what the data directory remembers.
+    pub(super) fn take_place(
+        &mut self,
+        mut read: impl FnMut(&Path) -> io::Result<Vec<u8>>,
+    ) -> Result<(), ConfigError> {
+        if !self.has_others() {
+            return Ok(());
+        }
+        if !self.values.is_set("data.dir") {
+            // Nodes that are started from one directory must not share their data. It lies beside the directory of a
+            // single node and not within, where it would look like a partition.
+            let mut name = std::mem::take(&mut self.data_dir).into_os_string();
+            name.push(format!("-{}", self.node_id));
+            self.data_dir = PathBuf::from(name);
+        }
+        let remembered = read(&self.data_dir.join(REMEMBERED)).ok();
+        let remembered = remembered.and_then(|text| String::from_utf8(text).ok());
+        self.remembered = remembered.and_then(|text| text.trim().parse().ok());
+        let machine = || read(Path::new(HOST_NAME)).ok().and_then(|name| String::from_utf8(name).ok());
+        let own = self.find_place(machine)?;
+        // Checked before: where it is set, it is the same, or the list has a listener of its own.
+        if !self.values.is_set("kafka.port") {
+            self.kafka_port = own.kafka_port;
+        }
+        self.raft_port = own.raft_port;
+        let advertise =
+            self.advertise.get_or_insert_with(|| Advertise { host: own.host.clone(), port: None });
+        advertise.port.get_or_insert(self.kafka_port);
+        self.place = Some(own);
+        Ok(())
+    }
+
+    /// This node in the list of peers, unless that is another by now.
+    fn believed(&self) -> Option<&Peer> {
+        let listed = self.cluster_peers.as_ref()?.get(self.node_id)?;
+        let others = self.remembered.iter().flat_map(Peers::as_slice).filter(|peer| peer.id != self.node_id);
+        let is_anothers = |other: &Peer| (&other.host, other.raft_port) == (&listed.host, listed.raft_port);
+        let text = option("cluster.peers").and_then(|spec| self.values.text(spec)).unwrap_or_default();
+        let is_named = || {
+            let mut entries = text.split(',').filter_map(|entry| entry.trim().split_once('@'));
+            entries.any(|(id, _)| id.parse() == Ok(self.node_id.get()))
+        };
+        (!others.into_iter().any(is_anothers) || is_named()).then_some(listed)
+    }
+
+    fn find_place(&self, machine: impl FnOnce() -> Option<String>) -> Result<Peer, ConfigError> {
+        if let Some(listed) = self.believed() {
+            return self.check_ports(listed).map(|()| listed.clone());
+        }
+        let known = self.remembered.as_ref().and_then(|peers| peers.get(self.node_id));
+        let set = |name: &str, port: u16| self.values.is_set(name).then_some(port);
+        let kafka_port = set("kafka.port", self.kafka_port);
+        let raft_port = set("raft.port", self.raft_port);
+        if let Some(known) = known {
+            let known = known.clone();
+            return Ok(Peer {
+                host: self.advertise.as_ref().map_or(known.host, |advertise| advertise.host.clone()),
+                kafka_port: kafka_port.unwrap_or(known.kafka_port),
+                raft_port: raft_port.unwrap_or(known.raft_port),
+                ..known
+            });
+        }
+        if self.cluster_join.is_none() {
+            return self.refuse_stranger();
+        }
+        let host = match &self.advertise {
+            Some(advertise) => Some(advertise.host.clone()),
+            None => machine().and_then(|name| parse_host(name.trim())),
+        };
+        let Some(host) = host else {
             return refuse(format!(
-                "{} is '{}', but {} is '{peers}', which has the nodes {}; write one of these, or add this node to \
-                 the list as {}@host:kafka_port:raft_port",
-                written("node.id"),
-                self.node_id,
-                written("cluster.peers"),
-                ids(),
-                self.node_id,
+                "{} is set, but this machine has no name at which the other nodes could reach it; set \
+                 CHRONIK_ADVERTISE to its address",
+                self.values.written("cluster.join")
             ));
         };
+        if self.kafka_port == 0 {
+            return refuse(format!(
+                "{} is '0', but other nodes have to know the port of one that joins them; give it a number",
+                self.values.written("kafka.port")
+            ));
+        }
+        Ok(Peer { id: self.node_id, host, kafka_port: self.kafka_port, raft_port: self.raft_port })
+    }
+
+    fn refuse_stranger(&self) -> Result<Peer, ConfigError> {
+        let Some(peers) = &self.cluster_peers else {
+            return refuse(format!("{} says nothing of this node", self.values.written("cluster.peers")));
+        };
+        refuse(format!(
+            "{} is '{}', but {} is '{peers}', which has the nodes {}; write one of these, add this node to the list as \
+             {}@host:kafka_port:raft_port, or set CHRONIK_CLUSTER_JOIN to host:raft_port of a node whose cluster it is \
+             to join",
+            self.values.written("node.id"),
+            self.node_id,
+            self.values.written("cluster.peers"),
+            ids_of(peers),
+            self.node_id,
+        ))
+    }
+
+    /// Finds ports that contradict this node's own entry in the list.
+    fn check_ports(&self, own: &Peer) -> Result<(), ConfigError> {
+        let written = |name: &str| self.values.written(name);
         for (name, own_port, listed_port) in
             [("kafka.port", self.kafka_port, own.kafka_port), ("raft.port", self.raft_port, own.raft_port)]
         {
@@ -75,7 +205,7 @@ impl Config {
                     .iter()
                     .flat_map(ExternalListeners::as_slice)
                     .any(|listener| listener.port == listed_port);
-            if values.is_set(name) && own_port != listed_port && !is_served {
+            if self.values.is_set(name) && own_port != listed_port && !is_served {
                 return refuse(format!(
                     "{} is '{own_port}', but {} gives node {} port {listed_port}; they should be the same, or {} \
                      be left out",
@@ -89,32 +219,28 @@ impl Config {
         Ok(())
     }
 
-    /// Fills in what nobody set and the list of peers says.
-    pub(super) fn take_from_peers(&mut self) {
-        let Some(own) = self.own_peer().cloned() else { return };
-        // Checked before: where it is set, it is the same, or the list has a listener of its own.
-        if !self.values.is_set("kafka.port") {
-            self.kafka_port = own.kafka_port;
-        }
-        self.raft_port = own.raft_port;
-        let advertise = self.advertise.get_or_insert(Advertise { host: own.host, port: None });
-        advertise.port.get_or_insert(self.kafka_port);
-        if !self.values.is_set("data.dir") {
-            // Nodes that are started from one directory must not share their data. It lies beside the directory of a
-            // single node and not within, where it would look like a partition.
-            let mut name = std::mem::take(&mut self.data_dir).into_os_string();
-            name.push(format!("-{}", own.id));
-            self.data_dir = PathBuf::from(name);
-        }
-    }
-
-    /// How many other nodes the list has.
+    /// How many other nodes there are to be room for.
     pub fn peer_count(&self) -> usize {
-        self.cluster_peers.as_ref().map_or(0, |peers| peers.as_slice().len().saturating_sub(1))
+        let count = |peers: &Option<Peers>| peers.as_ref().map_or(0, |peers| peers.as_slice().len());
+        let others = count(&self.cluster_peers).max(count(&self.remembered)).saturating_sub(1);
+        if self.place.is_some() { others.max(PEERS_PLANNED) } else { 0 }
     }
 
-    /// This node in the list of peers; `None` for a single node.
-    pub fn own_peer(&self) -> Option<&Peer> {
-        self.cluster_peers.as_ref()?.get(self.node_id)
+    /// The nodes that this one knows of from its start, itself among them.
+    pub fn known_nodes(&self) -> Vec<Peer> {
+        let Some(own) = &self.place else { return Vec::new() };
+        let known = self.remembered.as_ref().or(self.cluster_peers.as_ref());
+        let others = known.into_iter().flat_map(Peers::as_slice).filter(|peer| peer.id != own.id);
+        let mut nodes: Vec<Peer> = others.chain([own]).cloned().collect();
+        nodes.sort_by_key(|peer| peer.id);
+        nodes
     }
+}
+
+fn refuse<T>(text: String) -> Result<T, ConfigError> {
+    Err(ConfigError::Contradiction(text))
+}
+
+fn ids_of(peers: &Peers) -> String {
+    peers.as_slice().iter().map(|peer| peer.id.to_string()).collect::<Vec<_>>().join(", ")
 }

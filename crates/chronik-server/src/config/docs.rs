@@ -23,6 +23,10 @@ pub(super) enum Arguments {
     HealthAt(String),
     /// To ask the node that would run with these flags how it is.
     Health(BTreeMap<String, String>),
+    /// To tell what the node that would run with these flags has of the metadata.
+    Quorum(BTreeMap<String, String>),
+    /// To print what clients of the node need that would run with these flags.
+    ClientProperties(BTreeMap<String, String>),
     /// To run with these flags, by the names of their settings.
     Flags(BTreeMap<String, String>),
 }
@@ -30,7 +34,13 @@ pub(super) enum Arguments {
 /// The hidden subcommand that prints `docs/configuration.md`.
 const CONFIG_DOCS: &str = "config-docs";
 /// The subcommand that asks a node how it is.
-const HEALTH: &str = "health";
+pub(super) const HEALTH: &str = "health";
+/// The subcommand that prints a file for clients.
+pub(super) const CLIENT_PROPERTIES: &str = "client-properties";
+/// The subcommand that tells what a node that does not run has of the metadata,
+pub(super) const QUORUM: &str = "quorum";
+/// and the settings that say where that is.
+const QUORUM_SETTINGS: [&str; 2] = ["data.dir", "node.id"];
 
 fn command() -> Command {
     let config = Arg::new("config")
@@ -52,7 +62,9 @@ fn command() -> Command {
         .about("A Kafka-compatible broker. Without any setting it serves clients on port 9092 and keeps its data in ./chronik-data.")
         .after_help(
             "Each setting can also be given by its environment variable or in the file. A flag comes before a \
-             variable, a variable before the file.",
+             variable, a variable before the file.\n\n\
+             With a word this program is a tool for operators: chronik-server status. A link to it that is named \
+             chronik is always the tool, and chronik --help lists its commands.",
         )
         .disable_help_subcommand(true)
         .max_term_width(110)
@@ -72,6 +84,19 @@ fn command() -> Command {
                 )
                 .args([config.clone(), properties.clone()])
                 .args(of_http_port.map(|spec| argument(spec, spec.name))),
+        )
+        .subcommand(
+            Command::new(QUORUM)
+                .about("Tells what a node that does not run has of its cluster's metadata, to recover a lost majority.")
+                .args([config.clone(), properties.clone()])
+                .args(QUORUM_SETTINGS.iter().filter_map(|name| option(name)).map(|spec| argument(spec, spec.name))),
+        )
+        .subcommand(
+            Command::new(CLIENT_PROPERTIES)
+                .about(
+                    "Prints what --command-config of Kafka's tools and of chronik takes, for the user admin of a node with the same settings.",
+                )
+                .args([config.clone(), properties.clone()]),
         )
         .args([config, properties]);
     for name in translated_names() {
@@ -107,11 +132,12 @@ fn value_name(spec: &OptionSpec) -> &'static str {
     match spec.value_type {
         ValueType::Boolean => "BOOL",
         ValueType::Integer => "N",
-        ValueType::Text => "TEXT",
+        ValueType::Text | ValueType::Secret => "TEXT",
+        ValueType::PrincipalRules => "RULES",
         ValueType::Path => "DIR",
         ValueType::Host => "ADDRESS",
         ValueType::Advertise => "HOST[:PORT]",
-        ValueType::Peers | ValueType::ExternalListeners => "LIST",
+        ValueType::Peers | ValueType::Contacts | ValueType::ExternalListeners => "LIST",
         ValueType::LogFilter => "FILTER",
         ValueType::OneOf(_) => "WORD",
         ValueType::ListOf(_) => "WORDS",
@@ -138,6 +164,13 @@ pub(super) fn parse_arguments(
         }
         let names = health::SETTINGS.into_iter().chain(["config", "properties"]);
         return Ok(Arguments::Health(flags_of(health, names)));
+    }
+    if let Some((QUORUM, quorum)) = matches.subcommand() {
+        let names = QUORUM_SETTINGS.into_iter().chain(["config", "properties"]);
+        return Ok(Arguments::Quorum(flags_of(quorum, names)));
+    }
+    if let Some((CLIENT_PROPERTIES, client)) = matches.subcommand() {
+        return Ok(Arguments::ClientProperties(flags_of(client, ["config", "properties"].into_iter())));
     }
     let names = OPTIONS
         .iter()
@@ -195,9 +228,10 @@ pub fn markdown() -> String {
          what was set for this broker, for all brokers, at start, and the default.\n\n\
          Kafka's `log.dirs` (one directory) is read as `data.dir`, and its settings of listeners together as `bind`,\n\
          `kafka.port`, `advertise` and `external.listeners`: every listener that is not the controller's listens, and its\n\
-         clients are told what `advertised.listeners` has for its name. Chronik has no encryption, passwords or ACLs yet. A\n\
-         listener whose protocol is not PLAINTEXT and an `authorizer.class.name` stop the start, so that nothing is open that\n\
-         was protected before. With a `server.properties` an unset `num.partitions` is 1, as in Kafka.\n",
+         clients are told what `advertised.listeners` has for its name. Its protocol is PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL,\n\
+         by its name or by `listener.security.protocol.map`. In a file `listener.name.external.` before a setting `ssl.` or\n\
+         `sasl.` sets that for the listener EXTERNAL alone. With a `server.properties` an unset `num.partitions` is 1, as in\n\
+         Kafka.\n",
     );
     let mut section = "";
     for spec in OPTIONS {

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::load::{ConfigError, Written};
+use super::security::Protocol;
 
 const LISTENERS: &str = "listeners";
 const ADVERTISED: &str = "advertised.listeners";
@@ -16,7 +17,7 @@ const CONTROLLERS: &str = "controller.listener.names";
 /// The names of the settings that are read together.
 pub(super) const LISTENER_SETTINGS: &[&str] = &[ADVERTISED, CONTROLLERS, PROTOCOLS, LISTENERS];
 
-/// The protocol that Chronik speaks, and the name of the listener that every node has.
+/// The name of the listener that every node has.
 const PLAINTEXT: &str = "PLAINTEXT";
 /// What takes a listener for the controller's where `controller.listener.names` is not set.
 const CONTROLLER: &str = "CONTROLLER";
@@ -36,6 +37,15 @@ struct Listener {
     name: String,
     host: String,
     port: u16,
+}
+
+/// What Kafka's settings say of a listener.
+pub(super) struct Described {
+    /// In capitals.
+    pub(super) name: String,
+    pub(super) protocol: Protocol,
+    /// What names it.
+    pub(super) written: Written,
 }
 
 /// A setting of Chronik, its value, and what it was made of.
@@ -58,12 +68,7 @@ impl KafkaListeners {
     /// What the settings come to, as far as the place that has just been read says something new.
     pub(super) fn end_place(&mut self) -> Result<Vec<Translated>, ConfigError> {
         let new = std::mem::take(&mut self.new);
-        let (mut listeners, mut advertised) = (self.parse(LISTENERS)?, self.parse(ADVERTISED)?);
-        // The listener that every node has comes first.
-        if let Some(main) = listeners.iter().position(|one| one.name == PLAINTEXT) {
-            let main = listeners.remove(main);
-            listeners.insert(0, main);
-        }
+        let (listeners, mut advertised) = (self.in_order()?, self.parse(ADVERTISED)?);
         let main_advertised = match listeners.first() {
             Some(main) => advertised.iter().position(|one| one.name == main.name),
             None => advertised.iter().position(|one| one.name == PLAINTEXT).or(Some(0)),
@@ -100,6 +105,33 @@ impl KafkaListeners {
             put(newest, "external.listeners", further.collect::<Vec<_>>().join(","));
         }
         Ok(translated)
+    }
+
+    /// The listeners for clients, the one that every node has first.
+    fn in_order(&self) -> Result<Vec<Listener>, ConfigError> {
+        let mut listeners = self.parse(LISTENERS)?;
+        if let Some(main) = listeners.iter().position(|one| one.name == PLAINTEXT) {
+            let main = listeners.remove(main);
+            listeners.insert(0, main);
+        }
+        Ok(listeners)
+    }
+
+    /// What Kafka's settings say of a listener, if anything. `None` is the listener that every node has.
+    pub(super) fn described(&self, listener: Option<&str>) -> Option<Described> {
+        let found = |setting| {
+            let mut list =
+                if setting == LISTENERS { self.in_order() } else { self.parse(setting) }.ok()?.into_iter();
+            match listener {
+                None => list.next(),
+                Some(name) => list.find(|one| one.name == name),
+            }
+        };
+        [LISTENERS, ADVERTISED].into_iter().find_map(|setting| {
+            let name = found(setting)?.name;
+            let protocol = Protocol::named(&self.protocol_name(&name))?;
+            Some(Described { name, protocol, written: self.settings.get(setting)?.1.clone() })
+        })
     }
 
     /// Whether the place that is being read names the listeners anew, so that those of earlier places are gone.
@@ -149,23 +181,22 @@ impl KafkaListeners {
     }
 
     /// The protocol of a listener: what the map says, and otherwise its name.
-    fn protocol_of(&self, listener: &str) -> String {
+    fn protocol_name(&self, listener: &str) -> String {
         let map = self.text(PROTOCOLS).unwrap_or_default();
         let mut mapped = map.split(',').filter_map(|entry| entry.trim().split_once(':'));
         let found = mapped.find(|(name, _)| name.trim().eq_ignore_ascii_case(listener));
         found.map_or(listener, |(_, protocol)| protocol.trim()).to_ascii_uppercase()
     }
 
-    /// Clients that come with a password or a certificate must not be served by whoever comes without.
+    /// A listener that is not understood would be served less protected than it is meant.
     fn check_protocols(&self, setting: &str, listeners: &[Listener]) -> Result<(), ConfigError> {
         let Some((_, written)) = self.settings.get(setting) else { return Ok(()) };
         for Listener { name, .. } in listeners {
-            let protocol = self.protocol_of(name);
-            if protocol != PLAINTEXT {
+            let protocol = self.protocol_name(name);
+            if Protocol::named(&protocol).is_none() {
                 return Err(ConfigError::Unprotected(format!(
-                    "{written} has the listener {name} with the protocol {protocol}, but Chronik has no encryption and no \
-                     passwords yet, and would serve it open to everyone; take the listener out, or map it to PLAINTEXT in \
-                     {PROTOCOLS} if only clients that you trust can reach it"
+                    "{written} has the listener {name} with the protocol {protocol}, which there is not; map it to PLAINTEXT, SSL, \
+                     SASL_PLAINTEXT or SASL_SSL in {PROTOCOLS}"
                 )));
             }
         }
@@ -283,14 +314,14 @@ mod tests {
     #[test]
     fn what_cannot_be_served_as_it_is_meant_is_refused() {
         refused(
-            &[(LISTENERS, "PLAINTEXT://:9092,SSL://:9093")],
-            &["listeners in x has the listener SSL", "open to everyone", "take the listener out"],
+            &[(LISTENERS, "PLAINTEXT://:9092,OTHER://:9093")],
+            &["listeners in x has the listener OTHER", "map it to PLAINTEXT"],
         );
         refused(
-            &[(LISTENERS, "CLIENTS://:9092"), (PROTOCOLS, "CLIENTS:SASL_PLAINTEXT")],
-            &["CLIENTS with the protocol SASL_PLAINTEXT"],
+            &[(LISTENERS, "CLIENTS://:9092"), (PROTOCOLS, "CLIENTS:SASL")],
+            &["CLIENTS with the protocol SASL"],
         );
-        refused(&[(ADVERTISED, "SSL://host:1")], &["advertised.listeners in x"]);
+        refused(&[(ADVERTISED, "OTHER://host:1")], &["advertised.listeners in x"]);
         refused(&[(LISTENERS, "PLAINTEXT://:port")], &["listeners in x is 'PLAINTEXT://:port'"]);
         refused(&[(LISTENERS, "CONTROLLER://:9093")], &["with a listener for clients"]);
         refused(&[(LISTENERS, "PLAINTEXT://:1,plaintext://:2")], &["PLAINTEXT is there twice"]);

@@ -7,8 +7,10 @@ use std::path::{Path, PathBuf};
 use chronik_broker::config::{is_kafka_broker_config, kafka_broker_configs};
 use thiserror::Error;
 
-use super::listeners::{KafkaListeners, LISTENER_SETTINGS};
+use super::listeners::{Described, KafkaListeners, LISTENER_SETTINGS};
 use super::options::{OPTIONS, OptionSpec, env_name, flag_name, option};
+use super::secured::is_jaas;
+use super::security::{is_for_listener, refuse_code};
 use super::value::Value;
 
 /// Who set a value.
@@ -132,9 +134,11 @@ fn did_you_mean(suggestion: Option<&str>) -> String {
 }
 
 /// All settings as text, and who set them.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct Values {
     set: BTreeMap<&'static str, (String, Written)>,
+    /// What is set for one listener, by its whole name.
+    of_listeners: BTreeMap<String, (String, Written)>,
     /// Defaults that a place brings along, where they are others than the table's.
     defaults: BTreeMap<&'static str, &'static str>,
     listeners: KafkaListeners,
@@ -147,6 +151,13 @@ const LOG_DIRS: &str = "log.dirs";
 /// Kafka's settings that no single setting of Chronik's corresponds to; they can be used in the same places.
 pub(super) fn translated_names() -> impl Iterator<Item = &'static str> {
     LISTENER_SETTINGS.iter().copied().chain([LOG_DIRS])
+}
+
+/// Some of the texts are secrets.
+impl fmt::Debug for Values {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.set.keys()).entries(self.of_listeners.keys()).finish()
+    }
 }
 
 impl Values {
@@ -166,9 +177,32 @@ impl Values {
         self.defaults.insert(name, text);
     }
 
+    /// Notes what the process has chosen itself where nobody sets anything.
+    pub fn choose(&mut self, name: &'static str, text: String) {
+        let written = Written { name: name.to_owned(), origin: Origin::Default };
+        self.set.entry(name).or_insert((text, written));
+    }
+
     /// One of Kafka's settings of listeners, as it was written.
     pub fn kafka_listeners(&self, name: &str) -> Option<&str> {
         self.listeners.text(name)
+    }
+
+    /// What is set for one listener, by the whole name `listener.name.NAME.SETTING`.
+    pub(super) fn of_listener(&self, name: &str) -> Option<(&str, Written)> {
+        let (text, written) = self.of_listeners.get(name).filter(|(text, _)| !text.is_empty())?;
+        Some((text, written.clone()))
+    }
+
+    /// The users that Kafka's settings name.
+    pub(super) fn jaas_configs(&self) -> impl Iterator<Item = (&str, &Written)> {
+        let all = self.of_listeners.values().filter(|(text, written)| is_jaas(written) && !text.is_empty());
+        all.map(|(text, written)| (text.as_str(), written))
+    }
+
+    /// What Kafka's settings say of a listener, if anything. `None` is the listener that every node has.
+    pub(super) fn described(&self, listener: Option<&str>) -> Option<Described> {
+        self.listeners.described(listener)
     }
 
     /// Who set it.
@@ -201,6 +235,11 @@ impl Values {
         let text = text.trim().to_owned();
         let written = Written { name: name.to_owned(), origin };
         if self.listeners.set(&written, &text) {
+            return Ok(());
+        }
+        refuse_code(&written, &text)?;
+        if is_for_listener(name) || is_jaas(&written) {
+            self.of_listeners.insert(name.to_owned(), (text, written));
             return Ok(());
         }
         if name == LOG_DIRS {
@@ -262,7 +301,7 @@ impl Values {
             written: written
                 .cloned()
                 .unwrap_or_else(|| Written { name: name.to_owned(), origin: Origin::Default }),
-            value: text.to_owned(),
+            value: if spec.is_secret() { "***".to_owned() } else { text.to_owned() },
             form: spec.form(),
             detail,
         })
@@ -362,6 +401,7 @@ pub(super) fn read_environment(
         }
         if variable == super::CONFIG_VARIABLE
             || variable == super::PROPERTIES_VARIABLE
+            || chronik_cli::VARIABLES.contains(&variable.as_str())
             || is_service_link(variable, value)
         {
             continue;

@@ -2,7 +2,9 @@
 
 mod advertise;
 mod broker;
+mod client_properties;
 mod cluster;
+mod contacts;
 mod docs;
 mod encoding;
 mod external;
@@ -12,6 +14,9 @@ mod load;
 mod options;
 mod peers;
 mod properties;
+mod secured;
+mod security;
+mod tokens;
 mod value;
 
 use std::collections::BTreeMap;
@@ -24,13 +29,19 @@ use chronik_broker::config::{BrokerRule, TOPIC_CONFIGS};
 use crate::http::Url;
 
 pub use advertise::{Advertise, AdvertiseError};
+pub use cluster::REMEMBERED;
+pub use contacts::{Contact, Contacts};
 pub use docs::markdown;
 pub use external::{ExternalError, ExternalListener, ExternalListeners};
 pub use load::{ConfigError, Origin, Values, Written};
 pub use options::{Config, OPTIONS, OptionSpec, RunTimeChange, option};
 pub(crate) use peers::is_loopback;
 pub use peers::{Peer, Peers, PeersError};
-pub use value::{CleanupPolicies, CompressionType, Host, LogFilter, LogFormat, TimestampType, ValueType};
+pub use security::ListenerSettings;
+pub use value::{
+    CleanupPolicies, CompressionType, ConsoleAccess, Host, LogFilter, LogFormat, SecurityMode, StoreType,
+    TimestampType, ValueType,
+};
 
 /// The variable that names the configuration file.
 pub const CONFIG_VARIABLE: &str = "CHRONIK_CONFIG";
@@ -50,21 +61,25 @@ pub enum Command {
     Print(String),
     /// Ask a node how it is, and end.
     Health(Url),
+    /// Tell what the node has of the metadata, and end.
+    Quorum(Box<Config>),
 }
 
 /// Reads the command line, the environment and the files that they name, which `read` opens.
 pub fn load(
     arguments: impl IntoIterator<Item = OsString>,
     environment: impl IntoIterator<Item = (OsString, OsString)>,
-    read: impl FnMut(&Path) -> io::Result<Vec<u8>>,
+    mut read: impl FnMut(&Path) -> io::Result<Vec<u8>>,
 ) -> Result<Command, ConfigError> {
-    let (flags, of_health) = match docs::parse_arguments(arguments)? {
+    let (flags, word) = match docs::parse_arguments(arguments)? {
         docs::Arguments::Print(text) => return Ok(Command::Print(text)),
         docs::Arguments::HealthAt(url) => {
             return url.parse().map(Command::Health).map_err(ConfigError::Arguments);
         }
-        docs::Arguments::Health(flags) => (flags, true),
-        docs::Arguments::Flags(flags) => (flags, false),
+        docs::Arguments::Health(flags) => (flags, docs::HEALTH),
+        docs::Arguments::Quorum(flags) => (flags, docs::QUORUM),
+        docs::Arguments::ClientProperties(flags) => (flags, docs::CLIENT_PROPERTIES),
+        docs::Arguments::Flags(flags) => (flags, ""),
     };
     let mut variables = BTreeMap::new();
     for (name, value) in environment {
@@ -72,13 +87,20 @@ pub fn load(
         let value = value.into_string().map_err(|_| ConfigError::NotText { name: name.to_owned() })?;
         variables.insert(name.to_owned(), value);
     }
-    if of_health {
+    if word == docs::HEALTH {
         return health::url(flags, variables, read).map(Command::Health);
     }
-    let mut config = Config::from_values(read_values(flags, &variables, read)?)?;
+    let mut config = Config::from_values(read_values(flags, &variables, &mut read)?)?;
+    config.take_secrets(&mut read)?;
+    if word == docs::CLIENT_PROPERTIES {
+        return config.client_properties().map(Command::Print);
+    }
     config.check()?;
-    config.take_from_peers();
-    Ok(Command::Run(Box::new(config)))
+    config.take_place(read)?;
+    config.check_secured()?;
+    config.check_security()?;
+    let config = Box::new(config);
+    Ok(if word == docs::QUORUM { Command::Quorum(config) } else { Command::Run(config) })
 }
 
 /// Puts together what flags, variables and the files that they name say.

@@ -7,15 +7,19 @@
 use std::path::PathBuf;
 
 use chronik_broker::config::TOPIC_CONFIGS;
+use chronik_security::Secret;
 use chronik_types::NodeId;
 
 use super::advertise::Advertise;
+use super::contacts::Contacts;
 use super::external::ExternalListeners;
 use super::load::Values;
-use super::peers::Peers;
+use super::peers::{Peer, Peers};
 use super::value::{
-    CleanupPolicies, CompressionType, Host, LogFilter, LogFormat, TimestampType, Value, ValueType,
+    CleanupPolicies, CompressionType, ConsoleAccess, Host, LogFilter, LogFormat, SecurityMode, StoreType,
+    TimestampType, Value, ValueType,
 };
+use crate::tls::{ClientAuth, PrincipalRules};
 
 /// What there is to know of one setting.
 #[derive(Clone, Copy, Debug)]
@@ -70,6 +74,10 @@ macro_rules! options {
             )+)+
             /// Where each value came from, and what it is as text.
             pub values: Values,
+            /// Where the other nodes reach this one; none for a node that is to have no others.
+            pub place: Option<Peer>,
+            /// The cluster's nodes as this one's data directory remembers them.
+            pub remembered: Option<Peers>,
         }
 
         impl Config {
@@ -77,6 +85,8 @@ macro_rules! options {
                 Ok(Self {
                     $($($field: values.parse($name)?,)+)+
                     values,
+                    place: None,
+                    remembered: None,
                 })
             }
         }
@@ -105,18 +115,38 @@ options! {
         "data.dir" data_dir: PathBuf = "./chronik-data", alias "log.dir";
     }
     "Cluster" {
-        /// Whether this node is part of a cluster. It then needs `cluster.peers` and `node.id` too.
+        /// Whether this node is part of a cluster. It then needs `node.id` and `cluster.peers` or `cluster.join` too.
         "cluster.enabled" cluster_enabled: bool = "false";
         /// The cluster's first nodes as `host:kafka_port:raft_port`, separated by commas, the same on all of them. Their
         /// ids count from 1 in the order of the list; `3@host:9092:9093` names an id. Hosts are names or addresses that
-        /// the other nodes, and clients where `advertise` is unset, can reach.
+        /// the other nodes, and clients where `advertise` is unset, can reach. Once the cluster has begun, its metadata says
+        /// who belongs to it and where: the list is then only where a node asks for the others, and may be older or newer.
         "cluster.peers" cluster_peers: Option<Peers> = "";
+        /// Nodes of a running cluster that this one is to join, as `host:raft_port`, separated by commas: one of them has to
+        /// answer. The node needs a `node.id` that no other has. It never begins a cluster by itself, but waits for one. Where
+        /// `cluster.peers` does not name it, the others reach it at the host of `advertise`, or else at the machine's name.
+        "cluster.join" cluster_join: Option<Contacts> = "";
         /// The port on which the nodes of a cluster agree on metadata.
         "raft.port" raft_port: u16 = "9093" in 1..=65_535, shown "the port that `cluster.peers` gives this node";
+        /// How many nodes vote on metadata at the most; the others follow it without a vote. As many as an election needs vote, an
+        /// odd number: 3 of 4 nodes, 5 of 6. More survive more failures at once, and each change of metadata waits for more disks.
+        "cluster.voters.max" cluster_voters_max: usize = "5" in 1..=15;
         /// Whether this node votes although its disk has lost metadata that the cluster counts on. A node with a new disk gets
         /// its vote back by itself once another has sent it everything. Set this only where more disks are gone for good than
         /// a majority can spare, so that no leader is found any more: what only those had is lost then. Remove it afterwards.
         "vote.after.loss" vote_after_loss: bool = "false";
+        /// The id of the cluster, to have this node decide alone after a majority of the cluster is lost for good.
+        /// `chronik-server quorum` says which node is to, and what to write. It ends if another has more, or if the majority is
+        /// there. The same value has an effect once. Never use it while the lost nodes may come back together.
+        "quorum.recover" quorum_recover: Option<String> = "";
+        /// Whether the cluster moves partitions by itself: to nodes that join, off nodes that are gone or are to leave, and to more
+        /// nodes where they have fewer replicas than they were to have. What is under way goes on when this is turned off.
+        "cluster.balance.enabled" cluster_balance_enabled: bool = "true";
+        /// How long a node may be away, in milliseconds, until other nodes get its replicas.
+        "cluster.replace.after.ms" cluster_replace_after_ms: u64 = "900000" in 1_000..=LONG;
+        /// How much a node sends, and how much it takes in, of partitions that move to other nodes, in bytes per second. A throttle of
+        /// `kafka-reassign-partitions.sh` takes its place. Set it for all brokers alike.
+        "cluster.move.bytes.per.second" cluster_move_bytes_per_second: u64 = "50000000" in 1..=LONG;
     }
     "Network" {
         /// The address or host name to listen on. `::` stands for all addresses, IPv4 and IPv6.
@@ -134,12 +164,24 @@ options! {
         /// before the port, `NAME:10.0.0.1:port=host:port`, is listened on instead of `bind`; without `=host:port` clients are
         /// told the address that they have dialled.
         "external.listeners" external_listeners: Option<ExternalListeners> = "";
-        /// The port for operators: `/health/live`, `/health/ready` and `/metrics` over HTTP. Unset, there is none; 0 has
-        /// the system choose one, which the log then shows.
-        "http.port" http_port: Option<u16> = "" in 0..=65_535, shown "none";
+        /// The port for operators: the console, `/cluster`, `/health/live`, `/health/ready` and `/metrics` over HTTP. Unset, it is
+        /// 9644 of this machine's own address 127.0.0.1, or the next that is free up to 9653; 0 has the system choose one, which the
+        /// log then shows.
+        "http.port" http_port: Option<u16> = "" in 0..=65_535, shown "9644 on 127.0.0.1 alone";
         /// The address or host name that the HTTP port listens on. It knows no passwords; where strangers reach `bind`,
         /// set this to an address that they do not.
         "http.bind" http_bind: Option<Host> = "", shown "`bind`";
+        /// Names by which browsers reach the HTTP port, separated by commas, beside addresses, `localhost` and what `advertise` says.
+        /// The console answers to no other name, or a web page could read it through the browser of who may see it.
+        "http.hosts" http_hosts: Option<String> = "";
+        /// What the console on the HTTP port shows: `read` is everything, `metadata` leaves out keys, values and headers of records,
+        /// and with `off` there is none. With `write` topics and groups can be changed too, by who has come by the link with a key that the
+        /// start message shows. There is no other log-in. Unset, it is `read` where the port listens on the loopback address alone,
+        /// and `off` elsewhere.
+        "console" console: Option<ConsoleAccess> = "", shown "`read` on the loopback address, else `off`";
+        /// A file with settings of Kafka's clients, such as `security.protocol` and `sasl.jaas.config`: by these the console connects to the
+        /// cluster's nodes, where they ask for TLS or a log-in. It shows what that user may see.
+        "console.client.config" console_client_config: Option<PathBuf> = "";
         /// The threads that serve connections.
         "num.network.threads" num_network_threads: Option<usize> = "" in 1..=1024, shown "the number of cores";
         /// The longest request that is accepted, in bytes; a longer one closes its connection.
@@ -166,6 +208,82 @@ options! {
         "max.incremental.fetch.session.cache.slots" max_incremental_fetch_session_cache_slots: usize = "1000" in 0..=INT;
         /// How many partitions one answer to `DescribeTopicPartitions` holds at most (KIP-966).
         "max.request.partition.size.limit" max_request_partition_size_limit: i32 = "2000" in 1..=INT;
+    }
+    "Security" {
+        /// What the nodes of a cluster know and nobody else: at least 32 characters, such as `openssl rand -base64 32` prints, the same on
+        /// all. It alone secures a cluster: nodes prove it to each other, clients log in, and may do what ACLs allow. Several may stand
+        /// here, with commas between them, while one takes the place of another: the first is used, and all are accepted.
+        "cluster.secret" cluster_secret: Option<Secret> = "";
+        /// A file with that secret, in its place.
+        "cluster.secret.file" cluster_secret_file: Option<PathBuf> = "";
+        /// The password of the user `admin`, who may do everything. A node without others needs only this to be secured.
+        "admin.password" admin_password: Option<Secret> = "", shown "made from the secret; `chronik-server client-properties` prints it";
+        /// A file with that password, in its place.
+        "admin.password.file" admin_password_file: Option<PathBuf> = "";
+        /// What reads metrics and `/cluster` of a secured node over HTTP, as `Authorization: Bearer TOKEN`. Strangers are told a verdict on
+        /// its health only.
+        "metrics.token" metrics_token: Option<Secret> = "", shown "made from the secret; `chronik-server client-properties` prints it";
+        /// A file with that token, in its place.
+        "metrics.token.file" metrics_token_file: Option<PathBuf> = "";
+        /// Whether the settings for that are in force. With `transition` whoever does not prove who he is comes in all the same, so that
+        /// nodes and clients can learn it one after the other. `off` opens a cluster that was secured.
+        "security" security: Option<SecurityMode> = "", shown "`enforced` with a secret or a password";
+        /// How clients may log in: `SCRAM-SHA-512`, `SCRAM-SHA-256`, `PLAIN` and `OAUTHBEARER`.
+        "sasl.enabled.mechanisms" sasl_enabled_mechanisms: Option<String> = "", shown "both SCRAM, and over TLS PLAIN too, and OAUTHBEARER if it is set up";
+        /// Where an issuer of tokens publishes its keys, as `https://…` or `file:/…`: clients may log in by OAUTHBEARER with tokens that
+        /// it has signed. They are read again each hour, and when a token names another key.
+        "sasl.oauthbearer.jwks.endpoint.url" sasl_oauthbearer_jwks_endpoint_url: Option<String> = "";
+        /// A PEM file of the authorities by which that server is trusted.
+        "sasl.oauthbearer.jwks.ca" sasl_oauthbearer_jwks_ca: Option<PathBuf> = "", shown "those of the system";
+        /// For whom tokens have to be: one of these must be in their `aud`.
+        "sasl.oauthbearer.expected.audience" sasl_oauthbearer_expected_audience: Option<String> = "";
+        /// By whom tokens have to be: their `iss`.
+        "sasl.oauthbearer.expected.issuer" sasl_oauthbearer_expected_issuer: Option<String> = "";
+        /// What in a token names the user.
+        "sasl.oauthbearer.sub.claim.name" sasl_oauthbearer_sub_claim_name: String = "sub";
+        /// How far the clocks of this node and of the issuer may differ, in seconds.
+        "sasl.oauthbearer.clock.skew.seconds" sasl_oauthbearer_clock_skew_seconds: u32 = "30" in 0..=3_600;
+        /// After how long clients have to log in again, in milliseconds; they do so by themselves. 0 asks for none (KIP-368).
+        "connections.max.reauth.ms" connections_max_reauth_ms: u64 = "0" in 0..=LONG;
+        /// How long a client waits for the answer that it is not let in, in milliseconds.
+        "connection.failed.authentication.delay.ms" connection_failed_authentication_delay_ms: u64 = "100" in 0..=INT;
+        /// Who may do everything whatever ACLs say, as `User:alice;User:bob`.
+        "super.users" super_users: Option<String> = "";
+        /// Kafka's name for having ACLs decide where there is no secret. Only its `StandardAuthorizer` can be meant.
+        "authorizer.class.name" authorizer_class_name: Option<String> = "";
+        /// Whether everybody may do everything with what no ACL names.
+        "allow.everyone.if.no.acl.found" allow_everyone_if_no_acl_found: bool = "false";
+        /// A PEM file with the certificate that clients are shown, and behind it those that vouch for it. Clients then speak TLS, and
+        /// set `security.protocol=SSL`. The file is read again when it changes.
+        "tls.cert" tls_cert: Option<PathBuf> = "";
+        /// A PEM file with the key of that certificate, without a password.
+        "tls.key" tls_key: Option<PathBuf> = "";
+        /// A PEM file of authorities. Each client has to show a certificate of theirs, whose subject is its user.
+        "tls.client.ca" tls_client_ca: Option<PathBuf> = "";
+        /// A PEM file with both the certificate and its key, for listeners with the protocol SSL.
+        "ssl.keystore.location" ssl_keystore_location: Option<PathBuf> = "";
+        /// The format of that file. Others than PEM stop the start, which says what converts them.
+        "ssl.keystore.type" ssl_keystore_type: StoreType = "PEM";
+        /// The certificate itself in PEM form, in place of a file.
+        "ssl.keystore.certificate.chain" ssl_keystore_certificate_chain: Option<Secret> = "";
+        /// Its key itself in PEM form, in place of a file.
+        "ssl.keystore.key" ssl_keystore_key: Option<Secret> = "";
+        /// A PEM file of the authorities whose certificates clients may show.
+        "ssl.truststore.location" ssl_truststore_location: Option<PathBuf> = "";
+        /// The format of that file, as with `ssl.keystore.type`.
+        "ssl.truststore.type" ssl_truststore_type: StoreType = "PEM";
+        /// The authorities themselves in PEM form, in place of a file.
+        "ssl.truststore.certificates" ssl_truststore_certificates: Option<Secret> = "";
+        /// Whether clients show certificates. With `requested` whoever shows none is `User:ANONYMOUS`.
+        "ssl.client.auth" ssl_client_auth: Option<ClientAuth> = "", shown "`required` with `tls.client.ca`, otherwise `none`";
+        /// Which user a certificate's subject stands for: `RULE:pattern/replacement/` with `L` or `U` behind it for small or capital
+        /// letters, or `DEFAULT` for the subject itself, separated by commas. The first pattern that matches the whole subject counts.
+        /// Where none does, the client is refused.
+        "ssl.principal.mapping.rules" ssl_principal_mapping_rules: PrincipalRules = "DEFAULT";
+        /// The versions of TLS that clients may speak.
+        "ssl.enabled.protocols" ssl_enabled_protocols: String = "TLSv1.2,TLSv1.3";
+        /// The ciphers that clients may use, by Java's names. Those that Chronik lacks are passed over.
+        "ssl.cipher.suites" ssl_cipher_suites: Option<String> = "", shown "all that are secure";
     }
     "Topics" {
         /// The partitions of a topic that is created without saying how many.
@@ -236,6 +354,24 @@ options! {
         "offsets.topic.replication.factor" offsets_topic_replication_factor: i16 = "3" in 1..=32_767;
         /// The size of the segments of `__consumer_offsets`, in bytes.
         "offsets.topic.segment.bytes" offsets_topic_segment_bytes: i32 = "104857600" in 1_048_576..=INT;
+    }
+    "Transactions" {
+        /// The longest timeout that a producer may ask for, in milliseconds. A transaction that takes longer than its timeout is
+        /// aborted.
+        "transaction.max.timeout.ms" transaction_max_timeout_ms: i32 = "900000" in 1..=INT;
+        /// After how long without a transaction a transactional id is forgotten, in milliseconds.
+        "transactional.id.expiration.ms" transactional_id_expiration_ms: i32 = "604800000" in 1..=INT;
+        /// How often to look for such ids, in milliseconds.
+        "transaction.remove.expired.transaction.cleanup.interval.ms" transaction_remove_expired_transaction_cleanup_interval_ms: u64 = "3600000" in 1..=INT;
+        /// The partitions of `__transaction_state`. It is created when the first transactional id is looked for, and the number
+        /// must not change afterwards.
+        "transaction.state.log.num.partitions" transaction_state_log_num_partitions: i32 = "50" in 1..=INT;
+        /// The replicas of each partition of `__transaction_state`; never more than there are nodes.
+        "transaction.state.log.replication.factor" transaction_state_log_replication_factor: i16 = "3" in 1..=32_767;
+        /// How many of them must be in sync for transactions to go on.
+        "transaction.state.log.min.isr" transaction_state_log_min_isr: i32 = "2" in 1..=INT;
+        /// The size of the segments of `__transaction_state`, in bytes.
+        "transaction.state.log.segment.bytes" transaction_state_log_segment_bytes: i32 = "104857600" in 1_048_576..=INT;
     }
     "Storage" {
         /// What becomes of old data: `delete` removes it, `compact` keeps the newest record of each key, and
@@ -331,6 +467,9 @@ const ACCEPTED_AT_RUN_TIME: &[&str] = &["num.network.threads"];
 
 /// What can be changed at run time beside the defaults of topic configs.
 const CHANGED_AT_ONCE: &[&str] = &[
+    "cluster.balance.enabled",
+    "cluster.move.bytes.per.second",
+    "cluster.replace.after.ms",
     "log.cleaner.backoff.ms",
     "log.cleaner.dedupe.buffer.size",
     "log.cleaner.io.buffer.load.factor",
@@ -349,6 +488,11 @@ impl OptionSpec {
     /// The command-line flag that sets it, without its dashes.
     pub fn flag_name(&self) -> String {
         flag_name(self.name)
+    }
+
+    /// Whether its value is shown to nobody.
+    pub fn is_secret(&self) -> bool {
+        self.value_type == ValueType::Secret
     }
 
     /// What a value should look like.

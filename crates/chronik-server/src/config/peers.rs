@@ -52,6 +52,14 @@ impl fmt::Display for Peers {
     }
 }
 
+impl From<Vec<Peer>> for Peers {
+    /// Each node stands for itself: two of one id are not looked for.
+    fn from(mut peers: Vec<Peer>) -> Self {
+        peers.sort_by_key(|peer| peer.id);
+        Self(peers)
+    }
+}
+
 impl Peers {
     /// The nodes by id.
     pub fn as_slice(&self) -> &[Peer] {

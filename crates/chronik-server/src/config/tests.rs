@@ -1,4 +1,7 @@
+use chronik_security::Mechanism;
+
 use super::*;
+use crate::tls::NodeProof;
 
 fn run_with(flags: &[&str], variables: &[(&str, &str)], file: Option<&str>) -> Result<Command, ConfigError> {
     run_with_bytes(flags, variables, file.map(str::as_bytes))
@@ -169,7 +172,7 @@ fn kafkas_names_of_what_chronik_splits_work_everywhere() {
     assert_eq!(given.advertise.map(|advertise| advertise.to_string()).as_deref(), Some("host:1"));
     assert!(given.log_cleanup_policy.compact && given.log_cleanup_policy.delete);
     assert_eq!(config(&["--config=x"], &[], Some("log.dirs = \"/y\"")).data_dir, PathBuf::from("/y"));
-    stops(&[], &[("CHRONIK_LISTENERS", "SSL://:9000")], None, &["CHRONIK_LISTENERS", "no encryption"]);
+    stops(&[], &[("CHRONIK_LISTENERS", "SASL_SSL://:9000")], None, &["CHRONIK_LISTENERS", "no certificate"]);
     // What only Kafka has cannot be meant to have no effect.
     let only_kafka = "is a setting of Kafka that Chronik does not have";
     stops(&[], &[("CHRONIK_NUM_IO_THREADS", "8")], None, &["CHRONIK_NUM_IO_THREADS", only_kafka]);
@@ -390,6 +393,63 @@ fn the_list_fills_in_what_is_not_set() {
     assert_eq!(single.data_dir, Path::new("./chronik-data"));
 }
 
+/// The settings of a node whose data directory remembers these nodes.
+fn remembering(variables: &[(&str, &str)], members: &str) -> Result<Config, ConfigError> {
+    let environment = variables.iter().map(|(name, value)| (name.into(), value.into()));
+    let read = |path: &Path| match path.to_str() {
+        Some("./chronik-data-3/raft/members") => Ok(members.as_bytes().to_vec()),
+        Some("/proc/sys/kernel/hostname") => Ok(b"machine\n".to_vec()),
+        _ => Err(io::ErrorKind::NotFound.into()),
+    };
+    match load([OsString::from("chronik-server")], environment, read)? {
+        Command::Run(config) => Ok(*config),
+        other @ (Command::Print(_) | Command::Health(_) | Command::Quorum(_)) => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_node_joins_with_its_id_and_an_address() {
+    let place = |variables: &[(&str, &str)]| {
+        let join = [("CHRONIK_CLUSTER_JOIN", "node1:9093"), ("CHRONIK_NODE_ID", "4")];
+        let config = remembering(&[&join, variables].concat(), "").unwrap();
+        config.place.map(|place| place.to_string()).unwrap()
+    };
+    assert_eq!(place(&[]), "4@machine:9092:9093");
+    assert_eq!(place(&[("CHRONIK_ADVERTISE", "me:1"), ("CHRONIK_RAFT_PORT", "7")]), "4@me:9092:7");
+    // As in a compose file, where all nodes have a list in common.
+    assert_eq!(place(&[PEERS, ENABLED]), "4@machine:9092:9093");
+    assert_eq!(place(&[ENABLED, ("CHRONIK_CLUSTER_PEERS", "a:1:2,4@d:3:4")]), "4@d:3:4");
+    stops(
+        &["--cluster-join=node1:9093"],
+        &[],
+        None,
+        &["--node-id is not set", "no other node of the cluster has"],
+    );
+    stops(&["--cluster-join=node1"], &[NODE_2], None, &["--cluster-join is 'node1'", "host:raft_port"]);
+    stops(
+        &["--cluster-join=node1:9093"],
+        &[NODE_2, ("CHRONIK_CLUSTER_ENABLED", "false")],
+        None,
+        &["--cluster-join is set, but CHRONIK_CLUSTER_ENABLED is 'false'"],
+    );
+}
+
+/// Of four nodes the second has left, and the list says so: node 3 must not take the fourth's place for its own.
+#[test]
+fn a_node_that_knows_its_cluster_is_not_moved_by_a_list_that_has_become_shorter() {
+    let members = "1@n1:1:2,3@n3:1:2,4@n4:1:2";
+    let place = |list: &str| {
+        let variables = [("CHRONIK_CLUSTER_PEERS", list), ENABLED, ("CHRONIK_NODE_ID", "3")];
+        remembering(&variables, members).unwrap().place.unwrap().to_string()
+    };
+    assert_eq!(place("n1:1:2,n3:1:2,n4:1:2"), "3@n3:1:2");
+    assert_eq!(place("n1:1:2"), "3@n3:1:2", "a list without it");
+    assert_eq!(place("n1:1:2,n2:1:2,elsewhere:3:4"), "3@elsewhere:3:4", "it has moved");
+    assert_eq!(place("n1:1:2,3@n4:1:2"), "3@n4:1:2", "that is written");
+    let unknown = [("CHRONIK_CLUSTER_PEERS", "n1:1:2"), ENABLED, ("CHRONIK_NODE_ID", "3")];
+    assert!(remembering(&unknown, "").unwrap_err().to_string().contains("CHRONIK_CLUSTER_JOIN"));
+}
+
 #[test]
 fn contradictions_are_told() {
     stops(
@@ -466,7 +526,7 @@ fn all_listeners_of_a_property_file_listen() {
     };
     assert_eq!(external, [expected]);
     assert!(given.values.warnings().is_empty(), "{:?}", given.values.warnings());
-    stops(&["--properties=p"], &[], Some("listeners=SASL_SSL://:9092"), &["SASL_SSL", "open to everyone"]);
+    stops(&["--properties=p"], &[], Some("listeners=SASL_SSL://:9092"), &["SASL_SSL", "no certificate"]);
 }
 
 #[test]
@@ -518,4 +578,221 @@ fn the_committed_page_is_the_one_that_the_table_makes() {
         "docs/configuration.md is out of date; make it anew with \
          `cargo run -p chronik-server -- config-docs > docs/configuration.md`"
     );
+}
+
+/// Each listener's name, and what it speaks: the certificate's place, the authorities', and whether clients show certificates.
+fn spoken(config: &Config) -> String {
+    let shown = |listener: ListenerSettings| {
+        let tls = listener.tls.map_or("plain".to_owned(), |tls| {
+            let ca = tls.client_ca.map_or("-".to_owned(), |ca| ca.to_string());
+            format!("{} {} {ca} {:?}", tls.chain, tls.key, tls.client_auth)
+        });
+        format!("{}: {tls}", listener.shown)
+    };
+    config.listener_settings().unwrap().into_iter().map(shown).collect::<Vec<_>>().join("; ")
+}
+
+#[test]
+fn a_certificate_has_all_listeners_speak_tls() {
+    let files = [("CHRONIK_TLS_CERT", "/c"), ("CHRONIK_TLS_KEY", "/k")];
+    assert_eq!(spoken(&config(&[], &[], None)), "PLAINTEXT: plain");
+    assert_eq!(spoken(&config(&[], &files, None)), "PLAINTEXT: /c /k - None");
+    let further = ["--external-listeners=OUT:9094=h:1"];
+    assert_eq!(spoken(&config(&further, &files, None)), "PLAINTEXT: /c /k - None; OUT: /c /k - None");
+    let with_ca = [files.as_slice(), &[("CHRONIK_TLS_CLIENT_CA", "/ca")]].concat();
+    assert_eq!(spoken(&config(&[], &with_ca, None)), "PLAINTEXT: /c /k /ca Required");
+    assert_eq!(
+        spoken(&config(&["--ssl-client-auth=requested"], &with_ca, None)),
+        "PLAINTEXT: /c /k /ca Requested"
+    );
+}
+
+#[test]
+fn kafkas_listeners_speak_what_their_protocol_says() {
+    let file = "listeners=PLAINTEXT://:9092,OUTSIDE://:9094,INSIDE://:9095\n\
+                listener.security.protocol.map=OUTSIDE:SSL,INSIDE:ssl\n\
+                ssl.keystore.type=PEM\nssl.keystore.location=/store\nssl.truststore.location=/trust\n\
+                listener.name.inside.ssl.client.auth=required\nlistener.name.inside.ssl.keystore.location=/own\n\
+                ssl.keystore.password=hunter2\nssl.protocol=TLS\n";
+    let given = config(&["--properties=p"], &[], Some(file));
+    assert_eq!(
+        spoken(&given),
+        "PLAINTEXT: plain; OUTSIDE: /store /store /trust None; INSIDE: /own /own /trust Required"
+    );
+    // An empty map from a compose file counts as unset.
+    let empty = [("CHRONIK_LISTENER_SECURITY_PROTOCOL_MAP", ""), ("CHRONIK_LISTENERS", "PLAINTEXT://:9092")];
+    assert_eq!(spoken(&config(&[], &empty, None)), "PLAINTEXT: plain");
+    let inline = [
+        ("CHRONIK_LISTENERS", "SSL://:9092"),
+        ("CHRONIK_SSL_KEYSTORE_KEY", "-----BEGIN PRIVATE KEY-----\nhunter2\n-----END PRIVATE KEY-----"),
+        ("CHRONIK_SSL_KEYSTORE_CERTIFICATE_CHAIN", "-----BEGIN CERTIFICATE----- x -----END CERTIFICATE-----"),
+    ];
+    let given = config(&[], &inline, None);
+    assert_eq!(spoken(&given), "SSL: CHRONIK_SSL_KEYSTORE_CERTIFICATE_CHAIN CHRONIK_SSL_KEYSTORE_KEY - None");
+    assert!(!format!("{given:?}").contains("hunter2"));
+    let entry =
+        given.broker(9092).entries.into_iter().find(|entry| entry.name == "ssl.keystore.key").unwrap();
+    assert!(entry.is_sensitive && entry.is_static && entry.value.is_none());
+}
+
+#[test]
+fn tokens_are_taken_only_where_it_is_said_whose_and_for_whom() {
+    let url = "sasl.oauthbearer.jwks.endpoint.url=https://idp/keys\n";
+    let rules = "sasl.oauthbearer.expected.audience=kafka\nsasl.oauthbearer.expected.issuer=idp\n";
+    let file = |text: &str| format!("listeners=SASL_PLAINTEXT://:9092\nadmin.password=hunter2\n{text}");
+    for (text, part) in [
+        (url.to_owned(), "sasl.oauthbearer.expected.audience"),
+        (format!("{url}sasl.oauthbearer.expected.audience=kafka"), "sasl.oauthbearer.expected.issuer"),
+        (format!("{rules}sasl.oauthbearer.jwks.endpoint.url=http://idp/keys"), "https://issuer/keys"),
+        ("sasl.enabled.mechanisms=OAUTHBEARER".to_owned(), "whose tokens count"),
+    ] {
+        stops(&["--properties=p"], &[], Some(&file(&text)), &[part]);
+    }
+    let whole = config(
+        &["--properties=p"],
+        &[],
+        Some(&file(&format!("{url}{rules}sasl.enabled.mechanisms=OAUTHBEARER"))),
+    );
+    assert_eq!(guarded(&whole), "believed Enforced admin OAUTHBEARER OAUTHBEARER");
+}
+
+#[test]
+fn nothing_starts_less_protected_than_its_settings_promise() {
+    let refused = |file: &str, parts: &[&str]| stops(&["--properties=p"], &[], Some(file), parts);
+    refused("listeners=SSL://:9092", &["listeners in p", "no certificate", "CHRONIK_TLS_CERT"]);
+    refused("tls.cert=/c", &["tls.cert in p", "no key"]);
+    refused("tls.client.ca=/ca", &["tls.client.ca in p", "no certificate"]);
+    refused("listeners=PLAINTEXT://:9092\ntls.cert=/c\ntls.key=/k", &["tls.cert in p", "protocol SSL"]);
+    let with_store = "listeners=SSL://:9092\nssl.keystore.location=/s\n";
+    refused(
+        &format!("{with_store}ssl.client.auth=required"),
+        &["ssl.client.auth in p", "whose certificates"],
+    );
+    refused(
+        &format!("{with_store}listener.name.ssl.ssl.client.auth=maybe"),
+        &["listener.name.ssl.ssl.client.auth in p"],
+    );
+    refused(
+        &format!("{with_store}ssl.enabled.protocols=TLSv1.1"),
+        &["ssl.enabled.protocols in p", "knows none"],
+    );
+    for class in [
+        "principal.builder.class",
+        "ssl.engine.factory.class",
+        "listener.name.ssl.plain.sasl.server.callback.handler.class",
+    ] {
+        refused(&format!("{with_store}{class}=com.example.Mine"), &[class, "no Java"]);
+    }
+    refused("listeners=SASL_SSL://:9092\nssl.keystore.location=/s", &["SASL_SSL", "nobody who could log in"]);
+    let cluster = "cluster.enabled=true\nnode.id=1\ncluster.peers=a:1:2,b:1:2,c:1:2\ntls.cert=/c\ntls.key=/k";
+    refused(cluster, &["nodes of this cluster reach each other", "CHRONIK_CLUSTER_SECRET"]);
+}
+
+const SECRET: &str = "a secret of the cluster that is long enough";
+
+/// What a configuration comes to: nodes, ACLs, users, and how clients log in with and without TLS.
+fn guarded(config: &Config) -> String {
+    let security = config.broker(9092).security;
+    let nodes = match config.node_proof().unwrap() {
+        NodeProof::None => "believed",
+        NodeProof::Offered(_) => "offer",
+        NodeProof::Wanted(_) => "prove",
+    };
+    let users: Vec<&str> = security.users.iter().map(|(user, _)| user.as_str()).collect();
+    let names =
+        |mechanisms: &[Mechanism]| mechanisms.iter().map(|one| one.name()).collect::<Vec<_>>().join("+");
+    let main = config.listener_settings().unwrap().remove(0);
+    format!(
+        "{nodes} {:?} {} {} {}",
+        security.authorization,
+        users.join("+"),
+        names(&main.mechanisms.encrypted),
+        names(&main.mechanisms.plain)
+    )
+}
+
+#[test]
+fn one_secret_secures_nodes_and_clients() {
+    let secret = ("CHRONIK_CLUSTER_SECRET", SECRET);
+    assert_eq!(guarded(&config(&[], &[], None)), "believed Off   ");
+    let scram = "SCRAM-SHA-512+SCRAM-SHA-256";
+    assert_eq!(guarded(&config(&[], &[secret], None)), format!("prove Enforced admin {scram}+PLAIN {scram}"));
+    let transition = config(&[], &[secret, ("CHRONIK_SECURITY", "transition")], None);
+    assert_eq!(guarded(&transition), format!("offer Rehearsed admin {scram}+PLAIN {scram}"));
+    assert!(transition.listener_settings().unwrap()[0].is_lenient);
+    let off = config(&[], &[secret, ("CHRONIK_SECURITY", "off")], None);
+    assert_eq!((guarded(&off).as_str(), off.broker(1).security.noted), ("believed Off   ", Some(false)));
+    let password = config(&[], &[("CHRONIK_ADMIN_PASSWORD", "hunter2")], None);
+    assert_eq!(guarded(&password), format!("believed Enforced admin {scram}+PLAIN {scram}"));
+    assert_eq!(password.password_of_admin().unwrap().expose(), "hunter2");
+    // An empty one is unset, as in a compose file.
+    let empty = config(&[], &[("CHRONIK_CLUSTER_SECRET", "")], None);
+    assert!(empty.is_open_by_accident().is_some() && off.is_open_by_accident().is_none());
+    let file = [("CHRONIK_CLUSTER_SECRET_FILE", "/run/secrets/chronik")];
+    assert_eq!(
+        config(&[], &file, Some(&format!("{SECRET}\n"))).password_of_admin().unwrap().expose(),
+        config(&[], &[secret], None).password_of_admin().unwrap().expose()
+    );
+}
+
+#[test]
+fn kafkas_settings_of_users_are_read() {
+    let module = "org.apache.kafka.common.security.plain.PlainLoginModule required";
+    let file = format!(
+        "listeners=SASL_PLAINTEXT://:9092\nsasl.enabled.mechanisms=PLAIN,GSSAPI\n\
+         listener.name.sasl_plaintext.plain.sasl.jaas.config={module} username=\"x\" user_alice=\"hunter2\" user_bob=\"b\";\n\
+         authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\nsuper.users=User:alice;User:bob\n"
+    );
+    let given = config(&["--properties=p"], &[], Some(&file));
+    assert_eq!(guarded(&given), "believed Enforced alice+bob PLAIN PLAIN");
+    assert_eq!(given.broker(1).security.super_users.len(), 2);
+    assert!(!format!("{given:?}{:?}", given.broker(1).security).contains("hunter2"));
+}
+
+#[test]
+fn half_a_protection_is_refused_and_no_secret_is_shown() {
+    let refused = |file: &str, parts: &[&str]| {
+        stops(&["--properties=p"], &[], Some(file), parts);
+        let line = run_with(&["--properties=p"], &[], Some(file)).unwrap_err().to_string();
+        assert!(!line.contains("hunter2"), "{line}");
+    };
+    refused("cluster.secret=hunter2", &["cluster.secret in p", "7 characters", "openssl rand"]);
+    refused(&format!("cluster.secret={SECRET},hunter2"), &["7 characters"]);
+    refused("security=enforced", &["security in p", "nothing to prove"]);
+    refused(
+        "admin.password=hunter2\nadmin.password.file=/f",
+        &["admin.password in p", "admin.password.file"],
+    );
+    refused("authorizer.class.name=com.example.Mine", &["authorizer.class.name in p", "StandardAuthorizer"]);
+    refused("super.users=alice", &["super.users in p", "User:alice"]);
+    refused(
+        "listener.name.x.plain.sasl.jaas.config=com.sun.JndiLoginModule required user_x=\"hunter2\";",
+        &["login module"],
+    );
+    refused("listener.name.x.plain.sasl.jaas.config=user_x=\"hunter2", &["cannot be read"]);
+    let cluster = "cluster.enabled=true\nnode.id=1\ncluster.peers=a:1:2,b:1:2,c:1:2\n";
+    for lone in [
+        "admin.password=hunter2",
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    ] {
+        refused(&format!("{cluster}{lone}"), &["could pose as one of its nodes", "CHRONIK_CLUSTER_SECRET"]);
+    }
+}
+
+#[test]
+fn clients_are_told_how_to_log_in() {
+    let print = |variables: &[(&str, &str)]| match run_with(&["client-properties"], variables, None) {
+        Ok(Command::Print(text)) => text,
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(print(&[]), "security.protocol=PLAINTEXT\n");
+    let text = print(&[
+        ("CHRONIK_ADMIN_PASSWORD", "a\"b\\c"),
+        ("CHRONIK_TLS_CERT", "/c"),
+        ("CHRONIK_TLS_KEY", "/k"),
+    ]);
+    let properties = chronik_client::parse_properties(&text).unwrap();
+    assert_eq!(properties["security.protocol"], "SASL_SSL");
+    assert!(properties["sasl.jaas.config"].ends_with(r#"username="admin" password="a\"b\\c";"#), "{text}");
+    assert_eq!(properties["ssl.truststore.location"], "/c");
 }

@@ -2,11 +2,14 @@
 
 use std::path::PathBuf;
 
+use chronik_security::Secret;
 use chronik_types::NodeId;
 
 use super::advertise::Advertise;
+use super::contacts::Contacts;
 use super::external::ExternalListeners;
 use super::peers::Peers;
+use crate::tls::{ClientAuth, PrincipalRules};
 
 /// A kind of value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,6 +20,10 @@ pub enum ValueType {
     Integer,
     /// Any text.
     Text,
+    /// A text that is shown to nobody: not in logs, errors or answers.
+    Secret,
+    /// Rules for the names of users.
+    PrincipalRules,
     /// A path.
     Path,
     /// A network address of this machine, or a name for it.
@@ -25,6 +32,8 @@ pub enum ValueType {
     Advertise,
     /// See [`Peers`].
     Peers,
+    /// See [`Contacts`].
+    Contacts,
     /// See [`ExternalListeners`].
     ExternalListeners,
     /// A filter of log lines.
@@ -47,6 +56,8 @@ impl ValueType {
                 (min, max) => format!("a whole number from {min} to {max}"),
             },
             Self::Text => "a text without control characters".to_owned(),
+            Self::Secret => "a text, which is shown to nobody".to_owned(),
+            Self::PrincipalRules => "a list of DEFAULT and RULE:pattern/replacement/".to_owned(),
             Self::Path => "a path".to_owned(),
             Self::Host => "an IP address or a host name, such as 127.0.0.1 or ::".to_owned(),
             Self::Advertise => "host or host:port, such as broker1.example.com:9092".to_owned(),
@@ -54,6 +65,7 @@ impl ValueType {
                 "a list of host:kafka_port:raft_port, such as node1:9092:9093,node2:9092:9093,node3:9092:9093"
                     .to_owned()
             }
+            Self::Contacts => "a list of host:raft_port, such as node1:9093".to_owned(),
             Self::ExternalListeners => {
                 "a list of NAME:port=host:port, such as EXTERNAL:19092=localhost:9092".to_owned()
             }
@@ -139,6 +151,20 @@ impl Value for String {
     }
 }
 
+impl Value for Secret {
+    const TYPE: ValueType = ValueType::Secret;
+    fn parse(text: &str, _range: (i64, i64)) -> Result<Self, Invalid> {
+        if text.is_empty() { Err(None) } else { Ok(text.into()) }
+    }
+}
+
+impl Value for PrincipalRules {
+    const TYPE: ValueType = ValueType::PrincipalRules;
+    fn parse(text: &str, _range: (i64, i64)) -> Result<Self, Invalid> {
+        text.parse().map_err(Some)
+    }
+}
+
 impl Value for PathBuf {
     const TYPE: ValueType = ValueType::Path;
     fn parse(text: &str, _range: (i64, i64)) -> Result<Self, Invalid> {
@@ -165,6 +191,13 @@ impl Value for Peers {
     const TYPE: ValueType = ValueType::Peers;
     fn parse(text: &str, _range: (i64, i64)) -> Result<Self, Invalid> {
         text.parse().map_err(|error: super::peers::PeersError| Some(error.to_string()))
+    }
+}
+
+impl Value for Contacts {
+    const TYPE: ValueType = ValueType::Contacts;
+    fn parse(text: &str, _range: (i64, i64)) -> Result<Self, Invalid> {
+        text.parse().map_err(Some)
     }
 }
 
@@ -231,6 +264,42 @@ macro_rules! words {
     };
 }
 
+impl Value for ClientAuth {
+    const TYPE: ValueType = ValueType::OneOf(&["none", "requested", "required"]);
+    fn parse(text: &str, _range: (i64, i64)) -> Result<Self, Invalid> {
+        match text.to_ascii_lowercase().as_str() {
+            "none" => Ok(Self::None),
+            "requested" => Ok(Self::Requested),
+            "required" => Ok(Self::Required),
+            _ => Err(None),
+        }
+    }
+}
+
+words! {
+    /// Whether nodes and clients prove who they are.
+    SecurityMode {
+        /// All have to.
+        Enforced = "enforced",
+        /// They may, for the time in which they learn it.
+        Transition = "transition",
+        /// Nobody does.
+        Off = "off",
+    }
+}
+
+words! {
+    /// The format of certificates and keys.
+    StoreType {
+        /// Text.
+        Pem = "PEM",
+        /// Java's, which is converted first.
+        Jks = "JKS",
+        /// PKCS #12, which is converted first.
+        Pkcs12 = "PKCS12",
+    }
+}
+
 words! {
     /// How log lines look.
     LogFormat {
@@ -238,6 +307,20 @@ words! {
         Text = "text",
         /// One JSON object a line.
         Json = "json",
+    }
+}
+
+words! {
+    /// What the console shows.
+    ConsoleAccess {
+        /// There is none.
+        Off = "off",
+        /// Everything but records.
+        Metadata = "metadata",
+        /// Everything.
+        Read = "read",
+        /// Everything, and changes are made for who comes by the link that the start prints.
+        Write = "write",
     }
 }
 

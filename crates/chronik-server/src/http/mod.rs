@@ -2,10 +2,17 @@
 //!
 //! It has a thread of its own, so that it answers however busy the network threads are, and so that writing down many
 //! series keeps no client waiting. One connection carries one request. Everything that a client may cost is bounded:
-//! connections, header bytes and the time of the whole exchange.
+//! connections, header bytes and the time of the whole exchange. A page of the console that stays open has a connection of
+//! another kind, over which it hears of changes.
 
+mod body;
 mod client;
+mod cluster;
+mod console;
+mod key;
 mod routes;
+mod site;
+mod strangers;
 
 use std::convert::Infallible;
 use std::io;
@@ -16,15 +23,17 @@ use std::time::Duration;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, Runtime};
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
-use crate::metrics::Telemetry;
 use crate::net::{self, BindError, SocketOptions};
 use crate::threads::{OnPanic, Worker};
 
 pub use client::{CheckError, HealthCheck, Url};
+pub use key::Key;
+pub use site::{Site, serve_console};
 
 /// Connections that are served at once; more wait to be accepted.
 pub const CONNECTIONS_MAX: usize = 64;
@@ -36,6 +45,12 @@ pub const HEADERS_MAX: usize = 64;
 pub const HEADER_MS_MAX: u64 = 5_000;
 /// How long a request may take, from its connection to the last byte of the answer.
 pub const EXCHANGE_MS_MAX: u64 = 30_000;
+/// Open pages of the console that hear of changes; more have to be loaded anew.
+pub const STREAMS_MAX: usize = 32;
+/// How long one of them hears of changes before it has to ask again, so that none is left behind.
+pub const STREAM_MS_MAX: u64 = 600_000;
+/// Where the port is that nobody has set: the first of these that is free, on the loopback address.
+pub const DEFAULT_PORTS: std::ops::RangeInclusive<u16> = 9644..=9653;
 /// The pause after a failed accept.
 const ACCEPT_PAUSE_MS: u64 = 100;
 /// What sets the port.
@@ -57,22 +72,49 @@ pub fn open(host: &str, port: u16) -> Result<HttpPort, Box<dyn std::error::Error
     Ok(HttpPort { runtime, sockets })
 }
 
+/// Opens the port that nobody has set; `None` where all of them are taken, which keeps no node from starting.
+pub fn open_default() -> Option<HttpPort> {
+    let opened = DEFAULT_PORTS.into_iter().find_map(|port| open("127.0.0.1", port).ok());
+    if opened.is_none() {
+        let (first, last) = (DEFAULT_PORTS.start(), DEFAULT_PORTS.end());
+        tracing::info!(
+            "No console and no metrics: the ports {first} to {last} are taken; {HTTP_PORT} sets another"
+        );
+    }
+    opened
+}
+
 impl HttpPort {
     /// Where it listens.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         self.sockets.iter().filter_map(|socket| socket.local_addr().ok()).collect()
     }
 
+    /// Where a browser on this machine finds it.
+    pub fn url(&self) -> Option<String> {
+        let address = self.addresses().into_iter().next()?;
+        let is_here = address.ip().is_loopback() || address.ip().is_unspecified();
+        let host = if is_here { format!("localhost:{}", address.port()) } else { address.to_string() };
+        Some(format!("http://{host}"))
+    }
+
     /// Answers from now on, on a thread of its own, until the worker is stopped.
-    pub fn serve(self, telemetry: Arc<Telemetry>, on_panic: OnPanic) -> io::Result<Worker> {
+    pub fn serve(self, site: Site, on_panic: OnPanic) -> io::Result<Worker> {
         let Self { runtime, sockets } = self;
         let stop = Arc::new(Notify::new());
         let stopped = Arc::clone(&stop);
+        let site = Arc::new(site);
         let body = move || {
             runtime.block_on(async move {
+                let streams = Arc::new(Semaphore::new(STREAMS_MAX));
                 let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
                 for socket in sockets {
-                    tokio::spawn(accept(socket, Arc::clone(&telemetry), Arc::clone(&permits)));
+                    tokio::spawn(accept(
+                        socket,
+                        Arc::clone(&site),
+                        Arc::clone(&permits),
+                        Arc::clone(&streams),
+                    ));
                 }
                 stopped.notified().await;
             });
@@ -83,16 +125,18 @@ impl HttpPort {
     }
 }
 
-async fn accept(socket: TcpListener, telemetry: Arc<Telemetry>, permits: Arc<Semaphore>) {
+async fn accept(socket: TcpListener, site: Arc<Site>, permits: Arc<Semaphore>, streams: Arc<Semaphore>) {
     loop {
         let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
         match socket.accept().await {
             Ok((stream, peer)) => {
-                let telemetry = Arc::clone(&telemetry);
-                tokio::spawn(async move {
-                    exchange(stream, peer, telemetry).await;
-                    drop(permit);
-                });
+                let (site, streams) = (Arc::clone(&site), Arc::clone(&streams));
+                tokio::spawn(exchange(
+                    stream,
+                    peer,
+                    site,
+                    Permits { request: Mutex::new(Some(permit)), streams },
+                ));
             }
             Err(error) => {
                 tracing::debug!("Accepting on the HTTP port failed: {error}");
@@ -102,10 +146,29 @@ async fn accept(socket: TcpListener, telemetry: Arc<Telemetry>, permits: Arc<Sem
     }
 }
 
-async fn exchange(stream: TcpStream, peer: SocketAddr, telemetry: Arc<Telemetry>) {
+/// What a connection takes of the bounded number of connections.
+struct Permits {
+    /// That of a request. A stream gives it back.
+    request: Mutex<Option<OwnedSemaphorePermit>>,
+    streams: Arc<Semaphore>,
+}
+
+async fn exchange(stream: TcpStream, peer: SocketAddr, site: Arc<Site>, permits: Permits) {
+    let permits = Arc::new(permits);
+    let port = stream.local_addr().map_or(0, |address| address.port());
+    let held = Arc::clone(&permits);
     let service = service_fn(move |request| {
-        let telemetry = Arc::clone(&telemetry);
-        async move { Ok::<_, Infallible>(routes::answer(&telemetry, &request).await) }
+        let (site, permits) = (Arc::clone(&site), Arc::clone(&held));
+        async move {
+            let (answer, is_stream) = routes::answer(&site, request, port).await;
+            if is_stream {
+                let Ok(permit) = Arc::clone(&permits.streams).try_acquire_owned() else {
+                    return Ok::<_, Infallible>(routes::too_many_streams());
+                };
+                *permits.request.lock() = Some(permit);
+            }
+            Ok(answer)
+        }
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -114,7 +177,16 @@ async fn exchange(stream: TcpStream, peer: SocketAddr, telemetry: Arc<Telemetry>
         .max_headers(HEADERS_MAX)
         .max_buf_size(HEADER_BYTES_MAX)
         .serve_connection(TokioIo::new(stream), service);
-    match tokio::time::timeout(Duration::from_millis(EXCHANGE_MS_MAX), connection).await {
+    let mut connection = std::pin::pin!(connection);
+    let mut ended = tokio::time::timeout(Duration::from_millis(EXCHANGE_MS_MAX), &mut connection).await;
+    let is_stream = || {
+        permits.request.lock().as_ref().is_some_and(|held| Arc::ptr_eq(held.semaphore(), &permits.streams))
+    };
+    if ended.is_err() && is_stream() {
+        let rest_ms = STREAM_MS_MAX - EXCHANGE_MS_MAX;
+        ended = tokio::time::timeout(Duration::from_millis(rest_ms), &mut connection).await;
+    }
+    match ended {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::debug!("A request from {peer} on the HTTP port failed: {error}"),
         Err(_) => {

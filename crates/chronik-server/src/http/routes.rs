@@ -4,12 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::Full;
+use chronik_console::Console;
 use hyper::body::Incoming;
 use hyper::header::{ACCEPT, ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderMap};
 use hyper::{Method, Request, Response, StatusCode};
 use serde_json::{Value, json};
 
+use super::body::AnswerBody;
+use super::console;
+use super::site::Site;
+use super::strangers;
 use crate::health::Step;
 use crate::metrics::{OPENMETRICS, PLAIN, Telemetry};
 
@@ -20,31 +24,105 @@ pub(super) const TURN_MS_MAX: u64 = 10_000;
 const TURN_CHECK_MS: u64 = 5;
 
 const JSON: &str = "application/json";
-const TEXT: &str = "text/plain; charset=utf-8";
+pub(super) const TEXT: &str = "text/plain; charset=utf-8";
 
-type Answer = Response<Full<Bytes>>;
+const LIST: &str = "/cluster\n/health/live\n/health/ready\n/metrics\n";
+const NO_CONSOLE: &str = "There is no console here. It has no log-in, so it is off where others may reach this port; \
+                          CHRONIK_CONSOLE=read turns it on.\n";
 
-pub(super) async fn answer(telemetry: &Arc<Telemetry>, request: &Request<Incoming>) -> Answer {
+pub(super) type Answer = Response<AnswerBody>;
+
+/// The answer, and whether it is a stream that stays open. `port` is where the request came in.
+pub(super) async fn answer(site: &Site, request: Request<Incoming>, port: u16) -> (Answer, bool) {
+    if let Some(telemetry) = &site.telemetry
+        && !strangers::is_trusted(telemetry, request.headers())
+    {
+        return (for_stranger(telemetry, &request).await, false);
+    }
+    if *request.method() == Method::POST && request.uri().path().starts_with(Console::API) {
+        return match site.guard.refusal(console::origin(&request)) {
+            Some(refusal) => (respond_json(StatusCode::FORBIDDEN, &json!({ "error": refusal })), false),
+            None => (console::change(site, request, port).await, false),
+        };
+    }
+    let request = &request;
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         let mut refused =
             respond(StatusCode::METHOD_NOT_ALLOWED, TEXT, "This port answers GET and HEAD.\n".to_owned());
         refused.headers_mut().insert(ALLOW, hyper::header::HeaderValue::from_static("GET, HEAD"));
-        return refused;
+        return (refused, false);
     }
+    let path = request.uri().path();
+    let is_of_console = path.starts_with(Console::API);
+    // The files of the pages are no secret, nor is whether a node lives.
+    let is_guarded = is_of_console || site.is_guarded_whole && matches!(path, "/metrics" | "/cluster");
+    if is_guarded && let Some(refusal) = site.guard.refusal(console::origin(request)) {
+        return (respond_json(StatusCode::FORBIDDEN, &json!({ "error": refusal })), false);
+    }
+    if let Some(answer) =
+        console::enter(site, request, port).or_else(|| console::session(site, request, port))
+    {
+        return (answer, false);
+    }
+    if let Some(telemetry) = &site.telemetry
+        && let Some(answer) = of_node(telemetry, request).await
+    {
+        return (answer, false);
+    }
+    let accepts_pages = request
+        .headers()
+        .get_all(ACCEPT)
+        .iter()
+        .any(|accepted| accepted.to_str().is_ok_and(|accepted| accepted.contains("text/html")));
+    match &site.console {
+        // Programs are told what there is, as they always were.
+        _ if path == "/" && !accepts_pages => (respond(StatusCode::OK, TEXT, LIST.to_owned()), false),
+        Some(console) => match console::wanted(request) {
+            Some(want) => (console::watch(console, want), true),
+            None => (console::answer(console, request).await, false),
+        },
+        None if path == "/" => (respond(StatusCode::OK, TEXT, format!("{LIST}\n{NO_CONSOLE}")), false),
+        None if is_of_console => {
+            (respond_json(StatusCode::FORBIDDEN, &json!({ "error": NO_CONSOLE.trim() })), false)
+        }
+        None => (
+            respond(
+                StatusCode::NOT_FOUND,
+                TEXT,
+                "There is /cluster, /health/live, /health/ready and /metrics here.\n".to_owned(),
+            ),
+            false,
+        ),
+    }
+}
+
+/// What somebody is told who does not show the token that this node wants.
+async fn for_stranger(telemetry: &Arc<Telemetry>, request: &Request<Incoming>) -> Answer {
     match request.uri().path() {
+        "/health/live" => strangers::verdict(&live(telemetry).await),
+        "/health/ready" => strangers::verdict(&ready(telemetry)),
+        _ => strangers::refusal(),
+    }
+}
+
+/// The answer to a page more than there may be open.
+pub(super) fn too_many_streams() -> Answer {
+    let reason = "Too many pages of the console are open; this one shows changes when it is loaded again.";
+    respond_json(StatusCode::SERVICE_UNAVAILABLE, &json!({ "error": reason }))
+}
+
+/// What the node itself tells; `None` for other paths.
+async fn of_node(telemetry: &Arc<Telemetry>, request: &Request<Incoming>) -> Option<Answer> {
+    Some(match request.uri().path() {
         "/health/live" => live(telemetry).await,
         "/health/ready" => ready(telemetry),
+        "/cluster" => cluster(telemetry),
         "/metrics" => {
             telemetry.ask_leaders().await;
             metrics(telemetry, request.headers())
         }
-        "/" => respond(StatusCode::OK, TEXT, "/health/live\n/health/ready\n/metrics\n".to_owned()),
-        _ => respond(
-            StatusCode::NOT_FOUND,
-            TEXT,
-            "There is /health/live, /health/ready and /metrics here.\n".to_owned(),
-        ),
-    }
+        _ => return None,
+    })
 }
 
 /// Whether the metadata thread turns. Before there is one the process has only just started, and lives.
@@ -62,6 +140,13 @@ async fn live(telemetry: &Telemetry) -> Answer {
         }
     }
     respond_json(StatusCode::OK, &json!({ "status": "live" }))
+}
+
+fn cluster(telemetry: &Telemetry) -> Answer {
+    match telemetry.node() {
+        Some(node) => respond_json(StatusCode::OK, &super::cluster::describe(node)),
+        None => respond_json(StatusCode::SERVICE_UNAVAILABLE, &json!({ "reason": "starting" })),
+    }
 }
 
 fn ready(telemetry: &Telemetry) -> Answer {
@@ -83,12 +168,12 @@ fn metrics(telemetry: &Arc<Telemetry>, headers: &HeaderMap) -> Answer {
     }
 }
 
-fn respond_json(status: StatusCode, body: &Value) -> Answer {
+pub(super) fn respond_json(status: StatusCode, body: &Value) -> Answer {
     respond(status, JSON, format!("{body}\n"))
 }
 
-fn respond(status: StatusCode, content_type: &'static str, body: String) -> Answer {
-    let mut response = Response::new(Full::new(Bytes::from(body)));
+pub(super) fn respond(status: StatusCode, content_type: &'static str, body: String) -> Answer {
+    let mut response = Response::new(AnswerBody::from(Bytes::from(body)));
     *response.status_mut() = status;
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, hyper::header::HeaderValue::from_static(content_type));

@@ -3,9 +3,12 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
+use chronik_console::Guard;
+
 use super::*;
 use crate::clock::Clock;
 use crate::health::Step;
+use crate::metrics::Telemetry;
 
 struct Server {
     telemetry: Arc<Telemetry>,
@@ -18,7 +21,14 @@ fn server() -> Server {
     let port = open("127.0.0.1", 0).expect("a port of its own");
     let address = port.addresses()[0];
     let on_panic: OnPanic = Arc::new(|name, text| panic!("{name}: {text}"));
-    let worker = port.serve(Arc::clone(&telemetry), on_panic).expect("a thread");
+    let site = Site {
+        telemetry: Some(Arc::clone(&telemetry)),
+        console: None,
+        key: None,
+        guard: Guard::default(),
+        is_guarded_whole: false,
+    };
+    let worker = port.serve(site, on_panic).expect("a thread");
     Server { telemetry, address, _worker: worker }
 }
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use chronik_broker::PartitionBounds;
-use chronik_raft::MetadataLog as _;
+use chronik_metadata::MetadataLog as _;
 use chronik_types::{MonotonicMs, NodeId, TopicPartition};
 use parking_lot::Mutex;
 
@@ -70,7 +70,7 @@ impl RemoteBounds {
                 state.known.extend(told);
                 state.asked.remove(&leader);
             };
-            node.broker.ask_bounds(leader, &partitions.into(), Box::new(told));
+            node.broker.followers.ask_bounds(leader, &partitions.into(), Box::new(told));
         }
     }
 }

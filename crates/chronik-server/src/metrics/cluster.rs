@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use chronik_raft::metadata::MetadataImage;
-use chronik_raft::{LATENCY_BUCKETS_MS, MetadataLog as _};
+use chronik_metadata::{MetadataImage, MetadataLog as _, PartitionImage};
+use chronik_raft::LATENCY_BUCKETS_MS;
 use chronik_types::NodeId;
 
 use super::NodeSources;
@@ -41,17 +41,18 @@ struct Led {
     under_replicated: usize,
     under_min_isr: usize,
     at_min_isr: usize,
+    moving: usize,
 }
 
 impl Placement {
     fn of(node: &NodeSources, image: &MetadataImage) -> Self {
-        let own = node.broker.node_id();
+        let own = node.broker.cluster.node_id();
         let mut found = Self::default();
         for broker in image.brokers() {
             found.by_node.entry(broker.id).or_default();
         }
         for topic in image.topics() {
-            let min_isr = node.broker.min_insync_replicas_of(image, topic);
+            let min_isr = node.broker.cluster.min_insync_replicas_of(image, topic);
             for (_, partition) in topic.partitions() {
                 found.partition_count += 1;
                 found.replica_count += partition.replicas.len();
@@ -70,8 +71,9 @@ impl Placement {
                 found.not_preferred_count += usize::from(partition.replicas.first() != Some(&leader));
                 if leader == own {
                     let in_sync = partition.isr.len();
-                    let min_isr = min_isr.min(partition.replicas.len());
-                    found.led.under_replicated += usize::from(in_sync < partition.replicas.len());
+                    let min_isr = min_isr.min(partition.settled_count());
+                    found.led.under_replicated += usize::from(in_sync < partition.settled_count());
+                    found.led.moving += usize::from(partition.moving.is_some());
                     found.led.under_min_isr += usize::from(in_sync < min_isr);
                     found.led.at_min_isr += usize::from(in_sync == min_isr);
                 }
@@ -133,6 +135,24 @@ fn tell_quorum(into: &mut Exposition<'_>, node: &NodeSources, image: &MetadataIm
         u64::from(quorum.is_leader),
     )?;
     into.gauge("chronik_raft_term", "The term of the metadata log.", quorum.term.get())?;
+    // The same by the names that Kafka's own dashboards ask for.
+    into.gauge("kafka_server_raftmetrics_current_leader", "As chronik_controller_id.", leader)?;
+    into.gauge("kafka_server_raftmetrics_current_epoch", "As chronik_raft_term.", quorum.term.get())?;
+    let commit_index = quorum.commit_index.get();
+    into.gauge("kafka_server_raftmetrics_high_watermark", "As chronik_raft_commit_index.", commit_index)?;
+    into.gauges(
+        "kafka_server_raftmetrics_current_state",
+        "1 for what this node is in the quorum.",
+        |sample| {
+            let own = node.broker.cluster.node_id();
+            let state = match () {
+                () if quorum.is_leader => "leader",
+                () if quorum.voters.contains(&own) => "follower",
+                () => "observer",
+            };
+            sample(&[("current_state", state)], 1_u64)
+        },
+    )?;
     into.gauge(
         "chronik_raft_commit_index",
         "The last metadata entry known to be decided.",
@@ -252,9 +272,30 @@ fn tell_controller(
     )
 }
 
+fn tell_moves(into: &mut Exposition<'_>, node: &NodeSources) -> fmt::Result {
+    let image = node.metadata.image();
+    let is_automatic =
+        |state: &PartitionImage| state.moving.as_ref().is_some_and(|moving| moving.is_automatic);
+    let automatic_count = image.moving().filter(|(_, _, state)| is_automatic(state)).count();
+    into.gauges(
+        "chronik_moves",
+        "Partitions of the cluster that move to other nodes, by who has begun it.",
+        |sample| {
+            sample(&[("begun_by", "cluster")], automatic_count)?;
+            sample(&[("begun_by", "operator")], image.moving_count() - automatic_count)
+        },
+    )?;
+    into.gauge(
+        "chronik_move_bytes_left",
+        "What is still to be copied of partitions led here that move to other nodes.",
+        node.broker.bytes_to_copy().into_values().fold(0, u64::saturating_add),
+    )
+}
+
 fn tell_replicas(into: &mut Exposition<'_>, node: &NodeSources, placement: &Placement) -> fmt::Result {
-    let own = placement.by_node.get(&node.broker.node_id());
-    let gauges: [(&str, &str, usize); 6] = [
+    tell_moves(into, node)?;
+    let own = placement.by_node.get(&node.broker.cluster.node_id());
+    let gauges: [(&str, &str, usize); 7] = [
         ("partitioncount", "Replicas on this node.", own.map_or(0, |share| share.replicas)),
         ("leadercount", "Partitions that this node leads.", own.map_or(0, |share| share.leaders)),
         (
@@ -272,6 +313,7 @@ fn tell_replicas(into: &mut Exposition<'_>, node: &NodeSources, placement: &Plac
             "Partitions led here with just min.insync.replicas in sync.",
             placement.led.at_min_isr,
         ),
+        ("reassigningpartitions", "Partitions led here that move to other nodes.", placement.led.moving),
         ("offlinereplicacount", "Replicas here whose log could not be recovered.", node.logs.failed().len()),
     ];
     for (name, help, value) in gauges {
@@ -280,7 +322,7 @@ fn tell_replicas(into: &mut Exposition<'_>, node: &NodeSources, placement: &Plac
     into.gauge(
         "chronik_unreached_leaders",
         "Brokers whose records this node follows and has been unable to fetch for some seconds.",
-        node.broker.unreached_leader_count(),
+        node.broker.followers.unreached_leader_count(),
     )?;
     into.gauge("chronik_replicas", "Replicas of all partitions of the cluster.", placement.replica_count)?;
     into.gauge("chronik_in_sync_replicas", "Those of them that are in sync.", placement.in_sync_count)?;

@@ -10,8 +10,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use chronik_broker::PartitionBounds;
-use chronik_raft::MetadataLog as _;
-use chronik_raft::metadata::MetadataImage;
+use chronik_metadata::{MetadataImage, MetadataLog as _};
 use chronik_types::{PartitionIndex, TopicPartition};
 
 use super::NodeSources;
@@ -58,8 +57,8 @@ struct Sources<'a> {
 /// The partitions of topics that groups of this node read, of which this node has no replica.
 pub(super) fn led_elsewhere(node: &NodeSources, limits: &SeriesLimits) -> BTreeSet<TopicPartition> {
     let image = node.metadata.image();
-    let own = node.broker.node_id();
-    let offsets = node.broker.group_stats().into_iter().flat_map(|group| group.offsets);
+    let own = node.broker.cluster.node_id();
+    let offsets = node.broker.groups.stats().into_iter().flat_map(|group| group.offsets);
     let topics: BTreeSet<Arc<str>> = offsets.map(|(topic, _, _)| topic).collect();
     let mut found = BTreeSet::new();
     for topic in topics.iter().filter_map(|name| image.topic(name)) {
@@ -135,7 +134,7 @@ pub(super) fn tell(
 }
 
 fn rows(sources: &Sources<'_>, limits: &SeriesLimits, omitted: &mut Omitted) -> Rows {
-    let mut stats = sources.node.broker.group_stats();
+    let mut stats = sources.node.broker.groups.stats();
     let all_count = stats.len();
     stats.retain(|group| group.group_id.len() <= limits.label_bytes_max);
     stats.sort_by(|one, other| one.group_id.cmp(&other.group_id));
@@ -177,7 +176,7 @@ impl Sources<'_> {
     /// Where a partition begins and ends, if this node knows.
     fn bounds(&self, name: &TopicPartition) -> Option<PartitionBounds> {
         let state = self.image.partition(name)?;
-        if !state.replicas.contains(&self.node.broker.node_id()) {
+        if !state.replicas.contains(&self.node.broker.cluster.node_id()) {
             return self.remote.get(name);
         }
         // Nobody has written to a partition without a log.

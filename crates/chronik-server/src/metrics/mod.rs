@@ -16,7 +16,9 @@ mod groups;
 mod partitions;
 mod process;
 mod requests;
+mod rights;
 mod rows;
+mod security;
 mod sockets;
 mod traffic;
 
@@ -24,9 +26,10 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use chronik_broker::Broker;
+use chronik_broker::{Broker, DenialCounts};
 use chronik_log::LogManager;
 use chronik_raft::RaftHandle;
+use chronik_security::Secret;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::registry::Registry;
@@ -34,6 +37,7 @@ use prometheus_client::registry::Registry;
 use crate::clock::Clock;
 use crate::health::Health;
 use crate::net::Gauges;
+use crate::tls::LiveTls;
 
 pub use exposition::{OPENMETRICS, PLAIN};
 pub use requests::{API_KEYS_MAX, ApiStats, LATENCY_BOUNDS_US, Outcome, RequestStats};
@@ -71,6 +75,8 @@ pub struct Telemetry {
     limits: SeriesLimits,
     node: OnceLock<NodeSources>,
     sockets: OnceLock<Gauges>,
+    certificates: OnceLock<Vec<Arc<LiveTls>>>,
+    token: OnceLock<Secret>,
     remote_bounds: Arc<RemoteBounds>,
 }
 
@@ -94,6 +100,8 @@ impl Telemetry {
             limits,
             node: OnceLock::new(),
             sockets: OnceLock::new(),
+            certificates: OnceLock::new(),
+            token: OnceLock::new(),
             remote_bounds: Arc::default(),
         })
     }
@@ -108,6 +116,23 @@ impl Telemetry {
     pub fn set_sockets(&self, sockets: Gauges) {
         // There is one listener in a process.
         drop(self.sockets.set(sockets));
+    }
+
+    /// Learns of the listeners that speak TLS. Only the first call counts.
+    pub fn set_certificates(&self, certificates: Vec<Arc<LiveTls>>) {
+        // They are opened once.
+        drop(self.certificates.set(certificates));
+    }
+
+    /// Has whoever wants more than a verdict show this. Only the first call counts.
+    pub fn set_token(&self, token: Secret) {
+        // It is read from the settings once.
+        drop(self.token.set(token));
+    }
+
+    /// What whoever wants more than a verdict has to show, if anything.
+    pub fn token(&self) -> Option<&Secret> {
+        self.token.get()
     }
 
     /// The node, once it is there.
@@ -150,9 +175,16 @@ impl Collector for NodeCollector {
         let mut into = Exposition::new(encoder);
         process::tell(&mut into, telemetry)?;
         sockets::tell(&mut into, &telemetry.requests, telemetry.sockets.get())?;
+        security::tell(
+            &mut into,
+            telemetry.sockets.get(),
+            telemetry.certificates.get().map_or(&[], Vec::as_slice),
+        )?;
         let Some(node) = telemetry.node() else { return Ok(()) };
         let mut omitted = Omitted::default();
         cluster::tell(&mut into, node)?;
+        rights::tell(&mut into, node)?;
+        security::tell_logins(&mut into, node)?;
         traffic::tell(&mut into, node, &telemetry.limits, &mut omitted)?;
         partitions::tell(&mut into, node, &telemetry.limits, &mut omitted)?;
         groups::tell(&mut into, node, &telemetry.remote_bounds, &telemetry.limits, &mut omitted)?;

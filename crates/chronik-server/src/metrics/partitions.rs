@@ -4,8 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use chronik_log::Log;
-use chronik_raft::MetadataLog as _;
-use chronik_raft::metadata::PartitionImage;
+use chronik_metadata::{MetadataLog as _, PartitionImage};
 use chronik_types::{NodeId, TopicPartition};
 
 use super::NodeSources;
@@ -18,13 +17,15 @@ struct Row {
     state: Arc<PartitionImage>,
     log: Option<Arc<Log>>,
     leads: bool,
+    /// Replicas that have to be in sync for `acks=all`.
+    min_in_sync: usize,
     replica_lag: Option<u64>,
 }
 
 /// Name, help and value of a family; partitions without that value are left out.
 type Family = (&'static str, &'static str, fn(&Row) -> Option<i64>);
 
-const FAMILIES: [Family; 9] = [
+const FAMILIES: [Family; 12] = [
     (
         "kafka_topic_partition_current_offset",
         "The end of what may be read of a partition: its high watermark.",
@@ -52,8 +53,21 @@ const FAMILIES: [Family; 9] = [
     (
         "kafka_topic_partition_under_replicated_partition",
         "1 where fewer replicas are in sync than there are.",
-        |row| Some(i64::from(row.state.isr.len() < row.state.replicas.len())),
+        |row| Some(i64::from(row.state.isr.len() < row.state.settled_count())),
     ),
+    (
+        "kafka_cluster_partition_replicascount",
+        "As kafka_topic_partition_replicas, by Kafka's own name.",
+        |row| count(row.state.replicas.len()),
+    ),
+    (
+        "kafka_cluster_partition_underminisr",
+        "1 where a partition refuses acks=all, as fewer replicas are in sync than min.insync.replicas.",
+        |row| Some(i64::from(row.state.isr.len() < row.min_in_sync)),
+    ),
+    ("kafka_cluster_partition_atminisr", "1 where it would with one replica less.", |row| {
+        Some(i64::from(row.state.isr.len() == row.min_in_sync))
+    }),
     (
         "chronik_topic_partition_replica_lag",
         "Records that the replica of a partition lacks which is furthest behind its leader.",
@@ -90,11 +104,12 @@ pub(super) fn tell(
 /// The partitions that this node tells of: those that it leads, and those without a leader if it is the controller.
 fn rows(node: &NodeSources, limits: &SeriesLimits, omitted: &mut Omitted) -> Vec<Row> {
     let image = node.metadata.image();
-    let own: NodeId = node.broker.node_id();
+    let own: NodeId = node.broker.cluster.node_id();
     let is_controller = node.metadata.is_leader();
     let mut rows = Vec::new();
     let mut told_count = 0;
     for topic in image.topics() {
+        let min_in_sync = node.broker.cluster.min_insync_replicas_of(&image, topic);
         for (index, state) in topic.partitions() {
             let leads = state.leader == Some(own);
             if !leads && (state.leader.is_some() || !is_controller) {
@@ -111,7 +126,8 @@ fn rows(node: &NodeSources, limits: &SeriesLimits, omitted: &mut Omitted) -> Vec
                 partition: index.to_string(),
                 state: Arc::clone(state),
                 leads,
-                replica_lag: node.broker.replica_lag_max(topic, index),
+                min_in_sync: min_in_sync.min(state.settled_count()),
+                replica_lag: node.broker.partitions.replica_lag_max(topic, index),
             });
         }
     }

@@ -5,7 +5,11 @@
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
+
+use chronik_broker::Connection;
+use parking_lot::Mutex;
 
 /// API keys below this are told apart; Kafka's go up to 93. Whatever is above is counted as one.
 pub const API_KEYS_MAX: usize = 128;
@@ -62,6 +66,15 @@ pub struct RequestStats {
     shards: Vec<Box<[ApiCounters]>>,
     connections_accepted: AtomicU64,
     connections_refused: AtomicU64,
+    open: Mutex<Open>,
+}
+
+/// The connections that clients have, and some that have just ended.
+#[derive(Debug, Default)]
+struct Open {
+    connections: Vec<Weak<Connection>>,
+    /// When there are so many, those that have ended are forgotten.
+    tidied_at_count: usize,
 }
 
 thread_local! {
@@ -87,6 +100,7 @@ impl RequestStats {
             shards: (0..thread_count.clamp(1, SHARDS_MAX)).map(|_| shard()).collect(),
             connections_accepted: AtomicU64::new(0),
             connections_refused: AtomicU64::new(0),
+            open: Mutex::default(),
         }
     }
 
@@ -122,6 +136,21 @@ impl RequestStats {
     /// Notes a client that was let in.
     pub fn accepted(&self) {
         self.connections_accepted.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Notes a connection, for as long as it lasts.
+    pub fn opened(&self, connection: &Arc<Connection>) {
+        let mut open = self.open.lock();
+        if open.connections.len() >= open.tidied_at_count {
+            open.connections.retain(|connection| connection.strong_count() > 0);
+            open.tidied_at_count = open.connections.len() * 2 + 64;
+        }
+        open.connections.push(Arc::downgrade(connection));
+    }
+
+    /// The connections that clients have now.
+    pub fn open(&self) -> Vec<Arc<Connection>> {
+        self.open.lock().connections.iter().filter_map(Weak::upgrade).collect()
     }
 
     /// Notes a client that was sent away.

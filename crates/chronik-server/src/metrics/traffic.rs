@@ -33,7 +33,7 @@ pub(super) fn tell(
     limits: &SeriesLimits,
     omitted: &mut Omitted,
 ) -> fmt::Result {
-    let traffic = node.broker.traffic();
+    let traffic = node.broker.partitions.traffic();
     omitted.note("topic", traffic.topics.len().saturating_sub(limits.topics_max));
     for (name, help, value) in FAMILIES {
         into.counters(&format!("kafka_server_brokertopicmetrics_{name}"), help, |sample| {

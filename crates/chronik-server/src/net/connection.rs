@@ -13,11 +13,14 @@ use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, BytesMut};
-use chronik_broker::{Connection, Reply};
+use chronik_broker::{Access, Connection, ConnectionId, Reply};
+use chronik_security::Principal;
+use chronik_types::MonotonicMs;
 use thiserror::Error;
 use tokio::io::{AsyncRead as _, ReadBuf};
 use tokio::net::TcpStream;
@@ -26,10 +29,12 @@ use tokio::time::{Instant, Sleep};
 use tokio_util::io::poll_read_buf;
 
 use super::budget::{Admission, Budget, Lease};
+use super::entrance::{Entrance, TLS_BEGINNING};
 use super::limits::{
     BYTES_PER_TURN_MAX, FIRST_FRAME_BYTES_MAX, FRAME_BYTES_MIN, Limits, REQUESTS_PER_TURN_MAX,
-    SLOW_SENDER_BYTES_PER_S,
+    SLOW_SENDER_BYTES_PER_S, UNPROVED_FRAME_BYTES_MAX,
 };
+use super::lobby::{Guest, Lobby};
 use super::log_gate::LogGate;
 use super::outbox::{Outbox, Taken};
 use super::registry::{Phase, Place};
@@ -38,7 +43,9 @@ use super::sender::Sender;
 use super::service::Service;
 use crate::clock::Clock;
 use crate::metrics::{Outcome, RequestStats};
+use crate::race::{Either, race};
 use crate::threads::panic_text;
+use crate::tls::Stream;
 
 /// The buffer that the connections of a thread read small frames into.
 const SHARED_BUFFER_BYTES: usize = 64 * 1024;
@@ -49,11 +56,20 @@ const LARGE_FRAME_BYTES: usize = 16 * 1024;
 /// What is read into the shared buffer after a large frame.
 const AFTER_LARGE_BYTES: usize = 64;
 
+/// By how much a frame's memory grows that is not there as a whole.
+const GROWTH_BYTES: usize = 4 * 1024;
+
 /// The length before each frame.
 const LENGTH_BYTES: usize = 4;
 
 /// The API key of Produce.
 const PRODUCE: i16 = 0;
+
+/// What clients ask before they log in: `SaslHandshake`, `ApiVersions` and `SaslAuthenticate`.
+const BEFORE_LOGIN: [i16; 3] = [17, 18, SASL_AUTHENTICATE];
+
+/// The API key of `SaslAuthenticate`, under which its messages count without a header too.
+const SASL_AUTHENTICATE: i16 = 36;
 
 thread_local! {
     static SHARED_BUFFER: Cell<Option<Box<[u8]>>> = const { Cell::new(None) };
@@ -66,6 +82,10 @@ pub(crate) struct Shared {
     pub(crate) budget: Arc<Budget>,
     pub(crate) clock: Clock,
     pub(crate) stats: Arc<RequestStats>,
+    /// Who has yet to prove who he is.
+    pub(crate) unproved: Arc<Lobby>,
+    /// Clients that asked for something without having logged in, although they could have.
+    pub(crate) unsecured_count: Arc<AtomicU64>,
     /// Lets through some of the lines about clients that misbehave.
     pub(crate) client_faults: LogGate,
 }
@@ -101,33 +121,111 @@ pub(crate) enum CloseReason {
          The client may speak another protocol than Kafka's"
     )]
     FirstFrameTooLong { length: i64 },
+    #[error(
+        "the client speaks {spoken}, and this listener otherwise; set security.protocol={wanted} in the client's configuration"
+    )]
+    OtherProtocol { spoken: &'static str, wanted: &'static str },
+    #[error("the client and this node do not agree on TLS: {0}")]
+    Handshake(#[source] io::Error),
+    #[error("no rule of ssl.principal.mapping.rules matches the client's certificate, of '{0}'")]
+    UnknownSubject(String),
+    #[error("the client did not prove within {0} ms who it is")]
+    Unproved(u64),
+    #[error("others came while the client had yet to prove who it is")]
+    Displaced,
     #[error("nothing happened on it for {0} ms (connections.max.idle.ms)")]
     Idle(u64),
     #[error("a request did not arrive in full in time")]
     SlowSender,
     #[error("the client did not read its answers for {0} ms")]
     SlowReader(u64),
+    #[error("more connections come from its address than its quota allows (connection_creation_rate)")]
+    AddressQuota,
     #[error("{0}")]
     Broker(String),
     #[error("a request was dropped unanswered")]
     Unanswered,
     #[error("the handler of a request panicked: {0}")]
     HandlerPanicked(String),
+    #[error("a transaction of its producer was aborted for its timeout, or has another coordinator")]
+    Ended,
     #[error("this node is shutting down")]
     ShuttingDown,
 }
 
+/// Somebody who has been accepted.
+pub(crate) struct Accepted {
+    pub(crate) stream: TcpStream,
+    pub(crate) origin: Origin,
+}
+
+/// The way that somebody has come.
+pub(crate) struct Origin {
+    /// The address on this side.
+    pub(crate) local: SocketAddr,
+    pub(crate) peer: SocketAddr,
+    /// The listener's name.
+    pub(crate) listener: Option<Arc<str>>,
+    /// What the listener asks.
+    pub(crate) entrance: Arc<Entrance>,
+}
+
+impl Origin {
+    fn connection(&self, id: ConnectionId) -> Connection {
+        Connection::new(id, self.local, self.peer).by_listener(self.listener.clone())
+    }
+}
+
 /// Runs a connection until it ends.
-pub(crate) async fn run(
+pub(crate) async fn run(shared: Arc<Shared>, place: Place, seat: Seat, accepted: Accepted) {
+    let Accepted { stream, origin } = accepted;
+    if origin.entrance.is_open() {
+        let connection = Arc::new(origin.connection(place.id()));
+        return serve(Task::new(shared, place, seat, Stream::Plain(stream), connection)).await;
+    }
+    let guest = shared.unproved.enter();
+    let begun_at = Instant::now();
+    let admitting = origin.entrance.admit(stream, shared.limits.proof_ms_max);
+    let admitted = match race(admitting, guest.sent_away()).await {
+        Either::First(admitted) => admitted,
+        Either::Second(()) => Err(CloseReason::Displaced),
+    };
+    match admitted {
+        Ok(admitted) => run_admitted(shared, place, seat, origin, admitted, Some((guest, begun_at))).await,
+        Err(reason) => log_end(&shared, &origin.connection(place.id()), &reason),
+    }
+}
+
+/// Runs the connection of somebody who has been let in by the listener. A client may have to log in yet, and gives way to others until
+/// it has.
+pub(crate) async fn run_admitted(
     shared: Arc<Shared>,
-    place: Place,
-    seat: Seat,
-    stream: TcpStream,
-    (local, peer): (SocketAddr, SocketAddr),
-    listener: Option<Arc<str>>,
+    mut place: Place,
+    mut seat: Seat,
+    origin: Origin,
+    (stream, access): (Stream, Access),
+    guest: Option<(Guest, Instant)>,
 ) {
-    let connection = Arc::new(Connection::new(place.id(), local, peer).by_listener(listener));
+    if access.node.is_some() {
+        seat.pass_to_node();
+        place.pass_to_node();
+    }
+    let patience = Duration::from_millis(shared.limits.proof_ms_max);
+    let connection = Arc::new(origin.connection(place.id()).with_access(access));
     let mut task = Task::new(shared, place, seat, stream, connection);
+    task.has_spoken = task.connection.access.node.is_some();
+    task.believes_nodes = origin.entrance.believes_nodes();
+    if task.is_unproved()
+        && let Some((guest, begun_at)) = guest
+    {
+        let sent_away = Box::pin(guest.sent_away());
+        task.unproved = Some(Unproved { until: begun_at + patience, sent_away, _guest: guest });
+    }
+    serve(task).await;
+}
+
+async fn serve(mut task: Task) {
+    task.shared.stats.opened(&task.connection);
     let reason = poll_fn(|cx| task.poll(cx)).await;
     log_end(&task.shared, &task.connection, &reason);
 }
@@ -139,12 +237,19 @@ fn log_end(shared: &Shared, connection: &Connection, reason: &CloseReason) {
         | CloseReason::Receive(_)
         | CloseReason::Send(_)
         | CloseReason::Idle(_)
+        | CloseReason::Ended
         | CloseReason::ShuttingDown => tracing::debug!("Closed connection {id} from {peer}: {reason}"),
         CloseReason::FrameTooLong { .. }
         | CloseReason::FrameTooShort { .. }
         | CloseReason::FirstFrameTooLong { .. }
+        | CloseReason::OtherProtocol { .. }
+        | CloseReason::Handshake(_)
+        | CloseReason::UnknownSubject(_)
+        | CloseReason::Unproved(_)
+        | CloseReason::Displaced
         | CloseReason::SlowSender
         | CloseReason::SlowReader(_)
+        | CloseReason::AddressQuota
         | CloseReason::Broker(_)
         | CloseReason::Unanswered => shared.client_faults.log(shared.clock.monotonic(), || {
             tracing::warn!("Closed connection {id} from {peer}: {reason}");
@@ -159,14 +264,29 @@ struct Task {
     seat: Seat,
     /// Whether the first request has come, which shows who is there.
     has_spoken: bool,
+    /// Whether words alone make somebody a node.
+    believes_nodes: bool,
+    /// Whether the client may come in without a log-in, and has not been told of for that.
+    is_noted_without_login: bool,
+    /// Set until the client has logged in, where it has to.
+    unproved: Option<Unproved>,
     connection: Arc<Connection>,
     outbox: Arc<Outbox>,
-    stream: TcpStream,
+    stream: Stream,
     sender: Sender,
     receiver: Receiver,
     /// Why the connection ends once everything before has been sent.
     closing: Option<CloseReason>,
     deadlines: Deadlines,
+}
+
+/// Somebody who has yet to log in.
+struct Unproved {
+    /// When his time is over.
+    until: Instant,
+    /// He has to give way to others.
+    sent_away: Pin<Box<dyn Future<Output = ()> + Send>>,
+    _guest: Guest,
 }
 
 /// The receiving side.
@@ -181,6 +301,13 @@ struct Receiver {
     /// A request of this connection has been answered, so it is a Kafka client.
     proved: bool,
     after_large: bool,
+}
+
+impl Receiver {
+    /// Whether no part of a request has arrived.
+    fn is_empty(&self) -> bool {
+        self.stash.is_empty() && self.frame.is_none() && self.waiting.is_none()
+    }
 }
 
 struct PartialFrame {
@@ -202,6 +329,8 @@ struct Deadlines {
     sent_at: Instant,
     /// Since when a frame has been arriving while its socket was being read.
     frame_since: Option<Instant>,
+    /// When the connection is closed of a client that may not have one, so that it does not come again at once.
+    refused_until: Option<Instant>,
 }
 
 /// What one turn of a connection on its thread has used up.
@@ -222,7 +351,7 @@ impl Task {
         shared: Arc<Shared>,
         place: Place,
         seat: Seat,
-        stream: TcpStream,
+        stream: Stream,
         connection: Arc<Connection>,
     ) -> Self {
         let now = Instant::now();
@@ -233,6 +362,9 @@ impl Task {
             place,
             seat,
             has_spoken: false,
+            believes_nodes: true,
+            is_noted_without_login: !connection.access.is_login_optional,
+            unproved: None,
             connection,
             stream,
             sender,
@@ -250,9 +382,29 @@ impl Task {
                 active_at: now,
                 sent_at: now,
                 frame_since: None,
+                refused_until: None,
             },
             shared,
         }
+    }
+
+    /// Whether the client has yet to say who it is.
+    fn is_unproved(&self) -> bool {
+        !self.connection.is_open(self.shared.clock.monotonic())
+    }
+
+    /// Sees to whether somebody has logged in who has to, and has not taken too long.
+    fn poll_proof(&mut self, cx: &mut Context<'_>) -> Result<(), CloseReason> {
+        let is_proved = !self.is_unproved();
+        let Some(unproved) = self.unproved.as_mut().filter(|_| !is_proved) else {
+            self.unproved = None;
+            return Ok(());
+        };
+        if unproved.sent_away.as_mut().poll(cx).is_ready() {
+            return Err(CloseReason::Displaced);
+        }
+        let is_late = unproved.until <= Instant::now();
+        if is_late { Err(CloseReason::Unproved(self.shared.limits.proof_ms_max)) } else { Ok(()) }
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
@@ -267,6 +419,9 @@ impl Task {
         let mut turn = Turn::default();
         loop {
             let collected = self.collect();
+            if self.unproved.is_some() {
+                self.poll_proof(cx)?;
+            }
             let sent = self.poll_send(cx)?;
             self.check_end()?;
             self.run_held()?;
@@ -301,6 +456,10 @@ impl Task {
                         self.deadlines.sent_at = Instant::now();
                     }
                     self.sender.push(response, lease);
+                }
+                Taken::Last(response, lease, reason) => {
+                    self.sender.push(response, lease);
+                    self.closing = Some(CloseReason::Broker(reason));
                 }
                 Taken::Nothing => self.receiver.proved = true,
                 Taken::Close(reason) => self.closing = Some(CloseReason::Broker(reason)),
@@ -343,19 +502,32 @@ impl Task {
         if let Some(reason) = self.closing.take() {
             return Err(reason);
         }
-        if phase == Phase::Draining && self.outbox.open_count() == 0 && self.receiver.held.is_none() {
+        let is_quiet = self.outbox.open_count() == 0 && self.receiver.held.is_none();
+        if phase == Phase::Draining && is_quiet {
             return Err(CloseReason::ShuttingDown);
+        }
+        if self.outbox.is_ending() && is_quiet && self.receiver.is_empty() {
+            return Err(CloseReason::Ended);
         }
         Ok(())
     }
 
     /// Whether this connection may have another request worked on.
     fn has_room(&self) -> bool {
+        if self.deadlines.refused_until.is_some() || self.muted_ms() != 0 {
+            return false;
+        }
         let limits = &self.shared.limits;
         let unsent_bytes = self.sender.queued_bytes().saturating_add(self.outbox.answered_bytes());
         unsent_bytes < limits.unsent_bytes_max
             && self.outbox.open_count() < limits.requests_in_flight_max
             && self.receiver.held.is_none()
+    }
+
+    /// For how long nothing is read, since the client has spent more than its quotas, in milliseconds.
+    fn muted_ms(&self) -> u64 {
+        let until = self.connection.muted_until();
+        if until == MonotonicMs(0) { 0 } else { until.since_ms(self.shared.clock.monotonic()) }
     }
 
     /// Takes one step in reading and running requests; true if it got anywhere.
@@ -397,6 +569,9 @@ impl Task {
     fn poll_socket(&mut self, cx: &mut Context<'_>, turn: &mut Turn) -> Result<bool, CloseReason> {
         if let Some(frame) = &mut self.receiver.frame {
             let missing = frame.missing();
+            if frame.bytes.len() == frame.bytes.capacity() {
+                frame.bytes.reserve(missing.min(GROWTH_BYTES));
+            }
             let stream = Pin::new(&mut self.stream);
             match poll_read_buf(stream, cx, &mut (&mut frame.bytes).limit(missing)) {
                 Poll::Pending => return Ok(false),
@@ -472,6 +647,12 @@ impl Task {
             }
             let Some(length) = self.frame_length(rest)? else { break };
             rest.advance(LENGTH_BYTES);
+            if self.unproved.is_some() {
+                // Bounded by their number, so that strangers cannot take what clients need.
+                let lease = self.shared.budget.count(0);
+                self.begin_frame(length, lease);
+                continue;
+            }
             match self.shared.budget.acquire(length as u64) {
                 Admission::Granted(lease) => self.begin_frame(length, lease),
                 Admission::Waiting(receiver) => self.receiver.waiting = Some((length, receiver)),
@@ -485,10 +666,15 @@ impl Task {
         let Ok(length) = input.try_get_i32() else { return Ok(None) };
         let announced = i64::from(length);
         let max = self.shared.limits.frame_bytes_max;
+        if !self.receiver.proved && announced >> 16 == TLS_BEGINNING {
+            return Err(CloseReason::OtherProtocol { spoken: "TLS", wanted: "PLAINTEXT" });
+        }
+        let min = if self.connection.expects_token() { 1 } else { FRAME_BYTES_MIN };
         let length = usize::try_from(length)
             .ok()
-            .filter(|length| *length >= FRAME_BYTES_MIN)
+            .filter(|length| min <= *length)
             .ok_or(CloseReason::FrameTooShort { length: announced })?;
+        let max = if self.unproved.is_some() { max.min(UNPROVED_FRAME_BYTES_MAX) } else { max };
         if length > max {
             return Err(CloseReason::FrameTooLong { length: announced, max });
         }
@@ -502,7 +688,9 @@ impl Task {
     }
 
     fn begin_frame(&mut self, length: usize, lease: Lease) {
-        self.receiver.frame = Some(PartialFrame { bytes: BytesMut::with_capacity(length), length, lease });
+        // Who has proved nothing gets memory for what he has sent only.
+        let capacity = if self.unproved.is_some() { 0 } else { length };
+        self.receiver.frame = Some(PartialFrame { bytes: BytesMut::with_capacity(capacity), length, lease });
         self.deadlines.frame_since = None;
     }
 
@@ -514,16 +702,40 @@ impl Task {
         turn.requests += 1;
         if !self.has_spoken {
             self.has_spoken = true;
-            if self.shared.service.is_from_node(&frame.bytes) == Some(true) {
+            if self.believes_nodes && self.shared.service.is_from_node(&frame.bytes) == Some(true) {
                 self.seat.pass_to_node();
                 self.place.pass_to_node();
+            } else if let Some(delay_ms) = self
+                .shared
+                .service
+                .connection_delay_ms(self.shared.clock.monotonic(), self.connection.peer.ip())
+            {
+                self.deadlines.refused_until = Some(Instant::now() + Duration::from_millis(delay_ms));
+                return Ok(());
             }
         }
-        if self.outbox.open_count() > 0 && self.shared.service.waits_for_earlier(&frame.bytes) {
+        if self.outbox.open_count() > 0
+            && self.shared.service.waits_for_earlier(&self.connection, &frame.bytes)
+        {
             self.receiver.held = Some(frame);
             return Ok(());
         }
         self.run(frame)
+    }
+
+    /// Tells of a client that will be refused once everybody has to log in.
+    fn note_without_login(&mut self, api_key: i16) {
+        if BEFORE_LOGIN.contains(&api_key) {
+            return;
+        }
+        self.is_noted_without_login = true;
+        if *self.connection.principal() == Principal::anonymous() {
+            self.shared.unsecured_count.fetch_add(1, Ordering::Relaxed);
+            self.shared.client_faults.log(self.shared.clock.monotonic(), || {
+                let peer = self.connection.peer;
+                tracing::info!("A client from {peer} has not logged in; it is refused once CHRONIK_SECURITY=transition is gone");
+            });
+        }
     }
 
     /// Runs what has waited for those before it, once they have been answered.
@@ -535,17 +747,31 @@ impl Task {
     }
 
     fn run(&mut self, PartialFrame { bytes, lease, .. }: PartialFrame) -> Result<(), CloseReason> {
+        if !self.is_noted_without_login {
+            self.note_without_login(api_key_of(&bytes));
+        }
         let ticket = self.outbox.open(lease);
         let now = self.shared.clock.now();
-        catch_unwind(AssertUnwindSafe(|| {
-            let counted = Counted::of(&self.shared.stats, &bytes, self.deadlines.active_at);
+        let began_at = self.shared.service.counts_time().then(Instant::now);
+        let ran = catch_unwind(AssertUnwindSafe(|| {
+            let api_key =
+                if self.connection.expects_token() { SASL_AUTHENTICATE } else { api_key_of(&bytes) };
+            let counted = Counted {
+                stats: Arc::clone(&self.shared.stats),
+                api_key,
+                request_bytes: bytes.len() as u64,
+                arrived_at: self.deadlines.active_at,
+            };
             let responder = Box::new(move |reply| {
                 counted.end(&reply);
                 ticket.answer(reply);
             });
             self.shared.service.handle(now, &self.connection, bytes, responder);
-        }))
-        .map_err(|panic| CloseReason::HandlerPanicked(panic_text(panic.as_ref())))
+        }));
+        if let Some(began_at) = began_at {
+            self.shared.service.spent(now, &self.connection, began_at.elapsed());
+        }
+        ran.map_err(|panic| CloseReason::HandlerPanicked(panic_text(panic.as_ref())))
     }
 
     /// Sees to what has stopped moving. True if the task must look around once more before it sleeps.
@@ -568,6 +794,13 @@ impl Task {
         let now = Instant::now();
         let limits = &self.shared.limits;
         let idle = Duration::from_millis(limits.idle_ms_max);
+        if let Some(until) = self.deadlines.refused_until {
+            return if until <= now { Err(CloseReason::AddressQuota) } else { Ok(until) };
+        }
+        if let Some(unproved) = &self.unproved {
+            // `poll_proof` has found that it lies ahead.
+            return Ok(unproved.until);
+        }
 
         if !self.sender.is_empty() {
             let contended_ms = limits.slow_reader_contended_ms_max;
@@ -578,6 +811,13 @@ impl Task {
             }
             self.deadlines.frame_since = None;
             return Ok(now + Duration::from_millis(contended_ms.min(allowed_ms)));
+        }
+        let muted_ms = self.muted_ms();
+        if muted_ms != 0 {
+            // Whoever is not listened to is neither idle nor slow.
+            self.deadlines.active_at = now;
+            self.deadlines.frame_since = None;
+            return Ok(now + Duration::from_millis(muted_ms));
         }
         let arriving = self.receiver.waiting.is_none()
             && self.has_room()
@@ -600,6 +840,11 @@ impl Task {
     }
 }
 
+/// The API that a frame asks for. Every one is long enough for its key; one that were not would be counted with the unknown ones.
+fn api_key_of(frame: &BytesMut) -> i16 {
+    frame.first_chunk().map_or(-1, |key| i16::from_be_bytes(*key))
+}
+
 /// What the counters need to know of a request once it ends.
 struct Counted {
     stats: Arc<RequestStats>,
@@ -609,15 +854,10 @@ struct Counted {
 }
 
 impl Counted {
-    fn of(stats: &Arc<RequestStats>, frame: &BytesMut, arrived_at: Instant) -> Self {
-        // Every frame is long enough for its key; one that were not would be counted with the unknown ones.
-        let api_key = frame.first_chunk().map_or(-1, |key| i16::from_be_bytes(*key));
-        Self { stats: Arc::clone(stats), api_key, request_bytes: frame.len() as u64, arrived_at }
-    }
-
     fn end(self, reply: &Reply) {
         let (outcome, response_bytes) = match reply {
             Reply::Response(response) => (Outcome::Answered, response.len_bytes()),
+            Reply::Last(response, _) => (Outcome::Closed, response.len_bytes()),
             Reply::Nothing => (Outcome::Answered, 0),
             Reply::Close(_) => (Outcome::Closed, 0),
         };

@@ -35,9 +35,19 @@ pub const REQUESTS_PER_TURN_MAX: usize = 64;
 /// Bytes that one connection is given before others have their turn on the thread.
 pub const BYTES_PER_TURN_MAX: usize = 4 * 1024 * 1024;
 
-/// Connections that each other node may have beside the clients': one for each of three lanes of replication, and those that
-/// are about to be replaced.
+/// Connections that each other node may have beside the clients': one for each lane of replication, and some that are about to be
+/// replaced.
 pub const NODE_CONNECTIONS_PER_PEER: usize = 8;
+
+/// Connections of clients that have yet to prove who they are. One more has the first of them give way, so that silent ones keep nobody
+/// out.
+pub const UNPROVED_MAX: usize = 4_096;
+
+/// The longest request of whoever has yet to prove who he is.
+pub const UNPROVED_FRAME_BYTES_MAX: usize = 64 * 1024;
+
+/// How long a client may take to prove who it is, in milliseconds.
+pub const PROOF_MS_MAX: u64 = 10_000;
 
 /// How file regions leave the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,6 +85,10 @@ pub struct Limits {
     pub slow_reader_ms_max: u64,
     /// [`SLOW_READER_CONTENDED_MS_MAX`].
     pub slow_reader_contended_ms_max: u64,
+    /// [`UNPROVED_MAX`].
+    pub unproved_max: usize,
+    /// [`PROOF_MS_MAX`].
+    pub proof_ms_max: u64,
     /// Which way file regions are sent. On loopback, and wherever the client shares the machine's cores, a copy
     /// is measured to be faster than `sendfile`.
     pub file_send: FileSend,
@@ -95,6 +109,8 @@ impl Default for Limits {
             slow_sender_ms_max: SLOW_SENDER_MS_MAX,
             slow_reader_ms_max: SLOW_READER_MS_MAX,
             slow_reader_contended_ms_max: SLOW_READER_CONTENDED_MS_MAX,
+            unproved_max: UNPROVED_MAX,
+            proof_ms_max: PROOF_MS_MAX,
             file_send: FileSend::Copy,
         }
     }

@@ -3,17 +3,20 @@
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use chronik_broker::Connections;
 use thiserror::Error;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::JoinHandle;
 
 use super::budget::Budget;
-use super::connection::{self, Shared};
+use super::connection::{self, Accepted, Origin, Shared};
+use super::entrance::Entrance;
 use super::limits::Limits;
 use super::live::LiveLimits;
-use super::lobby::{self, Lobby, Newcomer};
+use super::lobby::{self, LOBBY_MAX, Lobby, Newcomer};
 use super::log_gate::LogGate;
 use super::registry::{Phase, Registry};
 use super::seat::Seat;
@@ -195,13 +198,15 @@ fn listen(address: SocketAddr, options: SocketOptions) -> io::Result<TcpListener
 pub struct Socket {
     /// The listener's name; `None` for the one that every node has.
     pub name: Option<Arc<str>>,
+    /// What is asked of them.
+    pub entrance: Arc<Entrance>,
     /// The socket.
     pub socket: TcpListener,
 }
 
 impl From<TcpListener> for Socket {
     fn from(socket: TcpListener) -> Self {
-        Self { name: None, socket }
+        Self { name: None, entrance: Arc::default(), socket }
     }
 }
 
@@ -210,12 +215,18 @@ impl From<TcpListener> for Socket {
 pub struct Gauges {
     registry: Arc<Registry>,
     budget: Arc<Budget>,
+    unsecured_count: Arc<AtomicU64>,
 }
 
 impl Gauges {
     /// How many clients are connected.
     pub fn connection_count(&self) -> usize {
         self.registry.connection_count()
+    }
+
+    /// How many clients have asked for something without a log-in, where one is asked for and not yet needed.
+    pub fn unsecured_count(&self) -> u64 {
+        self.unsecured_count.load(Ordering::Relaxed)
     }
 
     /// Bytes of requests and unsent answers of all connections.
@@ -240,6 +251,7 @@ pub struct Listener {
     addresses: Vec<SocketAddr>,
     registry: Arc<Registry>,
     budget: Arc<Budget>,
+    unsecured_count: Arc<AtomicU64>,
     live: Arc<LiveLimits>,
     lobby: Arc<Lobby>,
     accepting: Vec<JoinHandle<()>>,
@@ -256,18 +268,23 @@ impl Listener {
     ) -> Self {
         let live = LiveLimits::new(&limits);
         let registry = Registry::new(Arc::clone(&live));
+        service.connections(Arc::clone(&registry) as Arc<dyn Connections>);
         let budget = Budget::new(limits.bytes_in_flight_max);
+        let unproved = Lobby::new(limits.unproved_max);
+        let unsecured_count = Arc::default();
         let shared = Arc::new(Shared {
             service,
             limits,
             budget: Arc::clone(&budget),
             clock,
             stats,
+            unproved,
+            unsecured_count: Arc::clone(&unsecured_count),
             client_faults: LogGate::default(),
         });
         let sockets: Vec<Socket> = sockets.into_iter().map(Into::into).collect();
         let addresses = sockets.iter().filter_map(|socket| socket.socket.local_addr().ok()).collect();
-        let lobby = Arc::new(Lobby::default());
+        let lobby = Lobby::new(LOBBY_MAX);
         let accepting = sockets
             .into_iter()
             .map(|socket| {
@@ -275,7 +292,7 @@ impl Listener {
                 tokio::spawn(accept(socket, registry, shared, Arc::clone(&live), Arc::clone(&lobby)))
             })
             .collect();
-        Self { addresses, registry, budget, live, lobby, accepting }
+        Self { addresses, registry, budget, unsecured_count, live, lobby, accepting }
     }
 
     /// The limits that can be changed from now on.
@@ -290,7 +307,11 @@ impl Listener {
 
     /// What shows how the sockets are doing, also once the listener is shut down.
     pub fn gauges(&self) -> Gauges {
-        Gauges { registry: Arc::clone(&self.registry), budget: Arc::clone(&self.budget) }
+        Gauges {
+            registry: Arc::clone(&self.registry),
+            budget: Arc::clone(&self.budget),
+            unsecured_count: Arc::clone(&self.unsecured_count),
+        }
     }
 
     /// How many clients are connected.
@@ -345,7 +366,7 @@ async fn accept(
     limits: Arc<LiveLimits>,
     lobby: Arc<Lobby>,
 ) {
-    let Socket { name, socket } = socket;
+    let Socket { name, entrance, socket } = socket;
     let mut pause_ms = ACCEPT_PAUSE_MS_MIN;
     loop {
         // Held before accepting: clients over the limit wait in the backlog, as in Kafka (KIP-402). Where a node may be among
@@ -386,15 +407,17 @@ async fn accept(
         }
         let seat = seat.or_else(|| Seat::of_client(&limits));
         let place = seat.as_ref().and_then(|_| registry.admit(peer.ip()));
-        let (shared, name) = (Arc::clone(&shared), name.clone());
+        let shared = Arc::clone(&shared);
+        let origin = Origin { local, peer, listener: name.clone(), entrance: Arc::clone(&entrance) };
+        let accepted = Accepted { stream, origin };
         match (seat, place) {
             (Some(seat), Some(place)) => {
                 shared.stats.accepted();
-                tokio::spawn(connection::run(shared, place, seat, stream, (local, peer), name));
+                tokio::spawn(connection::run(shared, place, seat, accepted));
             }
             (seat, _) => {
                 let is_over_share = seat.is_some();
-                let newcomer = Newcomer { stream, local, peer, listener: name, is_over_share };
+                let newcomer = Newcomer { accepted, is_over_share };
                 if limits.has_peers() {
                     let (lobby, registry, limits) =
                         (Arc::clone(&lobby), Arc::clone(&registry), Arc::clone(&limits));

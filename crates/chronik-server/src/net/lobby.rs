@@ -5,7 +5,6 @@
 //! away, so that the next one is heard too.
 
 use std::collections::VecDeque;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +12,8 @@ use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
-use super::connection::{self, Shared};
+use super::connection::{self, Accepted, Origin, Shared};
+use super::entrance::FIRST_WORDS_MS_MAX;
 use super::live::LiveLimits;
 use super::registry::{Place, Registry};
 use super::seat::Seat;
@@ -22,8 +22,6 @@ use crate::race::{Either, race};
 
 /// How many wait. Each holds a file descriptor and no memory for requests.
 pub const LOBBY_MAX: usize = 64;
-/// How long whoever has connected may take to say who it is, in milliseconds. Nodes speak as soon as they are connected.
-const FIRST_WORDS_MS_MAX: u64 = 1_000;
 /// The pause between two looks at words that are not complete, in milliseconds.
 const LOOK_MS: u64 = 10;
 /// How much of the first request is looked at: its length and its header, with the client's name.
@@ -32,15 +30,23 @@ const FIRST_WORDS_BYTES: usize = 64;
 const LENGTH_BYTES: usize = 4;
 
 /// Those who wait, the first of them first.
-#[derive(Debug, Default)]
-pub(crate) struct Lobby(Mutex<VecDeque<Arc<Notify>>>);
+#[derive(Debug)]
+pub(crate) struct Lobby {
+    guests_max: usize,
+    guests: Mutex<VecDeque<Arc<Notify>>>,
+}
 
 impl Lobby {
+    /// One with room for so many.
+    pub(crate) fn new(guests_max: usize) -> Arc<Self> {
+        Arc::new(Self { guests_max, guests: Mutex::default() })
+    }
+
     /// Lets one more in, and sends away the first where there are too many.
-    fn enter(self: &Arc<Self>) -> Guest {
+    pub(crate) fn enter(self: &Arc<Self>) -> Guest {
         let sent_away = Arc::new(Notify::new());
-        let mut guests = self.0.lock();
-        if LOBBY_MAX <= guests.len()
+        let mut guests = self.guests.lock();
+        if self.guests_max <= guests.len()
             && let Some(first) = guests.pop_front()
         {
             first.notify_one();
@@ -51,31 +57,35 @@ impl Lobby {
 
     /// Sends everybody away.
     pub(crate) fn close(&self) {
-        for guest in std::mem::take(&mut *self.0.lock()) {
+        for guest in std::mem::take(&mut *self.guests.lock()) {
             guest.notify_one();
         }
     }
 }
 
 /// One who waits.
-struct Guest {
+pub(crate) struct Guest {
     lobby: Arc<Lobby>,
     sent_away: Arc<Notify>,
 }
 
+impl Guest {
+    /// Waits until he has to give way to others.
+    pub(crate) fn sent_away(&self) -> impl Future<Output = ()> + Send + use<> {
+        let sent_away = Arc::clone(&self.sent_away);
+        async move { sent_away.notified().await }
+    }
+}
+
 impl Drop for Guest {
     fn drop(&mut self) {
-        self.lobby.0.lock().retain(|other| !Arc::ptr_eq(other, &self.sent_away));
+        self.lobby.guests.lock().retain(|other| !Arc::ptr_eq(other, &self.sent_away));
     }
 }
 
 /// Somebody who has just connected.
 pub(crate) struct Newcomer {
-    pub(crate) stream: TcpStream,
-    pub(crate) local: SocketAddr,
-    pub(crate) peer: SocketAddr,
-    /// The listener's name.
-    pub(crate) listener: Option<Arc<str>>,
+    pub(crate) accepted: Accepted,
     /// There is room for clients, but not for more from this address.
     pub(crate) is_over_share: bool,
 }
@@ -89,8 +99,13 @@ pub(crate) async fn receive(
     newcomer: Newcomer,
 ) {
     let guest = lobby.enter();
+    let newcomer = match newcomer.accepted.origin.entrance.is_node_there(&newcomer.accepted.stream).await {
+        Some(true) => return prove(guest, registry, shared, limits, newcomer).await,
+        Some(false) => newcomer,
+        None => return refuse(&shared, &newcomer),
+    };
     let entering = enter(&registry, &*shared.service, &limits, &newcomer);
-    let entered = match race(entering, guest.sent_away.notified()).await {
+    let entered = match race(entering, guest.sent_away()).await {
         Either::First(entered) => entered,
         Either::Second(()) => None,
     };
@@ -99,14 +114,37 @@ pub(crate) async fn receive(
         refuse(&shared, &newcomer);
         return;
     };
-    let Newcomer { stream, local, peer, listener, .. } = newcomer;
     shared.stats.accepted();
-    connection::run(shared, place, seat, stream, (local, peer), listener).await;
+    connection::run(shared, place, seat, newcomer.accepted).await;
+}
+
+/// Has somebody prove that he is a node, for whom there is room then.
+async fn prove(
+    guest: Guest,
+    registry: Arc<Registry>,
+    shared: Arc<Shared>,
+    limits: Arc<LiveLimits>,
+    newcomer: Newcomer,
+) {
+    let Accepted { stream, origin } = newcomer.accepted;
+    let ip = origin.peer.ip();
+    let admitted = race(origin.entrance.admit(stream, FIRST_WORDS_MS_MAX), guest.sent_away()).await;
+    drop(guest);
+    if let Either::First(Ok(admitted)) = admitted
+        && admitted.1.node.is_some()
+        && let Some(seat) = Seat::of_node(&limits)
+    {
+        shared.stats.accepted();
+        return connection::run_admitted(shared, registry.admit_node(), seat, origin, admitted, None).await;
+    }
+    shared.refuse(|| {
+        tracing::warn!("Refused a connection from {ip}: it did not prove to be a node of the cluster");
+    });
 }
 
 /// Sends somebody away.
 pub(crate) fn refuse(shared: &Shared, newcomer: &Newcomer) {
-    let ip = newcomer.peer.ip();
+    let ip = newcomer.accepted.origin.peer.ip();
     shared.refuse(|| {
         if newcomer.is_over_share {
             tracing::warn!(
@@ -128,7 +166,10 @@ async fn enter(
     newcomer: &Newcomer,
 ) -> Option<(Seat, Place)> {
     let patience = Duration::from_millis(FIRST_WORDS_MS_MAX);
-    let is_node = tokio::time::timeout(patience, is_node(&newcomer.stream, service)).await;
+    let Accepted { stream, origin: Origin { peer, entrance, .. } } = &newcomer.accepted;
+    // What clients of TLS say first is no request.
+    let is_node = async { if entrance.is_open() { is_node(stream, service).await } else { Some(false) } };
+    let is_node = tokio::time::timeout(patience, is_node).await;
     if is_node == Ok(None) {
         // It has left again, as a load balancer's probe does.
         return None;
@@ -142,7 +183,7 @@ async fn enter(
         return None;
     }
     let seat = Seat::wait(limits).await?;
-    Some((seat, registry.admit(newcomer.peer.ip())?))
+    Some((seat, registry.admit(peer.ip())?))
 }
 
 /// Whether the first request on a connection is another node's; `None` where the connection ends without one. It stays to be read.

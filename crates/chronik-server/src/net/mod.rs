@@ -5,6 +5,7 @@
 
 mod budget;
 mod connection;
+mod entrance;
 mod file_region;
 mod limits;
 mod listener;
@@ -18,6 +19,7 @@ mod sender;
 mod service;
 
 pub use budget::{Admission, Budget, Lease, SMALL_FRAME_BYTES_MAX};
+pub use entrance::{Entrance, Mechanisms};
 pub use limits::*;
 pub(crate) use listener::canonical;
 pub use listener::{BindError, Gauges, Listener, Socket, SocketOptions, bind};

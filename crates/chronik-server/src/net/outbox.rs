@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::task::Waker;
 
 use chronik_broker::{Reply, Response, ResponsePart};
@@ -22,6 +22,8 @@ pub(crate) struct Outbox {
     answered_bytes: AtomicU64,
     /// The number of slots, for a look without the lock.
     open_count: AtomicUsize,
+    /// The connection is to end when nothing is under way on it.
+    is_ending: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -48,6 +50,8 @@ enum Slot {
 pub(crate) enum Taken {
     /// An answer to send, and its share of the memory budget.
     Response(Response, Lease),
+    /// The last answer to send, and why the connection is closed then.
+    Last(Response, Lease, String),
     /// A request that has no answer.
     Nothing,
     /// The broker wants the connection closed.
@@ -86,6 +90,9 @@ impl Outbox {
                 self.answered_bytes.fetch_sub(response.len_bytes(), Ordering::Relaxed);
                 Some(Taken::Response(response, lease))
             }
+            Some(Slot::Answered(Reply::Last(response, reason), lease)) => {
+                Some(Taken::Last(response, lease, reason))
+            }
         }
     }
 
@@ -110,6 +117,17 @@ impl Outbox {
         }
         state.waker = Some(waker.clone());
         true
+    }
+
+    /// Has the connection end as soon as nothing is under way on it.
+    pub(crate) fn end(&self) {
+        self.is_ending.store(true, Ordering::Release);
+        self.poke();
+    }
+
+    /// Whether the connection is to end when nothing is under way on it.
+    pub(crate) fn is_ending(&self) -> bool {
+        self.is_ending.load(Ordering::Acquire)
     }
 
     /// Wakes the task to look around.
@@ -172,7 +190,7 @@ impl Ticket {
     pub(crate) fn answer(mut self, reply: Reply) {
         if let Some(mut lease) = self.lease.take() {
             lease.resize(match &reply {
-                Reply::Response(response) => memory_bytes(response),
+                Reply::Response(response) | Reply::Last(response, _) => memory_bytes(response),
                 Reply::Nothing | Reply::Close(_) => 0,
             });
             self.outbox.fill(self.sequence, Slot::Answered(reply, lease));
@@ -227,6 +245,7 @@ mod tests {
                 Some(ResponsePart::Bytes(bytes)) => String::from_utf8_lossy(bytes).into_owned(),
                 Some(ResponsePart::File { .. }) | None => "?".to_owned(),
             },
+            Some(Taken::Last(..)) => "last".to_owned(),
             Some(Taken::Nothing) => "nothing".to_owned(),
             Some(Taken::Close(reason)) => format!("close {reason}"),
             Some(Taken::Dropped) => "dropped".to_owned(),

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use chronik_broker::ConnectionId;
+use chronik_broker::{ConnectionId, Connections};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -105,6 +105,15 @@ impl Registry {
                 return;
             }
             one_less.await;
+        }
+    }
+}
+
+impl Connections for Registry {
+    fn end(&self, connection: ConnectionId) {
+        let outbox = self.state.lock().connections.get(&connection.0).cloned();
+        if let Some(outbox) = outbox {
+            outbox.end();
         }
     }
 }

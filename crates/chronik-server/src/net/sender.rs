@@ -16,6 +16,7 @@ use tokio::task::JoinHandle;
 use super::budget::{Budget, Lease};
 use super::file_region::{self, CHUNK_BYTES_MAX, ChunkBuffer, Reading};
 use super::limits::FileSend;
+use crate::tls::Stream;
 
 /// Parts that one system call takes. Linux allows 1,024; past some dozens the call's own cost no longer shows.
 const SLICES_MAX: usize = 64;
@@ -103,11 +104,7 @@ impl Sender {
 
     /// Sends what the socket takes. `Ready` tells how many bytes went out, `Pending` that none did and the task
     /// is woken when some may.
-    pub(crate) fn poll_send(
-        &mut self,
-        stream: &mut TcpStream,
-        cx: &mut Context<'_>,
-    ) -> Poll<io::Result<u64>> {
+    pub(crate) fn poll_send(&mut self, stream: &mut Stream, cx: &mut Context<'_>) -> Poll<io::Result<u64>> {
         let mut sent_bytes = 0;
         while !self.queue.is_empty() {
             match self.poll_step(stream, cx) {
@@ -120,8 +117,9 @@ impl Sender {
         Poll::Ready(Ok(sent_bytes))
     }
 
-    fn poll_step(&mut self, stream: &mut TcpStream, cx: &mut Context<'_>) -> Poll<io::Result<u64>> {
+    fn poll_step(&mut self, stream: &mut Stream, cx: &mut Context<'_>) -> Poll<io::Result<u64>> {
         if self.file_send == FileSend::Sendfile
+            && let Stream::Plain(stream) = stream
             && let Some(Part { data: Data::File { file, position, len_bytes }, .. }) = self.queue.front()
             && file_region::can_sendfile(file.as_ref())
         {

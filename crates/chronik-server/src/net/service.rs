@@ -1,10 +1,12 @@
 //! What the sockets ask of the broker.
 
+use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::BytesMut;
-use chronik_broker::{Connection, Responder};
-use chronik_types::Now;
+use chronik_broker::{Connection, Connections, Responder};
+use chronik_types::{MonotonicMs, Now};
 
 /// Answers requests. The listener calls it from many threads at once.
 pub trait Service: Send + Sync + 'static {
@@ -14,8 +16,8 @@ pub trait Service: Send + Sync + 'static {
 
     /// Whether a request is run only when all earlier ones of its connection have been answered. The others are run as they
     /// come.
-    fn waits_for_earlier(&self, frame: &[u8]) -> bool {
-        let _: &[u8] = frame;
+    fn waits_for_earlier(&self, connection: &Connection, frame: &[u8]) -> bool {
+        let _: (&Connection, &[u8]) = (connection, frame);
         false
     }
 
@@ -26,9 +28,31 @@ pub trait Service: Send + Sync + 'static {
         Some(false)
     }
 
+    /// How long the connection of a client that has just come from an address is held before it is closed, in milliseconds; `None` where it
+    /// is welcome. Nobody asks for nodes.
+    fn connection_delay_ms(&self, now: MonotonicMs, from: IpAddr) -> Option<u64> {
+        let _: (MonotonicMs, IpAddr) = (now, from);
+        None
+    }
+
+    /// Whether it wants to hear how long requests keep threads busy.
+    fn counts_time(&self) -> bool {
+        false
+    }
+
+    /// A request has kept a thread busy for so long.
+    fn spent(&self, now: Now, connection: &Connection, time: Duration) {
+        let _: (Now, &Connection, Duration) = (now, connection, time);
+    }
+
     /// Says that a connection is gone, so that what is parked for it can go too. Called once per connection,
     /// after [`Connection::mark_closed`].
     fn connection_closed(&self, now: Now, connection: &Arc<Connection>);
+
+    /// Says who ends connections. Called once, before the first request.
+    fn connections(&self, connections: Arc<dyn Connections>) {
+        drop(connections);
+    }
 
     /// Says that the process is about to end: what is parked is to be answered now, and nothing parked any more.
     fn stopping(&self, _now: Now) {}

@@ -1,24 +1,34 @@
-//! The first words between two nodes: who speaks, to whom, of which cluster, and by which list of peers.
+//! The first words between two nodes: who speaks, to whom, of which cluster, with which disk, and where it is.
 //!
 //! | from the node that connects | |
 //! |---|---|
 //! | magic `CHRONIKR`, version u16 | so that anything else is seen at once |
 //! | frame: stream u8, from i32, to i32, cluster id, list of peers | texts carry their length in 4 bytes; an empty id is none |
+//! | from version 2 on: disk id u128, place | where the node is, as an entry of the list of peers |
 //!
-//! The other side answers with magic and version too, and a frame: verdict u8, and a text that says what to do where
-//! the verdict is a refusal. Every later version begins with the same ten bytes.
+//! The other side answers with magic and version too, and a frame: verdict u8; where it agrees, from version 2 on, its own disk
+//! id and cluster id; where it refuses, a text that says what to do. Whoever knows version 1 only answers a 2 with its number, and is asked again.
+//! Every later version begins with the same ten bytes.
+//!
+//! Version 3 is those ten bytes alone. Where the other side answers with the same, TLS follows, in which both prove that they know the
+//! cluster's secret, and in it the words of version 2.
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use chronik_types::NodeId;
+use chronik_types::{DiskId, NodeId};
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 use super::frame::{FrameError, read_frame, write_frame};
+use crate::config::{Peer, Peers};
 
 const MAGIC: [u8; 8] = *b"CHRONIKR";
 
 /// The version of what nodes say to each other, the handshake included.
-const VERSION: u16 = 1;
+pub(crate) const VERSION: u16 = 2;
+/// What asks for TLS.
+pub(crate) const VERSION_OF_TLS: u16 = 3;
+/// What builds of metadata formats 1 and 2 speak: they go by lists of peers alone.
+pub(crate) const VERSION_OF_LISTS: u16 = 1;
 
 /// The longest first frame: a list of a thousand nodes fits.
 const HELLO_BYTES_MAX: usize = 64 << 10;
@@ -32,6 +42,14 @@ pub(crate) enum Stream {
     Snapshot,
     /// One request of a Kafka client that another node is to answer.
     Request,
+    /// The wish to be taken into the cluster.
+    Join,
+    /// The question whether a node is there, and with which disk.
+    Probe,
+}
+
+impl Stream {
+    const ALL: [Self; 5] = [Self::Messages, Self::Snapshot, Self::Request, Self::Join, Self::Probe];
 }
 
 /// What the node that connects says.
@@ -42,8 +60,35 @@ pub(crate) struct Hello {
     pub(crate) to: NodeId,
     /// The cluster that the node belongs to, once it belongs to one.
     pub(crate) cluster_id: Option<String>,
-    /// The list of peers in its one form.
+    /// The list of peers in its one form; empty where the node was given none.
     pub(crate) peers: String,
+    /// What only nodes from version 2 on say.
+    pub(crate) about: Option<About>,
+}
+
+/// What a node says of itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct About {
+    /// The disk of its metadata log.
+    pub(crate) disk_id: DiskId,
+    /// Where the others reach it.
+    pub(crate) place: Peer,
+}
+
+/// What a node that agrees says of itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Greeting {
+    /// The disk of its metadata log.
+    pub(crate) disk_id: DiskId,
+    /// The cluster that it belongs to, once it belongs to one.
+    pub(crate) cluster_id: Option<String>,
+}
+
+impl Hello {
+    /// The version in which it is said.
+    fn version(&self) -> u16 {
+        if self.about.is_some() { VERSION } else { VERSION_OF_LISTS }
+    }
 }
 
 /// Why a node does not speak with another. The text tells both what to do.
@@ -62,11 +107,40 @@ pub(crate) enum RefusalKind {
     Cluster,
     /// The connection has come to a node other than the one meant.
     Node,
+    /// There is no answer yet: it is to be asked again soon.
+    NotYet,
+    /// The node is no member of the cluster, and may ask to be one.
+    Stranger,
+    /// Another node is to be asked: the text is its address.
+    Elsewhere,
+    /// The node's disk was removed from the cluster.
+    Removed,
+    /// The node cannot be taken in as it is.
+    Unfit,
+    /// The other node does not know this one's secret. That is found out here, and told to nobody.
+    Secret,
+}
+
+impl RefusalKind {
+    /// By the numbers that stand for them, from 1. Version 1 knows the first three.
+    const ALL: [Self; 8] = [
+        Self::Peers,
+        Self::Cluster,
+        Self::Node,
+        Self::NotYet,
+        Self::Stranger,
+        Self::Elsewhere,
+        Self::Removed,
+        Self::Unfit,
+    ];
 }
 
 /// Why there is no conversation.
 #[derive(Debug, Error)]
 pub(crate) enum HandshakeError {
+    /// There is no connection.
+    #[error(transparent)]
+    NotReached(std::io::Error),
     /// The connection failed.
     #[error(transparent)]
     Frame(#[from] FrameError),
@@ -94,42 +168,74 @@ impl From<std::io::Error> for HandshakeError {
 pub(crate) async fn introduce<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     hello: &Hello,
-) -> Result<Result<(), Refusal>, HandshakeError> {
-    write_opening(stream, &encode_hello(hello)).await?;
-    read_opening(stream).await?;
+) -> Result<Result<Greeting, Refusal>, HandshakeError> {
+    write_opening(stream, hello.version(), &encode_hello(hello)).await?;
+    let found = read_opening(stream).await?;
+    if found != hello.version() {
+        return Err(HandshakeError::Version { found });
+    }
     let answer = read_frame(stream, HELLO_BYTES_MAX).await?;
     decode_verdict(answer).ok_or(HandshakeError::Malformed)
 }
 
-/// Hears who has connected.
-pub(crate) async fn hear<S: AsyncRead + AsyncWrite + Unpin>(stream: &mut S) -> Result<Hello, HandshakeError> {
-    let heard = read_opening(stream).await;
-    if let Err(HandshakeError::Version { .. }) = heard {
-        // So that the other side can name both versions as well.
-        write_opening(stream, &[]).await?;
+/// Asks for TLS, and gives the version in which the other side answers: [`VERSION_OF_TLS`] where it follows.
+pub(crate) async fn ask_for_tls<S: AsyncRead + AsyncWrite + Unpin>(
+    stream: &mut S,
+) -> Result<u16, HandshakeError> {
+    agree_on_tls(stream).await?;
+    read_opening(stream).await
+}
+
+/// Says that TLS follows.
+pub(crate) async fn agree_on_tls<S: AsyncWrite + Unpin>(stream: &mut S) -> std::io::Result<()> {
+    let mut opening = MAGIC.to_vec();
+    opening.extend_from_slice(&VERSION_OF_TLS.to_be_bytes());
+    stream.write_all(&opening).await?;
+    stream.flush().await
+}
+
+/// Hears who has connected, and spoken in the version `found`.
+pub(crate) async fn hear<S: AsyncRead + AsyncWrite + Unpin>(
+    stream: &mut S,
+    found: u16,
+) -> Result<Hello, HandshakeError> {
+    if ![VERSION, VERSION_OF_LISTS].contains(&found) {
+        return Err(tell_version(stream, found).await);
     }
-    heard?;
-    decode_hello(read_frame(stream, HELLO_BYTES_MAX).await?).ok_or(HandshakeError::Malformed)
+    decode_hello(read_frame(stream, HELLO_BYTES_MAX).await?, found).ok_or(HandshakeError::Malformed)
+}
+
+/// Says which version this node speaks, so that the other side, which speaks another, can name both as well.
+pub(crate) async fn tell_version<S: AsyncWrite + Unpin>(stream: &mut S, found: u16) -> HandshakeError {
+    let told = write_opening(stream, VERSION, &[]).await;
+    told.map_or_else(HandshakeError::from, |()| HandshakeError::Version { found })
 }
 
 /// Tells who has connected what it is to expect.
 pub(crate) async fn answer<S: AsyncWrite + Unpin>(
     stream: &mut S,
-    verdict: &Result<(), Refusal>,
+    hello: &Hello,
+    verdict: &Result<Greeting, Refusal>,
 ) -> Result<(), HandshakeError> {
-    Ok(write_opening(stream, &encode_verdict(verdict)).await?)
+    let told = encode_verdict(verdict, hello.version());
+    Ok(write_opening(stream, hello.version(), &told).await?)
 }
 
-async fn write_opening<W: AsyncWrite + Unpin>(writer: &mut W, payload: &[u8]) -> std::io::Result<()> {
+async fn write_opening<W: AsyncWrite + Unpin>(
+    writer: &mut W,
+    version: u16,
+    payload: &[u8],
+) -> std::io::Result<()> {
     let mut opening = Vec::with_capacity(MAGIC.len() + payload.len() + 16);
     opening.extend_from_slice(&MAGIC);
-    opening.extend_from_slice(&VERSION.to_be_bytes());
+    opening.extend_from_slice(&version.to_be_bytes());
     write_frame(&mut opening, payload).await?;
     writer.write_all(&opening).await?;
     writer.flush().await
 }
 
-async fn read_opening<R: AsyncRead + Unpin>(reader: &mut R) -> Result<(), HandshakeError> {
+/// Reads which version the other side speaks.
+pub(crate) async fn read_opening<R: AsyncRead + Unpin>(reader: &mut R) -> Result<u16, HandshakeError> {
     let mut magic = [0; MAGIC.len()];
     if let Err(error) = reader.read_exact(&mut magic).await {
         return Err(closed(error).into());
@@ -137,11 +243,7 @@ async fn read_opening<R: AsyncRead + Unpin>(reader: &mut R) -> Result<(), Handsh
     if magic != MAGIC {
         return Err(HandshakeError::NotChronik);
     }
-    match reader.read_u16().await {
-        Ok(VERSION) => Ok(()),
-        Ok(found) => Err(HandshakeError::Version { found }),
-        Err(error) => Err(closed(error).into()),
-    }
+    reader.read_u16().await.map_err(|error| closed(error).into())
 }
 
 fn closed(error: std::io::Error) -> FrameError {
@@ -150,56 +252,63 @@ fn closed(error: std::io::Error) -> FrameError {
 
 fn encode_hello(hello: &Hello) -> BytesMut {
     let mut out = BytesMut::new();
-    out.put_u8(match hello.stream {
-        Stream::Messages => 0,
-        Stream::Snapshot => 1,
-        Stream::Request => 2,
-    });
+    out.put_u8(hello.stream as u8);
     out.put_i32(hello.from.get());
     out.put_i32(hello.to.get());
     put_text(&mut out, hello.cluster_id.as_deref().unwrap_or_default());
     put_text(&mut out, &hello.peers);
+    if let Some(About { disk_id, place }) = &hello.about {
+        out.put_u128(disk_id.0);
+        put_text(&mut out, &place.to_string());
+    }
     out
 }
 
-fn decode_hello(mut bytes: Bytes) -> Option<Hello> {
-    let stream = match bytes.try_get_u8().ok()? {
-        0 => Stream::Messages,
-        1 => Stream::Snapshot,
-        2 => Stream::Request,
-        _ => return None,
-    };
+fn decode_hello(mut bytes: Bytes, version: u16) -> Option<Hello> {
+    let stream = *Stream::ALL.get(usize::from(bytes.try_get_u8().ok()?))?;
     let from = NodeId(bytes.try_get_i32().ok()?);
     let to = NodeId(bytes.try_get_i32().ok()?);
     let cluster_id = Some(take_text(&mut bytes)?).filter(|id| !id.is_empty());
     let peers = take_text(&mut bytes)?;
-    bytes.is_empty().then_some(Hello { stream, from, to, cluster_id, peers })
+    let about = if version == VERSION_OF_LISTS {
+        None
+    } else {
+        let disk_id = DiskId(bytes.try_get_u128().ok()?);
+        let place: Peers = take_text(&mut bytes)?.parse().ok()?;
+        Some(About { disk_id, place: place.get(from)?.clone() })
+    };
+    bytes.is_empty().then_some(Hello { stream, from, to, cluster_id, peers, about })
 }
 
-fn encode_verdict(verdict: &Result<(), Refusal>) -> BytesMut {
+fn encode_verdict(verdict: &Result<Greeting, Refusal>, version: u16) -> BytesMut {
     let mut out = BytesMut::new();
     match verdict {
-        Ok(()) => out.put_u8(0),
+        Ok(greeting) => {
+            out.put_u8(0);
+            if version != VERSION_OF_LISTS {
+                out.put_u128(greeting.disk_id.0);
+                put_text(&mut out, greeting.cluster_id.as_deref().unwrap_or_default());
+            }
+        }
         Err(refusal) => {
-            out.put_u8(match refusal.kind {
-                RefusalKind::Peers => 1,
-                RefusalKind::Cluster => 2,
-                RefusalKind::Node => 3,
-            });
+            let number = (1..).zip(RefusalKind::ALL).find(|(_, kind)| *kind == refusal.kind);
+            out.put_u8(number.map_or(u8::MAX, |(number, _)| number));
             put_text(&mut out, &refusal.text);
         }
     }
     out
 }
 
-fn decode_verdict(mut bytes: Bytes) -> Option<Result<(), Refusal>> {
-    let kind = match bytes.try_get_u8().ok()? {
-        0 => return bytes.is_empty().then_some(Ok(())),
-        1 => RefusalKind::Peers,
-        2 => RefusalKind::Cluster,
-        3 => RefusalKind::Node,
-        _ => return None,
+fn decode_verdict(mut bytes: Bytes) -> Option<Result<Greeting, Refusal>> {
+    let Some(kind) = bytes.try_get_u8().ok()?.checked_sub(1) else {
+        let mut greeting = Greeting::default();
+        if !bytes.is_empty() {
+            greeting.disk_id = DiskId(bytes.try_get_u128().ok()?);
+            greeting.cluster_id = Some(take_text(&mut bytes)?).filter(|id| !id.is_empty());
+        }
+        return bytes.is_empty().then_some(Ok(greeting));
     };
+    let kind = *RefusalKind::ALL.get(usize::from(kind))?;
     let text = take_text(&mut bytes)?;
     bytes.is_empty().then_some(Err(Refusal { kind, text }))
 }
@@ -222,29 +331,37 @@ mod tests {
     use super::*;
 
     fn hello() -> Hello {
+        let place = Peer { id: NodeId(0), host: "a".to_owned(), kafka_port: 1, raft_port: 2 };
         Hello {
             stream: Stream::Snapshot,
             from: NodeId(0),
             to: NodeId(i32::MAX),
             cluster_id: Some("cluster".to_owned()),
-            peers: "1@a:1:2".to_owned(),
+            peers: "0@a:1:2".to_owned(),
+            about: Some(About { disk_id: DiskId(7 << 70), place }),
         }
     }
 
     #[test]
     fn hellos_and_verdicts_go_there_and_back() {
-        for stream in [Stream::Messages, Stream::Snapshot, Stream::Request] {
+        for stream in Stream::ALL {
             for cluster_id in [None, Some("c".to_owned())] {
-                let hello = Hello { stream, cluster_id, ..hello() };
-                assert_eq!(decode_hello(encode_hello(&hello).freeze()), Some(hello));
+                for about in [None, hello().about] {
+                    let hello = Hello { stream, cluster_id: cluster_id.clone(), about, ..hello() };
+                    assert_eq!(decode_hello(encode_hello(&hello).freeze(), hello.version()), Some(hello));
+                }
             }
         }
-        let mut verdicts = vec![Ok(())];
-        for kind in [RefusalKind::Peers, RefusalKind::Cluster, RefusalKind::Node] {
-            verdicts.push(Err(Refusal { kind, text: "do this".to_owned() }));
+        for kind in RefusalKind::ALL {
+            let refusal = Refusal { kind, text: "do this".to_owned() };
+            let told = encode_verdict(&Err(refusal.clone()), VERSION);
+            assert_eq!(decode_verdict(told.freeze()), Some(Err(refusal)));
         }
-        for verdict in verdicts {
-            assert_eq!(decode_verdict(encode_verdict(&verdict).freeze()), Some(verdict));
+        for cluster_id in [None, Some("c".to_owned())] {
+            let greeting = Greeting { disk_id: DiskId(3), cluster_id };
+            let told = |version| decode_verdict(encode_verdict(&Ok(greeting.clone()), version).freeze());
+            assert_eq!(told(VERSION), Some(Ok(greeting.clone())));
+            assert_eq!(told(VERSION_OF_LISTS), Some(Ok(Greeting::default())));
         }
     }
 
@@ -252,17 +369,17 @@ mod tests {
     fn cut_and_changed_words_never_panic() {
         let bytes = encode_hello(&hello());
         for len in 0..bytes.len() {
-            assert_eq!(decode_hello(Bytes::copy_from_slice(&bytes[..len])), None, "{len}");
+            assert_eq!(decode_hello(Bytes::copy_from_slice(&bytes[..len]), VERSION), None, "{len}");
         }
         for position in 0..bytes.len() {
             let mut changed = bytes.to_vec();
             changed[position] ^= 0xff;
             // Some are other valid words; what matters is that each gives an answer.
-            drop(decode_hello(changed.into()));
+            drop(decode_hello(changed.into(), VERSION));
         }
         let mut longer = bytes.to_vec();
         longer.push(0);
-        assert_eq!(decode_hello(longer.into()), None);
+        assert_eq!(decode_hello(longer.into(), VERSION), None);
         assert_eq!(decode_verdict(Bytes::from_static(&[9])), None);
     }
 
@@ -274,11 +391,15 @@ mod tests {
                 let (mut near, mut far) = tokio::io::duplex(1 << 10);
                 far.write_all(bytes).await.unwrap();
                 far.shutdown().await.unwrap();
-                hear(&mut near).await.unwrap_err()
+                let found = match read_opening(&mut near).await {
+                    Ok(found) => found,
+                    Err(error) => return error,
+                };
+                hear(&mut near, found).await.unwrap_err()
             })
         };
         assert!(matches!(run(b"GET / HTTP/1.1\r\n"), HandshakeError::NotChronik));
-        assert!(matches!(run(b"CHRONIKR\x00\x02more"), HandshakeError::Version { found: 2 }));
+        assert!(matches!(run(b"CHRONIKR\x00\x04more"), HandshakeError::Version { found: 4 }));
         assert!(matches!(run(b"CHRON"), HandshakeError::Frame(FrameError::Closed)));
     }
 }

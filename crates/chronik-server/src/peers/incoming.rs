@@ -4,7 +4,6 @@
 //! same list of peers, is sent away. Only then are frames read.
 
 use std::io;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,11 +14,14 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 
 use super::frame::{FrameError, read_frame};
-use super::handshake::{self, Hello, Refusal, RefusalKind, Stream};
+use super::handshake::{
+    self, Greeting, HandshakeError, Hello, Refusal, RefusalKind, Stream, VERSION_OF_LISTS, VERSION_OF_TLS,
+};
+use super::meeting::{judge, mind_address};
 use super::outgoing::{SNAPSHOT_TAKEN, set_up};
-use super::{Shared, requests};
-use crate::config::{Peers, is_loopback};
+use super::{Shared, join, requests};
 use crate::race::{Either, race};
+use crate::tls;
 
 /// How long whoever connects may take to say who it is, in milliseconds.
 const HELLO_MS_MAX: u64 = 2_000;
@@ -43,7 +45,7 @@ pub(super) struct Socket {
 
 /// The listening sockets, which share one bound on their connections.
 pub(super) fn sockets(listeners: Vec<TcpListener>, shared: &Arc<Shared>) -> Vec<Socket> {
-    let connections_max = shared.links.len() * CONNECTIONS_PER_PEER_MAX + STRANGERS_MAX;
+    let connections_max = shared.peer_count * CONNECTIONS_PER_PEER_MAX + STRANGERS_MAX;
     let permits = Arc::new(Semaphore::new(connections_max));
     let socket = |listener| Socket { listener, shared: Arc::clone(shared), permits: Arc::clone(&permits) };
     listeners.into_iter().map(socket).collect()
@@ -68,24 +70,57 @@ impl Socket {
     }
 }
 
-async fn run(shared: Arc<Shared>, mut stream: TcpStream, permit: OwnedSemaphorePermit) {
-    let from = stream.peer_addr().map_or_else(|_| "?".to_owned(), |address| address.to_string());
-    if let Err(error) = set_up(&stream) {
+/// Who has connected, and whether he has proved that he knows the secret.
+async fn hear(shared: &Shared, mut socket: TcpStream) -> Result<(tls::Stream, Hello, bool), HandshakeError> {
+    let found = handshake::read_opening(&mut socket).await?;
+    let Some(keys) = shared.proof.keys().filter(|_| found == VERSION_OF_TLS) else {
+        let hello = handshake::hear(&mut socket, found).await?;
+        return Ok((tls::Stream::Plain(socket), hello, false));
+    };
+    handshake::agree_on_tls(&mut socket).await?;
+    let mut stream = keys.accept(socket).await?;
+    let found = handshake::read_opening(&mut stream).await?;
+    let hello = handshake::hear(&mut stream, found).await?;
+    Ok((stream, hello, true))
+}
+
+async fn run(shared: Arc<Shared>, socket: TcpStream, permit: OwnedSemaphorePermit) {
+    let from = socket.peer_addr().map_or_else(|_| "?".to_owned(), |address| address.to_string());
+    if let Err(error) = set_up(&socket) {
         tracing::debug!("Setting up the connection from {from} failed: {error}");
     }
     let meeting = async {
-        let hello = handshake::hear(&mut stream).await?;
-        if hello.from == shared.own_id && stream.peer_addr().is_ok_and(|end| shared.is_own_end(end)) {
+        let (mut stream, hello, is_proved) = hear(&shared, socket).await?;
+        if !is_proved && shared.proof.is_wanted_of_all() {
+            let text = format!(
+                "the cluster of node {} is secured, and node {} has not proved that it belongs to it; set CHRONIK_CLUSTER_SECRET there \
+                 to what it is on the other nodes",
+                shared.own_id, hello.from
+            );
+            let verdict = Err(Refusal { kind: RefusalKind::Unfit, text });
+            handshake::answer(&mut stream, &hello, &verdict).await?;
+            return Ok((stream, hello, verdict));
+        }
+        if hello.about.is_none() && shared.has_members() {
+            // Its build does not know the format of this cluster's metadata.
+            return Err(handshake::tell_version(&mut stream, VERSION_OF_LISTS).await);
+        }
+        if hello.stream == Stream::Join {
+            return Ok((stream, hello, Ok(Greeting::default())));
+        }
+        let address = stream.socket().peer_addr()?;
+        if hello.from == shared.own_id && shared.is_own_end(address) {
             shared.reached_itself_as(hello.to);
         }
-        let verdict = judge(&shared, &hello);
-        if verdict.is_ok() {
-            mind_address(&shared, &hello, stream.peer_addr()?.ip());
+        let verdict = judge(&shared, &hello).await;
+        if verdict.is_ok() && hello.stream != Stream::Probe {
+            mind_address(&shared, &hello, address.ip());
         }
-        handshake::answer(&mut stream, &verdict).await?;
-        Ok::<_, handshake::HandshakeError>((hello, verdict))
+        let verdict = verdict.map(|()| shared.greeting());
+        handshake::answer(&mut stream, &hello, &verdict).await?;
+        Ok::<_, HandshakeError>((stream, hello, verdict))
     };
-    let (hello, verdict) = match timeout(Duration::from_millis(HELLO_MS_MAX), meeting).await {
+    let (stream, hello, verdict) = match timeout(Duration::from_millis(HELLO_MS_MAX), meeting).await {
         Ok(Ok(met)) => met,
         Ok(Err(error)) => {
             tracing::debug!("A connection from {from} to the Raft port ended: {error}");
@@ -100,8 +135,15 @@ async fn run(shared: Arc<Shared>, mut stream: TcpStream, permit: OwnedSemaphoreP
         shared.note_refusal(hello.from, &refusal);
         return;
     }
+    if hello.stream == Stream::Join {
+        join::answer(&shared, &hello, stream).await;
+        return;
+    }
+    if hello.stream == Stream::Probe {
+        return;
+    }
     if hello.stream == Stream::Request {
-        if let Err(error) = requests::answer(&shared, stream).await {
+        if let Err(error) = requests::answer(&shared, hello.from, stream).await {
             tracing::debug!("A request that node {} passed on was not answered: {error}", hello.from);
         }
         return;
@@ -133,85 +175,8 @@ async fn run(shared: Arc<Shared>, mut stream: TcpStream, permit: OwnedSemaphoreP
     drop(permit);
 }
 
-/// Whether this node speaks with the one that has said hello.
-fn judge(shared: &Shared, hello: &Hello) -> Result<(), Refusal> {
-    let own_id = shared.own_id;
-    let refuse = |kind, text| Err(Refusal { kind, text });
-    if hello.peers != shared.peers && !is_same_cluster(shared, hello) {
-        return refuse(RefusalKind::Peers, different_lists(shared, hello));
-    }
-    if let (Some(theirs), Some(ours)) = (&hello.cluster_id, shared.cluster_id())
-        && *theirs != ours
-    {
-        return refuse(
-            RefusalKind::Cluster,
-            format!(
-                "the data directory of node {} belongs to cluster {theirs}, and that of node {own_id} to cluster \
-                 {ours}; set CHRONIK_DATA_DIR on one of them to the directory of the other's cluster, or to an empty one",
-                hello.from
-            ),
-        );
-    }
-    if hello.to != own_id {
-        return refuse(
-            RefusalKind::Node,
-            format!(
-                "the address that CHRONIK_CLUSTER_PEERS gives node {} leads to a node with CHRONIK_NODE_ID={own_id}; \
-                 set it to {} there, or correct the list",
-                hello.to, hello.to
-            ),
-        );
-    }
-    if !shared.links.contains_key(&hello.from) {
-        return refuse(
-            RefusalKind::Node,
-            format!(
-                "CHRONIK_NODE_ID is {} on two nodes, or none of the list; give each node its own id",
-                hello.from
-            ),
-        );
-    }
-    Ok(())
-}
-
-fn different_lists(shared: &Shared, hello: &Hello) -> String {
-    format!(
-        "CHRONIK_CLUSTER_PEERS is '{}' on node {}, and '{}' on node {}; write the same list on every node",
-        hello.peers, hello.from, shared.peers, shared.own_id
-    )
-}
-
-/// Whether two nodes with different lists belong together all the same: both know that they are of one cluster, and their
-/// lists have the same nodes, of which some are at other addresses (ADR 19).
-fn is_same_cluster(shared: &Shared, hello: &Hello) -> bool {
-    let ids = |peers: &Peers| peers.as_slice().iter().map(|peer| peer.id).collect::<Vec<_>>();
-    let lists = hello.peers.parse::<Peers>().ok().zip(shared.peers.parse::<Peers>().ok());
-    let are_same_nodes = lists.is_some_and(|(theirs, ours)| ids(&theirs) == ids(&ours));
-    are_same_nodes && hello.cluster_id.is_some() && hello.cluster_id == shared.cluster_id()
-}
-
-/// Notes where a peer with another list says that it is. `from` is where its connection comes from.
-fn mind_address(shared: &Shared, hello: &Hello, from: IpAddr) {
-    let Some(link) = shared.links.get(&hello.from) else { return };
-    if hello.peers == shared.peers {
-        link.is_at(&link.peer);
-        return;
-    }
-    let text = different_lists(shared, hello);
-    if shared.is_new(hello.from, &text) {
-        tracing::warn!("Nodes {} and {} speak, but {text}", shared.own_id, hello.from);
-    }
-    let Ok(theirs) = hello.peers.parse::<Peers>() else { return };
-    // On another machine, its loopback address leads elsewhere.
-    if let Some(told) = theirs.get(hello.from)
-        && (!is_loopback(&told.host) || from.to_canonical().is_loopback())
-    {
-        link.is_at(told);
-    }
-}
-
 /// Hands messages to the Raft thread until the connection ends.
-async fn receive_messages(shared: &Shared, hello: &Hello, stream: TcpStream) -> FrameError {
+async fn receive_messages(shared: &Shared, hello: &Hello, stream: tls::Stream) -> FrameError {
     let mut reader = BufReader::with_capacity(READ_BUFFER_BYTES, stream);
     loop {
         match read_frame(&mut reader, FRAME_BYTES_MAX).await {
@@ -225,7 +190,7 @@ async fn receive_messages(shared: &Shared, hello: &Hello, stream: TcpStream) -> 
 }
 
 /// Hands one snapshot to the Raft thread.
-async fn receive_snapshot(shared: &Shared, hello: &Hello, mut stream: TcpStream) -> FrameError {
+async fn receive_snapshot(shared: &Shared, hello: &Hello, mut stream: tls::Stream) -> FrameError {
     match read_frame(&mut stream, MESSAGE_BYTES_MAX).await {
         Ok(bytes) => {
             shared.raft.receive(hello.from, bytes);

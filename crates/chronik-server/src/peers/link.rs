@@ -7,11 +7,11 @@ use std::os::fd::OwnedFd;
 
 use bytes::Bytes;
 use chronik_raft::{Dropped, PeerMessage, PeerQueue};
-use chronik_types::MonotonicMs;
+use chronik_types::{MonotonicMs, NodeId};
 use parking_lot::Mutex;
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, recv};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use crate::config::Peer;
 
@@ -22,14 +22,16 @@ const JUST_LOST_MS: u64 = 500;
 /// The way to one peer.
 #[derive(Debug)]
 pub(crate) struct Link {
-    /// The peer as this node's own list has it.
-    pub(crate) peer: Peer,
+    /// The peer.
+    pub(crate) id: NodeId,
     state: Mutex<State>,
     way: Mutex<Way>,
     /// A message waits.
     pub(crate) message_queued: Notify,
     /// A snapshot waits.
     pub(crate) snapshot_queued: Notify,
+    /// The peer belongs to the cluster no longer.
+    ended: watch::Sender<bool>,
 }
 
 #[derive(Debug, Default)]
@@ -43,18 +45,39 @@ struct State {
     snapshot: Snapshot,
 }
 
-/// Where the peer is looked for. One that has moved says so when it connects, and this node's list may be older.
+/// Where the peer is looked for. One that has moved says so when it connects, and what this node knows of it may be older.
 ///
-/// Example: the list has `localhost:9192` and the peer says that it is at `127.0.0.1:9292`. That is dialled next; if nobody
-/// answers there, the address of the list, and so on in turn.
-#[derive(Debug, Default)]
+/// Example: the metadata has `localhost:9192` and the peer says that it is at `127.0.0.1:9292`. That is dialled next; if nobody
+/// answers there, the address of the metadata, that of this node's own list if it is another, and so on in turn.
+#[derive(Debug)]
 struct Way {
-    /// Where the peer says that it is, where this node's list says otherwise.
+    /// Where the peer says that it is.
     told: Option<Peer>,
-    /// Whether it is the list's turn all the same.
-    as_listed: bool,
+    /// Where the metadata has it, or the list of peers until there is some.
+    listed: Peer,
+    /// Where this node's own list has it, or where it was before.
+    earlier: Option<Peer>,
+    /// How many addresses were tried in vain, one after the other.
+    failed_count: usize,
     /// Where it was found last.
     reached: Option<Peer>,
+}
+
+impl Way {
+    /// All addresses, the one that is believed most first.
+    fn places(&self) -> Vec<&Peer> {
+        let mut places: Vec<&Peer> = Vec::new();
+        for place in self.told.iter().chain([&self.listed]).chain(&self.earlier) {
+            if places.iter().all(|known| !is_same_place(known, place)) {
+                places.push(place);
+            }
+        }
+        places
+    }
+}
+
+fn is_same_place(one: &Peer, other: &Peer) -> bool {
+    (&one.host, one.raft_port) == (&other.host, other.raft_port)
 }
 
 /// A peer is sent one snapshot at a time.
@@ -67,22 +90,38 @@ enum Snapshot {
 }
 
 impl Link {
-    pub(crate) fn new(peer: Peer) -> Self {
+    /// The way to a peer that this node has here in its metadata, and perhaps elsewhere in its list.
+    pub(crate) fn new(listed: Peer, earlier: Option<Peer>) -> Self {
         Self {
-            peer,
+            id: listed.id,
             state: Mutex::default(),
-            way: Mutex::default(),
+            way: Mutex::new(Way { told: None, listed, earlier, failed_count: 0, reached: None }),
             message_queued: Notify::new(),
             snapshot_queued: Notify::new(),
+            ended: watch::Sender::new(false),
+        }
+    }
+
+    /// The peer as this node knows of it, whatever it says itself.
+    pub(crate) fn peer(&self) -> Peer {
+        self.way.lock().listed.clone()
+    }
+
+    /// The metadata has the peer at this address from now on.
+    pub(crate) fn is_listed_at(&self, peer: Peer) {
+        let mut way = self.way.lock();
+        if way.listed != peer {
+            let earlier = std::mem::replace(&mut way.listed, peer);
+            way.earlier.get_or_insert(earlier);
+            way.failed_count = 0;
         }
     }
 
     /// The peer says that it is at this address.
     pub(crate) fn is_at(&self, told: &Peer) {
-        let is_as_listed = (&told.host, told.raft_port) == (&self.peer.host, self.peer.raft_port);
         let mut way = self.way.lock();
-        way.told = (!is_as_listed).then(|| told.clone());
-        way.as_listed = false;
+        way.told = (!is_same_place(told, &way.listed)).then(|| told.clone());
+        way.failed_count = 0;
     }
 
     /// The peer was found at this address.
@@ -97,24 +136,47 @@ impl Link {
         reached.unwrap_or_else(|| self.target().0)
     }
 
-    /// The peer with the address to dial now, and whether that is the one that the peer itself has told last, if any.
+    /// The peer with the address to dial now, and whether that is the one that is believed most.
     pub(crate) fn target(&self) -> (Peer, bool) {
         let way = self.way.lock();
-        match &way.told {
-            Some(told) if !way.as_listed => (told.clone(), true),
-            told => (self.peer.clone(), told.is_none()),
-        }
+        let places = way.places();
+        let turn = way.failed_count.checked_rem(places.len()).unwrap_or(0);
+        (places.get(turn).map_or_else(|| way.listed.clone(), |place| (*place).clone()), turn == 0)
     }
 
-    /// Where the peer says that it is, if this node's list says otherwise.
+    /// Where the peer says that it is, if this node knows it elsewhere.
+    #[cfg(test)]
     pub(crate) fn told(&self) -> Option<Peer> {
         self.way.lock().told.clone()
     }
 
-    /// The peer was not found: its other address is next, where there are two.
+    /// Whether the peer may be at one of several addresses.
+    pub(crate) fn has_several_places(&self) -> bool {
+        1 < self.way.lock().places().len()
+    }
+
+    /// The peer was not found: its next address is tried, where there are several.
     pub(crate) fn not_found(&self) {
         let mut way = self.way.lock();
-        way.as_listed = !way.as_listed && way.told.is_some();
+        way.failed_count = way.failed_count.wrapping_add(1);
+    }
+
+    /// The peer belongs to the cluster no longer.
+    pub(crate) fn end(&self) {
+        self.ended.send_replace(true);
+    }
+
+    /// Whether it does not.
+    #[cfg(test)]
+    pub(crate) fn has_ended(&self) -> bool {
+        *self.ended.borrow()
+    }
+
+    /// Waits until it does not.
+    pub(crate) async fn ended(&self) {
+        let mut ended = self.ended.subscribe();
+        // The sender is this link's own.
+        drop(ended.wait_for(|ended| *ended).await);
     }
 
     /// Takes a message for the peer.
@@ -205,8 +267,6 @@ fn has_ended(socket: &OwnedFd) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use chronik_types::NodeId;
-
     use super::*;
 
     fn message(len_bytes: usize, is_snapshot: bool) -> PeerMessage {
@@ -217,7 +277,7 @@ mod tests {
     fn a_peer_that_has_moved_is_looked_for_where_it_says_and_where_it_was_in_turn() {
         let at =
             |host: &str, raft_port| Peer { id: NodeId(2), host: host.to_owned(), kafka_port: 1, raft_port };
-        let link = Link::new(at("old", 2));
+        let link = Link::new(at("old", 2), None);
         assert_eq!(link.target(), (at("old", 2), true));
         link.not_found();
         assert_eq!(link.target(), (at("old", 2), true));
@@ -229,12 +289,17 @@ mod tests {
         assert_eq!(link.target(), (at("new", 2), true));
         link.is_at(&at("old", 2));
         assert!(link.told().is_none() && link.target() == (at("old", 2), true));
+        assert!(!link.has_several_places());
+        link.is_listed_at(at("newer", 2));
+        assert_eq!(link.target(), (at("newer", 2), true));
+        link.not_found();
+        assert_eq!(link.target(), (at("old", 2), false), "the list may know better than the metadata");
     }
 
     #[test]
     fn nothing_is_kept_for_a_peer_that_is_away() {
         let peer = Peer { id: NodeId(2), host: "localhost".to_owned(), kafka_port: 1, raft_port: 2 };
-        let link = Link::new(peer);
+        let link = Link::new(peer, None);
         assert_eq!(link.send(message(1, false)), Err(Dropped));
         link.connected(None);
         assert_eq!(link.send(message(1, false)), Ok(()));

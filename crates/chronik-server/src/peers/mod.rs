@@ -11,27 +11,35 @@
 mod frame;
 mod handshake;
 mod incoming;
+mod join;
 mod link;
+mod links;
+mod meeting;
+mod members;
 mod outgoing;
 mod requests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use chronik_raft::{Dropped, MetadataLog as _, PeerMessage, RaftHandle, Transport};
-use chronik_types::{BrokerEpoch, NodeId};
+use chronik_metadata::MetadataLog as _;
+use chronik_raft::RaftHandle;
+use chronik_types::{BrokerEpoch, DiskId, NodeId};
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, watch};
 
 use crate::clock::Clock;
-use crate::config::Peers;
+use crate::config::{Contact, Peer, Peers, REMEMBERED};
 use crate::net::{Service, canonical};
-use handshake::{Refusal, Stream};
+use crate::tls::NodeProof;
+use handshake::{Refusal, RefusalKind, Stream};
 pub(crate) use incoming::{CONNECTIONS_PER_PEER_MAX, STRANGERS_MAX};
-use link::Link;
+use links::Links;
+pub use links::PeerTransport;
 
 /// After a peer has refused this node, how long others have to agree with it, in milliseconds. A node that a majority
 /// agrees with is right, and goes on.
@@ -44,48 +52,80 @@ const CAMPAIGN_DELAY_MS: u64 = 30;
 /// The queues to all peers. They exist before the Raft thread does, which sends into them.
 #[derive(Clone, Debug)]
 pub struct PeerLinks {
-    own_id: NodeId,
-    links: Arc<BTreeMap<NodeId, Arc<Link>>>,
+    links: Arc<Links>,
+    members_changed: Arc<Notify>,
 }
 
 impl PeerLinks {
-    /// Queues to all nodes of the list other than `own_id`.
-    pub fn new(peers: &Peers, own_id: NodeId) -> Self {
-        let others = peers.as_slice().iter().filter(|peer| peer.id != own_id);
-        let links = others.map(|peer| (peer.id, Arc::new(Link::new(peer.clone())))).collect();
-        Self { own_id, links: Arc::new(links) }
+    /// Queues to all other nodes that this one knows of when it starts, each where it was last, or where the list has it.
+    pub fn new(own_id: NodeId, known: Vec<Peer>, list: Option<&Peers>) -> Self {
+        let listed = |id| list.and_then(|peers| peers.get(id)).cloned();
+        let others = known.into_iter().filter(|peer| peer.id != own_id);
+        let links = Links::new(others.map(|peer| (peer.clone(), listed(peer.id))));
+        Self { links: Arc::new(links), members_changed: Arc::default() }
     }
 
     /// What the Raft thread sends through.
     pub fn transport(&self) -> PeerTransport {
         PeerTransport(Arc::clone(&self.links))
     }
+
+    /// The metadata may have other members.
+    pub fn members_changed(&self) {
+        self.members_changed.notify_one();
+    }
 }
 
-/// The Raft thread's end of the queues.
-#[derive(Debug)]
-pub struct PeerTransport(Arc<BTreeMap<NodeId, Arc<Link>>>);
+/// Who this node is for the others.
+#[derive(Clone, Debug)]
+pub struct Identity {
+    /// Where they reach it.
+    pub place: Peer,
+    /// The disk of its metadata log.
+    pub disk_id: DiskId,
+    /// Its own list of peers, if it was given one.
+    pub peers: Option<Peers>,
+    /// Whom it asks to be taken into their cluster.
+    pub contacts: Vec<Contact>,
+    /// For how many others there is room.
+    pub peer_count: usize,
+    /// Where it keeps what it needs to know before its metadata is read.
+    pub data_dir: PathBuf,
+    /// How it proves that it belongs to the cluster.
+    pub proof: NodeProof,
+}
 
-impl Transport for PeerTransport {
-    fn send(&mut self, to: NodeId, message: PeerMessage) -> Result<(), Dropped> {
-        self.0.get(&to).ok_or(Dropped)?.send(message)
-    }
+/// Why this node cannot be part of its cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Disagreement {
+    /// Whether it has been removed, and does not help to start it again.
+    pub is_removed: bool,
+    /// What to write, or to do.
+    pub text: String,
 }
 
 /// The connections to and from all peers.
 pub struct PeerNetwork {
     shared: Arc<Shared>,
     runtime: tokio::runtime::Handle,
-    disagreed: watch::Receiver<Option<String>>,
+    disagreed: watch::Receiver<Option<Disagreement>>,
 }
 
 /// What the tasks share.
 struct Shared {
     own_id: NodeId,
-    /// The list of peers in its one form; all nodes must have the same.
-    peers: String,
-    node_count: usize,
-    links: Arc<BTreeMap<NodeId, Arc<Link>>>,
+    place: Peer,
+    disk_id: DiskId,
+    /// The list of peers, which those who found a cluster must have in common.
+    peers: Option<Peers>,
+    contacts: Vec<Contact>,
+    peer_count: usize,
+    proof: NodeProof,
+    links: Arc<Links>,
+    /// This node wants to be taken into a cluster.
+    join_wanted: Notify,
+    /// The cluster that has taken it in, until its metadata says so.
+    taken_in_by: Mutex<Option<String>>,
     raft: RaftHandle,
     /// The newest incoming connection of each peer and kind; notified when a newer one takes its place.
     incoming: Mutex<BTreeMap<(NodeId, Stream), Arc<Notify>>>,
@@ -95,7 +135,7 @@ struct Shared {
     agreed: Mutex<BTreeSet<NodeId>>,
     /// What peers have said when they refused, so that each is logged once.
     refusals: Mutex<BTreeSet<(NodeId, String)>>,
-    disagreement: watch::Sender<Option<String>>,
+    disagreement: watch::Sender<Option<Disagreement>>,
     /// This end of each connection that introduces itself now: one that comes in from there is this node's own.
     introducing: Mutex<BTreeSet<SocketAddr>>,
     /// What answers the requests that peers pass on, once there is a broker.
@@ -108,16 +148,24 @@ impl PeerNetwork {
     pub fn start(
         sockets: Vec<TcpListener>,
         links: &PeerLinks,
-        peers: &Peers,
+        identity: Identity,
         raft: RaftHandle,
         clock: Clock,
     ) -> Self {
         let (disagreement, disagreed) = watch::channel(None);
+        let Identity { place, disk_id, peers, contacts, peer_count, data_dir, proof } = identity;
+        let is_new = raft.cluster_id().is_none();
         let shared = Arc::new(Shared {
-            own_id: links.own_id,
-            peers: peers.to_string(),
-            node_count: peers.as_slice().len(),
+            own_id: place.id,
+            place,
+            disk_id,
+            peers,
+            contacts,
+            peer_count,
+            proof,
             links: Arc::clone(&links.links),
+            join_wanted: Notify::new(),
+            taken_in_by: Mutex::default(),
             raft,
             incoming: Mutex::default(),
             receiving: Mutex::default(),
@@ -131,9 +179,17 @@ impl PeerNetwork {
         for socket in incoming::sockets(sockets, &shared) {
             tokio::spawn(socket.accept());
         }
-        for link in links.links.values() {
-            tokio::spawn(outgoing::keep_connected(Arc::clone(&shared), Arc::clone(link)));
-            tokio::spawn(outgoing::send_snapshots(Arc::clone(&shared), Arc::clone(link)));
+        for link in links.links.all() {
+            shared.open(link);
+        }
+        tokio::spawn(members::follow(
+            Arc::clone(&shared),
+            Arc::clone(&links.members_changed),
+            data_dir.join(REMEMBERED),
+        ));
+        tokio::spawn(join::run(Arc::clone(&shared)));
+        if is_new && !shared.contacts.is_empty() {
+            shared.join_wanted.notify_one();
         }
         Self { shared, runtime: tokio::runtime::Handle::current(), disagreed }
     }
@@ -145,12 +201,22 @@ impl PeerNetwork {
         }
     }
 
-    /// Waits until it is clear that this node's configuration is not that of its peers, and says what to write. A
-    /// node that serves already goes on all the same; one that is starting should stop.
-    pub async fn disagreement(&self) -> String {
+    /// Waits until it is clear that this node's configuration is not that of its peers, or that it was removed, and says what
+    /// to do. A node that serves already goes on where its configuration is at odds; one that is starting should stop.
+    pub async fn disagreement(&self) -> Disagreement {
+        self.disagreed_if(|_| true).await
+    }
+
+    /// Waits until this node has been removed from its cluster, and says what to do.
+    pub async fn removal(&self) -> String {
+        self.disagreed_if(|disagreement| disagreement.is_removed).await.text
+    }
+
+    async fn disagreed_if(&self, is_meant: impl Fn(&Disagreement) -> bool) -> Disagreement {
         let mut disagreed = self.disagreed.clone();
-        match disagreed.wait_for(Option::is_some).await.map(|text| text.clone()) {
-            Ok(Some(text)) => text,
+        let told = disagreed.wait_for(|told| told.as_ref().is_some_and(&is_meant)).await;
+        match told.map(|told| told.clone()) {
+            Ok(Some(disagreement)) => disagreement,
             // The network has ended, and has nothing to say any more.
             Ok(None) | Err(_) => std::future::pending().await,
         }
@@ -158,14 +224,14 @@ impl PeerNetwork {
 
     /// The peers that are connected now, ascending.
     pub fn connected(&self) -> Vec<NodeId> {
-        let links = self.shared.links.values();
-        links.filter(|link| link.is_connected()).map(|link| link.peer.id).collect()
+        let links = self.shared.links.all();
+        links.iter().filter(|link| link.is_connected()).map(|link| link.id).collect()
     }
 
-    /// The peers that are not connected now, as the list has them, ascending.
+    /// The peers that are not connected now, and where they are looked for, ascending.
     pub fn missing(&self) -> Vec<String> {
-        let links = self.shared.links.values();
-        links.filter(|link| !link.is_connected()).map(|link| link.peer.to_string()).collect()
+        let links = self.shared.links.all();
+        links.iter().filter(|link| !link.is_connected()).map(|link| link.peer().to_string()).collect()
     }
 }
 
@@ -188,8 +254,14 @@ impl Shared {
         self.introducing.lock().contains(&canonical(address))
     }
 
-    fn cluster_id(&self) -> Option<String> {
-        self.raft.cluster_id().map(|id| id.to_string())
+    /// Nothing that this node could do by itself makes it part of the cluster.
+    fn give_up(&self, refusal: Refusal) {
+        let is_removed = refusal.kind == RefusalKind::Removed;
+        if is_removed {
+            // Nobody speaks with it any more.
+            self.links.all().iter().for_each(|link| link.end());
+        }
+        self.disagreement.send_replace(Some(Disagreement { is_removed, text: refusal.text }));
     }
 
     /// A peer speaks with this node.
@@ -199,28 +271,45 @@ impl Shared {
 
     /// A peer does not speak with this node.
     fn refused(self: &Arc<Self>, peer: NodeId, refusal: Refusal) {
+        if refusal.kind == RefusalKind::Stranger {
+            self.join_wanted.notify_one();
+            return;
+        }
         self.note_refusal(peer, &refusal);
+        if matches!(refusal.kind, RefusalKind::Removed | RefusalKind::Unfit) {
+            self.give_up(refusal);
+            return;
+        }
         let shared = Arc::clone(self);
         tokio::spawn(async move {
             tokio::time::sleep(Duration::from_millis(DISAGREEMENT_GRACE_MS)).await;
             let agreed_count = shared.agreed.lock().len() + 1;
-            if agreed_count <= shared.node_count / 2 {
-                shared.disagreement.send_replace(Some(refusal.text));
+            if agreed_count <= shared.node_count() / 2 {
+                shared.give_up(refusal);
             }
         });
     }
 
+    /// Of how many nodes a majority is one: those who vote, or who are to found a cluster.
+    fn node_count(&self) -> usize {
+        if self.cluster_id().is_some() {
+            return self.raft.quorum().voters.len();
+        }
+        self.peers.as_ref().map_or(1, |peers| peers.as_slice().len())
+    }
+
     /// This node has reached itself at the address of another: whatever its peers say, it must not go on under this id,
-    /// unless that address is what the other has wrongly said of itself.
+    /// unless the other may be elsewhere.
     fn reached_itself_as(&self, other: NodeId) {
-        if self.links.get(&other).is_some_and(|link| link.told().is_some()) {
+        if self.links.get(other).is_some_and(|link| link.has_several_places()) {
             return;
         }
         let own_id = self.own_id;
-        self.disagreement.send_replace(Some(format!(
+        let text = format!(
             "CHRONIK_NODE_ID is '{own_id}' here, but CHRONIK_CLUSTER_PEERS gives this node's address to node {other}; \
              set CHRONIK_NODE_ID={other}, or correct the list"
-        )));
+        );
+        self.give_up(Refusal { kind: RefusalKind::Node, text });
     }
 
     /// Logs a refusal, given or received, the first time.

@@ -7,8 +7,8 @@
 //! | away | connected, and the peer refuses | away, after the longest pause |
 //! | connected | closed, or a write fails | away, and tried at once, or after a pause where that comes soon and again and again |
 //!
-//! A connection that is refused by the system says that the peer's process is gone, unless the peer has said that it is at
-//! another address. That and the one of the list are tried in turn.
+//! A connection that is refused by the system says that the peer's process is gone, where the address is the one that is believed
+//! most. Where there are several they are tried in turn.
 
 use std::io;
 use std::os::fd::AsFd as _;
@@ -16,17 +16,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use chronik_types::{DiskId, NodeId};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufWriter};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 use super::Shared;
-use super::frame::write_frame;
-use super::handshake::{self, HandshakeError, Hello, Refusal, Stream};
+use super::frame::{FrameError, write_frame};
+use super::handshake::{
+    self, About, Greeting, HandshakeError, Hello, Refusal, RefusalKind, Stream, VERSION_OF_LISTS,
+    VERSION_OF_TLS,
+};
 use super::link::Link;
-use crate::config::Peer;
+use crate::config::{Contact, Peer};
 use crate::net::canonical;
 use crate::race::{Either, race};
+use crate::tls::{self, is_of_another_secret};
 
 /// The pause after the first attempt that failed; it doubles up to [`PAUSE_MS_MAX`].
 const PAUSE_MS_MIN: u64 = 20;
@@ -40,6 +45,10 @@ const DIAL_MS_MAX: u64 = 1_000;
 /// The same for the first attempt after a connection was lost; it doubles up to [`DIAL_MS_MAX`]. Linux drops what comes to a
 /// port in the instant in which its process ends, and would send the next packet, which is refused, a second later.
 const DIAL_MS_MIN: u64 = 100;
+/// How long a node may take to say which disk it has, in milliseconds: another node's hello waits for it.
+const PROBE_MS_MAX: u64 = 800;
+/// How long a cluster may take to take a node in, in milliseconds: its leader looks first whether it reaches the node.
+pub(super) const ADMISSION_MS_MAX: u64 = 15_000;
 /// How long one snapshot may take to be taken by its peer, in milliseconds.
 const SNAPSHOT_MS_MAX: u64 = 60_000;
 /// How long what was sent may stay without a sign of the peer's host, in milliseconds: about a session timeout. A connection
@@ -104,7 +113,7 @@ fn doubled(pause_ms: &mut u64) -> u64 {
 }
 
 /// Why there is no connection.
-enum NotConnected {
+pub(super) enum NotConnected {
     /// Nobody listens there.
     PortClosed,
     /// The peer does not speak with this node.
@@ -113,43 +122,71 @@ enum NotConnected {
     Other(HandshakeError),
 }
 
-/// Keeps a connection to one peer, for as long as the runtime runs.
+impl From<NotConnected> for io::Error {
+    fn from(error: NotConnected) -> Self {
+        match error {
+            NotConnected::PortClosed => Self::from(io::ErrorKind::ConnectionRefused),
+            NotConnected::Refused(refusal) => Self::other(refusal.text),
+            NotConnected::Other(error) => Self::other(error),
+        }
+    }
+}
+
+/// Keeps a connection to one peer, for as long as it belongs to the cluster.
 pub(super) async fn keep_connected(shared: Arc<Shared>, link: Arc<Link>) {
     let mut pauses = Pauses::new();
+    // What somebody of another cluster has said, since the address that is believed most was tried last.
+    let mut of_another_cluster = None;
     loop {
         let (peer, is_sure) = link.target();
+        if let Some(refusal) = of_another_cluster.take_if(|_| is_sure) {
+            // The peer is at none of its addresses: so it is there, and this node has the wrong directory.
+            shared.refused(link.id, refusal);
+        }
         let pause_ms = match connect(&shared, &peer, Stream::Messages, pauses.dial_ms).await {
             Ok(stream) => {
                 let connected_at = shared.clock.monotonic();
-                shared.agreed(link.peer.id);
+                of_another_cluster = None;
+                shared.agreed(link.id);
                 link.reached_at(&peer);
-                link.connected(stream.as_fd().try_clone_to_owned().ok());
-                tracing::info!("Connected to node {} at {}", link.peer.id, address(&peer));
+                link.connected(stream.socket().as_fd().try_clone_to_owned().ok());
+                tracing::info!("Connected to node {} at {}", link.id, address(&peer));
                 let error = send_messages(&link, stream).await;
                 link.disconnected(shared.clock.monotonic());
-                shared.raft.peer_unreachable(link.peer.id);
-                tracing::info!("Lost the connection to node {}: {error}", link.peer.id);
+                shared.raft.peer_unreachable(link.id);
+                tracing::info!("Lost the connection to node {}: {error}", link.id);
                 pauses.closed(shared.clock.monotonic().since_ms(connected_at))
             }
             Err(NotConnected::PortClosed) => {
                 if is_sure {
-                    shared.gone(link.peer.id);
+                    shared.gone(link.id);
                 }
                 link.not_found();
                 pauses.gone()
             }
-            // Somebody else may be where the peer was, or where it wrongly says that it is.
-            Err(NotConnected::Refused(refusal)) if link.told().is_some() => {
-                tracing::debug!("Node {} is not at {}: {}", link.peer.id, address(&peer), refusal.text);
-                link.not_found();
-                pauses.failed()
-            }
             Err(NotConnected::Refused(refusal)) => {
-                shared.refused(link.peer.id, refusal);
-                pauses.refused()
+                let is_of_lists = matches!(
+                    refusal.kind,
+                    RefusalKind::Peers | RefusalKind::Cluster | RefusalKind::Node | RefusalKind::Elsewhere
+                );
+                if is_of_lists && link.has_several_places() {
+                    // Somebody else may be where the peer was, or where it wrongly says that it is.
+                    tracing::debug!("Node {} is not at {}: {}", link.id, address(&peer), refusal.text);
+                    if refusal.kind == RefusalKind::Cluster {
+                        of_another_cluster = Some(refusal);
+                    }
+                    link.not_found();
+                    pauses.failed()
+                } else if refusal.kind == RefusalKind::NotYet {
+                    tracing::debug!("Node {} does not speak with this one yet: {}", link.id, refusal.text);
+                    pauses.failed()
+                } else {
+                    shared.refused(link.id, refusal);
+                    pauses.refused()
+                }
             }
             Err(NotConnected::Other(error)) => {
-                tracing::debug!("Cannot connect to node {} at {}: {error}", link.peer.id, address(&peer));
+                tracing::debug!("Cannot connect to node {} at {}: {error}", link.id, address(&peer));
                 link.not_found();
                 pauses.failed()
             }
@@ -171,18 +208,18 @@ pub(super) async fn send_snapshots(shared: Arc<Shared>, link: Arc<Link>) {
         let arrived = match timeout(Duration::from_millis(SNAPSHOT_MS_MAX), sending).await {
             Ok(Ok(())) => true,
             Ok(Err(error)) => {
-                tracing::warn!("A metadata snapshot did not reach node {}: {error}", link.peer.id);
+                tracing::warn!("A metadata snapshot did not reach node {}: {error}", link.id);
                 false
             }
             Err(_) => {
-                tracing::warn!("A metadata snapshot did not reach node {} in time", link.peer.id);
+                tracing::warn!("A metadata snapshot did not reach node {} in time", link.id);
                 false
             }
         };
         link.snapshot_ended();
-        shared.raft.snapshot_finished(link.peer.id, arrived);
+        shared.raft.snapshot_finished(link.id, arrived);
         if arrived {
-            tracing::info!("Sent a metadata snapshot of {len_bytes} bytes to node {}", link.peer.id);
+            tracing::info!("Sent a metadata snapshot of {len_bytes} bytes to node {}", link.id);
         }
     }
 }
@@ -191,50 +228,134 @@ fn address(peer: &Peer) -> String {
     format!("{}:{}", peer.host, peer.raft_port)
 }
 
+/// What this node says of itself to another.
+fn hello(shared: &Shared, to: NodeId, stream: Stream) -> Hello {
+    Hello {
+        stream,
+        from: shared.own_id,
+        to,
+        cluster_id: shared.cluster_id(),
+        peers: shared.list(),
+        about: Some(About { disk_id: shared.disk_id, place: shared.place.clone() }),
+    }
+}
+
 async fn connect(
     shared: &Shared,
     peer: &Peer,
     stream: Stream,
     dial_ms: u64,
-) -> Result<TcpStream, NotConnected> {
+) -> Result<tls::Stream, NotConnected> {
+    let mut hello = hello(shared, peer.id, stream);
+    let contact = Contact::of(peer);
+    let first = meet(shared, &contact, &hello, dial_ms, CONNECT_MS_MAX).await;
+    let is_older = matches!(
+        &first,
+        Err(NotConnected::Other(
+            HandshakeError::Version { found: VERSION_OF_LISTS } | HandshakeError::Frame(_)
+        ))
+    );
+    if !is_older {
+        let (socket, greeting) = first?;
+        shared.belongs_to(greeting.cluster_id);
+        return Ok(socket);
+    }
+    // It knows lists only, and may have closed the connection before it could be heard.
+    hello.about = None;
+    Ok(meet(shared, &contact, &hello, dial_ms, CONNECT_MS_MAX).await?.0)
+}
+
+/// Connects and says hello; gives the connection and what whoever is there says of itself.
+pub(super) async fn meet(
+    shared: &Shared,
+    contact: &Contact,
+    hello: &Hello,
+    dial_ms: u64,
+    patience_ms: u64,
+) -> Result<(tls::Stream, Greeting), NotConnected> {
     let connecting = async {
-        let dialing = TcpStream::connect((peer.host.as_str(), peer.raft_port));
-        let dialed = timeout(Duration::from_millis(dial_ms), dialing).await;
-        let mut socket = match dialed.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
-            Ok(socket) => socket,
-            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
-                return Err(NotConnected::PortClosed);
-            }
-            Err(error) => return Err(NotConnected::Other(error.into())),
-        };
-        if let Err(error) = set_up(&socket) {
-            tracing::debug!("Setting up the connection to node {} failed: {error}", peer.id);
-        }
-        let hello = Hello {
-            stream,
-            from: shared.own_id,
-            to: peer.id,
-            cluster_id: shared.cluster_id(),
-            peers: shared.peers.clone(),
-        };
-        let own_end = socket.local_addr().ok();
+        let mut socket = prove(shared, contact, dial_ms).await?;
+        let own_end = socket.socket().local_addr().ok();
         if let Some(own_end) = own_end {
             shared.introduces(own_end);
         }
-        let introduced = handshake::introduce(&mut socket, &hello).await;
+        let introduced = handshake::introduce(&mut socket, hello).await;
         if let Some(own_end) = own_end {
             shared.introducing.lock().remove(&canonical(own_end));
         }
         match introduced {
-            Ok(Ok(())) => Ok(socket),
+            Ok(Ok(greeting)) => Ok((socket, greeting)),
             Ok(Err(refusal)) => Err(NotConnected::Refused(refusal)),
+            // With TLS 1.3 the other side looks at this node's key after this one at its.
+            Err(HandshakeError::Frame(FrameError::Io(error))) if is_of_another_secret(&error) => {
+                Err(other_secret(contact))
+            }
             Err(error) => Err(NotConnected::Other(error)),
         }
     };
-    match timeout(Duration::from_millis(CONNECT_MS_MAX), connecting).await {
-        Ok(outcome) => outcome,
-        Err(_) => Err(NotConnected::Other(io::Error::from(io::ErrorKind::TimedOut).into())),
+    timeout(Duration::from_millis(patience_ms), connecting).await.unwrap_or_else(|_| {
+        let error = io::Error::from(io::ErrorKind::TimedOut);
+        Err(NotConnected::Other(HandshakeError::NotReached(error)))
+    })
+}
+
+async fn dial(contact: &Contact, dial_ms: u64) -> Result<TcpStream, NotConnected> {
+    let dialing = TcpStream::connect((contact.host.as_str(), contact.raft_port));
+    let dialed = timeout(Duration::from_millis(dial_ms), dialing).await;
+    let socket = match dialed.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
+        Ok(socket) => socket,
+        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
+            return Err(NotConnected::PortClosed);
+        }
+        Err(error) => return Err(NotConnected::Other(HandshakeError::NotReached(error))),
+    };
+    if let Err(error) = set_up(&socket) {
+        tracing::debug!("Setting up the connection to {contact} failed: {error}");
     }
+    Ok(socket)
+}
+
+/// Connects, and has both sides prove that they know the secret, if this one has one.
+async fn prove(shared: &Shared, contact: &Contact, dial_ms: u64) -> Result<tls::Stream, NotConnected> {
+    let mut socket = dial(contact, dial_ms).await?;
+    let Some(keys) = shared.proof.keys() else { return Ok(tls::Stream::Plain(socket)) };
+    if handshake::ask_for_tls(&mut socket).await.map_err(NotConnected::Other)? == VERSION_OF_TLS {
+        return keys.connect(socket).await.map_err(|error| {
+            if is_of_another_secret(&error) {
+                other_secret(contact)
+            } else {
+                NotConnected::Other(error.into())
+            }
+        });
+    }
+    if shared.proof.is_wanted_of_all() {
+        let text = format!(
+            "the node at {contact} does not prove that it belongs to the cluster; set CHRONIK_CLUSTER_SECRET there to what it is on \
+             the others"
+        );
+        return Err(NotConnected::Refused(Refusal { kind: RefusalKind::Secret, text }));
+    }
+    // It has ended the conversation, whose first words it does not know.
+    Ok(tls::Stream::Plain(dial(contact, dial_ms).await?))
+}
+
+fn other_secret(contact: &Contact) -> NotConnected {
+    let text = format!(
+        "CHRONIK_CLUSTER_SECRET is another on the node at {contact} than here; set the same on every node"
+    );
+    NotConnected::Refused(Refusal { kind: RefusalKind::Secret, text })
+}
+
+/// The disk of the node that is at this address, if it is there.
+pub(super) async fn probe(shared: &Shared, place: &Peer) -> io::Result<DiskId> {
+    let hello = hello(shared, place.id, Stream::Probe);
+    Ok(meet(shared, &Contact::of(place), &hello, PROBE_MS_MAX, PROBE_MS_MAX).await?.1.disk_id)
+}
+
+/// Asks a node to be taken into its cluster; gives the connection on which it welcomes this one.
+pub(super) async fn ask_to_join(shared: &Shared, contact: &Contact) -> Result<tls::Stream, NotConnected> {
+    let hello = hello(shared, shared.own_id, Stream::Join);
+    Ok(meet(shared, contact, &hello, DIAL_MS_MAX, ADMISSION_MS_MAX).await?.0)
 }
 
 pub(super) fn set_up(stream: &TcpStream) -> io::Result<()> {
@@ -244,8 +365,8 @@ pub(super) fn set_up(stream: &TcpStream) -> io::Result<()> {
 }
 
 /// Sends what is queued until the connection ends, and says why it did.
-async fn send_messages(link: &Link, stream: TcpStream) -> io::Error {
-    let (mut reader, writer) = stream.into_split();
+async fn send_messages(link: &Link, stream: tls::Stream) -> io::Error {
+    let (mut reader, writer) = tokio::io::split(stream);
     let mut writer = BufWriter::with_capacity(WRITE_BUFFER_BYTES, writer);
     let send = async {
         loop {
@@ -270,12 +391,8 @@ async fn send_messages(link: &Link, stream: TcpStream) -> io::Error {
 }
 
 /// Connects for one purpose, once.
-pub(super) async fn connect_or_fail(shared: &Shared, peer: &Peer, stream: Stream) -> io::Result<TcpStream> {
-    connect(shared, peer, stream, DIAL_MS_MAX).await.map_err(|error| match error {
-        NotConnected::PortClosed => io::Error::from(io::ErrorKind::ConnectionRefused),
-        NotConnected::Refused(refusal) => io::Error::other(refusal.text),
-        NotConnected::Other(error) => io::Error::other(error),
-    })
+pub(super) async fn connect_or_fail(shared: &Shared, peer: &Peer, stream: Stream) -> io::Result<tls::Stream> {
+    Ok(connect(shared, peer, stream, DIAL_MS_MAX).await?)
 }
 
 async fn send_snapshot(shared: &Shared, peer: &Peer, bytes: Bytes) -> io::Result<()> {

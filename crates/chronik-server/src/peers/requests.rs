@@ -5,11 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use chronik_broker::{Answered, Connection, ConnectionId, ControllerLink, Reply, ResponsePart};
-use chronik_raft::MetadataLog as _;
+use chronik_broker::{Access, Answered, Connection, ConnectionId, ControllerLink, Reply, ResponsePart};
+use chronik_metadata::MetadataLog as _;
 use chronik_types::NodeId;
 use tokio::io::AsyncWriteExt as _;
-use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -17,11 +16,14 @@ use super::frame::{FrameError, read_frame, write_frame};
 use super::handshake::Stream;
 use super::outgoing::connect_or_fail;
 use super::{PeerNetwork, Shared};
+use crate::tls;
 
 /// How long an answer may take, in milliseconds. What is asked is known to the other node.
 const ANSWER_MS_MAX: u64 = 5_000;
 /// The largest request and the largest answer.
 const FRAME_BYTES_MAX: usize = 1 << 20;
+/// What nodes pass on, by its number in the protocol.
+const DESCRIBE_QUORUM: i16 = 55;
 /// The number of the connections that peers ask on; they are no clients of this node.
 const PEER_CONNECTION: ConnectionId = ConnectionId(u64::MAX);
 
@@ -46,33 +48,37 @@ impl ControllerLink for PeerNetwork {
     }
 
     fn is_connected(&self, node: NodeId) -> bool {
-        self.shared.links.get(&node).is_some_and(|link| link.is_connected())
+        self.shared.links.get(node).is_some_and(|link| link.is_connected())
     }
 
     fn has_just_lost(&self, node: NodeId) -> bool {
-        let link = self.shared.links.get(&node);
+        let link = self.shared.links.get(node);
         link.is_some_and(|link| link.was_just_lost(self.shared.clock.monotonic()))
     }
 }
 
 async fn ask(shared: &Shared, to: NodeId, frame: &Bytes) -> Result<Bytes, FrameError> {
-    let link = shared.links.get(&to).ok_or(FrameError::Closed)?;
+    let link = shared.links.get(to).ok_or(FrameError::Closed)?;
     let mut stream = connect_or_fail(shared, &link.place(), Stream::Request).await?;
     write_frame(&mut stream, frame).await?;
     stream.flush().await?;
     read_frame(&mut stream, FRAME_BYTES_MAX).await
 }
 
-/// Answers one request of a peer, if this node leads the metadata log.
-pub(super) async fn answer(shared: &Shared, mut stream: TcpStream) -> Result<(), FrameError> {
+/// Answers one request of a peer, if this node leads the metadata log. Nodes pass on one kind, and no client's rights go with it.
+pub(super) async fn answer(shared: &Shared, from: NodeId, mut stream: tls::Stream) -> Result<(), FrameError> {
     let answering = async {
         let frame = read_frame(&mut stream, FRAME_BYTES_MAX).await?;
+        if !frame.starts_with(&DESCRIBE_QUORUM.to_be_bytes()) {
+            return Err(FrameError::Closed);
+        }
         // A node that leads no more must not ask the next one in turn.
         let Some(service) = shared.service.get().filter(|_| shared.raft.is_leader()) else {
             return Ok(());
         };
-        let connection =
-            Arc::new(Connection::new(PEER_CONNECTION, stream.local_addr()?, stream.peer_addr()?));
+        let socket = stream.socket();
+        let connection = Connection::new(PEER_CONNECTION, socket.local_addr()?, socket.peer_addr()?);
+        let connection = Arc::new(connection.with_access(Access { node: Some(from), ..Access::default() }));
         let (sender, answered) = oneshot::channel();
         let responder = Box::new(move |reply| {
             // The receiver is gone only when its time is over.
@@ -80,7 +86,7 @@ pub(super) async fn answer(shared: &Shared, mut stream: TcpStream) -> Result<(),
         });
         service.handle(shared.clock.now(), &connection, BytesMut::from(frame.as_ref()), responder);
         let bytes = match answered.await {
-            Ok(Reply::Response(response)) => joined(response.parts)?,
+            Ok(Reply::Response(response) | Reply::Last(response, _)) => joined(response.parts)?,
             Ok(Reply::Nothing | Reply::Close(_)) | Err(_) => return Ok(()),
         };
         write_frame(&mut stream, &bytes).await?;

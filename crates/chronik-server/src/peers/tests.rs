@@ -3,7 +3,9 @@
 use std::path::Path;
 
 use chronik_disk::SimDisk;
-use chronik_raft::metadata::{CommandBatch, SetClusterId};
+use chronik_metadata::{
+    AdmitNode, Command, CommandBatch, ForgetNode, MemberImage, SetClusterId, SetFormatVersion,
+};
 use chronik_raft::{NoPeers, RaftConfig, RaftDriver};
 use chronik_types::MonotonicMs;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -12,7 +14,8 @@ use tokio::net::TcpStream;
 use super::frame::{FrameError, read_frame, write_frame};
 use super::*;
 use crate::net::{SocketOptions, bind};
-use handshake::{Hello, RefusalKind, introduce};
+use crate::tls::NodeKeys;
+use handshake::{About, Greeting, Hello, RefusalKind, introduce};
 
 /// How long a test waits for something that must happen.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -54,11 +57,25 @@ async fn node_in_cluster(name: &str) -> Fixture {
 }
 
 async fn node_with(peers: &str, driver: RaftDriver) -> Fixture {
+    node_that_proves(peers, driver, NodeProof::None).await
+}
+
+async fn node_that_proves(peers: &str, driver: RaftDriver, proof: NodeProof) -> Fixture {
     let peers: Peers = peers.parse().unwrap();
     let sockets = bind("127.0.0.1", 0, SocketOptions::default()).await.unwrap();
     let port = sockets[0].local_addr().unwrap().port();
-    let links = PeerLinks::new(&peers, NodeId(1));
-    let network = PeerNetwork::start(sockets, &links, &peers, driver.handle(), Clock::start());
+    let links = PeerLinks::new(NodeId(1), peers.as_slice().to_vec(), Some(&peers));
+    let data_dir = std::env::temp_dir().join(format!("chronik-peers-{port}"));
+    let identity = Identity {
+        place: peers.get(NodeId(1)).unwrap().clone(),
+        disk_id: DiskId(1),
+        peers: Some(peers),
+        contacts: Vec::new(),
+        peer_count: 4,
+        data_dir,
+        proof,
+    };
+    let network = PeerNetwork::start(sockets, &links, identity, driver.handle(), Clock::start());
     Fixture { network, port, _driver: driver }
 }
 
@@ -84,11 +101,12 @@ impl Fixture {
             to: NodeId(1),
             cluster_id: None,
             peers: peers.to_string(),
+            about: None,
         };
         change(&mut hello);
         let mut stream = self.connect().await;
         let verdict = introduce(&mut stream, &hello).await.unwrap();
-        (stream, verdict)
+        (stream, verdict.map(drop))
     }
 
     async fn is_refused(&self, kind: RefusalKind, part: &str, change: impl FnOnce(&mut Hello)) {
@@ -129,7 +147,8 @@ fn nodes_of_one_cluster_speak_though_some_are_at_other_addresses() {
     run(async {
         let node = node_in_cluster("c").await;
         let (of_cluster, moved) = (|| Some("c".to_owned()), "1@localhost:1:2,2@new:3:9,3@localhost:5:6");
-        let told = |id| node.network.shared.links[&NodeId(id)].told().map(|peer| peer.to_string());
+        let told =
+            |id| node.network.shared.links.get(NodeId(id)).unwrap().told().map(|peer| peer.to_string());
         node.is_refused(RefusalKind::Peers, "same list", |hello| hello.peers = moved.to_owned()).await;
         node.is_refused(RefusalKind::Peers, "same list", |hello| {
             hello.cluster_id = of_cluster();
@@ -147,6 +166,81 @@ fn nodes_of_one_cluster_speak_though_some_are_at_other_addresses() {
         let others_moved = "1@new:1:2,2@localhost:3:4,3@new:5:6";
         assert_eq!(greet(others_moved).await, Ok(()));
         assert_eq!((told(2), told(3)), (None, None), "a node speaks for itself alone");
+    });
+}
+
+fn member(id: i32, disk_id: u128) -> MemberImage {
+    MemberImage {
+        id: NodeId(id),
+        disk_id: DiskId(disk_id),
+        host: "localhost".to_owned(),
+        kafka_port: 1,
+        raft_port: 2,
+    }
+}
+
+/// Node 1 of a cluster whose metadata has the members 1, 2 and 3, and the removed disk 44.
+async fn node_with_members() -> Fixture {
+    let mut driver = driver(vec![NodeId(1)]);
+    let mut at = 0;
+    let mut propose = |commands: Vec<Command>| {
+        driver.poll(MonotonicMs(at)).unwrap();
+        driver.handle().propose(
+            CommandBatch::new(commands),
+            Box::new(|outcome| assert!(outcome.is_ok(), "{outcome:?}")),
+        );
+        at += 1;
+        driver.poll(MonotonicMs(at)).unwrap();
+    };
+    propose(vec![SetClusterId::new("c").into(), SetFormatVersion::new(3).into()]);
+    let members =
+        [(1, 1), (2, 2), (3, 0), (4, 44)].map(|(id, disk_id)| AdmitNode::new(&member(id, disk_id)).into());
+    propose(members.into());
+    propose(vec![ForgetNode::new(NodeId(4), DiskId(44)).into()]);
+    node_with(PEERS, driver).await
+}
+
+/// Its metadata says who belongs to a cluster that has begun, and lists are compared with nobody's.
+#[test]
+fn members_are_known_by_their_disks() {
+    run(async {
+        let node = node_with_members().await;
+        let about = |id: i32, disk_id| {
+            let place = Peer { id: NodeId(id), host: "localhost".to_owned(), kafka_port: 5, raft_port: 6 };
+            Some(About { disk_id: DiskId(disk_id), place })
+        };
+        let greet = async |id: i32, disk_id, cluster_id: Option<&str>, peers: &str| {
+            let change = |hello: &mut Hello| {
+                (hello.from, hello.about) = (NodeId(id), about(id, disk_id));
+                (hello.cluster_id, hello.peers) = (cluster_id.map(str::to_owned), peers.to_owned());
+            };
+            node.greet(change).await.1.map_err(|refusal| refusal.kind)
+        };
+        let longer = "1@localhost:1:2,2@localhost:3:4,3@localhost:5:6,4@localhost:7:8";
+        assert_eq!(greet(2, 2, Some("c"), longer).await, Ok(()));
+        let told = node.network.shared.links.get(NodeId(2)).unwrap().told();
+        assert_eq!(told.map(|peer| peer.to_string()).as_deref(), Some("2@localhost:5:6"));
+        assert_eq!(greet(2, 7, None, "").await, Ok(()), "another disk, and the one before is away");
+        assert_eq!(greet(2, 2, Some("d"), longer).await, Err(RefusalKind::Cluster));
+        // A founder that was never there.
+        assert_eq!(greet(3, 3, None, longer).await, Err(RefusalKind::Peers));
+        let list = node.network.shared.list();
+        assert_eq!(greet(3, 3, None, &list).await, Ok(()));
+        assert_eq!(greet(5, 5, None, longer).await, Err(RefusalKind::Stranger));
+        assert_eq!(greet(5, 44, None, longer).await, Err(RefusalKind::Removed));
+        assert_eq!(greet(1, 9, Some("c"), "").await, Err(RefusalKind::Node));
+        // Builds that do not know members cannot read the metadata either.
+        let mut stream = node.connect().await;
+        let old = Hello {
+            stream: Stream::Messages,
+            from: NodeId(2),
+            to: NodeId(1),
+            cluster_id: None,
+            peers: list,
+            about: None,
+        };
+        let error = introduce(&mut stream, &old).await.unwrap_err();
+        assert!(matches!(error, handshake::HandshakeError::Version { found: handshake::VERSION }), "{error}");
     });
 }
 
@@ -213,7 +307,7 @@ fn requests_are_answered_by_a_leader_only() {
     run(async {
         let node = node().await;
         let (mut stream, _) = node.greet(|hello| hello.stream = Stream::Request).await;
-        write_frame(&mut stream, &[0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff]).await.unwrap();
+        write_frame(&mut stream, &[0, 55, 0, 0, 0, 0, 0, 1, 0xff, 0xff]).await.unwrap();
         let answer = read_frame(&mut stream, 100).await;
         assert!(matches!(answer, Err(FrameError::Closed | FrameError::Io(_))), "{answer:?}");
     });
@@ -239,7 +333,7 @@ fn a_node_that_a_majority_refuses_gives_up() {
         let node = node().await;
         let refusal = |text: &str| Refusal { kind: RefusalKind::Peers, text: text.to_owned() };
         node.network.shared.refused(NodeId(2), refusal("write this"));
-        assert_eq!(node.network.disagreement().await, "write this");
+        assert_eq!(node.network.disagreement().await.text, "write this");
         assert_eq!(node.network.missing(), ["2@localhost:3:4", "3@localhost:5:6"]);
         assert_eq!((node.network.connected(), peers.as_slice().len()), (Vec::new(), 3));
     });
@@ -291,13 +385,62 @@ fn a_connection_that_is_closed_again_and_again_is_not_opened_without_a_pause() {
         let counting = async {
             loop {
                 let (mut stream, _) = listener.accept().await.unwrap();
-                if handshake::hear(&mut stream).await.is_ok() {
-                    handshake::answer(&mut stream, &Ok(())).await.unwrap();
+                if let Ok(found) = handshake::read_opening(&mut stream).await
+                    && let Ok(hello) = handshake::hear(&mut stream, found).await
+                {
+                    handshake::answer(&mut stream, &hello, &Ok(Greeting::default())).await.unwrap();
                     count += 1;
                 }
             }
         };
         drop(tokio::time::timeout(Duration::from_secs(1), counting).await);
         assert!(count < 60, "{count} connections in a second");
+    });
+}
+
+fn keys(secret: &str) -> NodeKeys {
+    NodeKeys::new(&[secret.into()]).unwrap()
+}
+
+impl Fixture {
+    /// Proves to know this secret, and says hello as node 2 would.
+    async fn greet_secured(&self, secret: &str) -> std::io::Result<Result<Greeting, Refusal>> {
+        let mut socket = self.connect().await;
+        assert_eq!(handshake::ask_for_tls(&mut socket).await.unwrap(), handshake::VERSION_OF_TLS);
+        let mut stream = keys(secret).connect(socket).await?;
+        let hello = Hello {
+            stream: Stream::Messages,
+            from: NodeId(2),
+            to: NodeId(1),
+            cluster_id: None,
+            peers: PEERS.parse::<Peers>().unwrap().to_string(),
+            about: None,
+        };
+        introduce(&mut stream, &hello).await.map_err(std::io::Error::other)
+    }
+}
+
+#[test]
+fn a_secured_node_speaks_with_those_that_prove_the_secret() {
+    run(async {
+        let voters = vec![NodeId(1), NodeId(2), NodeId(3)];
+        let secured = node_that_proves(PEERS, driver(voters.clone()), NodeProof::Wanted(keys("ours"))).await;
+        assert!(secured.greet_secured("ours").await.unwrap().is_ok());
+        assert!(secured.greet_secured("another").await.is_err());
+        // A node without the secret is told which setting it lacks.
+        secured.is_refused(RefusalKind::Unfit, "set CHRONIK_CLUSTER_SECRET there", |_| ()).await;
+
+        let learning = node_that_proves(PEERS, driver(voters), NodeProof::Offered(keys("ours"))).await;
+        assert!(learning.greet_secured("ours").await.unwrap().is_ok());
+        assert!(learning.greet(|_| ()).await.1.is_ok());
+    });
+}
+
+#[test]
+fn a_node_without_the_secret_answers_that_it_does_not_know_tls() {
+    run(async {
+        let open = node().await;
+        let mut socket = open.connect().await;
+        assert_eq!(handshake::ask_for_tls(&mut socket).await.unwrap(), handshake::VERSION);
     });
 }

@@ -1,21 +1,15 @@
-//! The threads beside those that serve connections. Each has a duty, which others hand in.
+//! The threads beside those that serve connections: one for each duty of the node, those of the cleaner, and the metadata log's.
 
 mod cleaner;
-mod controller;
-mod fsync;
-mod maintenance;
 mod metadata;
-mod scrubber;
-mod timers;
+mod passwords;
+mod token_keys;
 mod worker;
 
 pub use cleaner::start_cleaner;
-pub use controller::start_controller;
-pub use fsync::start_fsync;
-pub use maintenance::{MAINTENANCE_INTERVAL_MS, start_maintenance};
 pub use metadata::{MetadataThread, start_metadata};
-pub use scrubber::start_scrubber;
-pub use timers::start_timers;
+pub(crate) use passwords::start_passwords;
+pub(crate) use token_keys::{TokenSettings, start_token_keys};
 pub use worker::{Duty, OnPanic, Waker, Worker};
 
 pub(crate) use worker::panic_text;

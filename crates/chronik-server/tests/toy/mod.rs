@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use chronik_broker::{Connection, Reply, Responder, Response, ResponsePart};
+use chronik_broker::{Connection, Connections, Reply, Responder, Response, ResponsePart};
 use chronik_disk::DiskFile;
 use chronik_server::clock::Clock;
 use chronik_server::metrics::RequestStats;
-use chronik_server::net::{Limits, Listener, Service, SocketOptions, bind};
+use chronik_server::net::{Entrance, Limits, Listener, Service, Socket, SocketOptions, bind};
 use chronik_types::Now;
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
@@ -55,6 +55,8 @@ pub struct Toy {
     pub closed: AtomicUsize,
     pub parked: Mutex<VecDeque<(i32, BytesMut, Responder)>>,
     pub connections: Mutex<Vec<Arc<Connection>>>,
+    /// Ends connections.
+    pub all: OnceLock<Arc<dyn Connections>>,
     pub file: Mutex<Option<Arc<dyn DiskFile>>>,
     /// The bodies of [`LARGE`] answers by their length, made once.
     pub large: Mutex<BTreeMap<usize, Bytes>>,
@@ -82,7 +84,7 @@ fn answer(correlation: i32, body: &[u8]) -> Reply {
 }
 
 impl Service for Toy {
-    fn waits_for_earlier(&self, frame: &[u8]) -> bool {
+    fn waits_for_earlier(&self, _connection: &Connection, frame: &[u8]) -> bool {
         frame.starts_with(&LAST.to_be_bytes())
     }
 
@@ -153,6 +155,10 @@ impl Service for Toy {
         }
     }
 
+    fn connections(&self, connections: Arc<dyn Connections>) {
+        assert!(self.all.set(connections).is_ok());
+    }
+
     fn connection_closed(&self, _now: Now, connection: &Arc<Connection>) {
         assert!(connection.is_closed());
         self.closed.fetch_add(1, Ordering::SeqCst);
@@ -195,12 +201,19 @@ impl Server {
     }
 
     pub fn start_on(host: &str, limits: Limits) -> Self {
+        Self::start_with(host, limits, &Arc::default())
+    }
+
+    /// One that asks something of its clients.
+    pub fn start_with(host: &str, limits: Limits, entrance: &Arc<Entrance>) -> Self {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
         let toy = Arc::new(Toy::default());
         let service: Arc<dyn Service> = Arc::clone(&toy) as Arc<dyn Service>;
         let listener = runtime.block_on(async {
             let sockets = bind(host, 0, SocketOptions::default()).await.unwrap();
+            let sockets =
+                sockets.into_iter().map(|socket| Socket { entrance: Arc::clone(entrance), ..socket.into() });
             Listener::start(sockets, limits, service, Arc::new(RequestStats::new(2)), Clock::start())
         });
         let address = listener.addresses().first().copied().unwrap();

@@ -1,6 +1,6 @@
 //! Disks that are broken on purpose, and what lies on them in the end.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -28,6 +28,8 @@ pub(super) enum Breakage {
     HidesFailedSyncs,
     /// A sync of each file with this in its name fails.
     FailsSyncs(&'static str),
+    /// What is written to files of this kind is lost.
+    LosesWrites(&'static str),
     /// No directory can be locked.
     LocksNothing,
 }
@@ -39,6 +41,7 @@ impl Breakage {
                 path.extension().is_some_and(|extension| extension == "log")
             }
             Self::FailsSyncs(part) => path.to_string_lossy().contains(part),
+            Self::LosesWrites(kind) => path.extension().is_some_and(|extension| extension == kind),
             Self::LocksNothing => false,
         }
     }
@@ -71,9 +74,10 @@ impl DiskLayer for BrokenDisk {
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>> {
         match self.breakage {
             Breakage::LocksNothing => Err(io::ErrorKind::WouldBlock.into()),
-            Breakage::SyncsNothing | Breakage::HidesFailedSyncs | Breakage::FailsSyncs(_) => {
-                self.disk.lock(path)
-            }
+            Breakage::SyncsNothing
+            | Breakage::HidesFailedSyncs
+            | Breakage::FailsSyncs(_)
+            | Breakage::LosesWrites(_) => self.disk.lock(path),
         }
     }
 }
@@ -81,6 +85,20 @@ impl DiskLayer for BrokenDisk {
 impl FileLayer for BrokenFile {
     fn below(&self) -> &dyn DiskFile {
         &*self.file
+    }
+
+    fn write_all_at(&self, bytes: &[u8], offset_bytes: u64) -> io::Result<()> {
+        match self.breakage {
+            Breakage::LosesWrites(_) => Ok(()),
+            _ => self.file.write_all_at(bytes, offset_bytes),
+        }
+    }
+
+    fn write_all_vectored_at(&self, slices: &mut [IoSlice<'_>], offset_bytes: u64) -> io::Result<()> {
+        match self.breakage {
+            Breakage::LosesWrites(_) => Ok(()),
+            _ => self.file.write_all_vectored_at(slices, offset_bytes),
+        }
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -93,7 +111,9 @@ impl FileLayer for BrokenFile {
             Breakage::FailsSyncs(_) if self.sync_count.fetch_add(1, Ordering::Relaxed) + 1 == FAILED_SYNC => {
                 Err(io::Error::other("sabotage"))
             }
-            Breakage::FailsSyncs(_) | Breakage::LocksNothing => self.file.sync_data(),
+            Breakage::FailsSyncs(_) | Breakage::LosesWrites(_) | Breakage::LocksNothing => {
+                self.file.sync_data()
+            }
         }
     }
 }

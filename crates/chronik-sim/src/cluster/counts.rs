@@ -20,6 +20,10 @@ pub struct Counts {
     pub messages: MessageCounts,
     /// Topics that were deleted; others were made under their names.
     pub topics_deleted: u64,
+    /// Partitions that began to move to other nodes, or back.
+    pub partitions_moved: u64,
+    /// Nodes that left their cluster.
+    pub nodes_removed: u64,
     /// How often a log was compacted, or that was given up.
     pub logs_cleaned: u64,
     /// Processes that ended, by whatever cause.
@@ -34,6 +38,8 @@ impl AddAssign for Counts {
         self.faults += other.faults;
         self.messages += other.messages;
         self.topics_deleted += other.topics_deleted;
+        self.partitions_moved += other.partitions_moved;
+        self.nodes_removed += other.nodes_removed;
         self.logs_cleaned += other.logs_cleaned;
         self.ends += other.ends;
     }

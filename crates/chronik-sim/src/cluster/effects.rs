@@ -5,31 +5,24 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_broker::{Answered, ControllerLink, Lane, PeerAnswer, PeerClient, Reply, Responder};
-use chronik_raft::metadata::{CommandBatch, MetadataImage, PartitionImage};
-use chronik_raft::{
-    BarrierDone, Dropped, MetadataListener, MetadataLog, PeerMessage, ProposalDone, QuorumState, RaftHandle,
-    Transport,
+use chronik_metadata::{
+    BarrierDone, CommandBatch, MetadataImage, MetadataListener, MetadataLog, PartitionImage, ProposalDone,
+    QuorumChange, QuorumChangeDone, QuorumState,
 };
+use chronik_node::Duty as NodeDuty;
+use chronik_raft::{Dropped, PeerMessage, RaftHandle, Transport};
 use chronik_types::{MonotonicMs, NodeId, PartitionIndex, Term, TopicId};
 use parking_lot::Mutex;
 
-/// What a node does besides answering requests: on a server, each is a thread.
+/// What a process does besides answering requests: on a server, each is a thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Duty {
     /// The metadata log.
     Raft,
-    /// Deadlines of parked requests.
-    Timers,
-    /// The controller's duties.
-    Controller,
-    /// Checkpoints, retention, removals.
-    Maintenance,
-    /// Looking for what has rotted.
-    Scrub,
+    /// One of the node's own duties.
+    Node(NodeDuty),
     /// Compacting logs.
     Clean,
-    /// Syncing of logs.
-    Flush,
     /// Registration, until the node serves.
     Ready,
     /// Ending in good order.
@@ -38,6 +31,21 @@ pub(super) enum Duty {
 
 impl Duty {
     pub(super) const COUNT: usize = 9;
+
+    /// Its number among all duties.
+    pub(super) const fn number(self) -> usize {
+        match self {
+            Self::Raft => 0,
+            Self::Node(NodeDuty::Timers) => 1,
+            Self::Node(NodeDuty::Controller) => 2,
+            Self::Node(NodeDuty::Maintenance) => 3,
+            Self::Node(NodeDuty::Scrub) => 4,
+            Self::Clean => 5,
+            Self::Node(NodeDuty::Sync) => 6,
+            Self::Ready => 7,
+            Self::Leave => 8,
+        }
+    }
 }
 
 /// A life of a node: one process, from its start to its end.
@@ -46,6 +54,9 @@ pub(super) struct Life {
     pub(super) node: usize,
     pub(super) number: u64,
 }
+
+/// What has become of a partition.
+pub(super) type PartitionNews = (TopicId, PartitionIndex, Arc<PartitionImage>);
 
 /// One thing that a node wants.
 pub(super) enum Effect {
@@ -62,12 +73,7 @@ pub(super) enum Effect {
     /// A request is answered.
     Reply { request: u64, reply: Reply },
     /// The node has another image.
-    Image {
-        life: Life,
-        image: Arc<MetadataImage>,
-        changed: Vec<(TopicId, PartitionIndex, Arc<PartitionImage>)>,
-        deleted: Vec<TopicId>,
-    },
+    Image { life: Life, image: Arc<MetadataImage>, changed: Vec<PartitionNews>, deleted: Vec<TopicId> },
 }
 
 /// Where all nodes leave what they want.
@@ -218,11 +224,25 @@ impl MetadataLog for Metadata {
         self.handle.image()
     }
 
+    /// The world hears of each image before the broker does.
     fn subscribe(&self, listener: MetadataListener) {
-        self.handle.subscribe(listener);
+        let (life, effects) = (self.life, self.effects.clone());
+        self.handle.subscribe(Box::new(move |image, delta| {
+            let changed = delta.partitions_changed.iter();
+            let changed =
+                changed.map(|change| (change.topic_id, change.partition, Arc::clone(&change.new))).collect();
+            let deleted = delta.topics_deleted.iter().map(|topic| topic.id).collect();
+            effects.push(Effect::Image { life, image: Arc::clone(image), changed, deleted });
+            listener(image, delta);
+        }));
     }
 
     fn quorum(&self) -> QuorumState {
         self.handle.quorum()
+    }
+
+    fn change_quorum(&self, term: Term, change: QuorumChange, done: QuorumChangeDone) {
+        self.handle.change_quorum(term, change, done);
+        self.wake();
     }
 }

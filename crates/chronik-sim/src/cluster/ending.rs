@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use chronik_log::Log;
-use chronik_raft::MetadataLog as _;
+use chronik_metadata::MetadataLog as _;
 use chronik_types::TopicPartition;
 
 use super::broken_disk;
 use super::checkers::{PartitionKey, Rule, stored};
-use super::clients::{Client, GROUP, OWNED_PARTITIONS, Producer};
+use super::clients::{COPIES, Client, GROUP, OWNED_PARTITIONS, Producer};
 use super::effects::position;
+use super::node::Node;
 use super::sabotage::Sabotage;
 use super::world::World;
 
@@ -21,6 +22,12 @@ pub(super) const CONVERGENCE_MS_MAX: u64 = 15_000;
 /// How much longer producers may take that are told to wait for earlier batches, which are not to come: those whose records
 /// were deleted, and of whom a loss of power has taken what the brokers knew (ADR 14).
 const EARLIER_BATCHES_MS_MAX: u64 = 60_000;
+
+/// How much longer it may take until those vote on metadata that are to: a node is in service for ten seconds before.
+const QUORUM_MS_MAX: u64 = 30_000;
+
+/// How long a node may take to leave. Whoever votes in its place is in service for ten seconds before.
+const REMOVAL_MS_MAX: u64 = 40_000;
 
 impl World {
     /// The whole history.
@@ -35,8 +42,14 @@ impl World {
         }
         self.heal();
         self.clients.iter_mut().for_each(Client::finish);
+        if !self.until(REMOVAL_MS_MAX, "after everything was mended", Self::not_left) {
+            return;
+        }
         let but_told_to_wait = |world: &Self| world.not_settled(Producer::is_idle_or_told_to_wait);
         if !self.until(CONVERGENCE_MS_MAX, "after everything was mended", but_told_to_wait) {
+            return;
+        }
+        if !self.until(QUORUM_MS_MAX, "after everything was mended", Self::other_quorum) {
             return;
         }
         let all = |world: &Self| world.not_settled(Producer::is_idle);
@@ -99,7 +112,7 @@ impl World {
                 quorum.term,
                 quorum.leader,
                 quorum.applied_index,
-                chronik_raft::MetadataLog::contact_until(&process.handle)
+                chronik_metadata::MetadataLog::contact_until(&process.handle)
             ));
             let image = process.handle.image();
             for topic in image.topics() {
@@ -128,14 +141,15 @@ impl World {
     }
 
     pub(super) fn not_begun(&self) -> Option<String> {
-        for node in &self.nodes {
-            if node.serving().is_none() {
+        let expected_count = if self.are_joining() { self.plan.node_count } else { self.plan.founder_count };
+        for node in &self.nodes[..expected_count] {
+            if node.serving().is_none() && !node.whereabouts.is_over() {
                 return Some(format!("node {} does not serve", node.id));
             }
         }
         let is_set_up = self.clients.iter().all(|client| match client {
             Client::Admin(admin) => admin.is_idle(),
-            Client::Producer(_) | Client::Consumer(_) | Client::Committer(_) | Client::Member(_) => true,
+            _ => true,
         });
         (!is_set_up).then(|| "topics are missing".to_owned())
     }
@@ -158,7 +172,8 @@ impl World {
                 Client::Producer(producer) => is_done(producer),
                 Client::Committer(committer) => committer.is_idle(),
                 Client::Member(member) => member.is_settled(self.checkers.newest_generation(GROUP)),
-                Client::Admin(_) | Client::Consumer(_) => true,
+                Client::Transactor(transactor) => transactor.is_idle(),
+                Client::Admin(_) | Client::Consumer(_) | Client::SettledReader(_) => true,
             };
             if !is_idle {
                 return Some(format!("client {number} waits for answers"));
@@ -172,6 +187,18 @@ impl World {
         for topic in first.topics() {
             for (index, state) in topic.partitions() {
                 let name = TopicPartition { topic: Arc::clone(&topic.name), partition: index };
+                if state.moving.is_some() {
+                    return Some(format!("{name} is still on its way: {state:?}"));
+                }
+                let has_log =
+                    |node: &&Node| node.process.as_ref().is_some_and(|it| it.logs.get(&name).is_some());
+                let others = self.nodes.iter().filter(|node| !state.replicas.contains(&node.id));
+                if let Some(node) = others.clone().find(has_log) {
+                    return Some(format!(
+                        "{name} is held by {:?}, and node {} has a log",
+                        state.replicas, node.id
+                    ));
+                }
                 if state.isr.len() < state.replicas.len() {
                     return Some(format!(
                         "{name} is led by {:?} and in sync at {:?} only",
@@ -193,6 +220,15 @@ impl World {
                 if logs.iter().any(|log| end(log) != last || watermark(log) != last) {
                     let told: Vec<_> = logs.iter().map(|log| (watermark(log), end(log))).collect();
                     return Some(format!("high watermarks and ends of {name} are {told:?}"));
+                }
+                let positions = self.clients.iter().filter_map(|client| match client {
+                    Client::SettledReader(reader) if &*topic.name == COPIES => {
+                        Some(reader.position(index.get()))
+                    }
+                    _ => None,
+                });
+                if let Some(position) = positions.into_iter().find(|position| *position < last) {
+                    return Some(format!("what is decided in {name} is read up to {position} of {last}"));
                 }
                 if topic.name.starts_with('t') {
                     ends.push((PartitionKey { topic: topic.id, partition: index.get() }, last));

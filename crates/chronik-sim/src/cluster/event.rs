@@ -73,7 +73,9 @@ impl Event {
 
     pub(super) fn number(&self) -> u64 {
         match self {
-            Self::Duty { life, duty } => 100 + life.number * 1_000 + (life.node * 10) as u64 + *duty as u64,
+            Self::Duty { life, duty } => {
+                100 + life.number * 1_000 + (life.node * 10) as u64 + duty.number() as u64
+            }
             Self::Raft { from, to, bytes, .. } => u64::from(crc32c::crc32c(bytes)) + (from * 10 + to) as u64,
             Self::PeerLost { at, peer } => 1_000 + (at * 10 + peer) as u64,
             Self::PeerTried { at, peer } => 2_000 + (at * 10 + peer) as u64,

@@ -10,11 +10,11 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use chronik_broker::{Connection, ConnectionId, Reply};
 use chronik_disk::Crash;
+use chronik_metadata::MetadataLog as _;
 use chronik_protocol::frame::{decode_response, encode_request};
 use chronik_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use chronik_protocol::messages::{ProduceRequest, ProduceResponse};
 use chronik_protocol::records::{BatchBuilder, BatchOptions};
-use chronik_raft::MetadataLog as _;
 use chronik_types::{PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId};
 use parking_lot::Mutex;
 
@@ -51,6 +51,8 @@ enum Loss {
 fn quiet() -> Plan {
     Plan {
         node_count: 3,
+        founder_count: 3,
+        removal: None,
         replication_factor: 3,
         min_insync: 2,
         is_flushed: false,
@@ -61,6 +63,7 @@ fn quiet() -> Plan {
         tail_ring_bytes: 4 << 20,
         checkpoint_ms: 5_000,
         scrub_ms: 60_000,
+        balances_soon: false,
         replica_lag_ms: 30_000,
         replica_wait_ms: 500,
         sync_ms_max: 1,
@@ -75,12 +78,18 @@ fn quiet() -> Plan {
             delay_ms_max: 1,
             straggler_ms_max: 1,
         },
-        admin: AdminPlan { recreates: false, deletes_records: false, alters_min_insync: false },
+        admin: AdminPlan {
+            recreates: false,
+            deletes_records: false,
+            alters_min_insync: false,
+            reassigns: false,
+        },
         producer_count: 1,
         produce_pause_ms: 50,
         consumer_count: 1,
         group_count: 0,
         member_count: 0,
+        transactor_count: 0,
     }
 }
 
@@ -206,7 +215,10 @@ fn gap_ms(seed: u64, loss: Loss, is_controller: bool) -> u64 {
 
 /// No seed's gap is longer than this.
 fn check(loss: Loss, is_controller: bool, gap_ms_max: u64) {
-    let gaps_ms: Vec<u64> = (0..SEEDS).map(|seed| gap_ms(seed, loss, is_controller)).collect();
+    // Three of them, unless `scripts/test --long` asks for all.
+    let step = if std::env::var_os("CHRONIK_EVERY_CASE").is_some() { 1 } else { 4 };
+    let seeds = (0..SEEDS).step_by(step);
+    let gaps_ms: Vec<u64> = seeds.map(|seed| gap_ms(seed, loss, is_controller)).collect();
     assert!(
         gaps_ms.iter().all(|gap_ms| *gap_ms <= gap_ms_max),
         "{loss:?}, controller {is_controller}: gaps of {gaps_ms:?} ms by seed, want {gap_ms_max} at most"

@@ -6,16 +6,15 @@
 
 use chronik_disk::{Crash, Fault as DiskFault, FaultRule, Operation};
 use chronik_log::LogError;
-use chronik_raft::MetadataLog as _;
+use chronik_metadata::MetadataLog as _;
 use chronik_types::MonotonicMs;
-use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::effects::{Duty, node_id};
 use super::event::Event;
 use super::network::{Endpoint, FOR_EVER_MS};
-use super::node::{Entry, Excuse, Exit};
+use super::node::Excuse;
 use super::plan::Fault;
 use super::rot;
 use super::sabotage::Sabotage;
@@ -24,8 +23,6 @@ use super::world::{LOOK_MS, World};
 
 /// How often a process that waits for its registration looks again, as the server does.
 const READY_CHECK_MS: u64 = 20;
-/// How long handing over may take, as on the server.
-const HAND_OVER_MS_MAX: u64 = 1_500;
 /// For how long after a disk was full it excuses that a process ends.
 const FULL_DISK_EXCUSES_MS: u64 = 1_000;
 /// How often a machine that loses a file loses its whole disk.
@@ -37,6 +34,9 @@ impl World {
     /// From now on things go wrong.
     pub(super) fn begin_faults(&mut self) {
         self.network.is_faulty = true;
+        if let Some(removal) = self.plan.removal {
+            self.clients.iter_mut().for_each(|client| client.remove(node_id(removal.node)));
+        }
         if !self.plan.faults.is_empty() {
             let pause_ms = self.rng.below(self.plan.fault_pause_ms * 2);
             self.at(self.now_ms + pause_ms, Event::Fault);
@@ -224,6 +224,9 @@ impl World {
 
     /// A machine loses power, and starts again later.
     fn lose_power(&mut self, node: usize) {
+        if self.nodes[node].whereabouts.is_over() {
+            return;
+        }
         let seed = self.rng.next_u64();
         let had_process = self.nodes[node].process.is_some();
         self.end(node, Crash::PowerLoss { seed });
@@ -241,14 +244,12 @@ impl World {
 
     /// A process is told to end, if one serves, and is started again later.
     pub(super) fn tell_to_end(&mut self, node: usize) -> bool {
-        let until_ms = self.now_ms + HAND_OVER_MS_MAX;
+        let now = chronik_broker::Clock::now(&self.nodes[node].clock);
         let Some(process) = self.nodes[node].process.as_mut() else { return false };
-        if !matches!(process.exit, Exit::No) || !matches!(process.entry, Entry::Serving) {
+        if process.exit.is_some() || !process.entry.is_serving() {
             return false;
         }
-        let done = Arc::new(Mutex::new(false));
-        process.exit = Exit::HandingOver { until_ms, done: Arc::clone(&done) };
-        process.broker.hand_over(Box::new(move |_| *done.lock() = true));
+        process.exit = Some(process.node.begin_to_leave(now));
         self.schedule(node, Duty::Leave, self.now_ms);
         true
     }
@@ -263,18 +264,15 @@ impl World {
         self.settle();
         let Some(mut process) = self.nodes[position].process.take() else { return };
         process.cleaner.abandon(now);
-        let (life, logs, last_life) = (process.life, Arc::clone(&process.logs), process.last_life.clone());
-        let registered = broker.registered_epoch();
+        let (life, node) = (process.life, Arc::clone(&process.node));
         drop(process);
         self.counts.ends += 1;
         self.trace.note(format_args!("{} node {} has left in good order", self.now_ms, node_id(position)));
         // Where it fails, the next process takes this one for killed.
-        let outcome = logs.shutdown(now);
-        let noted = outcome.as_ref().map_or(Ok(()), |()| last_life.end(registered));
-        if let Err(error) = noted {
+        if let Err(error) = node.shut_down(now) {
             self.trace.note(format_args!("{} its end was not noted: {error}", self.now_ms));
         }
-        drop((broker, logs));
+        drop((broker, node));
         self.settle();
         // What was to strike this process does not strike the next.
         self.nodes[position].clear_faults();
@@ -286,41 +284,20 @@ impl World {
 
     /// A process on its way into service.
     pub(super) fn enter_service(&mut self, position: usize) -> Option<MonotonicMs> {
-        let soon = Some(MonotonicMs(self.now_ms + READY_CHECK_MS));
         let node = &mut self.nodes[position];
         let now = chronik_broker::Clock::now(&node.clock);
         let process = node.process.as_mut()?;
-        match &process.entry {
-            Entry::Started => {
-                if process.broker.may_register() {
-                    let asked = Arc::new(Mutex::new(None));
-                    let told = Arc::clone(&asked);
-                    process.broker.register(Box::new(move |outcome| *told.lock() = Some(outcome.is_ok())));
-                    process.entry = Entry::Asked(asked);
-                }
-                soon
-            }
-            Entry::Asked(asked) => {
-                let outcome = *asked.lock();
-                match outcome {
-                    None => {}
-                    Some(true) => process.entry = Entry::Registered,
-                    Some(false) => process.entry = Entry::Started,
-                }
-                soon
-            }
-            Entry::Registered => {
-                let is_in_contact = process.broker.is_in_contact(now.monotonic);
-                if !is_in_contact || !process.broker.is_in_service() || !process.broker.is_initialized() {
-                    return soon;
-                }
-                process.broker.retire_strays();
-                process.broker.load_groups(now);
-                process.entry = Entry::Serving;
+        match process.node.enter_service(&mut process.entry, now) {
+            Ok(false) => Some(MonotonicMs(self.now_ms + READY_CHECK_MS)),
+            Ok(true) => {
                 self.trace.note(format_args!("{} node {} serves", self.now_ms, node.id));
                 None
             }
-            Entry::Serving => None,
+            Err(error) => {
+                let text = format!("node {} never serves: {error}", node.id);
+                self.process_failed(position, &text);
+                None
+            }
         }
     }
 
@@ -337,7 +314,7 @@ impl World {
                 continue;
             }
             let Some(process) = &node.process else { continue };
-            let is_registered = process.broker.registration(&image) == Some(false);
+            let is_registered = process.broker.cluster.registration(&image) == Some(false);
             let is_in_sync = image
                 .topics()
                 .flat_map(|topic| topic.partitions())
@@ -358,6 +335,9 @@ impl World {
         self.trace.note(format_args!("{} HEAL", self.now_ms));
         for position in 0..self.plan.node_count {
             let node = &mut self.nodes[position];
+            if node.whereabouts.is_over() {
+                continue;
+            }
             node.clear_faults();
             node.excuse = Excuse::default();
             if node.empty_disk() {

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use chronik_broker::{PeerError, Reply, ResponsePart};
-use chronik_raft::MetadataLog as _;
+use chronik_metadata::MetadataLog as _;
 
 use super::effects::{Duty, node_id};
 use super::event::Event;
+use super::leaving::Whereabouts;
 use super::network::{Answer, Asker, Endpoint, Pending, Port};
 use super::sabotage::Sabotage;
 use super::world::World;
@@ -35,7 +36,9 @@ impl World {
     pub(super) fn try_peer(&mut self, at: usize, peer: usize) {
         let (here, there) = (Endpoint::Node(at), Endpoint::Node(peer));
         let Some(process) = &self.nodes[at].process else { return };
-        if self.up.is_up(at, peer) && self.nodes[peer].process.is_some() {
+        if self.up.is_up(at, peer) && self.nodes[peer].process.is_some()
+            || self.nodes[peer].whereabouts == Whereabouts::Left
+        {
             return;
         }
         let is_cut = self.network.is_blocked(self.now_ms, here, there)
@@ -185,7 +188,7 @@ impl World {
             return;
         };
         let frame = match reply {
-            Reply::Response(response) => joined(&response.parts),
+            Reply::Response(response) | Reply::Last(response, _) => joined(&response.parts),
             Reply::Nothing => Some(Bytes::new()),
             Reply::Close(reason) => {
                 self.trace.note(format_args!("{} connection {id} is closed: {reason}", self.now_ms));
@@ -240,7 +243,7 @@ impl World {
                 }
                 let frame = answer.map(|answer| answer.frame.slice(LENGTH_BYTES.min(answer.frame.len())..));
                 let frame = match self.sabotage {
-                    Some(sabotage) => frame.map(|frame| sabotage.follower_answer(frame, &mut self.rng)),
+                    Some(sabotage) => frame.map(|frame| sabotage.follower_answer(lane, frame, &mut self.rng)),
                     None => frame,
                 };
                 done(frame.ok_or_else(|| PeerError("the connection has ended".to_owned())));

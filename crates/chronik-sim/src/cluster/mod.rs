@@ -31,10 +31,12 @@ mod event;
 #[cfg(test)]
 mod failover;
 mod faults;
+mod leaving;
 mod messages;
 mod network;
 mod node;
 mod plan;
+mod quorum;
 mod rot;
 mod sabotage;
 mod watched_disk;
@@ -61,6 +63,8 @@ pub struct Options {
     pub faults: Vec<Fault>,
     /// Whether logs are compacted in each history, and not only in those that draw it.
     pub compacted: bool,
+    /// Whether some producers work in transactions.
+    pub transactions: bool,
     /// What is broken on purpose.
     pub sabotage: Option<Sabotage>,
     /// The only rule whose breaches are reported; a history goes on beyond those of all others.
@@ -85,7 +89,11 @@ pub struct Outcome {
 /// Lives through the history of a seed.
 pub fn run(seed: u64, options: Options) -> Outcome {
     let mut rng = Rng::new(seed ^ 0x5eed_c1a5);
-    let plan = Plan::draw(&mut rng, options.nodes, &options.faults, options.compacted);
+    let mut plan = Plan::draw(&mut rng, options.nodes, &options.faults, options.compacted);
+    if options.transactions {
+        // Histories without them stay as they are.
+        plan.transactor_count = 1 + usize::try_from(seed % 3).unwrap_or(0);
+    }
     let mut world = World::new(seed, plan, rng, options.sabotage, options.is_traced);
     world.trace.note(format_args!("{:?}", world.plan));
     world.checkers.only = options.only;

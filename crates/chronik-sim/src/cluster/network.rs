@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_broker::{Answered, Connection, ConnectionId, Lane, PeerAnswer};
-use chronik_raft::metadata::MetadataImage;
+use chronik_metadata::MetadataImage;
 
 use super::effects::Life;
 use super::plan::NetworkPlan;

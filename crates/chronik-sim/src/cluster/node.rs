@@ -1,28 +1,29 @@
-//! A node put together as the server does it: disk, metadata log, partition logs, broker. The order is that of
-//! `chronik-server::node`, with the world's clock, network and disk in place of the machine's.
+//! A machine of the world, and the process on it: the node that ships, with the world's clock, network and disk in place of the
+//! machine's.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
-use chronik_broker::config::{BrokerValues, ClusterNode, GroupConfig};
-use chronik_broker::{Broker, BrokerConfig, BrokerParts, Clock, LastLife, topic_log_config};
-use chronik_disk::{Disk, SimDisk};
+use chronik_broker::config::{BalanceConfig, BrokerValues, ClusterNode, GroupConfig};
+use chronik_broker::{Broker, BrokerConfig, Clock, Recovery};
+use chronik_disk::{Disk, DiskLock, SimDisk};
 use chronik_log::{Cleaner, CleanerOptions, CleanerWorker, LogManager, ManagerOptions, ScrubberOptions};
-use chronik_raft::{MetadataLog as _, RaftConfig, RaftDriver, RaftHandle};
-use chronik_types::{LogIndex, MonotonicMs, NodeId, Now, Term, TimestampMs};
-use parking_lot::Mutex;
+use chronik_metadata::MetadataLog as _;
+use chronik_node::{Duty as NodeDuty, Entry, Exit, NodeParts, OpenMetadata, open_metadata};
+use chronik_raft::{RaftConfig, RaftDriver, RaftHandle};
+use chronik_types::{MonotonicMs, NodeId, Now, TimestampMs, TopicPartition};
 
 use super::clients::SESSION_TIMEOUT_MS;
 use super::effects::{Duty, Effect, Effects, Life, Links, Metadata, Outbox, PeersUp, node_id};
+use super::leaving::Whereabouts;
 use super::plan::Plan;
 use super::sabotage::Sabotage;
 use super::watched_disk::{Strikes, WatchedDisk};
 
 /// Where a node keeps everything.
 const DATA_DIR: &str = "/data";
-/// The metadata log within it.
-const METADATA_DIR: &str = "/data/raft";
 /// The wall clock when the monotonic one is at 0: some day in 2023.
 const START_MS: i64 = 1_700_000_000_000;
 
@@ -42,48 +43,30 @@ impl Clock for NodeClock {
     }
 }
 
-/// How far a process has come on its way into service.
-pub(super) enum Entry {
-    /// It has not asked to be registered.
-    Started,
-    /// It has asked; the answer comes here.
-    Asked(Arc<Mutex<Option<bool>>>),
-    /// It is registered, and waits to be heard of.
-    Registered,
-    /// It serves.
-    Serving,
-}
-
-/// How far a process has come on its way out.
-pub(super) enum Exit {
-    /// It stays.
-    No,
-    /// It hands over its partitions.
-    HandingOver { until_ms: u64, done: Arc<Mutex<bool>> },
-    /// It waits for another node to lead the metadata log.
-    Transferring { until_ms: u64 },
-    /// Clients may still come.
-    Lingering { until_ms: u64 },
-}
-
 /// How long the cleaner waits when there is nothing to clean, and how much it reads at a time: little, so that what
 /// happens to a process happens to it in the middle of a log.
 const CLEANER_PAUSE_MS: u64 = 200;
 const CLEANER_READS_BYTES: usize = 2 << 10;
 /// How old a record becomes in a compacted log before it is looked at.
 const COMPACTION_LAG_MS: u64 = 700;
+/// How long a node is away until others get its replicas, and is in service until it gets its share, where that is soon.
+const REPLACED_AFTER_MS: u64 = 700;
+const SETTLING_MS: u64 = 300;
 
 /// A process.
 pub(super) struct Process {
     pub(super) life: Life,
     pub(super) driver: RaftDriver,
     pub(super) handle: RaftHandle,
+    pub(super) node: Arc<chronik_node::Node>,
     pub(super) logs: Arc<LogManager>,
     pub(super) broker: Arc<Broker>,
     pub(super) cleaner: CleanerWorker,
-    pub(super) last_life: LastLife,
     pub(super) entry: Entry,
-    pub(super) exit: Exit,
+    /// Where it has been told to end.
+    pub(super) exit: Option<Exit>,
+    /// The lock of its metadata log.
+    _lock: Box<dyn DiskLock>,
     /// When each duty runs next.
     pub(super) due_ms: [u64; Duty::COUNT],
 }
@@ -99,6 +82,10 @@ pub(super) struct Node {
     /// How many processes there were.
     pub(super) life_count: u64,
     pub(super) process: Option<Process>,
+    /// What has become of it, where it is to leave the cluster.
+    pub(super) whereabouts: Whereabouts,
+    /// What the cluster has relieved it of at some time. Kept where that is to lead astray.
+    pub(super) relieved_of: BTreeSet<TopicPartition>,
     /// The machine itself is off.
     pub(super) is_off: bool,
     /// The process stands still until then.
@@ -149,6 +136,8 @@ impl Node {
             boot: 1,
             life_count: 0,
             process: None,
+            whereabouts: Whereabouts::default(),
+            relieved_of: BTreeSet::new(),
             is_off: false,
             paused_until_ms: 0,
             full_until_ms: 0,
@@ -203,7 +192,7 @@ impl Node {
 
     /// The process, if it takes requests of clients.
     pub(super) fn serving(&self) -> Option<&Process> {
-        self.process.as_ref().filter(|process| matches!(process.entry, Entry::Serving))
+        self.process.as_ref().filter(|process| process.entry.is_serving())
     }
 }
 
@@ -239,115 +228,64 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
     let (plan, effects) = (start.plan, start.effects);
     let config = broker_config(node.id, plan);
 
-    let dir = Path::new(METADATA_DIR);
-    disk.create_dir_all(dir).map_err(|error| told(&error))?;
-    let voters = (0..plan.node_count).map(node_id).collect();
+    // One that joins knows of nobody.
+    let founder_count = if life.node < plan.founder_count { plan.founder_count } else { 0 };
+    let voters = (0..founder_count).map(node_id).collect();
     let incarnation =
         start.seed.wrapping_mul(1_000_003) ^ (u64::try_from(life.node).unwrap_or(0) << 32) ^ life.number;
     let raft = RaftConfig::new(node.id, voters, incarnation);
     let outbox = Outbox { life, up: start.up.clone(), effects: effects.clone() };
-    let mut driver =
-        RaftDriver::open(raft, Arc::clone(&disk), dir, Box::new(outbox)).map_err(|error| told(&error))?;
-    driver.poll(now.monotonic).map_err(|error| told(&*error))?;
-    let handle = driver.handle();
-    let replayed_to = log_end(&driver);
-    let metadata = Arc::new(Metadata { handle: handle.clone(), life, effects: effects.clone() });
+    let opened = open_metadata(&disk, Path::new(DATA_DIR), raft, Box::new(outbox), now.monotonic);
+    let OpenMetadata { driver, handle, replayed_to, lock } = opened.map_err(|error| told(&error))?;
 
-    let boot_id = format!("boot-{}", node.boot);
-    let image = handle.image();
-    let values = config.topic_values.at(&image, node.id);
-    let last_life = LastLife::new(Arc::clone(&disk), Path::new(DATA_DIR), boot_id.clone());
-    let starting = LogManager::open(
-        Arc::clone(&disk),
-        vec![PathBuf::from(DATA_DIR)],
-        ManagerOptions {
-            boot_id,
-            checkpoint_interval_ms: plan.checkpoint_ms,
-            tail_ring_bytes_max: plan.tail_ring_bytes,
-            open_files_max: 64,
-            ..ManagerOptions::default()
-        },
-        Arc::new(move |topic: &str| topic_log_config(&image, &values, topic)),
-        now,
-    )
-    .map_err(|error| told(&error))?;
-    // The recovery takes away what shows that records are lost. A process that ends before it is registered leaves
-    // nothing else to tell the next one.
-    let loser = last_life.clone();
-    starting.set_loss_listener(Box::new(move || {
-        // A disk that takes neither the record nor its removal keeps the damage as well.
-        drop(loser.forget());
-    }));
-    let logs = starting.finish(now);
-
-    let (loser, failed) = (last_life.clone(), effects.clone());
-    logs.set_offline_listener(Box::new(move || {
-        drop(loser.give_up());
-        failed.push(Effect::Failed { life });
-    }));
-    let flush = effects.clone();
-    logs.flush_queue().set_waker(Box::new(move || flush.due(life, Duty::Flush, 0)));
-    let links = Arc::new(Links { life, effects: effects.clone() });
-    let previous_life = match start.sabotage {
-        Some(sabotage) => sabotage.previous_life(&last_life, &handle.image(), node.id),
-        None => last_life.previous().filter(|_| !logs.has_lost_records()),
+    let options = ManagerOptions {
+        boot_id: format!("boot-{}", node.boot),
+        checkpoint_interval_ms: plan.checkpoint_ms,
+        tail_ring_bytes_max: plan.tail_ring_bytes,
+        open_files_max: 64,
+        ..ManagerOptions::default()
     };
+    let recovery = Recovery::begin(disk, PathBuf::from(DATA_DIR), options, &config, handle.image(), now);
+    let failed = effects.clone();
+    let mut recovered = recovery
+        .map_err(|error| told(&error))?
+        .finish(now, Box::new(move || failed.push(Effect::Failed { life })));
+    if let Some(sabotage) = start.sabotage {
+        recovered.previous_life = sabotage.previous_life(recovered.previous_life, &handle.image(), node.id);
+    }
+    let links = Arc::new(Links { life, effects: effects.clone() });
     let mut seed = [0; 32];
     seed[..8].copy_from_slice(&incarnation.to_be_bytes());
     seed[8..16].copy_from_slice(&start.seed.to_be_bytes());
-    let broker = Broker::new(BrokerParts {
+    let wakes = effects.clone();
+    let running = Arc::new(chronik_node::Node::start(NodeParts {
         config,
-        metadata: metadata.clone(),
-        logs: Arc::clone(&logs),
+        recovered,
+        raft: handle.clone(),
+        metadata: Arc::new(Metadata { handle: handle.clone(), life, effects: effects.clone() }),
+        replayed_to,
         peers: links.clone(),
         clock: Arc::new(node.clock.clone()),
-        previous_life: previous_life.clone(),
-        is_first_life: last_life.is_first(),
-        disk_epoch: last_life.disk_epoch(),
         seed,
-    });
-    // A disk that is full does not take it, and the next process counts as one that has lost records.
-    drop(last_life.begin(previous_life.as_ref(), broker.incarnation()));
-    broker.set_replayed_to(replayed_to.0, replayed_to.1);
-    let (listener, told_effects) = (Arc::downgrade(&broker), effects.clone());
-    let keeper = last_life.keeper();
-    metadata.subscribe(Box::new(move |image, delta| {
-        if let Some(broker) = listener.upgrade() {
-            keeper.see(broker.epoch_in(image));
-        }
-        let changed = delta.partitions_changed.iter();
-        let changed =
-            changed.map(|change| (change.topic_id, change.partition, Arc::clone(&change.new))).collect();
-        let deleted = delta.topics_deleted.iter().map(|topic| topic.id).collect();
-        told_effects.push(Effect::Image { life, image: Arc::clone(image), changed, deleted });
-        if let Some(broker) = listener.upgrade() {
-            broker.metadata_changed(image, delta);
-        }
-        told_effects.due(life, Duty::Controller, 0);
+        wake: Arc::new(move |duty, at| wakes.due(life, Duty::Node(duty), at.0)),
     }));
-    let fencing = Arc::downgrade(&broker);
-    handle.set_liveness_listener(Box::new(move |term, changes| {
-        if let Some(broker) = fencing.upgrade() {
-            broker.liveness_changed(term, changes);
-        }
-    }));
-    broker.set_controller_link(links);
-    let timers = effects.clone();
-    broker.set_timer_waker(Box::new(move |deadline| timers.due(life, Duty::Timers, deadline.0)));
-    broker.start_replica_checks(now);
-    let upkeep = effects.clone();
-    logs.set_maintenance_waker(Box::new(move || upkeep.due(life, Duty::Maintenance, 0)));
-    let scrubs = effects.clone();
-    logs.set_scrub_waker(Box::new(move || scrubs.due(life, Duty::Scrub, 0)));
+    running.broker.cluster.set_controller_link(links);
     let cleaner_options = CleanerOptions {
         dedupe_buffer_bytes: 1 << 20,
         io_buffer_bytes: CLEANER_READS_BYTES,
         backoff_ms: CLEANER_PAUSE_MS,
         ..CleanerOptions::default()
     };
-    let cleaner = Cleaner::new(Arc::clone(&logs), cleaner_options).worker();
+    let cleaner = Cleaner::new(Arc::clone(&running.logs), cleaner_options).worker();
     let cleans = plan.is_compacted.then_some(Duty::Clean);
-    let duties = [Duty::Raft, Duty::Timers, Duty::Controller, Duty::Maintenance, Duty::Scrub, Duty::Ready];
+    let duties = [
+        Duty::Raft,
+        Duty::Node(NodeDuty::Timers),
+        Duty::Node(NodeDuty::Controller),
+        Duty::Node(NodeDuty::Maintenance),
+        Duty::Node(NodeDuty::Scrub),
+        Duty::Ready,
+    ];
     for duty in duties.into_iter().chain(cleans) {
         effects.due(life, duty, 0);
     }
@@ -355,22 +293,20 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
         life,
         driver,
         handle,
-        logs,
-        broker,
+        logs: Arc::clone(&running.logs),
+        broker: Arc::clone(&running.broker),
+        node: running,
         cleaner,
-        last_life,
-        entry: Entry::Started,
-        exit: Exit::No,
+        entry: Entry::default(),
+        exit: None,
+        _lock: lock,
         due_ms: [u64::MAX; Duty::COUNT],
     })
 }
 
-/// The last entry of the metadata log, and its term.
-fn log_end(driver: &RaftDriver) -> (LogIndex, Term) {
-    let (node, image) = (driver.node(), driver.handle().image());
-    let index = node.last_index();
-    let term = node.log_entry(index).map_or(image.applied_term(), |(term, _)| term);
-    (index, term)
+/// How many voters a controller wants. They are not of one mind, so that the quorum changes with each of them.
+pub(super) fn voters_max(controller: NodeId) -> usize {
+    if controller.get() % 2 == 0 { 3 } else { 5 }
 }
 
 fn broker_config(id: NodeId, plan: &Plan) -> BrokerConfig {
@@ -390,11 +326,12 @@ fn broker_config(id: NodeId, plan: &Plan) -> BrokerConfig {
     if plan.is_flushed {
         give("log.flush.interval.messages", "1".to_owned());
     }
-    let cluster_nodes =
-        (0..plan.node_count).map(node_id).map(|id| ClusterNode { id, host: host(id), raft_port: 9_093 });
+    let listed = |id| ClusterNode { id, host: host(id), kafka_port: 9_092, raft_port: 9_093 };
+    let cluster_nodes = (0..plan.founder_count).map(node_id).map(listed);
     BrokerConfig {
         node_id: id,
         cluster_nodes: cluster_nodes.collect(),
+        cluster_voters_max: voters_max(id),
         reached_at: (host(id), 9_092),
         default_replication_factor: plan.replication_factor,
         auto_create_topics_enable: false,
@@ -406,12 +343,25 @@ fn broker_config(id: NodeId, plan: &Plan) -> BrokerConfig {
         offsets_topic_num_partitions: 1,
         offsets_topic_replication_factor: plan.replication_factor,
         offsets_topic_segment_bytes: 1 << 20,
+        transaction_state_log_num_partitions: 2,
+        transaction_state_log_replication_factor: plan.replication_factor,
+        transaction_state_log_min_isr: plan.min_insync.into(),
+        transaction_state_log_segment_bytes: 1 << 20,
         groups: GroupConfig {
             group_initial_rebalance_delay_ms: 50,
             group_min_session_timeout_ms: SESSION_TIMEOUT_MS,
             ..GroupConfig::default()
         },
         topic_values,
+        balance: if plan.balances_soon {
+            BalanceConfig {
+                replace_after_ms: REPLACED_AFTER_MS,
+                settling_ms: SETTLING_MS,
+                ..BalanceConfig::default()
+            }
+        } else {
+            BalanceConfig::default()
+        },
         ..BrokerConfig::default()
     }
 }

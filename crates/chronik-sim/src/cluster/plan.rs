@@ -2,6 +2,7 @@
 //!
 //! Each history has a few kinds of fault, at rates of its own, so that different seeds stress different things.
 
+use super::leaving::Removal;
 use crate::rng::Rng;
 
 /// What can go wrong, beside what the network does to each message.
@@ -110,12 +111,18 @@ pub(super) struct AdminPlan {
     pub(super) deletes_records: bool,
     /// `min.insync.replicas` changes.
     pub(super) alters_min_insync: bool,
+    /// Partitions move to other nodes, and back.
+    pub(super) reassigns: bool,
 }
 
 /// A history before it begins.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     pub(super) node_count: usize,
+    /// How many of them found the cluster. The others join it once things go wrong.
+    pub(super) founder_count: usize,
+    /// One of them that leaves it then.
+    pub(super) removal: Option<Removal>,
     pub(super) replication_factor: i16,
     pub(super) min_insync: i16,
     /// Whether every record is synced before it counts (`flush.messages=1`).
@@ -129,6 +136,8 @@ pub(super) struct Plan {
     pub(super) checkpoint_ms: u64,
     /// The time between two looks for what has rotted.
     pub(super) scrub_ms: u64,
+    /// Whether others soon get the replicas of nodes that are away, and nodes that join or return soon their share.
+    pub(super) balances_soon: bool,
     pub(super) replica_lag_ms: u64,
     pub(super) replica_wait_ms: i32,
     /// How long a sync takes at the most.
@@ -146,17 +155,25 @@ pub(super) struct Plan {
     pub(super) group_count: usize,
     /// The members of one more group.
     pub(super) member_count: usize,
+    /// Producers that work in transactions. The first two have the same id.
+    pub(super) transactor_count: usize,
 }
 
 /// Often enough that what has rotted is found before a history ends.
 const SCRUB_MS: u64 = 1_500;
+
+/// In how many histories nodes join.
+const JOINS_PERCENT: u64 = 20;
+/// In how many of those that have more nodes than replicas one leaves, and in how many of these it may die.
+const LEAVES_PERCENT: u64 = 50;
+const DIES_PERCENT: u64 = 50;
 
 impl Plan {
     pub(super) fn draw(rng: &mut Rng, nodes: Option<usize>, chosen: &[Fault], compacted: bool) -> Self {
         let five = rng.chance(20);
         let node_count = nodes.unwrap_or(if five { 5 } else { 3 });
         let wide = rng.chance(30);
-        let replication_factor = if node_count >= 5 && wide { 5 } else { 3 };
+        let replication_factor: i16 = if node_count >= 5 && wide { 5 } else { 3 };
         let min_insync = if replication_factor == 5 { 3 } else { 2 };
         let mut faults = Vec::new();
         if !rng.chance(4) {
@@ -192,14 +209,29 @@ impl Plan {
             deletes_records: rng.chance(20),
             // Where one copy is enough, one machine without power is too many.
             alters_min_insync: rng.chance(15) && !faults.iter().any(|fault| fault.loses_records()),
+            reassigns: rng.chance(40),
         };
         // What has rotted in a compacted log may stay, where its replicas were cleaned at different times; and where offsets
         // may be missing, nobody sees that one was read wrongly.
         let changes_bits = faults.iter().any(|fault| matches!(fault, Fault::Rot | Fault::FlipRead));
         let is_compacted = (compacted || rng.chance(20)) && !changes_bits;
+        // Drawn aside, so that all other histories are as they were.
+        let mut aside = rng.clone();
+        let can_join = nodes.is_none() && replication_factor == 3;
+        let joining_count = if can_join && aside.chance(JOINS_PERCENT) { 1 + aside.index(2) } else { 0 };
+        let all_count = node_count + joining_count;
+        // Elsewhere nobody could take a replica over.
+        let has_spare = can_join && usize::from(replication_factor.unsigned_abs()) < all_count;
+        let removal = (has_spare && aside.chance(LEAVES_PERCENT)).then(|| Removal {
+            node: aside.index(all_count),
+            // Where one copy is enough, it may be the only one.
+            may_die: aside.chance(DIES_PERCENT) && !admin.alters_min_insync,
+        });
         Self {
             is_compacted,
-            node_count,
+            node_count: all_count,
+            founder_count: node_count,
+            removal,
             replication_factor,
             min_insync,
             is_flushed,
@@ -209,6 +241,7 @@ impl Plan {
             tail_ring_bytes: [0, 2_048, 4 << 20][rng.index(3)],
             checkpoint_ms: [500, 2_000, 5_000][rng.index(3)],
             scrub_ms: SCRUB_MS,
+            balances_soon: has_spare,
             replica_lag_ms: 600 + rng.below(2_000),
             replica_wait_ms: 50 + i32::try_from(rng.below(450)).unwrap_or(0),
             sync_ms_max: [1, 3, 15][rng.index(3)],
@@ -222,6 +255,7 @@ impl Plan {
             consumer_count: 1,
             group_count: rng.index(2),
             member_count: if rng.chance(40) { 1 + rng.index(3) } else { 0 },
+            transactor_count: 0,
         }
     }
 }

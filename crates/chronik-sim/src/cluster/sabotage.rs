@@ -6,26 +6,36 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use chronik_broker::{LastLife, PreviousLife};
+use chronik_broker::{Lane, PreviousLife};
 use chronik_disk::Disk;
+use chronik_metadata::{MetadataImage, PartitionImage};
+use chronik_protocol::api::ApiKey;
 use chronik_protocol::frame::{
     FRAME_LENGTH_BYTES, RequestHeader, decode_request, decode_response, encode_request, encode_response,
 };
-use chronik_protocol::messages::{FetchRequest, FetchResponse};
+use chronik_protocol::messages::{
+    AddPartitionsToTxnResponse, FetchRequest, FetchResponse, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+};
 use chronik_protocol::records::BatchIter;
 use chronik_protocol::wire::Reader;
-use chronik_raft::metadata::{MetadataImage, PartitionImage};
 use chronik_types::{ErrorCode, NodeId, PartitionEpoch};
 
 use super::broken_disk::{Breakage, BrokenDisk};
+use super::clients::TIMEOUT_MS;
 use super::effects::Life;
 use crate::rng::Rng;
 
 /// The version of followers' fetches.
 const FETCH_VERSION: i16 = 16;
+/// The versions in which brokers send each other markers, and questions about transactions.
+const MARKERS_VERSION: i16 = 2;
+const QUESTIONS_VERSION: i16 = 5;
 /// Where a batch has its checksum, and where what that covers begins.
 const CRC_AT: std::ops::Range<usize> = 17..21;
 const CRC_FROM: usize = 21;
+/// States of transactions in the log of their coordinators.
+const EMPTY: u8 = 0;
+const ONGOING: u8 = 1;
 /// A node that is not in any cluster.
 const NO_NODE: NodeId = NodeId(99);
 /// What the metadata log says of a node that was registered.
@@ -82,6 +92,32 @@ pub enum Sabotage {
     DeleteTopicsUnasked,
     /// All topics are told to have the same id.
     GiveTopicIdsAgain,
+    /// Consumers of decided records are not told what was aborted,
+    HideAborts,
+    /// or read what is not decided yet.
+    ReadUndecided,
+    /// or are told of transactions that were aborted long ago,
+    NameOldAborts,
+    /// or that less is decided than there was.
+    TellOldStableOffsets,
+    /// The ends of some transactions are told to partitions the other way round,
+    TurnMarkers,
+    /// or again, when the next transaction of the producer is open,
+    RepeatMarkers,
+    /// or not at all where a partition does not take them at once.
+    LoseMarkers,
+    /// Every batch may open a transaction, whatever the coordinator says.
+    AdmitRefused,
+    /// Producers that were replaced are taken for those who have replaced them.
+    TakeNewestEpoch,
+    /// Producers are told that a transaction is committed when nobody has answered,
+    AcknowledgeLostCommits,
+    /// or that offsets count which were aborted.
+    CountAbortedOffsets,
+    /// Whoever takes over the coordination of transactions knows of none that is open.
+    ForgetOpenTransactions,
+    /// What was aborted is not written to the indexes of it.
+    LoseAbortIndexes,
     /// Groups are told old offsets.
     ForgetCommits,
     /// The leader of a group gives a partition to all members.
@@ -110,6 +146,14 @@ pub enum Sabotage {
     SeeForeignIsr,
     /// or a leader that is not in the ISR.
     SeeLeaderOutOfIsr,
+    /// All nodes see a partition that moves, and one of those from whom it moves is no replica any more,
+    SeeClosedWay,
+    /// or one that has a node back in the leader epoch in which it was dropped,
+    SeeReturnInOneEpoch,
+    /// or one that counts on a node which has not been sent all of it yet.
+    SeeEligibleCopy,
+    /// Whenever there is news of partitions, a node deletes the logs that it has ever been relieved of, also those that it has again.
+    DeleteByReplay,
     /// Entries of the metadata log change on their way.
     ChangeEntries,
     /// The controller does nothing any more, once everything is mended.
@@ -147,7 +191,7 @@ static PAST: AtomicU64 = AtomicU64::new(0);
 
 impl Sabotage {
     /// All of them.
-    pub const ALL: [Self; 53] = [
+    pub const ALL: [Self; 70] = [
         Self::LyingDisk,
         Self::IgnoreFailedSyncs,
         Self::ForgetUncleanEnds,
@@ -172,6 +216,19 @@ impl Sabotage {
         Self::DeleteElsewhere,
         Self::DeleteTopicsUnasked,
         Self::GiveTopicIdsAgain,
+        Self::HideAborts,
+        Self::ReadUndecided,
+        Self::NameOldAborts,
+        Self::TellOldStableOffsets,
+        Self::TurnMarkers,
+        Self::RepeatMarkers,
+        Self::LoseMarkers,
+        Self::AdmitRefused,
+        Self::TakeNewestEpoch,
+        Self::AcknowledgeLostCommits,
+        Self::CountAbortedOffsets,
+        Self::ForgetOpenTransactions,
+        Self::LoseAbortIndexes,
         Self::ForgetCommits,
         Self::AssignTwice,
         Self::AssignNever,
@@ -186,6 +243,10 @@ impl Sabotage {
         Self::SeeAnotherIsr,
         Self::SeeForeignIsr,
         Self::SeeLeaderOutOfIsr,
+        Self::SeeClosedWay,
+        Self::SeeReturnInOneEpoch,
+        Self::SeeEligibleCopy,
+        Self::DeleteByReplay,
         Self::ChangeEntries,
         Self::StopControllers,
         Self::StopMaintenance,
@@ -211,6 +272,7 @@ impl Sabotage {
             Self::FailLogSyncs => Breakage::FailsSyncs(".log"),
             Self::FailMetadataSyncs => Breakage::FailsSyncs("wal-"),
             Self::RefuseLocks => Breakage::LocksNothing,
+            Self::LoseAbortIndexes => Breakage::LosesWrites("txnindex"),
             _ => return disk,
         };
         Arc::new(BrokenDisk { disk, breakage })
@@ -219,7 +281,7 @@ impl Sabotage {
     /// What a node says of the end of its last process.
     pub(super) fn previous_life(
         self,
-        last_life: &LastLife,
+        previous_life: Option<PreviousLife>,
         image: &MetadataImage,
         node: NodeId,
     ) -> Option<PreviousLife> {
@@ -227,11 +289,14 @@ impl Sabotage {
             let broker = image.broker(node)?;
             return Some(PreviousLife { epoch: broker.epoch, incarnations: Vec::new() });
         }
-        last_life.previous()
+        previous_life
     }
 
     /// What a leader hears of a follower.
     pub(super) fn follower_request(self, life: Life, frame: Bytes, rng: &mut Rng) -> Bytes {
+        if self == Self::TurnMarkers {
+            return turned(frame, rng);
+        }
         let is_again = self == Self::AcknowledgeAheadAgain && 1 < life.number;
         if self != Self::AcknowledgeAhead && !is_again || !rng.chance(20) {
             return frame;
@@ -246,12 +311,17 @@ impl Sabotage {
         encode_request(header.correlation_id, None, &request, FETCH_VERSION).unwrap_or(frame)
     }
 
-    /// What a follower hears of its leader.
-    pub(super) fn follower_answer(self, frame: Bytes, rng: &mut Rng) -> Bytes {
+    /// What a node hears of another one.
+    pub(super) fn follower_answer(self, lane: Lane, frame: Bytes, rng: &mut Rng) -> Bytes {
         assert!(self != Self::Panic || !rng.chance(2), "sabotage");
+        match (self, lane) {
+            (Self::LoseMarkers, Lane::Markers) => return placed(&frame).unwrap_or(frame),
+            (Self::AdmitRefused, Lane::Questions(_)) => return admitted(&frame).unwrap_or(frame),
+            _ => {}
+        }
         let is_struck = match self {
             Self::StoreOtherBytes => rng.chance(20),
-            Self::TellFollowersOldWatermarks => true,
+            Self::TellFollowersOldWatermarks | Self::ForgetOpenTransactions => true,
             _ => false,
         };
         if !is_struck {
@@ -264,7 +334,8 @@ impl Sabotage {
             if self == Self::TellFollowersOldWatermarks {
                 partition.high_watermark = partition.high_watermark.saturating_sub(1).max(0);
             } else {
-                partition.records = partition.records.take().map(|records| changed(&records));
+                let change = if self == Self::ForgetOpenTransactions { forgotten } else { changed };
+                partition.records = partition.records.take().map(|records| change(&records));
             }
         }
         match encode_response(id, &response, FETCH_VERSION) {
@@ -285,6 +356,19 @@ impl Sabotage {
                 state.isr = Arc::clone(&state.replicas);
             }
             Self::SeeAnotherIsr if node == 0 => Arc::make_mut(state).isr = [leader].into(),
+            Self::SeeClosedWay => {
+                let state = Arc::make_mut(state);
+                let origin = state.moving.as_ref().map(|moving| Arc::clone(&moving.origin));
+                let gone = origin.and_then(|origin| origin.iter().copied().find(|node| *node != leader));
+                let others =
+                    |nodes: &[NodeId]| nodes.iter().copied().filter(|node| Some(*node) != gone).collect();
+                (state.replicas, state.isr) = (others(&state.replicas), others(&state.isr));
+            }
+            Self::SeeReturnInOneEpoch => Arc::make_mut(state).dropped = [leader].into(),
+            Self::SeeEligibleCopy => {
+                let state = Arc::make_mut(state);
+                state.elr = state.replicas.iter().copied().filter(|node| state.is_copying(*node)).collect();
+            }
             Self::SeeForeignIsr => Arc::make_mut(state).isr = [leader, NO_NODE].into(),
             Self::SeeLeaderOutOfIsr => {
                 let others = state.replicas.iter().copied().filter(|replica| *replica != leader).collect();
@@ -328,6 +412,74 @@ impl Sabotage {
     pub(super) fn delay_ms(self) -> u64 {
         if self == Self::DependOnThePast { PAST.fetch_add(1, Ordering::Relaxed) % 7 } else { 0 }
     }
+}
+
+/// The answer to markers, as if all of them were placed.
+fn placed(frame: &Bytes) -> Option<Bytes> {
+    let (id, mut response) = decode_response::<WriteTxnMarkersResponse>(frame, MARKERS_VERSION).ok()?;
+    let topics = response.markers.iter_mut().flat_map(|marker| &mut marker.topics);
+    topics.flat_map(|topic| &mut topic.partitions).for_each(|partition| partition.error_code = 0);
+    let frame = encode_response(id, &response, MARKERS_VERSION).ok()?;
+    Some(frame.slice(FRAME_LENGTH_BYTES..))
+}
+
+/// The answer of a coordinator, as if it had agreed to everything.
+fn admitted(frame: &Bytes) -> Option<Bytes> {
+    let (id, mut response) = decode_response::<AddPartitionsToTxnResponse>(frame, QUESTIONS_VERSION).ok()?;
+    let topics = response.results_by_transaction.iter_mut().flat_map(|result| &mut result.topic_results);
+    topics
+        .flat_map(|topic| &mut topic.results_by_partition)
+        .for_each(|result| result.partition_error_code = 0);
+    let frame = encode_response(id, &response, QUESTIONS_VERSION).ok()?;
+    Some(frame.slice(FRAME_LENGTH_BYTES..))
+}
+
+/// The same markers, without the numbers by which they are known when they come again.
+pub(super) fn unnumbered(frame: &Bytes) -> Option<Bytes> {
+    let body = frame.slice(FRAME_LENGTH_BYTES..);
+    let mut reader = Reader::new(&body);
+    let header = RequestHeader::decode(&mut reader).ok()?;
+    let mut request = decode_request::<WriteTxnMarkersRequest>(&mut reader, &header).ok()?;
+    request.markers.iter_mut().for_each(|marker| marker.transaction_number = 0);
+    encode_request(header.correlation_id, None, &request, header.api_version).ok()
+}
+
+/// The markers of a request, some of them turned round.
+fn turned(frame: Bytes, rng: &mut Rng) -> Bytes {
+    let body = frame.slice(FRAME_LENGTH_BYTES..);
+    let mut reader = Reader::new(&body);
+    let Ok(header) = RequestHeader::decode(&mut reader) else { return frame };
+    if header.api_key != ApiKey::WriteTxnMarkers || !rng.chance(20) {
+        return frame;
+    }
+    let Ok(mut request) = decode_request::<WriteTxnMarkersRequest>(&mut reader, &header) else {
+        return frame;
+    };
+    for marker in &mut request.markers {
+        marker.transaction_result = !marker.transaction_result;
+    }
+    encode_request(header.correlation_id, None, &request, header.api_version).unwrap_or(frame)
+}
+
+/// The same batches, in which every transaction that is open has not begun, with checksums that fit.
+fn forgotten(records: &[u8]) -> Bytes {
+    let mut bytes = records.to_vec();
+    // In the log of coordinators a transaction's state comes behind its timeout.
+    let open = [&TIMEOUT_MS.to_be_bytes()[..], &[ONGOING]].concat();
+    let mut start = 0;
+    for batch in BatchIter::new(records).map_while(Result::ok) {
+        let end = start + batch.bytes.len();
+        let states: Vec<usize> = (start..end).filter(|at| bytes[*at..end].starts_with(&open)).collect();
+        for at in &states {
+            bytes[at + open.len() - 1] = EMPTY;
+        }
+        if !states.is_empty() {
+            let crc = crc32c::crc32c(&bytes[start + CRC_FROM..end]);
+            bytes[start + CRC_AT.start..start + CRC_AT.end].copy_from_slice(&crc.to_be_bytes());
+        }
+        start = end;
+    }
+    bytes.into()
 }
 
 /// The same batches with another byte in the last record of the first, and a checksum that fits.

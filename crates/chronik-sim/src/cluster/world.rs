@@ -1,26 +1,27 @@
 //! The world: a queue of events in virtual time, and what each of them does to nodes and clients.
 
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-use bytes::BytesMut;
-use chronik_broker::Broker;
+use bytes::{Bytes, BytesMut};
+use chronik_broker::{Broker, Lane};
 use chronik_disk::Crash;
-use chronik_raft::MetadataLog as _;
-use chronik_types::{MonotonicMs, Now, TimestampMs};
+use chronik_metadata::{MetadataImage, MetadataLog as _};
+use chronik_node::Duty as NodeDuty;
+use chronik_types::{MonotonicMs, Now, TimestampMs, TopicPartition};
 
 use super::checkers::{Checkers, Rule};
 use super::clients::{Action, Client, Context};
 use super::counts::Counts;
-use super::effects::{Duty, Effect, Effects, Life, PeersUp, node_id, position};
+use super::effects::{Duty, Effect, Effects, Life, PartitionNews, PeersUp, node_id, position};
 use super::event::{Event, Scheduled};
 use super::messages::{LENGTH_BYTES, RECONNECT_MS};
 use super::network::{Asker, Endpoint, Network, Port};
-use super::node::{self, Exit, Node, Start};
+use super::node::{self, Node, Start};
 use super::plan::{Fault, Plan};
-use super::sabotage::Sabotage;
+use super::sabotage::{Sabotage, unnumbered};
 use crate::log_lines::LogLines;
 use crate::rng::Rng;
 use crate::trace::Trace;
@@ -60,6 +61,8 @@ pub(super) struct World {
     /// Nothing goes wrong any more.
     pub(super) is_mended: bool,
     pub(super) sabotage: Option<Sabotage>,
+    /// The last markers that each node was sent, where they are to come again.
+    earlier_markers: BTreeMap<usize, Bytes>,
     /// What brokers log, where it is told.
     pub(super) logged: Option<LogLines>,
 }
@@ -115,6 +118,7 @@ impl World {
             counts: Counts::default(),
             is_mended: false,
             sabotage,
+            earlier_markers: BTreeMap::new(),
             logged: None,
         };
         world.at(LOOK_MS, Event::Look);
@@ -230,6 +234,8 @@ impl World {
             Event::Wake { client } => self.with_client(client, Client::wake),
             Event::Fault => self.break_something(),
             Event::Look => {
+                self.admit_joiners();
+                self.see_off();
                 self.checkers.look(&self.nodes);
                 if self.nodes.iter().any(|node| node.disk.is_rotten()) {
                     self.checkers.rotten_until(self.now_ms + LOOK_MS);
@@ -277,6 +283,13 @@ impl World {
                     self.network.follower_streams.insert(key, stream);
                 }
                 let patience_ms = FOLLOWER_PATIENCE_MS + u64::from(self.plan.replica_wait_ms.unsigned_abs());
+                if self.sabotage == Some(Sabotage::RepeatMarkers) && lane == Lane::Markers {
+                    let earlier = unnumbered(&frame).and_then(|frame| self.earlier_markers.insert(to, frame));
+                    if let Some(earlier) = earlier {
+                        let asker = Asker::Follower { life, to, lane, done: Box::new(|_| ()) };
+                        self.send_request(stream, asker, earlier, patience_ms);
+                    }
+                }
                 let frame = match self.sabotage {
                     Some(sabotage) => sabotage.follower_request(life, frame, &mut self.rng),
                     None => frame,
@@ -304,9 +317,29 @@ impl World {
                     for (_, _, state) in &mut changed {
                         sabotage.seen(life.node, state);
                     }
+                    if sabotage == Sabotage::DeleteByReplay {
+                        self.delete_by_replay(life, &image, &changed);
+                    }
                 }
                 self.checkers.image(life, &image, &changed);
             }
+        }
+    }
+
+    /// Has a process delete what its node has ever been relieved of, as if old entries of the metadata log were news.
+    fn delete_by_replay(&mut self, life: Life, image: &MetadataImage, changed: &[PartitionNews]) {
+        for (topic, index, state) in changed {
+            let Some(topic) = image.topic_by_id(*topic) else { continue };
+            let name = TopicPartition { topic: Arc::clone(&topic.name), partition: *index };
+            for node in state.dropped.iter() {
+                self.nodes[position(*node)].relieved_of.insert(name.clone());
+            }
+        }
+        let node = &self.nodes[life.node];
+        let Some(process) = &node.process else { return };
+        for name in &node.relieved_of {
+            // Mostly it is gone as it should be.
+            drop(process.logs.delete(chronik_broker::Clock::now(&node.clock), name));
         }
     }
 
@@ -318,14 +351,14 @@ impl World {
 
     pub(super) fn schedule_duty(&mut self, life: Life, duty: Duty, at_ms: u64) {
         let mut at_ms = at_ms.max(self.now_ms);
-        if duty == Duty::Flush {
+        if duty == Duty::Node(NodeDuty::Sync) {
             at_ms += self.rng.below(self.plan.sync_ms_max + 1);
         }
         let Some(process) = self.nodes[life.node].process.as_mut().filter(|process| process.life == life)
         else {
             return;
         };
-        let due_ms = &mut process.due_ms[duty as usize];
+        let due_ms = &mut process.due_ms[duty.number()];
         if at_ms < *due_ms {
             *due_ms = at_ms;
             self.at(at_ms, Event::Duty { life, duty });
@@ -337,15 +370,15 @@ impl World {
         let node = &mut self.nodes[life.node];
         let now = chronik_broker::Clock::now(&node.clock);
         let Some(process) = node.process.as_mut().filter(|process| process.life == life) else { return };
-        let due_ms = &mut process.due_ms[duty as usize];
+        let due_ms = &mut process.due_ms[duty.number()];
         if now_ms < *due_ms {
             return;
         }
         *due_ms = u64::MAX;
         let stopped = match self.sabotage {
-            Some(Sabotage::StopControllers) => Some(Duty::Controller),
-            Some(Sabotage::StopMaintenance) => Some(Duty::Maintenance),
-            Some(Sabotage::StopScrubbers) => Some(Duty::Scrub),
+            Some(Sabotage::StopControllers) => Some(Duty::Node(NodeDuty::Controller)),
+            Some(Sabotage::StopMaintenance) => Some(Duty::Node(NodeDuty::Maintenance)),
+            Some(Sabotage::StopScrubbers) => Some(Duty::Node(NodeDuty::Scrub)),
             _ => None,
         };
         if self.is_mended && stopped == Some(duty) {
@@ -363,22 +396,12 @@ impl World {
                     return;
                 }
             },
-            Duty::Timers => process.broker.run_timers(now),
-            Duty::Controller => process.broker.run_controller(now),
-            Duty::Maintenance => {
-                let wanted = process.logs.maintain(now);
-                Some(wanted.clamp(now.monotonic.plus_ms(5), now.monotonic.plus_ms(1_000)))
-            }
-            Duty::Scrub => Some(process.broker.scrub(now)),
+            Duty::Node(duty) => process.node.run(duty, now),
             Duty::Clean => {
                 let was_busy = process.cleaner.is_busy();
                 let next = process.cleaner.step(now);
                 self.counts.logs_cleaned += u64::from(was_busy && !process.cleaner.is_busy());
                 Some(next)
-            }
-            Duty::Flush => {
-                process.logs.flush_queue().sync_batch();
-                None
             }
             Duty::Ready => self.enter_service(life.node),
             Duty::Leave => self.leave(life.node),
@@ -402,7 +425,7 @@ impl World {
     }
 
     fn start(&mut self, position: usize) {
-        if self.nodes[position].process.is_some() {
+        if self.nodes[position].process.is_some() || self.nodes[position].whereabouts.is_over() {
             return;
         }
         let (seed, now_ms) = (self.seed, self.now_ms);
@@ -530,44 +553,18 @@ impl World {
 
     /// A process on its way out.
     fn leave(&mut self, position: usize) -> Option<MonotonicMs> {
-        let now_ms = self.now_ms;
-        let soon = Some(MonotonicMs(now_ms + 5));
+        let connected: Vec<_> = (0..self.plan.node_count)
+            .filter(|peer| *peer != position && self.up.is_up(position, *peer))
+            .map(node_id)
+            .collect();
         let node = &mut self.nodes[position];
+        let now = chronik_broker::Clock::now(&node.clock);
         let process = node.process.as_mut()?;
-        match &process.exit {
-            Exit::No => None,
-            Exit::HandingOver { until_ms, done } => {
-                if !*done.lock() && now_ms < *until_ms {
-                    return soon;
-                }
-                let image = process.handle.image();
-                let is_active = |id: &chronik_types::NodeId| {
-                    *id != node.id && image.broker(*id).is_some_and(|broker| broker.is_active())
-                };
-                let successor = (0..self.plan.node_count).map(node_id).find(is_active);
-                process.exit = match successor.filter(|_| process.handle.is_leader()) {
-                    Some(successor) => {
-                        process.handle.transfer_leadership(successor);
-                        self.effects.due(process.life, Duty::Raft, 0);
-                        Exit::Transferring { until_ms: now_ms + 500 }
-                    }
-                    None => Exit::Lingering { until_ms: now_ms + 150 },
-                };
-                soon
-            }
-            Exit::Transferring { until_ms } => {
-                if now_ms >= *until_ms || !process.handle.is_leader() {
-                    process.exit = Exit::Lingering { until_ms: now_ms + 150 };
-                }
-                soon
-            }
-            Exit::Lingering { until_ms } => {
-                if now_ms < *until_ms {
-                    return soon;
-                }
-                self.shut_down(position);
-                None
-            }
+        let next = process.node.leave(process.exit.as_mut()?, &connected, now);
+        self.effects.due(process.life, Duty::Raft, 0);
+        if next.is_none() {
+            self.shut_down(position);
         }
+        next
     }
 }

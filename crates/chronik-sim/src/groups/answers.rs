@@ -10,7 +10,7 @@ use super::requests::{Asked, error};
 use super::world::{Sabotage, World};
 
 impl World {
-    pub(super) fn answer(&mut self, completion: Completion) -> Result<(), String> {
+    pub(super) fn answer(&mut self, completion: Completion<Response>) -> Result<(), String> {
         let Completion { request_id, mut response } = completion;
         let Some((api_version, asked)) = self.asked.get(&request_id).cloned() else {
             return Err(format!("ANSWERS: {request_id:?} is answered, and nobody asked"));
@@ -111,6 +111,8 @@ fn check_form(response: &Response, api_version: i16) -> Result<(), String> {
         Response::Heartbeat(response) => response.encode(&mut writer, api_version),
         Response::LeaveGroup(response) => response.encode(&mut writer, api_version),
         Response::OffsetCommit(response) => response.encode(&mut writer, api_version),
+        Response::TxnOffsetCommit(response) => response.encode(&mut writer, api_version),
+        Response::Ended(_) | Response::Overtaken => Ok(()),
         Response::OffsetDelete(response) => response.encode(&mut writer, api_version),
         Response::DeleteGroups(results) => {
             DeleteGroupsResponse { results: results.clone(), ..Default::default() }

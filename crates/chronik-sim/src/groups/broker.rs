@@ -1,7 +1,7 @@
 //! The broker around the coordinator: its log, whose appends fail, and the change of coordinators.
 
-use chronik_coordinator::{Effects, GroupCoordinator, Record, WriteId};
-use chronik_types::ErrorCode;
+use chronik_coordinator::{Coordinator as _, Effects, GroupCoordinator, Record, Response, WriteId};
+use chronik_types::{ErrorCode, Offset};
 
 use super::world::{Sabotage, World};
 
@@ -14,8 +14,13 @@ fn is_group_tombstone(record: &Record) -> bool {
     record.value.is_none() && record.key.starts_with(&[0, 2])
 }
 
+/// The offset of the next record.
+fn end_of(log: &[Record]) -> Offset {
+    Offset(i64::try_from(log.len()).expect("a history is short"))
+}
+
 impl World {
-    pub(super) fn carry_out(&mut self, effects: Effects) -> Result<(), String> {
+    pub(super) fn carry_out(&mut self, effects: Effects<Response>) -> Result<(), String> {
         for completion in effects.completions {
             self.answer(completion)?;
         }
@@ -28,10 +33,10 @@ impl World {
                 self.carry_out(effects)?;
                 continue;
             }
-            self.trace.note(format_args!("write {} of {} records", id.0, write.records.len()));
+            self.trace.note(format_args!("write {} of {} records", id.0, write.records().len()));
             self.appended.push_back(write);
             if self.sabotage == Some(Sabotage::ReplyBeforeCommit) {
-                let effects = self.coordinator.committed(self.clock.now(), id);
+                let effects = self.coordinator.committed(self.clock.now(), id, end_of(&self.log));
                 self.carry_out(effects)?;
             }
         }
@@ -41,25 +46,30 @@ impl World {
     /// Commits the first `count` writes that are appended: all at once, but for those that end a group. What is told of
     /// the group's life before such a write must not be taken for its next.
     pub(super) fn commit(&mut self, count: usize) -> Result<(), String> {
-        let mut last = None;
+        let mut untold = Vec::new();
         for write in self.appended.drain(..count).collect::<Vec<_>>() {
-            let ends_group = write.records.iter().any(is_group_tombstone);
+            let ends_group = write.records().iter().any(is_group_tombstone);
             if ends_group {
-                self.tell_committed(last.take())?;
+                self.tell_committed(std::mem::take(&mut untold))?;
             }
-            self.keep(write.records);
-            last = Some(write.id);
+            untold.push((write.id, end_of(&self.log)));
+            self.keep(write.records());
             if ends_group {
-                self.tell_committed(last.take())?;
+                self.tell_committed(std::mem::take(&mut untold))?;
             }
         }
-        self.tell_committed(last)
+        self.tell_committed(untold)
     }
 
-    fn tell_committed(&mut self, up_to: Option<WriteId>) -> Result<(), String> {
-        let Some(up_to) = up_to else { return Ok(()) };
-        self.trace.note(format_args!("writes up to {} are committed", up_to.0));
-        let effects = self.coordinator.committed(self.clock.now(), up_to);
+    fn tell_committed(&mut self, writes: Vec<(WriteId, Offset)>) -> Result<(), String> {
+        let Some((last, _)) = writes.last() else { return Ok(()) };
+        self.trace.note(format_args!("writes up to {} are committed", last.0));
+        let mut effects = Effects::default();
+        for (id, first_offset) in writes {
+            let of_one = self.coordinator.committed(self.clock.now(), id, first_offset);
+            effects.writes.extend(of_one.writes);
+            effects.completions.extend(of_one.completions);
+        }
         self.carry_out(effects)
     }
 
@@ -71,10 +81,10 @@ impl World {
         Ok(())
     }
 
-    fn keep(&mut self, records: Vec<Record>) {
+    fn keep(&mut self, records: &[Record]) {
         for record in records {
-            self.committed.add(&record);
-            self.log.push(record);
+            self.committed.add(record);
+            self.log.push(record.clone());
         }
     }
 
@@ -97,7 +107,7 @@ impl World {
         let appended = self.appended.len();
         self.trace.note(format_args!("the coordinator {how}; {survives} of {appended} writes survive"));
         for write in self.appended.drain(..).take(survives).collect::<Vec<_>>() {
-            self.keep(write.records);
+            self.keep(write.records());
         }
         self.appended.clear();
         if self.sabotage == Some(Sabotage::LoseCommittedOffsets) {
@@ -114,9 +124,9 @@ impl World {
     pub(super) fn replayed(&self, log: &[Record], seed: u64) -> Result<GroupCoordinator, String> {
         // A coordinator that shared its seed with an earlier one would give out the same member ids.
         let mut coordinator = GroupCoordinator::new(self.config.clone(), seed.wrapping_add(1_000_003));
-        for record in log {
+        for (offset, record) in (0..).map(Offset).zip(log) {
             coordinator
-                .replay(&record.key, record.value.as_ref())
+                .replay(offset, None, record)
                 .map_err(|error| format!("REPLAY: the coordinator wrote what it cannot read: {error}"))?;
         }
         Ok(coordinator)

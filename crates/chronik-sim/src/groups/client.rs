@@ -93,6 +93,9 @@ impl Client {
             | Response::LeaveGroup(_)
             | Response::OffsetCommit(_)
             | Response::OffsetDelete(_)
+            | Response::TxnOffsetCommit(_)
+            | Response::Ended(_)
+            | Response::Overtaken
             | Response::DeleteGroups(_) => unreachable!("it waits for joins and syncs only"),
         }
     }

@@ -1,6 +1,6 @@
 //! What must hold at any time, and what must come about once the faults have ended.
 
-use chronik_coordinator::GroupCoordinator;
+use chronik_coordinator::{Coordinator as _, GroupCoordinator};
 use chronik_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use chronik_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use chronik_types::MonotonicMs;

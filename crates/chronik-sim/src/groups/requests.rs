@@ -80,6 +80,7 @@ impl World {
             api_version,
             client_id: "client".to_owned(),
             client_host: "/127.0.0.1".to_owned(),
+            connection: 0,
         }
     }
 

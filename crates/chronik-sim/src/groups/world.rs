@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use chronik_coordinator::{GroupConfig, GroupCoordinator, Record, RequestId, Response, Write};
+use chronik_coordinator::{
+    Coordinator as _, GroupConfig, GroupCoordinator, Record, RequestId, Response, Write,
+};
 use chronik_types::MonotonicMs;
 
 use super::checkers::{CommittedLog, Generations, Growth, Owners, Seen};

@@ -2,9 +2,11 @@
 //!
 //! Topics are named up to version 12 and identified from 13 on (KIP-516); sessions exist from version 7 on
 //! (KIP-227). A fetch that finds fewer than `min_bytes` waits until they have arrived or its time is up. It never
-//! waits when some partition has an error or diverges, nor when it asks for no partition that exists.
+//! waits when some partition has an error or diverges or is better read elsewhere, nor when it asks for no partition that
+//! exists.
 
 mod parked;
+mod rack;
 mod read;
 mod respond;
 
@@ -12,21 +14,24 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chronik_protocol::messages::FetchRequest;
-use chronik_types::{BrokerEpoch, NodeId, TopicId};
+use chronik_protocol::messages::{FetchRequest, FetchResponse};
+use chronik_security::QuotaKind;
+use chronik_types::{BrokerEpoch, ErrorCode, LogIndex, MonotonicMs, NodeId, TopicId};
 
+use crate::api::row::{Api, Needs, Operation, Quota, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::fetch_session::{FetchContext, PartitionFetch, SessionKey, SessionRequest};
+use crate::partition::Isolation;
+use crate::replication::ANY_REPLICA_READER;
 
+use rack::Rack;
 use read::{FetchLimits, Replica, Target, note_replica, read_all};
 
 /// The first version that identifies topics by id.
 const TOPIC_IDS_FROM: i16 = 13;
-
-/// Who reads under this id reads what is committed from any replica, and not of the leader alone: Kafka's replica verification
-/// does (its "debugging consumer").
-pub(crate) const ANY_REPLICA_READER: i32 = -2;
+/// The isolation level of consumers that want decided records only.
+const READ_COMMITTED: i8 = 1;
 
 /// A fetch whose request has been understood.
 struct FetchPlan {
@@ -35,58 +40,158 @@ struct FetchPlan {
     targets: Vec<Target>,
     /// How far each target could be read before it was read, in the order of the targets.
     seen_ends: Vec<i64>,
+    /// The change of ACLs up to which the targets are those that the client may have.
+    acls_changed_at: LogIndex,
 }
 
-pub(super) fn handle(broker: &Arc<Broker>, context: RequestContext, body: Bytes) {
-    let Some((context, request)) = context.decode::<FetchRequest>(&body) else { return };
-    drop(body);
-    let version = context.version();
-    let max_bytes = request.max_bytes.min(broker.config.fetch_max_bytes);
-    let limits = FetchLimits {
-        max_wait_ms: request.max_wait_ms,
-        // More than the answer may hold is never there.
-        min_bytes: request.min_bytes.min(max_bytes),
-        max_bytes,
-        read_committed: request.isolation_level == 1,
-        replica: replica_of(&request),
-        any_replica: [request.replica_id, request.replica_state.replica_id].contains(&ANY_REPLICA_READER),
-    };
-    let by_id = version >= TOPIC_IDS_FROM;
-    let (named, forgotten) = name_partitions(broker, &request, by_id);
-    let session_request = SessionRequest {
-        session_id: request.session_id,
-        session_epoch: request.session_epoch,
-        uses_topic_ids: by_id,
-        partitions: &named,
-        forgotten: &forgotten,
-    };
-    let session = match broker.fetch_sessions.context(context.now.monotonic, &session_request) {
-        Ok(session) => session,
-        Err(error) => {
-            respond::error(context, error);
-            return;
-        }
-    };
-    let wanted = match &session {
-        FetchContext::Sessionless | FetchContext::Full => named,
-        FetchContext::Incremental(session) => session.lock().partitions(),
-    };
-    let targets = wanted.into_iter().map(|(key, fetch)| target(broker, key, fetch, by_id)).collect();
-    let mut plan = FetchPlan { limits, session, targets, seen_ends: Vec::new() };
-    if let Some(replica) = limits.replica {
-        for target in &plan.targets {
-            note_replica(context.now, replica, target);
+impl FetchPlan {
+    /// Nothing of what is asked for is for whoever asks.
+    fn deny_all(&mut self) {
+        for target in &mut self.targets {
+            target.partition = Err(ErrorCode::TopicAuthorizationFailed);
         }
     }
-    // Looked at before the data is read: whatever comes later is news to a fetch that parks.
-    let seen_ends = plan.targets.iter().map(|target| target.readable_end(&plan.limits)).collect();
-    let reading = read_all(&plan.limits, &plan.targets);
-    let has_partitions = plan.targets.iter().any(|target| target.partition.is_ok());
-    if limits.max_wait_ms <= 0 || broker.is_stopping() || !has_partitions || reading.is_enough(&limits) {
-        respond::fetched(broker, context, &plan, reading);
-    } else {
-        plan.seen_ends = seen_ends;
-        parked::park(broker, context, plan, reading.bytes);
+
+    /// Leaves out the topics that the client may not read, whether they exist or not.
+    fn check_topics(&mut self, broker: &Broker, context: &RequestContext) {
+        let rights = broker.guard.topics(context, Operation::Read);
+        if rights.is_open() {
+            return;
+        }
+        let image = broker.cluster.metadata.image();
+        let by_id = TOPIC_IDS_FROM <= context.version();
+        for target in &mut self.targets {
+            let key = &target.key;
+            let is_allowed = if by_id {
+                image.topic_by_id(key.topic_id).is_none_or(|topic| rights.may(topic))
+            } else {
+                image.topic(&key.topic).map_or_else(|| rights.may_name(&key.topic), |topic| rights.may(topic))
+            };
+            if !is_allowed {
+                target.partition = Err(ErrorCode::TopicAuthorizationFailed);
+            }
+        }
+    }
+
+    /// Looks again at what the client may have, where ACLs have changed while it waited.
+    fn check_again(&mut self, broker: &Broker, context: &RequestContext) {
+        let acls_changed_at = broker.cluster.metadata.image().acls_changed_at();
+        if self.acls_changed_at == acls_changed_at {
+            return;
+        }
+        match self.limits.replica {
+            Some(replica) if !broker.guard.may_copy_as(context, replica.node) => self.deny_all(),
+            Some(_) => {}
+            None => self.check_topics(broker, context),
+        }
+    }
+
+    /// Whether a follower has yet to be told of what is committed, while consumers may wait for that there. Without a session
+    /// nobody knows what it was told.
+    fn owes_high_watermark(&self, now: MonotonicMs) -> bool {
+        let (Some(replica), FetchContext::Incremental(session)) = (self.limits.replica, &self.session) else {
+            return false;
+        };
+        let partitions =
+            self.targets.iter().filter_map(|target| Some((&target.key, target.partition.as_ref().ok()?)));
+        let mut read_there =
+            partitions.filter(|(_, partition)| partition.may_have_readers(now, replica.node)).peekable();
+        read_there.peek().is_some() && {
+            let session = session.lock();
+            read_there
+                .any(|(key, partition)| session.told_high_watermark(key) < partition.high_watermark().get())
+        }
+    }
+}
+
+/// The row of this API.
+pub(super) struct Fetch;
+
+impl Api for Fetch {
+    type Request = FetchRequest;
+    type Response = FetchResponse;
+
+    const VERSIONS: (i16, i16) = (4, 18);
+    const RUNS_BESIDE_EARLIER: bool = true;
+    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Read, resource: Resource::Topic });
+    const QUOTA: Quota = Quota::Fetch;
+
+    fn run(broker: &Arc<Broker>, context: RequestContext, body: Bytes) {
+        let Some((context, request)) = context.decode::<FetchRequest>(&body) else { return };
+        drop(body);
+        let version = context.version();
+        let max_bytes = request.max_bytes.min(broker.cluster.config.fetch_max_bytes);
+        let max_bytes = max_bytes.min(broker.quotas.amount_max(&context, QuotaKind::Fetch));
+        let replica = replica_of(&request);
+        let limits = FetchLimits {
+            max_wait_ms: request.max_wait_ms,
+            // More than the answer may hold is never there.
+            min_bytes: request.min_bytes.min(max_bytes),
+            max_bytes,
+            isolation: if request.isolation_level == READ_COMMITTED {
+                Isolation::Decided
+            } else {
+                Isolation::Committed
+            },
+            replica: replica.filter(|replica| broker.guard.may_copy_as(&context, replica.node)),
+            any_replica: [request.replica_id, request.replica_state.replica_id].contains(&ANY_REPLICA_READER),
+            rack: Rack::of(broker, &context.connection, &request),
+        };
+        let is_stranger = replica.is_some() && limits.replica.is_none();
+        let by_id = version >= TOPIC_IDS_FROM;
+        let owner = broker.guard.session_owner(&context.connection);
+        let (named, forgotten) = name_partitions(broker, &request, by_id);
+        let session_request = SessionRequest {
+            session_id: request.session_id,
+            session_epoch: request.session_epoch,
+            owner: owner.as_ref(),
+            uses_topic_ids: by_id,
+            partitions: &named,
+            forgotten: &forgotten,
+        };
+        let session = match broker.fetch_sessions.context(context.now.monotonic, &session_request) {
+            Ok(session) => session,
+            Err(error) => {
+                respond::error(context, error);
+                return;
+            }
+        };
+        let wanted = match &session {
+            FetchContext::Sessionless | FetchContext::Full => named,
+            FetchContext::Incremental(session) => session.lock().partitions(),
+        };
+        let targets = wanted.into_iter().map(|(key, fetch)| target(broker, key, fetch, by_id)).collect();
+        let acls_changed_at = broker.cluster.metadata.image().acls_changed_at();
+        let mut plan = FetchPlan { limits, session, targets, seen_ends: Vec::new(), acls_changed_at };
+        if is_stranger {
+            plan.deny_all();
+        } else if plan.limits.replica.is_none() {
+            plan.check_topics(broker, &context);
+        }
+        if let Some(replica) = plan.limits.replica {
+            for target in &plan.targets {
+                note_replica(context.now, replica, target);
+            }
+        }
+        // Looked at before the data is read: whatever comes later is news to a fetch that parks.
+        let seen_ends = plan.targets.iter().map(|target| target.readable_end(&plan.limits)).collect();
+        let mut reading = read_all(&plan.limits, &plan.targets);
+        let has_partitions = plan.targets.iter().any(|target| target.partition.is_ok());
+        let is_time_up = plan.limits.max_wait_ms <= 0;
+        if is_time_up
+            || broker.cluster.is_stopping()
+            || !has_partitions
+            || reading.is_enough(&plan.limits)
+            || plan.owes_high_watermark(context.now.monotonic)
+        {
+            if is_time_up {
+                reading.give_up();
+            }
+            respond::fetched(broker, context, &plan, reading);
+        } else {
+            plan.seen_ends = seen_ends;
+            parked::park(broker, context, plan, reading.bytes);
+        }
     }
 }
 
@@ -104,14 +209,17 @@ fn replica_of(request: &FetchRequest) -> Option<Replica> {
 /// The other broker of this cluster that a follower says it is, where there is such a one and its registration is the one
 /// that the follower speaks of. Anyone can say so; what it gets by that is bounded.
 fn known_follower(broker: &Broker, replica: Replica) -> Option<NodeId> {
-    let image = broker.metadata.image();
-    let known = image.broker(replica.node).filter(|known| known.id != broker.node_id())?;
+    let image = broker.cluster.metadata.image();
+    let known = image.broker(replica.node).filter(|known| known.id != broker.cluster.node_id())?;
     replica.broker_epoch.is_none_or(|epoch| epoch == known.epoch).then_some(known.id)
 }
 
 /// Reads again and answers with what there is now.
-fn answer(broker: &Broker, context: RequestContext, plan: &FetchPlan) {
-    let reading = read_all(&plan.limits, &plan.targets);
+fn answer(broker: &Broker, context: RequestContext, plan: &FetchPlan, is_time_up: bool) {
+    let mut reading = read_all(&plan.limits, &plan.targets);
+    if is_time_up {
+        reading.give_up();
+    }
     respond::fetched(broker, context, plan, reading);
 }
 
@@ -121,7 +229,7 @@ type Named = (Vec<(SessionKey, PartitionFetch)>, Vec<SessionKey>);
 /// Gives every partition the key under which a session knows it: by id, or by a name that is shared by all partitions
 /// of a topic and with the metadata image where the topic exists.
 fn name_partitions(broker: &Broker, request: &FetchRequest, by_id: bool) -> Named {
-    let image = broker.metadata.image();
+    let image = broker.cluster.metadata.image();
     let nameless: Arc<str> = Arc::from("");
     let shared = |name: &str| {
         if by_id {
@@ -185,9 +293,9 @@ fn keep_last(wanted: &mut Vec<(SessionKey, PartitionFetch)>) {
 
 fn target(broker: &Arc<Broker>, key: SessionKey, fetch: PartitionFetch, by_id: bool) -> Target {
     let partition = if by_id {
-        broker.partition_by_id(key.topic_id, key.partition)
+        broker.partitions.partition_by_id(key.topic_id, key.partition)
     } else {
-        broker.partition_by_name(&key.topic, key.partition)
+        broker.partitions.partition_by_name(&key.topic, key.partition)
     };
     Target { key, fetch, partition }
 }

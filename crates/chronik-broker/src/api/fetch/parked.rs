@@ -1,17 +1,14 @@
 //! A fetch that waits for data.
 
 use std::sync::Arc;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use chronik_types::Now;
-use parking_lot::Mutex;
 
 use crate::broker::Broker;
-use crate::connection::{Connection, Parked};
 use crate::context::RequestContext;
 use crate::partition::{Partition, Watcher};
-use crate::timers::{Expire, TimerKey};
+use crate::waiting::Waiting;
 
 use super::read::read_all;
 use super::{FetchPlan, answer};
@@ -54,101 +51,104 @@ impl Arrivals {
     }
 }
 
-/// A fetch that found fewer bytes than it asked for. Whichever comes first ends it: enough bytes, the end of its
-/// wait, or the end of its connection.
-pub(super) struct ParkedFetch {
+/// A fetch that found fewer bytes than it asked for.
+struct Unanswered {
+    context: RequestContext,
+    plan: FetchPlan,
+    watches: Watches,
+}
+
+/// The partitions that tell the fetch of what comes, for as long as it waits.
+struct Watches {
     id: u64,
-    broker: Arc<Broker>,
-    arrivals: Arrivals,
-    timer: OnceLock<TimerKey>,
     partitions: Vec<Arc<Partition>>,
-    waiting: Mutex<Option<(RequestContext, FetchPlan)>>,
+}
+
+impl Drop for Watches {
+    fn drop(&mut self) {
+        for partition in &self.partitions {
+            partition.unwatch(self.id);
+        }
+    }
+}
+
+/// What the partitions tell.
+struct ParkedFetch {
+    arrivals: Arrivals,
+    waiting: Arc<Waiting<Unanswered>>,
 }
 
 /// Parks a fetch that has found `found_bytes` so far, for at most `max_wait_ms`.
 pub(super) fn park(broker: &Arc<Broker>, context: RequestContext, plan: FetchPlan, found_bytes: u64) {
     let now = context.now;
-    let limits = plan.limits;
+    let limits = plan.limits.clone();
     let connection = Arc::clone(&context.connection);
-    let deadline = now.monotonic.plus_ms(u64::try_from(plan.limits.max_wait_ms).unwrap_or(0));
+    let deadline = now.monotonic.plus_ms(u64::try_from(limits.max_wait_ms).unwrap_or(0));
     let seen: Vec<(Arc<Partition>, i64)> = plan
         .targets
         .iter()
         .zip(&plan.seen_ends)
         .filter_map(|(target, seen)| target.partition.as_ref().ok().map(|found| (Arc::clone(found), *seen)))
         .collect();
+    let partitions = || seen.iter().map(|(partition, _)| Arc::clone(partition)).collect();
+    let mut own_id = 0;
+    let unanswered = |id| {
+        own_id = id;
+        Unanswered { context, plan, watches: Watches { id, partitions: partitions() } }
+    };
+    let answering = Arc::clone(broker);
+    let waiting =
+        Waiting::new(&broker.cluster, &connection, unanswered, move |unanswered: Unanswered, now| {
+            let Unanswered { mut context, mut plan, watches } = unanswered;
+            drop(watches);
+            context.now = now;
+            plan.check_again(&answering, &context);
+            answer(&answering, context, &plan, deadline <= now.monotonic);
+        });
     let parked = Arc::new(ParkedFetch {
-        id: broker.next_parked_id(),
-        broker: Arc::clone(broker),
         arrivals: Arrivals {
-            needed_bytes: u64::try_from(plan.limits.min_bytes).unwrap_or(0),
+            needed_bytes: u64::try_from(limits.min_bytes).unwrap_or(0),
             counted_bytes: AtomicU64::new(found_bytes),
         },
-        timer: OnceLock::new(),
-        partitions: seen.iter().map(|(partition, _)| Arc::clone(partition)).collect(),
-        waiting: Mutex::new(Some((context, plan))),
+        waiting,
     });
-    connection.park(parked.id, Arc::clone(&parked) as Arc<dyn Parked>);
-    for partition in &parked.partitions {
-        let watcher = Arc::clone(&parked) as Arc<dyn Watcher>;
+    for (partition, _) in &seen {
+        let watcher = || Arc::clone(&parked) as Arc<dyn Watcher>;
         if limits.replica.is_some() {
-            partition.watch_appends(parked.id, watcher);
-        } else {
-            partition.watch(parked.id, watcher);
+            partition.watch_appends(own_id, watcher());
+        }
+        if limits.replica.is_none_or(|replica| partition.may_have_readers(now.monotonic, replica.node)) {
+            partition.watch(own_id, limits.isolation, watcher());
         }
     }
-    let key = broker.timers.arm(deadline, Arc::clone(&parked) as Arc<dyn Expire>);
-    let armed = parked.timer.set(key);
-    debug_assert!(armed.is_ok(), "a fetch is armed once");
+    parked.waiting.park(deadline);
     // What was appended between the read and the registration told nobody. Looking again closes the gap.
     let has_moved = seen.iter().any(|(partition, seen)| {
-        limits.end_of(partition).get() != *seen || partition.check_leader().is_err()
+        limits.end_of(partition).get() != *seen
+            || limits.check_role(partition).is_err()
+            || partition.may_be_replaced()
     });
-    if connection.is_closed() {
-        parked.cancel();
-    } else if broker.is_stopping() || has_moved && parked.has_enough() {
-        parked.finish(now);
+    let owes_high_watermark = || {
+        parked.waiting.look(|unanswered| unanswered.plan.owes_high_watermark(now.monotonic)).unwrap_or(false)
+    };
+    if broker.cluster.is_stopping() || has_moved && parked.has_enough() || owes_high_watermark() {
+        parked.waiting.end(now);
     }
-    if parked.waiting.lock().is_none() {
-        // Whoever ended it may have come while it was still being registered; what was registered later is undone
-        // here.
-        parked.forget(&connection);
+    if parked.waiting.is_over() {
+        // Whoever ended it may have come while it was still being registered; what was registered later is undone here.
+        drop(Watches { id: own_id, partitions: partitions() });
     }
 }
 
 impl ParkedFetch {
-    fn take(&self) -> Option<(RequestContext, FetchPlan)> {
-        let waiting = self.waiting.lock().take()?;
-        self.forget(&waiting.0.connection);
-        Some(waiting)
-    }
-
-    /// Takes itself out of all lists.
-    fn forget(&self, connection: &Connection) {
-        for partition in &self.partitions {
-            partition.unwatch(self.id);
-        }
-        if let Some(key) = self.timer.get() {
-            self.broker.timers.disarm(*key);
-        }
-        connection.unpark(self.id);
-    }
-
     /// Whether what can be read now answers the fetch.
     fn has_enough(&self) -> bool {
         self.arrivals.count_unnoted(|| {
-            let waiting = self.waiting.lock();
-            let (_, plan) = waiting.as_ref()?;
-            let reading = read_all(&plan.limits, &plan.targets);
-            Some((reading.bytes, reading.is_enough(&plan.limits)))
+            self.waiting.look(|Unanswered { plan, .. }| {
+                let reading = read_all(&plan.limits, &plan.targets);
+                (reading.bytes, reading.is_enough(&plan.limits))
+            })
         })
-    }
-
-    fn finish(&self, now: Now) {
-        if let Some((mut context, plan)) = self.take() {
-            context.now = now;
-            answer(&self.broker, context, &plan);
-        }
     }
 }
 
@@ -158,19 +158,7 @@ impl Watcher for ParkedFetch {
     }
 
     fn wake(self: Arc<Self>, now: Now) {
-        self.finish(now);
-    }
-}
-
-impl Expire for ParkedFetch {
-    fn expire(self: Arc<Self>, now: Now) {
-        self.finish(now);
-    }
-}
-
-impl Parked for ParkedFetch {
-    fn cancel(&self) {
-        drop(self.take());
+        self.waiting.end(now);
     }
 }
 

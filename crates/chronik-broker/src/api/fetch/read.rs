@@ -2,39 +2,61 @@
 
 use std::sync::Arc;
 
-use chronik_log::{EpochEndOffset, LogError, ReadData, ReadRequest};
+use chronik_log::{AbortedTransaction, EpochEndOffset, LogError, ReadData, ReadRequest};
 use chronik_replication::FollowerFetch;
 use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Now, Offset};
 
 use crate::fetch_session::{PartitionFetch, SessionKey, Told, Turn};
-use crate::partition::Partition;
+use crate::partition::{Isolation, Partition};
+
+use super::rack::Rack;
 
 /// What holds for a whole fetch.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct FetchLimits {
     pub(crate) max_wait_ms: i32,
     pub(crate) min_bytes: i32,
     pub(crate) max_bytes: i32,
-    /// Only what is decided is read (isolation level `read_committed`).
-    pub(crate) read_committed: bool,
+    /// Which records a consumer wants.
+    pub(crate) isolation: Isolation,
     /// The follower that asks. It reads what is not committed yet: that is how it comes to be.
     pub(crate) replica: Option<Replica>,
-    /// Whether it reads from any replica (see [`ANY_REPLICA_READER`](super::ANY_REPLICA_READER)).
+    /// Whether it reads from any replica (see [`ANY_REPLICA_READER`](crate::replication::ANY_REPLICA_READER)).
     pub(crate) any_replica: bool,
+    /// Where the consumer stands that asks.
+    pub(crate) rack: Rack,
 }
 
 impl FetchLimits {
     /// Says why this broker is not the one to be asked, if so.
-    fn check_role(&self, partition: &Partition) -> Result<(), ErrorCode> {
+    pub(super) fn check_role(&self, partition: &Partition) -> Result<(), ErrorCode> {
         match partition.check_role() {
             Err(ErrorCode::NotLeaderOrFollower) if self.any_replica => Ok(()),
+            Err(ErrorCode::NotLeaderOrFollower) if self.rack == Rack::Own => partition.check_follower(),
             checked => checked,
         }
     }
 
     /// Where what this fetch may read of a partition ends at the moment.
     pub(crate) fn end_of(&self, partition: &Partition) -> Offset {
-        if self.replica.is_some() { partition.log().log_end_offset() } else { partition.high_watermark() }
+        match (self.replica, self.isolation) {
+            (Some(_), _) => partition.log().log_end_offset(),
+            (None, Isolation::Committed) => partition.high_watermark(),
+            (None, Isolation::Decided) => partition.last_stable_offset(),
+        }
+    }
+
+    /// Whether a consumer reads here from a follower, of which not everything can be known that the leader knows.
+    fn reads_from_follower(&self, partition: &Partition) -> bool {
+        self.rack == Rack::Own && partition.check_role() == Err(ErrorCode::NotLeaderOrFollower)
+    }
+
+    /// The follower that a consumer is to read an offset from, rather than from this leader.
+    fn preferred_replica(&self, partition: &Partition, offset: Offset) -> Option<NodeId> {
+        match &self.rack {
+            Rack::Other(nodes) => partition.preferred_of(nodes, offset),
+            Rack::Own | Rack::Unnamed => None,
+        }
     }
 }
 
@@ -91,12 +113,18 @@ pub(crate) struct Outcome {
     pub(crate) last_stable_offset: i64,
     pub(crate) log_start_offset: i64,
     pub(crate) diverging_epoch: Option<EpochEndOffset>,
+    /// Whom to read from instead.
+    pub(crate) preferred_replica: Option<NodeId>,
     pub(crate) data: ReadData,
+    /// The transactions that the client is to pass over in it, where it wants decided records only.
+    pub(crate) aborted: Option<Vec<AbortedTransaction>>,
     pub(crate) len_bytes: u64,
     /// Whether data follows that was not read.
     has_more: bool,
     /// Whether there is nothing to read.
     is_at_end: bool,
+    /// Whether this broker follows, and has not heard yet that what is asked for is committed.
+    is_ahead: bool,
 }
 
 impl Outcome {
@@ -107,11 +135,19 @@ impl Outcome {
             last_stable_offset: -1,
             log_start_offset: -1,
             diverging_epoch: None,
+            preferred_replica: None,
             data: ReadData::Empty,
+            aborted: None,
             len_bytes: 0,
             has_more: false,
             is_at_end: false,
+            is_ahead: false,
         }
+    }
+
+    /// Whether the client is told to go on elsewhere: in its log, or at another replica.
+    fn has_direction(&self) -> bool {
+        self.diverging_epoch.is_some() || self.preferred_replica.is_some()
     }
 
     /// What a fetch session needs to know of it.
@@ -124,7 +160,7 @@ impl Outcome {
                 0 => Turn::None,
                 _ => Turn::Records,
             },
-            has_divergence: self.diverging_epoch.is_some(),
+            has_direction: self.has_direction(),
             is_error: self.error != ErrorCode::None,
         }
     }
@@ -134,8 +170,8 @@ impl Outcome {
 pub(crate) struct Reading {
     pub(crate) outcomes: Vec<Outcome>,
     pub(crate) bytes: u64,
-    /// Whether the client must hear of it now, however few bytes there are: an error or a divergence of a
-    /// partition that exists, or data of which there is more already, as at the end of a segment.
+    /// Whether the client must hear of it now, however few bytes there are: an error of a partition that exists, or where to
+    /// go on, or data of which there is more already, as at the end of a segment.
     pub(crate) is_urgent: bool,
 }
 
@@ -143,6 +179,14 @@ impl Reading {
     /// Whether this answers a fetch that wants `min_bytes`.
     pub(crate) fn is_enough(&self, limits: &FetchLimits) -> bool {
         self.is_urgent || self.bytes >= u64::try_from(limits.min_bytes).unwrap_or(0)
+    }
+
+    /// The time is up. Whoever wants more than a follower knows to be committed goes back to the leader: not before, or it
+    /// would go back and forth between the two while other partitions have records.
+    pub(crate) fn give_up(&mut self) {
+        for outcome in self.outcomes.iter_mut().filter(|outcome| outcome.is_ahead) {
+            *outcome = Outcome::error(ErrorCode::OffsetNotAvailable);
+        }
     }
 }
 
@@ -154,9 +198,13 @@ pub(crate) fn read_all(limits: &FetchLimits, targets: &[Target]) -> Reading {
     for target in targets {
         let outcome = match &target.partition {
             Err(error) => {
-                // What does not exist is told with the rest, as on Kafka; other errors end the wait.
-                reading.is_urgent |=
-                    !matches!(error, ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId);
+                // What does not exist or is not for this client is told with the rest, as on Kafka; other errors end the wait.
+                reading.is_urgent |= !matches!(
+                    error,
+                    ErrorCode::UnknownTopicOrPartition
+                        | ErrorCode::UnknownTopicId
+                        | ErrorCode::TopicAuthorizationFailed
+                );
                 Outcome::error(*error)
             }
             Ok(partition) => {
@@ -164,7 +212,7 @@ pub(crate) fn read_all(limits: &FetchLimits, targets: &[Target]) -> Reading {
                 let wanted = remaining.min(u64::try_from(target.fetch.max_bytes).unwrap_or(0));
                 let outcome = read_one(limits, partition, &target.fetch, wanted, reading.bytes == 0);
                 reading.is_urgent |=
-                    outcome.error != ErrorCode::None || outcome.diverging_epoch.is_some() || outcome.has_more;
+                    outcome.error != ErrorCode::None || outcome.has_direction() || outcome.has_more;
                 outcome
             }
         };
@@ -190,6 +238,10 @@ fn read_one(
     }
     match read {
         Ok(outcome) => outcome,
+        // A follower may have lost what it no longer has, or had it deleted before others; and other replicas may have it yet.
+        Err(ErrorCode::OffsetOutOfRange) if limits.reads_from_follower(partition) => {
+            Outcome::error(ErrorCode::NotLeaderOrFollower)
+        }
         Err(error) => {
             let mut outcome = Outcome::error(error);
             if error == ErrorCode::OffsetOutOfRange && limits.replica.is_some() {
@@ -213,22 +265,32 @@ fn try_read(
     limits.check_role(partition)?;
     check_follower(limits, partition, fetch)?;
     let log = partition.log();
-    let diverging_epoch = divergence(partition, fetch, limits.replica.is_some())?;
+    let preferred_replica = limits.preferred_replica(partition, Offset(fetch.fetch_offset));
+    let diverging_epoch = match preferred_replica {
+        Some(_) => None,
+        None => divergence(partition, fetch, limits.replica.is_some())?,
+    };
     // The high watermark is read before the data, so that a response never shows records above it.
     let high_watermark = partition.high_watermark();
-    let last_stable_offset = partition.last_stable_offset().min(high_watermark);
+    let last_stable_offset = log.last_stable_offset(high_watermark);
     let mut outcome = Outcome {
         error: ErrorCode::None,
         high_watermark: high_watermark.get(),
         last_stable_offset: last_stable_offset.get(),
         log_start_offset: log.log_start_offset().get(),
         diverging_epoch,
+        preferred_replica,
         data: ReadData::Empty,
+        aborted: (limits.isolation == Isolation::Decided).then(Vec::new),
         len_bytes: 0,
         has_more: false,
         is_at_end: false,
+        is_ahead: high_watermark.get() < fetch.fetch_offset && limits.reads_from_follower(partition),
     };
-    if outcome.diverging_epoch.is_some() {
+    if outcome.is_ahead {
+        return Ok(outcome);
+    }
+    if outcome.has_direction() {
         partition.check_role()?;
         partition.check_leader_epoch(fetch.current_leader_epoch)?;
         return Ok(outcome);
@@ -239,16 +301,20 @@ fn try_read(
         at_least_one_batch,
         upper_bound_offset: match limits.replica {
             Some(_) => log.log_end_offset(),
-            None if limits.read_committed => last_stable_offset,
+            None if limits.isolation == Isolation::Decided => last_stable_offset,
             None => high_watermark,
         },
     };
-    let read = log.read(request);
+    let read = match limits.isolation {
+        Isolation::Committed => log.read(request).map(|read| (read, None)),
+        Isolation::Decided => log.read_decided(request).map(|(read, aborted)| (read, Some(aborted))),
+    };
     // A leader that was deposed meanwhile may have cut its log: what was read of it says nothing then.
     limits.check_role(partition)?;
     partition.check_leader_epoch(fetch.current_leader_epoch)?;
     match read {
-        Ok(read) => {
+        Ok((read, aborted)) => {
+            outcome.aborted = aborted;
             outcome.log_start_offset = read.log_start_offset.get();
             outcome.len_bytes = read.len_bytes;
             outcome.is_at_end = request.upper_bound_offset <= request.start_offset;

@@ -5,9 +5,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_log::{FileRegion, ReadData};
 use chronik_protocol::fetch::{
-    EpochEndOffset, FetchPartitionResponse, FetchResponse, FetchTopicResponse, Payload, Segment, TopicRef,
+    AbortedTransaction, EpochEndOffset, FetchPartitionResponse, FetchResponse, FetchTopicResponse, Payload,
+    Segment, TopicRef,
 };
-use chronik_types::{ErrorCode, Offset, PartitionIndex};
+use chronik_security::QuotaKind;
+use chronik_types::{ErrorCode, NodeId, Offset, PartitionIndex};
 
 use crate::api::leader_hints::LeaderHints;
 use crate::broker::Broker;
@@ -15,8 +17,12 @@ use crate::context::RequestContext;
 use crate::fetch_session::{FetchContext, SessionKey};
 use crate::reply::{Response, ResponsePart};
 
+use super::rack::Rack;
 use super::read::{Outcome, Reading};
 use super::{FetchPlan, TOPIC_IDS_FROM, known_follower};
+
+/// Says that a consumer is to stay where it is.
+const NO_REPLICA: NodeId = NodeId(-1);
 
 /// Record data on its way into a response.
 enum RecordData {
@@ -51,13 +57,23 @@ pub(super) fn error(context: RequestContext, error: ErrorCode) {
 
 /// Answers with what was read; in a session, only with what is new.
 pub(super) fn fetched(broker: &Broker, context: RequestContext, plan: &FetchPlan, reading: Reading) {
+    if plan.limits.replica.is_none() && !broker.quotas.affords(&context, QuotaKind::Fetch, reading.bytes) {
+        // It comes again for this once it has waited. A session goes on, and none begins.
+        let session_id = match &plan.session {
+            FetchContext::Incremental(session) => session.lock().id(),
+            FetchContext::Sessionless | FetchContext::Full => 0,
+        };
+        send(context, FetchResponse { session_id, ..Default::default() });
+        return;
+    }
     let by_id = context.version() >= TOPIC_IDS_FROM;
     let shared_session = match &plan.session {
         FetchContext::Sessionless => None,
         FetchContext::Full => {
             let partitions = plan.targets.iter().map(|target| (target.key.clone(), target.fetch));
             let follower = plan.limits.replica.and_then(|replica| known_follower(broker, replica));
-            broker.fetch_sessions.create(context.now.monotonic, follower, by_id, partitions)
+            let owner = broker.guard.session_owner(&context.connection);
+            broker.fetch_sessions.create(context.now.monotonic, follower, owner, by_id, partitions)
         }
         FetchContext::Incremental(session) => Some(Arc::clone(session)),
     };
@@ -66,12 +82,20 @@ pub(super) fn fetched(broker: &Broker, context: RequestContext, plan: &FetchPlan
     let says_everything = !matches!(plan.session, FetchContext::Incremental(_));
     let mut topics: Vec<FetchTopicResponse<RecordData>> = Vec::new();
     let mut last: Option<&SessionKey> = None;
-    let image = broker.metadata.image();
+    let image = broker.cluster.metadata.image();
     let mut hints = LeaderHints::default();
     for (target, outcome) in plan.targets.iter().zip(reading.outcomes) {
         if let Ok(partition) = &target.partition {
             partition.traffic.fetched(outcome.error.is_none(), outcome.len_bytes);
+            if let Some(node) = outcome.preferred_replica {
+                partition.note_sent(context.now.monotonic, node);
+            }
             let offset = Offset(target.fetch.fetch_offset);
+            if let (ReadData::File(region), Some(replica)) = (&outcome.data, plan.limits.replica)
+                && partition.is_copied_to(replica.node)
+            {
+                region.forget_before();
+            }
             if matches!(outcome.data, ReadData::File(_))
                 && partition.is_given_again(plan.limits.replica.is_some(), offset)
             {
@@ -87,12 +111,19 @@ pub(super) fn fetched(broker: &Broker, context: RequestContext, plan: &FetchPlan
             last.is_some_and(|last| last.topic_id == target.key.topic_id && last.topic == target.key.topic);
         last = Some(&target.key);
         let error = outcome.error;
-        let mut answer = partition_answer(target.key.partition, outcome, plan.limits.read_committed);
+        let mut answer = partition_answer(target.key.partition, outcome);
         if !error.is_none() {
             let topic =
                 if by_id { image.topic_by_id(target.key.topic_id) } else { image.topic(&target.key.topic) };
             let place = (topic.map(AsRef::as_ref), PartitionIndex(target.key.partition));
-            answer.current_leader = hints.hint(broker, &context.connection, &image, place, error);
+            let mut hint = |error| hints.hint(broker, &context.connection, &image, place, error);
+            answer.current_leader = hint(error);
+            let is_sent_back =
+                matches!(error, ErrorCode::NotLeaderOrFollower | ErrorCode::OffsetNotAvailable);
+            if is_sent_back && plan.limits.rack != Rack::Unnamed {
+                let leader = hint(ErrorCode::NotLeaderOrFollower).map(|leader| leader.leader_id);
+                answer.preferred_read_replica = leader.unwrap_or(NO_REPLICA);
+            }
         }
         match topics.last_mut() {
             Some(topic) if same_topic => topic.partitions.push(answer),
@@ -111,11 +142,7 @@ pub(super) fn fetched(broker: &Broker, context: RequestContext, plan: &FetchPlan
     send(context, FetchResponse { session_id, topics, node_endpoints, ..Default::default() });
 }
 
-fn partition_answer(
-    index: i32,
-    outcome: Outcome,
-    read_committed: bool,
-) -> FetchPartitionResponse<RecordData> {
+fn partition_answer(index: i32, outcome: Outcome) -> FetchPartitionResponse<RecordData> {
     let mut answer = FetchPartitionResponse::error(PartitionIndex(index), outcome.error);
     answer.high_watermark = Offset(outcome.high_watermark);
     answer.last_stable_offset = Offset(outcome.last_stable_offset);
@@ -123,8 +150,14 @@ fn partition_answer(
     answer.diverging_epoch = outcome
         .diverging_epoch
         .map(|end| EpochEndOffset { epoch: end.leader_epoch, end_offset: end.end_offset });
-    // A reader of committed data is told which transactions to pass over; the log holds none.
-    answer.aborted_transactions = (read_committed && outcome.error.is_none()).then(Vec::new);
+    answer.preferred_read_replica = outcome.preferred_replica.unwrap_or(NO_REPLICA);
+    answer.aborted_transactions = outcome.aborted.map(|aborted| {
+        let told = aborted.iter().map(|found| AbortedTransaction {
+            producer_id: found.producer_id,
+            first_offset: found.first_offset,
+        });
+        told.collect()
+    });
     answer.records = match outcome.data {
         ReadData::Empty => Vec::new(),
         ReadData::Memory(batches) => batches.into_iter().map(RecordData::Memory).collect(),
@@ -133,7 +166,8 @@ fn partition_answer(
     answer
 }
 
-fn send(context: RequestContext, response: FetchResponse<RecordData>) {
+fn send(context: RequestContext, mut response: FetchResponse<RecordData>) {
+    response.throttle_time_ms = context.throttle_ms();
     match response.into_segments(context.header.correlation_id, context.version()) {
         Ok(segments) => {
             let parts = segments

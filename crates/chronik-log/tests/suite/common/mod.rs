@@ -22,6 +22,11 @@ use chronik_types::{
 pub(crate) const TOPIC_ID: TopicId = TopicId(0x1234_5678);
 pub(crate) const BASE_MS: i64 = 1_700_000_000_000;
 
+/// Of many cases, each so manieth one is tried: all of them where `scripts/test --long` asks for it, else this one.
+pub(crate) fn each(short: usize) -> usize {
+    if std::env::var_os("CHRONIK_EVERY_CASE").is_some() { 1 } else { short }
+}
+
 pub(crate) fn now_at(ms: u64) -> Now {
     Now { monotonic: MonotonicMs(ms), wall: TimestampMs(BASE_MS + i64::try_from(ms).unwrap()) }
 }

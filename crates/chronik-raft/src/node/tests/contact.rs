@@ -1,5 +1,7 @@
 //! Who still knows that it belongs to the cluster, and for how long.
 
+use chronik_metadata::LivenessChange;
+
 use super::*;
 
 /// Three nodes with brokers in service.

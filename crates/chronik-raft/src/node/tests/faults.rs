@@ -1,7 +1,7 @@
 //! Disks that fail or are full, directories of others, and nodes that are newer.
 
 use super::*;
-use crate::metadata::SetClusterId;
+use chronik_metadata::SetClusterId;
 use prost::Message as _;
 
 #[test]
@@ -138,6 +138,11 @@ fn a_directory_remembers_its_cluster_and_refuses_another() {
             "before it hears of anybody"
         );
     }
+    // The log says who votes, whatever the list is by now.
+    let config = std::mem::replace(&mut cluster.config, |config| config.voters.push(NodeId(7)));
+    cluster.stop(1);
+    cluster.start(1).unwrap();
+    cluster.config = config;
     // Node 2 gets the disk of another cluster's node 2.
     let mut other = Cluster::led();
     other.ask(0, CommandBatch::new(vec![SetClusterId::new("two").into()]));
@@ -164,13 +169,14 @@ fn nodes_that_are_too_old_stop_by_name() {
     let mut cluster = Cluster::led();
     // A newer leader writes what this build does not know.
     let mut batch = topic(1);
-    batch.format_version = crate::metadata::FORMAT_VERSION_MAX + 1;
+    batch.format_version = FORMAT_VERSION_MAX + 1;
     cluster.node_mut(0).raw.propose(Vec::new(), batch.encode_to_vec()).unwrap();
     cluster.settle();
     for at in 0..3 {
         let Some(RaftError::Apply(error)) = &cluster.stopped[at] else { panic!("{:?}", cluster.stopped[at]) };
         let text = error.to_string();
-        assert!(text.contains("format version 2") && text.contains("upgrade this node"), "{text}");
+        let version = format!("format version {}", FORMAT_VERSION_MAX + 1);
+        assert!(text.contains(&version) && text.contains("upgrade this node"), "{text}");
     }
 }
 
@@ -195,4 +201,24 @@ fn a_snapshot_of_a_newer_node_is_refused_by_name_and_nothing_is_lost() {
     cluster.start(2).unwrap();
     cluster.pass_ms(1_000);
     assert!(cluster.has(2, 1));
+}
+
+/// Nodes that say they know a format which this build does not know: it shows when the leader writes it.
+#[test]
+fn the_format_is_raised_when_all_registered_nodes_know_it() {
+    let mut cluster = Cluster::led();
+    for at in 0..3 {
+        cluster.register(at, 10 + at as u128, true);
+    }
+    let newer = FORMAT_VERSION_MAX + 1;
+    cluster.node_mut(0).config.format_version_max = newer;
+    cluster.node_mut(1).config.format_version_max = newer;
+    cluster.pass_ms(70_000);
+    assert!(cluster.stopped.iter().all(Option::is_none), "one node has not been upgraded");
+    cluster.node_mut(2).config.format_version_max = newer;
+    cluster.pass_ms(1_000);
+    for stopped in &cluster.stopped {
+        let Some(RaftError::Apply(error)) = stopped else { panic!("{stopped:?}") };
+        assert!(error.to_string().contains(&format!("format version {newer}")), "{error}");
+    }
 }

@@ -4,9 +4,9 @@ use std::io;
 use std::path::Path;
 
 use chronik_disk::{DiskFile, DiskLayer, FileLayer, OpenMode};
+use chronik_metadata::SetConfig;
 
 use super::*;
-use crate::metadata::SetConfig;
 
 /// While the disk is full, entries find room and the snapshot that is due does not.
 #[test]

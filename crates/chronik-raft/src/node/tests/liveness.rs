@@ -1,5 +1,7 @@
 //! Who is told to be silent, gone, or back.
 
+use chronik_metadata::LivenessChange;
+
 use super::*;
 
 /// Lets time pass and gives what each leader tells of brokers, with the time since the start.
@@ -41,7 +43,7 @@ fn a_silent_broker_is_told_again_until_it_is_fenced() {
         "{times:?}"
     );
     assert!(times.windows(2).all(|pair| pair[1] - pair[0] == LIVENESS_CHECK_MS) && 3 <= times.len());
-    let fence = crate::metadata::FenceBroker::new(node(2), None);
+    let fence = chronik_metadata::FenceBroker::new(node(2), None);
     cluster.ask(0, CommandBatch::new(vec![fence.into()]));
     cluster.settle();
     assert_eq!(watch(&mut cluster, 2_000), []);
@@ -108,7 +110,7 @@ fn a_leader_that_was_held_up_does_not_take_its_absence_for_theirs() {
 #[test]
 fn a_broker_returns_when_it_has_caught_up() {
     let mut cluster = in_service();
-    let fence = crate::metadata::FenceBroker::new(node(2), None);
+    let fence = chronik_metadata::FenceBroker::new(node(2), None);
     // What it says of itself is said below.
     cluster.cut.insert((2, 0));
     cluster.ask(0, CommandBatch::new(vec![fence.into()]));

@@ -6,6 +6,8 @@ mod faults;
 mod full_disk;
 mod liveness;
 mod points;
+mod quorum;
+mod recovery;
 mod rejoin;
 mod replaced_disks;
 
@@ -15,17 +17,23 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_disk::{Disk, SimDisk};
+use chronik_metadata::{
+    Applied, Command, CreateTopic, Endpoint, ProposeError, RegisterBroker, UnfenceBroker,
+};
 use chronik_types::{LogIndex, MonotonicMs, NodeId, TopicId};
 use parking_lot::Mutex;
 
 use super::*;
 use crate::driver::TICK_MS;
 use crate::inspect::{MessageKind, summarize_message};
-use crate::log::{Applied, ProposeError};
-use crate::metadata::{Command, CreateTopic, Endpoint, RegisterBroker, UnfenceBroker};
 use crate::transport::Dropped;
 
 const DIR: &str = "/data/raft";
+
+/// Of many cases, each so manieth one is tried: all of them where `scripts/test --long` asks for it, else this one.
+fn each(short: usize) -> usize {
+    if std::env::var_os("CHRONIK_EVERY_CASE").is_some() { 1 } else { short }
+}
 
 /// Messages that have left nodes: sender, receiver, message.
 type Wires = Arc<Mutex<Vec<(usize, usize, PeerMessage)>>>;
@@ -124,7 +132,8 @@ impl Cluster {
 
     fn start(&mut self, at: usize) -> Result<(), RaftError> {
         self.incarnations += 1;
-        let mut config = RaftConfig::new(node(at), (0..3).map(node).collect(), self.incarnations);
+        let founders = if at < 3 { (0..3).map(node).collect() } else { Vec::new() };
+        let mut config = RaftConfig::new(node(at), founders, self.incarnations);
         (self.config)(&mut config);
         let wire =
             Wire { from: at, wires: Arc::clone(&self.wires), full_queues: Arc::clone(&self.full_queues) };
@@ -135,6 +144,19 @@ impl Cluster {
         Ok(())
     }
 
+    /// Another node starts, with an empty disk and no list.
+    fn add_node(&mut self) -> usize {
+        let disk = SimDisk::new();
+        disk.create_dir_all(Path::new("/data")).unwrap();
+        disk.sync_dir(Path::new("/")).unwrap();
+        self.disks.push(disk);
+        self.nodes.push(None);
+        self.stopped.push(None);
+        let at = self.nodes.len() - 1;
+        self.start(at).unwrap();
+        at
+    }
+
     /// The process ends; what it wrote stays.
     fn stop(&mut self, at: usize) {
         self.nodes[at] = None;
@@ -142,7 +164,7 @@ impl Cluster {
     }
 
     fn isolate(&mut self, at: usize) {
-        for other in (0..3).filter(|other| *other != at) {
+        for other in (0..self.nodes.len()).filter(|other| *other != at) {
             self.cut.insert((at, other));
             self.cut.insert((other, at));
         }
@@ -164,7 +186,7 @@ impl Cluster {
 
     fn leaders(&self) -> Vec<usize> {
         let leads = |at: &usize| self.nodes[*at].as_ref().is_some_and(RaftNode::is_leader);
-        (0..3).filter(leads).collect()
+        (0..self.nodes.len()).filter(leads).collect()
     }
 
     fn terms(&self) -> Vec<u64> {
@@ -186,7 +208,7 @@ impl Cluster {
     /// Takes turns and carries messages until there are none, without letting time pass.
     fn settle(&mut self) {
         for _ in 0..1_000 {
-            for at in 0..3 {
+            for at in 0..self.nodes.len() {
                 self.turn(at);
             }
             let sent = std::mem::take(&mut *self.wires.lock());
@@ -237,7 +259,7 @@ impl Cluster {
             return;
         }
         for _ in 0..below(12) {
-            (0..3).for_each(|at| self.turn(at));
+            (0..self.nodes.len()).for_each(|at| self.turn(at));
             let sent = std::mem::take(&mut *self.wires.lock());
             for (from, to, message) in sent {
                 self.carry(from, to, &message);
@@ -422,7 +444,7 @@ fn what_the_controller_alone_may_propose_is_never_forwarded() {
 #[test]
 fn too_many_proposals_are_refused_and_the_others_answered() {
     let mut cluster = Cluster::led();
-    let count = crate::metadata::REQUESTS_OUTSTANDING_MAX;
+    let count = chronik_metadata::REQUESTS_OUTSTANDING_MAX;
     let answers: Vec<_> = (0..=count).map(|_| cluster.ask(1, CommandBatch::new(Vec::new()))).collect();
     assert!(matches!(answers.last().unwrap().lock().take(), Some(Err(ProposeError::Busy))));
     cluster.pass_ms(500);

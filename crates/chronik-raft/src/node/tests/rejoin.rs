@@ -359,7 +359,7 @@ fn disks_that_are_replaced_one_at_a_time_lose_nothing() {
     // `REJOIN_SEEDS=32..33` for one of them.
     let wanted = std::env::var("REJOIN_SEEDS").unwrap_or_else(|_| "0..60".to_owned());
     let (first, end) = wanted.split_once("..").unwrap();
-    for seed in first.parse::<u64>().unwrap()..end.parse().unwrap() {
+    for seed in (first.parse::<u64>().unwrap()..end.parse().unwrap()).step_by(each(4)) {
         let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
         let mut below = move |bound: u64| {
             state ^= state << 13;

@@ -48,7 +48,7 @@ fn of_two_nodes_one_comes_back_with_a_new_disk() {
 #[test]
 fn a_node_with_a_new_disk_is_taken_back_over_slow_links() {
     let mut stuck = Vec::new();
-    for latency_ms in [1, 10, 20, 30, 40, 50, 60, 75, 100] {
+    for latency_ms in [1, 10, 20, 30, 40, 50, 60, 75, 100].into_iter().step_by(each(4)) {
         let mut cluster = Cluster::new();
         pass_slowly(&mut cluster, latency_ms, 5_000);
         assert_eq!(cluster.leaders().len(), 1, "{latency_ms} ms");
@@ -123,7 +123,7 @@ fn a_node_that_ends_while_it_takes_its_first_snapshot_starts_again() {
 /// Two nodes end, are cut off and come back, now and then one with another disk while the other has everything.
 #[test]
 fn of_two_nodes_disks_that_are_replaced_lose_nothing() {
-    for seed in 0..300_u64 {
+    for seed in (0..300_u64).step_by(each(4)) {
         let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
         let mut below = move |bound: u64| {
             state ^= state << 13;

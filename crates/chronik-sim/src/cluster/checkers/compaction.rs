@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use chronik_protocol::records::RecordIter;
+use chronik_protocol::records::{BatchHeader, ControlType, EndTxnMarker, RecordIter};
 
 use super::replicas::{INFLATED_BYTES_MAX, Stored};
 use super::{Checkers, PartitionKey, Rule, Value};
@@ -90,10 +90,24 @@ fn last_offsets(records: &BTreeMap<i64, Record>) -> BTreeMap<&Option<Bytes>, i64
     records.iter().map(|(offset, (key, _))| (key, *offset)).collect()
 }
 
+/// The records but for those of aborted transactions, which one replica may have cleaned away, and the markers.
 fn records(stored: &[Stored], begin: i64) -> BTreeMap<i64, Record> {
     let mut found = BTreeMap::new();
-    for batch in stored {
+    // By producer, whether its next marker aborts.
+    let mut aborts = BTreeMap::new();
+    for batch in stored.iter().rev() {
+        let Ok(header) = BatchHeader::parse(&batch.bytes) else { continue };
         let Ok(mut records) = RecordIter::new(&batch.bytes, INFLATED_BYTES_MAX) else { continue };
+        let producer = header.producer_id.get();
+        if header.attributes.is_control() {
+            let marker =
+                records.next_record().ok().flatten().and_then(|it| EndTxnMarker::from_record(&it).ok()?);
+            aborts.insert(producer, marker.is_some_and(|marker| marker.control_type == ControlType::Abort));
+            continue;
+        }
+        if header.attributes.is_transactional() && aborts.get(&producer) == Some(&true) {
+            continue;
+        }
         while let Ok(Some(record)) = records.next_record() {
             let copied = |bytes: Option<&[u8]>| bytes.map(Bytes::copy_from_slice);
             if begin <= record.offset.get() {

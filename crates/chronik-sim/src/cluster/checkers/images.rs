@@ -1,8 +1,8 @@
-//! META-1 to META-3 and C8: what nodes see of partitions.
+//! META-1 to META-3, MOVE-1 to MOVE-4 and C8: what nodes see of partitions.
 
 use std::sync::Arc;
 
-use chronik_raft::metadata::{MetadataImage, PartitionImage};
+use chronik_metadata::{MetadataImage, PartitionImage};
 use chronik_types::{PartitionIndex, TopicId};
 
 use super::super::effects::{Life, node_id};
@@ -33,6 +33,14 @@ impl Checkers {
             Some("somebody is in sync who is no replica")
         } else if state.leader.is_some_and(|leader| !state.isr.contains(&leader) && !state.isr.is_empty()) {
             Some("the leader is not in sync")
+        } else if state.moving.as_ref().is_some_and(|moving| {
+            moving.origin.iter().chain(moving.target.iter()).any(|node| !state.replicas.contains(node))
+        }) {
+            Some("it moves, and the way there or back is not open")
+        } else if state.dropped.iter().any(|node| state.replicas.contains(node)) {
+            Some("a node is back in the leader epoch in which it was dropped")
+        } else if state.elr.iter().any(|node| state.is_copying(*node)) {
+            Some("somebody is counted on who is still being sent the log")
         } else {
             None
         };

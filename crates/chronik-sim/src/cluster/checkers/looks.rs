@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use chronik_raft::MetadataLog as _;
+use chronik_metadata::MetadataLog as _;
 use chronik_types::TopicPartition;
 
 use super::super::effects::position;
-use super::super::node::{Entry, Node};
+use super::super::node::Node;
 use super::{Checkers, Rule};
 
 impl Checkers {
@@ -24,7 +24,7 @@ impl Checkers {
             }
             // A process that has just started knows an older image, and leads nothing by it.
             let image = process.handle.image();
-            if !matches!(process.entry, Entry::Serving) || image.applied_index() < newest {
+            if !process.entry.is_serving() || image.applied_index() < newest {
                 continue;
             }
             for topic in image.topics() {
@@ -36,7 +36,7 @@ impl Checkers {
                         let other = nodes.get(position(*member))?;
                         let process = other.process.as_ref()?;
                         // One that may have lost something says so when it registers, and is counted on no more.
-                        if other.has_lost && process.broker.registration(&image) != Some(false) {
+                        if other.has_lost && process.broker.cluster.registration(&image) != Some(false) {
                             return None;
                         }
                         // One that has applied the topic's deletion has nothing of it any more. Its image does not always

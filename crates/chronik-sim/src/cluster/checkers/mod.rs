@@ -1,10 +1,12 @@
 //! What must hold, whatever happens: one file for each kind of knowledge.
 
+mod aborts;
 mod compaction;
 mod groups;
 mod images;
 mod looks;
 mod replicas;
+mod transactions;
 mod values;
 mod watermarks;
 
@@ -12,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use chronik_raft::metadata::{MetadataImage, PartitionImage};
+use chronik_metadata::{MetadataImage, PartitionImage};
 use chronik_types::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
 
 use super::effects::{Life, node_id};
@@ -43,6 +45,8 @@ pub enum Rule {
     Logs,
     /// LOG-3: a log directory of which a sync has failed is offline.
     FailedSync,
+    /// C4, C5: consumers of decided records see transactions as a whole, or not at all.
+    Transactions,
     /// C10, GROUP-1, GROUP-2: what a group has committed stays committed.
     Commits,
     /// C10, GROUP-1, GROUP-2: a generation's partitions have one owner each, and offsets go on from owner to owner.
@@ -59,7 +63,7 @@ pub enum Rule {
 
 impl Rule {
     /// All of them.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::Acknowledged,
         Self::OneValue,
         Self::Order,
@@ -71,6 +75,7 @@ impl Rule {
         Self::SameBytes,
         Self::Logs,
         Self::FailedSync,
+        Self::Transactions,
         Self::Commits,
         Self::Groups,
         Self::Convergence,
@@ -92,6 +97,7 @@ impl Rule {
             Self::SameBytes => "C9 REPL-3",
             Self::Logs => "LOG-1 LOG-2",
             Self::FailedSync => "LOG-3",
+            Self::Transactions => "C4 C5",
             Self::Commits => "C10 GROUP",
             Self::Groups => "C10 GROUP members",
             Self::Convergence => "C11",
@@ -197,6 +203,8 @@ pub(super) struct Checkers {
     deletions_asked: BTreeMap<String, usize>,
     /// What members of groups were told.
     groups: BTreeMap<String, groups::GroupHistory>,
+    /// What is known of transactions.
+    transactions: transactions::TransactionHistory,
     /// The nodes that have applied each deletion.
     deleted: BTreeMap<TopicId, BTreeSet<NodeId>>,
     /// How many bits have flipped on the way from disks, each of which may damage what one reader sees,

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use chronik_disk::Disk;
 use chronik_log::Log;
+use chronik_metadata::{MetadataLog as _, TopicImage};
 use chronik_protocol::records::{BatchIter, RecordIter};
-use chronik_raft::MetadataLog as _;
-use chronik_raft::metadata::TopicImage;
 use chronik_types::{NodeId, PartitionIndex, TopicPartition};
 
+use super::super::clients::COPIES;
 use super::super::effects::position;
 use super::super::node::Node;
-use super::{Checkers, PartitionKey, Rule, Value, compaction};
+use super::{Checkers, PartitionKey, Rule, Value, aborts, compaction};
 
 /// The most bytes that a batch's records inflate to.
 pub(super) const INFLATED_BYTES_MAX: usize = 1 << 20;
@@ -37,6 +37,7 @@ impl Checkers {
             }
         }
         self.final_topics(&image);
+        self.final_transactions();
     }
 
     fn partition(&mut self, nodes: &[Node], topic: &TopicImage, index: PartitionIndex, replicas: &[NodeId]) {
@@ -57,6 +58,12 @@ impl Checkers {
                 },
                 None => Vec::new(),
             };
+            if &*topic.name == COPIES
+                && !self.is_compacted
+                && let Some(text) = log.as_ref().and_then(|log| aborts::fault(log, &stored))
+            {
+                self.report(Rule::Transactions, format!("{name} at node {id}: {text}"));
+            }
             let begin = log.map_or(0, |log| log.log_start_offset().get());
             // Nobody deletes records of other topics, and nothing is old enough to go by itself.
             let is_due = if topic.name.starts_with('t') { self.may_begin_at(key, begin) } else { begin == 0 };

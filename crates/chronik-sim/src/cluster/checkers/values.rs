@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use chronik_raft::metadata::MetadataImage;
+use chronik_metadata::MetadataImage;
 use chronik_types::TopicId;
 
 use super::{Checkers, PartitionKey, Rule, Value};

@@ -1,22 +1,29 @@
-//! The admin: it makes the topics, and while records flow it deletes them, makes them anew, deletes their first records
-//! and changes how many replicas must be in sync.
+//! The admin: it makes the topics, and while records flow it deletes them, makes them anew, deletes their first records,
+//! changes how many replicas must be in sync, moves partitions to other nodes, and has a node leave the cluster.
 
 use std::collections::BTreeMap;
 
+use chronik_metadata::NODES_LEAVING_CONFIG;
+use chronik_protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
 use chronik_protocol::messages::create_topics_request::CreatableTopic;
 use chronik_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use chronik_protocol::messages::delete_topics_request::DeleteTopicState;
 use chronik_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use chronik_protocol::messages::{
-    CreateTopicsRequest, CreateTopicsResponse, DeleteRecordsRequest, DeleteRecordsResponse,
-    DeleteTopicsRequest, DeleteTopicsResponse, IncrementalAlterConfigsRequest,
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, CreateTopicsRequest,
+    CreateTopicsResponse, DeleteRecordsRequest, DeleteRecordsResponse, DeleteTopicsRequest,
+    DeleteTopicsResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
 };
-use chronik_types::{ErrorCode, TopicId};
+use chronik_types::{ErrorCode, NodeId, TopicId};
 
 use super::Context;
 use super::member::OWNED_PARTITIONS;
 use super::routing::Routing;
+use super::transactor::{COPIES, COPY_PARTITIONS};
 use crate::cluster::checkers::PartitionKey;
+use crate::cluster::effects::node_id;
 use crate::cluster::network::Answer;
 use crate::cluster::plan::{AdminPlan, Plan};
 use crate::cluster::sabotage::Sabotage;
@@ -25,11 +32,13 @@ const CREATE_VERSION: i16 = 7;
 const DELETE_VERSION: i16 = 6;
 const RECORDS_VERSION: i16 = 2;
 const ALTER_VERSION: i16 = 1;
+const REASSIGN_VERSION: i16 = 1;
 const ROUTING: u64 = 0;
 /// How long an admin waits: as long as the broker may.
 const PATIENCE_MS: u64 = 3_000;
-/// Kafka's number of topics among resources, and of setting a config.
+/// Kafka's numbers of topics and brokers among resources, and of setting a config.
 const TOPIC_RESOURCE: i8 = 2;
+const BROKER_RESOURCE: i8 = 4;
 const SET: i8 = 0;
 
 #[derive(Clone, PartialEq, Eq)]
@@ -38,10 +47,13 @@ enum Asked {
     Delete(String),
     Records(PartitionKey),
     Alter,
+    Reassign(String),
+    Leave(NodeId),
 }
 
 pub(in crate::cluster) struct Admin {
     plan: AdminPlan,
+    node_count: usize,
     partition_count: i32,
     replication_factor: i16,
     min_insync: i16,
@@ -51,6 +63,10 @@ pub(in crate::cluster) struct Admin {
     missing: Vec<String>,
     asked: BTreeMap<u64, Asked>,
     next_token: u64,
+    /// A node that is to leave the cluster, until that is taken up.
+    leaving: Option<NodeId>,
+    /// It was seen in the cluster.
+    was_member: bool,
     is_finishing: bool,
 }
 
@@ -60,8 +76,12 @@ impl Admin {
         let mut missing = names.clone();
         // Committed offsets are of a topic of their own, which is never deleted.
         missing.push("kept".to_owned());
+        if 0 < plan.transactor_count {
+            missing.push(COPIES.to_owned());
+        }
         Self {
             plan: plan.admin,
+            node_count: plan.node_count,
             partition_count: plan.partition_count,
             replication_factor: plan.replication_factor,
             min_insync: plan.min_insync,
@@ -70,12 +90,18 @@ impl Admin {
             missing,
             asked: BTreeMap::new(),
             next_token: 1,
+            leaving: None,
+            was_member: false,
             is_finishing: false,
         }
     }
 
     pub(super) fn finish(&mut self) {
         self.is_finishing = true;
+    }
+
+    pub(super) fn remove(&mut self, node: NodeId) {
+        self.leaving = Some(node);
     }
 
     /// Whether all topics are there, as far as the admin knows.
@@ -87,6 +113,10 @@ impl Admin {
         if self.asked.is_empty() {
             if let Some(name) = self.missing.first().cloned() {
                 self.create(context, name);
+            } else if let Some(node) = self.leaving
+                && (self.is_finishing || context.rng.chance(30))
+            {
+                self.have_leave(context, node);
             } else if !self.is_finishing {
                 self.routing.refresh(context, ROUTING);
                 self.disturb(context);
@@ -103,7 +133,11 @@ impl Admin {
     }
 
     fn create(&mut self, context: &mut Context<'_>, name: String) {
-        let partition_count = if name == "kept" { i32::from(OWNED_PARTITIONS) } else { self.partition_count };
+        let partition_count = match name.as_str() {
+            "kept" => i32::from(OWNED_PARTITIONS),
+            COPIES => COPY_PARTITIONS,
+            _ => self.partition_count,
+        };
         let request = CreateTopicsRequest {
             topics: vec![CreatableTopic {
                 name: name.clone(),
@@ -123,6 +157,9 @@ impl Admin {
         let name = self.names[context.rng.index(self.names.len())].clone();
         let node = context.any_node();
         match context.rng.below(6) {
+            3..=5 if self.plan.reassigns || context.sabotage == Some(Sabotage::DeleteByReplay) => {
+                self.reassign(context, name);
+            }
             0 if self.plan.recreates || context.sabotage == Some(Sabotage::DeleteTopicsUnasked) => {
                 let topic = DeleteTopicState { name: Some(name.clone()), topic_id: TopicId::ZERO };
                 let request = DeleteTopicsRequest {
@@ -161,6 +198,57 @@ impl Admin {
             }
             _ => {}
         }
+    }
+
+    /// Moves a partition, of groups too, or cancels its move. It keeps as many replicas as must be in sync.
+    fn reassign(&mut self, context: &mut Context<'_>, name: String) {
+        let name = match context.rng.below(8) {
+            0 => "__consumer_offsets".to_owned(),
+            1 => "kept".to_owned(),
+            _ => name,
+        };
+        let partition_count = if name == "__consumer_offsets" { 1 } else { self.partition_count };
+        let index = context.rng.below(partition_count.unsigned_abs().into());
+        let mut nodes: Vec<i32> = (0..self.node_count).map(|node| node_id(node).get()).collect();
+        let (least, most) = (self.min_insync.unsigned_abs(), self.replication_factor.unsigned_abs());
+        let count = usize::from(least) + context.rng.index(usize::from(most - least) + 1);
+        let mut target = Vec::new();
+        while target.len() < count && !nodes.is_empty() {
+            target.push(nodes.swap_remove(context.rng.index(nodes.len())));
+        }
+        let replicas = (!context.rng.chance(25)).then_some(target);
+        context.trace.note(format_args!("{} {name}-{index} is to be held by {replicas:?}", context.now_ms));
+        let partition_index = i32::try_from(index).unwrap_or(0);
+        let request = AlterPartitionReassignmentsRequest {
+            topics: vec![ReassignableTopic {
+                name: name.clone(),
+                partitions: vec![ReassignablePartition { partition_index, replicas }],
+            }],
+            timeout_ms: 2_000,
+            ..AlterPartitionReassignmentsRequest::default()
+        };
+        let token = self.token(Asked::Reassign(name));
+        let node = context.any_node();
+        context.call_patiently(node, REASSIGN_VERSION, &request, token, PATIENCE_MS);
+    }
+
+    /// Has a node leave the cluster, if nothing keeps it there.
+    fn have_leave(&mut self, context: &mut Context<'_>, node: NodeId) {
+        let request = IncrementalAlterConfigsRequest {
+            resources: vec![AlterConfigsResource {
+                resource_type: BROKER_RESOURCE,
+                resource_name: String::new(),
+                configs: vec![AlterableConfig {
+                    name: NODES_LEAVING_CONFIG.to_owned(),
+                    config_operation: SET,
+                    value: Some(node.to_string()),
+                }],
+            }],
+            ..IncrementalAlterConfigsRequest::default()
+        };
+        let token = self.token(Asked::Leave(node));
+        let via = context.any_node();
+        context.call_patiently(via, ALTER_VERSION, &request, token, PATIENCE_MS);
     }
 
     fn delete_records(&mut self, context: &mut Context<'_>, name: &str) {
@@ -235,6 +323,33 @@ impl Admin {
                 self.routing.distrust();
             }
             Asked::Alter => {}
+            Asked::Leave(node) => {
+                let response = context.read::<IncrementalAlterConfigsResponse>(answer, ALTER_VERSION);
+                let (Some(result), Some(answer)) =
+                    (response.as_ref().and_then(|response| response.responses.first()), answer)
+                else {
+                    return;
+                };
+                let is_member = answer.image.member(node).is_some();
+                self.was_member |= is_member;
+                // Where the first answer was lost, it may have left by now.
+                if result.error_code == 0 || self.was_member && !is_member {
+                    self.leaving = None;
+                }
+                let told = result.error_message.as_deref().unwrap_or_default();
+                context.trace.note(format_args!(
+                    "{} node {node} is to leave: error {} {told}",
+                    context.now_ms, result.error_code
+                ));
+            }
+            Asked::Reassign(name) => {
+                let response = context.read::<AlterPartitionReassignmentsResponse>(answer, REASSIGN_VERSION);
+                let part =
+                    response.as_ref().and_then(|response| response.responses.first()?.partitions.first());
+                let error = part.map(|part| part.error_code);
+                context.trace.note(format_args!("{} {name} moves: {error:?}", context.now_ms));
+                context.counts.partitions_moved += u64::from(error == Some(0));
+            }
         }
     }
 }

@@ -6,10 +6,13 @@ mod consumer;
 mod member;
 mod producer;
 mod routing;
+mod settled;
+mod transactor;
 
 use bytes::Bytes;
 use chronik_protocol::frame::{decode_response, encode_request};
 use chronik_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse, Message};
+use chronik_types::NodeId;
 
 use super::checkers::Checkers;
 use super::counts::Counts;
@@ -24,6 +27,8 @@ pub(super) use committer::Committer;
 pub(super) use consumer::Consumer;
 pub(super) use member::{GROUP, Member, OWNED_PARTITIONS, SESSION_TIMEOUT_MS};
 pub(super) use producer::Producer;
+pub(super) use settled::SettledReader;
+pub(super) use transactor::{Attempt, COPIES, COPY_PARTITIONS, TIMEOUT_MS, Transactor};
 
 /// How long a client waits for an answer before it closes the connection.
 const PATIENCE_MS: u64 = 1_500;
@@ -120,6 +125,8 @@ pub(super) enum Client {
     Consumer(Consumer),
     Committer(Committer),
     Member(Member),
+    Transactor(Transactor),
+    SettledReader(SettledReader),
 }
 
 impl Client {
@@ -141,6 +148,12 @@ impl Client {
         for _ in 0..plan.member_count {
             clients.push(Self::Member(Member::new(plan.produce_pause_ms, seed.is_multiple_of(2))));
         }
+        for number in 0..plan.transactor_count {
+            clients.push(Self::Transactor(Transactor::new(seed, number, plan)));
+        }
+        if 0 < plan.transactor_count {
+            clients.push(Self::SettledReader(SettledReader::new(plan)));
+        }
         clients
     }
 
@@ -151,6 +164,8 @@ impl Client {
             Self::Consumer(consumer) => consumer.wake(context),
             Self::Committer(committer) => committer.wake(context),
             Self::Member(member) => member.wake(context),
+            Self::Transactor(transactor) => transactor.wake(context),
+            Self::SettledReader(reader) => reader.wake(context),
         }
     }
 
@@ -163,6 +178,15 @@ impl Client {
             Self::Consumer(consumer) => consumer.answered(context, token, answer),
             Self::Committer(committer) => committer.answered(context, token, answer),
             Self::Member(member) => member.answered(context, token, answer),
+            Self::Transactor(transactor) => transactor.answered(context, token, answer),
+            Self::SettledReader(reader) => reader.answered(context, token, answer),
+        }
+    }
+
+    /// A node is to leave the cluster.
+    pub(super) fn remove(&mut self, node: NodeId) {
+        if let Self::Admin(admin) = self {
+            admin.remove(node);
         }
     }
 
@@ -174,6 +198,8 @@ impl Client {
             Self::Consumer(consumer) => consumer.finish(),
             Self::Committer(committer) => committer.finish(),
             Self::Member(member) => member.finish(),
+            Self::Transactor(transactor) => transactor.finish(),
+            Self::SettledReader(_) => {}
         }
     }
 }

@@ -1,0 +1,101 @@
+//! Changes of groups, made by the nodes that coordinate them.
+
+use std::collections::BTreeMap;
+
+use chronik_client::{Client, Deadline};
+use chronik_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use chronik_protocol::messages::{DeleteGroupsRequest, OffsetCommitRequest};
+use chronik_types::{ErrorCode, TopicPartition};
+
+use super::PAUSE;
+use crate::error::{AdminError, error_of};
+use crate::layout::Layout;
+
+/// Makes a group without members go on at the given offsets. A group that does not exist comes into being.
+pub fn commit_offsets(
+    client: &Client,
+    group: &str,
+    offsets: &BTreeMap<TopicPartition, i64>,
+    deadline: Deadline,
+) -> Result<(), AdminError> {
+    let mut topics: Vec<OffsetCommitRequestTopic> = Vec::new();
+    for (id, offset) in offsets {
+        if topics.last().is_none_or(|topic| *topic.name != *id.topic) {
+            let name = id.topic.to_string();
+            topics.push(OffsetCommitRequestTopic { name, ..OffsetCommitRequestTopic::default() });
+        }
+        if let Some(topic) = topics.last_mut() {
+            topic.partitions.push(OffsetCommitRequestPartition {
+                partition_index: id.partition.0,
+                committed_offset: *offset,
+                committed_leader_epoch: -1,
+                committed_metadata: Some(String::new()),
+            });
+        }
+    }
+    // Generation −1 and no member id say that it is no member who commits.
+    let request = OffsetCommitRequest {
+        group_id: group.to_owned(),
+        generation_id_or_member_epoch: -1,
+        topics,
+        ..OffsetCommitRequest::default()
+    };
+    let attempt = || format!("cannot reset {group}");
+    loop {
+        let answer = client.node(coordinator(client, group, deadline)?, &request, deadline)?;
+        let mut partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+        let Some(failed) = partitions.find(|partition| error_of(partition.error_code).is_some()) else {
+            return Ok(());
+        };
+        match error_of(failed.error_code) {
+            Some(
+                ErrorCode::UnknownMemberId | ErrorCode::RebalanceInProgress | ErrorCode::IllegalGeneration,
+            ) => {
+                let words = "a member has joined it meanwhile; stop its members first";
+                return Err(AdminError::refused(attempt(), failed.error_code, Some(words)));
+            }
+            Some(error) if error.is_retriable() && deadline.pause(PAUSE) => {}
+            Some(_) | None => return Err(AdminError::refused(attempt(), failed.error_code, None)),
+        }
+    }
+}
+
+/// Deletes a group without members, and its commits.
+pub fn delete_group(client: &Client, group: &str, deadline: Deadline) -> Result<(), AdminError> {
+    let request = DeleteGroupsRequest { groups_names: vec![group.to_owned()] };
+    loop {
+        let answer = client.node(coordinator(client, group, deadline)?, &request, deadline)?;
+        let code = answer.results.first().map_or(0, |result| result.error_code);
+        match error_of(code) {
+            None => return Ok(()),
+            Some(error) if error.is_retriable() && deadline.pause(PAUSE) => {}
+            Some(_) => {
+                return Err(AdminError::refused(format!("cannot delete the group {group}"), code, None));
+            }
+        }
+    }
+}
+
+/// The node that coordinates a group. A cluster makes its log of groups when the first one is asked about, which takes a
+/// moment.
+fn coordinator(client: &Client, group: &str, deadline: Deadline) -> Result<i32, AdminError> {
+    loop {
+        let answer = client.coordinator(group, deadline)?;
+        match error_of(answer.error_code) {
+            None => {
+                // The client has to know where that node is.
+                if !client.nodes().iter().any(|node| node.id == answer.node_id) {
+                    Layout::of(client, [""; 0], deadline)?;
+                }
+                return Ok(answer.node_id);
+            }
+            Some(error) if error.is_retriable() && deadline.pause(PAUSE) => {}
+            Some(_) => {
+                let attempt = format!("cannot find the coordinator of {group}");
+                return Err(AdminError::refused(attempt, answer.error_code, answer.error_message.as_deref()));
+            }
+        }
+    }
+}

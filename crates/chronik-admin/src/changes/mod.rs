@@ -1,0 +1,37 @@
+//! Changes: each is one decision of the cluster, made or refused as a whole.
+
+mod groups;
+mod topics;
+
+use std::time::Duration;
+
+use chronik_client::{Ask, Client, Deadline};
+
+pub use groups::{commit_offsets, delete_group};
+pub use topics::{NewTopic, add_partitions, create_topics, delete_topics, trim};
+
+use crate::error::AdminError;
+use crate::layout::Layout;
+
+/// Between two tries where a coordinator or a leader is being chosen.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// Asks the node that takes changes. Where `ZooKeeper` decides who that is, only one does.
+pub(crate) fn ask_controller<Q: Ask>(
+    client: &Client,
+    request: &Q,
+    deadline: Deadline,
+) -> Result<Q::Answer, AdminError> {
+    let controller = Layout::of(client, [""; 0], deadline)?.controller;
+    match controller.map(|id| client.node(id, request, deadline)) {
+        Some(Err(error)) if !error.is_unsent() => Err(error.into()),
+        Some(Ok(answer)) => Ok(answer),
+        Some(Err(_)) | None => Ok(client.any(request, deadline)?),
+    }
+}
+
+/// The time that the cluster is given, in milliseconds: it should answer before the client gives up.
+pub(crate) fn timeout_ms(deadline: Deadline) -> i32 {
+    let left = deadline.remaining().unwrap_or_default();
+    i32::try_from(left.as_millis().saturating_mul(9) / 10).unwrap_or(i32::MAX)
+}

@@ -1,0 +1,144 @@
+//! Changes of topics.
+
+use std::collections::BTreeMap;
+
+use chronik_client::{Client, Deadline};
+use chronik_protocol::messages::create_partitions_request::CreatePartitionsTopic;
+use chronik_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use chronik_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use chronik_protocol::messages::{
+    CreatePartitionsRequest, CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest,
+};
+use chronik_types::TopicPartition;
+use serde::Serialize;
+
+use super::{ask_controller, timeout_ms};
+use crate::error::{AdminError, error_of};
+use crate::layout::Layout;
+
+/// A topic that was made, or would be.
+#[derive(Clone, Debug, Serialize)]
+pub struct NewTopic {
+    /// Its name.
+    pub topic: String,
+    /// Its partitions; `None` where an old broker does not say.
+    pub partition_count: Option<i32>,
+    /// The copies of each.
+    pub replica_count: Option<i16>,
+}
+
+/// Makes topics with the same partitions, replicas and configs; what is `None` is as the cluster has it. With `is_rehearsal`
+/// the cluster only says whether it would.
+pub fn create_topics(
+    client: &Client,
+    names: &[String],
+    partition_count: Option<i32>,
+    replica_count: Option<i16>,
+    configs: &[(String, Option<String>)],
+    is_rehearsal: bool,
+    deadline: Deadline,
+) -> Result<Vec<NewTopic>, AdminError> {
+    let configs =
+        configs.iter().map(|(name, value)| CreatableTopicConfig { name: name.clone(), value: value.clone() });
+    let configs: Vec<_> = configs.collect();
+    let topic = |name: &String| CreatableTopic {
+        name: name.clone(),
+        num_partitions: partition_count.unwrap_or(-1),
+        replication_factor: replica_count.unwrap_or(-1),
+        assignments: Vec::new(),
+        configs: configs.clone(),
+    };
+    let request = CreateTopicsRequest {
+        topics: names.iter().map(topic).collect(),
+        timeout_ms: timeout_ms(deadline),
+        validate_only: is_rehearsal,
+    };
+    let answer = ask_controller(client, &request, deadline)?;
+    let made = answer.topics.into_iter().map(|topic| {
+        if error_of(topic.error_code).is_some() {
+            let attempt = format!("cannot create {}", topic.name);
+            return Err(AdminError::refused(attempt, topic.error_code, topic.error_message.as_deref()));
+        }
+        Ok(NewTopic {
+            topic: topic.name,
+            partition_count: Some(topic.num_partitions).filter(|count| *count > 0),
+            replica_count: Some(topic.replication_factor).filter(|count| *count > 0),
+        })
+    });
+    made.collect()
+}
+
+/// Gives a topic more partitions; `count` is how many it has then.
+pub fn add_partitions(
+    client: &Client,
+    topic: &str,
+    count: i32,
+    is_rehearsal: bool,
+    deadline: Deadline,
+) -> Result<(), AdminError> {
+    let request = CreatePartitionsRequest {
+        topics: vec![CreatePartitionsTopic { name: topic.to_owned(), count, assignments: None }],
+        timeout_ms: timeout_ms(deadline),
+        validate_only: is_rehearsal,
+    };
+    let answer = ask_controller(client, &request, deadline)?;
+    let failed = answer.results.iter().find(|result| error_of(result.error_code).is_some());
+    failed.map_or(Ok(()), |failed| {
+        let attempt = format!("cannot give {topic} {count} partitions");
+        Err(AdminError::refused(attempt, failed.error_code, failed.error_message.as_deref()))
+    })
+}
+
+/// Deletes topics with all that is in them.
+pub fn delete_topics(client: &Client, names: &[String], deadline: Deadline) -> Result<(), AdminError> {
+    let request = DeleteTopicsRequest {
+        topic_names: names.to_vec(),
+        timeout_ms: timeout_ms(deadline),
+        ..DeleteTopicsRequest::default()
+    };
+    let answer = ask_controller(client, &request, deadline)?;
+    let failed = answer.responses.iter().find(|response| error_of(response.error_code).is_some());
+    failed.map_or(Ok(()), |failed| {
+        let attempt = format!("cannot delete {}", failed.name.as_deref().unwrap_or_default());
+        Err(AdminError::refused(attempt, failed.error_code, failed.error_message.as_deref()))
+    })
+}
+
+/// Deletes the records of partitions that lie before the given offsets.
+pub fn trim(
+    client: &Client,
+    layout: &Layout,
+    offsets: &BTreeMap<TopicPartition, i64>,
+    deadline: Deadline,
+) -> Result<(), AdminError> {
+    let mut requests: BTreeMap<i32, DeleteRecordsRequest> = BTreeMap::new();
+    for (id, offset) in offsets {
+        let leader =
+            layout.partition(id).and_then(|partition| partition.leader).ok_or_else(|| AdminError::Away {
+                attempt: format!("cannot trim {id}"),
+                reason: "it has no leader; 'chronik status' says why".to_owned(),
+            })?;
+        let request = requests
+            .entry(leader)
+            .or_insert_with(|| DeleteRecordsRequest { timeout_ms: timeout_ms(deadline), topics: Vec::new() });
+        if request.topics.last().is_none_or(|topic| *topic.name != *id.topic) {
+            request.topics.push(DeleteRecordsTopic { name: id.topic.to_string(), partitions: Vec::new() });
+        }
+        if let Some(topic) = request.topics.last_mut() {
+            topic
+                .partitions
+                .push(DeleteRecordsPartition { partition_index: id.partition.0, offset: *offset });
+        }
+    }
+    for answer in client.each(requests, deadline).into_values() {
+        for topic in answer?.topics {
+            for partition in topic.partitions {
+                if error_of(partition.error_code).is_some() {
+                    let attempt = format!("cannot trim {}-{}", topic.name, partition.partition_index);
+                    return Err(AdminError::refused(attempt, partition.error_code, None));
+                }
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,81 @@
+//! `groups`: does each group with a lag have members that read its partitions?
+
+use super::{Finding, Subject};
+use crate::doctor::SecondLook;
+use crate::snapshot::Snapshot;
+use crate::text::{grouped, shell_word};
+
+const CHECK: &str = "groups";
+/// Groups that are named one by one; of more only the number is told.
+const NAMED_MAX: usize = 3;
+
+pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
+    let mut left: Vec<(&str, u64)> = snapshot
+        .groups
+        .groups
+        .iter()
+        .filter(|group| group.members.is_empty() && group.state == "Empty")
+        .filter_map(|group| {
+            let lag = group.lag(&snapshot.layout, &snapshot.starts, &snapshot.ends)?;
+            (lag > 0).then_some((group.id.as_str(), lag))
+        })
+        .collect();
+    left.sort_by_key(|(_, lag)| std::cmp::Reverse(*lag));
+    let mut findings: Vec<Finding> = left
+        .iter()
+        .take(NAMED_MAX)
+        .map(|(id, lag)| {
+            let sentence = format!("{id} has no members, and its lag is {}", grouped(*lag));
+            Finding::warning(CHECK, sentence)
+                .advise(format!("chronik group describe {}", shell_word(id)))
+                .about(Subject::Group((*id).to_owned()))
+        })
+        .collect();
+    if left.len() > NAMED_MAX {
+        let sentence = format!("{} more groups have lag and no members", left.len() - NAMED_MAX);
+        findings.push(Finding::warning(CHECK, sentence).advise("chronik group list --sort lag"));
+    }
+    findings
+}
+
+/// Groups with members that do not get on: some have nothing to do, stand still, or were overtaken by retention.
+pub(super) fn check_movement(snapshot: &Snapshot, second: &SecondLook) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for group in snapshot.groups.groups.iter().filter(|group| !group.members.is_empty()) {
+        let id = &group.id;
+        let idle = group.members.iter().filter(|member| member.partitions.is_empty()).count();
+        if group.state == "Stable" && idle > 0 {
+            let (members, busy) = (group.members.len(), group.members.len() - idle);
+            let sentence = format!("{id} has {members} members, and partitions for {busy} of them");
+            findings.push(Finding::warning(CHECK, sentence).about(Subject::Group(id.clone())));
+        }
+        let Some((first, later)) = group.commits.as_ref().zip(second.commits(id)) else { continue };
+        for member in &group.members {
+            let stands = member.partitions.iter().find(|partition| {
+                let committed = first.get(*partition);
+                let end = snapshot.ends.get(*partition).map(|found| found.offset);
+                committed.is_some() && committed == later.get(*partition) && committed.copied() < end
+            });
+            if let Some(partition) = stands {
+                let name = &member.client_id;
+                let sentence =
+                    format!("{name} of {id} holds {partition}, which has more for it, and does not move");
+                let advice = format!("chronik consume --next {}", shell_word(id));
+                let finding = Finding::warning(CHECK, sentence).advise(advice);
+                findings.push(finding.about(Subject::Group(id.clone())));
+            }
+        }
+        let lost = first.iter().find(|(partition, committed)| {
+            snapshot.starts.get(*partition).is_some_and(|start| **committed < start.offset)
+        });
+        if let Some((partition, committed)) = lost {
+            let sentence = format!("{id}: offset {committed} of {partition} was deleted before it was read");
+            findings.push(
+                Finding::warning(CHECK, sentence)
+                    .advise(format!("chronik group describe {}", shell_word(id)))
+                    .about(Subject::Group(id.clone())),
+            );
+        }
+    }
+    findings
+}

@@ -1,0 +1,139 @@
+//! Checks: each looks at a cluster for one kind of trouble, and says what to do about it.
+
+mod advertised;
+mod balance;
+mod disks;
+mod groups;
+mod loss;
+mod machine;
+mod nodes;
+mod partitions;
+mod quorum;
+mod reach;
+mod retention;
+mod versions;
+
+use chronik_client::{Bootstrap, Client, Deadline};
+use chronik_types::TimestampMs;
+use serde::Serialize;
+
+use crate::doctor::SecondLook;
+use crate::ports::ask_ports;
+use crate::snapshot::Snapshot;
+
+/// How bad a finding is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Level {
+    /// Something does not work, or will not with the next failure.
+    Error,
+    /// Something that is worth a look.
+    Warning,
+}
+
+/// What a check has found.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Finding {
+    /// The check, by the name that `doctor` knows it by.
+    pub check: &'static str,
+    /// How bad it is.
+    pub level: Level,
+    /// What is the matter, in a sentence.
+    pub sentence: String,
+    /// A command or a setting that shows more, or helps.
+    pub advice: Option<String>,
+    /// The topic, group or node that the finding is about; the first of them where there are several.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub about: Option<Subject>,
+}
+
+/// What a finding is about.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Subject {
+    /// A topic.
+    Topic(String),
+    /// A group.
+    Group(String),
+    /// A node.
+    Node(i32),
+}
+
+impl Finding {
+    pub(crate) fn error(check: &'static str, sentence: impl Into<String>) -> Self {
+        Self { check, level: Level::Error, sentence: sentence.into(), advice: None, about: None }
+    }
+
+    pub(crate) fn warning(check: &'static str, sentence: impl Into<String>) -> Self {
+        Self { level: Level::Warning, ..Self::error(check, sentence) }
+    }
+
+    pub(crate) fn advise(self, advice: impl Into<String>) -> Self {
+        Self { advice: Some(advice.into()), ..self }
+    }
+
+    pub(crate) fn about(self, subject: Subject) -> Self {
+        Self { about: Some(subject), ..self }
+    }
+}
+
+/// All findings about a cluster, the worst first.
+pub fn check(snapshot: &Snapshot) -> Vec<Finding> {
+    let checks = [
+        nodes::check,
+        quorum::check,
+        partitions::check_online,
+        partitions::check_writable,
+        partitions::check_copies,
+        disks::check,
+        loss::check,
+        groups::check,
+    ];
+    let mut findings: Vec<Finding> = checks.iter().flat_map(|check| check(snapshot)).collect();
+    findings.sort_by_key(|finding| finding.level);
+    findings
+}
+
+/// The findings of all checks, also of those that look from here or look twice.
+pub(crate) fn examine(
+    client: &Client,
+    bootstrap: &Bootstrap,
+    snapshot: &Snapshot,
+    second: Option<&SecondLook>,
+    deadline: Deadline,
+) -> Vec<Finding> {
+    let mut findings = check(snapshot);
+    findings.extend(reach::check(bootstrap, deadline));
+    findings.extend(advertised::check(client, &snapshot.layout, deadline));
+    findings.extend(versions::check(client, &snapshot.layout, deadline));
+    findings.extend(balance::check(snapshot));
+    findings.extend(retention::check_room(snapshot));
+    if let Some(second) = second {
+        findings.extend(retention::check_age(snapshot, &second.ends, &second.newest, second.now));
+        findings.extend(groups::check_movement(snapshot, second));
+    }
+    findings
+}
+
+/// The findings of the checks that ask HTTP ports, or why they cannot look.
+pub(crate) fn examine_machines(
+    client: &Client,
+    now: impl Fn() -> TimestampMs,
+    deadline: Deadline,
+) -> (Vec<Finding>, Option<String>) {
+    let asked_at = now();
+    let answers = ask_ports(client, "/metrics", deadline);
+    let findings = machine::check(&answers, asked_at, now());
+    (findings, answers.into_values().find_map(Result::err))
+}
+
+/// What would suffer if a node stopped.
+pub fn check_without(snapshot: &Snapshot, node: i32) -> Vec<Finding> {
+    let then = snapshot.clone().without(node);
+    let checks = [quorum::check, partitions::check_online, partitions::check_writable];
+    let findings = checks.iter().flat_map(|check| check(&then));
+    findings.filter(|finding| finding.level == Level::Error).collect()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,77 @@
+//! `partitions`: can every partition be read, and written with `acks=all`, and is every copy complete?
+
+use std::sync::Arc;
+
+use chronik_types::TopicPartition;
+
+use super::{Finding, Subject};
+use crate::layout::Partition;
+use crate::snapshot::Snapshot;
+use crate::text::some_of;
+
+const CHECK: &str = "partitions";
+
+/// Partitions without a leader.
+pub(super) fn check_online(snapshot: &Snapshot) -> Vec<Finding> {
+    let offline = partitions(snapshot, |_, partition| partition.leader.is_none());
+    let sentence = match offline.as_slice() {
+        [] => return Vec::new(),
+        [one] => format!("{one} is offline: no replica that has all records is in service"),
+        several => format!(
+            "{} partitions are offline, as no replica that has all records is in service: {}",
+            several.len(),
+            some_of(several)
+        ),
+    };
+    vec![Finding::error(CHECK, sentence).about(first(&offline))]
+}
+
+/// Partitions with a leader that refuses `acks=all`.
+pub(super) fn check_writable(snapshot: &Snapshot) -> Vec<Finding> {
+    let needed = |topic: &Arc<str>, partition: &Partition| {
+        snapshot.needed_in_sync(topic, partition.replicas.len()).filter(|_| partition.leader.is_some())
+    };
+    let refusing = partitions(snapshot, |topic, partition| {
+        needed(topic, partition).is_some_and(|needed| partition.in_sync.len() < needed)
+    });
+    let sentence = match refusing.as_slice() {
+        [] => return Vec::new(),
+        [one] => {
+            let partition = snapshot.layout.partition(one);
+            let here = partition.map_or(0, |partition| partition.in_sync.len());
+            let needed = partition.and_then(|partition| needed(&one.topic, partition)).unwrap_or(0);
+            format!("{one} refuses acks=all: {here} of {needed} needed replicas in sync")
+        }
+        several => {
+            format!(
+                "{} partitions refuse acks=all, with fewer replicas in sync than min.insync.replicas: {}",
+                several.len(),
+                some_of(several)
+            )
+        }
+    };
+    vec![Finding::error(CHECK, sentence).about(first(&refusing))]
+}
+
+/// Partitions with a replica that lacks records.
+pub(super) fn check_copies(snapshot: &Snapshot) -> Vec<Finding> {
+    let behind = partitions(snapshot, |_, partition| partition.leader.is_some() && partition.is_behind());
+    let sentence = match behind.as_slice() {
+        [] => return Vec::new(),
+        [one] => format!("{one} has a replica that is not in sync"),
+        several => {
+            format!("{} partitions have replicas that are not in sync: {}", several.len(), some_of(several))
+        }
+    };
+    vec![Finding::error(CHECK, sentence).about(first(&behind))]
+}
+
+/// The topic of the first partition.
+fn first(partitions: &[TopicPartition]) -> Subject {
+    Subject::Topic(partitions.first().map(|id| id.topic.to_string()).unwrap_or_default())
+}
+
+fn partitions(snapshot: &Snapshot, is_found: impl Fn(&Arc<str>, &Partition) -> bool) -> Vec<TopicPartition> {
+    let found = snapshot.layout.partitions().filter(|(topic, partition)| is_found(topic, partition));
+    found.map(|(topic, partition)| TopicPartition::new(Arc::clone(topic), partition.index)).collect()
+}

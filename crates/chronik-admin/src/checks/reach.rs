@@ -1,0 +1,37 @@
+//! `reach`: does a broker listen at each IP address that the given host names stand for?
+
+use chronik_client::{Bootstrap, Deadline, survey};
+
+use super::Finding;
+
+const CHECK: &str = "reach";
+
+pub(super) fn check(bootstrap: &Bootstrap, deadline: Deadline) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for address in &bootstrap.addresses {
+        let numbers = match survey(address, deadline) {
+            Ok(numbers) => numbers,
+            Err(error) => {
+                findings.push(Finding::error(
+                    CHECK,
+                    format!("{error} (the address is from {})", bootstrap.origin),
+                ));
+                continue;
+            }
+        };
+        let works = numbers.iter().find(|(_, is_open)| *is_open).map(|(number, _)| number.ip());
+        let closed = numbers.iter().find(|(_, is_open)| !is_open).map(|(number, _)| number.ip());
+        match (works, closed) {
+            (None, _) => findings.push(Finding::error(CHECK, format!("nobody listens at {address}"))),
+            // Clients that try one number alone fail there.
+            (Some(works), Some(closed)) if numbers.first().is_some_and(|(_, is_open)| !is_open) => {
+                let host = &address.host;
+                let sentence = format!("{host} is {closed} first, and nobody listens there; {works} works");
+                findings
+                    .push(Finding::warning(CHECK, sentence).advise(format!("use {works} instead of {host}")));
+            }
+            (Some(_), _) => {}
+        }
+    }
+    findings
+}

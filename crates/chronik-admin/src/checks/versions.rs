@@ -1,0 +1,35 @@
+//! `versions`: do all nodes speak the same versions of the protocol?
+
+use std::collections::BTreeMap;
+
+use chronik_client::{Client, Deadline};
+
+use super::Finding;
+use crate::layout::Layout;
+use crate::text::some_of;
+
+const CHECK: &str = "versions";
+
+pub(super) fn check(client: &Client, layout: &Layout, deadline: Deadline) -> Vec<Finding> {
+    let versions =
+        layout.nodes.iter().filter_map(|node| Some((node.id, client.versions(node.id, deadline).ok()?)));
+    let versions: BTreeMap<i32, BTreeMap<i16, (i16, i16)>> = versions.collect();
+    let mut newest: BTreeMap<i16, i16> = BTreeMap::new();
+    for (api, (_, last)) in versions.values().flatten() {
+        let known = newest.entry(*api).or_insert(*last);
+        *known = (*known).max(*last);
+    }
+    let is_older = |spoken: &BTreeMap<i16, (i16, i16)>| {
+        newest.iter().any(|(api, newest)| spoken.get(api).is_none_or(|(_, last)| last < newest))
+    };
+    let older: Vec<i32> =
+        versions.iter().filter(|(_, spoken)| is_older(spoken)).map(|(node, _)| *node).collect();
+    match older.as_slice() {
+        [] => Vec::new(),
+        [one] => vec![Finding::warning(CHECK, format!("node {one} is older: the upgrade is not finished"))],
+        several => {
+            let sentence = format!("nodes {} are older: the upgrade is not finished", some_of(several));
+            vec![Finding::warning(CHECK, sentence)]
+        }
+    }
+}

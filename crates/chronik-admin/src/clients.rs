@@ -1,0 +1,102 @@
+//! Who is connected: by what the nodes know of their connections.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chronik_client::{Client, Deadline};
+use serde::{Deserialize, Serialize};
+
+use crate::error::AdminError;
+use crate::ports::gather;
+
+/// A connection of a client to one node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Connected {
+    /// The node.
+    pub node: i32,
+    /// `client.id`.
+    pub client_id: String,
+    /// Library and version, such as `librdkafka 2.11.1`; empty where it does not tell.
+    pub software: String,
+    /// The IP address that it comes from.
+    pub host: String,
+    /// The principal that the client has logged in as, or that its certificate names.
+    pub user: String,
+}
+
+/// Connections that are alike.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClientSummary {
+    /// `client.id`.
+    pub client_id: String,
+    /// Library and version; empty where it does not tell.
+    pub software: String,
+    /// The IP address that it comes from.
+    pub host: String,
+    /// The principal that the client has logged in as, or that its certificate names.
+    pub user: String,
+    /// How many there are.
+    pub connection_count: usize,
+    /// The nodes that they lead to.
+    pub nodes: Vec<i32>,
+}
+
+/// What the nodes tell of their clients.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Clients {
+    /// The clients, those with most connections first.
+    pub clients: Vec<ClientSummary>,
+    /// Sentences about nodes that do not tell.
+    pub missing: Vec<String>,
+}
+
+/// The connections of one node, as it tells them.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct NodeClients {
+    /// The connections.
+    pub connections: Vec<Connected>,
+}
+
+/// Asks all nodes who is connected.
+pub fn clients(client: &Client, deadline: Deadline) -> Result<Clients, AdminError> {
+    let (told, missing) = gather::<NodeClients>(client, "/api/v1/clients?own=1", "clients", deadline)?;
+    Ok(Clients { clients: summarize(told.into_iter().flat_map(|node| node.connections)), missing })
+}
+
+fn summarize(connections: impl Iterator<Item = Connected>) -> Vec<ClientSummary> {
+    let mut alike: BTreeMap<[String; 4], (usize, BTreeSet<i32>)> = BTreeMap::new();
+    for Connected { node, client_id, software, host, user } in connections {
+        let (count, nodes) = alike.entry([client_id, software, host, user]).or_default();
+        *count += 1;
+        nodes.insert(node);
+    }
+    let mut clients = Vec::with_capacity(alike.len());
+    for ([client_id, software, host, user], (connection_count, nodes)) in alike {
+        let nodes = nodes.into_iter().collect();
+        clients.push(ClientSummary { client_id, software, host, user, connection_count, nodes });
+    }
+    clients.sort_by_key(|client| std::cmp::Reverse(client.connection_count));
+    clients
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connections_that_are_alike_are_one_client() {
+        let connection = |node, client_id: &str| Connected {
+            node,
+            client_id: client_id.to_owned(),
+            software: "librdkafka 2.11.1".to_owned(),
+            host: "10.0.0.3".to_owned(),
+            user: "User:ANONYMOUS".to_owned(),
+        };
+        let connections = [connection(1, "a"), connection(3, "b"), connection(2, "b"), connection(3, "b")];
+        let clients = summarize(connections.into_iter());
+        let told: Vec<_> = clients
+            .iter()
+            .map(|client| (client.client_id.as_str(), client.connection_count, client.nodes.as_slice()))
+            .collect();
+        assert_eq!(told, [("b", 3, &[2, 3][..]), ("a", 1, &[1][..])]);
+    }
+}

@@ -1,0 +1,164 @@
+//! Configs of topics, nodes and groups.
+
+use chronik_client::{Client, Deadline};
+use chronik_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use chronik_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
+use chronik_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use chronik_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
+use serde::Serialize;
+
+use crate::error::{AdminError, error_of, reason};
+
+/// What configs belong to.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Resource {
+    /// A topic.
+    Topic(String),
+    /// One node.
+    Node(i32),
+    /// All nodes: what a node has that sets nothing itself.
+    AllNodes,
+    /// A consumer group.
+    Group(String),
+}
+
+impl Resource {
+    /// Type and name on the wire.
+    fn on_the_wire(&self) -> (i8, String) {
+        match self {
+            Self::Topic(name) => (2, name.clone()),
+            Self::Node(id) => (4, id.to_string()),
+            Self::AllNodes => (4, String::new()),
+            Self::Group(name) => (32, name.clone()),
+        }
+    }
+
+    /// As it stands in a sentence.
+    pub fn title(&self) -> String {
+        match self {
+            Self::Topic(name) => format!("topic {name}"),
+            Self::Node(id) => format!("node {id}"),
+            Self::AllNodes => "all nodes".to_owned(),
+            Self::Group(name) => format!("group {name}"),
+        }
+    }
+}
+
+/// Who set a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Source {
+    /// The topic itself.
+    Topic,
+    /// The group itself.
+    Group,
+    /// This node, at run time.
+    Node,
+    /// All nodes, at run time.
+    Cluster,
+    /// The node's settings at its start.
+    Start,
+    /// No setting: it is the default.
+    Default,
+    /// Something that this client does not know.
+    Other,
+}
+
+/// One config.
+#[derive(Clone, Debug, Serialize)]
+pub struct Config {
+    /// Its name.
+    pub name: String,
+    /// Its value; `None` where it has none or is a secret.
+    pub value: Option<String>,
+    /// Who set it.
+    pub source: Source,
+    /// Whether only a start can change it.
+    pub is_read_only: bool,
+    /// What it does, in the cluster's words.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub documentation: Option<String>,
+}
+
+/// The configs of each resource, in the order of the question. `names` leaves out the others.
+pub fn describe_configs(
+    client: &Client,
+    resources: &[Resource],
+    names: Option<&[&str]>,
+    deadline: Deadline,
+) -> Result<Vec<Result<Vec<Config>, String>>, AdminError> {
+    let described = |resource: &Resource| {
+        let (resource_type, resource_name) = resource.on_the_wire();
+        let keys = names.map(|names| names.iter().map(|name| (*name).to_owned()).collect());
+        DescribeConfigsResource { resource_type, resource_name, configuration_keys: keys }
+    };
+    let request = |resources: &[Resource]| DescribeConfigsRequest {
+        resources: resources.iter().map(described).collect(),
+        include_synonyms: false,
+        include_documentation: names.is_some_and(|names| names.len() == 1),
+    };
+    let mut results = Vec::with_capacity(resources.len());
+    if let [Resource::Node(id)] = resources {
+        // Only the node itself knows its own.
+        results = client.node(*id, &request(resources), deadline)?.results;
+    } else if !resources.is_empty() {
+        results = client.any(&request(resources), deadline)?.results;
+    }
+    let described = results.into_iter().map(|result| match error_of(result.error_code) {
+        None => Ok(result.configs.into_iter().map(Config::read).collect()),
+        Some(_) => Err(reason(result.error_code, result.error_message.as_deref())),
+    });
+    Ok(described.collect())
+}
+
+impl Config {
+    fn read(config: DescribeConfigsResourceResult) -> Self {
+        let source = match config.config_source {
+            1 => Source::Topic,
+            2 => Source::Node,
+            3 => Source::Cluster,
+            4 => Source::Start,
+            5 => Source::Default,
+            8 => Source::Group,
+            _ => Source::Other,
+        };
+        Self {
+            name: config.name,
+            value: config.value,
+            source,
+            is_read_only: config.read_only,
+            documentation: config.documentation,
+        }
+    }
+}
+
+/// Sets configs of a resource, and unsets those without a value. With `is_rehearsal` the cluster only says whether it would.
+pub fn alter_configs(
+    client: &Client,
+    resource: &Resource,
+    changes: &[(String, Option<String>)],
+    is_rehearsal: bool,
+    deadline: Deadline,
+) -> Result<(), AdminError> {
+    const SET: i8 = 0;
+    const DELETE: i8 = 1;
+    let (resource_type, resource_name) = resource.on_the_wire();
+    let configs = changes.iter().map(|(name, value)| AlterableConfig {
+        name: name.clone(),
+        config_operation: if value.is_some() { SET } else { DELETE },
+        value: value.clone(),
+    });
+    let request = IncrementalAlterConfigsRequest {
+        resources: vec![AlterConfigsResource { resource_type, resource_name, configs: configs.collect() }],
+        validate_only: is_rehearsal,
+    };
+    let answer = match resource {
+        Resource::Node(id) => client.node(*id, &request, deadline)?,
+        Resource::Topic(_) | Resource::AllNodes | Resource::Group(_) => client.any(&request, deadline)?,
+    };
+    let failed = answer.responses.iter().find(|response| error_of(response.error_code).is_some());
+    failed.map_or(Ok(()), |failed| {
+        let attempt = format!("cannot change the configs of {}", resource.title());
+        Err(AdminError::refused(attempt, failed.error_code, failed.error_message.as_deref()))
+    })
+}

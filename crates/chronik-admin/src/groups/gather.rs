@@ -1,0 +1,262 @@
+//! Groups as their coordinators know them: asked in a few requests, however many there are.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use chronik_client::{Client, Deadline};
+use chronik_protocol::messages::list_groups_response::ListedGroup;
+use chronik_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use chronik_protocol::messages::{
+    ConsumerGroupDescribeRequest, DescribeGroupsRequest, ListGroupsRequest, OffsetFetchRequest,
+    OffsetFetchResponse,
+};
+use chronik_types::TopicPartition;
+
+use super::Member;
+use crate::error::{error_of, reason};
+use crate::layout::Layout;
+use crate::offsets::Offsets;
+
+/// From this version on one `OffsetFetch` is about many groups.
+const MANY_GROUPS_VERSION: i16 = 8;
+/// The type of groups whose members speak the new protocol (KIP-848).
+const CONSUMER: &str = "consumer";
+/// The type of the others, also where a broker does not know types yet.
+const CLASSIC: &str = "classic";
+
+/// A group, and what its coordinator knows of it.
+#[derive(Clone, Debug)]
+pub struct GatheredGroup {
+    /// Its id.
+    pub id: String,
+    /// Its state by Kafka's name.
+    pub state: String,
+    /// `classic`, `consumer`, `share` or `streams`.
+    pub kind: String,
+    /// The node that coordinates it.
+    pub coordinator: i32,
+    /// Its members.
+    pub members: Vec<Member>,
+    /// Where it goes on, by partition; `None` where that cannot be told.
+    pub commits: Option<BTreeMap<TopicPartition, i64>>,
+}
+
+/// All groups that could be asked about.
+#[derive(Clone, Debug, Default)]
+pub struct Gathered {
+    /// The groups, by id.
+    pub groups: Vec<GatheredGroup>,
+    /// What is missing: sentences about nodes that gave no answer.
+    pub missing: Vec<String>,
+}
+
+/// Asks every node for the groups that it coordinates, their members and their commits.
+pub fn gather_groups(client: &Client, deadline: Deadline) -> Gathered {
+    let mut gathered = list_groups(client, deadline);
+    add_details(client, &mut gathered.groups, deadline);
+    gathered
+}
+
+/// Asks every node which groups it coordinates.
+pub(super) fn list_groups(client: &Client, deadline: Deadline) -> Gathered {
+    let mut gathered = Gathered::default();
+    let requests = client.nodes().into_iter().map(|node| (node.id, ListGroupsRequest::default())).collect();
+    for (node, answer) in client.each(requests, deadline) {
+        let why = match answer {
+            Ok(answer) if error_of(answer.error_code).is_none() => {
+                gathered
+                    .groups
+                    .extend(answer.groups.into_iter().map(|group| GatheredGroup::listed(node, group)));
+                continue;
+            }
+            Ok(answer) => reason(answer.error_code, None),
+            Err(error) => error.to_string(),
+        };
+        gathered.missing.push(format!("the groups that node {node} coordinates are missing: {why}"));
+    }
+    gathered.groups.sort_by(|one, other| one.id.cmp(&other.id));
+    gathered
+}
+
+/// Adds members and commits to groups whose coordinators are known.
+pub(super) fn add_details(client: &Client, groups: &mut [GatheredGroup], deadline: Deadline) {
+    add_members(client, groups, deadline);
+    add_commits(client, groups, deadline);
+}
+
+fn ids_by_coordinator(
+    groups: &[GatheredGroup],
+    is_asked: impl Fn(&str) -> bool,
+) -> BTreeMap<i32, Vec<String>> {
+    let mut ids: BTreeMap<i32, Vec<String>> = BTreeMap::new();
+    for group in groups.iter().filter(|group| is_asked(&group.kind)) {
+        ids.entry(group.coordinator).or_default().push(group.id.clone());
+    }
+    ids
+}
+
+fn add_members(client: &Client, groups: &mut [GatheredGroup], deadline: Deadline) {
+    let mut described: BTreeMap<String, (String, Vec<Member>)> = BTreeMap::new();
+    let classic = ids_by_coordinator(groups, |kind| kind == CLASSIC).into_iter();
+    let requests =
+        classic.map(|(node, groups)| (node, DescribeGroupsRequest { groups, ..Default::default() }));
+    for answer in client.each(requests.collect(), deadline).into_values().flatten() {
+        for group in answer.groups.into_iter().filter(|group| error_of(group.error_code).is_none()) {
+            let members = group.members.into_iter().map(Member::classic).collect();
+            described.insert(group.group_id, (group.group_state, members));
+        }
+    }
+    let modern = ids_by_coordinator(groups, |kind| kind == CONSUMER).into_iter();
+    let requests = modern
+        .map(|(node, group_ids)| (node, ConsumerGroupDescribeRequest { group_ids, ..Default::default() }))
+        .collect::<BTreeMap<_, _>>();
+    if !requests.is_empty() {
+        for answer in client.each(requests, deadline).into_values().flatten() {
+            for group in answer.groups.into_iter().filter(|group| error_of(group.error_code).is_none()) {
+                let members = group.members.into_iter().map(Member::consumer).collect();
+                described.insert(group.group_id, (group.group_state, members));
+            }
+        }
+    }
+    for group in groups {
+        if let Some((state, members)) = described.remove(&group.id) {
+            group.state = state;
+            group.members = members;
+        }
+    }
+}
+
+fn add_commits(client: &Client, groups: &mut [GatheredGroup], deadline: Deadline) {
+    let mut commits = BTreeMap::new();
+    let ids = ids_by_coordinator(groups, |kind| kind != "share");
+    let about = |id: &String| OffsetFetchRequestGroup {
+        group_id: id.clone(),
+        member_epoch: -1,
+        topics: None,
+        ..OffsetFetchRequestGroup::default()
+    };
+    let mut requests = BTreeMap::new();
+    for (node, ids) in ids {
+        let version = client.version_at::<OffsetFetchRequest>(node, deadline);
+        if version.is_ok_and(|version| version.is_some_and(|version| version < MANY_GROUPS_VERSION)) {
+            for id in ids {
+                let request =
+                    OffsetFetchRequest { groups: vec![about(&id)], ..OffsetFetchRequest::default() };
+                if let Ok(answer) = client.node(node, &request, deadline) {
+                    read_commits(answer, Some(id), &mut commits);
+                }
+            }
+        } else {
+            let groups = ids.iter().map(about).collect();
+            requests.insert(node, OffsetFetchRequest { groups, ..OffsetFetchRequest::default() });
+        }
+    }
+    if !requests.is_empty() {
+        for answer in client.each(requests, deadline).into_values().flatten() {
+            read_commits(answer, None, &mut commits);
+        }
+    }
+    for group in groups {
+        group.commits = commits.remove(&group.id);
+    }
+}
+
+/// Takes the commits out of an answer about many groups, or out of one of an older version about `only`.
+fn read_commits(
+    answer: OffsetFetchResponse,
+    only: Option<String>,
+    commits: &mut BTreeMap<String, BTreeMap<TopicPartition, i64>>,
+) {
+    if let Some(id) = only {
+        if error_of(answer.error_code).is_none() {
+            let topics = answer.topics.into_iter().flat_map(|topic| {
+                let partitions = topic.partitions.into_iter();
+                of_topic(topic.name, partitions.map(|it| (it.partition_index, it.committed_offset)))
+            });
+            commits.insert(id, topics.collect());
+        }
+        return;
+    }
+    for group in answer.groups.into_iter().filter(|group| error_of(group.error_code).is_none()) {
+        let topics = group.topics.into_iter().flat_map(|topic| {
+            let partitions = topic.partitions.into_iter();
+            of_topic(topic.name, partitions.map(|it| (it.partition_index, it.committed_offset)))
+        });
+        commits.insert(group.group_id, topics.collect());
+    }
+}
+
+/// The partitions of a topic that have a commit: −1 stands for none.
+fn of_topic(
+    name: String,
+    partitions: impl Iterator<Item = (i32, i64)>,
+) -> impl Iterator<Item = (TopicPartition, i64)> {
+    let name: Arc<str> = name.into();
+    let committed = partitions.filter(|(_, offset)| *offset >= 0);
+    committed.map(move |(index, offset)| (TopicPartition::new(Arc::clone(&name), index), offset))
+}
+
+impl GatheredGroup {
+    fn listed(coordinator: i32, group: ListedGroup) -> Self {
+        let kind = Some(group.group_type.to_lowercase()).filter(|kind| !kind.is_empty());
+        Self {
+            id: group.group_id,
+            state: group.group_state,
+            kind: kind.unwrap_or_else(|| CLASSIC.to_owned()),
+            coordinator,
+            members: Vec::new(),
+            commits: None,
+        }
+    }
+
+    /// The topics that it reads: those of its commits and of its members' partitions.
+    pub fn topics(&self) -> BTreeSet<&Arc<str>> {
+        let committed = self.commits.iter().flat_map(BTreeMap::keys);
+        let assigned = self.members.iter().flat_map(|member| &member.partitions);
+        committed.chain(assigned).map(|id| &id.topic).collect()
+    }
+
+    /// Records that it has not read, over all partitions of its topics: also of those without a commit.
+    pub fn lag(&self, layout: &Layout, starts: &Offsets, ends: &Offsets) -> Option<u64> {
+        self.commits.as_ref()?;
+        let lags = self.topics().into_iter().map(|topic| self.lag_in(topic, layout, starts, ends));
+        lags.sum()
+    }
+
+    /// The same for one topic.
+    pub fn lag_in(&self, topic: &Arc<str>, layout: &Layout, starts: &Offsets, ends: &Offsets) -> Option<u64> {
+        let commits = self.commits.as_ref()?;
+        let mut sum = 0_u64;
+        for partition in layout.topics.get(topic).map_or(&[][..], |topic| &topic.partitions) {
+            let id = TopicPartition::new(Arc::clone(topic), partition.index);
+            let (start, end) = (starts.get(&id)?.offset, ends.get(&id)?.offset);
+            sum = sum.saturating_add(lag_of(commits.get(&id).copied(), start, end));
+        }
+        Some(sum)
+    }
+}
+
+/// Records between a commit and the end. Where there is no commit, or retention has passed it, all that are there count.
+pub(super) fn lag_of(committed: Option<i64>, start: i64, end: i64) -> u64 {
+    let next = committed.unwrap_or(start).max(start);
+    u64::try_from(end.saturating_sub(next)).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::lag_of;
+
+    #[test]
+    fn what_is_gone_is_no_lag_and_what_was_never_read_is() {
+        for (committed, start, end, wanted) in [
+            (Some(10), 0, 30, 20),
+            (None, 5, 30, 25),
+            (Some(2), 5, 30, 25),
+            (Some(30), 0, 30, 0),
+            (Some(40), 0, 30, 0),
+            (None, 0, 0, 0),
+        ] {
+            assert_eq!(lag_of(committed, start, end), wanted, "{committed:?} in {start}..{end}");
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! What operators ask of a cluster and change in it: typed questions, and answers with a JSON form.
+//!
+//! It works with Chronik and with Apache Kafka, by Kafka's protocol alone. It prints nothing and reads no wall clock: who
+//! asks says what time it is. Fields of answers are only ever added, as scripts read them.
+
+mod changes;
+mod checks;
+mod clients;
+mod configs;
+mod disks;
+mod doctor;
+mod error;
+mod events;
+mod groups;
+mod layout;
+mod moves;
+mod nodes;
+mod offsets;
+mod overview;
+mod ports;
+mod records;
+mod snapshot;
+mod text;
+mod time;
+mod topics;
+
+pub use changes::{
+    NewTopic, add_partitions, commit_offsets, create_topics, delete_group, delete_topics, trim,
+};
+pub use checks::{Finding, Level, Subject, check, check_without};
+pub use clients::{ClientSummary, Clients, Connected, NodeClients, clients};
+pub use configs::{Config, Resource, Source, alter_configs, describe_configs};
+pub use disks::{NodeDisks, copy_bytes, disks};
+pub use doctor::{CHECKS, Examination, doctor};
+pub use error::{AdminError, reason};
+pub use events::{Event, Events, events};
+pub use groups::{
+    Gathered, GatheredGroup, GroupDetail, GroupPartition, GroupSummary, Member, describe_group,
+    gather_groups, members_refusal,
+};
+pub use layout::{Layout, Partition, Topic};
+pub use moves::{Move, list_moves, moves, reassign, spread};
+pub use nodes::{MemberNode, QuorumRole, member_nodes, remove_node};
+pub use offsets::{Found, Offsets, Place, offsets_at, why_missing};
+pub use overview::{NodeState, NodeSummary, Overview};
+pub use records::{
+    BATCH_BYTES_MAX, NewRecord, Producer, Range, Reader, Record, RecordHeader, Sent, last_records,
+};
+pub use snapshot::{Snapshot, TopicSettings};
+pub use text::{counted, grouped, shell_word};
+pub use time::{iso_time, parse_moment, parse_span, short_time};
+pub use topics::{PartitionDetail, TopicDetail, TopicSummary, describe_topics, summarize_topics};

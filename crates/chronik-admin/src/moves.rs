@@ -1,0 +1,251 @@
+//! Partitions on their way to other nodes, and where they are sent when a topic is to have more or fewer copies.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use chronik_client::{Client, Deadline};
+use chronik_protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
+use chronik_protocol::messages::{AlterPartitionReassignmentsRequest, ListPartitionReassignmentsRequest};
+use chronik_types::TopicPartition;
+use serde::Serialize;
+
+use crate::disks::{NodeDisks, disks};
+use crate::error::{AdminError, error_of};
+use crate::layout::{Layout, Partition};
+use crate::text::counted;
+
+/// A partition whose replicas change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Move {
+    /// The topic.
+    pub topic: String,
+    /// The partition's number.
+    pub partition: i32,
+    /// The replicas in the end.
+    pub to: Vec<i32>,
+    /// The nodes that get a replica.
+    pub adding: Vec<i32>,
+    /// The nodes whose replicas go when the others are in sync.
+    pub removing: Vec<i32>,
+    /// Bytes that are yet to be copied, of all copies together; `None` where a node does not tell.
+    pub bytes_left: Option<u64>,
+    /// Bytes that are there already.
+    pub bytes_copied: Option<u64>,
+}
+
+/// The partitions that move now. `disks` tell how far they are.
+pub fn list_moves(
+    client: &Client,
+    layout: &Layout,
+    disks: &BTreeMap<i32, Result<NodeDisks, String>>,
+    deadline: Deadline,
+) -> Result<Vec<Move>, AdminError> {
+    let request = ListPartitionReassignmentsRequest { timeout_ms: 5_000, topics: None };
+    let answer = client.any(&request, deadline)?;
+    if error_of(answer.error_code).is_some() {
+        let attempt = "cannot list the partitions that move";
+        return Err(AdminError::refused(attempt, answer.error_code, answer.error_message.as_deref()));
+    }
+    let mut moves = Vec::new();
+    for topic in answer.topics {
+        let name: Arc<str> = topic.name.into();
+        for partition in topic.partitions {
+            let id = TopicPartition::new(Arc::clone(&name), partition.partition_index);
+            let held = |node: i32| {
+                disks.get(&node)?.as_ref().ok().map(|disks| disks.partitions.get(&id).copied().unwrap_or(0))
+            };
+            let leader = layout.partition(&id).and_then(|partition| partition.leader);
+            let whole = leader.and_then(held);
+            let copied: Option<u64> = partition.adding_replicas.iter().map(|node| held(*node)).sum();
+            let left = whole.and_then(|whole| {
+                partition.adding_replicas.iter().map(|node| Some(whole.saturating_sub(held(*node)?))).sum()
+            });
+            let removing = &partition.removing_replicas;
+            moves.push(Move {
+                topic: name.to_string(),
+                partition: partition.partition_index,
+                to: partition.replicas.iter().filter(|node| !removing.contains(node)).copied().collect(),
+                adding: partition.adding_replicas,
+                removing: partition.removing_replicas,
+                bytes_left: left,
+                bytes_copied: copied,
+            });
+        }
+    }
+    moves.sort_by(|one, other| (&one.topic, one.partition).cmp(&(&other.topic, other.partition)));
+    Ok(moves)
+}
+
+/// The partitions that move now, with what is asked of disks for that.
+pub fn moves(client: &Client, deadline: Deadline) -> Result<Vec<Move>, AdminError> {
+    let layout = Layout::of_all(client, deadline)?;
+    let disks = disks(client, &layout, None, deadline);
+    list_moves(client, &layout, &disks, deadline)
+}
+
+/// Sends partitions to other nodes, or, without any, has them stay where they were.
+pub fn reassign(
+    client: &Client,
+    targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
+    deadline: Deadline,
+) -> Result<(), AdminError> {
+    let mut topics: Vec<ReassignableTopic> = Vec::new();
+    for (id, replicas) in targets {
+        if topics.last().is_none_or(|topic| *topic.name != *id.topic) {
+            topics.push(ReassignableTopic { name: id.topic.to_string(), ..ReassignableTopic::default() });
+        }
+        if let Some(topic) = topics.last_mut() {
+            let partition_index = id.partition.0;
+            topic.partitions.push(ReassignablePartition { partition_index, replicas: replicas.clone() });
+        }
+    }
+    let request = AlterPartitionReassignmentsRequest {
+        timeout_ms: crate::changes::timeout_ms(deadline),
+        topics,
+        ..AlterPartitionReassignmentsRequest::default()
+    };
+    let answer = crate::changes::ask_controller(client, &request, deadline)?;
+    if error_of(answer.error_code).is_some() {
+        let attempt = "cannot move partitions";
+        return Err(AdminError::refused(attempt, answer.error_code, answer.error_message.as_deref()));
+    }
+    for topic in &answer.responses {
+        let failed = topic.partitions.iter().find(|partition| error_of(partition.error_code).is_some());
+        if let Some(partition) = failed {
+            let attempt = format!("cannot move {}-{}", topic.name, partition.partition_index);
+            return Err(AdminError::refused(
+                attempt,
+                partition.error_code,
+                partition.error_message.as_deref(),
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Where the copies of a topic go when it is to have `count` of each partition. Copies stay where they are as far as that goes:
+/// those in sync first, the leader before all. Others go to racks that have none, and to the nodes that hold least.
+pub fn spread(
+    layout: &Layout,
+    topic: &str,
+    count: usize,
+) -> Result<BTreeMap<TopicPartition, Vec<i32>>, AdminError> {
+    if count == 0 || layout.nodes.len() < count {
+        let nodes = counted(layout.nodes.len(), "node");
+        return Err(AdminError::Wrong(format!(
+            "{topic} cannot have {}: each is on another node, and the cluster has {nodes} in service",
+            counted(count, "replica")
+        )));
+    }
+    let (name, described) = layout.topics.get_key_value(topic).ok_or_else(|| AdminError::no_topic(topic))?;
+    let mut held: BTreeMap<i32, usize> = layout.nodes.iter().map(|node| (node.id, 0)).collect();
+    for (_, partition) in layout.partitions() {
+        for replica in &partition.replicas {
+            held.entry(*replica).and_modify(|held| *held += 1);
+        }
+    }
+    let mut targets = BTreeMap::new();
+    for partition in &described.partitions {
+        let replicas = spread_one(layout, partition, count, &mut held);
+        if replicas != partition.replicas {
+            targets.insert(TopicPartition::new(Arc::clone(name), partition.index), replicas);
+        }
+    }
+    Ok(targets)
+}
+
+fn spread_one(
+    layout: &Layout,
+    partition: &Partition,
+    count: usize,
+    held: &mut BTreeMap<i32, usize>,
+) -> Vec<i32> {
+    let rack =
+        |node: i32| layout.nodes.iter().find(|other| other.id == node).and_then(|node| node.rack.as_deref());
+    let mut kept = partition.replicas.clone();
+    while kept.len() > count {
+        // The last that is worth least goes; the order of the others, and with it the preferred leader, stays.
+        let worth = |node: i32| {
+            (partition.leader == Some(node), partition.in_sync.contains(&node), layout.has_node(node))
+        };
+        let least = (0..kept.len()).rev().min_by_key(|place| kept.get(*place).map(|node| worth(*node)));
+        if let Some(least) = least {
+            let gone = kept.remove(least);
+            held.entry(gone).and_modify(|held| *held = held.saturating_sub(1));
+        }
+    }
+    while kept.len() < count {
+        let free = held.iter().filter(|(node, _)| !kept.contains(node));
+        let best = free.min_by_key(|(node, held)| {
+            let has_neighbour =
+                rack(**node).is_some() && kept.iter().any(|other| rack(*other) == rack(**node));
+            (has_neighbour, **held, **node)
+        });
+        let Some(best) = best.map(|(node, _)| *node) else { break };
+        held.entry(best).and_modify(|held| *held += 1);
+        kept.push(best);
+    }
+    kept
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_client::{Address, Node};
+
+    use super::*;
+    use crate::layout::Topic;
+
+    fn layout(racks: &[Option<&str>], partitions: &[&[i32]]) -> Layout {
+        let nodes = (1..).zip(racks).map(|(id, rack)| Node {
+            id,
+            address: Address { host: "h".to_owned(), port: 1 },
+            rack: rack.map(ToOwned::to_owned),
+        });
+        let partitions = (0..).zip(partitions).map(|(index, replicas)| Partition {
+            index,
+            leader: replicas.first().copied(),
+            replicas: replicas.to_vec(),
+            in_sync: replicas.to_vec(),
+        });
+        let topic = Topic { is_internal: false, partitions: partitions.collect() };
+        Layout { nodes: nodes.collect(), topics: [("t".into(), topic)].into(), ..Layout::default() }
+    }
+
+    fn check(layout: &Layout, count: usize, wanted: &[(i32, &[i32])]) {
+        let spread = spread(layout, "t", count).unwrap();
+        let spread: Vec<(i32, Vec<i32>)> =
+            spread.into_iter().map(|(id, nodes)| (id.partition.0, nodes)).collect();
+        let wanted: Vec<(i32, Vec<i32>)> = wanted.iter().map(|(id, nodes)| (*id, nodes.to_vec())).collect();
+        assert_eq!(spread, wanted);
+    }
+
+    #[test]
+    fn copies_stay_and_others_go_where_least_is() {
+        let flat = layout(&[None; 3], &[&[1], &[2], &[1, 3]]);
+        check(&flat, 1, &[(2, &[1])]);
+        check(&flat, 2, &[(0, &[1, 2]), (1, &[2, 3])]);
+        check(&flat, 3, &[(0, &[1, 2, 3]), (1, &[2, 1, 3]), (2, &[1, 3, 2])]);
+        assert!(
+            spread(&flat, "t", 4).is_err()
+                && spread(&flat, "t", 0).is_err()
+                && spread(&flat, "x", 1).is_err()
+        );
+    }
+
+    #[test]
+    fn racks_without_a_copy_come_first() {
+        let racks = layout(&[Some("a"), Some("a"), Some("b")], &[&[1], &[3], &[3]]);
+        check(&racks, 2, &[(0, &[1, 3]), (1, &[3, 2]), (2, &[3, 1])]);
+    }
+
+    #[test]
+    fn a_copy_that_lacks_records_goes_before_a_whole_one() {
+        let mut behind = layout(&[None; 3], &[&[2, 1, 3]]);
+        let topic = behind.topics.get_mut("t").unwrap();
+        topic.partitions[0].in_sync = vec![2, 3];
+        check(&behind, 2, &[(0, &[2, 3])]);
+        check(&behind, 1, &[(0, &[2])]);
+    }
+}

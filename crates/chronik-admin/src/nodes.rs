@@ -1,0 +1,146 @@
+//! The nodes that belong to a cluster, and how one leaves it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chronik_client::{Client, Deadline};
+use serde::Serialize;
+
+use crate::configs::{Resource, alter_configs, describe_configs};
+use crate::disks::disks;
+use crate::error::AdminError;
+use crate::layout::Layout;
+use crate::snapshot::{fenced, quorum};
+
+/// The config of all brokers that names those that are to leave.
+const LEAVING: &str = "cluster.nodes.leaving";
+/// What stays free on the disks that take over a node's logs, in percent.
+const KEPT_FREE_PERCENT: u64 = 10;
+
+/// A node that belongs to the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct MemberNode {
+    /// Its id.
+    pub node: i32,
+    /// The listener that clients are told; `None` where the cluster knows it no more.
+    pub address: Option<String>,
+    /// Whether it is in service.
+    pub is_in_service: bool,
+    /// Whether it is about to leave the cluster.
+    pub is_leaving: bool,
+    /// What it does for the metadata log.
+    pub role: QuorumRole,
+    /// Partitions that it leads.
+    pub leader_count: usize,
+    /// Partitions that name this node as a replica, copied or not.
+    pub replica_count: usize,
+}
+
+/// What a node does for the metadata log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum QuorumRole {
+    /// It leads it.
+    Leads,
+    /// It votes.
+    Votes,
+    /// It follows without a vote.
+    Learns,
+    /// The quorum does not name this node.
+    None,
+}
+
+impl QuorumRole {
+    /// The word for a table.
+    pub const fn word(self) -> &'static str {
+        match self {
+            Self::Leads => "leads",
+            Self::Votes => "votes",
+            Self::Learns => "learns",
+            Self::None => "-",
+        }
+    }
+}
+
+/// All nodes of the cluster, ascending.
+pub fn member_nodes(client: &Client, deadline: Deadline) -> Result<Vec<MemberNode>, AdminError> {
+    let layout = Layout::of_all(client, deadline)?;
+    let quorum = quorum(client, deadline).unwrap_or_default();
+    let leaving = leaving(client, deadline)?;
+    let mut addresses: BTreeMap<i32, Option<String>> =
+        quorum.voters.keys().chain(&quorum.learners).map(|node| (*node, None)).collect();
+    addresses.extend(
+        fenced(client, deadline).into_iter().map(|(node, address)| (node, Some(address.to_string()))),
+    );
+    addresses.extend(layout.nodes.iter().map(|node| (node.id, Some(node.address.to_string()))));
+    let nodes = addresses.into_iter().map(|(node, address)| MemberNode {
+        node,
+        address,
+        is_in_service: layout.has_node(node),
+        is_leaving: leaving.contains(&node),
+        role: match node {
+            _ if quorum.leader == Some(node) => QuorumRole::Leads,
+            _ if quorum.voters.contains_key(&node) => QuorumRole::Votes,
+            _ if quorum.learners.contains(&node) => QuorumRole::Learns,
+            _ => QuorumRole::None,
+        },
+        leader_count: layout.partitions().filter(|(_, partition)| partition.leader == Some(node)).count(),
+        replica_count: layout
+            .partitions()
+            .filter(|(_, partition)| partition.replicas.contains(&node))
+            .count(),
+    });
+    Ok(nodes.collect())
+}
+
+/// The nodes that are about to leave.
+fn leaving(client: &Client, deadline: Deadline) -> Result<BTreeSet<i32>, AdminError> {
+    let described = describe_configs(client, &[Resource::AllNodes], Some(&[LEAVING]), deadline)?;
+    let configs = described.into_iter().flatten().flatten();
+    let values = configs.filter(|config| config.name == LEAVING).filter_map(|config| config.value);
+    let ids =
+        values.flat_map(|value| value.split(',').filter_map(|id| id.trim().parse().ok()).collect::<Vec<_>>());
+    Ok(ids.collect())
+}
+
+/// Has a node leave the cluster, living or dead: its partitions move to the others, and then it is forgotten. Where it cannot, all
+/// reasons are in the error. With `is_rehearsal` the cluster only says whether it would.
+pub fn remove_node(
+    client: &Client,
+    node: i32,
+    is_rehearsal: bool,
+    deadline: Deadline,
+) -> Result<(), AdminError> {
+    let missing_room = missing_room(client, node, deadline)?;
+    let mut leaving = leaving(client, deadline)?;
+    leaving.insert(node);
+    let value = leaving.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+    let change = (LEAVING.to_owned(), Some(value));
+    let is_rehearsal = is_rehearsal || missing_room.is_some();
+    match (alter_configs(client, &Resource::AllNodes, &[change], is_rehearsal, deadline), missing_room) {
+        (Ok(()), Some(room)) => Err(AdminError::Wrong(room)),
+        (Err(AdminError::Refused { attempt, reason }), Some(room)) => {
+            Err(AdminError::Refused { attempt, reason: format!("{reason}; {room}") })
+        }
+        (outcome, _) => outcome,
+    }
+}
+
+/// Why the disks of the others cannot take what the node holds, if so. Disks that do not tell are taken for large enough.
+fn missing_room(client: &Client, node: i32, deadline: Deadline) -> Result<Option<String>, AdminError> {
+    let layout = Layout::of_all(client, deadline)?;
+    let disks = disks(client, &layout, None, deadline);
+    let Some(Ok(own)) = disks.get(&node) else { return Ok(None) };
+    let others = disks.iter().filter(|(other, _)| **other != node);
+    let others = others.filter_map(|(_, disks)| disks.as_ref().ok());
+    let free = others.map(|other| {
+        let kept = other.total_bytes? / 100 * KEPT_FREE_PERCENT;
+        Some(other.free_bytes?.saturating_sub(kept))
+    });
+    let free = free.sum::<Option<u64>>().filter(|free| *free < own.log_bytes);
+    Ok(free.map(|free| {
+        format!(
+            "node {node} holds {} bytes, and the other nodes have room for {free}: free space there, or add a node first",
+            own.log_bytes
+        )
+    }))
+}

@@ -1,0 +1,281 @@
+//! Writing records: in batches, once each, to the partitions that Java's producer chooses.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_client::{Client, Deadline, partition_of_key};
+use chronik_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use chronik_protocol::messages::produce_response::PartitionProduceResponse;
+use chronik_protocol::messages::{InitProducerIdRequest, ProduceRequest};
+use chronik_protocol::records::{BatchBuilder, BatchOptions, Header};
+use chronik_types::{ErrorCode, ProducerEpoch, ProducerId, TimestampMs};
+
+use super::RecordHeader;
+use crate::error::{AdminError, error_of, reason};
+use crate::layout::Layout;
+
+/// Bytes of records that are collected before they are sent. Half of what a topic takes in one batch by default.
+pub const BATCH_BYTES_MAX: usize = 512 * 1024;
+/// Bytes that the batch format adds to keys and values of a record, at most, without headers.
+const RECORD_EXTRA_BYTES: usize = 32;
+/// Between two tries where a partition has no leader for a moment, or too few replicas.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// A record to be written.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NewRecord {
+    /// Its partition; without one the key decides.
+    pub partition: Option<i32>,
+    /// Its time; without one the present.
+    pub timestamp: Option<TimestampMs>,
+    /// Its key.
+    pub key: Option<Bytes>,
+    /// Its value; `None` is a tombstone.
+    pub value: Option<Bytes>,
+    /// Its headers, in order.
+    pub headers: Vec<RecordHeader>,
+}
+
+/// Where records went that were sent together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Sent {
+    /// The partition.
+    pub partition: i32,
+    /// The offset of the first.
+    pub first_offset: i64,
+    /// How many there are.
+    pub count: usize,
+}
+
+/// Writes to one topic. What is sent again after a broken connection is stored once.
+#[derive(Debug)]
+pub struct Producer {
+    client: Client,
+    layout: Layout,
+    topic: Arc<str>,
+    /// What brokers know it by.
+    identity: (ProducerId, ProducerEpoch),
+    /// Sequence number of the next record, by partition.
+    sequences: BTreeMap<i32, i32>,
+    /// What waits to be sent, by partition.
+    waiting: BTreeMap<i32, Vec<NewRecord>>,
+    waiting_bytes: usize,
+    /// Chooses the partition of records without a key: another one for each batch.
+    turn: usize,
+}
+
+impl Producer {
+    /// Will write to a topic. `seed` decides where records without keys begin.
+    pub fn new(client: Client, topic: &str, seed: u64, deadline: Deadline) -> Result<Self, AdminError> {
+        let layout = Layout::of(&client, [topic], deadline)?;
+        let request = InitProducerIdRequest {
+            transactional_id: None,
+            transaction_timeout_ms: 60_000,
+            producer_id: -1,
+            producer_epoch: -1,
+            ..InitProducerIdRequest::default()
+        };
+        let answer = loop {
+            let answer = client.any(&request, deadline)?;
+            match error_of(answer.error_code) {
+                None => break answer,
+                Some(error) if error.is_retriable() && deadline.pause(PAUSE) => {}
+                Some(_) => {
+                    return Err(AdminError::refused("cannot begin to produce", answer.error_code, None));
+                }
+            }
+        };
+        Ok(Self {
+            client,
+            layout,
+            topic: topic.into(),
+            identity: (ProducerId(answer.producer_id), ProducerEpoch(answer.producer_epoch)),
+            sequences: BTreeMap::new(),
+            waiting: BTreeMap::new(),
+            waiting_bytes: 0,
+            turn: usize::try_from(seed % 65_536).unwrap_or(0),
+        })
+    }
+
+    /// Takes a record. Whether it is time to [send](Self::send).
+    pub fn add(&mut self, record: NewRecord) -> Result<bool, AdminError> {
+        let count = self.layout.topics.get(&self.topic).map_or(0, |topic| topic.partitions.len());
+        let wrong = |text: String| Err(AdminError::Wrong(text));
+        let partition = match (record.partition, &record.key) {
+            (Some(partition), _) if usize::try_from(partition).is_ok_and(|partition| partition < count) => {
+                partition
+            }
+            (Some(partition), _) => {
+                let topic = &self.topic;
+                return wrong(format!(
+                    "{topic} has {count} partitions, and no partition {partition}; \
+                                      --by-key chooses partitions anew"
+                ));
+            }
+            (None, Some(key)) => partition_of_key(key, i32::try_from(count).unwrap_or(i32::MAX)).unwrap_or(0),
+            (None, None) => i32::try_from(self.turn % count.max(1)).unwrap_or(0),
+        };
+        let headers = record.headers.iter();
+        let header_bytes: usize =
+            headers.map(|(name, value)| name.len() + value.as_ref().map_or(0, Bytes::len) + 10).sum();
+        let payload_bytes = [&record.key, &record.value].into_iter().flatten().map(Bytes::len).sum::<usize>();
+        self.waiting_bytes += payload_bytes + header_bytes + RECORD_EXTRA_BYTES;
+        self.waiting.entry(partition).or_default().push(record);
+        Ok(self.waiting_bytes >= BATCH_BYTES_MAX)
+    }
+
+    /// Sends what waits, and comes back when the cluster has it on all replicas in sync. `now` is the time of records
+    /// without one.
+    pub fn send(&mut self, now: TimestampMs, deadline: Deadline) -> Result<Vec<Sent>, AdminError> {
+        self.waiting_bytes = 0;
+        self.turn = self.turn.wrapping_add(1);
+        let mut parts: Vec<(i32, Vec<NewRecord>)> = std::mem::take(&mut self.waiting).into_iter().collect();
+        let mut sent = Vec::new();
+        while !parts.is_empty() {
+            // One batch a partition at a time, as their order counts.
+            let mut round = BTreeMap::new();
+            let mut later = Vec::new();
+            for (partition, records) in parts {
+                match round.entry(partition) {
+                    std::collections::btree_map::Entry::Vacant(place) => {
+                        place.insert(records);
+                    }
+                    std::collections::btree_map::Entry::Occupied(_) => later.push((partition, records)),
+                }
+            }
+            parts = self.send_round(round, now, &mut sent, deadline)?;
+            parts.extend(later);
+        }
+        Ok(sent)
+    }
+
+    /// Sends one batch to each partition. What has to be sent again comes back, split where it was too large.
+    fn send_round(
+        &mut self,
+        round: BTreeMap<i32, Vec<NewRecord>>,
+        now: TimestampMs,
+        sent: &mut Vec<Sent>,
+        deadline: Deadline,
+    ) -> Result<Vec<(i32, Vec<NewRecord>)>, AdminError> {
+        let requests = self.requests(&round, now, deadline)?;
+        let mut outcomes: BTreeMap<i32, PartitionProduceResponse> = BTreeMap::new();
+        let mut trouble = None;
+        for answer in self.client.each(requests, deadline).into_values() {
+            match answer {
+                Ok(answer) => {
+                    let topics = answer.responses.into_iter().flat_map(|topic| topic.partition_responses);
+                    outcomes.extend(topics.map(|partition| (partition.index, partition)));
+                }
+                Err(error) if error.is_silence() => trouble = Some(AdminError::Client(error)),
+                Err(error) => return Err(error.into()),
+            }
+        }
+        let mut again = Vec::new();
+        for (partition, mut records) in round {
+            let attempt = || format!("cannot write to {}-{partition}", self.topic);
+            let Some(outcome) = outcomes.get(&partition) else {
+                again.push((partition, records));
+                continue;
+            };
+            match error_of(outcome.error_code) {
+                None | Some(ErrorCode::DuplicateSequenceNumber) => {
+                    let sequence = self.sequences.entry(partition).or_default();
+                    *sequence = next_sequence(*sequence, records.len());
+                    sent.push(Sent { partition, first_offset: outcome.base_offset, count: records.len() });
+                }
+                Some(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge) if records.len() > 1 => {
+                    let second = records.split_off(records.len() / 2);
+                    again.push((partition, records));
+                    again.push((partition, second));
+                }
+                Some(ErrorCode::MessageTooLarge) => {
+                    let advice = "the record is larger than max.message.bytes of the topic allows";
+                    return Err(AdminError::refused(attempt(), outcome.error_code, Some(advice)));
+                }
+                Some(error) if error.is_retriable() => {
+                    let reason = reason(outcome.error_code, outcome.error_message.as_deref());
+                    trouble = Some(AdminError::Away { attempt: attempt(), reason });
+                    again.push((partition, records));
+                }
+                Some(_) => {
+                    let faults = outcome
+                        .record_errors
+                        .iter()
+                        .filter_map(|fault| fault.batch_index_error_message.as_deref());
+                    let words = faults.chain(outcome.error_message.as_deref()).next();
+                    return Err(AdminError::refused(attempt(), outcome.error_code, words));
+                }
+            }
+        }
+        if trouble.is_some() || outcomes.is_empty() {
+            if !deadline.pause(PAUSE) {
+                return Err(trouble.unwrap_or_else(|| AdminError::Away {
+                    attempt: format!("cannot write to {}", self.topic),
+                    reason: "its partitions have no leader; 'chronik status' says why".to_owned(),
+                }));
+            }
+            self.layout = Layout::of(&self.client, [&*self.topic], deadline)?;
+        }
+        Ok(again)
+    }
+
+    fn requests(
+        &self,
+        round: &BTreeMap<i32, Vec<NewRecord>>,
+        now: TimestampMs,
+        deadline: Deadline,
+    ) -> Result<BTreeMap<i32, ProduceRequest>, AdminError> {
+        const ALL: i16 = -1;
+        let timeout = deadline.remaining().unwrap_or_default();
+        let partitions =
+            self.layout.topics.get(&self.topic).map(|topic| topic.partitions.as_slice()).unwrap_or_default();
+        let mut requests: BTreeMap<i32, ProduceRequest> = BTreeMap::new();
+        for (index, records) in round {
+            let leader =
+                partitions.iter().find(|partition| partition.index == *index).and_then(|it| it.leader);
+            let Some(leader) = leader else { continue };
+            let request = requests.entry(leader).or_insert_with(|| ProduceRequest {
+                acks: ALL,
+                timeout_ms: i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX),
+                topic_data: vec![TopicProduceData {
+                    name: self.topic.to_string(),
+                    ..TopicProduceData::default()
+                }],
+                ..ProduceRequest::default()
+            });
+            let records = Some(self.batch(*index, records, now)?);
+            if let Some(topic) = request.topic_data.first_mut() {
+                topic.partition_data.push(PartitionProduceData { index: *index, records });
+            }
+        }
+        Ok(requests)
+    }
+
+    fn batch(&self, partition: i32, records: &[NewRecord], now: TimestampMs) -> Result<Bytes, AdminError> {
+        let mut batch = BatchBuilder::new(BatchOptions {
+            producer_id: self.identity.0,
+            producer_epoch: self.identity.1,
+            base_sequence: self.sequences.get(&partition).copied().unwrap_or(0),
+            ..BatchOptions::default()
+        });
+        let failed = |error| {
+            AdminError::Wrong(format!("a record for {}-{partition} cannot be written: {error}", self.topic))
+        };
+        for record in records {
+            let headers = record.headers.iter();
+            let headers: Vec<Header<'_>> =
+                headers.map(|(name, value)| Header { key: name, value: value.as_deref() }).collect();
+            let (key, value) = (record.key.as_deref(), record.value.as_deref());
+            batch.append(record.timestamp.unwrap_or(now), key, value, &headers).map_err(failed)?;
+        }
+        Ok(batch.finish().map_err(failed)?.freeze())
+    }
+}
+
+/// Sequence numbers begin again at zero behind the largest.
+fn next_sequence(sequence: i32, count: usize) -> i32 {
+    let next = i64::from(sequence) + i64::try_from(count).unwrap_or(0);
+    i32::try_from(next % (i64::from(i32::MAX) + 1)).unwrap_or(0)
+}

@@ -1,0 +1,193 @@
+//! A whole cluster at one moment: what the checks look at.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use chronik_client::{Address, Client, Deadline};
+use chronik_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
+use chronik_protocol::messages::{DescribeClusterRequest, DescribeQuorumRequest};
+
+use crate::configs::{Resource, describe_configs};
+use crate::disks::{NodeDisks, disks};
+use crate::error::{AdminError, error_of};
+use crate::groups::{Gathered, gather_groups};
+use crate::layout::Layout;
+use crate::offsets::{Offsets, Place, offsets_at};
+
+/// A voter of the metadata log from which the leader has heard nothing for so long, in milliseconds, is away. Voters ask or
+/// answer several times a second.
+const VOTER_SILENT_MS: i64 = 5_000;
+
+/// All that a cluster says of itself. What a part of it does not tell is missing, and never keeps back the rest.
+#[derive(Clone, Debug, Default)]
+pub struct Snapshot {
+    /// Nodes, topics, partitions.
+    pub layout: Layout,
+    /// Nodes that are registered and out of service, with their addresses.
+    pub fenced: BTreeMap<i32, Address>,
+    /// The voters of the metadata log, and whether each takes part.
+    pub voters: BTreeMap<i32, bool>,
+    /// Who leads the metadata log.
+    pub quorum_leader: Option<i32>,
+    /// Whether there is such a log, and nobody leads it.
+    pub is_leaderless: bool,
+    /// What the nodes store.
+    pub disks: BTreeMap<i32, Result<NodeDisks, String>>,
+    /// The settings of each topic that checks look at.
+    pub settings: BTreeMap<Arc<str>, TopicSettings>,
+    /// The groups.
+    pub groups: Gathered,
+    /// Where partitions begin.
+    pub starts: Offsets,
+    /// Where they end.
+    pub ends: Offsets,
+}
+
+/// The settings of a topic that checks look at.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TopicSettings {
+    /// `min.insync.replicas`.
+    pub min_in_sync: usize,
+    /// Whether `cleanup.policy` says that only the last record of each key stays.
+    pub is_compacted: bool,
+    /// `retention.ms`, where records go by their age.
+    pub retention_ms: Option<i64>,
+    /// `retention.bytes`, where they go by their size.
+    pub retention_bytes: Option<u64>,
+}
+
+impl Snapshot {
+    /// Asks for everything. It fails only where no node tells which topics there are.
+    pub fn take(client: &Client, deadline: Deadline) -> Result<Self, AdminError> {
+        let mut layout = Layout::of_all(client, deadline)?;
+        let fenced = fenced(client, deadline);
+        // Clients are told for some seconds more of a node that has ended.
+        layout.nodes.retain(|node| !fenced.contains_key(&node.id));
+        let quorum = quorum(client, deadline);
+        let disks = disks(client, &layout, None, deadline);
+        let groups = gather_groups(client, deadline);
+        Ok(Self {
+            fenced,
+            settings: topic_settings(client, &layout, deadline),
+            starts: offsets_at(client, &layout, layout.ids(), Place::Start, deadline)?,
+            ends: offsets_at(client, &layout, layout.ids(), Place::End, deadline)?,
+            layout,
+            is_leaderless: quorum.as_ref().is_some_and(|quorum| quorum.leader.is_none()),
+            quorum_leader: quorum.as_ref().and_then(|quorum| quorum.leader),
+            voters: quorum.map(|quorum| quorum.voters).unwrap_or_default(),
+            disks,
+            groups,
+        })
+    }
+
+    /// The same cluster as it would be if a node stopped: its partitions are led by who is in sync, if anybody is.
+    #[must_use]
+    pub fn without(mut self, node: i32) -> Self {
+        self.layout.nodes.retain(|other| other.id != node);
+        if let Some(takes_part) = self.voters.get_mut(&node) {
+            *takes_part = false;
+        }
+        for topic in self.layout.topics.values_mut() {
+            for partition in &mut topic.partitions {
+                partition.in_sync.retain(|other| *other != node);
+                if partition.leader == Some(node) {
+                    let in_sync = |other: &&i32| partition.in_sync.contains(other);
+                    partition.leader = partition.replicas.iter().find(in_sync).copied();
+                }
+            }
+        }
+        self
+    }
+
+    /// How many replicas of a partition have to be in sync for `acks=all`. Kafka's brokers ask for no more than there are.
+    pub fn needed_in_sync(&self, topic: &Arc<str>, replica_count: usize) -> Option<usize> {
+        self.settings.get(topic).map(|settings| settings.min_in_sync.min(replica_count))
+    }
+}
+
+/// The registered nodes that are out of service. Only Kafka 4.0 and later tell.
+pub(crate) fn fenced(client: &Client, deadline: Deadline) -> BTreeMap<i32, Address> {
+    const ENDPOINT_BROKERS: i8 = 1;
+    const WITH_FENCED_VERSION: i16 = 2;
+    let request = DescribeClusterRequest {
+        endpoint_type: ENDPOINT_BROKERS,
+        include_fenced_brokers: true,
+        ..DescribeClusterRequest::default()
+    };
+    let knows = |node: i32| client.version_at::<DescribeClusterRequest>(node, deadline).ok().flatten();
+    let asked = client.nodes().into_iter().find(|node| knows(node.id) >= Some(WITH_FENCED_VERSION));
+    let Some(answer) = asked.and_then(|node| client.node(node.id, &request, deadline).ok()) else {
+        return BTreeMap::new();
+    };
+    let fenced = answer.brokers.into_iter().filter(|broker| broker.is_fenced);
+    fenced
+        .map(|broker| {
+            let port = u16::try_from(broker.port).unwrap_or(0);
+            (broker.broker_id, Address { host: broker.host, port })
+        })
+        .collect()
+}
+
+/// How the metadata log stands.
+#[derive(Default)]
+pub(crate) struct Quorum {
+    pub(crate) leader: Option<i32>,
+    /// The voters, and whether each takes part.
+    pub(crate) voters: BTreeMap<i32, bool>,
+    /// Who follows without a vote.
+    pub(crate) learners: Vec<i32>,
+}
+
+/// Asks for the quorum. There is none where `ZooKeeper` keeps the metadata, and such brokers do not know the question.
+pub(crate) fn quorum(client: &Client, deadline: Deadline) -> Option<Quorum> {
+    let request = DescribeQuorumRequest {
+        topics: vec![TopicData {
+            topic_name: "__cluster_metadata".to_owned(),
+            partitions: vec![PartitionData { partition_index: 0 }],
+        }],
+    };
+    let answer = client.any(&request, deadline).ok()?;
+    let partition = answer.topics.into_iter().flat_map(|topic| topic.partitions).next();
+    let partition = partition.filter(|partition| error_of(partition.error_code).is_none());
+    let Some(partition) = partition.filter(|partition| partition.leader_id >= 0) else {
+        return Some(Quorum::default());
+    };
+    let leader = partition.leader_id;
+    // The leader shows the present for itself.
+    let learners = partition.observers.iter().map(|observer| observer.replica_id).collect();
+    let voters = partition.current_voters;
+    let now =
+        voters.iter().find(|voter| voter.replica_id == leader).map(|voter| voter.last_caught_up_timestamp);
+    let takes_part = |id: i32, last_fetch: i64| {
+        id == leader || now.is_none_or(|now| now.saturating_sub(last_fetch) < VOTER_SILENT_MS)
+    };
+    let voters = voters
+        .iter()
+        .map(|voter| (voter.replica_id, takes_part(voter.replica_id, voter.last_fetch_timestamp)));
+    Some(Quorum { leader: Some(leader), voters: voters.collect(), learners })
+}
+
+/// The settings of all topics; none where nobody tells.
+fn topic_settings(client: &Client, layout: &Layout, deadline: Deadline) -> BTreeMap<Arc<str>, TopicSettings> {
+    let names = ["min.insync.replicas", "cleanup.policy", "retention.ms", "retention.bytes"];
+    let topics: Vec<Resource> = layout.topics.keys().map(|name| Resource::Topic(name.to_string())).collect();
+    let described = describe_configs(client, &topics, Some(&names), deadline).unwrap_or_default();
+    let settings = layout.topics.keys().zip(described).filter_map(|(name, configs)| {
+        let configs = configs.ok()?;
+        let value = |name: &str| configs.iter().find(|config| config.name == name)?.value.as_deref();
+        let min_in_sync = value("min.insync.replicas")?.parse().ok()?;
+        let policy = value("cleanup.policy").unwrap_or("delete");
+        let deletes = policy.contains("delete");
+        let limit = |name: &str| {
+            value(name).and_then(|value| value.parse::<i64>().ok()).filter(|limit| deletes && *limit >= 0)
+        };
+        let settings = TopicSettings {
+            min_in_sync,
+            is_compacted: policy.contains("compact"),
+            retention_ms: limit("retention.ms"),
+            retention_bytes: limit("retention.bytes").and_then(|bytes| u64::try_from(bytes).ok()),
+        };
+        Some((Arc::clone(name), settings))
+    });
+    settings.collect()
+}

@@ -1,0 +1,66 @@
+//! Words and numbers in sentences.
+
+/// A number with commas between thousands.
+pub fn grouped(number: u64) -> String {
+    let digits = number.to_string();
+    let mut text = String::with_capacity(digits.len() + digits.len() / 3);
+    for (place, digit) in digits.chars().enumerate() {
+        if place > 0 && (digits.len() - place).is_multiple_of(3) {
+            text.push(',');
+        }
+        text.push(digit);
+    }
+    text
+}
+
+/// `1 record`, `2 records`: a count with its noun.
+pub fn counted(count: impl TryInto<u64>, noun: &str) -> String {
+    let count = count.try_into().unwrap_or(u64::MAX);
+    let plural = if count == 1 { "" } else { "s" };
+    format!("{} {noun}{plural}", grouped(count))
+}
+
+/// A name as a shell takes it, for commands that are shown.
+pub fn shell_word(word: &str) -> String {
+    let is_plain = |char: char| char.is_ascii_alphanumeric() || "._-/:=@%+,".contains(char);
+    if !word.is_empty() && word.chars().all(is_plain) && !word.starts_with('-') {
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
+    }
+}
+
+/// Names for a sentence: the first few, and how many more there are.
+pub(crate) fn some_of<T: std::fmt::Display>(names: &[T]) -> String {
+    const SHOWN_MAX: usize = 3;
+    let shown: Vec<String> = names.iter().take(SHOWN_MAX).map(ToString::to_string).collect();
+    match names.len().checked_sub(SHOWN_MAX).filter(|more| *more > 0) {
+        Some(more) => format!("{} and {more} more", shown.join(", ")),
+        None => shown.join(", "),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_are_grouped_by_thousands() {
+        for (number, wanted) in
+            [(0, "0"), (999, "999"), (1000, "1,000"), (66_528, "66,528"), (1_234_567, "1,234,567")]
+        {
+            assert_eq!(grouped(number), wanted);
+        }
+        assert_eq!(counted(1_usize, "record"), "1 record");
+        assert_eq!(counted(2_000_usize, "record"), "2,000 records");
+    }
+
+    #[test]
+    fn a_shell_reads_names_as_they_are() {
+        for (word, wanted) in
+            [("billing", "billing"), ("a b", "'a b'"), ("it's", r"'it'\''s'"), ("", "''"), ("-x", "'-x'")]
+        {
+            assert_eq!(shell_word(word), wanted);
+        }
+    }
+}

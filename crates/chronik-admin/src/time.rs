@@ -1,0 +1,207 @@
+//! Times as people write them, and as they are shown: UTC, as in the logs.
+
+use std::time::Duration;
+
+use chronik_types::TimestampMs;
+
+const SECOND_MS: i64 = 1_000;
+const MINUTE_MS: i64 = 60 * SECOND_MS;
+const HOUR_MS: i64 = 60 * MINUTE_MS;
+const DAY_MS: i64 = 24 * HOUR_MS;
+
+/// `2026-12-21T22:31:48.720Z`; `None` for "no time" and for years beyond 9999.
+pub fn iso_time(time: TimestampMs) -> Option<String> {
+    let (date, clock) = parts(time)?;
+    Some(format!("{date}T{clock}Z"))
+}
+
+/// `2026-12-21 22:31:48.720`, or the time of day alone where that is today.
+pub fn short_time(time: TimestampMs, now: TimestampMs) -> String {
+    match (parts(time), parts(now)) {
+        (Some((date, clock)), Some((today, _))) if date == today => clock,
+        (Some((date, clock)), _) => format!("{date} {clock}"),
+        (None, _) => "-".to_owned(),
+    }
+}
+
+fn parts(time: TimestampMs) -> Option<(String, String)> {
+    const LAST_MS: i64 = 253_402_300_799_999;
+    if !(0..=LAST_MS).contains(&time.0) {
+        return None;
+    }
+    let (year, month, day) = date_of(time.0 / DAY_MS);
+    let of_day = time.0 % DAY_MS;
+    let (hour, minute) = (of_day / HOUR_MS, of_day / MINUTE_MS % 60);
+    let (second, ms) = (of_day / SECOND_MS % 60, of_day % SECOND_MS);
+    Some((format!("{year:04}-{month:02}-{day:02}"), format!("{hour:02}:{minute:02}:{second:02}.{ms:03}")))
+}
+
+/// A time span such as `30m`, `1h30m`, `7d` or `500ms`.
+pub fn parse_span(text: &str) -> Option<Duration> {
+    let mut rest = text;
+    let mut sum_ms = 0_u64;
+    while !rest.is_empty() {
+        let digits = rest.len() - rest.trim_start_matches(|char: char| char.is_ascii_digit()).len();
+        let (number, after) = rest.split_at(digits);
+        let letters = after.len() - after.trim_start_matches(|char: char| char.is_ascii_alphabetic()).len();
+        let (unit, after) = after.split_at(letters);
+        let unit_ms = match unit {
+            "ms" => 1,
+            "s" => SECOND_MS,
+            "m" | "min" => MINUTE_MS,
+            "h" => HOUR_MS,
+            "d" => DAY_MS,
+            "w" => 7 * DAY_MS,
+            _ => return None,
+        };
+        let ms = number.parse::<u64>().ok()?.checked_mul(unit_ms.unsigned_abs())?;
+        sum_ms = sum_ms.checked_add(ms)?;
+        rest = after;
+    }
+    (!text.is_empty()).then(|| Duration::from_millis(sum_ms))
+}
+
+/// A moment: `2h` is two hours ago, `21:30` today or, where that is yet to come, yesterday; also
+/// `2026-12-21`, `2026-12-21T21:30`, and with a zone `2026-12-21T21:30+01:00`. Without a zone it is UTC.
+pub fn parse_moment(text: &str, now: TimestampMs) -> Option<TimestampMs> {
+    if text == "now" {
+        return Some(now);
+    }
+    if let Some(span) = parse_span(text) {
+        let ago_ms = i64::try_from(span.as_millis()).ok()?;
+        return Some(TimestampMs(now.0.saturating_sub(ago_ms).max(0)));
+    }
+    let (date, clock) = match text.split_once(['T', ' ']) {
+        Some((date, clock)) => (Some(date), clock),
+        None if text.contains(':') => (None, text),
+        None => (Some(text), "00:00"),
+    };
+    let (clock, zone_ms) = split_zone(clock)?;
+    let of_day = parse_clock(clock)?;
+    let moment = if let Some(date) = date {
+        let mut numbers =
+            date.splitn(3, '-').map(|number| number.parse::<i64>().ok().filter(|_| !number.starts_with('+')));
+        let (year, month, day) = (numbers.next()??, numbers.next()??, numbers.next()??);
+        let days = days_of(year, month, day);
+        if date_of(days) != (year, month, day) || !(1970..=9999).contains(&year) {
+            return None;
+        }
+        days * DAY_MS + of_day - zone_ms
+    } else {
+        let today = now.0 - now.0 % DAY_MS + of_day - zone_ms;
+        if today > now.0 { today - DAY_MS } else { today }
+    };
+    (moment >= 0).then_some(TimestampMs(moment))
+}
+
+/// `21:30`, `21:30:05` or `21:30:05.250`, as milliseconds of the day.
+fn parse_clock(text: &str) -> Option<i64> {
+    let (text, fraction) =
+        text.split_once('.').map_or((text, None), |(text, fraction)| (text, Some(fraction)));
+    let mut numbers = text.split(':');
+    let mut next = |max: i64| {
+        let number = numbers.next()?;
+        let is_number = number.len() == 2 && number.bytes().all(|byte| byte.is_ascii_digit());
+        number.parse::<i64>().ok().filter(|number| is_number && *number <= max)
+    };
+    let (hour, minute) = (next(23)?, next(59)?);
+    let second = next(59);
+    if numbers.next().is_some() || text.matches(':').count() == 2 && second.is_none() {
+        return None;
+    }
+    let ms = match fraction {
+        None => 0,
+        Some(digits)
+            if second.is_some() && !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit()) =>
+        {
+            format!("{digits:0<3}").get(..3)?.parse().ok()?
+        }
+        Some(_) => return None,
+    };
+    Some(hour * HOUR_MS + minute * MINUTE_MS + second.unwrap_or(0) * SECOND_MS + ms)
+}
+
+/// Takes `Z` or `+01:00` off a time of day; the zone in milliseconds before UTC.
+fn split_zone(text: &str) -> Option<(&str, i64)> {
+    if let Some(clock) = text.strip_suffix('Z') {
+        return Some((clock, 0));
+    }
+    let Some(place) = text.find(['+', '-']) else { return Some((text, 0)) };
+    let (clock, zone) = text.split_at(place);
+    let offset = parse_clock(zone.get(1..)?)?;
+    Some((clock, if zone.starts_with('-') { -offset } else { offset }))
+}
+
+/// Days from 1970-01-01 to a date of the Gregorian calendar. Years begin in March here, so that the leap day comes last.
+fn days_of(year: i64, month: i64, day: i64) -> i64 {
+    let year = if month <= 2 { year - 1 } else { year };
+    let era = year.div_euclid(400);
+    let of_era = year - era * 400;
+    let of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
+    era * 146_097 + of_era * 365 + of_era / 4 - of_era / 100 + of_year - 719_468
+}
+
+/// Year, month and day, so many days after 1970-01-01.
+fn date_of(days: i64) -> (i64, i64, i64) {
+    let days = days + 719_468;
+    let era = days.div_euclid(146_097);
+    let of_era = days - era * 146_097;
+    let year = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
+    let of_year = of_era - (365 * year + year / 4 - year / 100);
+    let month = (5 * of_year + 2) / 153;
+    let day = of_year - (153 * month + 2) / 5 + 1;
+    let month = if month < 10 { month + 3 } else { month - 9 };
+    (year + era * 400 + i64::from(month <= 2), month, day)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// 2026-12-22T04:05:06.789Z.
+    const NOW: TimestampMs = TimestampMs(1_797_912_306_789);
+
+    #[test]
+    fn moments_are_read_as_people_write_them() {
+        let check = |text: &str, wanted: Option<&str>| {
+            let moment = parse_moment(text, NOW).and_then(iso_time);
+            assert_eq!(moment.as_deref(), wanted, "{text}");
+        };
+        check("now", Some("2026-12-22T04:05:06.789Z"));
+        check("2h", Some("2026-12-22T02:05:06.789Z"));
+        check("1h30m", Some("2026-12-22T02:35:06.789Z"));
+        check("7d", Some("2026-12-15T04:05:06.789Z"));
+        check("03:30", Some("2026-12-22T03:30:00.000Z"));
+        check("21:30", Some("2026-12-21T21:30:00.000Z"));
+        check("2026-12-21", Some("2026-12-21T00:00:00.000Z"));
+        check("2026-12-21T21:30+01:00", Some("2026-12-21T20:30:00.000Z"));
+        check("2026-12-21 21:30:05.25Z", Some("2026-12-21T21:30:05.250Z"));
+        check("2024-02-29T23:59:59.999-00:30", Some("2024-03-01T00:29:59.999Z"));
+        for wrong in
+            ["", "2x", "25:00", "21:3", "2026-02-29", "2026-13-01", "h", "yesterday", "21:30:", "1969-01-01"]
+        {
+            check(wrong, None);
+        }
+    }
+
+    #[test]
+    fn what_is_shown_can_be_read_again() {
+        for ms in [0, 951_782_400_000, 1_709_164_799_999, NOW.0, 253_402_300_799_999] {
+            let time = TimestampMs(ms);
+            assert_eq!(parse_moment(&iso_time(time).unwrap(), NOW), Some(time));
+        }
+        assert_eq!(iso_time(TimestampMs::NONE), None);
+        assert_eq!(iso_time(TimestampMs(i64::MAX)), None);
+        assert_eq!(short_time(NOW, NOW), "04:05:06.789");
+        assert_eq!(short_time(TimestampMs(0), NOW), "1970-01-01 00:00:00.000");
+    }
+
+    #[test]
+    fn spans_have_units() {
+        assert_eq!(parse_span("5m"), Some(Duration::from_mins(5)));
+        assert_eq!(parse_span("1d12h"), Some(Duration::from_hours(36)));
+        for wrong in ["", "5", "m5", "-5m", "5 m", "99999999999999999999s"] {
+            assert_eq!(parse_span(wrong), None, "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! Topics: how large they are, who reads them, and how their partitions stand.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use chronik_client::{Client, Deadline};
+use chronik_types::TopicPartition;
+use serde::Serialize;
+
+use crate::configs::{Config, Resource, Source, describe_configs};
+use crate::disks::{copy_bytes, disks};
+use crate::error::AdminError;
+use crate::layout::{Layout, Partition, Topic};
+use crate::offsets::{Offsets, Place, offsets_at};
+use crate::snapshot::Snapshot;
+
+/// A topic in a list.
+#[derive(Clone, Debug, Serialize)]
+pub struct TopicSummary {
+    /// Its name.
+    pub topic: Arc<str>,
+    /// Whether it belongs to the cluster itself.
+    pub is_internal: bool,
+    /// How many partitions it has.
+    pub partition_count: usize,
+    /// How many copies of each.
+    pub replica_count: usize,
+    /// Partitions with a copy that lacks records.
+    pub behind_count: usize,
+    /// Partitions without a leader.
+    pub offline_count: usize,
+    /// Offsets between the start and the end of its partitions.
+    pub record_count: Option<u64>,
+    /// Whether there may be fewer records than that, as compaction leaves gaps.
+    pub is_record_count_bound: bool,
+    /// Bytes of one copy.
+    pub size_bytes: Option<u64>,
+    /// The groups that read it.
+    pub groups: Vec<String>,
+}
+
+/// The topics of a cluster, by name.
+pub fn summarize_topics(snapshot: &Snapshot) -> Vec<TopicSummary> {
+    let mut readers: BTreeMap<&Arc<str>, BTreeSet<&str>> = BTreeMap::new();
+    for group in &snapshot.groups.groups {
+        for topic in group.topics() {
+            readers.entry(topic).or_default().insert(&group.id);
+        }
+    }
+    let summarize = |(name, topic): (&Arc<str>, &Topic)| {
+        let ids = || {
+            topic.partitions.iter().map(|partition| TopicPartition::new(Arc::clone(name), partition.index))
+        };
+        let size = |partition: &Partition| {
+            let id = TopicPartition::new(Arc::clone(name), partition.index);
+            copy_bytes(&snapshot.disks, &id, partition.leader)
+        };
+        TopicSummary {
+            topic: Arc::clone(name),
+            is_internal: topic.is_internal,
+            partition_count: topic.partitions.len(),
+            replica_count: topic.replica_count(),
+            behind_count: topic.partitions.iter().filter(|partition| partition.is_behind()).count(),
+            offline_count: topic.partitions.iter().filter(|partition| partition.leader.is_none()).count(),
+            record_count: ids().map(|id| record_count(&id, &snapshot.starts, &snapshot.ends)).sum(),
+            is_record_count_bound: snapshot.settings.get(name).is_some_and(|settings| settings.is_compacted),
+            size_bytes: topic.partitions.iter().map(size).sum(),
+            groups: readers.get(name).into_iter().flatten().map(|group| (*group).to_owned()).collect(),
+        }
+    };
+    snapshot.layout.topics.iter().map(summarize).collect()
+}
+
+fn record_count(id: &TopicPartition, starts: &Offsets, ends: &Offsets) -> Option<u64> {
+    let (start, end) = (starts.get(id)?.offset, ends.get(id)?.offset);
+    u64::try_from(end.saturating_sub(start)).ok()
+}
+
+/// A topic, partition by partition.
+#[derive(Clone, Debug, Serialize)]
+pub struct TopicDetail {
+    /// Its name.
+    pub topic: String,
+    /// How many copies of each partition.
+    pub replica_count: usize,
+    /// Its configs, also those that it has from the cluster.
+    pub configs: Vec<Config>,
+    /// Its partitions.
+    pub partitions: Vec<PartitionDetail>,
+}
+
+/// A partition of a topic.
+#[derive(Clone, Debug, Serialize)]
+pub struct PartitionDetail {
+    /// Its number.
+    pub partition: i32,
+    /// Who leads it.
+    pub leader: Option<i32>,
+    /// Who has a copy.
+    pub replicas: Vec<i32>,
+    /// Whose copy is complete.
+    pub in_sync: Vec<i32>,
+    /// The first offset that is still there.
+    pub start: Option<i64>,
+    /// The next offset that a producer gets.
+    pub end: Option<i64>,
+    /// Bytes of one copy.
+    pub size_bytes: Option<u64>,
+}
+
+impl TopicDetail {
+    /// The value of a config.
+    pub fn config(&self, name: &str) -> Option<&str> {
+        self.configs.iter().find(|config| config.name == name)?.value.as_deref()
+    }
+
+    /// The configs that the topic sets itself.
+    pub fn own_configs(&self) -> impl Iterator<Item = &Config> {
+        self.configs.iter().filter(|config| config.source == Source::Topic)
+    }
+}
+
+/// Describes topics, in the order of their names in the question.
+pub fn describe_topics(
+    client: &Client,
+    names: &[String],
+    deadline: Deadline,
+) -> Result<Vec<TopicDetail>, AdminError> {
+    let layout = Layout::of(client, names, deadline)?;
+    let resources: Vec<Resource> = names.iter().cloned().map(Resource::Topic).collect();
+    let configs = describe_configs(client, &resources, None, deadline)?;
+    let disks = disks(client, &layout, Some(names), deadline);
+    let starts = offsets_at(client, &layout, layout.ids(), Place::Start, deadline)?;
+    let ends = offsets_at(client, &layout, layout.ids(), Place::End, deadline)?;
+    let detail = |(name, configs): (&String, Result<Vec<Config>, String>)| {
+        let topic = layout.topics.get(name.as_str()).cloned().unwrap_or_default();
+        let replica_count = topic.replica_count();
+        let partitions = topic.partitions.into_iter().map(|partition| {
+            let id = TopicPartition::new(name.as_str(), partition.index);
+            PartitionDetail {
+                partition: partition.index,
+                leader: partition.leader,
+                start: starts.get(&id).map(|found| found.offset),
+                end: ends.get(&id).map(|found| found.offset),
+                size_bytes: copy_bytes(&disks, &id, partition.leader),
+                replicas: partition.replicas,
+                in_sync: partition.in_sync,
+            }
+        });
+        TopicDetail {
+            topic: name.clone(),
+            replica_count,
+            configs: configs.unwrap_or_default(),
+            partitions: partitions.collect(),
+        }
+    };
+    Ok(names.iter().zip(configs).map(detail).collect())
+}

@@ -1,0 +1,86 @@
+//! ACLs and filters as requests write them: by Kafka's numbers, of which 1 stands for any.
+
+use std::fmt;
+
+use chronik_controller::Refusal;
+use chronik_metadata::MetadataImage;
+use chronik_security::{Acl, AclFilter, Operation, PatternFilter, PatternType, Permission, ResourceType};
+use chronik_types::ErrorCode;
+
+/// What is said of each ACL that is to be created or deleted where nothing asks for ACLs.
+pub(super) const NO_AUTHORIZER: &str = "No Authorizer is configured.";
+/// The first metadata format that has ACLs and quotas.
+const SECURITY_FORMAT: u32 = 4;
+/// The number that stands for any.
+const ANY: i8 = 1;
+/// The number of a filter for all patterns that match a resource.
+const MATCH: i8 = 2;
+
+/// A filter's fields, in the order in which requests have them.
+pub(super) struct FilterCodes {
+    pub(super) resource_type: i8,
+    pub(super) name: Option<String>,
+    pub(super) pattern_type: i8,
+    pub(super) principal: Option<String>,
+    pub(super) host: Option<String>,
+    pub(super) operation: i8,
+    pub(super) permission: i8,
+}
+
+impl FilterCodes {
+    /// The filter; what it has that nobody knows makes it none.
+    pub(super) fn filter(self) -> Result<AclFilter, Refusal> {
+        let unknown = |part: &str| Refusal::new(ErrorCode::InvalidRequest, format!("Unknown {part}."));
+        let patterns = match self.pattern_type {
+            ANY => PatternFilter::Any,
+            MATCH => PatternFilter::Match,
+            code => {
+                PatternFilter::Only(PatternType::from_code(code).ok_or_else(|| unknown("patternFilter"))?)
+            }
+        };
+        let entry = || unknown("entryFilter");
+        Ok(AclFilter {
+            resource_type: one(self.resource_type, ResourceType::from_code, || unknown("patternFilter"))?,
+            patterns,
+            name: self.name,
+            principal: self.principal,
+            host: self.host,
+            operation: one(self.operation, Operation::from_code, entry)?,
+            permission: one(self.permission, Permission::from_code, entry)?,
+        })
+    }
+}
+
+fn one<T>(
+    code: i8,
+    from_code: impl Fn(i8) -> Option<T>,
+    unknown: impl Fn() -> Refusal,
+) -> Result<Option<T>, Refusal> {
+    if code == ANY { Ok(None) } else { from_code(code).map(Some).ok_or_else(unknown) }
+}
+
+/// Why ACLs, users and quotas cannot be changed yet.
+pub(super) fn check_format(image: &MetadataImage) -> Result<(), Refusal> {
+    if SECURITY_FORMAT <= image.format_version() {
+        return Ok(());
+    }
+    let message =
+        "Not all nodes of the cluster can store this yet: try again when all of them run the new version.";
+    Err(Refusal::new(ErrorCode::UnsupportedVersion, message))
+}
+
+/// An ACL in the words of the log: `User:alice is ALLOWed READ on TOPIC LITERAL 'orders' from *`.
+pub(super) struct Told<'a>(pub(super) &'a Acl);
+
+impl fmt::Display for Told<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Acl { pattern, entry } = self.0;
+        let (permission, operation) = (entry.permission.name(), entry.operation.name());
+        let (kind, by) = (pattern.resource_type.name(), pattern.pattern_type.name());
+        write!(
+            f,
+            "{permission} {operation} on {kind} {:?} ({by}) for {} from {}",
+            pattern.name, entry.principal, entry.host
+        )
+    }
+}

@@ -1,0 +1,55 @@
+//! `AddOffsetsToTxn` (key 25, versions 0–4): a transaction is about to commit offsets of a group.
+
+use std::sync::Arc;
+
+use chronik_controller::OFFSETS_TOPIC;
+use chronik_coordinator::partition_for;
+use chronik_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
+use chronik_security::Resource as Secured;
+use chronik_types::ErrorCode;
+
+use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::broker::Broker;
+use crate::context::RequestContext;
+
+/// The row of this API.
+pub(super) struct AddOffsetsToTxn;
+
+impl Api for AddOffsetsToTxn {
+    type Request = AddOffsetsToTxnRequest;
+    type Response = AddOffsetsToTxnResponse;
+
+    const VERSIONS: (i16, i16) = (0, 4);
+    const NEEDS: Option<Needs> =
+        Some(Needs { operation: Operation::Write, resource: Resource::TransactionalId });
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: AddOffsetsToTxnRequest) {
+        let rights = broker.guard.rights(&context);
+        let refusal = if !rights.may(Operation::Write, Secured::transactional_id(&request.transactional_id)) {
+            Some(ErrorCode::TransactionalIdAuthorizationFailed)
+        } else if !rights.may(Operation::Read, Secured::group(&request.group_id)) {
+            Some(ErrorCode::GroupAuthorizationFailed)
+        } else {
+            None
+        };
+        if let Some(error) = refusal {
+            context.reply(&AddOffsetsToTxnResponse { error_code: error.code(), ..Default::default() });
+            return;
+        }
+        let broker_then = Arc::clone(broker);
+        // The group may have had nothing to do with this cluster before.
+        broker.controller.with_internal_topic(OFFSETS_TOPIC, move || {
+            let image = broker_then.cluster.metadata.image();
+            let partition_count = image.topic(OFFSETS_TOPIC).map_or(0, |topic| topic.partitions().count());
+            let partition_count = i32::try_from(partition_count).unwrap_or(i32::MAX);
+            let Some(partition) = partition_for(&request.group_id, partition_count) else {
+                let error_code = ErrorCode::CoordinatorNotAvailable.code();
+                context.reply(&AddOffsetsToTxnResponse { error_code, ..Default::default() });
+                return;
+            };
+            broker_then.transactions.run(context, &request.transactional_id, |coordinator, now, asked| {
+                coordinator.add_offsets_to_txn(now, asked, &request, partition)
+            });
+        });
+    }
+}

@@ -1,0 +1,162 @@
+//! `AddPartitionsToTxn` (key 24, versions 0–5): a transaction reaches further partitions. Clients send it up to version 3; from version 4
+//! on it is for leaders of partitions, which ask about many transactions at once.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use chronik_controller::is_internal_topic;
+use chronik_coordinator::TransactionResponse;
+use chronik_metadata::MetadataImage;
+use chronik_protocol::messages::add_partitions_to_txn_request::{
+    AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
+};
+use chronik_protocol::messages::add_partitions_to_txn_response::{
+    AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
+};
+use chronik_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
+use chronik_security::Resource as Secured;
+use chronik_types::{ErrorCode, PartitionIndex};
+
+use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::broker::Broker;
+use crate::context::RequestContext;
+use crate::coordination::asked_by;
+use crate::rights::Rights;
+
+use super::outcomes::Outcomes;
+
+/// The first version that asks about many transactions.
+const BATCHES_FROM: i16 = 4;
+/// The most that the answer waits for its coordinators, in milliseconds. Each gives up its writes before.
+const WAIT_MS_MAX: i32 = 30_000;
+
+/// The row of this API.
+pub(super) struct AddPartitionsToTxn;
+
+impl Api for AddPartitionsToTxn {
+    type Request = AddPartitionsToTxnRequest;
+    type Response = AddPartitionsToTxnResponse;
+
+    const VERSIONS: (i16, i16) = (0, 5);
+    const NEEDS: Option<Needs> =
+        Some(Needs { operation: Operation::Write, resource: Resource::TransactionalId });
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: AddPartitionsToTxnRequest) {
+        let rights = broker.guard.rights(&context);
+        if BATCHES_FROM <= context.version() {
+            // Only leaders of partitions ask so.
+            if !rights.may(Operation::ClusterAction, Secured::CLUSTER) {
+                let error_code = ErrorCode::ClusterAuthorizationFailed.code();
+                context.reply(&AddPartitionsToTxnResponse { error_code, ..Default::default() });
+                return;
+            }
+            gather(broker, context, request.transactions);
+            return;
+        }
+        let transaction = AddPartitionsToTxnTransaction {
+            transactional_id: request.v3_and_below_transactional_id,
+            producer_id: request.v3_and_below_producer_id,
+            producer_epoch: request.v3_and_below_producer_epoch,
+            verify_only: false,
+            topics: request.v3_and_below_topics,
+        };
+        let image = broker.cluster.metadata.image();
+        let refused =
+            if rights.may(Operation::Write, Secured::transactional_id(&transaction.transactional_id)) {
+                refuse_some(&image, &rights, &transaction)
+            } else {
+                Some(results(&transaction, |_, _| ErrorCode::TransactionalIdAuthorizationFailed))
+            };
+        if let Some(refused) = refused {
+            let results_by_topic_v3_and_below = refused.topic_results;
+            context
+                .reply(&AddPartitionsToTxnResponse { results_by_topic_v3_and_below, ..Default::default() });
+            return;
+        }
+        broker.transactions.run(context, &transaction.transactional_id, |coordinator, now, asked| {
+            coordinator.add_partitions_to_txn(now, asked, &transaction)
+        });
+    }
+}
+
+fn gather(broker: &Arc<Broker>, context: RequestContext, transactions: Vec<AddPartitionsToTxnTransaction>) {
+    let now = context.now;
+    let asked: Vec<_> = transactions.iter().map(|_| asked_by(&broker.cluster, &context)).collect();
+    let names: Vec<_> = transactions.clone();
+    let outcomes = Outcomes::new(
+        broker,
+        context,
+        transactions.len(),
+        Box::new(move |context, outcomes: Vec<Option<AddPartitionsToTxnResult>>| {
+            let late = |transaction| results(transaction, |_, _| ErrorCode::CoordinatorNotAvailable);
+            let results = outcomes.into_iter().zip(&names);
+            let results_by_transaction =
+                results.map(|(outcome, transaction)| outcome.unwrap_or_else(|| late(transaction))).collect();
+            context.reply(&AddPartitionsToTxnResponse { results_by_transaction, ..Default::default() });
+        }),
+    );
+    for (position, (transaction, asked)) in transactions.into_iter().zip(asked).enumerate() {
+        let outcomes = Arc::clone(&outcomes);
+        let answer = Box::new(move |response| {
+            if let TransactionResponse::AddPartitionsToTxn(result) = response {
+                outcomes.set(position, result);
+            }
+        });
+        let shard = broker.transactions.shard_of(now, &transaction.transactional_id);
+        // Without a connection: the answer goes with the others', whose connection the request waits on.
+        shard.submit(now, asked.request_id, None, answer, |coordinator| {
+            coordinator.add_partitions_to_txn(now, &asked, &transaction)
+        });
+    }
+    outcomes.wait(WAIT_MS_MAX);
+}
+
+/// The answer where a partition does not exist, or the client may not write to it: none of them is added then.
+fn refuse_some(
+    image: &MetadataImage,
+    rights: &Rights<'_>,
+    transaction: &AddPartitionsToTxnTransaction,
+) -> Option<AddPartitionsToTxnResult> {
+    let is_known = |topic: &str, partition: i32| {
+        image.topic(topic).is_some_and(|topic| topic.partition(PartitionIndex(partition)).is_some())
+    };
+    let names = transaction.topics.iter().map(|topic| topic.name.as_str());
+    let may_write =
+        |name: &&str| !is_internal_topic(name) && rights.may(Operation::Write, Secured::topic(name));
+    let allowed: BTreeSet<&str> = names.filter(may_write).collect();
+    let are_known = |topic: &AddPartitionsToTxnTopic| {
+        allowed.contains(topic.name.as_str())
+            && topic.partitions.iter().all(|partition| is_known(&topic.name, *partition))
+    };
+    let code = |topic: &str, partition: i32| {
+        if !allowed.contains(topic) {
+            ErrorCode::TopicAuthorizationFailed
+        } else if is_known(topic, partition) {
+            ErrorCode::OperationNotAttempted
+        } else {
+            ErrorCode::UnknownTopicOrPartition
+        }
+    };
+    (!transaction.topics.iter().all(are_known)).then(|| results(transaction, code))
+}
+
+fn results(
+    transaction: &AddPartitionsToTxnTransaction,
+    code: impl Fn(&str, i32) -> ErrorCode,
+) -> AddPartitionsToTxnResult {
+    let topic = |topic: &AddPartitionsToTxnTopic| AddPartitionsToTxnTopicResult {
+        name: topic.name.clone(),
+        results_by_partition: topic
+            .partitions
+            .iter()
+            .map(|partition| AddPartitionsToTxnPartitionResult {
+                partition_index: *partition,
+                partition_error_code: code(&topic.name, *partition).code(),
+            })
+            .collect(),
+    };
+    AddPartitionsToTxnResult {
+        transactional_id: transaction.transactional_id.clone(),
+        topic_results: transaction.topics.iter().map(topic).collect(),
+    }
+}

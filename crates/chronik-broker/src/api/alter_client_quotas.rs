@@ -1,0 +1,206 @@
+//! `AlterClientQuotas` (key 49, versions 0–1): quotas of users, client ids and addresses are set and removed (KIP-546). What is wrong with one
+//! entity keeps no other.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use chronik_controller::Refusal;
+use chronik_metadata::{Command, MetadataImage, SetClientQuota};
+use chronik_protocol::messages::alter_client_quotas_request::{EntryData, OpData};
+use chronik_protocol::messages::alter_client_quotas_response::{EntityData, EntryData as Answered};
+use chronik_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
+use chronik_security::{CONNECTION_RATE, QuotaEntity, QuotaKind, QuotaName};
+use chronik_types::ErrorCode;
+
+use super::acl_codes::check_format;
+use super::asker::Asker;
+use super::describe_client_quotas::{CLIENT_ID, IP, USER, parts_of};
+use super::planned_change;
+use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::broker::Broker;
+use crate::cluster::Planned;
+use crate::context::RequestContext;
+
+/// How many entities one request may name.
+const ENTITIES_MAX: usize = 10_000;
+/// Until where a float tells whole numbers apart, and Kafka takes them for bytes.
+const WHOLE_MAX: f64 = 9_223_372_036_854_775_807.0;
+
+/// The row of this API.
+pub(super) struct AlterClientQuotas;
+
+/// One entity with what becomes of its quotas: `None` removes one.
+type Wanted = (QuotaEntity, BTreeMap<String, Option<f64>>);
+
+impl Api for AlterClientQuotas {
+    type Request = AlterClientQuotasRequest;
+    type Response = AlterClientQuotasResponse;
+
+    const VERSIONS: (i16, i16) = (0, 1);
+    const NEEDS: Option<Needs> =
+        Some(Needs { operation: Operation::AlterConfigs, resource: Resource::Cluster });
+
+    fn refused(
+        request: AlterClientQuotasRequest,
+        error: ErrorCode,
+        text: &str,
+    ) -> Option<AlterClientQuotasResponse> {
+        Some(refuse_all(request.entries, &Refusal::new(error, text)))
+    }
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: AlterClientQuotasRequest) {
+        if ENTITIES_MAX < request.entries.len() {
+            let message = format!("One request may name {ENTITIES_MAX} entities at most.");
+            let refusal = Refusal::new(ErrorCode::PolicyViolation, message);
+            context.reply(&refuse_all(request.entries, &refusal));
+            return;
+        }
+        let mut seen = BTreeSet::new();
+        let wanted: Vec<Result<Wanted, Refusal>> = request
+            .entries
+            .iter()
+            .map(|entry| {
+                let wanted = read(entry)?;
+                if seen.insert(wanted.0.clone()) {
+                    Ok(wanted)
+                } else {
+                    Err(invalid("Ignoring duplicate entity".to_owned()))
+                }
+            })
+            .collect();
+        let asker = Asker::of(&context);
+        let (entries, validate_only) = (request.entries, request.validate_only);
+        let plan = move |image: &MetadataImage| plan(image, &wanted, validate_only);
+        planned_change::run(broker, context, plan, move |context, outcome| {
+            let response = match outcome {
+                Ok((lines, results)) => {
+                    for line in lines {
+                        tracing::info!(target: "audit", "{line} for {asker}");
+                    }
+                    let results = entries.into_iter().zip(results);
+                    let entries = results.map(|(entry, result)| answer(entry, result.err().as_ref()));
+                    AlterClientQuotasResponse { entries: entries.collect(), ..Default::default() }
+                }
+                Err(refusal) => refuse_all(entries, &refusal),
+            };
+            context.reply(&response);
+        });
+    }
+}
+
+/// What is told in the log, and what each entity hears.
+type Outcome = (Vec<String>, Vec<Result<(), Refusal>>);
+
+fn plan(image: &MetadataImage, wanted: &[Result<Wanted, Refusal>], validate_only: bool) -> Planned<Outcome> {
+    let mut results: Vec<Result<(), Refusal>> =
+        wanted.iter().map(|wanted| wanted.as_ref().map(|_| ()).map_err(Clone::clone)).collect();
+    if let Err(refusal) = check_format(image) {
+        results.fill(Err(refusal));
+        return Planned { commands: Vec::new(), outcome: (Vec::new(), results) };
+    }
+    let (mut commands, mut lines) = (Vec::new(), Vec::new());
+    for (entity, changes) in wanted.iter().flatten().filter(|_| !validate_only) {
+        let present = image.client_quotas(entity);
+        for (key, value) in changes {
+            if present.and_then(|present| present.get(key)) == value.as_ref() {
+                continue;
+            }
+            commands.push(Command::from(SetClientQuota::new(entity, key.clone(), *value)));
+            let whose: Vec<String> = parts_of(entity)
+                .map(|(kind, name)| format!("{kind} {}", name.name().unwrap_or("<default>")))
+                .collect();
+            let whose = whose.join(", ");
+            lines.push(match value {
+                Some(value) => format!("Set the quota {key} of {whose} to {value}"),
+                None => format!("Removed the quota {key} of {whose}"),
+            });
+        }
+    }
+    Planned { commands, outcome: (lines, results) }
+}
+
+fn invalid(message: String) -> Refusal {
+    Refusal::new(ErrorCode::InvalidRequest, message)
+}
+
+fn read(entry: &EntryData) -> Result<Wanted, Refusal> {
+    if entry.entity.is_empty() {
+        return Err(invalid("Invalid empty client quota entity".to_owned()));
+    }
+    let mut entity = QuotaEntity::default();
+    for part in &entry.entity {
+        let place = match part.entity_type.as_str() {
+            USER => &mut entity.user,
+            CLIENT_ID => &mut entity.client_id,
+            IP => &mut entity.ip,
+            other => return Err(invalid(format!("Unhandled client quota entity type: {other}"))),
+        };
+        let kind = &part.entity_type;
+        if part.entity_name.as_deref() == Some("") {
+            return Err(invalid(format!("Empty {kind} not supported")));
+        }
+        if place.replace(QuotaName::from(part.entity_name.as_deref())).is_some() {
+            return Err(invalid(format!("Invalid client quota entity, duplicate entity entry {kind}")));
+        }
+    }
+    if let Some(ip) = entity.ip.as_mut() {
+        if entity.user.is_some() || entity.client_id.is_some() {
+            let message =
+                "Invalid quota entity combination, IP entity should not be combined with User or ClientId";
+            return Err(invalid(message.to_owned()));
+        }
+        if let Some(name) = ip.name() {
+            let address: IpAddr = name.parse().map_err(|_| invalid(format!("{name} is not a valid IP.")))?;
+            *ip = QuotaName::Named(address.to_canonical().to_string().into());
+        }
+    }
+    let mut changes = BTreeMap::new();
+    for op in &entry.ops {
+        check(entity.ip.is_some(), op)?;
+        if changes.insert(op.key.clone(), (!op.remove).then_some(op.value)).is_some() {
+            return Err(invalid(format!("Duplicate quota key {}", op.key)));
+        }
+    }
+    Ok((entity, changes))
+}
+
+/// Whether there is such a quota, and it can have this value. Bytes and connections are whole numbers.
+fn check(is_of_address: bool, op: &OpData) -> Result<(), Refusal> {
+    let OpData { key, value, .. } = op;
+    let kind = QuotaKind::ALL.into_iter().find(|kind| kind.key() == key);
+    let max = match kind {
+        _ if is_of_address && key == CONNECTION_RATE => Some(f64::from(i32::MAX)),
+        Some(QuotaKind::Produce | QuotaKind::Fetch) if !is_of_address => Some(WHOLE_MAX),
+        Some(QuotaKind::Request | QuotaKind::Mutation) if !is_of_address => None,
+        Some(_) | None => return Err(invalid(format!("Invalid configuration key {key}"))),
+    };
+    if op.remove {
+        return Ok(());
+    }
+    if !value.is_finite() || *value <= 0.0 {
+        return Err(invalid(format!("Quota {key} must be greater than 0")));
+    }
+    match max {
+        Some(max) if max < *value => Err(invalid(format!("Proposed value for {key} is too large"))),
+        Some(_) if value.fract().abs() > 1e-6 => Err(invalid(format!("{key} cannot be a fractional value."))),
+        Some(_) | None => Ok(()),
+    }
+}
+
+fn refuse_all(entries: Vec<EntryData>, refusal: &Refusal) -> AlterClientQuotasResponse {
+    let entries = entries.into_iter().map(|entry| answer(entry, Some(refusal))).collect();
+    AlterClientQuotasResponse { entries, ..Default::default() }
+}
+
+fn answer(entry: EntryData, refusal: Option<&Refusal>) -> Answered {
+    let part = |part: chronik_protocol::messages::alter_client_quotas_request::EntityData| EntityData {
+        entity_type: part.entity_type,
+        entity_name: part.entity_name,
+    };
+    Answered {
+        error_code: refusal.map_or(0, |refusal| refusal.code.code()),
+        error_message: refusal.map(|refusal| refusal.message.clone()),
+        entity: entry.entity.into_iter().map(part).collect(),
+    }
+}

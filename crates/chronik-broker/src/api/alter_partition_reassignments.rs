@@ -1,0 +1,141 @@
+//! `AlterPartitionReassignments` (key 45, versions 0–1): an operator moves partitions to other nodes, or back (KIP-455).
+//!
+//! All moves of a request begin in one proposal to the metadata log; what is wrong with one partition keeps no other. The answer
+//! comes when that is applied here. The moves go on by themselves then.
+
+use std::sync::Arc;
+
+use chronik_controller::{REASSIGNMENTS_PER_REQUEST_MAX, Refusal, RequestedReassignments};
+use chronik_metadata::{MetadataImage, ProposeError};
+use chronik_protocol::messages::alter_partition_reassignments_request::ReassignableTopic;
+use chronik_protocol::messages::alter_partition_reassignments_response::{
+    ReassignablePartitionResponse, ReassignableTopicResponse,
+};
+use chronik_protocol::messages::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
+use chronik_types::{ErrorCode, PartitionIndex};
+
+use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::broker::Broker;
+use crate::cluster::{Cluster, Planned};
+use crate::context::RequestContext;
+
+use super::outcomes::{Deadline, Outcomes};
+
+/// What is answered for each topic, or why nothing was done.
+type Outcome = Result<Vec<ReassignableTopicResponse>, Refusal>;
+
+/// The row of this API.
+pub(super) struct AlterPartitionReassignments;
+
+impl Api for AlterPartitionReassignments {
+    type Request = AlterPartitionReassignmentsRequest;
+    type Response = AlterPartitionReassignmentsResponse;
+
+    const VERSIONS: (i16, i16) = (0, 1);
+    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Alter, resource: Resource::Cluster });
+
+    fn refused(
+        request: AlterPartitionReassignmentsRequest,
+        error: ErrorCode,
+        text: &str,
+    ) -> Option<AlterPartitionReassignmentsResponse> {
+        let responses = request.topics.into_iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|partition| ReassignablePartitionResponse {
+                partition_index: partition.partition_index,
+                error_code: error.code(),
+                error_message: Some(text.to_owned()),
+            });
+            ReassignableTopicResponse { partitions: partitions.collect(), name: topic.name }
+        });
+        Some(AlterPartitionReassignmentsResponse {
+            error_code: error.code(),
+            error_message: Some(text.to_owned()),
+            responses: responses.collect(),
+            ..Default::default()
+        })
+    }
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: AlterPartitionReassignmentsRequest) {
+        let AlterPartitionReassignmentsRequest {
+            timeout_ms, allow_replication_factor_change, topics, ..
+        } = request;
+        let deadline = Deadline::of(&context, timeout_ms);
+        let answer = move |context: RequestContext, outcomes: Vec<Option<Outcome>>| {
+            let outcome = outcomes.into_iter().next().flatten().unwrap_or_else(|| Err(late()));
+            reply(context, allow_replication_factor_change, outcome);
+        };
+        let outcomes = Outcomes::new(broker, context, 1, Box::new(answer));
+        let told = Arc::clone(&outcomes);
+        let broker_then = Arc::clone(broker);
+        broker.cluster.with_fresh_image(move |image| match image {
+            Ok(_) if deadline.is_over(&broker_then) => told.set(0, Err(late())),
+            Ok(image) => {
+                let cluster = Arc::clone(&broker_then.cluster);
+                let plan = move |image: &MetadataImage, _is_last| {
+                    plan(&cluster, image, &topics, allow_replication_factor_change)
+                };
+                let begun = move |outcome: Result<Outcome, ProposeError>| {
+                    told.set(0, outcome.unwrap_or_else(|error| Err(Refusal::from(&error))));
+                };
+                broker_then.cluster.propose_planned(None, &image, Box::new(plan), Box::new(begun));
+            }
+            Err(error) => told.set(0, Err(Refusal::from(&error))),
+        });
+        outcomes.wait(timeout_ms);
+    }
+}
+
+fn late() -> Refusal {
+    let message = "The partition reassignments were not applied in time, and may yet be.";
+    Refusal::new(ErrorCode::RequestTimedOut, message)
+}
+
+fn plan(
+    cluster: &Cluster,
+    image: &MetadataImage,
+    topics: &[ReassignableTopic],
+    is_factor_free: bool,
+) -> Planned<Outcome> {
+    let count: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
+    if REASSIGNMENTS_PER_REQUEST_MAX < count {
+        let message = format!(
+            "{count} partitions in one request are more than {REASSIGNMENTS_PER_REQUEST_MAX}: send them in several."
+        );
+        let outcome = Err(Refusal::new(ErrorCode::PolicyViolation, message));
+        return Planned { commands: Vec::new(), outcome };
+    }
+    let min_insync_of = |topic: &str| cluster.min_insync_replicas(image, &topic.into());
+    let mut requested = RequestedReassignments::new(image, is_factor_free, &min_insync_of);
+    let answers = topics.iter().map(|topic| {
+        let partitions = topic.partitions.iter().map(|partition| {
+            let index = PartitionIndex(partition.partition_index);
+            let outcome = requested.reassign(&topic.name, index, partition.replicas.as_deref());
+            let (error_code, error_message) = match outcome {
+                Ok(()) => (ErrorCode::None, None),
+                Err(Refusal { code, message }) => (code, Some(message)),
+            };
+            ReassignablePartitionResponse {
+                partition_index: partition.partition_index,
+                error_code: error_code.code(),
+                error_message,
+            }
+        });
+        ReassignableTopicResponse { partitions: partitions.collect(), name: topic.name.clone() }
+    });
+    let answers = answers.collect();
+    Planned { commands: requested.into_commands(), outcome: Ok(answers) }
+}
+
+fn reply(context: RequestContext, allow_replication_factor_change: bool, outcome: Outcome) {
+    let (error_code, error_message, responses) = match outcome {
+        Ok(responses) => (ErrorCode::None, None, responses),
+        Err(Refusal { code, message }) => (code, Some(message), Vec::new()),
+    };
+    context.reply(&AlterPartitionReassignmentsResponse {
+        allow_replication_factor_change,
+        error_code: error_code.code(),
+        error_message,
+        responses,
+        ..Default::default()
+    });
+}

@@ -1,0 +1,81 @@
+//! `AlterReplicaLogDirs` (key 34, versions 1–2): in which of this broker's directories a replica is to be.
+//!
+//! A replica stays in the directory where it was begun. So the answer is yes for the directory where it is, or is sure to be made,
+//! as `kafka-reassign-partitions.sh` asks when it goes back by the file that it has written itself; and no for every other.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use chronik_log::LogDirDescription;
+use chronik_protocol::messages::alter_replica_log_dirs_response::{
+    AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
+};
+use chronik_protocol::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
+use chronik_types::{ErrorCode, PartitionIndex, TopicPartition};
+
+use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::broker::Broker;
+use crate::context::RequestContext;
+
+/// The row of this API.
+pub(super) struct AlterReplicaLogDirs;
+
+impl Api for AlterReplicaLogDirs {
+    type Request = AlterReplicaLogDirsRequest;
+    type Response = AlterReplicaLogDirsResponse;
+
+    const VERSIONS: (i16, i16) = (1, 2);
+    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Alter, resource: Resource::Cluster });
+
+    fn refused(
+        request: AlterReplicaLogDirsRequest,
+        error: ErrorCode,
+        _text: &str,
+    ) -> Option<AlterReplicaLogDirsResponse> {
+        let results = request.dirs.into_iter().flat_map(|dir| dir.topics).map(|topic| {
+            let partitions = topic.partitions.into_iter().map(|partition_index| {
+                AlterReplicaLogDirPartitionResult { partition_index, error_code: error.code() }
+            });
+            AlterReplicaLogDirTopicResult { partitions: partitions.collect(), topic_name: topic.name }
+        });
+        Some(AlterReplicaLogDirsResponse { results: results.collect(), ..Default::default() })
+    }
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: AlterReplicaLogDirsRequest) {
+        let dirs = broker.partitions.logs.describe_dirs();
+        let mut results = Vec::new();
+        for wanted in request.dirs {
+            for topic in wanted.topics {
+                let partitions = topic.partitions.into_iter().map(|partition_index| {
+                    let name = TopicPartition {
+                        topic: topic.name.as_str().into(),
+                        partition: PartitionIndex(partition_index),
+                    };
+                    let code = answer(broker, &dirs, Path::new(&wanted.path), &name);
+                    AlterReplicaLogDirPartitionResult { partition_index, error_code: code.code() }
+                });
+                let partitions = partitions.collect();
+                results.push(AlterReplicaLogDirTopicResult { topic_name: topic.name, partitions });
+            }
+        }
+        context.reply(&AlterReplicaLogDirsResponse { results, ..Default::default() });
+    }
+}
+
+fn answer(broker: &Broker, dirs: &[LogDirDescription], path: &Path, name: &TopicPartition) -> ErrorCode {
+    if !dirs.iter().any(|dir| dir.path == path) {
+        return ErrorCode::LogDirNotFound;
+    }
+    let image = broker.cluster.metadata.image();
+    let is_held =
+        image.partition(name).is_some_and(|state| state.replicas.contains(&broker.cluster.node_id()));
+    let home = dirs.iter().find(|dir| dir.partitions.iter().any(|(found, _)| found == name));
+    match home {
+        _ if !is_held => ErrorCode::ReplicaNotAvailable,
+        Some(home) if home.path == path => ErrorCode::None,
+        Some(_) => ErrorCode::LogDirNotFound,
+        // It has no files yet. The client asks again until it has, and hears then where they are.
+        None if dirs.len() == 1 => ErrorCode::None,
+        None => ErrorCode::ReplicaNotAvailable,
+    }
+}

@@ -1,0 +1,194 @@
+//! `AlterUserScramCredentials` (key 51, version 0): users get passwords, and lose them (KIP-554).
+//!
+//! The client sends the password salted and hashed, which is as good as the password itself. The keys that are kept are made from that
+//! before anything is proposed. Either all changes that can be made are made, or none.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use chronik_controller::Refusal;
+use chronik_metadata::{Command, MetadataImage, ProposeError, RemoveScramCredential, SetScramCredential};
+use chronik_protocol::messages::alter_user_scram_credentials_request::{
+    ScramCredentialDeletion, ScramCredentialUpsertion,
+};
+use chronik_protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
+use chronik_protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
+use chronik_security::{ITERATIONS_MAX, ITERATIONS_MIN, ScramCredential, ScramMechanism};
+use chronik_types::ErrorCode;
+
+use super::outcomes::Outcomes;
+use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::broker::Broker;
+use crate::cluster::Planned;
+use crate::context::RequestContext;
+
+/// How long a client waits for the change, in milliseconds: the request does not say.
+const TIMEOUT_MS: i32 = 30_000;
+/// The first metadata format that has users.
+const USERS_FORMAT: u32 = 4;
+
+/// The row of this API.
+pub(super) struct AlterUserScramCredentials;
+
+/// What becomes of each user that the request names.
+type Results = BTreeMap<String, Result<(), Refusal>>;
+
+impl Api for AlterUserScramCredentials {
+    type Request = AlterUserScramCredentialsRequest;
+    type Response = AlterUserScramCredentialsResponse;
+
+    const VERSIONS: (i16, i16) = (0, 0);
+    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Alter, resource: Resource::Cluster });
+
+    fn refused(
+        request: AlterUserScramCredentialsRequest,
+        error: ErrorCode,
+        text: &str,
+    ) -> Option<AlterUserScramCredentialsResponse> {
+        let result = |user| AlterUserScramCredentialsResult {
+            user,
+            error_code: error.code(),
+            error_message: Some(text.to_owned()),
+        };
+        let results = users_of(&request).into_iter().map(result).collect();
+        Some(AlterUserScramCredentialsResponse { results, ..Default::default() })
+    }
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: AlterUserScramCredentialsRequest) {
+        let deleted = request.deletions.iter().map(|deletion| &deletion.name);
+        let users: Vec<String> =
+            deleted.chain(request.upsertions.iter().map(|upsertion| &upsertion.name)).cloned().collect();
+        let answer = move |context: RequestContext, mut outcomes: Vec<Option<Results>>| {
+            let late =
+                || Err(Refusal::new(ErrorCode::RequestTimedOut, "The users were not changed in time."));
+            let results = outcomes
+                .pop()
+                .flatten()
+                .unwrap_or_else(|| users.into_iter().map(|user| (user, late())).collect());
+            let result = |(user, outcome): (String, Result<(), Refusal>)| {
+                let refusal = outcome.err();
+                AlterUserScramCredentialsResult {
+                    user,
+                    error_code: refusal.as_ref().map_or(0, |refusal| refusal.code.code()),
+                    error_message: refusal.map(|refusal| refusal.message),
+                }
+            };
+            context.reply(&AlterUserScramCredentialsResponse {
+                results: results.into_iter().map(result).collect(),
+                ..Default::default()
+            });
+        };
+        let outcomes = Outcomes::new(broker, context, 1, Box::new(answer));
+        let told = Arc::clone(&outcomes);
+        let (cluster, logins) = (Arc::clone(&broker.cluster), Arc::clone(&broker.logins));
+        broker.cluster.with_fresh_image(move |image| {
+            let all = users_of(&request);
+            let all_fail = move |error: &ProposeError| {
+                all.into_iter().map(|user| (user, Err(Refusal::from(error)))).collect()
+            };
+            match image {
+                Ok(image) => {
+                    let plan = move |image: &MetadataImage, _is_last| {
+                        plan(image, &request, &|user| logins.is_configured(user))
+                    };
+                    let done = move |outcome: Result<Results, ProposeError>| {
+                        told.set(0, outcome.unwrap_or_else(|error| all_fail(&error)));
+                    };
+                    cluster.propose_planned(None, &image, Box::new(plan), Box::new(done));
+                }
+                Err(error) => told.set(0, all_fail(&error)),
+            }
+        });
+        outcomes.wait(TIMEOUT_MS);
+    }
+}
+
+fn users_of(request: &AlterUserScramCredentialsRequest) -> Vec<String> {
+    let deleted = request.deletions.iter().map(|deletion| deletion.name.clone());
+    deleted.chain(request.upsertions.iter().map(|upsertion| upsertion.name.clone())).collect()
+}
+
+/// One change of a user.
+enum Change<'a> {
+    Deletion(&'a ScramCredentialDeletion),
+    Upsertion(&'a ScramCredentialUpsertion),
+}
+
+fn plan(
+    image: &MetadataImage,
+    request: &AlterUserScramCredentialsRequest,
+    is_configured: &dyn Fn(&str) -> bool,
+) -> Planned<Results> {
+    let deletions = request.deletions.iter().map(|deletion| (&deletion.name, Change::Deletion(deletion)));
+    let upsertions =
+        request.upsertions.iter().map(|upsertion| (&upsertion.name, Change::Upsertion(upsertion)));
+    let mut planned: BTreeMap<&String, Result<Command, Refusal>> = BTreeMap::new();
+    for (user, change) in deletions.chain(upsertions) {
+        let command = if planned.contains_key(user) {
+            Err(Refusal::new(
+                ErrorCode::DuplicateResource,
+                "A user credential cannot be altered twice in the same request",
+            ))
+        } else {
+            command(image, user, &change, is_configured)
+        };
+        planned.insert(user, command);
+    }
+    let commands = planned.values().filter_map(|command| command.as_ref().ok()).cloned().collect();
+    let outcome = planned.into_iter().map(|(user, command)| (user.clone(), command.map(drop)));
+    Planned { commands, outcome: outcome.collect() }
+}
+
+fn command(
+    image: &MetadataImage,
+    user: &str,
+    change: &Change<'_>,
+    is_configured: &dyn Fn(&str) -> bool,
+) -> Result<Command, Refusal> {
+    if image.format_version() < USERS_FORMAT {
+        return Err(Refusal::new(
+            ErrorCode::UnsupportedVersion,
+            "Users need metadata format 4, which the cluster has once all of its nodes are upgraded",
+        ));
+    }
+    if user.is_empty() {
+        return Err(Refusal::new(ErrorCode::UnacceptableCredential, "Username must not be empty"));
+    }
+    if is_configured(user) {
+        let message = format!(
+            "User '{user}' is set by the nodes' configuration, and is changed there (CHRONIK_ADMIN_PASSWORD)"
+        );
+        return Err(Refusal::new(ErrorCode::UnacceptableCredential, message));
+    }
+    let number = match change {
+        Change::Deletion(deletion) => deletion.mechanism,
+        Change::Upsertion(upsertion) => upsertion.mechanism,
+    };
+    let mechanism = ScramMechanism::from_code(number)
+        .ok_or_else(|| Refusal::new(ErrorCode::UnsupportedSaslMechanism, "Unknown SCRAM mechanism"))?;
+    match change {
+        Change::Deletion(_) if image.scram_credential(user, mechanism).is_none() => Err(Refusal::new(
+            ErrorCode::ResourceNotFound,
+            "Attempt to delete a user credential that does not exist",
+        )),
+        Change::Deletion(_) => Ok(RemoveScramCredential::new(user, mechanism).into()),
+        Change::Upsertion(wanted) => {
+            let unacceptable = |why: &str| Refusal::new(ErrorCode::UnacceptableCredential, why);
+            let iterations = u32::try_from(wanted.iterations).unwrap_or_default();
+            if iterations < ITERATIONS_MIN {
+                return Err(unacceptable("Too few iterations"));
+            }
+            if ITERATIONS_MAX < iterations {
+                return Err(unacceptable("Too many iterations"));
+            }
+            if wanted.salt.is_empty() || wanted.salted_password.len() != mechanism.hash_bytes() {
+                return Err(unacceptable(
+                    "The salt is empty, or the salted password has another length than a hash",
+                ));
+            }
+            let credential =
+                ScramCredential::of_salted(mechanism, &wanted.salted_password, &wanted.salt, iterations);
+            Ok(SetScramCredential::new(user, mechanism, &credential).into())
+        }
+    }
+}

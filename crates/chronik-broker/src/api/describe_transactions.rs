@@ -1,0 +1,43 @@
+//! `DescribeTransactions` (key 65, version 0): the state of transactional ids (KIP-664).
+
+use std::sync::Arc;
+
+use chronik_protocol::messages::describe_transactions_response::TransactionState;
+use chronik_protocol::messages::{DescribeTransactionsRequest, DescribeTransactionsResponse};
+use chronik_security::Resource as Secured;
+use chronik_types::ErrorCode;
+
+use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::broker::Broker;
+use crate::context::RequestContext;
+
+/// The row of this API.
+pub(super) struct DescribeTransactions;
+
+impl Api for DescribeTransactions {
+    type Request = DescribeTransactionsRequest;
+    type Response = DescribeTransactionsResponse;
+
+    const VERSIONS: (i16, i16) = (0, 0);
+    const NEEDS: Option<Needs> =
+        Some(Needs { operation: Operation::Describe, resource: Resource::TransactionalId });
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: DescribeTransactionsRequest) {
+        let rights = broker.guard.rights(&context);
+        let describe = |id: &String| {
+            if !rights.may(Operation::Describe, Secured::transactional_id(id)) {
+                return TransactionState {
+                    error_code: ErrorCode::TransactionalIdAuthorizationFailed.code(),
+                    transactional_id: id.clone(),
+                    ..Default::default()
+                };
+            }
+            let shard = broker.transactions.shard_of(context.now, id);
+            let mut state = shard.read(context.now, |coordinator| coordinator.describe_transaction(id));
+            state.topics.retain(|topic| rights.shows(Operation::Describe, Secured::topic(&topic.topic)));
+            state
+        };
+        let transaction_states = request.transactional_ids.iter().map(describe).collect();
+        context.reply(&DescribeTransactionsResponse { transaction_states, ..Default::default() });
+    }
+}

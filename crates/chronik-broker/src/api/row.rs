@@ -1,0 +1,160 @@
+//! What the broker knows of an API beside what its requests mean.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use chronik_protocol::api::ApiKey;
+use chronik_protocol::messages::Message;
+pub use chronik_security::Operation;
+use chronik_security::ResourceType;
+use chronik_types::ErrorCode;
+
+use crate::broker::Broker;
+use crate::context::RequestContext;
+use crate::rights::refusal;
+
+/// One API. Its file implements this, and the table of `api/mod.rs` names it.
+pub(super) trait Api {
+    /// Its requests, which also say its key.
+    type Request: Message;
+    /// Its answers.
+    type Response: Message;
+
+    /// The first and the last version that clients are told of.
+    const VERSIONS: (i16, i16);
+    /// Whether its requests run beside those before them on their connection: they ask for nothing that these could change.
+    const RUNS_BESIDE_EARLIER: bool = false;
+    /// What Kafka's ACLs ask for first; `None` where anybody may ask. What is wanted of the cluster is looked at before the request is
+    /// run, and its handler looks at everything else.
+    const NEEDS: Option<Needs> = None;
+    /// Which quota of Kafka its requests count for.
+    const QUOTA: Quota = Quota::Request;
+
+    /// A request that is answered whatever the broker holds.
+    #[cfg(test)]
+    fn sample() -> Self::Request {
+        Self::Request::default()
+    }
+
+    /// What a client hears that may not ask for it at all, with the text that goes with the code.
+    fn refused(_request: Self::Request, _error: ErrorCode, _text: &str) -> Option<Self::Response> {
+        None
+    }
+
+    /// Runs a request to its answer, or parks it.
+    fn handle(_broker: &Arc<Broker>, context: RequestContext, _request: Self::Request) {
+        context.close_because(format!("{} has no handler", Self::Request::NAME));
+    }
+
+    /// The same for a body that is not read yet. What reads it in its own way does that here.
+    fn run(broker: &Arc<Broker>, context: RequestContext, body: Bytes) {
+        if let Some((context, request)) = context.decode(&body) {
+            // The message owns what it needs; the frame's memory goes back now.
+            drop(body);
+            if let Some(Needs { operation, resource: Resource::Cluster }) = Self::NEEDS
+                && !broker.guard.rights(&context).may(operation, chronik_security::Resource::CLUSTER)
+            {
+                let (error, text) = refusal(ResourceType::Cluster);
+                match Self::refused(request, error, text) {
+                    Some(response) => context.reply(&response),
+                    None => context.close_because(text.to_owned()),
+                }
+                return;
+            }
+            Self::handle(broker, context, request);
+        }
+    }
+}
+
+/// An API as the table of all APIs has it.
+#[derive(Clone, Copy)]
+pub(crate) struct Row {
+    pub(crate) offer: Offer,
+    pub(super) runs_beside_earlier: bool,
+    pub(super) run: fn(&Arc<Broker>, RequestContext, Bytes),
+    /// Sends a request of a version, and reads the answer.
+    #[cfg(test)]
+    pub(crate) try_out: fn(&crate::tests::Fixture, i16),
+}
+
+impl Row {
+    pub(super) const fn of<A: Api>() -> Self {
+        let Some(api_key) = ApiKey::from_key(A::Request::API_KEY) else {
+            panic!("a request has the key of an API");
+        };
+        Self {
+            offer: Offer {
+                api_key,
+                min_version: A::VERSIONS.0,
+                max_version: A::VERSIONS.1,
+                needs: A::NEEDS,
+                quota: A::QUOTA,
+            },
+            runs_beside_earlier: A::RUNS_BESIDE_EARLIER,
+            run: A::run,
+            #[cfg(test)]
+            try_out: |fixture, version| {
+                let _: A::Response = fixture.call(version, &A::sample());
+            },
+        }
+    }
+}
+
+/// One API that is offered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Offer {
+    /// The API.
+    pub api_key: ApiKey,
+    /// The first version that clients are told of.
+    pub min_version: i16,
+    /// The last version.
+    pub max_version: i16,
+    /// What Kafka's ACLs ask for first.
+    pub needs: Option<Needs>,
+    /// Which quota of Kafka its requests count for.
+    pub quota: Quota,
+}
+
+impl Offer {
+    /// Whether this version is offered.
+    pub fn has(&self, version: i16) -> bool {
+        (self.min_version..=self.max_version).contains(&version)
+    }
+}
+
+/// An operation on a resource, as Kafka's ACLs grant it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Needs {
+    /// The operation.
+    pub operation: Operation,
+    /// The kind of resource that the request names.
+    pub resource: Resource,
+}
+
+/// To what it is done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Resource {
+    /// A topic.
+    Topic,
+    /// A group.
+    Group,
+    /// The cluster as a whole. Who may not do it hears so for all that the request asks for.
+    Cluster,
+    /// A transactional id.
+    TransactionalId,
+    /// Whatever the request names: a topic, a broker or a group.
+    Resource,
+}
+
+/// What a client's quota counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Quota {
+    /// The time that requests take.
+    Request,
+    /// That, and the bytes written.
+    Produce,
+    /// That, and the bytes read.
+    Fetch,
+    /// That, and the partitions made and deleted (KIP-599).
+    Mutation,
+}

@@ -1,0 +1,109 @@
+//! `SaslAuthenticate` (key 36, versions 0–2): the messages by which a client logs in (KIP-152), and logs in again (KIP-368).
+//!
+//! Clients that are older than this API send them bare: four bytes of length and the message. They are answered alike, and a failure
+//! closes the connection without a word.
+
+use std::sync::Arc;
+
+use bytes::{BufMut as _, BytesMut};
+use chronik_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse};
+use chronik_types::{ErrorCode, Now};
+
+use crate::api::row::Api;
+use crate::broker::Broker;
+use crate::connection::Connection;
+use crate::context::RequestContext;
+use crate::login::Verdict;
+use crate::reply::{Reply, Responder, Response};
+use crate::waiting::Waiting;
+
+/// The row of this API.
+pub(super) struct SaslAuthenticate;
+
+/// Why a connection ends on which somebody was not let in.
+const NOT_LET_IN: &str = "the client was not let in";
+
+impl Api for SaslAuthenticate {
+    type Request = SaslAuthenticateRequest;
+    type Response = SaslAuthenticateResponse;
+
+    const VERSIONS: (i16, i16) = (0, 2);
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: SaslAuthenticateRequest) {
+        let (connection, now) = (Arc::clone(&context.connection), context.now);
+        if !connection.with_login(|login| login.expects_message()) {
+            let why = if connection.is_new() {
+                "SaslAuthenticate request received before SaslHandshake"
+            } else {
+                "SaslAuthenticate request received after successful authentication"
+            };
+            context.reply(&SaslAuthenticateResponse {
+                error_code: ErrorCode::IllegalSaslState.code(),
+                error_message: Some(why.to_owned()),
+                ..Default::default()
+            });
+            return;
+        }
+        let cluster = Arc::clone(&broker.cluster);
+        let answer = move |verdict| {
+            let (auth_bytes, session_lifetime_ms) = match verdict {
+                Verdict::GoesOn(bytes) => (bytes, 0),
+                Verdict::In { answer, lifetime_ms } => (answer, lifetime_ms),
+                Verdict::Out(text) => {
+                    // Whoever guesses passwords waits between two.
+                    let response = SaslAuthenticateResponse {
+                        error_code: ErrorCode::SaslAuthenticationFailed.code(),
+                        error_message: Some(text),
+                        ..Default::default()
+                    };
+                    let connection = Arc::clone(&context.connection);
+                    let delay_ms = cluster.config.security.failed_login_delay_ms;
+                    let finish = |(context, response): (RequestContext, SaslAuthenticateResponse), _now| {
+                        context.reply_and_close(&response, NOT_LET_IN.to_owned());
+                    };
+                    Waiting::new(&cluster, &connection, |_| (context, response), finish)
+                        .park(now.monotonic.plus_ms(delay_ms));
+                    return;
+                }
+            };
+            context.reply(&SaslAuthenticateResponse {
+                auth_bytes: auth_bytes.into(),
+                session_lifetime_ms: i64::try_from(session_lifetime_ms).unwrap_or(i64::MAX),
+                ..Default::default()
+            });
+        };
+        broker.logins.take(now, &connection, &request.auth_bytes, Box::new(answer));
+    }
+}
+
+/// Takes a message that came without a header.
+pub(super) fn take_bare(
+    broker: &Arc<Broker>,
+    now: Now,
+    connection: &Arc<Connection>,
+    message: &[u8],
+    responder: Responder,
+) {
+    let client = Arc::clone(connection);
+    let cluster = Arc::clone(&broker.cluster);
+    let answer = move |verdict| {
+        let bytes = match verdict {
+            Verdict::GoesOn(bytes) => bytes,
+            Verdict::In { answer, .. } => {
+                client.expect_token(false);
+                answer
+            }
+            Verdict::Out(_) => {
+                let delay_ms = cluster.config.security.failed_login_delay_ms;
+                let finish = |responder: Responder, _now| responder(Reply::Close(NOT_LET_IN.to_owned()));
+                Waiting::new(&cluster, &client, |_| responder, finish).park(now.monotonic.plus_ms(delay_ms));
+                return;
+            }
+        };
+        let mut frame = BytesMut::with_capacity(bytes.len().saturating_add(size_of::<u32>()));
+        frame.put_u32(u32::try_from(bytes.len()).unwrap_or(u32::MAX));
+        frame.put_slice(&bytes);
+        responder(Reply::Response(Response::from(frame.freeze())));
+    };
+    broker.logins.take(now, connection, message, Box::new(answer));
+}

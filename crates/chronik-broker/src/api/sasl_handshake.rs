@@ -1,0 +1,56 @@
+//! `SaslHandshake` (key 17, versions 0–1): a client names the way by which it is going to log in (KIP-43). After version 0 its messages
+//! come without headers.
+
+use std::sync::Arc;
+
+use chronik_protocol::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
+use chronik_security::Mechanism;
+use chronik_types::ErrorCode;
+
+use crate::api::row::Api;
+use crate::broker::Broker;
+use crate::connection::Step;
+use crate::context::RequestContext;
+use crate::login::Logins;
+
+/// The row of this API.
+pub(super) struct SaslHandshake;
+
+impl Api for SaslHandshake {
+    type Request = SaslHandshakeRequest;
+    type Response = SaslHandshakeResponse;
+
+    const VERSIONS: (i16, i16) = (0, 1);
+
+    fn handle(_broker: &Arc<Broker>, context: RequestContext, request: SaslHandshakeRequest) {
+        let connection = Arc::clone(&context.connection);
+        if !Logins::may_begin(&connection, context.now.monotonic) {
+            let error_code = ErrorCode::IllegalSaslState.code();
+            context.reply(&SaslHandshakeResponse { error_code, ..Default::default() });
+            return;
+        }
+        let offered = &connection.access.mechanisms;
+        let mechanisms = offered.iter().map(ToString::to_string).collect();
+        let wanted = request.mechanism.parse().ok().filter(|wanted: &Mechanism| offered.contains(wanted));
+        let Some(mechanism) = wanted else {
+            let error_code = ErrorCode::UnsupportedSaslMechanism.code();
+            context.reply_and_close(
+                &SaslHandshakeResponse { error_code, mechanisms },
+                "the client wants to log in by a mechanism that is not offered".to_owned(),
+            );
+            return;
+        };
+        connection.with_login(|login| {
+            let before = login.session.as_ref().map(|session| session.mechanism);
+            login.step = match before.filter(|before| *before != mechanism) {
+                Some(before) => Step::Refused(format!(
+                    "SASL mechanism '{mechanism}' requested by client is not supported for re-authentication of \
+                     mechanism '{before}'"
+                )),
+                None => Step::First(mechanism),
+            };
+        });
+        connection.expect_token(context.version() == 0);
+        context.reply(&SaslHandshakeResponse { mechanisms, ..Default::default() });
+    }
+}

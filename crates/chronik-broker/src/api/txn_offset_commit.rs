@@ -1,0 +1,89 @@
+//! `TxnOffsetCommit` (key 28, versions 0–5): how far a group has read, in the transaction of a producer (KIP-447). The offsets count once
+//! the transaction is committed.
+
+use std::sync::Arc;
+
+use chronik_log::AppendOrigin;
+use chronik_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequestTopic;
+use chronik_protocol::messages::txn_offset_commit_response::{
+    TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
+};
+use chronik_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
+use chronik_security::Resource as Secured;
+use chronik_types::{ErrorCode, Now, ProducerEpoch, ProducerId};
+
+use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::broker::Broker;
+use crate::context::RequestContext;
+use crate::groups::AllowedTopics;
+use crate::transactions::admission::{Asker, NotAdmitted, TransactionalBatch, header_of_offsets};
+
+/// The row of this API.
+pub(super) struct TxnOffsetCommit;
+
+impl Api for TxnOffsetCommit {
+    type Request = TxnOffsetCommitRequest;
+    type Response = TxnOffsetCommitResponse;
+
+    const VERSIONS: (i16, i16) = (0, 5);
+    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Read, resource: Resource::Group });
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: TxnOffsetCommitRequest) {
+        let rights = broker.guard.rights(&context);
+        let refusal = if !rights.may(Operation::Write, Secured::transactional_id(&request.transactional_id)) {
+            Some(ErrorCode::TransactionalIdAuthorizationFailed)
+        } else if !rights.may(Operation::Read, Secured::group(&request.group_id)) {
+            Some(ErrorCode::GroupAuthorizationFailed)
+        } else if request.group_id.is_empty() {
+            // Before the transaction hears of it, as on Kafka. Offsets without transaction may have no group.
+            Some(ErrorCode::InvalidGroupId)
+        } else {
+            None
+        };
+        if let Some(error) = refusal {
+            context.reply(&refused(&request, error));
+            return;
+        }
+        let (now, version) = (context.now, context.version());
+        let shard = broker.groups.shard_of(now, &request.group_id);
+        let Some(partition) = shard.partition(now) else {
+            // It is refused, in the form of the request.
+            commit(broker, context, AppendOrigin::Client, &request);
+            return;
+        };
+        let header =
+            header_of_offsets(now, ProducerId(request.producer_id), ProducerEpoch(request.producer_epoch));
+        let transactional_id = Arc::from(request.transactional_id.as_str());
+        let broker_then = Arc::clone(broker);
+        let append = move |_: Now, decided: Result<AppendOrigin, NotAdmitted>| match decided {
+            Ok(origin) => commit(&broker_then, context, origin, &request),
+            Err(why) => context.reply(&refused(&request, why.code)),
+        };
+        let batch = TransactionalBatch { partition, header, append: Box::new(append) };
+        broker.admissions.admit(now, Asker::TxnOffsetCommit(version), &transactional_id, vec![batch]);
+    }
+}
+
+fn commit(broker: &Broker, context: RequestContext, origin: AppendOrigin, request: &TxnOffsetCommitRequest) {
+    let rights = broker.guard.rights(&context);
+    broker.groups.run_as(context, origin.for_producer(), &request.group_id, |coordinator, now, asked| {
+        let topics = broker.groups.topics();
+        let topics = AllowedTopics { topics, rights, operation: Operation::Read, are_named: true };
+        coordinator.txn_offset_commit(now, asked, request, &topics)
+    });
+}
+
+fn refused(request: &TxnOffsetCommitRequest, error: ErrorCode) -> TxnOffsetCommitResponse {
+    let topic = |topic: &TxnOffsetCommitRequestTopic| TxnOffsetCommitResponseTopic {
+        name: topic.name.clone(),
+        partitions: topic
+            .partitions
+            .iter()
+            .map(|partition| TxnOffsetCommitResponsePartition {
+                partition_index: partition.partition_index,
+                error_code: error.code(),
+            })
+            .collect(),
+    };
+    TxnOffsetCommitResponse { topics: request.topics.iter().map(topic).collect(), ..Default::default() }
+}

@@ -1,0 +1,103 @@
+//! `UnregisterBroker` (key 64, version 0): a broker that is away for good is to be forgotten (KIP-500).
+//!
+//! Kafka ends the registration and leaves the broker's id in the lists of replicas, where a move waits for it for ever. Here the node
+//! is put on the list of those that leave the cluster, `cluster.nodes.leaving`, with the same checks: its replicas are made
+//! anew elsewhere, its vote goes to another, and with that its registration ends. One that lives is refused as on Kafka.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use chronik_controller::{Refusal, reasons_to_stay};
+use chronik_metadata::{
+    Command, ConfigResource, MetadataImage, NODES_LEAVING_CONFIG, ProposeError, SetConfig,
+};
+use chronik_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
+use chronik_types::{ErrorCode, NodeId};
+
+use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::broker::Broker;
+use crate::cluster::Planned;
+use crate::context::RequestContext;
+
+/// The row of this API.
+pub(super) struct UnregisterBroker;
+
+impl Api for UnregisterBroker {
+    type Request = UnregisterBrokerRequest;
+    type Response = UnregisterBrokerResponse;
+
+    const VERSIONS: (i16, i16) = (0, 0);
+    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Alter, resource: Resource::Cluster });
+
+    fn refused(
+        _request: UnregisterBrokerRequest,
+        error: ErrorCode,
+        text: &str,
+    ) -> Option<UnregisterBrokerResponse> {
+        let error_message = Some(text.to_owned());
+        Some(UnregisterBrokerResponse { error_code: error.code(), error_message, ..Default::default() })
+    }
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: UnregisterBrokerRequest) {
+        let node = NodeId(request.broker_id);
+        let cluster = Arc::clone(&broker.cluster);
+        broker.cluster.with_fresh_image(move |image| match image {
+            Ok(image) => {
+                let plan = move |image: &MetadataImage, _is_last| plan(image, node);
+                let planned = move |outcome: Result<Result<(), Refusal>, ProposeError>| {
+                    reply(context, outcome.unwrap_or_else(|error| Err(Refusal::from(&error))));
+                };
+                cluster.propose_planned(None, &image, Box::new(plan), Box::new(planned));
+            }
+            Err(error) => reply(context, Err(Refusal::from(&error))),
+        });
+    }
+}
+
+fn plan(image: &MetadataImage, node: NodeId) -> Planned<Result<(), Refusal>> {
+    match wish(image, node) {
+        Ok(command) => Planned { commands: command.into_iter().collect(), outcome: Ok(()) },
+        Err(refusal) => Planned { commands: Vec::new(), outcome: Err(refusal) },
+    }
+}
+
+/// What puts a node on the list of those that leave, if it is not on it.
+fn wish(image: &MetadataImage, node: NodeId) -> Result<Option<Command>, Refusal> {
+    let registered = image.broker(node);
+    if registered.is_none() && image.member(node).is_none() {
+        let message = format!("Broker ID {node} is not currently registered.");
+        return Err(Refusal::new(ErrorCode::BrokerIdNotRegistered, message));
+    }
+    if registered.is_some_and(|broker| broker.is_active()) {
+        let message = format!(
+            "Broker {node} is in service. Set {NODES_LEAVING_CONFIG} to have it hand its partitions over and leave."
+        );
+        return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+    }
+    let mut leaving: BTreeSet<NodeId> = image.leaving();
+    if !leaving.insert(node) {
+        return Ok(None);
+    }
+    let reasons = reasons_to_stay(image, &leaving);
+    if !reasons.is_empty() {
+        let message = format!("Broker {node} cannot be unregistered: {}.", reasons.join("; "));
+        return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+    }
+    let all = ConfigResource::BrokerDefault;
+    let value = leaving.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+    let present = image.config(&all, NODES_LEAVING_CONFIG).map(str::to_owned);
+    let command = SetConfig::new(&all, NODES_LEAVING_CONFIG, Some(value)).expecting(present.as_ref());
+    Ok(Some(command.into()))
+}
+
+fn reply(context: RequestContext, outcome: Result<(), Refusal>) {
+    let (error_code, error_message) = match outcome {
+        Ok(()) => (ErrorCode::None, None),
+        Err(Refusal { code, message }) => (code, Some(message)),
+    };
+    context.reply(&UnregisterBrokerResponse {
+        error_code: error_code.code(),
+        error_message,
+        ..Default::default()
+    });
+}

@@ -1,0 +1,136 @@
+//! `UpdateFeatures` (key 57, versions 0–2): an operator puts other levels of features in force (KIP-584). All of them, or none.
+
+use std::sync::Arc;
+
+use chronik_controller::Refusal;
+use chronik_metadata::{Command, MetadataImage, ProposeError, SUPPORTED_FEATURES, SetFeatureLevel};
+use chronik_protocol::messages::update_features_request::FeatureUpdateKey;
+use chronik_protocol::messages::update_features_response::UpdatableFeatureResult;
+use chronik_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
+use chronik_types::ErrorCode;
+
+use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::broker::Broker;
+use crate::cluster::Planned;
+use crate::context::RequestContext;
+
+use super::outcomes::Outcomes;
+
+/// The kind of update that may only raise a level; others may lower it.
+const UPGRADE: i8 = 1;
+/// The last kind.
+const UNSAFE_DOWNGRADE: i8 = 3;
+/// The first version without a result for each feature.
+const TOLD_AS_A_WHOLE_FROM: i16 = 2;
+
+/// The row of this API.
+pub(super) struct UpdateFeatures;
+
+impl Api for UpdateFeatures {
+    type Request = UpdateFeaturesRequest;
+    type Response = UpdateFeaturesResponse;
+
+    const VERSIONS: (i16, i16) = (0, 2);
+    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Alter, resource: Resource::Cluster });
+
+    fn refused(
+        _request: UpdateFeaturesRequest,
+        error: ErrorCode,
+        text: &str,
+    ) -> Option<UpdateFeaturesResponse> {
+        let error_message = Some(text.to_owned());
+        Some(UpdateFeaturesResponse { error_code: error.code(), error_message, ..Default::default() })
+    }
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: UpdateFeaturesRequest) {
+        let (version, timeout_ms) = (context.version(), request.timeout_ms);
+        let names: Vec<String> =
+            request.feature_updates.iter().map(|update| update.feature.clone()).collect();
+        let answer = move |context: RequestContext, mut outcomes: Vec<Option<Result<(), Refusal>>>| {
+            let late =
+                || Err(Refusal::new(ErrorCode::RequestTimedOut, "The levels were not changed in time."));
+            let response = match outcomes.pop().flatten().unwrap_or_else(late) {
+                Ok(()) if version < TOLD_AS_A_WHOLE_FROM => {
+                    let result = |feature| UpdatableFeatureResult { feature, ..Default::default() };
+                    UpdateFeaturesResponse {
+                        results: names.into_iter().map(result).collect(),
+                        ..Default::default()
+                    }
+                }
+                Ok(()) => UpdateFeaturesResponse::default(),
+                Err(refusal) => UpdateFeaturesResponse {
+                    error_code: refusal.code.code(),
+                    error_message: Some(refusal.message),
+                    ..Default::default()
+                },
+            };
+            context.reply(&response);
+        };
+        let outcomes = Outcomes::new(broker, context, 1, Box::new(answer));
+        let told = Arc::clone(&outcomes);
+        let cluster = Arc::clone(&broker.cluster);
+        broker.cluster.with_fresh_image(move |image| match image {
+            Ok(image) => {
+                let plan = move |image: &MetadataImage, _is_last| match plan(image, version, &request) {
+                    Ok(commands) => Planned { commands, outcome: Ok(()) },
+                    Err(refusal) => Planned { commands: Vec::new(), outcome: Err(refusal) },
+                };
+                let done = move |outcome: Result<Result<(), Refusal>, ProposeError>| {
+                    told.set(0, outcome.unwrap_or_else(|error| Err(Refusal::from(&error))));
+                };
+                cluster.propose_planned(None, &image, Box::new(plan), Box::new(done));
+            }
+            Err(error) => told.set(0, Err(Refusal::from(&error))),
+        });
+        outcomes.wait(timeout_ms);
+    }
+}
+
+fn plan(
+    image: &MetadataImage,
+    version: i16,
+    request: &UpdateFeaturesRequest,
+) -> Result<Vec<Command>, Refusal> {
+    let mut commands = Vec::new();
+    for update in &request.feature_updates {
+        let command = plan_one(image, version, update).map_err(|reason| {
+            let message = format!(
+                "The update failed for all features since the following feature had an error: {reason}"
+            );
+            Refusal::new(ErrorCode::InvalidUpdateVersion, message)
+        })?;
+        commands.push(command.into());
+    }
+    Ok(if request.validate_only { Vec::new() } else { commands })
+}
+
+fn plan_one(
+    image: &MetadataImage,
+    version: i16,
+    update: &FeatureUpdateKey,
+) -> Result<SetFeatureLevel, String> {
+    let (name, level) = (&update.feature, update.max_version_level);
+    let invalid = |reason: &str| format!("Invalid update version {level} for feature {name}. {reason}");
+    let may_lower = if version == 0 { update.allow_downgrade } else { update.upgrade_type != UPGRADE };
+    if version > 0 && !(UPGRADE..=UNSAFE_DOWNGRADE).contains(&update.upgrade_type) {
+        return Err(invalid("The controller does not support the given upgrade type."));
+    }
+    if level < 0 {
+        return Err(invalid("A feature version cannot be less than 0."));
+    }
+    let feature = SUPPORTED_FEATURES.iter().find(|feature| feature.name == *name);
+    let feature = feature.ok_or_else(|| invalid("No broker supports this feature."))?;
+    if image.format_version() < feature.format_version {
+        return Err(invalid("Not all brokers of the cluster support this feature yet."));
+    }
+    if !(feature.min_level..=feature.max_level).contains(&level) {
+        let range = format!("Brokers support versions {} to {}.", feature.min_level, feature.max_level);
+        return Err(invalid(&range));
+    }
+    if level < image.feature_level(feature) && !may_lower {
+        return Err(invalid(
+            "Can't downgrade the version of this feature without setting the upgrade type to either safe or unsafe downgrade.",
+        ));
+    }
+    Ok(SetFeatureLevel::new(name.clone(), level))
+}

@@ -1,0 +1,54 @@
+//! `WriteTxnMarkers` (key 27, versions 1–2): transactions end in the partitions that this broker leads. Coordinators send it, and
+//! Kafka's Admin to abort what none of them knows of (KIP-664).
+
+use std::sync::Arc;
+
+use chronik_protocol::messages::write_txn_markers_request::WritableTxnMarker;
+use chronik_protocol::messages::write_txn_markers_response::{
+    WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
+};
+use chronik_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use chronik_security::Resource as Secured;
+use chronik_types::ErrorCode;
+
+use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::broker::Broker;
+use crate::context::RequestContext;
+
+/// The row of this API.
+pub(super) struct WriteTxnMarkers;
+
+impl Api for WriteTxnMarkers {
+    type Request = WriteTxnMarkersRequest;
+    type Response = WriteTxnMarkersResponse;
+
+    const VERSIONS: (i16, i16) = (1, 2);
+    const RUNS_BESIDE_EARLIER: bool = true;
+    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Write, resource: Resource::Resource });
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: WriteTxnMarkersRequest) {
+        let rights = broker.guard.rights(&context);
+        let may_write = rights.has(Operation::Alter, Secured::CLUSTER)
+            || rights.may(Operation::ClusterAction, Secured::CLUSTER);
+        if !may_write {
+            context.reply(&refused(&request));
+            return;
+        }
+        let now = context.now;
+        broker.marker_receiver.write(now, request, Box::new(move |response| context.reply(&response)));
+    }
+}
+
+fn refused(request: &WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
+    let error_code = ErrorCode::ClusterAuthorizationFailed.code();
+    let marker = |marker: &WritableTxnMarker| {
+        let topics = marker.topics.iter().map(|topic| {
+            let partitions = topic.partition_indexes.iter();
+            let partitions = partitions
+                .map(|index| WritableTxnMarkerPartitionResult { partition_index: *index, error_code });
+            WritableTxnMarkerTopicResult { name: topic.name.clone(), partitions: partitions.collect() }
+        });
+        WritableTxnMarkerResult { producer_id: marker.producer_id, topics: topics.collect() }
+    };
+    WriteTxnMarkersResponse { markers: request.markers.iter().map(marker).collect() }
+}

@@ -1,0 +1,34 @@
+//! What a client says of itself when it connects.
+
+use std::sync::OnceLock;
+
+use super::Connection;
+
+/// Characters that are kept of each word.
+const WORD_CHARS_MAX: usize = 100;
+
+/// A client's own words, which nobody checks.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Introduction {
+    /// `client.id`; empty where it has none.
+    pub client_id: String,
+    /// The name of its library, such as `apache-kafka-java`; older ones do not tell.
+    pub software: String,
+    /// The library's version.
+    pub version: String,
+}
+
+impl Connection {
+    /// Notes what the client says first. It may say other things later.
+    pub(crate) fn introduce(&self, client_id: &str, software: &str, version: &str) {
+        let [client_id, software, version] =
+            [client_id, software, version].map(|word| word.chars().take(WORD_CHARS_MAX).collect());
+        // It has done so before.
+        drop(self.introduction.set(Introduction { client_id, software, version }));
+    }
+
+    /// What it has said; `None` where it has said nothing yet.
+    pub fn introduction(&self) -> Option<&Introduction> {
+        OnceLock::get(&self.introduction)
+    }
+}

@@ -1,0 +1,153 @@
+//! Events of nodes that call for partitions to move. Every node keeps an account of them, so that the next controller has it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chronik_controller::META_TOPIC;
+use chronik_controller::balance::{Cause, NodeState, joining};
+use chronik_metadata::MetadataImage;
+use chronik_types::{MonotonicMs, NodeId};
+
+use crate::config::BalanceConfig;
+
+/// A controller that has evened out what there was goes on to other things. Another node takes it that this is so when nothing has moved
+/// for this long, in milliseconds.
+const FORGOTTEN_AFTER_MS: u64 = 600_000;
+
+/// What has happened.
+#[derive(Debug, Default)]
+pub(super) struct Events {
+    /// The nodes that have been registered, as far as this process has seen; absent before its first look.
+    known: Option<BTreeSet<NodeId>>,
+    /// Since when nodes are out of service.
+    away: BTreeMap<NodeId, MonotonicMs>,
+    /// Those that have been for so long that others get their replicas.
+    gone: BTreeSet<NodeId>,
+    /// What calls for replicas and leads to be evened out, and from when on.
+    uneven: BTreeMap<Cause, MonotonicMs>,
+    /// The nodes that the metadata lists as those that are to get their share.
+    listed: BTreeSet<NodeId>,
+    /// Those of them that have it, until the list says so.
+    served: BTreeSet<NodeId>,
+    /// When a partition was last on its way.
+    moved_at: MonotonicMs,
+}
+
+/// The node that is to get its share, where that is the cause.
+fn newcomer(cause: Cause) -> Option<NodeId> {
+    match cause {
+        Cause::Joined(node) | Cause::Returned(node) => Some(node),
+        Cause::Leaves(_) | Cause::Gone(_) | Cause::TooFewReplicas => None,
+    }
+}
+
+impl Events {
+    /// Notes who is there. Gives when the next node will have been away for too long, or in service for long enough.
+    pub(super) fn note(
+        &mut self,
+        now: MonotonicMs,
+        image: &MetadataImage,
+        config: &BalanceConfig,
+    ) -> Option<MonotonicMs> {
+        if image.moving_count() > 0 {
+            self.moved_at = now;
+        }
+        let is_registered = |node: &NodeId| image.broker(*node).is_some();
+        self.away.retain(|node, _| is_registered(node));
+        self.gone.retain(is_registered);
+        let settled_at = now.plus_ms(config.settling_ms);
+        self.follow_list(image, settled_at);
+        let is_first_look = self.known.is_none();
+        let known = self.known.get_or_insert_default();
+        known.retain(is_registered);
+        // Nodes that found a cluster together find nothing that they could have a share of.
+        let is_founded = image.topics().any(|topic| &*topic.name != META_TOPIC);
+        let mut next = Vec::new();
+        for broker in image.brokers() {
+            let node = broker.id;
+            if known.insert(node) && is_founded && !is_first_look {
+                self.uneven.insert(Cause::Joined(node), settled_at);
+            }
+            if broker.is_active() {
+                self.away.remove(&node);
+                if self.gone.remove(&node) {
+                    self.uneven.insert(Cause::Returned(node), settled_at);
+                }
+                continue;
+            }
+            for cause in [Cause::Joined(node), Cause::Returned(node)] {
+                self.uneven.entry(cause).and_modify(|due| *due = settled_at);
+            }
+            let gone_at = self.away.entry(node).or_insert(now).plus_ms(config.replace_after_ms);
+            if gone_at <= now {
+                self.gone.insert(node);
+            } else {
+                next.push(gone_at);
+            }
+        }
+        next.extend(self.uneven.values().copied().filter(|due| now < *due));
+        next.into_iter().min()
+    }
+
+    /// Takes up what another controller, or another life of this node, has written down and not come to, and leaves what was struck off
+    /// the list: somebody has seen to it, or an operator wants no more of it.
+    fn follow_list(&mut self, image: &MetadataImage, settled_at: MonotonicMs) {
+        let listed = joining(image);
+        for node in self.listed.iter().filter(|node| !listed.contains(node)) {
+            self.uneven.retain(|cause, _| newcomer(*cause) != Some(*node));
+            self.served.remove(node);
+        }
+        for node in listed.iter().filter(|node| image.broker(**node).is_some() && !self.served.contains(node))
+        {
+            if !self.uneven.keys().any(|cause| newcomer(*cause) == Some(*node)) {
+                self.uneven.insert(Cause::Joined(*node), settled_at);
+            }
+        }
+        self.listed = listed;
+    }
+
+    /// The nodes that are to get their share: what the metadata is to list.
+    pub(super) fn newcomers(&self) -> BTreeSet<NodeId> {
+        self.uneven.keys().copied().filter_map(newcomer).collect()
+    }
+
+    /// What is known better of nodes than that they are in service, or are not.
+    pub(super) fn states(&self, image: &MetadataImage) -> BTreeMap<NodeId, NodeState> {
+        let leaving = image.leaving().into_iter().map(|node| (node, NodeState::Leaves));
+        // Whoever is gone cannot be copied from any more.
+        leaving.chain(self.gone.iter().map(|node| (*node, NodeState::Gone))).collect()
+    }
+
+    /// The nodes that came back when others had got their replicas, or were about to, and have not been there for long.
+    pub(super) fn just_returned(&self, now: MonotonicMs) -> impl Iterator<Item = NodeId> {
+        self.uneven.iter().filter(move |(_, due)| now < **due).filter_map(|(cause, _)| match cause {
+            Cause::Returned(node) => Some(*node),
+            Cause::Joined(_) | Cause::Leaves(_) | Cause::Gone(_) | Cause::TooFewReplicas => None,
+        })
+    }
+
+    /// From now on replicas are to be evened out.
+    pub(super) fn call_for_balance(&mut self, now: MonotonicMs, cause: Cause) {
+        self.uneven.insert(cause, now);
+    }
+
+    /// What calls for replicas to be evened out now.
+    pub(super) fn due(&self, now: MonotonicMs) -> Vec<Cause> {
+        self.uneven.iter().filter(|(_, due)| **due <= now).map(|(cause, _)| *cause).collect()
+    }
+
+    /// All is even that was due.
+    pub(super) fn are_done(&mut self, causes: &[Cause]) {
+        self.uneven.retain(|cause, _| !causes.contains(cause));
+        let served = causes.iter().copied().filter_map(newcomer).filter(|node| self.listed.contains(node));
+        self.served.extend(served);
+    }
+
+    /// What another node is the controller for, and has done by now.
+    pub(super) fn forget_old(&mut self, now: MonotonicMs) {
+        let (moved_at, listed) = (self.moved_at, &self.listed);
+        self.uneven.retain(|cause, due| {
+            newcomer(*cause).is_some_and(|node| listed.contains(&node))
+                || now < moved_at.max(*due).plus_ms(FORGOTTEN_AFTER_MS)
+        });
+    }
+}

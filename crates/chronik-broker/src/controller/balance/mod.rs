@@ -1,0 +1,440 @@
+//! The cluster heals and balances itself: partitions get the replicas that they lack, and nodes their share.
+//!
+//! | what has happened | when | what is done |
+//! |---|---|---|
+//! | a partition has fewer replicas than are wanted, and a node could take one | at once | it gets another |
+//! | a node is to leave the cluster | at once | others get its replicas |
+//! | a node is away | after `cluster.replace.after.ms` | the same; it ends where the node is back before the copy is whole |
+//! | a node has joined, is back, or was replaced | once it has settled | replicas, then leads are evened out |
+//!
+//! It acts on these events only, so that in between an operator's placement stays as it is. Replicas are evened out while all nodes are
+//! there and nobody else moves partitions: a rolling restart moves nothing, and an operator's plan is not disturbed. What is under way
+//! is in the metadata, and so is who is to get its share (`cluster.nodes.joining`); all nodes know the other events ([`Events`]). So the
+//! next controller goes on where the last one has stopped.
+//!
+//! No disk is filled for it: brokers say how full theirs are ([`Disks`]).
+
+mod disks;
+mod events;
+mod work;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use chronik_controller::RequestedReassignments;
+use chronik_controller::balance::{Cause, Move, NodeState, Observed, Reports, list_joining};
+use chronik_metadata::{
+    CommandBatch, Delta, MetadataImage, PartitionChange, PartitionImage, ProposeError, SetConfig,
+};
+use chronik_types::{MonotonicMs, NodeId, Now, PartitionIndex, Term, TopicId};
+use parking_lot::Mutex;
+
+use super::Controller;
+use crate::cluster::Planned;
+
+use disks::Disks;
+use events::Events;
+use work::{Work, can_move};
+
+/// The first format that tells the cluster's own moves from those of operators.
+const BALANCE_FORMAT: u32 = 3;
+/// The shortest time between two plans, in milliseconds: each looks at all partitions.
+const PLAN_PAUSE_MS: u64 = 1_000;
+/// How soon it looks again while a proposal is under way, in milliseconds.
+const AGAIN_MS: u64 = 100;
+/// How often the log says what is waited for, in milliseconds: throttles are forgotten.
+const REMINDER_MS: u64 = 86_400_000;
+/// Configs of topics that name replicas which are to be copied slowly.
+const THROTTLE_LISTS: [&str; 2] =
+    ["follower.replication.throttled.replicas", "leader.replication.throttled.replicas"];
+
+type Key = (TopicId, PartitionIndex);
+
+/// What this broker does about balance.
+#[derive(Debug, Default)]
+pub(super) struct Balance {
+    /// Something has changed that a plan may depend on.
+    has_news: AtomicBool,
+    is_proposing: AtomicBool,
+    /// Where partitions go by the moves that have begun. One that goes elsewhere has been taken over by an operator.
+    begun: Mutex<BTreeMap<Key, Vec<NodeId>>>,
+    disks: Disks,
+    /// Held by the controller's thread while it plans.
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    events: Events,
+    work: Option<Work>,
+    /// What the last plan was made from, beside the partitions.
+    planned_for: Option<Affairs>,
+    planned_at: Option<MonotonicMs>,
+    /// Partitions that an operator has taken over, until something happens again.
+    left_alone: BTreeSet<Key>,
+    /// What is waited for, and when the log said so.
+    obstacle: Option<(Obstacle, MonotonicMs)>,
+}
+
+/// What the controller is about, for operators.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BalanceStatus {
+    /// `cluster.balance.enabled`.
+    pub is_enabled: bool,
+    /// Why partitions move, if the cluster moves any.
+    pub cause: Option<Cause>,
+    /// How many moves have not begun.
+    pub waiting_count: usize,
+    /// What keeps replicas from being evened out.
+    pub obstacle: Option<String>,
+}
+
+/// What calls for a plan.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Affairs {
+    states: BTreeMap<NodeId, NodeState>,
+    causes: Vec<Cause>,
+}
+
+/// Why replicas are not evened out yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Obstacle {
+    Away(NodeId),
+    Reassignment,
+    Throttle,
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Away(node) => write!(f, "node {node} is away"),
+            Self::Reassignment => f.write_str("an operator moves partitions"),
+            Self::Throttle => f.write_str(
+                "replicas are throttled. End that with kafka-reassign-partitions.sh --verify, or delete the topics' configs \
+                 *.replication.throttled.replicas",
+            ),
+        }
+    }
+}
+
+impl Obstacle {
+    /// What is in the way, beside nodes that are gone or leave.
+    fn of(image: &MetadataImage, states: &BTreeMap<NodeId, NodeState>) -> Option<Self> {
+        let away = image.brokers().find(|broker| !broker.is_active() && !states.contains_key(&broker.id));
+        let away = away.map(|broker| Self::Away(broker.id));
+        let has_reassignment = || image.moving().any(|(_, _, state)| is_moved_by_operator(state));
+        let is_throttled = || {
+            let mut configs = image.config_resources().map(|(_, configs)| configs);
+            configs.any(|configs| {
+                THROTTLE_LISTS.iter().any(|name| configs.get(*name).is_some_and(|list| !list.is_empty()))
+            })
+        };
+        away.or_else(|| has_reassignment().then_some(Self::Reassignment))
+            .or_else(|| is_throttled().then_some(Self::Throttle))
+    }
+}
+
+fn is_moved_by_operator(state: &PartitionImage) -> bool {
+    state.moving.as_ref().is_some_and(|moving| !moving.is_automatic)
+}
+
+impl Balance {
+    /// Notes what may call for another plan, or allow the next moves of this one.
+    pub(super) fn follow_image(&self, delta: &Delta) {
+        let has_moved = |change: &PartitionChange| {
+            change.old.as_ref().is_none_or(|old| {
+                (&old.moving, &old.replicas) != (&change.new.moving, &change.new.replicas)
+                    || can_move(old) != can_move(&change.new)
+            })
+        };
+        if !delta.brokers_changed.is_empty()
+            || !delta.configs_changed.is_empty()
+            || delta.partitions_changed.iter().any(has_moved)
+        {
+            self.has_news.store(true, Ordering::Release);
+        }
+    }
+
+    /// Which partitions an operator has taken over since they began to move.
+    fn taken_over(&self, image: &MetadataImage) -> Vec<Key> {
+        let mut taken_over = Vec::new();
+        self.begun.lock().retain(|key, target| {
+            let state = image.topic_by_id(key.0).and_then(|topic| topic.partition(key.1));
+            let Some(state) = state else { return false };
+            let is_on_its_way = state.moving.as_ref().is_some_and(|moving| moving.is_automatic);
+            let is_as_planned = state.target() == &**target;
+            if !is_as_planned {
+                taken_over.push(*key);
+            }
+            is_as_planned && is_on_its_way
+        });
+        taken_over
+    }
+}
+
+impl State {
+    /// What begins next of the work under way; nothing where there is none, or no more.
+    fn go_on(&mut self, now: MonotonicMs, image: &MetadataImage, affairs: &Affairs) -> Option<Vec<Move>> {
+        let work = self.work.as_mut()?;
+        let cause = work.cause;
+        let obstacle = Obstacle::of(image, &affairs.states).filter(|_| !work.is_urgent);
+        if let Some(obstacle) = obstacle {
+            self.wait_for(now, cause, obstacle);
+            return Some(Vec::new());
+        }
+        let begun = work.begin(image);
+        let is_moving = image.moving().any(|(_, _, state)| !is_moved_by_operator(state) && can_move(state));
+        if !begun.is_empty() || is_moving || work.waiting_count() > 0 {
+            return Some(begun);
+        }
+        tracing::info!("Balancing has ended: {cause}");
+        self.end_work(now);
+        None
+    }
+
+    fn end_work(&mut self, now: MonotonicMs) {
+        let Some(Work { cause, is_urgent, .. }) = self.work.take() else { return };
+        // What others got in a hurry they share out now.
+        if is_urgent && cause != Cause::TooFewReplicas {
+            self.events.call_for_balance(now, cause);
+        }
+    }
+
+    /// What is to be done now, if anything is.
+    fn plan(
+        &mut self,
+        now: MonotonicMs,
+        image: &MetadataImage,
+        affairs: &Affairs,
+        reports: Reports,
+    ) -> Option<Work> {
+        let reports = Reports { states: affairs.states.clone(), ..reports };
+        let observed = Observed::new(image, &reports);
+        let is_free = |change: &Move| {
+            let state = image.topic_by_id(change.topic).and_then(|topic| topic.partition(change.index));
+            !self.left_alone.contains(&(change.topic, change.index))
+                && state.is_some_and(|state| !is_moved_by_operator(state) && can_move(state))
+        };
+        let mut repair = observed.repair();
+        repair.moves.retain(is_free);
+        let cause = repair.moves.iter().map(|change| cause_of(change, &affairs.states)).min();
+        if let Some(cause) = cause {
+            return Some(Work::new(cause, true, repair, reports.disks));
+        }
+        let cause = *affairs.causes.first()?;
+        if let Some(obstacle) = Obstacle::of(image, &affairs.states) {
+            self.wait_for(now, cause, obstacle);
+            return None;
+        }
+        self.obstacle = None;
+        let mut plan = observed.plan();
+        plan.moves.retain(is_free);
+        if plan.moves.is_empty() {
+            self.events.are_done(&affairs.causes);
+            return None;
+        }
+        Some(Work::new(cause, false, plan, reports.disks))
+    }
+
+    fn wait_for(&mut self, now: MonotonicMs, cause: Cause, obstacle: Obstacle) {
+        let is_told =
+            self.obstacle.is_some_and(|(told, at)| told == obstacle && now < at.plus_ms(REMINDER_MS));
+        if !is_told {
+            tracing::info!("Replicas are not evened out yet, although {cause}: {obstacle}");
+            self.obstacle = Some((obstacle, now));
+        }
+    }
+}
+
+/// Why a replica is replaced or added.
+fn cause_of(change: &Move, states: &BTreeMap<NodeId, NodeState>) -> Cause {
+    let replaced = change.origin.iter().filter(|node| !change.target.contains(node));
+    let cause = replaced.filter_map(|node| match states.get(node)? {
+        NodeState::Leaves => Some(Cause::Leaves(*node)),
+        NodeState::Gone => Some(Cause::Gone(*node)),
+        NodeState::Takes | NodeState::Keeps => None,
+    });
+    cause.min().unwrap_or(Cause::TooFewReplicas)
+}
+
+/// The moves that were begun because a node was gone, and need not go on now that it is back.
+fn needless(
+    image: &MetadataImage,
+    states: &BTreeMap<NodeId, NodeState>,
+    returned: &BTreeSet<NodeId>,
+) -> Vec<Key> {
+    let moving = image.moving().filter(|(_, _, state)| {
+        let Some(moving) = state.moving.as_ref().filter(|moving| moving.is_automatic) else { return false };
+        let is_to_go = |node: &NodeId| returned.contains(node) && !moving.target.contains(node);
+        let has_come = |node: &NodeId| !moving.origin.contains(node) && state.isr.contains(node);
+        moving.origin.iter().any(is_to_go)
+            && moving.origin.iter().all(|node| !states.contains_key(node))
+            && !moving.target.iter().any(has_come)
+    });
+    moving.map(|(topic, index, _)| (topic.id, index)).collect()
+}
+
+impl Controller {
+    /// What is under way and what is waited for.
+    pub(crate) fn balance_status(&self) -> BalanceStatus {
+        let state = self.balance.state.lock();
+        BalanceStatus {
+            is_enabled: self.cluster.balance_config().is_enabled,
+            cause: state.work.as_ref().map(|work| work.cause),
+            waiting_count: state.work.as_ref().map_or(0, Work::waiting_count),
+            obstacle: state.obstacle.map(|(obstacle, _)| obstacle.to_string()),
+        }
+    }
+
+    /// Begins the moves for which it is time; says when to look again.
+    pub(super) fn balance(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
+        let (quorum, image) = (self.cluster.metadata.quorum(), self.cluster.metadata.image());
+        if quorum.term != image.applied_term() {
+            return None;
+        }
+        let (now, config) = (now.monotonic, self.cluster.balance_config());
+        let mut state = self.balance.state.lock();
+        let next = state.events.note(now, &image, &config);
+        let reminder = state.obstacle.map(|(_, told_at)| told_at.plus_ms(REMINDER_MS));
+        let next = next.into_iter().chain(reminder).min();
+        if !quorum.is_leader || image.format_version() < BALANCE_FORMAT {
+            state.events.forget_old(now);
+            *state = State { events: std::mem::take(&mut state.events), ..State::default() };
+            self.balance.begun.lock().clear();
+            self.balance.disks.forget();
+            self.balance.has_news.store(true, Ordering::Release);
+            return None;
+        }
+        let again = Some(now.plus_ms(AGAIN_MS));
+        if self.balance.is_proposing.load(Ordering::Acquire) {
+            return again;
+        }
+        if let Some(command) = list_joining(&image, &state.events.newcomers()) {
+            self.write_down(quorum.term, command);
+            return again;
+        }
+        if !config.is_enabled {
+            state.work = None;
+            return None;
+        }
+        let next = self.ask_for_disks(now, &image).into_iter().chain(next).min();
+        let has_news = self.balance.has_news.swap(false, Ordering::AcqRel);
+        let affairs = Affairs { states: state.events.states(&image), causes: state.events.due(now) };
+        let is_other = state.planned_for.as_ref() != Some(&affairs);
+        let is_to_remind = reminder.is_some_and(|at| at <= now);
+        if !has_news && !is_other && !is_to_remind {
+            return next;
+        }
+        let returned: BTreeSet<NodeId> = state.events.just_returned(now).collect();
+        let needless = needless(&image, &affairs.states, &returned);
+        if !needless.is_empty() {
+            self.take_back(quorum.term, &image, needless);
+            return again;
+        }
+        if is_other {
+            // Who is gone or leaves now was not when the rest was planned.
+            state.end_work(now);
+            state.left_alone.clear();
+        }
+        state.left_alone.extend(self.balance.taken_over(&image));
+        if let Some(work) = &mut state.work
+            && let Some(reports) = self.balance.disks.news(&image)
+        {
+            work.disks = reports.disks;
+        }
+        if let Some(begun) = state.go_on(now, &image, &affairs) {
+            if !begun.is_empty() {
+                self.begin(quorum.term, &image, begun);
+                return again;
+            }
+            return next;
+        }
+        let pause_ends = state.planned_at.map(|at| at.plus_ms(PLAN_PAUSE_MS)).filter(|at| now < *at);
+        if let Some(waits_until) = pause_ends.or_else(|| self.balance.disks.awaited_until(now).and(again)) {
+            self.balance.has_news.store(true, Ordering::Release);
+            return Some(waits_until);
+        }
+        state.planned_at = Some(now);
+        state.work = state.plan(now, &image, &affairs, self.balance.disks.reports(&image));
+        state.planned_for = Some(affairs);
+        let Some(work) = &mut state.work else { return next };
+        tracing::info!("Balancing begins: {}: {}", work.cause, work.summary);
+        let begun = work.begin(&image);
+        self.begin(quorum.term, &image, begun);
+        again
+    }
+
+    /// Has the metadata list who is to get its share.
+    fn write_down(self: &Arc<Self>, term: Term, list: SetConfig) {
+        self.balance.is_proposing.store(true, Ordering::Release);
+        let controller = Arc::clone(self);
+        let done = move |outcome: Result<_, ProposeError>| {
+            if let Err(error) = outcome {
+                tracing::debug!("Who is to get a share of the partitions is written down later: {error}");
+            }
+            controller.balance.has_news.store(true, Ordering::Release);
+            controller.balance.is_proposing.store(false, Ordering::Release);
+        };
+        let batch = CommandBatch::new(vec![list.into()]);
+        self.cluster.metadata.propose_as_leader(term, batch, Box::new(done));
+    }
+
+    /// Has partitions set out.
+    fn begin(self: &Arc<Self>, term: Term, image: &MetadataImage, moves: Vec<Move>) {
+        let controller = Arc::clone(self);
+        let plan = move |image: &MetadataImage, _is_last| {
+            let min_insync_of = |topic: &str| controller.cluster.min_insync_replicas(image, &topic.into());
+            let mut requested = RequestedReassignments::new(image, true, &min_insync_of);
+            let mut begun: Vec<(Key, Vec<NodeId>)> = Vec::with_capacity(moves.len());
+            for Move { topic, index, origin, target, .. } in &moves {
+                let Some(topic) = image.topic_by_id(*topic) else { continue };
+                if topic.partition(*index).is_some_and(|state| state.target() == &**origin) {
+                    requested.balance(topic, *index, target);
+                    begun.push(((topic.id, *index), target.clone()));
+                }
+            }
+            Planned { commands: requested.into_commands(), outcome: begun }
+        };
+        self.propose_moves(term, image, plan);
+    }
+
+    /// Leads partitions back to where they come from.
+    fn take_back(self: &Arc<Self>, term: Term, image: &MetadataImage, keys: Vec<Key>) {
+        tracing::info!("{} partitions stay where they are: the node that was gone is back", keys.len());
+        self.balance.begun.lock().retain(|key, _| !keys.contains(key));
+        let controller = Arc::clone(self);
+        let plan = move |image: &MetadataImage, _is_last| {
+            let min_insync_of = |topic: &str| controller.cluster.min_insync_replicas(image, &topic.into());
+            let mut requested = RequestedReassignments::new(image, true, &min_insync_of);
+            for (topic, index) in &keys {
+                let Some(topic) = image.topic_by_id(*topic) else { continue };
+                if let Err(refusal) = requested.reassign(&topic.name, *index, None) {
+                    tracing::debug!("{}-{index} goes on: {}", topic.name, refusal.message);
+                }
+            }
+            Planned { commands: requested.into_commands(), outcome: Vec::new() }
+        };
+        self.propose_moves(term, image, plan);
+    }
+
+    fn propose_moves(
+        self: &Arc<Self>,
+        term: Term,
+        image: &MetadataImage,
+        plan: impl FnMut(&MetadataImage, bool) -> Planned<Vec<(Key, Vec<NodeId>)>> + Send + 'static,
+    ) {
+        self.balance.is_proposing.store(true, Ordering::Release);
+        let controller = Arc::clone(self);
+        let done = move |outcome: Result<Vec<_>, ProposeError>| {
+            match outcome {
+                Ok(begun) => controller.balance.begun.lock().extend(begun),
+                Err(error) => tracing::debug!("Partitions begin to move later: {error}"),
+            }
+            controller.balance.has_news.store(true, Ordering::Release);
+            controller.balance.is_proposing.store(false, Ordering::Release);
+        };
+        self.cluster.propose_planned(Some(term), image, Box::new(plan), Box::new(done));
+    }
+}

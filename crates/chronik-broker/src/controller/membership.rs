@@ -1,0 +1,136 @@
+//! Who belongs to the cluster, as the metadata says it from format 3 on.
+//!
+//! A cluster that is older, or has just begun, has none of that in its metadata. Its first controller of that format writes down all
+//! who vote, at the addresses that it knows. From then on each node has the metadata say where it is and which disk it has,
+//! whenever that has changed. The controller forgets those that have left.
+
+use std::sync::Arc;
+
+use chronik_controller::next_removal;
+use chronik_metadata::{AdmitNode, Command, CommandBatch, Delta, MemberImage, MetadataImage, ProposeError};
+use chronik_types::{DiskId, MonotonicMs, NodeId, Now, Term};
+use parking_lot::Mutex;
+
+use super::Controller;
+
+/// The first format that has members.
+const MEMBERS_FORMAT: u32 = 3;
+
+/// How soon it is tried again where a proposal has come to nothing, in milliseconds.
+const AGAIN_MS: u64 = 1_000;
+
+/// What this node has proposed last, and when.
+#[derive(Debug, Default)]
+pub(super) struct Membership {
+    founders: Mutex<Option<(Term, MonotonicMs)>>,
+    own: Mutex<Option<MonotonicMs>>,
+    removal: Mutex<Option<MonotonicMs>>,
+}
+
+impl Controller {
+    /// Has the metadata say who belongs to the cluster; says when to look again.
+    pub(super) fn mind_members(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
+        [self.write_founders(now), self.write_own_place(now), self.end_removals(now)]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    /// Takes the next step of nodes that are to leave, where this node is the controller.
+    fn end_removals(&self, now: Now) -> Option<MonotonicMs> {
+        let (quorum, image) = (self.cluster.metadata.quorum(), self.cluster.metadata.image());
+        if !quorum.is_leader || image.applied_term() < quorum.term || image.leaving().is_empty() {
+            return None;
+        }
+        // A node that has given up its vote says so in no entry of the image.
+        let again = Some(now.monotonic.plus_ms(AGAIN_MS));
+        let mut proposed = self.membership.removal.lock();
+        if proposed.is_some_and(|at| now.monotonic < at.plus_ms(AGAIN_MS)) {
+            return again;
+        }
+        let min_insync_of = |topic: &str| self.cluster.min_insync_replicas(&image, &topic.into());
+        let commands = next_removal(&image, &quorum.voters, &min_insync_of);
+        if !commands.is_empty() {
+            *proposed = Some(now.monotonic);
+            let batch = CommandBatch::new(commands);
+            self.cluster.metadata.propose_as_leader(quorum.term, batch, Box::new(tell));
+        }
+        again
+    }
+
+    /// Writes down all who vote, where nobody is a member yet.
+    fn write_founders(&self, now: Now) -> Option<MonotonicMs> {
+        let (quorum, image) = (self.cluster.metadata.quorum(), self.cluster.metadata.image());
+        if !quorum.is_leader || image.format_version() < MEMBERS_FORMAT || image.members().len() != 0 {
+            return None;
+        }
+        let mut proposed = self.membership.founders.lock();
+        if let Some((term, at)) = *proposed
+            && term == quorum.term
+            && now.monotonic < at.plus_ms(AGAIN_MS)
+        {
+            return Some(at.plus_ms(AGAIN_MS));
+        }
+        let voters = quorum.voters.iter().chain(&quorum.learners);
+        // All of them or nobody: who is left out could not register any more.
+        let commands: Option<Vec<Command>> =
+            voters.map(|voter| Some(AdmitNode::new(&self.known_from_start(*voter)?).into())).collect();
+        let commands = commands?;
+        *proposed = Some((quorum.term, now.monotonic));
+        drop(proposed);
+        self.cluster.metadata.propose_as_leader(quorum.term, CommandBatch::new(commands), Box::new(tell));
+        Some(now.monotonic.plus_ms(AGAIN_MS))
+    }
+
+    /// A node as this one has known it from its start. Which disk it has it says itself.
+    fn known_from_start(&self, node: NodeId) -> Option<MemberImage> {
+        let known = self.cluster.config.cluster_nodes.iter().find(|known| known.id == node)?;
+        Some(MemberImage {
+            id: node,
+            disk_id: DiskId::UNKNOWN,
+            host: known.host.clone(),
+            kafka_port: known.kafka_port,
+            raft_port: known.raft_port,
+        })
+    }
+
+    /// Writes down where this node is and which disk it has, where the metadata has something else.
+    fn write_own_place(&self, now: Now) -> Option<MonotonicMs> {
+        let config = &self.cluster.config;
+        let image = self.cluster.metadata.image();
+        let known = image.member(config.node_id)?;
+        let mut own = self.known_from_start(config.node_id)?;
+        own.disk_id = if config.disk_id == DiskId::UNKNOWN { known.disk_id } else { config.disk_id };
+        if config.replication_address.is_none() {
+            // What it calls itself leads nowhere from the others.
+            own.host.clone_from(&known.host);
+        }
+        if own == **known {
+            return None;
+        }
+        let mut proposed = self.membership.own.lock();
+        if let Some(again) = proposed.map(|at| at.plus_ms(AGAIN_MS))
+            && now.monotonic < again
+        {
+            return Some(again);
+        }
+        *proposed = Some(now.monotonic);
+        drop(proposed);
+        let command = AdmitNode::new(&own).replacing(known.disk_id);
+        self.cluster.metadata.propose(CommandBatch::new(vec![command.into()]), Box::new(tell));
+        Some(now.monotonic.plus_ms(AGAIN_MS))
+    }
+}
+
+fn tell<T>(outcome: Result<T, ProposeError>) {
+    if let Err(error) = outcome {
+        tracing::debug!("The members of the cluster are written down later: {error}");
+    }
+}
+
+/// Tells in the log who has left the cluster.
+pub(super) fn tell_removed(image: &MetadataImage, delta: &Delta) {
+    for node in delta.members_changed.iter().filter(|node| image.member(**node).is_none()) {
+        tracing::info!("Node {node} has left the cluster");
+    }
+}

@@ -1,0 +1,106 @@
+//! The quorum of the metadata log follows the members of the cluster: the controller proposes one change after another, each by
+//! what has come of the one before.
+
+use std::collections::BTreeMap;
+
+use chronik_controller::{LIVING_MS, MemberWish, NodeHealth, QuorumView, holds_replicas, next_change};
+use chronik_metadata::{MetadataImage, QuorumState};
+use chronik_types::{BrokerEpoch, MonotonicMs, NodeId, Now, Term};
+use parking_lot::Mutex;
+
+use super::Controller;
+
+/// How often the controller looks whether there is something to change, in milliseconds.
+const LOOK_MS: u64 = 1_000;
+/// How soon it looks again after a proposal, in milliseconds.
+const AGAIN_MS: u64 = 100;
+
+/// What this controller has seen of the quorum's nodes.
+#[derive(Debug, Default)]
+pub(super) struct QuorumKeeper(Mutex<Seen>);
+
+#[derive(Debug, Default)]
+struct Seen {
+    /// The term that this node leads, and since when.
+    led: Option<(Term, MonotonicMs)>,
+    /// The brokers in service by their registration, and since when.
+    in_service: BTreeMap<NodeId, (BrokerEpoch, MonotonicMs)>,
+}
+
+impl Seen {
+    /// Notes who leads and who is in service; since when this node leads.
+    fn note(&mut self, now: MonotonicMs, term: Term, image: &MetadataImage) -> MonotonicMs {
+        let led_since = match self.led {
+            Some((known, since)) if known == term => since,
+            _ => {
+                *self = Self { led: Some((term, now)), ..Self::default() };
+                now
+            }
+        };
+        let before = std::mem::take(&mut self.in_service);
+        let active = image.active_brokers().map(|broker| {
+            let known = before.get(&broker.id).filter(|(epoch, _)| *epoch == broker.epoch);
+            (broker.id, known.copied().unwrap_or((broker.epoch, now)))
+        });
+        self.in_service = active.collect();
+        led_since
+    }
+
+    /// How the nodes of the quorum do. Silence counts from when this node has begun to lead: it has heard of nobody before.
+    fn health(&self, now: MonotonicMs, quorum: &QuorumState) -> BTreeMap<NodeId, NodeHealth> {
+        let led_since = self.led.map_or(now, |(_, since)| since);
+        let health = quorum.replicas.iter().map(|replica| {
+            let served_since = self.in_service.get(&replica.node).map_or(now, |(_, since)| *since);
+            let health = NodeHealth {
+                silent_ms: now.since_ms(replica.last_fetch.unwrap_or(led_since)),
+                has_all: replica.last_caught_up.is_some_and(|at| now.since_ms(at) < LIVING_MS),
+                served_ms: now.since_ms(served_since),
+            };
+            (replica.node, health)
+        });
+        health.collect()
+    }
+}
+
+impl Controller {
+    /// Proposes the next change of the quorum, where there is one to make; says when to look again. A cluster whose metadata names no
+    /// members keeps the voters that it has begun with.
+    pub(super) fn keep_quorum(&self, now: Now) -> Option<MonotonicMs> {
+        let (quorum, image) = (self.cluster.metadata.quorum(), self.cluster.metadata.image());
+        if !quorum.is_leader || image.members().len() == 0 {
+            return None;
+        }
+        let now = now.monotonic;
+        let mut seen = self.quorum_keeper.0.lock();
+        let settled_at = seen.note(now, quorum.term, &image).plus_ms(LIVING_MS);
+        if now < settled_at {
+            // Until then whoever lives has been heard of.
+            return Some(settled_at);
+        }
+        let health = seen.health(now, &quorum);
+        drop(seen);
+        let leaving = image.leaving();
+        let wish = |node: NodeId| {
+            if leaving.contains(&node) {
+                MemberWish::Leaves { has_replicas: holds_replicas(&image, node) }
+            } else {
+                MemberWish::Stays
+            }
+        };
+        let members = image.members().map(|member| (member.id, wish(member.id))).collect();
+        let view =
+            QuorumView { leader: self.cluster.node_id(), voters: &quorum.voters, learners: &quorum.learners };
+        let Some(change) = next_change(&members, self.cluster.config.cluster_voters_max, view, &health)
+        else {
+            return Some(now.plus_ms(LOOK_MS));
+        };
+        tracing::debug!(?change, "The metadata quorum is to change");
+        let told = move |outcome: Result<(), _>| {
+            if let Err(error) = outcome {
+                tracing::debug!(?change, "The metadata quorum changes later: {error}");
+            }
+        };
+        self.cluster.metadata.change_quorum(quorum.term, change, Box::new(told));
+        Some(now.plus_ms(AGAIN_MS))
+    }
+}

@@ -1,0 +1,284 @@
+//! The coordinators of this broker: one [`Shard`] for each partition of an internal topic that it leads.
+//!
+//! [`Shards`] holds those of one topic, such as `__consumer_offsets`, and knows nothing of what they coordinate: the rules are
+//! those of a [`Coordinator`]; here they meet the log, the timers and the connections.
+//!
+//! A shard belongs to one leader epoch. It is made when the metadata image says that this broker leads the partition, is
+//! loaded from the partition's log in the background, and ends when the topic is deleted or any broker is elected in a later
+//! epoch. Say that this broker leads partition 7 in epoch 3 and is elected again in epoch 5: the shard of epoch 3 tells all
+//! who wait `NOT_COORDINATOR`, and that of epoch 5 reads the log anew.
+
+mod load;
+mod loader;
+mod shard;
+mod writes;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::sync::{Arc, Weak};
+
+use chronik_coordinator::{Coordinator, RequestContext as CoordinatorContext, RequestId, partition_for};
+use chronik_metadata::{Delta, MetadataImage, PartitionImage};
+use chronik_types::{ErrorCode, NodeId, Now, PartitionIndex, TopicId};
+use parking_lot::{Mutex, RwLock};
+
+use crate::cluster::Cluster;
+use crate::context::RequestContext;
+use crate::partitions::Partitions;
+
+use loader::Loader;
+use shard::Place;
+pub(crate) use shard::{Answer, Shard};
+
+/// Does what coordinators ask for beside their log.
+pub(crate) trait Errands<C: Coordinator>: Send + Sync {
+    /// Begins an errand of `shard`, whose coordinator is told the outcome. Called with no lock held.
+    fn run(&self, now: Now, shard: &Arc<Shard<C>>, errand: C::Errand);
+}
+
+/// For coordinators that ask for nothing.
+pub(crate) struct NoErrands;
+
+impl<C: Coordinator<Errand = Infallible>> Errands<C> for NoErrands {
+    fn run(&self, _now: Now, _shard: &Arc<Shard<C>>, errand: Infallible) {
+        match errand {}
+    }
+}
+
+/// Shards by partition, in an order that does not change from run to run.
+type ByPartition<C> = BTreeMap<(TopicId, PartitionIndex), Arc<Shard<C>>>;
+
+/// The shards of one internal topic.
+pub(crate) struct Shards<C: Coordinator> {
+    by_partition: RwLock<ByPartition<C>>,
+    /// Held while shards are made and retired.
+    changing: Mutex<()>,
+    loader: Arc<Loader<C>>,
+}
+
+impl<C: Coordinator> Shards<C> {
+    /// No shards, with the settings that the broker has started with.
+    pub(crate) fn new(partitions: Weak<Partitions>, config: C::Config, errands: Arc<dyn Errands<C>>) -> Self {
+        Self {
+            by_partition: RwLock::new(BTreeMap::new()),
+            changing: Mutex::new(()),
+            loader: Arc::new(Loader::new(partitions, config, errands)),
+        }
+    }
+
+    /// The settings in force.
+    pub(crate) fn config(&self) -> C::Config {
+        self.loader.config()
+    }
+
+    /// Puts other settings in force, for the coordinators that there are and those to come.
+    pub(crate) fn set_config(&self, now: Now, config: &C::Config) {
+        self.loader.set_config(config);
+        for shard in self.all() {
+            shard.set_config(now, config);
+        }
+    }
+
+    /// The leader of the partition whose coordinator coordinates `key`, as far as this broker knows.
+    pub(crate) fn leader(partitions: &Partitions, key: &str) -> Option<NodeId> {
+        let image = partitions.cluster.metadata.image();
+        let (topic_id, index) = home_of::<C>(&image, key)?;
+        partitions.cluster.known_leader(image.topic_by_id(topic_id)?.partition(index)?)
+    }
+
+    /// The shard of a partition, if there is one.
+    pub(crate) fn get(&self, topic_id: TopicId, index: PartitionIndex) -> Option<Arc<Shard<C>>> {
+        self.by_partition.read().get(&(topic_id, index)).cloned()
+    }
+
+    /// Every shard that has been made, in the order of the partitions.
+    pub(crate) fn all(&self) -> Vec<Arc<Shard<C>>> {
+        self.by_partition.read().values().cloned().collect()
+    }
+
+    fn remove(&self, key: (TopicId, PartitionIndex)) -> Option<Arc<Shard<C>>> {
+        self.by_partition.write().remove(&key)
+    }
+
+    /// The shard that coordinates `key`, the name by which clients find a coordinator. Where another broker coordinates it, the
+    /// shard refuses everything with `NOT_COORDINATOR`, in the form of each request.
+    pub(crate) fn coordinating(&self, partitions: &Partitions, now: Now, key: &str) -> Arc<Shard<C>> {
+        self.find(partitions, now, key).unwrap_or_else(|error| {
+            tracing::debug!(topic = C::TOPIC, key, %error, "asked for a key that is not coordinated here");
+            Arc::new(Shard::elsewhere(partitions, &self.loader))
+        })
+    }
+
+    fn find(&self, partitions: &Partitions, now: Now, key: &str) -> Result<Arc<Shard<C>>, ErrorCode> {
+        let image = partitions.cluster.metadata.image();
+        let (topic_id, index) = home_of::<C>(&image, key).ok_or(ErrorCode::NotCoordinator)?;
+        let topic = image.topic_by_id(topic_id).ok_or(ErrorCode::NotCoordinator)?;
+        let partition = topic.partition(index).ok_or(ErrorCode::NotCoordinator)?;
+        self.led(partitions, now, topic_id, index, partition)
+    }
+
+    /// The shard of a partition that this broker leads.
+    pub(crate) fn of_partition(
+        &self,
+        partitions: &Partitions,
+        now: Now,
+        index: PartitionIndex,
+    ) -> Result<Arc<Shard<C>>, ErrorCode> {
+        let image = partitions.cluster.metadata.image();
+        let topic = image.topic(C::TOPIC).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        let partition = topic.partition(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        self.led(partitions, now, topic.id, index, partition)
+    }
+
+    /// The shards of all partitions that this broker leads, loaded or not.
+    pub(crate) fn all_led(&self, partitions: &Partitions, now: Now) -> Vec<Arc<Shard<C>>> {
+        let image = partitions.cluster.metadata.image();
+        let Some(topic) = image.topic(C::TOPIC) else { return Vec::new() };
+        topic
+            .partitions()
+            .filter_map(|(index, partition)| self.led(partitions, now, topic.id, index, partition).ok())
+            .collect()
+    }
+
+    /// Whether this broker leads a partition by its own image, and another broker may have been elected for it by now, since
+    /// this one has no contact with the cluster.
+    pub(crate) fn may_be_deposed(partitions: &Partitions) -> bool {
+        let image = partitions.cluster.metadata.image();
+        let all = image.topic(C::TOPIC).into_iter().flat_map(|topic| topic.partitions());
+        let mut led = all.filter(|(_, partition)| partition.leader == Some(partitions.cluster.node_id()));
+        led.any(|(_, partition)| partitions.cluster.known_leader(partition).is_none())
+    }
+
+    /// The shard of a partition that this broker leads. One that is not loaded yet is loaded before all others.
+    fn led(
+        &self,
+        partitions: &Partitions,
+        now: Now,
+        topic_id: TopicId,
+        index: PartitionIndex,
+        partition: &PartitionImage,
+    ) -> Result<Arc<Shard<C>>, ErrorCode> {
+        if partitions.cluster.known_leader(partition) != Some(partitions.cluster.node_id()) {
+            return Err(ErrorCode::NotCoordinator);
+        }
+        let shard = match self.get(topic_id, index) {
+            Some(shard) if partition.leader_epoch <= shard.leader_epoch() => shard,
+            // The image is newer than the last change that `apply` has seen.
+            Some(_) | None => {
+                self.follow_image(partitions, now, topic_id, index).ok_or(ErrorCode::NotCoordinator)?
+            }
+        };
+        if shard.is_loading(now) {
+            self.loader.hurry(partitions, &shard);
+        }
+        Ok(shard)
+    }
+
+    /// Follows a change of the image: shards are made and retired as their partitions change leaders, and all coordinators
+    /// hear of deleted topics.
+    pub(crate) fn apply(&self, partitions: &Partitions, delta: &Delta) {
+        let now = partitions.cluster.clock.now();
+        for topic in delta.topics_deleted.iter().filter(|topic| &*topic.name == C::TOPIC) {
+            let _changing = self.changing.lock();
+            for (index, _) in topic.partitions() {
+                if let Some(shard) = self.remove((topic.id, index)) {
+                    shard.retire(now);
+                }
+            }
+        }
+        for change in delta.partitions_changed.iter().filter(|change| &*change.topic == C::TOPIC) {
+            self.follow_image(partitions, now, change.topic_id, change.partition);
+        }
+        // A snapshot may tell of a topic's deletion together with a new topic of the same name. What coordinators keep under
+        // that name belongs to the new topic by now.
+        let image = partitions.cluster.metadata.image();
+        let names: BTreeSet<String> = delta
+            .topics_deleted
+            .iter()
+            .filter(|topic| image.topic(&topic.name).is_none())
+            .map(|topic| topic.name.to_string())
+            .collect();
+        if !names.is_empty() {
+            for shard in self.all() {
+                shard.topics_deleted(now, &names);
+            }
+        }
+    }
+
+    /// Retires the shards of partitions that another replica may lead by now, since this broker has no contact with the
+    /// cluster.
+    pub(crate) fn lose_contact(&self, now: Now, image: &MetadataImage) {
+        let _changing = self.changing.lock();
+        let shards = self.by_partition.read().clone();
+        for ((topic_id, index), shard) in shards {
+            let partition = image.topic_by_id(topic_id).and_then(|topic| topic.partition(index));
+            if partition.is_some_and(|partition| partition.replicas.len() > 1) {
+                self.remove((topic_id, index));
+                shard.retire(now);
+            }
+        }
+    }
+
+    /// Brings one partition's shard in line with the image as it is now, and gives it if this broker leads.
+    fn follow_image(
+        &self,
+        partitions: &Partitions,
+        now: Now,
+        topic_id: TopicId,
+        index: PartitionIndex,
+    ) -> Option<Arc<Shard<C>>> {
+        // The image is read under the lock: of two threads that come here the later one acts on the later image.
+        let _changing = self.changing.lock();
+        let image = partitions.cluster.metadata.image();
+        let key = (topic_id, index);
+        let led = image
+            .topic_by_id(topic_id)
+            .and_then(|topic| topic.partition(index))
+            .filter(|partition| partition.leader == Some(partitions.cluster.node_id()));
+        let current = self.get(topic_id, index);
+        let Some(partition) = led else {
+            if let Some(shard) = self.remove(key) {
+                shard.retire(now);
+            }
+            return None;
+        };
+        if let Some(shard) = current {
+            if partition.leader_epoch <= shard.leader_epoch() {
+                return Some(shard);
+            }
+            shard.retire(now);
+        }
+        let place = Place { topic_id, index, leader_epoch: partition.leader_epoch };
+        let shard = Arc::new(Shard::new(partitions, &self.loader, place));
+        self.by_partition.write().insert(key, Arc::clone(&shard));
+        self.loader.load(partitions, now, Arc::clone(&shard));
+        Some(shard)
+    }
+
+    /// Hurries the load of a key's shard, which has not begun, as a request does; `meanwhile` happens in the middle of that.
+    #[cfg(test)]
+    pub(crate) fn hurry_around(&self, partitions: &Partitions, key: &str, meanwhile: impl FnOnce()) {
+        let (topic_id, index) =
+            home_of::<C>(&partitions.cluster.metadata.image(), key).expect("the topic exists");
+        let shard = self.get(topic_id, index).expect("this partitions leads the partition");
+        self.loader.hurry_around(partitions, &shard, meanwhile);
+    }
+}
+
+/// What a coordinator is told of a request beside its body.
+pub(crate) fn asked_by(cluster: &Cluster, context: &RequestContext) -> CoordinatorContext {
+    CoordinatorContext {
+        request_id: RequestId(cluster.next_parked_id()),
+        api_version: context.version(),
+        client_id: context.header.client_id.as_deref().unwrap_or_default().to_owned(),
+        client_host: format!("/{}", context.connection.peer.ip().to_canonical()),
+        connection: context.connection.id.0,
+    }
+}
+
+/// The partition whose leader coordinates `key`.
+fn home_of<C: Coordinator>(image: &MetadataImage, key: &str) -> Option<(TopicId, PartitionIndex)> {
+    let topic = image.topic(C::TOPIC)?;
+    let partition_count = i32::try_from(topic.partitions().count()).unwrap_or(i32::MAX);
+    partition_for(key, partition_count).map(|index| (topic.id, PartitionIndex(index)))
+}

@@ -1,0 +1,551 @@
+//! One partition of an internal topic in one leader epoch: its coordinator, and the requests that wait for it.
+//!
+//! The coordinator is called under the shard's lock, and its writes are appended under that lock, so that they stand in the
+//! log in the order of their ids. The partition reports the outcome of a write from within the append or later, from any
+//! thread. The outcome is queued, and the next thread that finds the lock free tells the coordinator: so an outcome never
+//! waits for the lock that its own append holds. Answers are sent with no lock held.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::{Arc, Weak};
+
+use chronik_coordinator::{Completion, Coordinator, Effects, RequestId, Write, WriteId};
+use chronik_log::{AppendError, AppendOrigin, Appended, PendingBatch};
+use chronik_types::{ErrorCode, LeaderEpoch, MonotonicMs, Now, PartitionIndex, TopicId};
+use parking_lot::Mutex;
+
+use crate::connection::{Connection, Parked};
+use crate::partition::Partition;
+use crate::partitions::Partitions;
+use crate::timers::{Expire, TimerKey};
+
+use super::loader::Loader;
+use super::writes::{Writes, encode, is_certain};
+
+/// Sends the answer to one request.
+pub(crate) type Answer<R> = Box<dyn FnOnce(R) + Send>;
+
+/// One partition of an internal topic, as long as this broker leads it in one epoch.
+pub(crate) struct Shard<C: Coordinator> {
+    loader: Weak<Loader<C>>,
+    /// `None` for a shard that refuses everything, see [`Shard::elsewhere`].
+    place: Option<Place>,
+    state: Mutex<State<C>>,
+    /// Outcomes of writes that the coordinator has not been told. Bounded by its own bound on pending writes.
+    decided: Mutex<Vec<Decided>>,
+    /// Requests that wait for an answer. Bounded by how many a connection may have under way.
+    waiting: Mutex<BTreeMap<RequestId, Waiting<C::Response>>>,
+}
+
+/// A partition, and the leader epoch of a shard of it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Place {
+    pub(super) topic_id: TopicId,
+    pub(super) index: PartitionIndex,
+    pub(super) leader_epoch: LeaderEpoch,
+}
+
+struct State<C> {
+    coordinator: C,
+    phase: Phase,
+    /// Set while loaded.
+    partition: Option<Arc<Partition>>,
+    /// Topics that were deleted while the shard was loading. Bounded by the topics that there were.
+    deleted_topics: BTreeSet<String>,
+    /// Counts how often the shard was loaded and unloaded. Write ids begin anew with each coordinator, and the outcome of an
+    /// earlier one's write 3 must not be taken for that of this one's.
+    generation: u64,
+    writes: Writes,
+    timer: Option<(MonotonicMs, TimerKey)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    /// The log has to be read first; every request is refused with `COORDINATOR_LOAD_IN_PROGRESS`.
+    Loading,
+    Loaded,
+    /// Another broker leads the partition, or its topic is deleted. A retired shard stays so: if this broker is elected again,
+    /// that epoch has a shard of its own.
+    Retired,
+}
+
+/// The outcome of a write.
+struct Decided {
+    generation: u64,
+    write: WriteId,
+    outcome: Result<Appended, AppendError>,
+}
+
+/// A request that waits for its answer.
+struct Waiting<R> {
+    /// `None` for a request of this broker itself.
+    connection: Option<Arc<Connection>>,
+    answer: Answer<R>,
+}
+
+/// What a coordinator has left to be done once the shard's lock is free.
+struct Leftovers<C: Coordinator> {
+    answers: Vec<(Waiting<C::Response>, C::Response)>,
+    errands: Vec<C::Errand>,
+}
+
+impl<C: Coordinator> Default for Leftovers<C> {
+    fn default() -> Self {
+        Self { answers: Vec::new(), errands: Vec::new() }
+    }
+}
+
+impl<C: Coordinator> Shard<C> {
+    /// The shard of a partition that this broker has begun to lead. It has read nothing yet.
+    pub(super) fn new(partitions: &Partitions, loader: &Arc<Loader<C>>, place: Place) -> Self {
+        Self::with(loader, Some(place), Phase::Loading, loader.new_coordinator(partitions))
+    }
+
+    /// A shard that refuses everything with `NOT_COORDINATOR`.
+    pub(super) fn elsewhere(partitions: &Partitions, loader: &Arc<Loader<C>>) -> Self {
+        let mut coordinator = loader.new_coordinator(partitions);
+        let effects = coordinator.unload();
+        debug_assert!(effects.is_empty(), "no request waits for a coordinator that has just been made");
+        Self::with(loader, None, Phase::Retired, coordinator)
+    }
+
+    fn with(loader: &Arc<Loader<C>>, place: Option<Place>, phase: Phase, coordinator: C) -> Self {
+        let state = State {
+            coordinator,
+            phase,
+            partition: None,
+            deleted_topics: BTreeSet::new(),
+            generation: 0,
+            writes: Writes::default(),
+            timer: None,
+        };
+        Self {
+            loader: Arc::downgrade(loader),
+            place,
+            state: Mutex::new(state),
+            decided: Mutex::default(),
+            waiting: Mutex::default(),
+        }
+    }
+
+    fn partitions(&self) -> Option<Arc<Partitions>> {
+        self.loader.upgrade()?.partitions()
+    }
+
+    /// The epoch in which this broker leads the partition, −1 for [`Shard::elsewhere`].
+    pub(crate) fn leader_epoch(&self) -> LeaderEpoch {
+        self.place.map_or(LeaderEpoch::NONE, |place| place.leader_epoch)
+    }
+
+    /// Whether the log still has to be read.
+    pub(super) fn is_loading(self: &Arc<Self>, now: Now) -> bool {
+        let is_loading = self.state.lock().phase == Phase::Loading;
+        self.take_in(now);
+        is_loading
+    }
+
+    /// The partition to load from, once it has taken up the lead in this shard's epoch: before that, its log may still be
+    /// truncated and get the records of another leader. Any other reason why there is none is logged.
+    pub(super) fn open(&self, partitions: &Partitions) -> Result<Arc<Partition>, ErrorCode> {
+        let place = self.place.ok_or(ErrorCode::NotCoordinator)?;
+        // Until this process is registered, it was an earlier process of this node that was elected. A log that is made now
+        // would hide that the disk has been replaced.
+        if partitions.cluster.registered_epoch().is_none() {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
+        let opened = partitions.partition_by_id(place.topic_id, place.index.get()).and_then(|partition| {
+            partition.check_leader()?;
+            if partition.leader_epoch() != place.leader_epoch {
+                return Err(ErrorCode::NotLeaderOrFollower);
+            }
+            Ok(partition)
+        });
+        opened.inspect_err(|error| {
+            // The image is there a moment before the partition has taken it up.
+            if *error != ErrorCode::NotLeaderOrFollower {
+                tracing::error!(
+                    topic = C::TOPIC,
+                    partition = place.index.get(),
+                    leader_epoch = place.leader_epoch.get(),
+                    %error,
+                    "cannot open the log of {} that are to be coordinated here",
+                    C::KIND
+                );
+            }
+        })
+    }
+
+    /// The log has been read into `coordinator`: requests are served from now on.
+    pub(super) fn become_loaded(self: &Arc<Self>, now: Now, partition: Arc<Partition>, coordinator: C) {
+        let Some(loader) = self.loader.upgrade() else { return };
+        let mut leftovers = Leftovers::default();
+        {
+            let mut state = self.state.lock();
+            if state.phase != Phase::Loading {
+                // This broker was deposed meanwhile.
+                return;
+            }
+            state.coordinator = coordinator;
+            // The coordinator may have been made before a setting changed.
+            state.coordinator.set_config(now, loader.config());
+            state.partition = Some(partition);
+            state.phase = Phase::Loaded;
+            state.generation = state.generation.wrapping_add(1);
+            let effects = state.coordinator.loaded(now);
+            self.carry_out(&mut state, now, AppendOrigin::Coordinator, effects, &mut leftovers);
+            let deleted = std::mem::take(&mut state.deleted_topics);
+            if !deleted.is_empty() {
+                let effects = state.coordinator.topics_deleted(now, &deleted);
+                self.carry_out(&mut state, now, AppendOrigin::Coordinator, effects, &mut leftovers);
+            }
+        }
+        self.after(now, leftovers);
+    }
+
+    /// Settings have changed.
+    pub(super) fn set_config(self: &Arc<Self>, now: Now, config: &C::Config) {
+        {
+            let mut state = self.state.lock();
+            state.coordinator.set_config(now, config.clone());
+            self.rearm(&mut state);
+        }
+        self.take_in(now);
+    }
+
+    /// Has the coordinator handle a request. `answer` is called once, unless the client closes its `connection` first; a
+    /// request of this broker itself has none.
+    pub(crate) fn submit(
+        self: &Arc<Self>,
+        now: Now,
+        id: RequestId,
+        connection: Option<&Arc<Connection>>,
+        answer: Answer<C::Response>,
+        run: impl FnOnce(&mut C) -> Effects<C::Response>,
+    ) {
+        self.submit_as(now, AppendOrigin::Coordinator, id, connection, answer, run);
+    }
+
+    /// The same for a request that writes in the transaction of a producer, or ends it: what it writes is appended as `origin`.
+    pub(crate) fn submit_as(
+        self: &Arc<Self>,
+        now: Now,
+        origin: AppendOrigin,
+        id: RequestId,
+        connection: Option<&Arc<Connection>>,
+        answer: Answer<C::Response>,
+        run: impl FnOnce(&mut C) -> Effects<C::Response>,
+    ) {
+        self.waiting.lock().insert(id, Waiting { connection: connection.cloned(), answer });
+        if let Some(connection) = connection {
+            connection.park(id.0, Arc::new(ParkedRequest { shard: Arc::downgrade(self), id }));
+        }
+        self.run(now, origin, |state| run(&mut state.coordinator));
+        if let Some(connection) = connection.filter(|connection| connection.is_closed()) {
+            // The connection may have been closed just before the request was parked, and then nothing else drops it.
+            self.cancel(id);
+            connection.unpark(id.0);
+        }
+    }
+
+    /// Tells the coordinator something that nobody waits for.
+    pub(crate) fn tell(self: &Arc<Self>, now: Now, run: impl FnOnce(&mut C) -> Effects<C::Response>) {
+        self.run(now, AppendOrigin::Coordinator, |state| run(&mut state.coordinator));
+    }
+
+    /// The partition, while its coordinator is loaded.
+    pub(crate) fn partition(self: &Arc<Self>, now: Now) -> Option<Arc<Partition>> {
+        let partition = self.state.lock().partition.clone();
+        self.take_in(now);
+        partition
+    }
+
+    /// Reads from the coordinator.
+    pub(crate) fn read<T>(self: &Arc<Self>, now: Now, read: impl FnOnce(&C) -> T) -> T {
+        let found = read(&self.state.lock().coordinator);
+        self.take_in(now);
+        found
+    }
+
+    /// Reads from the coordinator, unless the shard is in use: its lock may wait for the disk, and not every thread may.
+    pub(crate) fn try_read<T>(self: &Arc<Self>, now: Now, read: impl FnOnce(&C) -> T) -> Option<T> {
+        let found = read(&self.state.try_lock()?.coordinator);
+        self.take_in(now);
+        Some(found)
+    }
+
+    /// The topics with these names have been deleted.
+    pub(super) fn topics_deleted(self: &Arc<Self>, now: Now, names: &BTreeSet<String>) {
+        self.run(now, AppendOrigin::Coordinator, |state| {
+            if state.phase == Phase::Loading {
+                state.deleted_topics.extend(names.iter().cloned());
+                Effects::default()
+            } else {
+                state.coordinator.topics_deleted(now, names)
+            }
+        });
+    }
+
+    /// This broker does not lead the partition any more: every request that waits is refused with `NOT_COORDINATOR`.
+    pub(super) fn retire(self: &Arc<Self>, now: Now) {
+        let mut leftovers = Leftovers::default();
+        self.unload(&mut self.state.lock(), Phase::Retired, &mut leftovers);
+        self.after(now, leftovers);
+    }
+
+    fn unload(&self, state: &mut State<C>, phase: Phase, leftovers: &mut Leftovers<C>) {
+        let effects = state.coordinator.unload();
+        leftovers.errands.extend(state.coordinator.take_errands());
+        let loader = self.loader.upgrade();
+        let reachable = loader.as_ref().and_then(|loader| Some((loader, loader.partitions()?)));
+        if phase == Phase::Loading
+            && let Some((loader, partitions)) = &reachable
+        {
+            // Requests that come before the log has been read again hear `COORDINATOR_LOAD_IN_PROGRESS` from a coordinator that
+            // has read nothing, and not `NOT_COORDINATOR`.
+            state.coordinator = loader.new_coordinator(partitions);
+        }
+        state.phase = phase;
+        state.partition = None;
+        state.generation = state.generation.wrapping_add(1);
+        state.writes = Writes::default();
+        if let Some((_, key)) = state.timer.take()
+            && let Some((_, partitions)) = &reachable
+        {
+            partitions.cluster.timers.disarm(key);
+        }
+        self.collect(effects.completions, leftovers);
+    }
+
+    fn run(
+        self: &Arc<Self>,
+        now: Now,
+        origin: AppendOrigin,
+        run: impl FnOnce(&mut State<C>) -> Effects<C::Response>,
+    ) {
+        let mut leftovers = Leftovers::default();
+        {
+            let mut state = self.state.lock();
+            let effects = run(&mut state);
+            self.carry_out(&mut state, now, origin, effects, &mut leftovers);
+        }
+        self.after(now, leftovers);
+    }
+
+    /// Appends the writes, collects the answers and errands, and sets the timer anew.
+    fn carry_out(
+        self: &Arc<Self>,
+        state: &mut State<C>,
+        now: Now,
+        origin: AppendOrigin,
+        effects: Effects<C::Response>,
+        leftovers: &mut Leftovers<C>,
+    ) {
+        self.collect(effects.completions, leftovers);
+        let mut writes = VecDeque::from(effects.writes);
+        while let Some(Write { id, batch }) = writes.pop_front() {
+            let batch = match encode(now, &batch) {
+                Ok(batch) => batch,
+                Err(error) => {
+                    tracing::error!(topic = C::TOPIC, "cannot write what happened to {}: {error}", C::KIND);
+                    let effects = state.coordinator.failed(now, id, ErrorCode::UnknownServerError);
+                    self.collect(effects.completions, leftovers);
+                    // Their ids are the highest, so they are appended last.
+                    writes.extend(effects.writes);
+                    continue;
+                }
+            };
+            let Some(partition) = &state.partition else { continue };
+            let (shard, generation) = (Arc::clone(self), state.generation);
+            state.writes.begin(id);
+            partition.append_in(
+                now,
+                self.leader_epoch(),
+                PendingBatch { batch, origin },
+                Box::new(move |now, outcome| {
+                    shard.decided.lock().push(Decided { generation, write: id, outcome });
+                    shard.take_in(now);
+                }),
+            );
+        }
+        leftovers.errands.extend(state.coordinator.take_errands());
+        self.rearm(state);
+    }
+
+    fn collect(&self, completions: Vec<Completion<C::Response>>, leftovers: &mut Leftovers<C>) {
+        if completions.is_empty() {
+            return;
+        }
+        let mut waiting = self.waiting.lock();
+        for Completion { request_id, response } in completions {
+            // A request whose connection is closed does not wait any more, and its answer is dropped.
+            if let Some(found) = waiting.remove(&request_id) {
+                if let Some(connection) = &found.connection {
+                    connection.unpark(request_id.0);
+                }
+                leftovers.answers.push((found, response));
+            }
+        }
+    }
+
+    /// Does what is left, and tells the coordinator of outcomes that came while the lock was held.
+    fn after(self: &Arc<Self>, now: Now, leftovers: Leftovers<C>) {
+        self.finish(now, leftovers);
+        self.take_in(now);
+    }
+
+    /// Sends the answers, and has the errands run.
+    fn finish(self: &Arc<Self>, now: Now, Leftovers { answers, errands }: Leftovers<C>) {
+        for (waiting, response) in answers {
+            (waiting.answer)(response);
+        }
+        if !errands.is_empty()
+            && let Some(loader) = self.loader.upgrade()
+        {
+            for errand in errands {
+                loader.errands.run(now, self, errand);
+            }
+        }
+    }
+
+    /// Tells the coordinator the outcomes of its writes, unless another thread holds the lock: every thread calls this after it
+    /// has released the lock, so that no outcome is left behind.
+    fn take_in(self: &Arc<Self>, now: Now) {
+        while !self.decided.lock().is_empty() {
+            let mut leftovers = Leftovers::default();
+            {
+                let Some(mut state) = self.state.try_lock() else { return };
+                let decided = std::mem::take(&mut *self.decided.lock());
+                for decided in decided {
+                    if decided.generation == state.generation {
+                        self.decide_one(&mut state, now, decided, &mut leftovers);
+                    }
+                }
+            }
+            self.finish(now, leftovers);
+        }
+    }
+
+    fn decide_one(
+        self: &Arc<Self>,
+        state: &mut State<C>,
+        now: Now,
+        Decided { write, outcome, .. }: Decided,
+        leftovers: &mut Leftovers<C>,
+    ) {
+        let refused = match &outcome {
+            // A marker of a transaction that has ended already. Another may be open by now.
+            Ok(appended) if appended.is_duplicate => Some(ErrorCode::DuplicateSequenceNumber),
+            Err(error) if is_certain(error) => Some(error.error_code()),
+            Ok(_) | Err(_) => None,
+        };
+        if let Some(error) = refused {
+            let effects = state.coordinator.failed(now, write, error);
+            self.carry_out(state, now, AppendOrigin::Coordinator, effects, leftovers);
+        }
+        let committed_at = match outcome {
+            Ok(appended) => refused.is_none().then_some(appended.first_offset),
+            Err(_) if refused.is_some() => None,
+            Err(error) => {
+                // Only the log can tell whether the write is in it: it is read again.
+                self.log_undecided(&error);
+                self.unload(state, Phase::Loading, leftovers);
+                if let Some(loader) = self.loader.upgrade()
+                    && let Some(partitions) = loader.partitions()
+                {
+                    loader.load(&partitions, now, Arc::clone(self));
+                }
+                return;
+            }
+        };
+        for (write, first_offset) in state.writes.decide(write, committed_at) {
+            let effects = state.coordinator.committed(now, write, first_offset);
+            self.carry_out(state, now, AppendOrigin::Coordinator, effects, leftovers);
+        }
+    }
+
+    /// Reports an outcome for a write, which is named by its position among those that are under way.
+    #[cfg(test)]
+    pub(crate) fn decide(
+        self: &Arc<Self>,
+        now: Now,
+        position: usize,
+        outcome: Result<Appended, AppendError>,
+    ) {
+        let (generation, write) = {
+            let state = self.state.lock();
+            (state.generation, state.writes.undecided(position).expect("the write is under way"))
+        };
+        self.decided.lock().push(Decided { generation, write, outcome });
+        self.take_in(now);
+    }
+
+    fn log_undecided(&self, error: &AppendError) {
+        let partition = self.place.map(|place| place.index.get());
+        if matches!(error, AppendError::Undecided { .. }) {
+            // So ends every lead that another broker takes over.
+            tracing::debug!(topic = C::TOPIC, partition, "reading the log of a coordinator again: {error}");
+        } else {
+            tracing::error!(
+                topic = C::TOPIC,
+                partition,
+                "cannot say whether a write of {} is in the log: {error}",
+                C::KIND
+            );
+        }
+    }
+
+    fn rearm(self: &Arc<Self>, state: &mut State<C>) {
+        if state.phase != Phase::Loaded {
+            return;
+        }
+        let Some(deadline) = state.coordinator.next_deadline() else { return };
+        // A timer that fires early costs one look. Setting it anew whenever a request moves the next deadline would cost more.
+        if state.timer.is_some_and(|(armed, _)| armed <= deadline) {
+            return;
+        }
+        let Some(partitions) = self.partitions().filter(|partitions| !partitions.cluster.is_stopping())
+        else {
+            return;
+        };
+        if let Some((_, key)) = state.timer.take() {
+            partitions.cluster.timers.disarm(key);
+        }
+        let key = partitions.cluster.timers.arm(deadline, Arc::clone(self) as Arc<dyn Expire>);
+        state.timer = Some((deadline, key));
+    }
+
+    fn cancel(&self, id: RequestId) {
+        let waiting = self.waiting.lock().remove(&id);
+        drop(waiting);
+    }
+}
+
+impl<C: Coordinator> Expire for Shard<C> {
+    fn expire(self: Arc<Self>, now: Now) {
+        if self.partitions().is_none_or(|partitions| partitions.cluster.is_stopping()) {
+            // Clients that wait are sent away, as Kafka does it, and find their coordinator again when the broker is back.
+            self.retire(now);
+            return;
+        }
+        self.run(now, AppendOrigin::Coordinator, |state| {
+            // The key that was armed is spent, unless an earlier one has taken its place meanwhile.
+            if state.timer.is_some_and(|(armed, _)| armed <= now.monotonic) {
+                state.timer = None;
+            }
+            if state.phase == Phase::Loaded { state.coordinator.poll(now) } else { Effects::default() }
+        });
+    }
+}
+
+/// A request that waits for a coordinator.
+struct ParkedRequest<C: Coordinator> {
+    shard: Weak<Shard<C>>,
+    id: RequestId,
+}
+
+impl<C: Coordinator> Parked for ParkedRequest<C> {
+    fn cancel(&self) {
+        if let Some(shard) = self.shard.upgrade() {
+            shard.cancel(self.id);
+        }
+    }
+}

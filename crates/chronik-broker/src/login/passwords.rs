@@ -1,0 +1,152 @@
+//! Users with their passwords.
+//!
+//! A stored user has hashes for SCRAM. A password that comes by PLAIN has to be hashed as often to be compared, which takes a
+//! processor more than a millisecond: 10,000 clients that return after a failover would keep one busy for 14 s. So that is done elsewhere,
+//! and whoever was right once is known again by a cheaper hash, under a key that ends with the process.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use chronik_metadata::MetadataImage;
+use chronik_security::{
+    Failure, ITERATIONS_MIN, PlainLogin, ScramCredential, ScramMechanism, Secret, keyed_hash,
+};
+use parking_lot::Mutex;
+
+use super::Worker;
+
+/// How many users are known again. Past it the memory begins anew.
+const REMEMBERED_MAX: usize = 10_000;
+/// What is told where the user or the password is wrong.
+const WRONG: Failure = Failure::new("the user is unknown, or the password is another");
+
+/// Hears whether it was the password.
+type Checked = Box<dyn FnOnce(Result<(), Failure>) + Send>;
+
+/// The users of the configuration, and what is known of others.
+pub(crate) struct Passwords {
+    configured: BTreeMap<String, Configured>,
+    /// Makes the salts of users that are not there, alike on all nodes: it comes from a password that they share.
+    decoy_key: [u8; 32],
+    /// Ends with the process.
+    memory_key: [u8; 32],
+    remembered: Mutex<BTreeMap<String, [u8; 32]>>,
+    worker: OnceLock<Worker>,
+}
+
+struct Configured {
+    password: Secret,
+    credentials: BTreeMap<ScramMechanism, Arc<ScramCredential>>,
+}
+
+/// What a log-in by SCRAM is checked with.
+pub(super) struct Found {
+    pub(super) credential: Arc<ScramCredential>,
+    /// There is such a user.
+    pub(super) is_known: bool,
+}
+
+impl Passwords {
+    pub(super) fn new(users: &[(String, Secret)], seed: &[u8; 32]) -> Self {
+        let memory_key = keyed_hash(seed, &[b"passwords"]);
+        let shared = users.first().map(|(_, password)| keyed_hash(password.expose().as_bytes(), &[b"salts"]));
+        let decoy_key = shared.unwrap_or(memory_key);
+        let configured = users.iter().map(|(user, password)| {
+            let credential = |mechanism| {
+                let salt = ScramCredential::of_nobody(mechanism, &decoy_key, user).salt;
+                let credential =
+                    ScramCredential::of_password(mechanism, password.expose(), &salt, ITERATIONS_MIN);
+                (mechanism, Arc::new(credential))
+            };
+            let credentials = ScramMechanism::ALL.into_iter().map(credential).collect();
+            (user.clone(), Configured { password: password.clone(), credentials })
+        });
+        Self {
+            configured: configured.collect(),
+            decoy_key,
+            memory_key,
+            remembered: Mutex::default(),
+            worker: OnceLock::new(),
+        }
+    }
+
+    pub(super) fn set_worker(&self, worker: Worker) -> bool {
+        self.worker.set(worker).is_ok()
+    }
+
+    pub(super) fn is_configured(&self, user: &str) -> bool {
+        self.configured.contains_key(user)
+    }
+
+    /// The credential of a user, or what looks like one.
+    pub(super) fn credential(&self, image: &MetadataImage, user: &str, mechanism: ScramMechanism) -> Found {
+        let configured = self.configured.get(user).map(|user| user.credentials.get(&mechanism));
+        let found = configured.unwrap_or_else(|| image.scram_credential(user, mechanism));
+        match found {
+            Some(credential) => Found { credential: Arc::clone(credential), is_known: true },
+            None => Found {
+                credential: Arc::new(ScramCredential::of_nobody(mechanism, &self.decoy_key, user)),
+                is_known: false,
+            },
+        }
+    }
+
+    /// Checks a password that has come as it is.
+    pub(super) fn check(self: &Arc<Self>, image: &MetadataImage, login: PlainLogin, checked: Checked) {
+        let PlainLogin { user, password } = login;
+        if let Some(known) = self.configured.get(&user) {
+            // Hashes of the same length take the same time to compare, whatever is in them.
+            let hash = |password: &Secret| keyed_hash(&self.memory_key, &[password.expose().as_bytes()]);
+            return checked(if hash(&known.password) == hash(&password) { Ok(()) } else { Err(WRONG) });
+        }
+        // A user may have credentials of different passwords: either lets in, as either does by SCRAM.
+        let stored: Vec<(ScramMechanism, Arc<ScramCredential>)> = ScramMechanism::ALL
+            .into_iter()
+            .filter_map(|mechanism| Some((mechanism, Arc::clone(image.scram_credential(&user, mechanism)?))))
+            .collect();
+        let memory_key = self.memory_key;
+        let tag = move |credential: &ScramCredential, password: &Secret| {
+            keyed_hash(&memory_key, &[&credential.stored_key, password.expose().as_bytes()])
+        };
+        let remembered = self.remembered.lock().get(&user).copied();
+        if remembered.is_some_and(|known| stored.iter().any(|(_, stored)| tag(stored, &password) == known)) {
+            return checked(Ok(()));
+        }
+        let passwords = Arc::clone(self);
+        // The answer to somebody who is not there takes as long.
+        let nobody = || {
+            let mechanism = ScramMechanism::Sha256;
+            (mechanism, Arc::new(ScramCredential::of_nobody(mechanism, &self.decoy_key, &user)))
+        };
+        let candidates = if stored.is_empty() { vec![nobody()] } else { stored };
+        let told = Arc::new(Mutex::new(Some(checked)));
+        let late = Arc::clone(&told);
+        let hash: Box<dyn FnOnce() + Send> = Box::new(move || {
+            let right =
+                candidates.iter().find(|(mechanism, stored)| stored.is_of(*mechanism, password.expose()));
+            if let Some((_, credential)) = right {
+                passwords.remember(user, tag(credential, &password));
+            }
+            if let Some(checked) = told.lock().take() {
+                checked(if right.is_some() { Ok(()) } else { Err(WRONG) });
+            }
+        });
+        let is_taken = if let Some(worker) = self.worker.get() {
+            worker(hash)
+        } else {
+            hash();
+            true
+        };
+        if !is_taken && let Some(checked) = late.lock().take() {
+            checked(Err(Failure::new("too many passwords wait to be checked")));
+        }
+    }
+
+    fn remember(&self, user: String, tag: [u8; 32]) {
+        let mut remembered = self.remembered.lock();
+        if REMEMBERED_MAX <= remembered.len() {
+            remembered.clear();
+        }
+        remembered.insert(user, tag);
+    }
+}

@@ -1,0 +1,400 @@
+//! Which partitions this broker serves right now.
+//!
+//! The metadata image says what exists. A partition's log is opened when someone first asks for it, so that
+//! thousands of idle partitions cost nothing but their place in the image.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use chronik_log::{Log, LogError, LogManager};
+use chronik_metadata::{ConfigResource, Delta, MetadataImage, PartitionChange, PartitionImage, TopicImage};
+use chronik_replication::{FetchPosition, LeaderSettings};
+use chronik_types::{ErrorCode, LeaderEpoch, Now, Offset, PartitionIndex, TopicId, TopicPartition};
+use parking_lot::{Mutex, RwLock};
+
+use crate::cluster::Cluster;
+use crate::config::topic_log_config;
+use crate::deleted_topics::DeletedTopics;
+use crate::first_batches::FirstBatches;
+use crate::partition::{Partition, PartitionServices, Standing, position_in};
+use crate::stats::{TopicTraffic, Traffic};
+
+/// The partitions that have been asked for.
+pub struct Partitions {
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) logs: Arc<LogManager>,
+    pub(crate) deleted_topics: DeletedTopics,
+    pub(crate) first_batches: FirstBatches,
+    /// The image has been as new as the cluster's: a topic that it does not have is no topic any more.
+    knows_strays: AtomicBool,
+    services: Arc<PartitionServices>,
+    open: RwLock<HashMap<(TopicId, PartitionIndex), Arc<Partition>>>,
+    /// Held while a partition is opened or retired, so that none is opened for a topic that has just gone.
+    changing: Mutex<()>,
+    /// What the partitions that are gone have done, so that the broker's sums never go back.
+    gone: Mutex<Traffic>,
+}
+
+impl Partitions {
+    pub(crate) fn new(cluster: Arc<Cluster>, logs: Arc<LogManager>) -> Self {
+        let services = Arc::new(PartitionServices {
+            node_id: cluster.node_id(),
+            metadata: Arc::clone(&cluster.metadata),
+            flush_queue: Arc::clone(logs.flush_queue()),
+            clock: Arc::clone(&cluster.clock),
+        });
+        Self {
+            cluster,
+            logs,
+            deleted_topics: DeletedTopics::default(),
+            first_batches: FirstBatches::default(),
+            knows_strays: AtomicBool::new(false),
+            services,
+            open: RwLock::default(),
+            changing: Mutex::new(()),
+            gone: Mutex::default(),
+        }
+    }
+
+    /// What clients have written and read, by topic and in all. Only topics that have been asked for are told.
+    #[expect(clippy::iter_over_hash_type, reason = "sums do not depend on the order, and are kept by name")]
+    pub fn traffic(&self) -> TopicTraffic {
+        let mut told = TopicTraffic { total: *self.gone.lock(), ..TopicTraffic::default() };
+        for partition in self.open.read().values() {
+            let traffic = partition.traffic.read();
+            told.total += traffic;
+            *told.topics.entry(Arc::clone(&partition.topic)).or_default() += traffic;
+        }
+        told
+    }
+
+    /// Whether what this broker has copied of a partition is being synced, before anybody may count on it.
+    pub(crate) fn is_syncing(&self, (topic_id, index): (TopicId, PartitionIndex)) -> bool {
+        self.get(topic_id, index).is_some_and(|partition| partition.is_syncing())
+    }
+
+    fn get(&self, topic_id: TopicId, index: PartitionIndex) -> Option<Arc<Partition>> {
+        self.open.read().get(&(topic_id, index)).cloned()
+    }
+
+    /// Follows a change of the image; `all_configs` where the broker's own values are different too.
+    pub(crate) fn apply(&self, image: &MetadataImage, delta: &Delta, all_configs: bool) {
+        let now = self.cluster.clock.now();
+        let _changing = self.changing.lock();
+        for topic in &delta.topics_deleted {
+            self.retire(now, topic);
+        }
+        // A log may be there without anybody having asked for its partition since the start.
+        if all_configs {
+            self.update_configs(image, image.topics());
+        } else {
+            let changed = delta.configs_changed.iter().filter_map(|resource| match resource {
+                ConfigResource::Topic(name) => image.topic(name),
+                ConfigResource::Broker(_)
+                | ConfigResource::BrokerDefault
+                | ConfigResource::ClientMetrics(_)
+                | ConfigResource::Group(_) => None,
+            });
+            self.update_configs(image, changed);
+        }
+        for change in &delta.partitions_changed {
+            if let Some(partition) = self.get(change.topic_id, change.partition) {
+                take_up(&partition, now, &change.new, &self.standing(image, &change.topic));
+            }
+            let holds = |state: &PartitionImage| state.replicas.contains(&self.cluster.node_id());
+            if change.old.as_deref().is_some_and(holds) && !holds(&change.new) {
+                self.give_away(now, change);
+            }
+        }
+        let is_own = delta.brokers_changed.contains(&self.cluster.node_id());
+        if !delta.brokers_changed.is_empty() {
+            for partition in self.open_partitions() {
+                let state = image.topic_by_id(partition.topic_id);
+                let state = state.and_then(|topic| topic.partition(partition.index));
+                if let Some(state) = state.filter(|_| is_own) {
+                    // Once it is registered it may lead.
+                    take_up(&partition, now, state, &self.standing(image, &partition.topic));
+                }
+                partition.membership_changed(now, &self.standing(image, &partition.topic));
+            }
+        }
+    }
+
+    /// Every partition that has been asked for, in an order that does not change from run to run.
+    pub(crate) fn open_partitions(&self) -> Vec<Arc<Partition>> {
+        let mut found: Vec<_> = self.open.read().values().cloned().collect();
+        found.sort_unstable_by_key(|partition| (partition.topic_id, partition.index));
+        found
+    }
+
+    /// Gives the logs of these topics the settings that are in force now.
+    fn update_configs<'a>(&self, image: &MetadataImage, topics: impl Iterator<Item = &'a Arc<TopicImage>>) {
+        let values = self.cluster.configs.values();
+        for topic in topics {
+            let config = topic_log_config(image, &values, &topic.name);
+            let standing = self.standing(image, &topic.name);
+            for (index, state) in topic.partitions() {
+                let name = TopicPartition { topic: Arc::clone(&topic.name), partition: index };
+                let opened = self.get(topic.id, index).map(|partition| Arc::clone(partition.log()));
+                if let Some(log) = opened.or_else(|| self.logs.get(&name)) {
+                    log.update_config(Arc::clone(&config));
+                }
+                if let Some(partition) = self.get(topic.id, index) {
+                    take_up(&partition, self.cluster.clock.now(), state, &standing);
+                }
+            }
+        }
+    }
+
+    fn retire(&self, now: Now, topic: &TopicImage) {
+        for (index, _) in topic.partitions() {
+            self.close((topic.id, index), |partition| partition.retire(now));
+            let name = TopicPartition { topic: Arc::clone(&topic.name), partition: index };
+            self.delete_log(now, topic.id, &name);
+        }
+    }
+
+    /// The partition is on other nodes now. What is replayed at a start says so too of partitions that came back later: then their
+    /// logs stay until the image is up to date, and [`retire_strays`](Self::retire_strays) looks at them.
+    fn give_away(&self, now: Now, change: &PartitionChange) {
+        self.close((change.topic_id, change.partition), |partition| partition.give_away(now));
+        if self.knows_strays.load(Ordering::Acquire) {
+            let name = TopicPartition { topic: Arc::clone(&change.topic), partition: change.partition };
+            self.delete_log(now, change.topic_id, &name);
+        }
+    }
+
+    /// Forgets a partition; what it has done stays in the broker's sums.
+    fn close(&self, key: (TopicId, PartitionIndex), end: impl FnOnce(&Arc<Partition>)) {
+        let partition = self.open.write().remove(&key);
+        if let Some(partition) = partition {
+            end(&partition);
+            *self.gone.lock() += partition.traffic.read();
+        }
+    }
+
+    fn delete_log(&self, now: Now, topic_id: TopicId, name: &TopicPartition) {
+        // A topic of the same name may have come in its place by now.
+        let is_other = |log: &Arc<Log>| {
+            log.is_unclaimed() || log.topic_id() != topic_id && log.topic_id() != TopicId::ZERO
+        };
+        if self.logs.get(name).as_ref().is_some_and(is_other) {
+            return;
+        }
+        if let Err(error) = self.logs.delete(now, name) {
+            let (topic, partition) = (&*name.topic, name.partition.get());
+            tracing::error!(topic, partition, "cannot delete a log: {error}");
+        }
+    }
+}
+
+/// Becomes what the image says; a disk that keeps it from that is told to the operator, and the partition is tried
+/// again with its next change.
+fn take_up(partition: &Arc<Partition>, now: Now, state: &PartitionImage, standing: &Standing<'_>) {
+    if let Err(error) = partition.take_up(now, state, standing) {
+        tracing::error!(
+            topic = &*partition.topic,
+            partition = partition.index.get(),
+            leader_epoch = state.leader_epoch.get(),
+            "cannot take the lead: {error}"
+        );
+    }
+}
+
+impl Partitions {
+    /// Sets aside the logs that belong to an earlier topic of a name that the image has, or to a partition that its topic has no
+    /// more, or that was given to other nodes while this one was away. Of other logs the image knows nothing: they may be from before this node lost its metadata, or somebody has put
+    /// them there. They are left where they are, and nothing of them goes. Called once at start, before the first request.
+    pub fn retire_strays(&self) {
+        self.knows_strays.store(true, Ordering::Release);
+        let now = self.cluster.clock.now();
+        for log in self.logs.logs() {
+            let name = log.topic_partition();
+            // Somebody may open a new topic's partition of this name meanwhile, and has set this log aside for it.
+            let _changing = self.changing.lock();
+            if !self.logs.get(name).is_some_and(|found| Arc::ptr_eq(&found, &log)) {
+                continue;
+            }
+            let image = self.cluster.metadata.image();
+            // A directory whose id was lost belongs to whoever has its name now.
+            let is_same = |id: TopicId| log.topic_id() == id || log.topic_id() == TopicId::ZERO;
+            let named = image.topic(&name.topic);
+            let owner = named.filter(|topic| is_same(topic.id));
+            let state = owner.and_then(|topic| topic.partition(name.partition));
+            if state.is_some_and(|state| state.replicas.contains(&self.cluster.node_id())) {
+                continue;
+            }
+            if named.is_none() {
+                if log.leave_alone() {
+                    tracing::warn!(
+                        path = %log.path().display(),
+                        "no topic is known that this directory could belong to; it is left as it is, and may be removed"
+                    );
+                }
+                continue;
+            }
+            match self.logs.retire_stray(now, name) {
+                Ok(_) => tracing::warn!(
+                    topic = &*name.topic,
+                    partition = name.partition.get(),
+                    "set aside the log of a partition that {}",
+                    if state.is_some() { "other nodes hold now" } else { "does not exist any more" }
+                ),
+                Err(error) => tracing::error!(
+                    topic = &*name.topic,
+                    partition = name.partition.get(),
+                    "cannot set aside a log: {error}"
+                ),
+            }
+        }
+    }
+
+    /// Makes a partition what the image says now: a disk has kept it from that before, or it has not been told yet.
+    pub(crate) fn take_up_again(&self, now: Now, partition: &Arc<Partition>) {
+        // What is looked at here must not be older than what the partition has been told.
+        let _changing = self.changing.lock();
+        let image = self.cluster.metadata.image();
+        let state = image
+            .topic_by_id(partition.topic_id)
+            .and_then(|topic| topic.partition(partition.index))
+            .map(Arc::clone);
+        if let Some(state) = state {
+            take_up(partition, now, &state, &self.standing(&image, &partition.topic));
+        }
+    }
+
+    /// What the image says of the brokers, and of what `topic` asks of its replicas.
+    pub(crate) fn standing<'a>(&self, image: &'a MetadataImage, topic: &Arc<str>) -> Standing<'a> {
+        let settings = LeaderSettings {
+            min_insync: self.cluster.min_insync_replicas(image, topic),
+            lag_ms_max: self.cluster.config.replica_lag_time_max_ms,
+        };
+        let own = image.broker(self.cluster.node_id());
+        let is_registered = own.is_some_and(|own| own.incarnation == self.cluster.incarnation);
+        Standing { image, is_registered, settings }
+    }
+
+    /// Where this broker would go on as a follower of a partition, which need not be open for that.
+    pub(crate) fn fetch_position(
+        &self,
+        topic: &TopicImage,
+        index: PartitionIndex,
+        leader_epoch: LeaderEpoch,
+    ) -> FetchPosition {
+        let name = TopicPartition { topic: Arc::clone(&topic.name), partition: index };
+        let log = self.logs.get(&name).filter(|log| log.topic_id() == topic.id);
+        log.map_or(
+            FetchPosition {
+                fetch_offset: Offset::ZERO,
+                log_start_offset: Offset::ZERO,
+                current_leader_epoch: leader_epoch,
+                last_fetched_epoch: LeaderEpoch::NONE,
+            },
+            |log| position_in(&log, leader_epoch),
+        )
+    }
+
+    /// How many records the replica of a partition lacks that is furthest behind, where this broker leads it and it has
+    /// been asked for.
+    pub fn replica_lag_max(&self, topic: &TopicImage, index: PartitionIndex) -> Option<u64> {
+        self.get(topic.id, index)?.replica_lag_max()
+    }
+
+    /// Whether a follower of this partition has neither opened it nor any log of it, having asked from its beginning.
+    pub(crate) fn is_untouched(
+        &self,
+        topic: &TopicImage,
+        index: PartitionIndex,
+        asked: FetchPosition,
+    ) -> bool {
+        let name = TopicPartition { topic: Arc::clone(&topic.name), partition: index };
+        asked.fetch_offset == Offset::ZERO
+            && self.get(topic.id, index).is_none()
+            && self.logs.get(&name).is_none()
+    }
+
+    /// The partition of a topic known by name.
+    pub(crate) fn partition_by_name(&self, topic: &str, partition: i32) -> Result<Arc<Partition>, ErrorCode> {
+        let image = self.cluster.metadata.image();
+        let topic = image.topic(topic).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        self.partition_of(topic, PartitionIndex(partition))
+    }
+
+    /// The partition of a topic known by id.
+    pub(crate) fn partition_by_id(
+        &self,
+        topic_id: TopicId,
+        partition: i32,
+    ) -> Result<Arc<Partition>, ErrorCode> {
+        let image = self.cluster.metadata.image();
+        let topic = image.topic_by_id(topic_id).ok_or(ErrorCode::UnknownTopicId)?;
+        self.partition_of(topic, PartitionIndex(partition))
+    }
+
+    /// The partition of a topic in the image, opened now where nobody has asked for it before.
+    pub(crate) fn partition_of(
+        &self,
+        topic: &TopicImage,
+        index: PartitionIndex,
+    ) -> Result<Arc<Partition>, ErrorCode> {
+        if let Some(partition) = self.get(topic.id, index) {
+            let is_news =
+                topic.partition(index).is_some_and(|state| partition.leader_epoch() < state.leader_epoch);
+            // The image is there a moment before the partitions have taken it up, one after the other. Whoever comes in
+            // that moment has been sent here by the same news.
+            if is_news && !partition.is_behind.load(Ordering::Acquire) {
+                self.take_up_again(self.cluster.clock.now(), &partition);
+            }
+            return Ok(partition);
+        }
+        let state = topic.partition(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        if !state.replicas.contains(&self.cluster.node_id()) {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
+        let _changing = self.changing.lock();
+        if let Some(partition) = self.get(topic.id, index) {
+            return Ok(partition);
+        }
+        // The image may have moved on since the caller looked; what is opened now must exist now.
+        let image = self.cluster.metadata.image();
+        let topic = image.topic_by_id(topic.id).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        let state = topic.partition(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        if !state.replicas.contains(&self.cluster.node_id()) {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
+        let name = TopicPartition { topic: Arc::clone(&topic.name), partition: index };
+        let config = self.cluster.log_config_of(&image, &topic.name);
+        let open = || self.logs.get_or_create(&name, topic.id, Arc::clone(&config));
+        let mut opened = open();
+        // A full disk has kept it from being recovered when the others of its kind were set aside.
+        if let Err(LogError::InconsistentTopicId { found, .. }) = &opened
+            && self.knows_strays.load(Ordering::Acquire)
+            && image.topic_by_id(*found).is_none()
+        {
+            tracing::warn!(
+                topic = &*topic.name,
+                partition = index.get(),
+                "set aside the log of a partition that does not exist any more"
+            );
+            opened = self.logs.retire_stray(self.cluster.clock.now(), &name).and_then(|_| open());
+        }
+        let opened = opened.and_then(|log| {
+            let services = Arc::clone(&self.services);
+            let name = Arc::clone(&topic.name);
+            let partition = Arc::new(Partition::new(name, topic.id, index, log, services));
+            partition.take_up(self.cluster.clock.now(), state, &self.standing(&image, &topic.name))?;
+            Ok(partition)
+        });
+        match opened {
+            Ok(partition) => {
+                self.open.write().insert((topic.id, index), Arc::clone(&partition));
+                Ok(partition)
+            }
+            Err(error) => {
+                tracing::error!(topic = &*topic.name, partition = index.get(), "cannot open a log: {error}");
+                Err(error.error_code())
+            }
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! Quotas of clients: which of them counts for whom, and what follows when it is spent.
+//!
+//! An answer goes at once and says how long the client has to wait; its connection is not read until then (KIP-219). All quotas hold for
+//! this broker alone. Nodes of the cluster have none.
+
+mod mutations;
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use chronik_metadata::MetadataImage;
+use chronik_security::{
+    BURST_MS, CONNECTION_RATE, QuotaEntity, QuotaKind, QuotaMeter, QuotaName, entities_of,
+};
+use chronik_types::MonotonicMs;
+use parking_lot::Mutex;
+
+use crate::cluster::Cluster;
+use crate::config::Authorization;
+use crate::connection::{ClientQuotas, Connection, ConnectionId, SpentQuota};
+use crate::context::RequestContext;
+use crate::replication::CLIENT_ID as NODE_CLIENT_ID;
+
+/// How many meters there are, at most, of those who have spent something. Whoever comes beyond that shares one.
+const METERS_MAX: usize = 100_000;
+/// The longest that a client waits for having kept the broker's threads busy, in milliseconds.
+const REQUEST_THROTTLE_MS_MAX: u64 = 1_000;
+/// The quota of threads counts hundredths of one of them.
+const HUNDREDTHS: f64 = 100.0;
+
+/// Whose meter it is, and of what.
+type MeterKey = (Option<QuotaKind>, QuotaEntity);
+
+/// The quotas that are set, and how much of them is spent.
+pub(crate) struct Quotas {
+    cluster: Arc<Cluster>,
+    /// Whether anybody has one. Where nobody has, nothing else is looked at.
+    are_set: AtomicBool,
+    meters: Mutex<BTreeMap<MeterKey, Arc<QuotaMeter>>>,
+}
+
+impl Quotas {
+    /// Those of the image.
+    pub(crate) fn new(cluster: &Arc<Cluster>) -> Self {
+        let quotas =
+            Self { cluster: Arc::clone(cluster), are_set: AtomicBool::new(false), meters: Mutex::default() };
+        quotas.follow_image(&cluster.metadata.image());
+        quotas
+    }
+
+    /// Follows a change of the image.
+    pub(crate) fn follow_image(&self, image: &MetadataImage) {
+        self.are_set.store(image.all_client_quotas().next().is_some(), Ordering::Relaxed);
+    }
+
+    /// Whether anybody has a quota.
+    pub(crate) fn are_set(&self) -> bool {
+        self.are_set.load(Ordering::Relaxed)
+    }
+
+    /// Has the connection know the quotas of whoever asks.
+    pub(crate) fn look_up(&self, context: &RequestContext) {
+        let _: Option<Arc<ClientQuotas>> = self.of(context);
+    }
+
+    /// Has the client pay for what it has sent; it is not read from for as long as it has to wait.
+    pub(crate) fn spend(&self, context: &RequestContext, kind: QuotaKind, amount: usize) {
+        let Some(quotas) = self.of(context) else { return };
+        let Some(SpentQuota { rate, meter }) = quotas.of(kind) else { return };
+        let now = context.now.monotonic;
+        let throttle_ms = meter.spend(now.0, number(amount), *rate, BURST_MS);
+        mute(&context.connection, now, throttle_ms);
+    }
+
+    /// Has the client pay for an answer, unless it has to wait for that: it gets an empty one then.
+    pub(crate) fn affords(&self, context: &RequestContext, kind: QuotaKind, amount: u64) -> bool {
+        let Some(quotas) = self.of(context) else { return true };
+        let Some(SpentQuota { rate, meter }) = quotas.of(kind) else { return true };
+        let now = context.now.monotonic;
+        let amount = number(usize::try_from(amount).unwrap_or(usize::MAX));
+        match meter.spend_if_free(now.0, amount, *rate, BURST_MS) {
+            Ok(()) => true,
+            Err(throttle_ms) => {
+                mute(&context.connection, now, throttle_ms);
+                false
+            }
+        }
+    }
+
+    /// The most that one answer may take, so that it can be afforded after a rest.
+    pub(crate) fn amount_max(&self, context: &RequestContext, kind: QuotaKind) -> i32 {
+        let quotas = self.of(context);
+        let rate = quotas.as_ref().and_then(|quotas| quotas.of(kind)).map(|quota| quota.rate);
+        rate.map_or(i32::MAX, |rate| whole(rate * (number_of_ms(BURST_MS) / 1_000.0)).max(1))
+    }
+
+    /// Has the client pay for the time that the broker's threads have had with it.
+    pub(crate) fn spend_time(&self, now: MonotonicMs, connection: &Connection, seconds: f64) {
+        // The quotas are those of its last request.
+        let Some(quotas) = connection.quotas().filter(|_| self.are_set()) else { return };
+        let Some(SpentQuota { rate, meter }) = quotas.of(QuotaKind::Request) else { return };
+        let throttle_ms = meter.spend(now.0, seconds * HUNDREDTHS, *rate, BURST_MS);
+        mute(connection, now, throttle_ms.min(REQUEST_THROTTLE_MS_MAX));
+    }
+
+    /// How long a connection from an address is held before it is closed, in milliseconds; `None` where it is welcome.
+    pub(crate) fn connection_delay_ms(&self, now: MonotonicMs, from: IpAddr) -> Option<u64> {
+        if !self.are_set() {
+            return None;
+        }
+        let image = self.cluster.metadata.image();
+        let named = QuotaName::Named(from.to_canonical().to_string().into());
+        let entity = |ip| QuotaEntity { ip: Some(ip), ..QuotaEntity::default() };
+        let rate = |entity: &QuotaEntity| image.client_quotas(entity)?.get(CONNECTION_RATE).copied();
+        let entity_of_address = entity(named);
+        let rate = rate(&entity_of_address).or_else(|| rate(&entity(QuotaName::Default)))?;
+        let meter = self.meter(now, None, entity_of_address);
+        meter.spend_if_free(now.0, 1.0, rate, BURST_MS).err()
+    }
+
+    /// The quotas of whoever asks. A connection looks them up once, until quotas change or another id is named.
+    fn of(&self, context: &RequestContext) -> Option<Arc<ClientQuotas>> {
+        if !self.are_set() {
+            return None;
+        }
+        let connection = &context.connection;
+        let client_id = context.header.client_id.as_deref().unwrap_or_default();
+        // Nodes that have not proved to be there are known by their name, which is good enough where nothing else is checked.
+        let is_node = connection.access.node.is_some()
+            || connection.id == ConnectionId::PASSED_ON
+            || self.cluster.config.security.authorization == Authorization::Off
+                && client_id == NODE_CLIENT_ID;
+        if is_node {
+            return None;
+        }
+        let image = self.cluster.metadata.image();
+        let (changed_at, principal) = (image.client_quotas_changed_at(), connection.principal());
+        let is_current = |known: &Arc<ClientQuotas>| {
+            known.changed_at == changed_at
+                && known.client_id == client_id
+                && Arc::ptr_eq(&known.principal, &principal)
+        };
+        if let Some(known) = connection.quotas().filter(is_current) {
+            return Some(known);
+        }
+        let entities = entities_of(principal.name(), client_id);
+        let now = context.now.monotonic;
+        let quota = |kind: QuotaKind| {
+            let rate = |entity: &QuotaEntity| image.client_quotas(entity)?.get(kind.key()).copied();
+            let (entity, rate) = entities.iter().find_map(|entity| Some((entity, rate(entity)?)))?;
+            // A user's quota is shared by its clients, and a client's by all users; those that defaults are for have one each.
+            let own = QuotaEntity {
+                user: entity.user.as_ref().map(|_| QuotaName::from(Some(principal.name()))),
+                client_id: entity.client_id.as_ref().map(|_| QuotaName::from(Some(client_id))),
+                ip: None,
+            };
+            Some(SpentQuota { rate, meter: self.meter(now, Some(kind), own) })
+        };
+        let quotas = QuotaKind::ALL.map(quota);
+        let known = ClientQuotas { changed_at, principal, client_id: client_id.to_owned(), quotas };
+        let known = Arc::new(known);
+        connection.remember_quotas(Arc::clone(&known));
+        Some(known)
+    }
+
+    fn meter(&self, now: MonotonicMs, kind: Option<QuotaKind>, whose: QuotaEntity) -> Arc<QuotaMeter> {
+        let mut meters = self.meters.lock();
+        if let Some(meter) = meters.get(&(kind, whose.clone())) {
+            return Arc::clone(meter);
+        }
+        if METERS_MAX <= meters.len() {
+            // One that nothing is spent of is like a new one, unless a connection holds it.
+            meters.retain(|_, meter| !meter.is_free(now.0) || 1 < Arc::strong_count(meter));
+        }
+        let whose = if meters.len() < METERS_MAX { whose } else { QuotaEntity::default() };
+        Arc::clone(meters.entry((kind, whose)).or_default())
+    }
+}
+
+fn mute(connection: &Connection, now: MonotonicMs, throttle_ms: u64) {
+    if throttle_ms != 0 {
+        connection.mute(now.plus_ms(throttle_ms));
+    }
+}
+
+#[expect(clippy::cast_precision_loss, reason = "nobody counts the single bytes of petabytes")]
+fn number(amount: usize) -> f64 {
+    amount as f64
+}
+
+#[expect(clippy::cast_precision_loss, reason = "it is some thousands")]
+fn number_of_ms(ms: u64) -> f64 {
+    ms as f64
+}
+
+#[expect(clippy::cast_possible_truncation, reason = "a cast from a float stops at the ends of the integer")]
+fn whole(amount: f64) -> i32 {
+    amount as i32
+}

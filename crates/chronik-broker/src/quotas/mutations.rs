@@ -1,0 +1,51 @@
+//! The quota of partitions that are made and deleted (KIP-599). Clients that know it are told when they have spent it, and nothing is done
+//! then; for older ones it is done, and they wait.
+
+use std::sync::Arc;
+
+use chronik_controller::Refusal;
+use chronik_security::{MUTATION_BURST_MS, QuotaKind};
+use chronik_types::{ErrorCode, MonotonicMs};
+
+use super::{Quotas, mute, number};
+use crate::connection::{ClientQuotas, Connection, SpentQuota};
+use crate::context::RequestContext;
+
+/// What one request may still change.
+pub(crate) struct Mutations {
+    quotas: Option<Arc<ClientQuotas>>,
+    connection: Arc<Connection>,
+    now: MonotonicMs,
+    is_told: bool,
+}
+
+impl Quotas {
+    /// The quota of a request whose client knows of it from `told_from` on.
+    pub(crate) fn mutations(&self, context: &RequestContext, told_from: i16) -> Mutations {
+        Mutations {
+            quotas: self.of(context),
+            connection: Arc::clone(&context.connection),
+            now: context.now.monotonic,
+            is_told: told_from <= context.version(),
+        }
+    }
+}
+
+impl Mutations {
+    /// Spends the quota of so many partitions. Where it is spent already nothing may be changed; the last change may be a large one.
+    pub(crate) fn take(&self, partition_count: usize) -> Result<(), Refusal> {
+        let quota = self.quotas.as_ref().and_then(|quotas| quotas.of(QuotaKind::Mutation));
+        let Some(SpentQuota { rate, meter }) = quota else { return Ok(()) };
+        let debt_ms = meter.debt_ms(self.now.0, MUTATION_BURST_MS);
+        if self.is_told && debt_ms != 0 {
+            mute(&self.connection, self.now, debt_ms);
+            let message = "The throttling quota has been exceeded.";
+            return Err(Refusal::new(ErrorCode::ThrottlingQuotaExceeded, message));
+        }
+        let throttle_ms = meter.spend(self.now.0, number(partition_count), *rate, MUTATION_BURST_MS);
+        if !self.is_told {
+            mute(&self.connection, self.now, throttle_ms);
+        }
+        Ok(())
+    }
+}

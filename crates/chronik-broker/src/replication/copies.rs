@@ -1,0 +1,296 @@
+//! Which partitions are copied to this broker, a few at a time, however many are to come.
+//!
+//! | a partition that this broker is given | what it does |
+//! |---|---|
+//! | is new here, and fewer than [`COPIES_MAX`] are copied | it is copied, in the lane of moves |
+//! | is new here, and as many are copied | it waits; those with the fewest replicas in sync go first |
+//! | has everything, on the disk too | it goes over to the newcomers, and makes room for the next |
+//! | had everything before, and has another leader now | it is fetched with the newcomers at once |
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use chronik_disk::DiskSpace;
+use chronik_metadata::{MetadataImage, PartitionImage};
+use chronik_types::{MonotonicMs, NodeId};
+use parking_lot::Mutex;
+
+use super::lane::LaneState;
+use super::throttle::throttle_name;
+use super::{Followers, Key, Lane};
+
+/// How many partitions are copied to a broker at once: enough to keep a disk busy, and few enough that the first are done soon.
+const COPIES_MAX: usize = 4;
+/// Copies stop while less than this is free on the disk, in percent: a full disk takes all other partitions out of sync too.
+const FREE_PERCENT_MIN: u64 = 5;
+/// On a large disk this is enough to go on.
+const FREE_BYTES_ENOUGH: u64 = 10_000_000_000;
+/// How soon it is looked again whether there is room, in milliseconds.
+const ROOM_CHECK_MS: u64 = 5_000;
+/// For so long a copy may lack as many records as before until the log says so, in milliseconds.
+const NO_NEARER_MS_MAX: u64 = 600_000;
+
+/// The partitions that this broker is given.
+#[derive(Debug, Default)]
+pub(super) struct Copies(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    under_way: BTreeMap<Key, Progress>,
+    /// Those that wait, by how many replicas are in sync, and the same by key.
+    waiting: BTreeSet<(usize, Key)>,
+    in_sync: BTreeMap<Key, usize>,
+    /// Those that have had everything once.
+    arrived: BTreeSet<Key>,
+    /// The log has said that there is no room.
+    is_short_told: bool,
+}
+
+/// How near a copy has come to the log's end.
+#[derive(Clone, Copy, Debug)]
+struct Progress {
+    missing_records: i64,
+    since: MonotonicMs,
+}
+
+/// How a partition is to be fetched.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Entry {
+    /// In this lane.
+    Into(Lane),
+    /// Not yet.
+    Later,
+}
+
+impl Copies {
+    /// A partition is followed from now on.
+    pub(super) fn enter(&self, key: Key, state: &PartitionImage, own: NodeId) -> Entry {
+        let mut copies = self.0.lock();
+        if !state.is_copying(own) {
+            copies.arrived.remove(&key);
+            return Entry::Into(Lane::Newcomers);
+        }
+        if copies.arrived.contains(&key) {
+            return Entry::Into(Lane::Newcomers);
+        }
+        copies.waiting.insert((state.isr.len(), key));
+        copies.in_sync.insert(key, state.isr.len());
+        let is_first = copies.waiting.first().is_some_and(|(_, first)| *first == key);
+        if copies.under_way.len() < COPIES_MAX && is_first {
+            copies.take_first();
+            return Entry::Into(Lane::Moves);
+        }
+        Entry::Later
+    }
+
+    /// It is followed no more, or not as it was.
+    pub(super) fn leave(&self, key: &Key) {
+        let mut copies = self.0.lock();
+        copies.under_way.remove(key);
+        if let Some(in_sync) = copies.in_sync.remove(key) {
+            copies.waiting.remove(&(in_sync, *key));
+        }
+    }
+
+    /// It is no business of this broker any more.
+    pub(super) fn forget(&self, key: &Key) {
+        self.0.lock().arrived.remove(key);
+    }
+
+    /// It has everything.
+    fn arrived(&self, key: Key) {
+        let mut copies = self.0.lock();
+        if copies.under_way.remove(&key).is_some() {
+            copies.arrived.insert(key);
+        }
+    }
+
+    /// The next that waits, where there is room for it.
+    fn next(&self) -> Option<Key> {
+        let mut copies = self.0.lock();
+        if COPIES_MAX <= copies.under_way.len() { None } else { copies.take_first() }
+    }
+
+    /// Whether a copy lacks as many records as long before. It is said again after the same time.
+    fn loses_ground(&self, now: MonotonicMs, key: &Key, missing_records: i64) -> bool {
+        let mut copies = self.0.lock();
+        let Some(progress) = copies.under_way.get_mut(key) else { return false };
+        let is_nearer = missing_records < progress.missing_records;
+        let is_late = !is_nearer && NO_NEARER_MS_MAX <= now.since_ms(progress.since);
+        if is_nearer || is_late {
+            *progress = Progress { missing_records, since: now };
+        }
+        is_late
+    }
+}
+
+impl State {
+    fn take_first(&mut self) -> Option<Key> {
+        let (_, key) = self.waiting.pop_first()?;
+        self.in_sync.remove(&key);
+        self.under_way.insert(key, Progress { missing_records: i64::MAX, since: MonotonicMs(0) });
+        Some(key)
+    }
+}
+
+/// Whether copies may take more of a disk.
+fn has_room(space: DiskSpace) -> bool {
+    let needed = (space.total_bytes / 100).saturating_mul(FREE_PERCENT_MIN).min(FREE_BYTES_ENOUGH);
+    needed <= space.usable_bytes
+}
+
+impl Followers {
+    /// Begins with what has waited for others to arrive. Gives the leaders that have something to be asked for.
+    pub(super) fn begin_waiting(&self, image: &MetadataImage) -> BTreeSet<NodeId> {
+        let mut leaders = BTreeSet::new();
+        while let Some(key) = self.copies.next() {
+            let followed = self.followed.lock().get(&key).copied();
+            let topic = image.topic_by_id(key.0);
+            let Some(((leader, epoch), topic)) = followed.zip(topic) else {
+                self.copies.leave(&key);
+                continue;
+            };
+            let position = self.partitions.fetch_position(topic, key.1, epoch);
+            self.follow_in(image, leader, Lane::Moves, key, position);
+            // Somebody may have stopped it, and have found it in no lane yet.
+            if self.followed.lock().get(&key) != Some(&(leader, epoch)) {
+                self.lane(leader, Lane::Moves).lock().stop(&key);
+                self.copies.leave(&key);
+                continue;
+            }
+            leaders.insert(leader);
+        }
+        leaders
+    }
+
+    /// Partitions that were copied have everything, and are fetched with the newcomers from now on.
+    pub(super) fn take_over_copies(self: &Arc<Self>, leader: NodeId, keys: &[Key]) {
+        self.with_lanes(leader, |lanes| {
+            for key in keys {
+                if let Some(position) = lanes.moves.position(key) {
+                    lanes.moves.stop(key);
+                    lanes.newcomers.follow(*key, position);
+                }
+            }
+        });
+        for key in keys {
+            self.copies.arrived(*key);
+        }
+        let now = self.cluster.clock.now();
+        self.pump(now, leader, Lane::Newcomers);
+        for other in self.begin_waiting(&self.cluster.metadata.image()) {
+            if other != leader {
+                self.pump(now, other, Lane::Moves);
+            }
+        }
+    }
+
+    /// Leaves copies alone while there is little room on the disk.
+    pub(super) fn hold_for_room(&self, now: MonotonicMs, state: &mut LaneState) {
+        if state.copies.is_empty() {
+            return;
+        }
+        let is_short = self.partitions.logs.space().is_some_and(|space| !has_room(space));
+        let was_told = std::mem::replace(&mut self.copies.0.lock().is_short_told, is_short);
+        if is_short {
+            if !was_told {
+                tracing::warn!(
+                    "Partitions that move to this node wait: less than {FREE_PERCENT_MIN} % of its disk is free, and less than \
+                     {} GB. Make room, or move partitions to other nodes",
+                    FREE_BYTES_ENOUGH / 1_000_000_000
+                );
+            }
+            state.hold_copies(|_| Some(now.plus_ms(ROOM_CHECK_MS)));
+        }
+    }
+
+    /// Says so where a copy does not come nearer to the end of its log, as writers are faster.
+    pub(super) fn tell_lost_ground(
+        &self,
+        now: MonotonicMs,
+        image: &MetadataImage,
+        key: Key,
+        missing_records: i64,
+    ) {
+        if self.copies.loses_ground(now, &key, missing_records) {
+            let topic = image.topic_by_id(key.0).map_or("a deleted topic", |topic| &*topic.name);
+            tracing::warn!(
+                "{topic}-{} moves to this node no faster than it is written: {missing_records} records are missing, and it was no \
+                 more {} minutes ago. Raise {}",
+                key.1,
+                NO_NEARER_MS_MAX / 60_000,
+                throttle_name(image, key)
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_metadata::Reassignment;
+    use chronik_types::{LeaderEpoch, PartitionEpoch, PartitionIndex, TopicId};
+
+    use super::*;
+
+    #[test]
+    fn copies_stop_before_a_disk_is_full() {
+        let space = |usable_bytes, total_bytes| has_room(DiskSpace { usable_bytes, total_bytes });
+        assert!(space(5_000, 100_000) && !space(4_999, 100_000));
+        let large = 2_000_000_000_000;
+        assert!(space(FREE_BYTES_ENOUGH, large) && !space(FREE_BYTES_ENOUGH - 1, large));
+    }
+
+    fn key(index: i32) -> Key {
+        (TopicId(1), PartitionIndex(index))
+    }
+
+    /// A partition that moves from so many nodes to node 4.
+    fn moving(in_sync: i32) -> PartitionImage {
+        let origin: Arc<[NodeId]> = (1..=in_sync).map(NodeId).collect();
+        let target: Arc<[NodeId]> = [NodeId(4)].into();
+        PartitionImage {
+            replicas: target.iter().chain(origin.iter()).copied().collect(),
+            isr: Arc::clone(&origin),
+            elr: Arc::new([]),
+            leader: Some(NodeId(1)),
+            is_recovering: false,
+            last_in_sync: None,
+            moving: Some(Arc::new(Reassignment { origin, target, is_automatic: false })),
+            wanted: None,
+            dropped: Arc::new([]),
+            leader_epoch: LeaderEpoch(0),
+            partition_epoch: PartitionEpoch(0),
+        }
+    }
+
+    #[test]
+    fn a_few_are_copied_at_once_and_the_next_begins_when_one_has_arrived() {
+        let (copies, own) = (Copies::default(), NodeId(4));
+        let entries: Vec<Entry> = (0..7)
+            .map(|index| copies.enter(key(index), &moving(if index == 6 { 1 } else { 3 }), own))
+            .collect();
+        let (now, later) = (Entry::Into(Lane::Moves), Entry::Later);
+        assert_eq!(entries, [now, now, now, now, later, later, later]);
+        assert_eq!(copies.next(), None);
+        copies.arrived(key(0));
+        assert_eq!((copies.next(), copies.next()), (Some(key(6)), None), "it has a single replica in sync");
+        copies.leave(&key(1));
+        copies.leave(&key(4));
+        assert_eq!(copies.next(), Some(key(5)), "nobody waits for the fourth any more");
+        let again = copies.enter(key(0), &moving(3), own);
+        assert_eq!(again, Entry::Into(Lane::Newcomers), "another leader finds that it has almost everything");
+        copies.forget(&key(0));
+        copies.leave(&key(2));
+        assert_eq!(copies.enter(key(0), &moving(3), own), now, "it went and comes back");
+    }
+
+    #[test]
+    fn a_copy_that_comes_no_nearer_is_told_every_ten_minutes() {
+        let (copies, minutes) = (Copies::default(), |minutes: u64| MonotonicMs(minutes * 60_000));
+        copies.enter(key(0), &moving(3), NodeId(4));
+        let told =
+            [(0, 900), (9, 800), (18, 800), (19, 801), (20, 802), (28, 802), (29, 802), (39, 100), (40, 100)];
+        let told = told.map(|(at, missing)| copies.loses_ground(minutes(at), &key(0), missing));
+        assert_eq!(told, [false, false, false, true, false, false, true, false, false]);
+    }
+}

@@ -1,0 +1,79 @@
+//! Asks brokers how full their disks are, and with what.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use chronik_controller::balance::{Disk, DiskReport};
+use chronik_metadata::MetadataImage;
+use chronik_protocol::frame::{decode_response, encode_request};
+use chronik_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+use chronik_types::{NodeId, PartitionIndex};
+
+use super::request::CLIENT_ID;
+use super::{Followers, Lane, PeerError, endpoint_of};
+
+/// The first that tells how much a disk holds (KIP-827).
+const VERSION: i16 = 4;
+
+/// Called once with what the broker has told, if it has.
+pub(crate) type DiskTold = Box<dyn FnOnce(Option<DiskReport>) + Send>;
+
+impl Followers {
+    /// Asks a broker, this one too, how full its disk is. For one question at a time to each.
+    pub(crate) fn ask_disk(&self, broker: NodeId, done: DiskTold) {
+        let image = self.cluster.metadata.image();
+        if broker == self.cluster.node_id() {
+            done(self.own_disk(&image));
+            return;
+        }
+        // All topics.
+        let request = DescribeLogDirsRequest { topics: None };
+        let address = endpoint_of(&image, broker);
+        let (Some(address), Ok(frame)) = (address, encode_request(0, Some(CLIENT_ID), &request, VERSION))
+        else {
+            done(None);
+            return;
+        };
+        let answered = move |answer: Result<Bytes, PeerError>| {
+            let told = answer.map_err(|error| error.to_string()).and_then(|frame| {
+                let response = decode_response::<DescribeLogDirsResponse>(&frame, VERSION);
+                response.map(|(_, response)| response).map_err(|error| error.to_string())
+            });
+            done(told.map_or_else(
+                |error| {
+                    tracing::debug!("broker {broker} does not say how full its disk is: {error}");
+                    None
+                },
+                |response| report(&image, &response),
+            ));
+        };
+        self.peers.call(broker, Lane::Disks, address, frame, Box::new(answered));
+    }
+
+    fn own_disk(&self, image: &MetadataImage) -> Option<DiskReport> {
+        let space = self.partitions.logs.space()?;
+        let disk = Disk { free_bytes: space.usable_bytes, size_bytes: space.total_bytes };
+        let logs = self.partitions.logs.logs();
+        let sizes = logs.iter().filter_map(|log| {
+            let name = log.topic_partition();
+            Some(((image.topic(&name.topic)?.id, name.partition), log.size_bytes()))
+        });
+        Some(DiskReport { disk, held: sizes.collect() })
+    }
+}
+
+/// What the first directory that works has and holds; none where its size is unknown.
+fn report(image: &MetadataImage, response: &DescribeLogDirsResponse) -> Option<DiskReport> {
+    let dir = response.results.iter().find(|dir| dir.error_code == 0)?;
+    let disk =
+        Disk { free_bytes: dir.usable_bytes.try_into().ok()?, size_bytes: dir.total_bytes.try_into().ok()? };
+    let mut held = BTreeMap::new();
+    for told in &dir.topics {
+        let Some(topic) = image.topic(&told.name) else { continue };
+        for partition in &told.partitions {
+            let bytes = u64::try_from(partition.partition_size).unwrap_or(0);
+            held.insert((topic.id, PartitionIndex(partition.partition_index)), bytes);
+        }
+    }
+    Some(DiskReport { disk, held })
+}

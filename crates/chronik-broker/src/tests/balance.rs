@@ -1,0 +1,392 @@
+//! The cluster heals and balances itself: what calls for it, what it waits for, and what it leaves alone.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use chronik_controller::balance::NODES_JOINING_CONFIG;
+use chronik_controller::{META_TOPIC, end_of_move};
+use chronik_metadata::{
+    AdmitNode, Command, ConfigResource, LivenessChange, MemberImage, NODES_LEAVING_CONFIG, SetConfig,
+    SetFormatVersion, SetPartitionLeader, UpdateIsr,
+};
+use chronik_protocol::frame::{FRAME_LENGTH_BYTES, encode_response};
+use chronik_protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
+use chronik_protocol::messages::create_partitions_request::CreatePartitionsTopic;
+use chronik_protocol::messages::create_topics_request::CreatableTopic;
+use chronik_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
+use chronik_protocol::messages::{
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, CreatePartitionsRequest,
+    CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse, DescribeLogDirsResponse,
+};
+use chronik_types::{DiskId, NodeId, Term};
+use parking_lot::Mutex;
+
+use super::Fixture;
+use super::leadership::apply;
+use crate::config::{BrokerConfig, ClusterNode};
+use crate::{Lane, PeerAnswer, PeerClient};
+
+const MINUTE_MS: u64 = 60_000;
+/// How often the controller looks here, as it does when something has changed.
+const LOOK_MS: u64 = 500;
+
+/// Broker 1 of a cluster in which topics are to have three replicas.
+fn alone() -> Fixture {
+    let node = ClusterNode { id: NodeId(1), host: "h".to_owned(), kafka_port: 2, raft_port: 1 };
+    let config =
+        BrokerConfig { cluster_nodes: vec![node], default_replication_factor: 3, ..BrokerConfig::default() };
+    let fixture = Fixture::with_config(config);
+    apply(&fixture, vec![SetFormatVersion::new(3).into(), admit(1)]);
+    run(&fixture);
+    fixture
+}
+
+/// The same with brokers up to this one, none of which has joined later than the first topic.
+fn brokers(count: i32) -> Fixture {
+    let fixture = alone();
+    for id in 2..=count {
+        join(&fixture, id);
+    }
+    live(&fixture, 5_000, true);
+    fixture
+}
+
+fn admit(id: i32) -> Command {
+    let disk_id = DiskId(id.unsigned_abs().into());
+    let (kafka_port, raft_port) = (2, 1);
+    AdmitNode::new(&MemberImage { id: NodeId(id), disk_id, host: "h".to_owned(), kafka_port, raft_port })
+        .into()
+}
+
+fn join(fixture: &Fixture, id: i32) {
+    apply(fixture, vec![admit(id)]);
+    fixture.add_broker(id, false);
+    run(fixture);
+}
+
+fn run(fixture: &Fixture) {
+    fixture.broker.controller.run(fixture.broker.cluster.clock.now());
+}
+
+/// Makes a topic of the usual number of replicas.
+fn create(fixture: &Fixture, name: &str, num_partitions: i32) {
+    let topic = CreatableTopic {
+        name: name.to_owned(),
+        num_partitions,
+        replication_factor: -1,
+        ..Default::default()
+    };
+    let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
+    let response: CreateTopicsResponse = fixture.call(7, &request);
+    assert_eq!(response.topics[0].error_code, 0, "{response:?}");
+}
+
+/// Time passes, and whoever is in service copies what it is given, if anybody does.
+fn live(fixture: &Fixture, ms: u64, copies: bool) {
+    for _ in 0..ms / LOOK_MS {
+        fixture.pass(LOOK_MS);
+        run(fixture);
+        let image = fixture.image();
+        let active: BTreeSet<NodeId> = image.active_brokers().map(|broker| broker.id).collect();
+        for topic in image.topics() {
+            for (index, state) in topic.partitions().filter(|(_, state)| state.leader.is_some()) {
+                let has_it = |node: &NodeId| active.contains(node) && (copies || !state.is_copying(*node));
+                let isr: Vec<NodeId> = state.replicas.iter().copied().filter(has_it).collect();
+                if isr.len() > state.isr.len() {
+                    apply(fixture, vec![UpdateIsr::new(topic.id, index, &isr, None).into()]);
+                }
+            }
+        }
+        let image = fixture.image();
+        for (topic, index, state) in image.moving() {
+            let end = end_of_move((topic.id, index), state, 1, &active);
+            apply(fixture, end.map_or_else(Vec::new, |end| end.commands));
+        }
+    }
+}
+
+/// The replicas of a topic's partitions.
+fn lists(fixture: &Fixture, topic: &str) -> Vec<Vec<i32>> {
+    let image = fixture.image();
+    let partitions = image.topic(topic).unwrap().partitions();
+    partitions.map(|(_, state)| state.replicas.iter().map(|node| node.get()).collect()).collect()
+}
+
+/// How many replicas and leads nodes have.
+fn shares(fixture: &Fixture, nodes: &[i32]) -> Vec<(usize, usize)> {
+    let lists: Vec<Vec<i32>> =
+        fixture.image().topics().flat_map(|topic| lists(fixture, &topic.name)).collect();
+    let share = |node: &i32| {
+        let held = lists.iter().filter(|list| list.contains(node)).count();
+        (held, lists.iter().filter(|list| list.first() == Some(node)).count())
+    };
+    nodes.iter().map(share).collect()
+}
+
+fn set(fixture: &Fixture, name: &str, value: &str) {
+    apply(fixture, vec![SetConfig::new(&ConfigResource::BrokerDefault, name, Some(value.to_owned())).into()]);
+}
+
+fn fence(fixture: &Fixture, id: i32) {
+    fixture.broker.controller.liveness_changed(Term(1), &[LivenessChange::Gone { node: NodeId(id) }]);
+}
+
+fn unfence(fixture: &Fixture, id: i32) {
+    fixture.broker.controller.liveness_changed(Term(1), &[LivenessChange::Returned { node: NodeId(id) }]);
+}
+
+/// What an operator asks for; `None` cancels.
+fn reassign(fixture: &Fixture, topic: &str, replicas: Option<&[i32]>) {
+    let partitions =
+        vec![ReassignablePartition { partition_index: 0, replicas: replicas.map(<[i32]>::to_vec) }];
+    let topics = vec![ReassignableTopic { name: topic.to_owned(), partitions }];
+    let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
+    let answer: AlterPartitionReassignmentsResponse = fixture.call(1, &request);
+    assert_eq!(answer.responses[0].partitions[0].error_code, 0, "{answer:?}");
+}
+
+#[test]
+fn topics_that_were_made_too_early_get_their_replicas_when_nodes_join() {
+    let fixture = alone();
+    create(&fixture, "early", 3);
+    assert_eq!(lists(&fixture, "early"), [[1], [1], [1]]);
+    live(&fixture, MINUTE_MS, true);
+    assert_eq!(lists(&fixture, "early"), [[1], [1], [1]], "there is nobody else");
+    join(&fixture, 2);
+    live(&fixture, 5_000, true);
+    assert_eq!(lists(&fixture, "early"), [[1, 2], [1, 2], [1, 2]]);
+    join(&fixture, 3);
+    live(&fixture, 10_000, true);
+    assert_eq!(lists(&fixture, "early"), [[1, 2, 3], [1, 2, 3], [1, 2, 3]]);
+    assert_eq!(lists(&fixture, META_TOPIC), [[1, 2, 3]]);
+    live(&fixture, 2 * MINUTE_MS, true);
+    assert_eq!(
+        shares(&fixture, &[1, 2, 3]).iter().map(|share| share.1).max(),
+        Some(2),
+        "leads are shared too"
+    );
+    let image = fixture.image();
+    live(&fixture, 10 * MINUTE_MS, true);
+    assert_eq!(fixture.image(), image, "from then on nothing moves");
+}
+
+#[test]
+fn a_number_of_replicas_that_an_operator_has_chosen_stays() {
+    let fixture = brokers(3);
+    create(&fixture, "chosen", 1);
+    reassign(&fixture, "chosen", Some(&[2, 1]));
+    live(&fixture, 5 * MINUTE_MS, true);
+    assert_eq!(lists(&fixture, "chosen"), [[2, 1]]);
+    let more = CreatePartitionsTopic { name: "chosen".to_owned(), count: 3, assignments: None };
+    let request = CreatePartitionsRequest { topics: vec![more], timeout_ms: 1_000, validate_only: false };
+    let response: CreatePartitionsResponse = fixture.call(3, &request);
+    assert_eq!(response.results[0].error_code, 0, "{response:?}");
+    live(&fixture, 5 * MINUTE_MS, true);
+    let counts: Vec<usize> = lists(&fixture, "chosen").iter().map(Vec::len).collect();
+    assert_eq!(counts, [2, 2, 2], "partitions that are added later have as many");
+}
+
+/// Every other partition has node 3 alone in sync, and there is nobody to copy from while that is away.
+#[test]
+fn partitions_without_a_leader_hold_up_no_others() {
+    let fixture = brokers(4);
+    create(&fixture, "half", 80);
+    let topic = fixture.image().topic("half").cloned().unwrap();
+    let is_lost = |place: usize, list: &[i32]| place.is_multiple_of(2) && list.contains(&3);
+    let before = lists(&fixture, "half");
+    for (place, (index, _)) in topic.partitions().enumerate() {
+        if !is_lost(place, &before[place]) {
+            continue;
+        }
+        let lead = SetPartitionLeader::new(topic.id, index, Some(NodeId(3)));
+        apply(&fixture, vec![lead.into(), UpdateIsr::new(topic.id, index, &[NodeId(3)], None).into()]);
+    }
+    fence(&fixture, 3);
+    live(&fixture, 20 * MINUTE_MS, true);
+    for (place, (list, before)) in lists(&fixture, "half").iter().zip(&before).enumerate() {
+        if is_lost(place, before) {
+            assert_eq!(list, before, "partition {place} waits for node 3");
+        } else {
+            assert!(!list.contains(&3), "partition {place} has got another replica: {list:?}");
+        }
+    }
+    assert_eq!(fixture.image().moving_count(), 0);
+}
+
+#[test]
+fn nothing_changes_where_nobody_can_take_the_place_of_a_node_that_is_gone() {
+    let fixture = brokers(3);
+    create(&fixture, "in-turn", 6);
+    let before = lists(&fixture, "in-turn");
+    fence(&fixture, 3);
+    live(&fixture, 20 * MINUTE_MS, true);
+    assert_eq!(lists(&fixture, "in-turn"), before);
+    unfence(&fixture, 3);
+    live(&fixture, 20 * MINUTE_MS, true);
+    assert_eq!(lists(&fixture, "in-turn"), before);
+}
+
+#[test]
+fn others_take_the_place_of_a_node_that_stays_away() {
+    let fixture = brokers(4);
+    create(&fixture, "kept", 4);
+    let before = lists(&fixture, "kept");
+    fence(&fixture, 3);
+    live(&fixture, 14 * MINUTE_MS, true);
+    assert_eq!(lists(&fixture, "kept"), before, "it may only restart");
+    live(&fixture, 3 * MINUTE_MS, true);
+    assert_eq!(shares(&fixture, &[3]), [(0, 0)]);
+    assert!(lists(&fixture, "kept").iter().all(|list| list.len() == 3));
+    unfence(&fixture, 3);
+    live(&fixture, MINUTE_MS / 2, true);
+    assert_eq!(shares(&fixture, &[3]), [(0, 0)]);
+    live(&fixture, 2 * MINUTE_MS, true);
+    let counts: BTreeSet<usize> = shares(&fixture, &[1, 2, 3, 4]).iter().map(|share| share.0).collect();
+    assert!(counts.len() <= 2 && !counts.contains(&0), "it has its share again: {counts:?}");
+}
+
+#[test]
+fn a_node_that_is_back_before_the_copy_is_whole_keeps_its_replicas() {
+    let fixture = brokers(4);
+    create(&fixture, "kept", 4);
+    let before = lists(&fixture, "kept");
+    fence(&fixture, 3);
+    live(&fixture, 16 * MINUTE_MS, false);
+    assert_eq!(fixture.image().moving_count(), 4, "three of these, and the first topic");
+    unfence(&fixture, 3);
+    live(&fixture, 10_000, false);
+    assert_eq!((lists(&fixture, "kept"), fixture.image().moving_count()), (before, 0));
+}
+
+/// Until something else happens.
+#[test]
+fn what_an_operator_cancels_is_left_alone() {
+    let fixture = brokers(4);
+    create(&fixture, "kept", 1);
+    let before = lists(&fixture, "kept");
+    fence(&fixture, 3);
+    live(&fixture, 16 * MINUTE_MS, false);
+    assert_eq!(fixture.image().moving_count(), 2, "this and the first topic");
+    reassign(&fixture, "kept", None);
+    live(&fixture, 30 * MINUTE_MS, false);
+    assert_eq!((lists(&fixture, "kept"), fixture.image().moving_count()), (before, 1));
+}
+
+#[test]
+fn a_node_that_joins_gets_its_share_when_all_are_there_and_nobody_else_moves_anything() {
+    let fixture = brokers(3);
+    create(&fixture, "shared", 8);
+    let before = fixture.image().topic("shared").cloned();
+    let is_as_before = || fixture.image().topic("shared").cloned() == before;
+    join(&fixture, 4);
+    live(&fixture, MINUTE_MS - 5_000, true);
+    assert!(is_as_before(), "it may go again");
+    fence(&fixture, 4);
+    unfence(&fixture, 4);
+    let throttled = "follower.replication.throttled.replicas";
+    let throttle = |list: &str| {
+        let topic = ConfigResource::Topic("shared".into());
+        apply(&fixture, vec![SetConfig::new(&topic, throttled, Some(list.to_owned())).into()]);
+    };
+    throttle("*");
+    live(&fixture, 5 * MINUTE_MS, true);
+    assert!(is_as_before(), "an operator would never get rid of a throttle");
+    throttle("");
+    set(&fixture, "cluster.balance.enabled", "false");
+    live(&fixture, 5 * MINUTE_MS, true);
+    assert!(is_as_before());
+    set(&fixture, "cluster.balance.enabled", "true");
+    live(&fixture, 5 * MINUTE_MS, true);
+    let shares = shares(&fixture, &[1, 2, 3, 4]);
+    // 27 replicas and 9 leads.
+    assert!(shares.iter().all(|(held, led)| (6..=7).contains(held) && (2..=3).contains(led)), "{shares:?}");
+    let image = fixture.image();
+    for id in [2, 3, 4] {
+        fence(&fixture, id);
+        live(&fixture, MINUTE_MS, true);
+        unfence(&fixture, id);
+    }
+    let replicas = |image: &chronik_metadata::MetadataImage| {
+        let partitions = image.topics().flat_map(|topic| topic.partitions());
+        partitions.map(|(_, state)| state.replicas.clone()).collect::<Vec<_>>()
+    };
+    assert_eq!(replicas(&fixture.image()), replicas(&image), "a rolling restart moves nothing");
+}
+
+#[test]
+fn a_node_that_is_to_leave_gives_everything_away() {
+    let fixture = brokers(4);
+    create(&fixture, "shared", 8);
+    set(&fixture, NODES_LEAVING_CONFIG, "2");
+    create(&fixture, "new", 4);
+    assert!(lists(&fixture, "new").iter().all(|list| !list.contains(&2)), "it gets nothing more");
+    live(&fixture, 3 * MINUTE_MS, true);
+    let shares = shares(&fixture, &[1, 2, 3, 4]);
+    assert_eq!(shares.iter().map(|share| share.0).collect::<Vec<_>>(), [13, 0, 13, 13]);
+    assert!(shares.iter().all(|share| share.1 <= 5), "{shares:?}");
+}
+
+/// A cluster whose nodes have all lost power forgets nothing of that: whoever has joined gets its share, also where it had a part of it.
+#[test]
+fn a_node_that_has_joined_gets_its_share_although_all_nodes_restart() {
+    for waits_ms in [MINUTE_MS / 2, MINUTE_MS + 5_000] {
+        let fixture = brokers(3);
+        create(&fixture, "shared", 40);
+        join(&fixture, 4);
+        // Nothing is copied until then.
+        live(&fixture, waits_ms, false);
+        let fixture = fixture.restart();
+        live(&fixture, 5 * MINUTE_MS, true);
+        let shares = shares(&fixture, &[1, 2, 3, 4]);
+        // 123 replicas.
+        assert!(shares.iter().all(|(held, _)| (30..=31).contains(held)), "{shares:?}");
+        let all = ConfigResource::BrokerDefault;
+        assert_eq!(fixture.image().config(&all, NODES_JOINING_CONFIG), None, "it has it");
+    }
+}
+
+/// Brokers that say how full their disks are, in percent, and nothing else.
+struct Disks(Mutex<BTreeMap<NodeId, i64>>);
+
+impl PeerClient for Disks {
+    fn call(&self, to: NodeId, lane: Lane, _address: (String, u16), _frame: Bytes, done: PeerAnswer) {
+        if lane == Lane::Disks {
+            let (total_bytes, full_percent) = (1_000_000_000, self.0.lock()[&to]);
+            let usable_bytes = total_bytes / 100 * (100 - full_percent);
+            let dir = DescribeLogDirsResult { total_bytes, usable_bytes, ..Default::default() };
+            let body = DescribeLogDirsResponse { results: vec![dir], ..Default::default() };
+            done(Ok(encode_response(0, &body, 4).unwrap().slice(FRAME_LENGTH_BYTES..)));
+        }
+    }
+}
+
+#[test]
+fn a_disk_that_is_nearly_full_gets_no_share_until_an_operator_asks_again() {
+    let disks =
+        Arc::new(Disks(Mutex::new([(2, 10), (3, 10), (4, 81)].map(|(id, full)| (NodeId(id), full)).into())));
+    let fixture = brokers(3).killed(Arc::clone(&disks) as Arc<dyn PeerClient>);
+    create(&fixture, "shared", 8);
+    join(&fixture, 4);
+    live(&fixture, 5 * MINUTE_MS, true);
+    assert_eq!(shares(&fixture, &[4]), [(0, 0)]);
+    disks.0.lock().insert(NodeId(4), 20);
+    live(&fixture, 5 * MINUTE_MS, true);
+    assert_eq!(shares(&fixture, &[4]), [(0, 0)], "it acts on events only");
+    set(&fixture, NODES_JOINING_CONFIG, "4");
+    live(&fixture, 5 * MINUTE_MS, true);
+    assert!((6..=7).contains(&shares(&fixture, &[4])[0].0), "{:?}", lists(&fixture, "shared"));
+    // The safety of records counts for more, as long as there is room at all.
+    for (full_percent, is_replaced) in [(96, false), (90, true)] {
+        let fixture = brokers(4).killed(Arc::clone(&disks) as Arc<dyn PeerClient>);
+        disks.0.lock().insert(NodeId(4), full_percent);
+        create(&fixture, "kept", 1);
+        reassign(&fixture, "kept", Some(&[1, 2, 3]));
+        live(&fixture, 5_000, true);
+        fence(&fixture, 3);
+        live(&fixture, 20 * MINUTE_MS, true);
+        assert_eq!(lists(&fixture, "kept")[0].contains(&4), is_replaced, "{full_percent}");
+    }
+}

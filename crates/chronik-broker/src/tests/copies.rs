@@ -1,0 +1,197 @@
+//! Partitions that this broker is given: how many at a time, how fast, and when they count.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use chronik_metadata::{
+    AssignPartition, ConfigResource, CreateTopic, Reassignment, SetConfig, SetPartitionLeader, SetReplicas,
+    UpdateIsr,
+};
+use chronik_protocol::frame::{FRAME_LENGTH_BYTES, encode_response};
+use chronik_protocol::messages::FetchResponse;
+use chronik_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
+use chronik_protocol::records::BatchOptions;
+use chronik_types::{NodeId, PartitionEpoch, PartitionIndex, TopicId};
+use parking_lot::Mutex;
+
+use super::Fixture;
+use super::fetchers::request_of;
+use super::leadership::{apply, batch, three_brokers};
+use crate::{Lane, PeerAnswer, PeerClient};
+
+const MOVED: TopicId = TopicId(8);
+const PARTITION_COUNT: i32 = 6;
+
+/// What the session of a lane has, by partition, and who waits for an answer.
+type Session = (BTreeMap<i32, i64>, Option<PeerAnswer>);
+
+/// Leaders that answer when they are told to.
+#[derive(Default)]
+struct Leaders(Mutex<BTreeMap<(NodeId, Lane), Session>>);
+
+impl PeerClient for Leaders {
+    fn call(&self, to: NodeId, lane: Lane, _address: (String, u16), frame: Bytes, done: PeerAnswer) {
+        let request = request_of(&frame);
+        let mut lanes = self.0.lock();
+        let (session, waiting) = lanes.entry((to, lane)).or_default();
+        if request.session_epoch == 0 {
+            session.clear();
+        }
+        for topic in request.forgotten_topics_data.iter().filter(|topic| topic.topic_id == MOVED) {
+            session.retain(|index, _| !topic.partitions.contains(index));
+        }
+        for topic in request.topics.iter().filter(|topic| topic.topic_id == MOVED) {
+            session.extend(topic.partitions.iter().map(|found| (found.partition, found.fetch_offset)));
+        }
+        assert!(waiting.replace(done).is_none(), "one request is under way in each lane");
+    }
+}
+
+impl Leaders {
+    /// Which partitions a leader is asked for in a lane, and from where.
+    fn asked(&self, leader: i32, lane: Lane) -> Vec<(i32, i64)> {
+        let lanes = self.0.lock();
+        let asked = lanes.get(&(NodeId(leader), lane)).filter(|(_, waiting)| waiting.is_some());
+        asked.map_or_else(Vec::new, |(session, _)| session.iter().map(|(index, at)| (*index, *at)).collect())
+    }
+
+    /// Leader 2 answers the request under way in the lane of moves with records of one partition, of which so many are committed. Of
+    /// the others there are nine, which find no room in the answer.
+    fn answer(&self, partition_index: i32, records: &Bytes, high_watermark: i64) {
+        let (session, done) = {
+            let mut lanes = self.0.lock();
+            let (session, waiting) = lanes.get_mut(&(NodeId(2), Lane::Moves)).expect("it is asked");
+            (session.clone(), waiting.take().expect("a request is under way"))
+        };
+        let partitions = session.into_keys().map(|index| {
+            let is_given = index == partition_index;
+            PartitionData {
+                partition_index: index,
+                high_watermark: if is_given { high_watermark } else { 9 },
+                records: Some(if is_given { records.clone() } else { Bytes::new() }),
+                ..Default::default()
+            }
+        });
+        let partitions = partitions.collect();
+        let topic = FetchableTopicResponse { topic_id: MOVED, partitions, ..Default::default() };
+        let body = FetchResponse { session_id: 1, responses: vec![topic], ..Default::default() };
+        done(Ok(encode_response(0, &body, 16).unwrap().slice(FRAME_LENGTH_BYTES..)));
+    }
+}
+
+/// This broker is given the partitions of a topic that brokers 2 and 3 hold. Nothing is synced until it is told to.
+fn given() -> (Fixture, Arc<Leaders>) {
+    let leader = Arc::new(Leaders::default());
+    let fixture = three_brokers().killed(Arc::clone(&leader) as Arc<dyn PeerClient>);
+    fixture.broker.partitions.logs.flush_queue().set_waker(Box::new(|| ()));
+    let (others, all): (Arc<[NodeId]>, Arc<[NodeId]>) =
+        ([2, 3].map(NodeId).into(), [2, 3, 1].map(NodeId).into());
+    let mut commands = vec![CreateTopic::new("moved", MOVED, PARTITION_COUNT, 2).into()];
+    for index in (0..PARTITION_COUNT).map(PartitionIndex) {
+        commands.push(AssignPartition::new(MOVED, index, &others).into());
+        commands.push(SetPartitionLeader::new(MOVED, index, Some(NodeId(2))).into());
+        commands.push(UpdateIsr::new(MOVED, index, &others, None).into());
+    }
+    apply(&fixture, commands);
+    let epoch =
+        fixture.image().topic_by_id(MOVED).unwrap().partition(PartitionIndex(0)).unwrap().partition_epoch;
+    let moving = Reassignment { origin: others, target: Arc::clone(&all), is_automatic: false };
+    let moves = (0..PARTITION_COUNT).map(PartitionIndex);
+    let moves = moves.map(|index| SetReplicas::new(MOVED, index, epoch, &all, Some(&moving)).into());
+    apply(&fixture, moves.collect());
+    assert!(PartitionEpoch(0) < epoch);
+    (fixture, leader)
+}
+
+fn record() -> Bytes {
+    batch(BatchOptions::default())
+}
+
+#[test]
+fn partitions_are_copied_four_at_a_time_and_are_on_the_disk_before_they_count() {
+    let (fixture, leader) = given();
+    assert_eq!(leader.asked(2, Lane::Moves), [(0, 0), (1, 0), (2, 0), (3, 0)]);
+    leader.answer(1, &record(), 1);
+    fixture.pass(1_000);
+    let unsynced = [(0, 0), (2, 0), (3, 0)];
+    assert_eq!(leader.asked(2, Lane::Moves), unsynced, "who asks from offset 1 has the record");
+    fixture.broker.partitions.logs.flush_queue().sync_batch();
+    leader.answer(0, &Bytes::new(), 9);
+    fixture.pass(5);
+    assert_eq!(leader.asked(2, Lane::Moves), [(0, 0), (1, 1), (2, 0), (3, 0)]);
+    leader.answer(1, &Bytes::new(), 1);
+    assert_eq!(leader.asked(2, Lane::Newcomers), [(1, 1)], "it has everything");
+    assert_eq!(leader.asked(2, Lane::Moves), [(0, 0), (2, 0), (3, 0), (4, 0)], "and makes room for the next");
+}
+
+#[test]
+fn another_leader_is_asked_for_nothing_either_until_a_copy_is_on_the_disk() {
+    let (fixture, leader) = given();
+    leader.answer(1, &record(), 1);
+    let next = SetPartitionLeader::new(MOVED, PartitionIndex(1), Some(NodeId(3)));
+    apply(&fixture, vec![next.into()]);
+    fixture.pass(1_000);
+    assert_eq!(leader.asked(3, Lane::Moves), []);
+    fixture.broker.partitions.logs.flush_queue().sync_batch();
+    fixture.pass(5);
+    assert_eq!(leader.asked(3, Lane::Moves), [(1, 1)]);
+}
+
+#[test]
+fn copies_keep_to_a_rate_and_those_that_an_operator_slows_down_to_theirs() {
+    let (fixture, leader) = given();
+    let len = i64::try_from(record().len()).unwrap();
+    let broker = |name: &str, value: i64| {
+        SetConfig::new(&ConfigResource::BrokerDefault, name, Some(value.to_string())).into()
+    };
+    let topic = ConfigResource::Topic("moved".into());
+    // One record takes a second, and one of partition 0 takes ten.
+    apply(
+        &fixture,
+        vec![
+            broker("cluster.move.bytes.per.second", len),
+            broker("follower.replication.throttled.rate", len / 10),
+            SetConfig::new(&topic, "follower.replication.throttled.replicas", Some("0:1".to_owned())).into(),
+        ],
+    );
+    fixture.pass(1_000);
+    leader.answer(0, &record(), 9);
+    assert_eq!(leader.asked(2, Lane::Moves), [(1, 0), (2, 0), (3, 0)]);
+    leader.answer(1, &record(), 9);
+    assert_eq!(leader.asked(2, Lane::Moves), []);
+    fixture.pass(999);
+    assert_eq!(leader.asked(2, Lane::Moves), []);
+    fixture.pass(1);
+    assert_eq!(leader.asked(2, Lane::Moves), [(1, 1), (2, 0), (3, 0)]);
+    fixture.pass(10_000);
+    leader.answer(1, &Bytes::new(), 9);
+    assert_eq!(leader.asked(2, Lane::Moves), [(0, 1), (1, 1), (2, 0), (3, 0)]);
+}
+
+/// The leader's high watermark waits for whoever has been at the end of its log, and producers with it.
+#[test]
+fn who_has_had_everything_is_held_up_by_no_rate() {
+    let (fixture, leader) = given();
+    let a_byte_per_second =
+        SetConfig::new(&ConfigResource::BrokerDefault, "cluster.move.bytes.per.second", Some("1".to_owned()));
+    apply(&fixture, vec![a_byte_per_second.into()]);
+    fixture.pass(1_000);
+    leader.answer(1, &record(), 1);
+    fixture.broker.partitions.logs.flush_queue().sync_batch();
+    fixture.pass(5);
+    assert_eq!(leader.asked(2, Lane::Moves), [(1, 1)]);
+}
+
+/// A full disk would take all other partitions of a broker out of sync too.
+#[test]
+fn copies_stop_while_there_is_little_room() {
+    let (fixture, leader) = given();
+    fixture.disk.set_capacity_bytes(Some(fixture.disk.used_bytes() + 1));
+    leader.answer(0, &Bytes::new(), 9);
+    fixture.pass(60_000);
+    assert_eq!(leader.asked(2, Lane::Moves), []);
+    fixture.disk.set_capacity_bytes(None);
+    fixture.pass(5_000);
+    assert_eq!(leader.asked(2, Lane::Moves).len(), 4);
+}

@@ -1,0 +1,257 @@
+//! Clients log in, and nobody asks for anything before.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use chronik_metadata::{CommandBatch, SetFormatVersion};
+use chronik_protocol::frame::{FRAME_LENGTH_BYTES, encode_request};
+use chronik_protocol::messages::alter_user_scram_credentials_request::{
+    ScramCredentialDeletion, ScramCredentialUpsertion,
+};
+use chronik_protocol::messages::{
+    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, ApiVersionsRequest,
+    ApiVersionsResponse, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse, Message,
+    MetadataRequest, MetadataResponse, SaslAuthenticateRequest, SaslAuthenticateResponse,
+    SaslHandshakeRequest, SaslHandshakeResponse,
+};
+use chronik_security::{Failure, Mechanism, Principal, ScramClient, ScramMechanism};
+use chronik_types::{ErrorCode, TimestampMs};
+
+use super::{Fixture, LOCAL, Pending, code, connection};
+use crate::config::{BrokerConfig, SecurityConfig};
+use crate::connection::{Access, Connection};
+use crate::reply::{Reply, ResponsePart};
+
+const SHA_256: Mechanism = Mechanism::Scram(ScramMechanism::Sha256);
+const SHA_512: Mechanism = Mechanism::Scram(ScramMechanism::Sha512);
+
+/// A broker that knows `admin`, and to which clients have to log in.
+fn secured(reauth_ms_max: u64) -> Fixture {
+    let users = vec![("admin".to_owned(), "pencil".into())];
+    let security = SecurityConfig { users, reauth_ms_max, ..SecurityConfig::default() };
+    let mut fixture = Fixture::with_config(BrokerConfig { security, ..BrokerConfig::default() });
+    connect(&mut fixture);
+    fixture
+}
+
+/// Another client comes.
+fn connect(fixture: &mut Fixture) {
+    let access = Access { mechanisms: Mechanism::ALL.into(), ..Access::default() };
+    let id = connection(2).id;
+    fixture.connection = Arc::new(Connection::new(id, LOCAL, LOCAL).with_access(access));
+}
+
+fn choose(fixture: &Fixture, version: i16, mechanism: &str) -> ErrorCode {
+    let request = SaslHandshakeRequest { mechanism: mechanism.to_owned() };
+    let response: SaslHandshakeResponse = last(&fixture.send(version, &request), version);
+    code(response.error_code)
+}
+
+fn authenticate(fixture: &Fixture, bytes: &[u8]) -> SaslAuthenticateResponse {
+    let pending = fixture.send(2, &SaslAuthenticateRequest { auth_bytes: Bytes::copy_from_slice(bytes) });
+    if pending.lock().is_none() {
+        fixture.pass(100);
+    }
+    last(&pending, 2)
+}
+
+/// An answer, whether or not the connection ends with it.
+fn last<R: Message>(pending: &Pending, version: i16) -> R {
+    let mut reply = pending.lock();
+    if let Some(Reply::Last(response, _)) = &mut *reply {
+        let response = std::mem::take(response);
+        *reply = Some(Reply::Response(response));
+    }
+    drop(reply);
+    super::response(pending, version)
+}
+
+fn log_in(fixture: &Fixture, mechanism: ScramMechanism, user: &str, password: &str) -> Result<i64, String> {
+    assert_eq!(choose(fixture, 1, mechanism.name()), ErrorCode::None);
+    let (client, first) = ScramClient::begin(mechanism, user, password.into(), "nonce");
+    let answer = authenticate(fixture, &first);
+    assert_eq!(answer.error_code, 0, "{answer:?}");
+    let (proof, second) = client.prove(&answer.auth_bytes).unwrap();
+    let end = authenticate(fixture, &second);
+    if end.error_code != 0 {
+        assert_eq!(code(end.error_code), ErrorCode::SaslAuthenticationFailed);
+        return Err(end.error_message.unwrap_or_default());
+    }
+    proof.check(&end.auth_bytes).unwrap();
+    Ok(end.session_lifetime_ms)
+}
+
+/// Whether the client is served; what it asks for closes its connection if not.
+fn is_served(fixture: &Fixture) -> bool {
+    let pending = fixture.send(12, &MetadataRequest::default());
+    if matches!(&*pending.lock(), Some(Reply::Close(_))) {
+        return false;
+    }
+    let _: MetadataResponse = super::response(&pending, 12);
+    true
+}
+
+#[test]
+fn nothing_is_answered_before_somebody_has_logged_in() {
+    let mut fixture = secured(0);
+    assert!(!is_served(&fixture));
+    let _: ApiVersionsResponse = fixture.call(0, &ApiVersionsRequest::default());
+    assert!(log_in(&fixture, ScramMechanism::Sha512, "admin", "pen").is_err());
+    connect(&mut fixture);
+    assert_eq!(log_in(&fixture, ScramMechanism::Sha512, "admin", "pencil"), Ok(0));
+    assert!(is_served(&fixture));
+    assert_eq!(*fixture.connection.principal(), Principal::user("admin"));
+    assert_eq!(choose(&fixture, 1, "PLAIN"), ErrorCode::IllegalSaslState, "a session without an end");
+    let counts = fixture.broker.login_counts();
+    assert_eq!((counts[&(SHA_512, true)], counts[&(SHA_512, false)]), (1, 1));
+}
+
+#[test]
+fn whoever_is_wrong_hears_the_same_words_for_every_reason() {
+    let mut fixture = secured(0);
+    let mut heard = Vec::new();
+    for (user, password) in [("admin", "pen"), ("nobody", "pencil")] {
+        heard.push(log_in(&fixture, ScramMechanism::Sha256, user, password).unwrap_err());
+        connect(&mut fixture);
+    }
+    let expected = "Authentication failed during authentication due to invalid credentials with SASL mechanism SCRAM-SHA-256";
+    assert_eq!(heard, [expected, expected]);
+}
+
+#[test]
+fn plain_passwords_are_taken_from_old_clients_without_headers() {
+    let mut fixture = secured(0);
+    assert_eq!(choose(&fixture, 0, "PLAIN"), ErrorCode::None);
+    assert!(fixture.connection.expects_token());
+    let pending = fixture.send_frame(&Bytes::from_static(b"\0admin\0pencil"));
+    let reply = pending.lock().take();
+    let Some(Reply::Response(response)) = reply else { panic!("{reply:?}") };
+    assert!(matches!(&response.parts[..], [ResponsePart::Bytes(bytes)] if bytes[..] == [0; 4]));
+    assert!(is_served(&fixture));
+
+    connect(&mut fixture);
+    assert_eq!(choose(&fixture, 0, "PLAIN"), ErrorCode::None);
+    let pending = fixture.send_frame(&Bytes::from_static(b"\0a\0b"));
+    assert!(pending.lock().is_none(), "whoever guesses waits");
+    fixture.pass(100);
+    assert!(matches!(&*pending.lock(), Some(Reply::Close(_))));
+}
+
+#[test]
+fn wrong_mechanisms_and_wrong_times_have_kafkas_codes() {
+    let mut fixture = secured(0);
+    assert_eq!(code(authenticate(&fixture, b"x").error_code), ErrorCode::IllegalSaslState);
+    assert_eq!(choose(&fixture, 1, "GSSAPI"), ErrorCode::UnsupportedSaslMechanism);
+    fixture.connection = connection(3);
+    assert_eq!(choose(&fixture, 1, "PLAIN"), ErrorCode::IllegalSaslState, "nobody has to log in here");
+}
+
+#[test]
+fn a_session_ends_unless_its_user_logs_in_again() {
+    let fixture = secured(10_000);
+    assert_eq!(log_in(&fixture, ScramMechanism::Sha256, "admin", "pencil"), Ok(10_000));
+    fixture.pass(9_000);
+    assert!(is_served(&fixture));
+    assert_eq!(log_in(&fixture, ScramMechanism::Sha256, "admin", "pencil"), Ok(10_000));
+    assert_eq!(choose(&fixture, 1, SHA_256.name()), ErrorCode::IllegalSaslState, "once a second");
+    fixture.pass(9_999);
+    assert!(is_served(&fixture));
+    fixture.pass(1);
+    assert!(!is_served(&fixture));
+    assert_eq!(choose(&fixture, 1, "PLAIN"), ErrorCode::None);
+    let refused = authenticate(&fixture, b"\0admin\0pencil");
+    assert!(refused.error_message.unwrap_or_default().contains("not supported for re-authentication"));
+}
+
+#[test]
+fn tokens_are_checked_by_whoever_knows_their_signatures() {
+    let mut fixture = secured(0);
+    fixture.broker.set_token_check(Box::new(|token, now| match token {
+        "good" => Ok((Principal::user("svc"), TimestampMs(now.get() + 5_000))),
+        _ => Err(Failure::new("it is another")),
+    }));
+    assert_eq!(choose(&fixture, 1, "OAUTHBEARER"), ErrorCode::None);
+    let answer = authenticate(&fixture, b"n,,\x01auth=Bearer bad\x01\x01");
+    assert_eq!((&answer.auth_bytes[..], answer.error_code), (&br#"{"status":"invalid_token"}"#[..], 0));
+    assert_eq!(code(authenticate(&fixture, b"\x01").error_code), ErrorCode::SaslAuthenticationFailed);
+    connect(&mut fixture);
+    assert_eq!(choose(&fixture, 1, "OAUTHBEARER"), ErrorCode::None);
+    let answer = authenticate(&fixture, b"n,,\x01auth=Bearer good\x01\x01");
+    assert_eq!((answer.error_code, answer.session_lifetime_ms), (0, 5_000));
+    fixture.pass(5_000);
+    assert!(!is_served(&fixture), "with its token, although connections.max.reauth.ms is 0");
+}
+
+#[test]
+fn users_get_passwords_and_lose_them() {
+    let mut fixture = secured(0);
+    let upsertion = |name: &str, iterations| {
+        let salted = [7; 32];
+        ScramCredentialUpsertion {
+            name: name.to_owned(),
+            mechanism: 1,
+            iterations,
+            salt: Bytes::from_static(b"salt"),
+            salted_password: Bytes::copy_from_slice(&salted),
+        }
+    };
+    let deletion = |name: &str| ScramCredentialDeletion { name: name.to_owned(), mechanism: 1 };
+    fixture.connection = connection(3);
+    let alter = |fixture: &Fixture, deletions: Vec<_>, upsertions: Vec<_>| -> Vec<(String, ErrorCode)> {
+        let request = AlterUserScramCredentialsRequest { deletions, upsertions };
+        let response: AlterUserScramCredentialsResponse = fixture.call(0, &request);
+        response.results.into_iter().map(|result| (result.user, code(result.error_code))).collect()
+    };
+    let one = |name: &str, error| vec![(name.to_owned(), error)];
+    assert_eq!(
+        alter(&fixture, vec![], vec![upsertion("al", 4096)]),
+        one("al", ErrorCode::UnsupportedVersion)
+    );
+    let raise = CommandBatch::new(vec![SetFormatVersion::new(4).into()]);
+    fixture.broker.cluster.metadata.propose(raise, Box::new(|outcome| assert!(outcome.is_ok())));
+
+    assert_eq!(alter(&fixture, vec![], vec![upsertion("al", 4096)]), one("al", ErrorCode::None));
+    for (name, iterations) in [("al", 4095), ("al", 16_385), ("", 4096), ("admin", 4096)] {
+        let refused = alter(&fixture, vec![], vec![upsertion(name, iterations)]);
+        assert_eq!(refused, one(name, ErrorCode::UnacceptableCredential));
+    }
+    let twice = alter(&fixture, vec![deletion("al")], vec![upsertion("al", 4096), upsertion("bo", 4096)]);
+    assert_eq!(twice, [one("al", ErrorCode::DuplicateResource), one("bo", ErrorCode::None)].concat());
+    let described: DescribeUserScramCredentialsResponse =
+        fixture.call(0, &DescribeUserScramCredentialsRequest { users: None });
+    let users: Vec<&str> = described.results.iter().map(|result| result.user.as_str()).collect();
+    assert_eq!(users, ["al", "bo"]);
+    assert_eq!(described.results[0].credential_infos[0].iterations, 4096);
+    assert_eq!(alter(&fixture, vec![deletion("al")], vec![]), one("al", ErrorCode::None));
+    assert_eq!(alter(&fixture, vec![deletion("al")], vec![]), one("al", ErrorCode::ResourceNotFound));
+}
+
+#[test]
+fn a_stored_user_logs_in_by_scram_and_by_plain() {
+    let mut fixture = secured(0);
+    let credential =
+        chronik_security::ScramCredential::of_password(ScramMechanism::Sha256, "tea", b"salt", 4096);
+    let set = chronik_metadata::SetScramCredential::new("al", ScramMechanism::Sha256, &credential);
+    let batch = CommandBatch::new(vec![SetFormatVersion::new(4).into(), set.into()]);
+    fixture.broker.cluster.metadata.propose(batch, Box::new(|outcome| assert!(outcome.is_ok())));
+    assert_eq!(log_in(&fixture, ScramMechanism::Sha256, "al", "tea"), Ok(0));
+    // The second time it is known again.
+    for (password, is_right) in [("tea", true), ("tea", true), ("coffee", false)] {
+        connect(&mut fixture);
+        assert_eq!(choose(&fixture, 1, "PLAIN"), ErrorCode::None);
+        let answer = authenticate(&fixture, format!("\0al\0{password}").as_bytes());
+        assert_eq!(answer.error_code == 0, is_right);
+        assert_eq!(is_served(&fixture), is_right);
+    }
+}
+
+#[test]
+fn requests_behind_a_log_in_wait_for_it() {
+    let fixture = secured(0);
+    let produce = 0_i16.to_be_bytes();
+    assert!(crate::waits_for_earlier(&fixture.connection, &produce));
+    assert!(log_in(&fixture, ScramMechanism::Sha256, "admin", "pencil").is_ok());
+    assert!(!crate::waits_for_earlier(&fixture.connection, &produce));
+    let frame = encode_request(1, None, &MetadataRequest::default(), 12).unwrap();
+    assert!(frame.len() > FRAME_LENGTH_BYTES);
+}

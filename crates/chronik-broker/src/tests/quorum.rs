@@ -1,0 +1,196 @@
+//! The quorum of the metadata log follows the members of the cluster.
+
+use chronik_metadata::QuorumChange::{self, AddLearner, AddVoter, TransferLeadership};
+use chronik_metadata::{
+    AdmitNode, AssignPartition, ConfigResource, CreateTopic, DeleteTopic, MemberImage, NODES_LEAVING_CONFIG,
+    ReplicaState, SetConfig, SetFormatVersion, SetPartitionLeader, UpdateIsr,
+};
+use chronik_protocol::messages::describe_quorum_response::ReplicaState as ReplicaData;
+use chronik_protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse, describe_quorum_request};
+use chronik_types::{DiskId, PartitionIndex, TopicId};
+
+use super::leadership::apply;
+use super::*;
+use crate::config::ClusterNode;
+
+/// A cluster whose quorum is what a test says, and changes as the controller proposes.
+struct Quorum {
+    fixture: Fixture,
+    /// Who is not heard of.
+    silent: Vec<i32>,
+}
+
+impl Quorum {
+    /// Nodes 1 to `count` belong to the cluster and are in service; of them these vote, and these follow.
+    fn new(count: i32, voters: &[i32], learners: &[i32]) -> Self {
+        let node = |id| ClusterNode { id: NodeId(id), host: "h".to_owned(), kafka_port: 2, raft_port: 1 };
+        let fixture = Fixture::with_config(BrokerConfig {
+            cluster_nodes: (1..=count).map(node).collect(),
+            ..BrokerConfig::default()
+        });
+        let mut commands = vec![SetFormatVersion::new(3).into()];
+        commands.extend((1..=count).map(|id| {
+            let (host, disk_id) = ("h".to_owned(), DiskId::UNKNOWN);
+            AdmitNode::new(&MemberImage { id: NodeId(id), disk_id, host, kafka_port: 2, raft_port: 1 }).into()
+        }));
+        fixture.metadata.propose(CommandBatch::new(commands), Box::new(|outcome| drop(outcome.unwrap())));
+        (2..=count).for_each(|id| fixture.add_broker(id, false));
+        let nodes = |ids: &[i32]| ids.iter().copied().map(NodeId).collect();
+        *fixture.metadata.quorum.lock() = Some(QuorumState {
+            voters: nodes(voters),
+            learners: nodes(learners),
+            ..fixture.metadata.quorum()
+        });
+        Self { fixture, silent: Vec::new() }
+    }
+
+    /// Lets time pass, in which all are heard of that are not silent, and gives what the controller has proposed.
+    fn pass(&self, seconds: u64) -> Vec<QuorumChange> {
+        for _ in 0..seconds {
+            self.fixture.pass(1_000);
+            let now = self.fixture.clock.now();
+            if let Some(quorum) = &mut *self.fixture.metadata.quorum.lock() {
+                let before = std::mem::take(&mut quorum.replicas);
+                let seen = |node: &NodeId| {
+                    let known = before.iter().find(|replica| replica.node == *node);
+                    let is_heard = !self.silent.contains(&node.get());
+                    let at =
+                        if is_heard { Some(now.monotonic) } else { known.and_then(|known| known.last_fetch) };
+                    ReplicaState {
+                        node: *node,
+                        log_end_index: LogIndex(1),
+                        last_fetch: at,
+                        last_caught_up: at,
+                    }
+                };
+                quorum.replicas = quorum.voters.iter().chain(&quorum.learners).map(seen).collect();
+            }
+            let again = self.fixture.broker.controller.run(now).expect("it looks again");
+            assert!(now.monotonic < again, "it goes round in circles");
+        }
+        std::mem::take(&mut *self.fixture.metadata.quorum_changes.lock())
+    }
+
+    /// This node alone is to leave the cluster.
+    fn leave(&self, node: i32) {
+        let all = ConfigResource::BrokerDefault;
+        let command = SetConfig::new(&all, NODES_LEAVING_CONFIG, Some(node.to_string()));
+        let batch = CommandBatch::new(vec![command.into()]);
+        self.fixture.metadata.propose(batch, Box::new(|outcome| drop(outcome.unwrap())));
+    }
+
+    /// No node holds anything any more, and later partitions are on nodes that stay.
+    fn delete_topics(&self) {
+        let image = self.fixture.image();
+        apply(&self.fixture, image.topics().map(|topic| DeleteTopic::new(topic.id).into()).collect());
+    }
+}
+
+#[test]
+fn a_learner_takes_the_place_of_a_voter_that_is_out_for_a_minute() {
+    let mut quorum = Quorum::new(4, &[1, 2, 3], &[4]);
+    assert_eq!(quorum.pass(30), []);
+    quorum.silent.push(3);
+    assert_eq!(quorum.pass(58), [], "it may be restarting");
+    assert_eq!(quorum.pass(4), [AddVoter(NodeId(4)), AddLearner(NodeId(3))]);
+}
+
+/// Whoever has just been elected has heard of nobody yet.
+#[test]
+fn silence_counts_from_when_a_controller_has_begun_to_lead() {
+    let mut quorum = Quorum::new(4, &[1, 2, 3], &[4]);
+    quorum.pass(100);
+    quorum.silent.push(3);
+    quorum.pass(50);
+    for replica in &mut quorum.fixture.metadata.quorum.lock().as_mut().unwrap().replicas {
+        (replica.last_fetch, replica.last_caught_up) = (None, None);
+    }
+    quorum.fixture.metadata.quorum.lock().as_mut().unwrap().term = Term(2);
+    assert_eq!(quorum.pass(59), []);
+    assert_eq!(quorum.pass(5), [AddVoter(NodeId(4)), AddLearner(NodeId(3))]);
+}
+
+#[test]
+fn nodes_that_join_vote_after_ten_seconds_and_those_that_leave_vote_no_more() {
+    let quorum = Quorum::new(3, &[1], &[]);
+    assert_eq!(quorum.pass(9), [AddLearner(NodeId(2)), AddLearner(NodeId(3))]);
+    assert_eq!(quorum.pass(5), [AddVoter(NodeId(2)), AddVoter(NodeId(3))]);
+    quorum.leave(1);
+    quorum.delete_topics();
+    assert_eq!(quorum.pass(1), [TransferLeadership(NodeId(2))], "the next leader takes its vote away");
+    quorum.leave(3);
+    quorum.delete_topics();
+    assert_eq!(quorum.pass(5).first(), Some(&AddLearner(NodeId(3))));
+}
+
+/// With voters 1 and 2 alone the loss of one would stop the cluster, while the partitions of node 3 move for hours.
+#[test]
+fn a_living_node_that_leaves_votes_until_it_holds_no_replica() {
+    let mut quorum = Quorum::new(3, &[1, 2, 3], &[]);
+    let (topic, index, holders) = (TopicId(5), PartitionIndex(0), [2, 3].map(NodeId));
+    let held = vec![
+        CreateTopic::new("held", topic, 1, 2).into(),
+        AssignPartition::new(topic, index, &holders).into(),
+        SetPartitionLeader::new(topic, index, Some(NodeId(2))).into(),
+        UpdateIsr::new(topic, index, &holders, None).into(),
+    ];
+    apply(&quorum.fixture, held);
+    quorum.leave(3);
+    assert_eq!(quorum.pass(100), []);
+    quorum.silent.push(3);
+    assert_eq!(quorum.pass(58), [], "it may be restarting");
+    quorum.silent.clear();
+    assert_eq!(quorum.pass(5), []);
+    quorum.delete_topics();
+    assert_eq!(quorum.pass(5).first(), Some(&AddLearner(NodeId(3))));
+}
+
+#[test]
+fn without_members_the_voters_stay_as_they_are() {
+    let fixture = Fixture::with_config(BrokerConfig {
+        cluster_nodes: vec![ClusterNode { id: NODE, host: "h".to_owned(), kafka_port: 2, raft_port: 1 }],
+        ..BrokerConfig::default()
+    });
+    let quorum = QuorumState { voters: [1, 2, 3, 4].map(NodeId).to_vec(), ..fixture.metadata.quorum() };
+    *fixture.metadata.quorum.lock() = Some(quorum);
+    for _ in 0..100 {
+        fixture.pass(1_000);
+        fixture.broker.controller.run(fixture.clock.now());
+    }
+    assert_eq!(*fixture.metadata.quorum_changes.lock(), []);
+}
+
+/// KIP-853: voters and observers are told apart, with the disk and the address that the metadata has of each.
+#[test]
+fn the_quorum_is_described_with_learners_disks_and_addresses() {
+    let quorum = Quorum::new(4, &[1, 2, 3], &[4]);
+    let disk = MemberImage {
+        id: NodeId(4),
+        disk_id: DiskId(44),
+        host: "elsewhere".to_owned(),
+        kafka_port: 2,
+        raft_port: 7,
+    };
+    let batch = CommandBatch::new(vec![AdmitNode::new(&disk).into()]);
+    quorum.fixture.metadata.propose(batch, Box::new(|outcome| drop(outcome.unwrap())));
+    quorum.pass(1);
+    let partition = describe_quorum_request::PartitionData { partition_index: 0 };
+    let topic = describe_quorum_request::TopicData {
+        topic_name: "__cluster_metadata".to_owned(),
+        partitions: vec![partition],
+    };
+    let response: DescribeQuorumResponse =
+        quorum.fixture.call(2, &DescribeQuorumRequest { topics: vec![topic] });
+    let told = &response.topics[0].partitions[0];
+    let ids = |replicas: &[ReplicaData]| {
+        replicas
+            .iter()
+            .map(|replica| (replica.replica_id, replica.replica_directory_id.0))
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(ids(&told.current_voters), [(1, 0), (2, 0), (3, 0)]);
+    assert_eq!(ids(&told.observers), [(4, 44)]);
+    assert!(0 < told.observers[0].last_caught_up_timestamp && 0 < told.observers[0].log_end_offset);
+    let last = response.nodes.last().unwrap();
+    assert_eq!((last.node_id, &*last.listeners[0].host, last.listeners[0].port), (4, "elsewhere", 7));
+}

@@ -1,0 +1,215 @@
+//! Quotas: how they are set, and what becomes of clients that have spent them.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use chronik_metadata::{CommandBatch, SetClientQuota, SetFormatVersion};
+use chronik_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
+use chronik_protocol::messages::create_topics_request::CreatableTopic;
+use chronik_protocol::messages::describe_client_quotas_request::ComponentData;
+use chronik_protocol::messages::{
+    AlterClientQuotasRequest, AlterClientQuotasResponse, CreateTopicsRequest, CreateTopicsResponse,
+    DescribeClientQuotasRequest, DescribeClientQuotasResponse, FetchResponse, HeartbeatRequest,
+    HeartbeatResponse, ProduceRequest, ProduceResponse,
+};
+use chronik_protocol::records::BatchOptions;
+use chronik_security::{CONNECTION_RATE, Principal, QuotaEntity, QuotaName};
+use chronik_types::{ErrorCode, MonotonicMs, NodeId};
+
+use super::rights::{be, come, fetch, fetched, produce};
+use super::{Fixture, code};
+use crate::connection::Access;
+
+fn fixture() -> Fixture {
+    let fixture = Fixture::new();
+    fixture.create_topic("orders", 1, &[]);
+    let batch = CommandBatch::new(vec![SetFormatVersion::new(4).into()]);
+    fixture.broker.cluster.metadata.propose(batch, Box::new(|outcome| assert!(outcome.is_ok())));
+    fixture
+}
+
+fn user(name: Option<&str>) -> QuotaEntity {
+    QuotaEntity { user: Some(QuotaName::from(name)), ..QuotaEntity::default() }
+}
+
+fn set(fixture: &Fixture, entity: &QuotaEntity, key: &str, value: f64) {
+    let batch = CommandBatch::new(vec![SetClientQuota::new(entity, key, Some(value)).into()]);
+    fixture.broker.cluster.metadata.propose(batch, Box::new(|outcome| assert!(outcome.is_ok())));
+}
+
+/// Changes one quota of one entity.
+fn alter(
+    fixture: &Fixture,
+    entity: &[(&str, Option<&str>)],
+    key: &str,
+    value: Option<f64>,
+) -> (ErrorCode, String) {
+    let part = |(kind, name): &(&str, Option<&str>)| EntityData {
+        entity_type: (*kind).to_owned(),
+        entity_name: name.map(str::to_owned),
+    };
+    let op = OpData { key: key.to_owned(), value: value.unwrap_or_default(), remove: value.is_none() };
+    let entry = EntryData { entity: entity.iter().map(part).collect(), ops: vec![op] };
+    let request = AlterClientQuotasRequest { entries: vec![entry], validate_only: false };
+    let mut response: AlterClientQuotasResponse = fixture.call(1, &request);
+    let answer = response.entries.remove(0);
+    (code(answer.error_code), answer.error_message.unwrap_or_default())
+}
+
+#[test]
+fn quotas_are_set_found_and_removed() {
+    let fixture = fixture();
+    let done = (ErrorCode::None, String::new());
+    let al = ("user", Some("al"));
+    assert_eq!(alter(&fixture, &[al], "producer_byte_rate", Some(1_000.0)), done);
+    assert_eq!(alter(&fixture, &[al, ("client-id", None)], "request_percentage", Some(12.5)), done);
+    assert_eq!(alter(&fixture, &[("ip", Some("127.0.0.1"))], CONNECTION_RATE, Some(3.0)), done);
+    let find = |strict: bool, components: &[(&str, i8, Option<&str>)]| -> usize {
+        let component = |(kind, match_type, name): &(&str, i8, Option<&str>)| ComponentData {
+            entity_type: (*kind).to_owned(),
+            match_type: *match_type,
+            r#match: name.map(str::to_owned),
+        };
+        let components = components.iter().map(component).collect();
+        let response: DescribeClientQuotasResponse =
+            fixture.call(1, &DescribeClientQuotasRequest { components, strict });
+        response.entries.unwrap().len()
+    };
+    assert_eq!((find(false, &[]), find(true, &[])), (3, 0));
+    assert_eq!((find(false, &[("user", 0, Some("al"))]), find(true, &[("user", 0, Some("al"))])), (2, 1));
+    assert_eq!(find(true, &[("user", 2, None), ("client-id", 1, None)]), 1);
+    assert_eq!((find(false, &[("ip", 2, None)]), find(false, &[("user", 1, None)])), (1, 0));
+    for (entity, key, value, reason) in [
+        (&[][..], "producer_byte_rate", 1.0, "Invalid empty client quota entity"),
+        (&[("planet", None)], "producer_byte_rate", 1.0, "Unhandled client quota entity type: planet"),
+        (&[("user", Some(""))], "producer_byte_rate", 1.0, "Empty user not supported"),
+        (&[al], "bytes", 1.0, "Invalid configuration key bytes"),
+        (&[al], CONNECTION_RATE, 1.0, "Invalid configuration key connection_creation_rate"),
+        (&[al], "producer_byte_rate", 0.0, "Quota producer_byte_rate must be greater than 0"),
+        (&[al], "producer_byte_rate", 1.5, "producer_byte_rate cannot be a fractional value."),
+        (&[("ip", Some("nowhere"))], CONNECTION_RATE, 1.0, "nowhere is not a valid IP."),
+    ] {
+        assert_eq!(alter(&fixture, entity, key, Some(value)), (ErrorCode::InvalidRequest, reason.to_owned()));
+    }
+    assert_eq!(alter(&fixture, &[al], "producer_byte_rate", None), done);
+    assert_eq!(alter(&fixture, &[al], "producer_byte_rate", None), done, "what is not there is gone");
+    assert_eq!(find(false, &[]), 2);
+}
+
+fn throttled(response: &ProduceResponse) -> i32 {
+    assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+    response.throttle_time_ms
+}
+
+/// Security point 24: the connection of a client that has spent its quota is not read, whatever the client makes of the answer.
+#[test]
+fn who_has_spent_a_quota_is_told_and_not_listened_to() {
+    let mut fixture = fixture();
+    set(&fixture, &user(None), "producer_byte_rate", 10.0);
+    be(&mut fixture, "al");
+    let first: ProduceResponse = fixture.call(9, &produce(1));
+    assert_eq!(throttled(&first), 0, "ten seconds of it may go at once");
+    let second: ProduceResponse = fixture.call(9, &produce(1));
+    let wait_ms = throttled(&second);
+    assert!(0 < wait_ms, "{wait_ms}");
+    assert_eq!(fixture.connection.muted_until(), MonotonicMs(u64::try_from(wait_ms).unwrap()));
+    let beat: HeartbeatResponse = fixture.call(4, &HeartbeatRequest::default());
+    assert_eq!(beat.throttle_time_ms, wait_ms, "other answers say so too");
+
+    // Another connection of this user shares what is spent; another user has a quota of his own.
+    be(&mut fixture, "al");
+    assert!(wait_ms < throttled(&fixture.call(9, &produce(1))));
+    be(&mut fixture, "bo");
+    assert_eq!(throttled(&fixture.call(9, &produce(1))), 0);
+    set(&fixture, &user(Some("al")), "producer_byte_rate", 1e9);
+    be(&mut fixture, "al");
+    fixture.pass(100_000);
+    assert_eq!(throttled(&fixture.call(9, &produce(1))), 0, "his own comes before the one of all");
+}
+
+/// Security point 28: replicas are no clients.
+#[test]
+fn a_consumer_in_debt_gets_nothing_and_a_replica_what_it_asks_for() {
+    let mut fixture = fixture();
+    for _ in 0..20 {
+        fixture.append("orders", 0, &[1], BatchOptions::default());
+    }
+    set(&fixture, &user(None), "consumer_byte_rate", 10.0);
+    be(&mut fixture, "al");
+    let first: FetchResponse = fixture.call(12, &fetch(0, 0));
+    assert_eq!((fetched(&first), first.throttle_time_ms), ((ErrorCode::None, true), 0));
+    let second: FetchResponse = fixture.call(12, &fetch(first.session_id, 1));
+    assert!(second.responses.is_empty() && 0 < second.throttle_time_ms, "{second:?}");
+    assert_eq!(second.session_id, first.session_id, "the session goes on");
+    fixture.pass(u64::try_from(second.throttle_time_ms).unwrap());
+    assert_eq!(fetched(&fixture.call(12, &fetch(first.session_id, 2))), (ErrorCode::None, true));
+    come(&mut fixture, Access { node: Some(NodeId(2)), ..Access::default() });
+    for _ in 0..5 {
+        let served: FetchResponse = fixture.call(12, &fetch(0, -1));
+        assert_eq!((fetched(&served), served.throttle_time_ms), ((ErrorCode::None, true), 0));
+    }
+}
+
+#[test]
+fn who_makes_too_many_partitions_is_refused_if_he_knows_what_that_means() {
+    let mut fixture = fixture();
+    set(&fixture, &user(None), "controller_mutation_rate", 1.0);
+    be(&mut fixture, "al");
+    let create = |fixture: &Fixture, version: i16, name: &str| {
+        let topic = CreatableTopic {
+            name: name.to_owned(),
+            num_partitions: 20,
+            replication_factor: 1,
+            ..Default::default()
+        };
+        let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
+        let response: CreateTopicsResponse = fixture.call(version, &request);
+        (code(response.topics[0].error_code), response.throttle_time_ms)
+    };
+    assert_eq!(create(&fixture, 7, "a"), (ErrorCode::None, 0));
+    assert_eq!(create(&fixture, 7, "b"), (ErrorCode::ThrottlingQuotaExceeded, 9_000));
+    assert!(fixture.image().topic("b").is_none());
+    assert_eq!(create(&fixture, 5, "c"), (ErrorCode::None, 29_000));
+}
+
+#[test]
+fn threads_and_addresses_have_quotas_too() {
+    let mut fixture = fixture();
+    assert!(!fixture.broker.has_quotas());
+    set(&fixture, &user(None), "request_percentage", 50.0);
+    be(&mut fixture, "al");
+    let _: HeartbeatResponse = fixture.call(4, &HeartbeatRequest::default());
+    let now = MonotonicMs(0);
+    fixture.broker.spend_time(now, &fixture.connection, 5.0);
+    assert_eq!(fixture.connection.muted_until(), now, "half of a thread, for ten seconds");
+    fixture.broker.spend_time(now, &fixture.connection, 0.25);
+    assert_eq!(fixture.connection.muted_until(), MonotonicMs(500));
+    fixture.broker.spend_time(now, &fixture.connection, 60.0);
+    assert_eq!(fixture.connection.muted_until(), MonotonicMs(1_000), "and never longer than that");
+
+    let [here, there] = ["127.0.0.1", "10.0.0.1"].map(|address| address.parse::<IpAddr>().unwrap());
+    let of_address = QuotaEntity { ip: Some(QuotaName::from(Some("127.0.0.1"))), ..QuotaEntity::default() };
+    set(&fixture, &of_address, CONNECTION_RATE, 2.0);
+    let delays: Vec<_> = (0..21).map(|_| fixture.broker.connection_delay_ms(now, here)).collect();
+    assert_eq!((delays[19], delays[20]), (None, Some(500)));
+    assert_eq!(fixture.broker.connection_delay_ms(now, there), None);
+}
+
+/// One partition more than a quota costs a client that sends nothing else nothing.
+#[test]
+fn an_empty_request_costs_what_it_weighs() {
+    let mut fixture = fixture();
+    set(&fixture, &user(Some("al")), "producer_byte_rate", 1.0);
+    be(&mut fixture, "bo");
+    assert_eq!(*fixture.connection.principal(), Principal::user("bo"));
+    let empty = ProduceRequest { acks: 1, ..Default::default() };
+    for _ in 0..100 {
+        let answer: ProduceResponse = fixture.call(9, &empty);
+        assert_eq!(answer.throttle_time_ms, 0, "the quota is another's");
+    }
+    let bo = Arc::clone(&fixture.connection);
+    be(&mut fixture, "al");
+    let waits = (0..100).map(|_| fixture.call::<_, ProduceResponse>(9, &empty).throttle_time_ms);
+    assert!(waits.max() > Some(0));
+    assert_eq!(bo.muted_until(), MonotonicMs(0));
+}

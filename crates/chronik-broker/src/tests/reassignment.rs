@@ -1,0 +1,243 @@
+//! Partitions that move to other nodes: `AlterPartitionReassignments`, `ListPartitionReassignments`, `AlterReplicaLogDirs`, and what
+//! the broker does that leads them, gets them or gives them away.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use chronik_disk::Disk as _;
+use chronik_log::AppendOrigin;
+use chronik_metadata::{SetReplicas, UpdateIsr};
+use chronik_protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
+use chronik_protocol::messages::alter_replica_log_dirs_request::{
+    AlterReplicaLogDir, AlterReplicaLogDirTopic,
+};
+use chronik_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsTopics;
+use chronik_protocol::messages::{
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, AlterReplicaLogDirsRequest,
+    AlterReplicaLogDirsResponse, ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
+    ProduceResponse,
+};
+use chronik_protocol::records::BatchOptions;
+use chronik_types::{ErrorCode, NodeId, TopicPartition};
+use parking_lot::Mutex;
+
+use super::leadership::{INDEX, TOPIC, apply, batch, fetched, produce, three_brokers};
+use super::{Fixture, LOG_DIR, code, response};
+use crate::partition::Confirmation;
+
+/// Brokers 1, 2 and 3 hold `shared-0`, which broker 1 leads; broker 4 has nothing.
+fn four_brokers() -> Fixture {
+    let fixture = three_brokers();
+    fixture.add_broker(4, false);
+    fixture.broker.partitions.retire_strays();
+    fixture
+}
+
+fn request(partitions: &[(&str, i32, Option<&[i32]>)]) -> AlterPartitionReassignmentsRequest {
+    let topics = partitions.iter().map(|(name, partition_index, replicas)| ReassignableTopic {
+        name: (*name).to_owned(),
+        partitions: vec![ReassignablePartition {
+            partition_index: *partition_index,
+            replicas: replicas.map(<[i32]>::to_vec),
+        }],
+    });
+    AlterPartitionReassignmentsRequest { topics: topics.collect(), ..Default::default() }
+}
+
+/// The error of each partition.
+fn alter(fixture: &Fixture, partitions: &[(&str, i32, Option<&[i32]>)]) -> Vec<ErrorCode> {
+    let answer: AlterPartitionReassignmentsResponse = fixture.call(1, &request(partitions));
+    assert_eq!((answer.error_code, &answer.error_message), (0, &None));
+    let answers = answer.responses.iter().flat_map(|topic| &topic.partitions);
+    answers
+        .map(|partition| {
+            assert_eq!(partition.error_code == 0, partition.error_message.is_none(), "{partition:?}");
+            code(partition.error_code)
+        })
+        .collect()
+}
+
+fn reassign(fixture: &Fixture, target: &[i32]) {
+    assert_eq!(alter(fixture, &[("shared", 0, Some(target))]), [ErrorCode::None]);
+}
+
+/// Replicas, those to come and those to go, of all that moves.
+fn moving(fixture: &Fixture) -> Vec<(Vec<i32>, Vec<i32>, Vec<i32>)> {
+    let answer: ListPartitionReassignmentsResponse =
+        fixture.call(0, &ListPartitionReassignmentsRequest::default());
+    let partitions = answer.topics.into_iter().flat_map(|topic| topic.partitions);
+    partitions.map(|found| (found.replicas, found.adding_replicas, found.removing_replicas)).collect()
+}
+
+/// Leader, its epoch and the replicas.
+fn held(fixture: &Fixture) -> (Option<i32>, i32, Vec<i32>) {
+    let image = fixture.image();
+    let state = image.topic_by_id(TOPIC).unwrap().partition(INDEX).unwrap();
+    let replicas = state.replicas.iter().map(|node| node.get()).collect();
+    (state.leader.map(NodeId::get), state.leader_epoch.get(), replicas)
+}
+
+fn run(fixture: &Fixture) {
+    fixture.broker.controller.run(fixture.broker.cluster.clock.now());
+}
+
+fn has_log(fixture: &Fixture) -> bool {
+    let name = TopicPartition { topic: "shared".into(), partition: INDEX };
+    fixture.broker.partitions.logs.get(&name).is_some()
+}
+
+#[test]
+fn a_partition_moves_while_producers_notice_nothing() {
+    let fixture = four_brokers();
+    let waiting = produce(&fixture, 9);
+    reassign(&fixture, &[4, 1, 2]);
+    assert_eq!(moving(&fixture), [(vec![4, 1, 2, 3], vec![4], vec![3])]);
+    let named = ListPartitionReassignmentsTopics { name: "shared".to_owned(), partition_indexes: vec![0, 9] };
+    let other = ListPartitionReassignmentsTopics { name: "other".to_owned(), partition_indexes: vec![0] };
+    for (topics, count) in [(vec![named, other.clone()], 1), (vec![other], 0), (vec![], 0)] {
+        let request = ListPartitionReassignmentsRequest { topics: Some(topics), ..Default::default() };
+        let answer: ListPartitionReassignmentsResponse = fixture.call(0, &request);
+        assert_eq!((answer.error_message, answer.topics.len()), (None, count));
+    }
+    run(&fixture);
+    assert_eq!(moving(&fixture).len(), 1, "broker 4 has nothing yet");
+    for node in [2, 3] {
+        fetched(&fixture, node, 1, 0);
+    }
+    let answer: ProduceResponse = response(&waiting, 9);
+    assert_eq!(answer.responses[0].partition_responses[0].error_code, 0, "broker 4 holds nobody up");
+    fetched(&fixture, 4, 1, 0);
+    run(&fixture);
+    assert_eq!((held(&fixture), moving(&fixture)), ((Some(1), 0, vec![4, 1, 2]), vec![]));
+    let partition = fixture.partition("shared", 0);
+    assert!(partition.has_follower(NodeId(4)) && !partition.has_follower(NodeId(3)));
+    assert!(has_log(&fixture));
+}
+
+/// What was acknowledged with `acks=1` the next leader gets before it leads.
+#[test]
+fn a_leader_that_goes_leaves_everything_to_the_next_and_deletes_its_log() {
+    let fixture = four_brokers();
+    let partition = fixture.partition("shared", 0);
+    let write = || {
+        let answer = Arc::new(Mutex::new(None));
+        let slot = Arc::clone(&answer);
+        let done = Box::new(move |_, appended: Result<_, _>| *slot.lock() = Some(appended.is_ok()));
+        let records = BytesMut::from(&batch(BatchOptions::default())[..]);
+        let now = fixture.broker.cluster.clock.now();
+        partition.append_with(now, records, AppendOrigin::Client, Confirmation::Appended, done);
+        answer
+    };
+    assert_eq!(*write().lock(), Some(true));
+    reassign(&fixture, &[2, 3]);
+    run(&fixture);
+    let late = write();
+    fixture.pass(1);
+    assert_eq!((held(&fixture).0, *late.lock()), (Some(1), None), "nobody else has the first record");
+    for node in [2, 3] {
+        fetched(&fixture, node, 1, 0);
+    }
+    fixture.pass(1);
+    assert_eq!((held(&fixture), moving(&fixture)), ((Some(2), 1, vec![2, 3]), vec![]));
+    assert_eq!(*late.lock(), Some(false), "it belongs to the next leader");
+    assert!(!has_log(&fixture));
+    assert_eq!(partition.check_leader(), Err(ErrorCode::NotLeaderOrFollower));
+    let answer: ProduceResponse = response(&produce(&fixture, 9), 9);
+    let told = answer.responses[0].partition_responses[0].error_code;
+    assert_eq!(code(told), ErrorCode::NotLeaderOrFollower, "the client asks who leads");
+}
+
+/// A replica in sync that stands still must not keep producers waiting for long.
+#[test]
+fn a_leader_whose_followers_stand_still_goes_on_and_tries_again() {
+    let fixture = four_brokers();
+    let written = produce(&fixture, 9);
+    reassign(&fixture, &[2, 3]);
+    run(&fixture);
+    let late = produce(&fixture, 9);
+    fixture.pass(50);
+    assert_eq!(held(&fixture).0, Some(1));
+    assert_eq!(fixture.partition("shared", 0).log().log_end_offset().get(), 2, "the second is written");
+    for node in [2, 3] {
+        fetched(&fixture, node, 2, 0);
+    }
+    assert!(written.lock().is_some() && late.lock().is_some());
+    run(&fixture);
+    assert_eq!(held(&fixture).0, Some(1), "not at once");
+    fixture.pass(1_000);
+    run(&fixture);
+    assert_eq!(held(&fixture), (Some(2), 1, vec![2, 3]));
+}
+
+#[test]
+fn each_partition_has_its_own_error_and_the_others_move() {
+    let fixture = four_brokers();
+    let wanted: [(&str, i32, Option<&[i32]>); 5] = [
+        ("shared", 0, Some(&[4, 2, 3])),
+        ("shared", 0, Some(&[4])),
+        ("shared", 1, Some(&[4])),
+        ("other", 0, None),
+        ("__meta", 0, None),
+    ];
+    let [moved, twice, no_partition, no_topic, missing] = alter(&fixture, &wanted)[..] else { panic!() };
+    assert_eq!((moved, twice), (ErrorCode::None, ErrorCode::InvalidRequest));
+    assert_eq!([no_partition, no_topic, missing], [ErrorCode::UnknownTopicOrPartition; 3]);
+    assert_eq!(moving(&fixture).len(), 1);
+    assert_eq!(alter(&fixture, &[("shared", 0, None)]), [ErrorCode::None]);
+    assert_eq!(held(&fixture), (Some(1), 0, vec![1, 2, 3]));
+    assert_eq!(alter(&fixture, &[("shared", 0, None)]), [ErrorCode::NoReassignmentInProgress]);
+    let answer: AlterPartitionReassignmentsResponse = fixture.call(0, &request(&[]));
+    assert_eq!((answer.error_code, answer.responses.len()), (0, 0));
+    let strict = AlterPartitionReassignmentsRequest {
+        allow_replication_factor_change: false,
+        ..request(&[("shared", 0, Some(&[1]))])
+    };
+    let answer: AlterPartitionReassignmentsResponse = fixture.call(1, &strict);
+    let told = code(answer.responses[0].partitions[0].error_code);
+    assert_eq!((told, answer.allow_replication_factor_change), (ErrorCode::InvalidReplicationFactor, false));
+}
+
+fn give_away(fixture: &Fixture) {
+    let others = [2, 3].map(NodeId);
+    let epoch = fixture.image().topic_by_id(TOPIC).unwrap().partition(INDEX).unwrap().partition_epoch;
+    let next = chronik_types::PartitionEpoch(epoch.get() + 1);
+    let commands = vec![
+        UpdateIsr::new(TOPIC, INDEX, &others, Some(epoch)).into(),
+        SetReplicas::new(TOPIC, INDEX, next, &others, None).into(),
+    ];
+    apply(fixture, commands);
+}
+
+/// While old entries are replayed one may say that the partition went, and the next that it came back.
+#[test]
+fn a_log_is_deleted_only_by_news() {
+    let fixture = three_brokers();
+    super::leadership::lead(&fixture, 2);
+    drop(fixture.partition("shared", 0));
+    give_away(&fixture);
+    assert!(has_log(&fixture), "it may have come back since");
+    fixture.broker.partitions.retire_strays();
+    assert!(!has_log(&fixture));
+    let entries = fixture.disk.read_dir(Path::new(LOG_DIR)).unwrap();
+    assert!(entries.iter().any(|entry| entry.name.ends_with("-stray")), "it is set aside, as on Kafka");
+}
+
+#[test]
+fn a_replica_is_in_the_directory_where_it_is() {
+    let fixture = four_brokers();
+    let ask = |path: &str, topic: &str| {
+        let topic = AlterReplicaLogDirTopic { name: topic.to_owned(), partitions: vec![0] };
+        let dir = AlterReplicaLogDir { path: path.to_owned(), topics: vec![topic] };
+        let answer: AlterReplicaLogDirsResponse =
+            fixture.call(2, &AlterReplicaLogDirsRequest { dirs: vec![dir] });
+        code(answer.results[0].partitions[0].error_code)
+    };
+    assert_eq!(ask(LOG_DIR, "shared"), ErrorCode::None, "it has no files yet");
+    drop(fixture.partition("shared", 0));
+    assert_eq!(ask(LOG_DIR, "shared"), ErrorCode::None);
+    assert_eq!(ask("/elsewhere", "shared"), ErrorCode::LogDirNotFound);
+    assert_eq!(ask(LOG_DIR, "other"), ErrorCode::ReplicaNotAvailable);
+}

@@ -1,0 +1,365 @@
+//! Transactions as clients live through them: with a broker that coordinates them itself.
+
+use std::sync::Arc;
+
+use chronik_controller::TRANSACTIONS_TOPIC;
+use chronik_metadata::DeleteTopic;
+use chronik_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use chronik_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use chronik_protocol::messages::txn_offset_commit_request::{
+    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+};
+use chronik_protocol::messages::{
+    AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
+    DeleteTopicsRequest, DeleteTopicsResponse, DescribeTransactionsRequest, DescribeTransactionsResponse,
+    EndTxnRequest, EndTxnResponse, FindCoordinatorRequest, FindCoordinatorResponse, InitProducerIdRequest,
+    InitProducerIdResponse, ListTransactionsRequest, ListTransactionsResponse, OffsetFetchRequest,
+    OffsetFetchResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
+};
+use chronik_types::{ErrorCode, ProducerId};
+use parking_lot::Mutex;
+
+use super::leadership::apply;
+use super::transactions::{batch, outcomes, produce};
+use super::{Fixture, code, connection};
+use crate::clock::Clock as _;
+use crate::connection::{ConnectionId, Connections};
+use crate::reply::Reply;
+
+/// The transactional id.
+const ID: &str = "t";
+const TIMEOUT_MS: i32 = 10_000;
+const NONE: ErrorCode = ErrorCode::None;
+
+/// What may write under the id.
+type Producer = (i64, i16);
+
+/// A client that begins as clients do: it looks for its coordinator, and takes over its id.
+fn begin(fixture: &Fixture) -> Producer {
+    let find =
+        FindCoordinatorRequest { key_type: 1, coordinator_keys: vec![ID.to_owned()], ..Default::default() };
+    let found: FindCoordinatorResponse = fixture.call(6, &find);
+    assert_eq!((found.coordinators[0].error_code, found.coordinators[0].node_id), (0, 1), "{found:?}");
+    let init = InitProducerIdRequest {
+        transactional_id: Some(ID.to_owned()),
+        transaction_timeout_ms: TIMEOUT_MS,
+        producer_id: ProducerId::NONE.get(),
+        producer_epoch: -1,
+        ..Default::default()
+    };
+    let given: InitProducerIdResponse = fixture.call(4, &init);
+    assert_eq!(code(given.error_code), NONE);
+    (given.producer_id, given.producer_epoch)
+}
+
+fn add(fixture: &Fixture, (id, epoch): Producer, partitions: &[i32]) -> Vec<ErrorCode> {
+    let request = AddPartitionsToTxnRequest {
+        v3_and_below_transactional_id: ID.to_owned(),
+        v3_and_below_producer_id: id,
+        v3_and_below_producer_epoch: epoch,
+        v3_and_below_topics: vec![AddPartitionsToTxnTopic {
+            name: "a".to_owned(),
+            partitions: partitions.to_vec(),
+        }],
+        ..Default::default()
+    };
+    let answer: AddPartitionsToTxnResponse = fixture.call(3, &request);
+    let results =
+        answer.results_by_topic_v3_and_below.into_iter().flat_map(|topic| topic.results_by_partition);
+    results.map(|result| code(result.partition_error_code)).collect()
+}
+
+fn end_request((id, epoch): Producer, committed: bool) -> EndTxnRequest {
+    EndTxnRequest { transactional_id: ID.to_owned(), producer_id: id, producer_epoch: epoch, committed }
+}
+
+fn end(fixture: &Fixture, producer: Producer, committed: bool) -> ErrorCode {
+    let answer: EndTxnResponse = fixture.call(3, &end_request(producer, committed));
+    code(answer.error_code)
+}
+
+/// Sends one record, the producer's next one, to a partition.
+fn write(fixture: &Fixture, (id, epoch): Producer, partition: i32, sequence: i32) -> ErrorCode {
+    outcomes(&produce(fixture, 11, &[(partition, batch(id, epoch, sequence))]), 11)[0].0
+}
+
+/// The last stable offset and the high watermark.
+fn ends(fixture: &Fixture, partition: i32) -> (i64, i64) {
+    let partition = fixture.partition("a", partition);
+    (partition.last_stable_offset().get(), partition.high_watermark().get())
+}
+
+fn state(fixture: &Fixture) -> String {
+    let request = DescribeTransactionsRequest { transactional_ids: vec![ID.to_owned()] };
+    let answer: DescribeTransactionsResponse = fixture.call(0, &request);
+    assert_eq!(code(answer.transaction_states[0].error_code), NONE);
+    answer.transaction_states[0].transaction_state.clone()
+}
+
+fn fixture() -> Fixture {
+    let fixture = Fixture::new();
+    fixture.create_topic("a", 2, &[]);
+    fixture
+}
+
+#[test]
+fn a_transaction_ends_in_all_of_its_partitions() {
+    let fixture = fixture();
+    let producer = begin(&fixture);
+    assert_eq!(write(&fixture, producer, 0, 0), ErrorCode::TransactionAbortable, "it is not added");
+    assert_eq!(add(&fixture, producer, &[0, 1]), [NONE, NONE]);
+    assert_eq!([0, 1].map(|partition| write(&fixture, producer, partition, 0)), [NONE, NONE]);
+    assert_eq!((ends(&fixture, 0), ends(&fixture, 1), &*state(&fixture)), ((0, 1), (0, 1), "Ongoing"));
+    assert_eq!(end(&fixture, producer, true), NONE);
+    assert_eq!((ends(&fixture, 0), ends(&fixture, 1), &*state(&fixture)), ((2, 2), (2, 2), "CompleteCommit"));
+    assert_eq!(end(&fixture, producer, true), NONE, "its answer may have been lost");
+    // What comes late opens no transaction that nobody would end.
+    assert_eq!(write(&fixture, producer, 0, 1), ErrorCode::TransactionAbortable);
+    assert_eq!(ends(&fixture, 0), (2, 2));
+}
+
+#[test]
+fn partitions_that_do_not_exist_are_not_added() {
+    let fixture = fixture();
+    let producer = begin(&fixture);
+    let unknown = ErrorCode::UnknownTopicOrPartition;
+    assert_eq!(add(&fixture, producer, &[0, 7]), [ErrorCode::OperationNotAttempted, unknown]);
+    assert_eq!(state(&fixture), "Empty");
+}
+
+#[test]
+fn a_producer_that_is_replaced_writes_no_more() {
+    let fixture = fixture();
+    let older = begin(&fixture);
+    assert_eq!(add(&fixture, older, &[0]), [NONE]);
+    assert_eq!(write(&fixture, older, 0, 0), NONE);
+    let newer = begin(&fixture);
+    // Once for the abort of what was open, and once for the newer one.
+    assert_eq!(newer, (older.0, older.1 + 2));
+    assert_eq!(ends(&fixture, 0), (2, 2));
+    assert_eq!(write(&fixture, older, 0, 1), ErrorCode::InvalidProducerEpoch);
+    assert_eq!(end(&fixture, older, true), ErrorCode::ProducerFenced);
+}
+
+#[test]
+fn a_transaction_whose_time_is_up_is_aborted() {
+    let fixture = fixture();
+    let producer = begin(&fixture);
+    add(&fixture, producer, &[0]);
+    assert_eq!(write(&fixture, producer, 0, 0), NONE);
+    fixture.pass(9_999);
+    assert_eq!(state(&fixture), "Ongoing");
+    fixture.pass(1);
+    assert_eq!((&*state(&fixture), ends(&fixture, 0)), ("CompleteAbort", (2, 2)));
+    assert_eq!(end(&fixture, producer, true), ErrorCode::ProducerFenced);
+}
+
+/// Point 13 of the design. The markers of an end that was decided are placed by the next coordinator, too.
+#[test]
+fn a_transaction_goes_on_with_the_next_process() {
+    let fixture = fixture();
+    let producer = begin(&fixture);
+    add(&fixture, producer, &[0, 1]);
+    assert_eq!(write(&fixture, producer, 0, 0), NONE);
+    let fixture = fixture.restart();
+    fixture.broker.transactions.load(fixture.clock.now());
+    fixture.pass(1);
+    assert_eq!(write(&fixture, producer, 0, 1), NONE);
+    assert_eq!(write(&fixture, producer, 1, 0), NONE);
+    assert_eq!(end(&fixture, producer, true), NONE);
+    assert_eq!((ends(&fixture, 0), ends(&fixture, 1)), ((3, 3), (2, 2)));
+}
+
+/// Point 14 of the design.
+#[test]
+fn a_deleted_topic_holds_up_no_commit() {
+    let fixture = fixture();
+    fixture.create_topic("b", 1, &[]);
+    let producer = begin(&fixture);
+    let request = AddPartitionsToTxnRequest {
+        v3_and_below_transactional_id: ID.to_owned(),
+        v3_and_below_producer_id: producer.0,
+        v3_and_below_producer_epoch: producer.1,
+        v3_and_below_topics: ["a", "b"]
+            .map(|name| AddPartitionsToTxnTopic { name: name.to_owned(), partitions: vec![0] })
+            .to_vec(),
+        ..Default::default()
+    };
+    let _: AddPartitionsToTxnResponse = fixture.call(1, &request);
+    assert_eq!(write(&fixture, producer, 0, 0), NONE);
+    let request =
+        DeleteTopicsRequest { topic_names: vec!["b".to_owned()], timeout_ms: 1_000, ..Default::default() };
+    let _: DeleteTopicsResponse = fixture.call(3, &request);
+    assert_eq!(end(&fixture, producer, true), NONE);
+    assert_eq!(state(&fixture), "CompleteCommit");
+}
+
+/// Point 1 of the design: the client has given up connection 1, and gone on over connection 2.
+#[test]
+fn an_end_that_was_held_up_ends_no_later_transaction() {
+    let fixture = fixture();
+    let producer = begin(&fixture);
+    add(&fixture, producer, &[0]);
+    let held_up = Fixture { connection: connection(0), ..fixture };
+    let late = held_up.send(1, &end_request(producer, false));
+    assert!(matches!(&*late.lock(), Some(Reply::Close(reason)) if reason.contains("late")));
+    assert_eq!(state(&held_up), "Ongoing");
+}
+
+/// Notes which connections are to end.
+#[derive(Default)]
+struct Ended(Mutex<Vec<ConnectionId>>);
+
+impl Connections for Ended {
+    fn end(&self, connection: ConnectionId) {
+        self.0.lock().push(connection);
+    }
+}
+
+/// Whatever the producer waits for, it looks around then.
+#[test]
+fn the_connection_of_a_producer_ends_with_its_time_and_with_its_coordinator() {
+    let fixture = fixture();
+    let ended = Arc::new(Ended::default());
+    fixture.broker.cluster.set_connections(Arc::clone(&ended) as Arc<dyn Connections>);
+    let producer = begin(&fixture);
+    add(&fixture, producer, &[0]);
+    fixture.pass(u64::from(TIMEOUT_MS.unsigned_abs()));
+    assert_eq!((&*state(&fixture), &**ended.0.lock()), ("CompleteAbort", &[fixture.connection.id][..]));
+    let producer = begin(&fixture);
+    add(&fixture, producer, &[0]);
+    let coordinators = fixture.image().topic(TRANSACTIONS_TOPIC).unwrap().id;
+    apply(&fixture, vec![DeleteTopic::new(coordinators).into()]);
+    assert_eq!(ended.0.lock().len(), 2);
+}
+
+fn commit_offset(fixture: &Fixture, producer: Producer, offset: i64) -> ErrorCode {
+    commit_offset_of(fixture, "g", producer, offset)
+}
+
+fn commit_offset_of(fixture: &Fixture, group_id: &str, producer: Producer, offset: i64) -> ErrorCode {
+    let request = TxnOffsetCommitRequest {
+        transactional_id: ID.to_owned(),
+        group_id: group_id.to_owned(),
+        producer_id: producer.0,
+        producer_epoch: producer.1,
+        topics: vec![TxnOffsetCommitRequestTopic {
+            name: "a".to_owned(),
+            partitions: vec![TxnOffsetCommitRequestPartition {
+                committed_offset: offset,
+                ..Default::default()
+            }],
+        }],
+        ..Default::default()
+    };
+    let answer: TxnOffsetCommitResponse = fixture.call(3, &request);
+    code(answer.topics[0].partitions[0].error_code)
+}
+
+/// The committed offset, or why there is none to be told.
+fn committed(fixture: &Fixture) -> Result<i64, ErrorCode> {
+    let request = OffsetFetchRequest {
+        groups: vec![OffsetFetchRequestGroup {
+            group_id: "g".to_owned(),
+            topics: Some(vec![OffsetFetchRequestTopics {
+                name: "a".to_owned(),
+                partition_indexes: vec![0],
+                ..Default::default()
+            }]),
+            ..Default::default()
+        }],
+        require_stable: true,
+        ..Default::default()
+    };
+    let answer: OffsetFetchResponse = fixture.call(8, &request);
+    let found = &answer.groups[0].topics[0].partitions[0];
+    if found.error_code == 0 { Ok(found.committed_offset) } else { Err(code(found.error_code)) }
+}
+
+/// Points 21, 28 and 38 of the design.
+#[test]
+fn offsets_are_committed_with_their_transaction() {
+    let fixture = fixture();
+    let find = FindCoordinatorRequest {
+        coordinator_keys: vec!["g".to_owned()],
+        ..FindCoordinatorRequest::default()
+    };
+    let _: FindCoordinatorResponse = fixture.call(6, &find);
+    let producer = begin(&fixture);
+    assert_eq!(commit_offset(&fixture, producer, 5), ErrorCode::InvalidTxnState, "the group is not added");
+    assert_eq!(commit_offset_of(&fixture, "", producer, 5), ErrorCode::InvalidGroupId);
+    for (offset, commits, expected) in [(5, true, 5), (9, false, 5), (7, true, 7)] {
+        let request = AddOffsetsToTxnRequest {
+            transactional_id: ID.to_owned(),
+            producer_id: producer.0,
+            producer_epoch: producer.1,
+            group_id: "g".to_owned(),
+        };
+        let added: AddOffsetsToTxnResponse = fixture.call(3, &request);
+        assert_eq!(code(added.error_code), NONE);
+        assert_eq!(commit_offset(&fixture, producer, offset), NONE);
+        assert_eq!(committed(&fixture), Err(ErrorCode::UnstableOffsetCommit));
+        assert_eq!(end(&fixture, producer, commits), NONE);
+        assert_eq!(committed(&fixture), Ok(expected));
+        assert_eq!(commit_offset(&fixture, producer, 11), ErrorCode::InvalidTxnState, "it comes late");
+    }
+    let fixture = fixture.restart();
+    fixture.broker.groups.load(fixture.clock.now());
+    fixture.pass(1);
+    assert_eq!(committed(&fixture), Ok(7));
+}
+
+#[test]
+fn ids_are_listed_by_what_is_asked_for() {
+    let fixture = fixture();
+    let list = |request: ListTransactionsRequest| -> ListTransactionsResponse { fixture.call(2, &request) };
+    assert_eq!(list(ListTransactionsRequest::default()).transaction_states, []);
+    let producer = begin(&fixture);
+    let count = |request| list(request).transaction_states.len();
+    let by_state = |names: &[&str]| ListTransactionsRequest {
+        state_filters: names.iter().map(|&name| name.to_owned()).collect(),
+        ..Default::default()
+    };
+    assert_eq!((count(by_state(&["Empty"])), count(by_state(&["Ongoing"]))), (1, 0));
+    assert_eq!(list(by_state(&["Ongoing", "Happy"])).unknown_state_filters, ["Happy"]);
+    assert_eq!(count(by_state(&["Happy"])), 0);
+    let by_producer = |id| ListTransactionsRequest { producer_id_filters: vec![id], ..Default::default() };
+    assert_eq!((count(by_producer(producer.0)), count(by_producer(producer.0 + 1))), (1, 0));
+    let by_pattern = |pattern: &str| ListTransactionsRequest {
+        transactional_id_pattern: Some(pattern.to_owned()),
+        ..Default::default()
+    };
+    assert_eq!((count(by_pattern("[st]")), count(by_pattern("s|u")), count(by_pattern(""))), (1, 0, 1));
+    assert_eq!(code(list(by_pattern("(")).error_code), ErrorCode::InvalidRegularExpression);
+}
+
+#[test]
+fn the_log_of_ids_is_made_as_kafka_makes_it() {
+    let fixture = fixture();
+    begin(&fixture);
+    assert_eq!(fixture.image().topic(TRANSACTIONS_TOPIC).unwrap().partitions().count(), 50);
+    let config = fixture.partition(TRANSACTIONS_TOPIC, 0).log().config();
+    assert_eq!(config.cleanup_policy, chronik_log::CleanupPolicy::COMPACT);
+}
+
+/// KIP-890: partitions are added by writing to them, and each end raises the epoch.
+#[test]
+fn producers_may_leave_it_to_partitions_to_join_their_transactions() {
+    let fixture = fixture();
+    let producer = begin(&fixture);
+    let mut epoch = producer.1;
+    for commits in [true, false, true] {
+        let current = (producer.0, epoch);
+        let written =
+            produce(&fixture, 12, &[(0, batch(current.0, epoch, 0)), (1, batch(current.0, epoch, 0))]);
+        assert!(outcomes(&written, 12).iter().all(|(code, _)| *code == NONE));
+        assert_eq!(state(&fixture), "Ongoing");
+        let ended: EndTxnResponse = fixture.call(5, &end_request(current, commits));
+        assert_eq!((code(ended.error_code), ended.producer_id), (NONE, producer.0));
+        assert_eq!(ended.producer_epoch, epoch + 1);
+        let late = produce(&fixture, 12, &[(0, batch(current.0, epoch, 1))]);
+        assert_eq!(outcomes(&late, 12)[0].0, ErrorCode::InvalidProducerEpoch);
+        epoch = ended.producer_epoch;
+    }
+    assert_eq!((ends(&fixture, 0), ends(&fixture, 1)), ((6, 6), (6, 6)));
+}

@@ -1,0 +1,383 @@
+//! Transactions in the partitions that a broker leads: who may begin one, how it ends, and what readers see of it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use chronik_protocol::messages::describe_producers_request::TopicRequest;
+use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use chronik_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
+use chronik_protocol::messages::{
+    DescribeProducersRequest, DescribeProducersResponse, FetchRequest, FetchResponse, ProduceRequest,
+    ProduceResponse, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+};
+use chronik_protocol::records::{BatchBuilder, BatchOptions};
+use chronik_types::{ErrorCode, Now, ProducerEpoch, ProducerId, TimestampMs};
+use parking_lot::Mutex;
+
+use super::produce::request;
+use super::{Fixture, Pending, code, response};
+use crate::clock::Clock as _;
+use crate::transactions::admission::{Coordinators, Question, Told};
+use crate::transactions::orphans::{Known, Orphans, Witnesses};
+
+/// Coordinators that answer when they are told to.
+#[derive(Default)]
+struct Asked(Mutex<Vec<(Question, Told)>>);
+
+impl Coordinators for Asked {
+    fn ask(&self, _now: Now, question: Question, told: Told) {
+        self.0.lock().push((question, told));
+    }
+}
+
+impl Asked {
+    /// Answers the oldest question about each of its partitions.
+    fn answer(&self, fixture: &Fixture, code: ErrorCode) -> Question {
+        let (question, told) = self.0.lock().remove(0);
+        told(fixture.clock.now(), question.partitions.iter().map(|_| code).collect());
+        question
+    }
+
+    fn count(&self) -> usize {
+        self.0.lock().len()
+    }
+}
+
+fn fixture() -> (Fixture, Arc<Asked>) {
+    let fixture = Fixture::new();
+    fixture.create_topic("a", 2, &[]);
+    let asked = Arc::new(Asked::default());
+    fixture.broker.admissions.ask_others(Arc::clone(&asked) as Arc<dyn Coordinators>);
+    (fixture, asked)
+}
+
+pub(super) fn batch(producer: i64, epoch: i16, sequence: i32) -> BytesMut {
+    let mut builder = BatchBuilder::new(BatchOptions {
+        producer_id: ProducerId(producer),
+        producer_epoch: ProducerEpoch(epoch),
+        base_sequence: sequence,
+        is_transactional: true,
+        ..BatchOptions::default()
+    });
+    builder.append(TimestampMs(1_000_000), None, Some(b"value"), &[]).unwrap();
+    builder.finish().unwrap()
+}
+
+/// Batches of the transactional id `t` to partitions of `a`.
+pub(super) fn produce(fixture: &Fixture, version: i16, parts: &[(i32, BytesMut)]) -> Pending {
+    let parts: Vec<(&str, i32, &[u8])> =
+        parts.iter().map(|(index, records)| ("a", *index, &records[..])).collect();
+    let mut request = ProduceRequest { transactional_id: Some("t".to_owned()), ..request(-1, &parts) };
+    if 13 <= version {
+        let topic_id = fixture.image().topic("a").unwrap().id;
+        for topic in &mut request.topic_data {
+            topic.topic_id = topic_id;
+        }
+    }
+    fixture.send(version, &request)
+}
+
+/// The error and the offset of each partition in the answer.
+pub(super) fn outcomes(pending: &Pending, version: i16) -> Vec<(ErrorCode, i64)> {
+    let answer: ProduceResponse = response(pending, version);
+    let partitions = answer.responses.iter().flat_map(|topic| &topic.partition_responses);
+    partitions.map(|found| (code(found.error_code), found.base_offset)).collect()
+}
+
+fn end(
+    fixture: &Fixture,
+    producer: i64,
+    epoch: i16,
+    is_committed: bool,
+    partitions: &[i32],
+) -> Vec<ErrorCode> {
+    let marker = WritableTxnMarker {
+        producer_id: producer,
+        producer_epoch: epoch,
+        transaction_result: is_committed,
+        topics: vec![WritableTxnMarkerTopic {
+            name: "a".to_owned(),
+            partition_indexes: partitions.to_vec(),
+            ..Default::default()
+        }],
+        coordinator_epoch: 3,
+        ..Default::default()
+    };
+    let request = WriteTxnMarkersRequest { markers: vec![marker] };
+    let answer: WriteTxnMarkersResponse = fixture.call(1, &request);
+    assert_eq!(answer.markers[0].producer_id, producer);
+    let found = &answer.markers[0].topics[0].partitions;
+    assert!(found.iter().map(|found| found.partition_index).eq(partitions.iter().copied()));
+    found.iter().map(|found| code(found.error_code)).collect()
+}
+
+const NONE: ErrorCode = ErrorCode::None;
+
+/// The coordinator is asked once for all partitions of a request, and what its producer sends meanwhile waits behind.
+#[test]
+fn a_transaction_begins_once_its_coordinator_has_agreed() {
+    let (fixture, asked) = fixture();
+    let first = produce(&fixture, 11, &[(0, batch(7, 0, 0)), (1, batch(7, 0, 0))]);
+    let second = produce(&fixture, 11, &[(0, batch(7, 0, 1))]);
+    assert!(first.lock().is_none() && second.lock().is_none());
+    let question = asked.answer(&fixture, NONE);
+    let partitions: Vec<i32> = question.partitions.iter().map(|asked| asked.partition.get()).collect();
+    assert_eq!((&*question.transactional_id, partitions, question.adds), ("t", vec![0, 1], false));
+    assert_eq!(outcomes(&first, 11), [(NONE, 0), (NONE, 0)]);
+    assert_eq!(outcomes(&second, 11), [(NONE, 1)]);
+    // Within the transaction nobody is asked.
+    assert_eq!(outcomes(&produce(&fixture, 11, &[(0, batch(7, 0, 2))]), 11), [(NONE, 2)]);
+    assert_eq!(asked.count(), 0);
+    assert_eq!(end(&fixture, 7, 0, true, &[0, 1, 5]), [NONE, NONE, ErrorCode::UnknownTopicOrPartition]);
+    let next = produce(&fixture, 11, &[(0, batch(7, 0, 3))]);
+    assert_eq!(asked.count(), 1, "the next transaction is another matter");
+    asked.answer(&fixture, ErrorCode::TransactionAbortable);
+    assert_eq!(outcomes(&next, 11), [(ErrorCode::TransactionAbortable, -1)]);
+    // What comes twice is answered from memory, whatever has become of its transaction.
+    assert_eq!(outcomes(&produce(&fixture, 11, &[(0, batch(7, 0, 2))]), 11), [(NONE, 2)]);
+    assert_eq!(asked.count(), 0);
+}
+
+/// Point 25 of the design: each version has its own words, also for requests that share a question.
+#[test]
+fn whoever_is_refused_hears_it_in_the_words_of_his_version() {
+    use ErrorCode::{
+        ConcurrentTransactions, CoordinatorLoadInProgress, CoordinatorNotAvailable, InvalidProducerEpoch,
+        InvalidProducerIdMapping, InvalidTxnState, NetworkException, NotCoordinator, NotEnoughReplicas,
+        ProducerFenced, TransactionAbortable,
+    };
+    let versions = [10, 11, 12];
+    for (told, expected) in [
+        (ProducerFenced, [InvalidProducerEpoch; 3]),
+        (InvalidProducerIdMapping, [InvalidProducerIdMapping; 3]),
+        (TransactionAbortable, [InvalidTxnState, TransactionAbortable, TransactionAbortable]),
+        (NetworkException, [NotEnoughReplicas; 3]),
+        (CoordinatorLoadInProgress, [NotEnoughReplicas; 3]),
+        (CoordinatorNotAvailable, [NotEnoughReplicas; 3]),
+        (NotCoordinator, [NotEnoughReplicas; 3]),
+        (ConcurrentTransactions, [NotEnoughReplicas, NotEnoughReplicas, ConcurrentTransactions]),
+    ] {
+        let (fixture, asked) = fixture();
+        let waiting = versions.map(|version| {
+            let sequence = i32::from(version) - 10;
+            (produce(&fixture, version, &[(0, batch(7, 0, sequence))]), version)
+        });
+        asked.answer(&fixture, told);
+        let heard = waiting.map(|(pending, version)| outcomes(&pending, version)[0].0);
+        assert_eq!(heard, expected, "{told}");
+    }
+}
+
+/// Point 27 of the design: a client that begins its next transaction at once is not sent away, which takes longer.
+#[test]
+fn a_coordinator_that_is_still_busy_is_asked_again() {
+    let (fixture, asked) = fixture();
+    let waiting = produce(&fixture, 12, &[(0, batch(7, 1, 0))]);
+    for _ in 0..3 {
+        assert!(asked.answer(&fixture, ErrorCode::ConcurrentTransactions).adds);
+        assert_eq!(asked.count(), 0);
+        fixture.pass(20);
+    }
+    asked.answer(&fixture, NONE);
+    assert_eq!(outcomes(&waiting, 12), [(NONE, 0)]);
+    let waiting = produce(&fixture, 12, &[(1, batch(7, 1, 0))]);
+    for _ in 0..6 {
+        asked.answer(&fixture, ErrorCode::ConcurrentTransactions);
+        fixture.pass(20);
+    }
+    assert_eq!(outcomes(&waiting, 12), [(ErrorCode::ConcurrentTransactions, -1)]);
+}
+
+/// The same where the coordinator answers only when the transaction before has ended: its marker is what comes in between.
+#[test]
+fn the_marker_before_does_not_turn_the_next_transaction_away() {
+    let (fixture, asked) = fixture();
+    let first = produce(&fixture, 12, &[(0, batch(7, 1, 0))]);
+    asked.answer(&fixture, NONE);
+    assert_eq!(outcomes(&first, 12), [(NONE, 0)]);
+    let next = produce(&fixture, 12, &[(0, batch(7, 2, 0)), (1, batch(7, 2, 0))]);
+    let behind = produce(&fixture, 12, &[(0, batch(7, 2, 1))]);
+    assert_eq!(end(&fixture, 7, 2, true, &[0]), [NONE]);
+    assert_eq!(asked.answer(&fixture, NONE).partitions.len(), 2);
+    // The marker may have been the one of this transaction, so the coordinator has the last word.
+    let again = asked.answer(&fixture, NONE);
+    let partitions: Vec<i32> = again.partitions.iter().map(|asked| asked.partition.get()).collect();
+    assert_eq!((partitions, again.adds), (vec![0], true));
+    assert_eq!(outcomes(&next, 12), [(NONE, 2), (NONE, 0)]);
+    assert_eq!((outcomes(&behind, 12), asked.count()), (vec![(NONE, 3)], 0));
+    // Where markers keep coming the client is told.
+    assert_eq!(end(&fixture, 7, 3, true, &[0]), [NONE]);
+    let late = produce(&fixture, 12, &[(0, batch(7, 3, 0))]);
+    for _ in 0..2 {
+        assert_eq!(end(&fixture, 7, 3, true, &[0]), [NONE]);
+        asked.answer(&fixture, NONE);
+    }
+    assert_eq!((outcomes(&late, 12), asked.count()), (vec![(ErrorCode::NotEnoughReplicas, -1)], 0));
+}
+
+#[test]
+fn a_request_holds_transactions_of_one_producer() {
+    let (fixture, asked) = fixture();
+    let mixed = produce(&fixture, 11, &[(0, batch(7, 0, 0)), (1, batch(8, 0, 0))]);
+    assert_eq!(outcomes(&mixed, 11), [(ErrorCode::InvalidProducerIdMapping, -1); 2]);
+    let nameless = ProduceRequest { transactional_id: None, ..request(-1, &[("a", 0, &batch(7, 0, 0))]) };
+    let refused = outcomes(&fixture.send(11, &nameless), 11);
+    assert_eq!(refused, [(ErrorCode::TransactionalIdAuthorizationFailed, -1)]);
+    // Epochs follow each other where a transaction was ended by its timeout: what comes behind has a question of its own.
+    let old = produce(&fixture, 11, &[(0, batch(7, 0, 0))]);
+    let new = produce(&fixture, 11, &[(0, batch(7, 1, 0))]);
+    assert_eq!(asked.answer(&fixture, ErrorCode::ProducerFenced).producer.epoch, ProducerEpoch(0));
+    assert_eq!(outcomes(&old, 11), [(ErrorCode::InvalidProducerEpoch, -1)]);
+    assert_eq!(asked.answer(&fixture, NONE).producer.epoch, ProducerEpoch(1));
+    assert_eq!(outcomes(&new, 11), [(NONE, 0)]);
+}
+
+/// Fetches partition 0 of `a`, with an isolation level.
+fn fetch(fixture: &Fixture, isolation_level: i8, offset: i64) -> Pending {
+    let partition = FetchPartition {
+        partition: 0,
+        current_leader_epoch: -1,
+        fetch_offset: offset,
+        last_fetched_epoch: -1,
+        log_start_offset: -1,
+        partition_max_bytes: 1 << 20,
+        ..Default::default()
+    };
+    let topic = FetchTopic { topic: "a".to_owned(), partitions: vec![partition], ..Default::default() };
+    let request = FetchRequest {
+        replica_id: -1,
+        max_wait_ms: 1_000,
+        min_bytes: 1,
+        max_bytes: 1 << 20,
+        isolation_level,
+        session_epoch: -1,
+        topics: vec![topic],
+        ..Default::default()
+    };
+    fixture.send(11, &request)
+}
+
+/// The last stable offset, the aborted transactions as producer and first offset, and whether there are records.
+fn fetched(pending: &Pending) -> (i64, Option<Vec<(i64, i64)>>, bool) {
+    let answer: FetchResponse = response(pending, 11);
+    let found = &answer.responses[0].partitions[0];
+    assert_eq!(code(found.error_code), NONE);
+    let aborted = found.aborted_transactions.as_ref();
+    let aborted = aborted.map(|all| all.iter().map(|one| (one.producer_id, one.first_offset)).collect());
+    (found.last_stable_offset, aborted, found.records.as_ref().is_some_and(|records| !records.is_empty()))
+}
+
+/// Points 30, 33, 34 and 36 of the design.
+#[test]
+fn readers_of_decided_records_wait_for_the_marker() {
+    let (fixture, _) = fixture();
+    let plain = || fixture.append("a", 0, &[1_000_000], BatchOptions::default());
+    let of = |producer| BatchOptions {
+        producer_id: ProducerId(producer),
+        producer_epoch: ProducerEpoch(0),
+        base_sequence: 0,
+        is_transactional: true,
+        ..BatchOptions::default()
+    };
+    assert_eq!(plain(), 0);
+    fixture.append("a", 0, &[1_000_000], of(7));
+    fixture.append("a", 0, &[1_000_000], of(8));
+    assert_eq!(fetched(&fetch(&fixture, 1, 0)), (1, Some(vec![]), true));
+    assert_eq!(fetched(&fetch(&fixture, 0, 1)), (1, None, true), "others read all that is committed");
+    let waiting = fetch(&fixture, 1, 1);
+    plain();
+    assert_eq!(end(&fixture, 8, 0, false, &[0]), [NONE]);
+    plain();
+    assert!(waiting.lock().is_none(), "the first transaction is open still");
+    assert_eq!(end(&fixture, 7, 0, true, &[0]), [NONE]);
+    assert_eq!(fetched(&waiting), (7, Some(vec![(8, 2)]), true));
+    // Whoever begins behind the marker is told nothing of the transaction: it would pass over what the producer commits next.
+    assert_eq!(fetched(&fetch(&fixture, 1, 5)), (7, Some(vec![]), true));
+    // At the end it waits like everybody else.
+    let waiting = fetch(&fixture, 1, 7);
+    assert!(waiting.lock().is_none());
+    plain();
+    assert_eq!(fetched(&waiting), (8, Some(vec![]), true));
+    // Deleted records hold nobody back.
+    fixture.append("a", 0, &[1_000_000], of(9));
+    plain();
+    fixture.partition("a", 0).log().delete_records(chronik_types::Offset(9)).unwrap();
+    let waiting = fetch(&fixture, 1, 9);
+    fixture.pass(1_000);
+    assert_eq!(fetched(&waiting), (9, Some(vec![]), false));
+}
+
+/// Point 42 of the design: what Kafka's Admin builds an abort from.
+#[test]
+fn an_open_transaction_can_be_aborted_by_what_is_told_of_it() {
+    let (fixture, _) = fixture();
+    let options = BatchOptions {
+        producer_id: ProducerId(7),
+        producer_epoch: ProducerEpoch(4),
+        base_sequence: 0,
+        is_transactional: true,
+        ..BatchOptions::default()
+    };
+    let first_offset = fixture.append("a", 0, &[1_000_000], options);
+    let describe = || {
+        let topics = vec![TopicRequest { name: "a".to_owned(), partition_indexes: vec![0] }];
+        let answer: DescribeProducersResponse = fixture.call(0, &DescribeProducersRequest { topics });
+        let found = &answer.topics[0].partitions[0].active_producers[0];
+        (found.producer_id, found.producer_epoch, found.coordinator_epoch, found.current_txn_start_offset)
+    };
+    assert_eq!(describe(), (7, 4, -1, first_offset));
+    assert_eq!(end(&fixture, 7, 4, false, &[0]), [NONE]);
+    assert_eq!(describe(), (7, 4, 3, -1));
+    assert_eq!(fixture.partition("a", 0).last_stable_offset(), fixture.partition("a", 0).high_watermark());
+}
+
+/// The coordinators of a cluster that know these producers, or that cannot be asked.
+struct Knowing(Mutex<Option<BTreeSet<ProducerId>>>);
+
+impl Witnesses for Knowing {
+    fn timeout_ms_max(&self) -> u64 {
+        600_000
+    }
+
+    fn ask(&self, now: Now, _producers: BTreeSet<ProducerId>, told: Known) {
+        told(now, self.0.lock().clone());
+    }
+}
+
+/// Point 43 of the design: an unclean election may lose a marker.
+#[test]
+fn what_no_coordinator_knows_is_aborted_in_the_end() {
+    let (fixture, _) = fixture();
+    let knowing = Arc::new(Knowing(Mutex::new(None)));
+    let witnesses = Arc::clone(&knowing) as Arc<dyn Witnesses>;
+    let receiver = &fixture.broker.marker_receiver;
+    Orphans::watch(fixture.clock.now(), &fixture.broker.partitions, receiver, witnesses);
+    for producer_id in [7, 8] {
+        let options = BatchOptions {
+            producer_id: ProducerId(producer_id),
+            producer_epoch: ProducerEpoch(4),
+            base_sequence: 0,
+            is_transactional: true,
+            ..BatchOptions::default()
+        };
+        fixture.append("a", 0, &[1_000_000], options);
+    }
+    let partition = fixture.partition("a", 0);
+    let open = || -> Vec<i64> {
+        partition.log().open_transactions().iter().map(|open| open.producer_id.get()).collect()
+    };
+    fixture.pass(60_000);
+    fixture.pass(600_000);
+    assert_eq!(open(), [7, 8], "a coordinator may still be about to end them");
+    fixture.pass(60_000);
+    assert_eq!(open(), [7, 8], "not all coordinators could be asked");
+    for known in [&[8][..], &[7, 8], &[8]] {
+        *knowing.0.lock() = Some(known.iter().copied().map(ProducerId).collect());
+        fixture.pass(60_000);
+        assert_eq!(open(), [7, 8], "a coordinator that has just returned may know of it at the next look");
+    }
+    fixture.pass(60_000);
+    assert_eq!(open(), [8]);
+    assert_eq!(partition.last_stable_offset().get(), 1);
+}

@@ -1,0 +1,319 @@
+//! Tells partitions how their transactions end, until all of them know.
+//!
+//! A coordinator that has decided the end of a transaction has its markers placed here. Each goes to whoever leads its partition when
+//! it is sent, by a call where that is this broker. A partition without a leader is waited for, and only one whose topic is deleted
+//! needs none.
+//!
+//! Say that `a-0` and `a-1` are led by broker 2, and `a-1` has lost its followers. Broker 2 answers after 200 ms that the marker in `a-1`
+//! is not committed. It is asked again over a connection of its own, so that further transactions in `a-0` end at once.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use chronik_coordinator::{Markers, Partitions as PartitionSet};
+use chronik_log::{AppendOrigin, TransactionNumber};
+use chronik_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
+use chronik_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use chronik_protocol::records::{ControlType, EndTxnMarker};
+use chronik_types::{ErrorCode, LeaderEpoch, NodeId, Now, PartitionIndex};
+use parking_lot::Mutex;
+
+use crate::cluster::Cluster;
+use crate::partition::TransactionEnd;
+use crate::replication::Lane;
+use crate::timers::Expire;
+
+use super::TransactionShard;
+use super::peers::{Peers, Queues};
+use super::receiver::{MarkerReceiver, RAISES_EPOCH_FROM};
+
+/// `WriteTxnMarkers` as brokers send it to each other.
+const VERSION: i16 = 2;
+/// How long to wait before a marker is sent again that was not placed, in milliseconds. A change of leaders ends the wait.
+const RETRY_MS: u64 = 100;
+/// After how long the log tells that a transaction does not end, in milliseconds.
+const TOLD_AFTER_MS: u64 = 30_000;
+
+/// The end of one transaction, on its way.
+struct End {
+    shard: Arc<TransactionShard>,
+    markers: Markers,
+    since: Now,
+    is_told: AtomicBool,
+}
+
+/// One marker that is to be placed.
+struct Order {
+    end: Arc<End>,
+    topic: Arc<str>,
+    partition: i32,
+    /// The epoch of the leader that it is sent to.
+    leader_epoch: LeaderEpoch,
+}
+
+impl Order {
+    fn place(&self) -> (Arc<str>, i32) {
+        (Arc::clone(&self.topic), self.partition)
+    }
+}
+
+/// Has markers placed.
+pub(crate) struct MarkerSender {
+    cluster: Arc<Cluster>,
+    receiver: Arc<MarkerReceiver>,
+    peers: Arc<Peers>,
+    /// Markers that other brokers place. Bounded by the partitions of the transactions that are open.
+    queues: Queues<Order, 1>,
+    late_queues: Queues<Order, 1>,
+    /// The partitions in which a marker takes long, so that others do not wait for it.
+    late: Mutex<BTreeSet<(Arc<str>, i32)>>,
+    /// Markers that are tried again later, or when leaders change.
+    postponed: Mutex<Vec<Order>>,
+}
+
+impl MarkerSender {
+    pub(super) fn new(cluster: &Arc<Cluster>, receiver: Arc<MarkerReceiver>, peers: Arc<Peers>) -> Arc<Self> {
+        Arc::new(Self {
+            cluster: Arc::clone(cluster),
+            receiver,
+            peers,
+            queues: Queues::default(),
+            late_queues: Queues::default(),
+            late: Mutex::default(),
+            postponed: Mutex::default(),
+        })
+    }
+
+    /// Has the markers of an end placed. The coordinator is told of each.
+    pub(super) fn place(self: &Arc<Self>, now: Now, shard: &Arc<TransactionShard>, markers: Markers) {
+        let partitions = markers.partitions.clone();
+        let end =
+            Arc::new(End { shard: Arc::clone(shard), markers, since: now, is_told: AtomicBool::new(false) });
+        let order = |(topic, partition): (&Arc<str>, i32)| Order {
+            end: Arc::clone(&end),
+            topic: Arc::clone(topic),
+            partition,
+            leader_epoch: LeaderEpoch::NONE,
+        };
+        self.send(now, partitions.iter().map(order).collect());
+    }
+
+    /// Leaders have changed, or topics are gone: what waits for that goes on.
+    pub(super) fn follow_image(self: &Arc<Self>) {
+        if !self.postponed.lock().is_empty() {
+            let now = self.cluster.clock.now().monotonic;
+            self.cluster.timers.arm(now, Arc::clone(self) as Arc<dyn Expire>);
+        }
+    }
+
+    fn send(self: &Arc<Self>, now: Now, orders: Vec<Order>) {
+        let image = self.cluster.metadata.image();
+        let (mut missing, mut local, mut postponed) = (Vec::new(), Vec::new(), Vec::new());
+        let mut touched = BTreeSet::new();
+        for mut order in orders {
+            let state =
+                image.topic(&order.topic).and_then(|topic| topic.partition(PartitionIndex(order.partition)));
+            let Some(state) = state else {
+                missing.push(order);
+                continue;
+            };
+            order.leader_epoch = state.leader_epoch;
+            match self.cluster.known_leader(state) {
+                None => postponed.push(order),
+                Some(leader) if leader == self.cluster.node_id() => local.push(order),
+                Some(leader) => {
+                    let is_late = self.late.lock().contains(&order.place());
+                    let queues = if is_late { &self.late_queues } else { &self.queues };
+                    queues.push(leader, order);
+                    touched.insert((leader, is_late));
+                }
+            }
+        }
+        self.postpone(now, postponed);
+        if !missing.is_empty() {
+            self.look_again(missing);
+        }
+        for (leader, is_late) in touched {
+            self.pump(leader, is_late);
+        }
+        for order in local {
+            let sender = Arc::clone(self);
+            let (topic, partition) = order.place();
+            let only_in = Some(order.leader_epoch);
+            let end = end_of(&order.end);
+            let done = move |now, code| sender.outcome(now, vec![(order, code)]);
+            self.receiver.end(now, &topic, partition, only_in, end, Box::new(done));
+        }
+    }
+
+    /// Partitions that this broker does not know: they are deleted, or newer than what it knows of the cluster.
+    fn look_again(self: &Arc<Self>, orders: Vec<Order>) {
+        let sender = Arc::clone(self);
+        self.cluster.with_fresh_image(move |image| {
+            let now = sender.cluster.clock.now();
+            let Ok(image) = image else {
+                sender.postpone(now, orders);
+                return;
+            };
+            let is_there = |order: &Order| {
+                let topic = image.topic(&order.topic);
+                topic.is_some_and(|topic| topic.partition(PartitionIndex(order.partition)).is_some())
+            };
+            let (there, gone): (Vec<_>, Vec<_>) = orders.into_iter().partition(is_there);
+            sender.outcome(now, gone.into_iter().map(|order| (order, ErrorCode::None)).collect());
+            // Not at once: the image that this broker goes by may be a moment behind the one that it was just shown.
+            sender.postpone(now, there);
+        });
+    }
+
+    /// Sends a broker what has gathered for it, unless it has not answered the last request.
+    fn pump(self: &Arc<Self>, to: NodeId, is_late: bool) {
+        let queues = if is_late { &self.late_queues } else { &self.queues };
+        let Some((at, mut orders)) = queues.take(to) else { return };
+        let request = request_of(&mut orders);
+        let sender = Arc::clone(self);
+        let lane = if is_late { Lane::LateMarkers } else { Lane::Markers };
+        let done = move |now: Now, response: Option<WriteTxnMarkersResponse>| {
+            let queues = if is_late { &sender.late_queues } else { &sender.queues };
+            queues.release(to, at);
+            let outcomes = outcomes_of(orders, response.unwrap_or_default());
+            sender.outcome(now, outcomes);
+            sender.pump(to, is_late);
+        };
+        self.peers.ask(to, lane, &request, VERSION, done);
+    }
+
+    fn outcome(self: &Arc<Self>, now: Now, outcomes: Vec<(Order, ErrorCode)>) {
+        let mut placed: BTreeMap<usize, (Arc<End>, PartitionSet)> = BTreeMap::new();
+        let mut postponed = Vec::new();
+        for (order, code) in outcomes {
+            // A later epoch is given to nobody before this transaction has ended everywhere: so it has ended here.
+            if matches!(code, ErrorCode::None | ErrorCode::InvalidProducerEpoch) {
+                self.late.lock().remove(&order.place());
+                let key = Arc::as_ptr(&order.end).addr();
+                let (_, partitions) =
+                    placed.entry(key).or_insert_with(|| (Arc::clone(&order.end), PartitionSet::default()));
+                partitions.insert(&order.topic, order.partition);
+                continue;
+            }
+            let (topic, partition) = order.place();
+            tracing::debug!("a transaction does not end in {topic}-{partition} yet: {code}");
+            if code == ErrorCode::RequestTimedOut {
+                self.late.lock().insert((topic, partition));
+            }
+            postponed.push(order);
+        }
+        self.postpone(now, postponed);
+        for (end, partitions) in placed.into_values() {
+            let number = end.markers.number;
+            end.shard.tell(now, |coordinator| coordinator.markers_placed(now, number, &partitions));
+        }
+    }
+
+    fn postpone(self: &Arc<Self>, now: Now, orders: Vec<Order>) {
+        if orders.is_empty() {
+            return;
+        }
+        let is_first = {
+            let mut postponed = self.postponed.lock();
+            let is_first = postponed.is_empty();
+            postponed.extend(orders);
+            is_first
+        };
+        if is_first {
+            let deadline = now.monotonic.plus_ms(RETRY_MS);
+            self.cluster.timers.arm(deadline, Arc::clone(self) as Arc<dyn Expire>);
+        }
+    }
+}
+
+impl Expire for MarkerSender {
+    /// Sends again what is still wanted.
+    fn expire(self: Arc<Self>, now: Now) {
+        let mut orders = std::mem::take(&mut *self.postponed.lock());
+        if self.cluster.is_stopping() {
+            return;
+        }
+        orders.retain(|order| {
+            let End { shard, markers, since, is_told } = &*order.end;
+            let is_wanted = shard.read(now, |coordinator| coordinator.awaits_markers(markers.number));
+            if is_wanted
+                && TOLD_AFTER_MS <= now.monotonic.since_ms(since.monotonic)
+                && !is_told.swap(true, Ordering::Relaxed)
+            {
+                tracing::warn!(
+                    transactional_id = &*markers.transactional_id,
+                    "a transaction does not end, since {}-{} takes no marker: consumers with read_committed wait there, and \
+                     its producer cannot begin another one",
+                    order.topic,
+                    order.partition
+                );
+            }
+            is_wanted
+        });
+        self.send(now, orders);
+    }
+}
+
+fn control_type(markers: &Markers) -> ControlType {
+    if markers.commits { ControlType::Commit } else { ControlType::Abort }
+}
+
+fn end_of(end: &End) -> TransactionEnd {
+    let markers = &end.markers;
+    TransactionEnd {
+        producer: markers.producer,
+        marker: EndTxnMarker {
+            control_type: control_type(markers),
+            coordinator_epoch: end.shard.leader_epoch().get(),
+        },
+        origin: AppendOrigin::EndOfTransaction(TransactionNumber {
+            number: markers.number,
+            raises_epoch: i16::from(RAISES_EPOCH_FROM) <= markers.transaction_version,
+        }),
+    }
+}
+
+/// The request for these markers, which are put in the order of the request.
+fn request_of(orders: &mut [Order]) -> WriteTxnMarkersRequest {
+    orders.sort_by(|one, other| {
+        let key = |order: &Order| Arc::as_ptr(&order.end).addr();
+        (key(one), &one.topic, one.partition).cmp(&(key(other), &other.topic, other.partition))
+    });
+    let mut request = WriteTxnMarkersRequest::default();
+    for of_end in orders.chunk_by(|one, other| Arc::ptr_eq(&one.end, &other.end)) {
+        let Some(Order { end, .. }) = of_end.first() else { continue };
+        let topics =
+            of_end.chunk_by(|one, other| one.topic == other.topic).map(|of_topic| WritableTxnMarkerTopic {
+                name: of_topic.first().map(|order| order.topic.to_string()).unwrap_or_default(),
+                partition_indexes: of_topic.iter().map(|order| order.partition).collect(),
+                leader_epochs: of_topic.iter().map(|order| order.leader_epoch.get()).collect(),
+            });
+        request.markers.push(WritableTxnMarker {
+            producer_id: end.markers.producer.id.get(),
+            producer_epoch: end.markers.producer.epoch.get(),
+            transaction_result: end.markers.commits,
+            topics: topics.collect(),
+            coordinator_epoch: end.shard.leader_epoch().get(),
+            transaction_version: i8::try_from(end.markers.transaction_version).unwrap_or(0),
+            transaction_number: i64::try_from(end.markers.number).unwrap_or(0),
+        });
+    }
+    request
+}
+
+/// What has become of the markers of a request, which the answer names in their order.
+fn outcomes_of(orders: Vec<Order>, response: WriteTxnMarkersResponse) -> Vec<(Order, ErrorCode)> {
+    let told = response.markers.into_iter().flat_map(|marker| marker.topics);
+    let told = told.flat_map(|topic| topic.partitions).map(|partition| {
+        let code = ErrorCode::from_code(partition.error_code).unwrap_or(ErrorCode::UnknownServerError);
+        (partition.partition_index, code)
+    });
+    let mut told = told.map(Some).chain(std::iter::repeat(None));
+    let outcome = |order: Order| {
+        let code = told.next().flatten().filter(|(partition, _)| *partition == order.partition);
+        (order, code.map_or(ErrorCode::NetworkException, |(_, code)| code))
+    };
+    orders.into_iter().map(outcome).collect()
+}

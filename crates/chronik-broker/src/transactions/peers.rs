@@ -1,0 +1,100 @@
+//! Requests about transactions from one broker to another.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use chronik_protocol::frame::{decode_response, encode_request};
+use chronik_protocol::messages::Message;
+use chronik_types::{NodeId, Now};
+use parking_lot::Mutex;
+
+use crate::cluster::Cluster;
+use crate::replication::{CLIENT_ID, Lane, PeerClient, endpoint_of};
+
+/// The way to other brokers.
+pub(crate) struct Peers {
+    cluster: Arc<Cluster>,
+    client: Arc<dyn PeerClient>,
+}
+
+impl Peers {
+    pub(crate) fn new(cluster: &Arc<Cluster>, client: Arc<dyn PeerClient>) -> Arc<Self> {
+        Arc::new(Self { cluster: Arc::clone(cluster), client })
+    }
+
+    /// Asks a broker. `done` is called once, with nothing where there is no answer, and before this returns perhaps.
+    pub(super) fn ask<Q: Message, R: Message>(
+        &self,
+        to: NodeId,
+        lane: Lane,
+        request: &Q,
+        version: i16,
+        done: impl FnOnce(Now, Option<R>) + Send + 'static,
+    ) {
+        let address = endpoint_of(&self.cluster.metadata.image(), to);
+        let (Some(address), Ok(frame)) = (address, encode_request(0, Some(CLIENT_ID), request, version))
+        else {
+            done(self.cluster.clock.now(), None);
+            return;
+        };
+        let cluster = Arc::clone(&self.cluster);
+        let answered = move |answer| {
+            let answer = match answer {
+                Ok(frame) => match decode_response(&frame, version) {
+                    Ok((_, response)) => Some(response),
+                    Err(error) => {
+                        tracing::warn!("an answer of broker {to} about transactions cannot be read: {error}");
+                        None
+                    }
+                },
+                Err(error) => {
+                    tracing::debug!("no answer of broker {to} about transactions: {error}");
+                    None
+                }
+            };
+            done(cluster.clock.now(), answer);
+        };
+        self.client.call(to, lane, address, frame, Box::new(answered));
+    }
+}
+
+/// What waits for the connections to each broker. A request takes all that has gathered, and `N` may be under way.
+pub(super) struct Queues<T, const N: usize>(Mutex<BTreeMap<NodeId, Queue<T, N>>>);
+
+struct Queue<T, const N: usize> {
+    waiting: Vec<T>,
+    is_busy: [bool; N],
+}
+
+impl<T, const N: usize> Default for Queues<T, N> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+impl<T, const N: usize> Queues<T, N> {
+    pub(super) fn push(&self, to: NodeId, item: T) {
+        let mut queues = self.0.lock();
+        let queue = queues.entry(to).or_insert_with(|| Queue { waiting: Vec::new(), is_busy: [false; N] });
+        queue.waiting.push(item);
+    }
+
+    /// What the next request takes, and the number of its connection; nothing where all are in use, or nothing waits.
+    pub(super) fn take(&self, to: NodeId) -> Option<(usize, Vec<T>)> {
+        let mut queues = self.0.lock();
+        let queue = queues.get_mut(&to).filter(|queue| !queue.waiting.is_empty())?;
+        let at = queue.is_busy.iter().position(|is_busy| !is_busy)?;
+        if let Some(is_busy) = queue.is_busy.get_mut(at) {
+            *is_busy = true;
+        }
+        Some((at, std::mem::take(&mut queue.waiting)))
+    }
+
+    /// The request over this connection is answered, or never will be.
+    pub(super) fn release(&self, to: NodeId, at: usize) {
+        let mut queues = self.0.lock();
+        if let Some(is_busy) = queues.get_mut(&to).and_then(|queue| queue.is_busy.get_mut(at)) {
+            *is_busy = false;
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! The end of transactions in the partitions that this broker leads, as `WriteTxnMarkers` asks for it.
+//!
+//! The answer comes once the markers are committed, or soon: a partition without followers must not hold up others. It says
+//! `REQUEST_TIMED_OUT` then of those that are not, and whoever asks again waits for the same commit.
+
+use std::sync::Arc;
+
+use chronik_coordinator::{Coordinator as _, GroupCoordinator, Producer};
+use chronik_log::{AppendOrigin, TransactionNumber};
+use chronik_protocol::messages::write_txn_markers_request::WritableTxnMarker;
+use chronik_protocol::messages::write_txn_markers_response::{
+    WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
+};
+use chronik_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use chronik_protocol::records::{ControlType, EndTxnMarker};
+use chronik_types::{ErrorCode, LeaderEpoch, Now, PartitionIndex, ProducerEpoch, ProducerId};
+use parking_lot::Mutex;
+
+use crate::groups::Groups;
+use crate::partition::{MarkerDone, TransactionEnd};
+use crate::partitions::Partitions;
+use crate::timers::{Expire, TimerKey};
+
+/// How long an answer waits for markers to be committed, in milliseconds.
+const WAIT_MS: u64 = 200;
+/// The transaction version from which on a producer's epoch rises with each transaction (KIP-890).
+pub(super) const RAISES_EPOCH_FROM: i8 = 2;
+
+/// Called once with the answer, before [`MarkerReceiver::write`] returns perhaps.
+pub(crate) type MarkersWritten = Box<dyn FnOnce(WriteTxnMarkersResponse) + Send>;
+
+/// Ends transactions in the partitions of this broker.
+pub(crate) struct MarkerReceiver {
+    partitions: Arc<Partitions>,
+    groups: Arc<Groups>,
+}
+
+impl MarkerReceiver {
+    pub(crate) fn new(partitions: &Arc<Partitions>, groups: &Arc<Groups>) -> Arc<Self> {
+        Arc::new(Self { partitions: Arc::clone(partitions), groups: Arc::clone(groups) })
+    }
+
+    /// Ends the transactions that a request names.
+    pub(crate) fn write(&self, now: Now, request: WriteTxnMarkersRequest, done: MarkersWritten) {
+        let mut ends = Vec::new();
+        for (marker_at, marker) in request.markers.iter().enumerate() {
+            let end = end_of(marker);
+            for (topic_at, topic) in marker.topics.iter().enumerate() {
+                for (partition_at, index) in topic.partition_indexes.iter().enumerate() {
+                    let only_in = topic.leader_epochs.get(partition_at).copied().map(LeaderEpoch);
+                    let place = Place { marker: marker_at, topic: topic_at, partition: partition_at };
+                    ends.push((place, topic.name.clone(), *index, only_in, end));
+                }
+            }
+        }
+        let answer = Answer {
+            response: undecided(request),
+            // One more until all have been handed out.
+            missing_count: ends.len() + 1,
+            done: Some(done),
+            timer: None,
+        };
+        let gathering =
+            Arc::new(Gathering { partitions: Arc::clone(&self.partitions), answer: Mutex::new(answer) });
+        for (place, topic, index, only_in, end) in ends {
+            let told = Arc::clone(&gathering);
+            self.end(
+                now,
+                &topic,
+                index,
+                only_in,
+                end,
+                Box::new(move |_, code| told.set(Some((place, code)))),
+            );
+        }
+        gathering.wait_at_most(now, WAIT_MS);
+        gathering.set(None);
+    }
+
+    /// Ends a transaction in one partition. `done` hears `NONE` once the marker is committed, and so it does where there was nothing to
+    /// end. With `only_in` the marker is meant for the leader of that epoch, and no other.
+    pub(super) fn end(
+        &self,
+        now: Now,
+        topic: &str,
+        index: i32,
+        only_in: Option<LeaderEpoch>,
+        end: TransactionEnd,
+        done: MarkerDone,
+    ) {
+        if topic == GroupCoordinator::TOPIC {
+            self.groups.end_transaction(now, PartitionIndex(index), only_in, end, done);
+            return;
+        }
+        let found = self.partitions.partition_by_name(topic, index);
+        match found.and_then(|found| found.check_leader().map(|()| found)) {
+            Ok(partition) => partition.end_transaction(now, only_in, end, done),
+            Err(code) => done(now, code),
+        }
+    }
+}
+
+fn end_of(marker: &WritableTxnMarker) -> TransactionEnd {
+    let control_type = if marker.transaction_result { ControlType::Commit } else { ControlType::Abort };
+    TransactionEnd {
+        producer: Producer {
+            id: ProducerId(marker.producer_id),
+            epoch: ProducerEpoch(marker.producer_epoch),
+        },
+        marker: EndTxnMarker { control_type, coordinator_epoch: marker.coordinator_epoch },
+        origin: AppendOrigin::EndOfTransaction(TransactionNumber {
+            number: u64::try_from(marker.transaction_number).unwrap_or(0),
+            raises_epoch: RAISES_EPOCH_FROM <= marker.transaction_version,
+        }),
+    }
+}
+
+/// The answer, as long as nothing is committed.
+fn undecided(request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
+    let partition = |partition_index| WritableTxnMarkerPartitionResult {
+        partition_index,
+        error_code: ErrorCode::RequestTimedOut.code(),
+    };
+    let marker = |marker: WritableTxnMarker| WritableTxnMarkerResult {
+        producer_id: marker.producer_id,
+        topics: marker
+            .topics
+            .into_iter()
+            .map(|topic| WritableTxnMarkerTopicResult {
+                name: topic.name,
+                partitions: topic.partition_indexes.into_iter().map(partition).collect(),
+            })
+            .collect(),
+    };
+    WriteTxnMarkersResponse { markers: request.markers.into_iter().map(marker).collect() }
+}
+
+/// Where the outcome of a marker goes in the answer.
+#[derive(Clone, Copy, Debug)]
+struct Place {
+    marker: usize,
+    topic: usize,
+    partition: usize,
+}
+
+/// A request whose markers are on their way into the logs.
+struct Gathering {
+    partitions: Arc<Partitions>,
+    answer: Mutex<Answer>,
+}
+
+struct Answer {
+    response: WriteTxnMarkersResponse,
+    missing_count: usize,
+    done: Option<MarkersWritten>,
+    timer: Option<TimerKey>,
+}
+
+impl Answer {
+    fn fill(&mut self, place: Place, code: ErrorCode) -> Option<()> {
+        let topic = self.response.markers.get_mut(place.marker)?.topics.get_mut(place.topic)?;
+        topic.partitions.get_mut(place.partition)?.error_code = code.code();
+        Some(())
+    }
+
+    fn take(&mut self) -> Option<(MarkersWritten, WriteTxnMarkersResponse, Option<TimerKey>)> {
+        Some((self.done.take()?, std::mem::take(&mut self.response), self.timer.take()))
+    }
+}
+
+impl Gathering {
+    /// Notes an outcome, or that all have been handed out; the last one answers.
+    fn set(&self, outcome: Option<(Place, ErrorCode)>) {
+        let answered = {
+            let mut answer = self.answer.lock();
+            if let Some((place, code)) = outcome {
+                // Where the answer has left there is no place any more.
+                let _filled: Option<()> = answer.fill(place, code);
+            }
+            answer.missing_count = answer.missing_count.saturating_sub(1);
+            if answer.missing_count == 0 { answer.take() } else { None }
+        };
+        if let Some((done, response, timer)) = answered {
+            if let Some(timer) = timer {
+                self.partitions.cluster.timers.disarm(timer);
+            }
+            done(response);
+        }
+    }
+
+    /// Answers after this time with what is there by then.
+    fn wait_at_most(self: &Arc<Self>, now: Now, wait_ms: u64) {
+        if 1 < self.answer.lock().missing_count {
+            let deadline = now.monotonic.plus_ms(wait_ms);
+            let timer = self.partitions.cluster.timers.arm(deadline, Arc::clone(self) as Arc<dyn Expire>);
+            self.answer.lock().timer = Some(timer);
+        }
+    }
+}
+
+impl Expire for Gathering {
+    fn expire(self: Arc<Self>, _now: Now) {
+        let answered = self.answer.lock().take();
+        if let Some((done, response, _)) = answered {
+            done(response);
+        }
+    }
+}

@@ -1,0 +1,25 @@
+//! From the coordinator's answer to the client's.
+
+use chronik_coordinator::TransactionResponse;
+use chronik_protocol::messages::AddPartitionsToTxnResponse;
+
+use crate::context::RequestContext;
+
+/// Answers `context` with what the coordinator says.
+pub(super) fn send(context: RequestContext, response: TransactionResponse) {
+    match response {
+        TransactionResponse::InitProducerId(response) => context.reply(&response),
+        TransactionResponse::AddPartitionsToTxn(result) => context.reply(&AddPartitionsToTxnResponse {
+            results_by_topic_v3_and_below: result.topic_results,
+            ..Default::default()
+        }),
+        TransactionResponse::AddOffsetsToTxn(response) => context.reply(&response),
+        TransactionResponse::EndTxn(response) => context.reply(&response),
+        TransactionResponse::Overtaken => {
+            context.close_because(
+                "a request of a transaction came late: its producer has gone on over a newer connection"
+                    .to_owned(),
+            );
+        }
+    }
+}

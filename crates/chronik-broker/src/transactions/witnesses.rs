@@ -1,0 +1,94 @@
+//! Asks all coordinators of the cluster which producers have a transaction under way.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use chronik_coordinator::{Coordinator as _, TransactionCoordinator};
+use chronik_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
+use chronik_types::{ErrorCode, NodeId, Now, ProducerId};
+use parking_lot::Mutex;
+
+use crate::replication::Lane;
+
+use super::Transactions;
+use super::orphans::{Known, Witnesses};
+
+/// `ListTransactions` as brokers send it to each other.
+const VERSION: i16 = 0;
+/// The states in which a transaction may still have records in a partition.
+const UNDER_WAY: [&str; 3] = ["Ongoing", "PrepareCommit", "PrepareAbort"];
+
+/// The answers that are there. `None` once somebody could not be asked.
+struct Gathered {
+    missing: BTreeSet<NodeId>,
+    known: Option<BTreeSet<ProducerId>>,
+    told: Option<Known>,
+}
+
+impl Witnesses for Transactions {
+    fn timeout_ms_max(&self) -> u64 {
+        u64::try_from(self.shards.config().transaction_max_timeout_ms).unwrap_or(0)
+    }
+
+    fn ask(&self, now: Now, producers: BTreeSet<ProducerId>, told: Known) {
+        let cluster = &self.partitions.cluster;
+        let image = cluster.metadata.image();
+        let topic = image.topic(TransactionCoordinator::TOPIC);
+        let leaders: Option<BTreeSet<NodeId>> = topic
+            .into_iter()
+            .flat_map(|topic| topic.partitions())
+            .map(|(_, partition)| cluster.known_leader(partition))
+            .collect();
+        let Some(leaders) = leaders else {
+            told(now, None);
+            return;
+        };
+        if leaders.is_empty() {
+            // There has never been a coordinator.
+            told(now, Some(BTreeSet::new()));
+            return;
+        }
+        let request = ListTransactionsRequest {
+            state_filters: UNDER_WAY.map(str::to_owned).to_vec(),
+            producer_id_filters: producers.into_iter().map(ProducerId::get).collect(),
+            ..Default::default()
+        };
+        let gathered = Arc::new(Mutex::new(Gathered {
+            missing: leaders.clone(),
+            known: Some(BTreeSet::new()),
+            told: Some(told),
+        }));
+        for leader in leaders {
+            if leader == cluster.node_id() {
+                take_in(&gathered, now, leader, Some(self.list(now, &request)));
+                continue;
+            }
+            let gathered = Arc::clone(&gathered);
+            self.peers.ask(leader, Lane::LateMarkers, &request, VERSION, move |now, response| {
+                take_in(&gathered, now, leader, response);
+            });
+        }
+    }
+}
+
+/// Notes what one broker knows; the last one ends the question.
+fn take_in(gathered: &Mutex<Gathered>, now: Now, from: NodeId, response: Option<ListTransactionsResponse>) {
+    let response = response.filter(|response| response.error_code == ErrorCode::None.code());
+    let (told, known) = {
+        let mut gathered = gathered.lock();
+        gathered.missing.remove(&from);
+        match (&mut gathered.known, response) {
+            (Some(known), Some(response)) => {
+                known.extend(response.transaction_states.iter().map(|state| ProducerId(state.producer_id)));
+            }
+            (known, _) => *known = None,
+        }
+        if !gathered.missing.is_empty() {
+            return;
+        }
+        (gathered.told.take(), gathered.known.take())
+    };
+    if let Some(told) = told {
+        told(now, known);
+    }
+}

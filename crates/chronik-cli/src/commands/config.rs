@@ -1,0 +1,216 @@
+//! `config`: settings of nodes, topics and groups while they run.
+
+use chronik_admin::{Config, Resource, Source, alter_configs, describe_configs};
+use clap::{Args, Subcommand};
+use clap_complete::engine::ArgValueCompleter;
+use serde::Serialize;
+
+use crate::completion::{groups, nodes, topics};
+use crate::confirm::{Consent, Plan};
+use crate::error::{CliError, Exit};
+use crate::output::{Table, dash};
+use crate::session::Session;
+use crate::settings::{Change, parse, shown};
+
+/// Shows and changes settings of nodes, topics and groups while they run.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    Get(Get),
+    Set(Set),
+    Unset(Unset),
+}
+
+/// Shows settings, and who set them.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  chronik config get --topic orders\n  chronik config get log.retention.ms --format json"
+)]
+pub(crate) struct Get {
+    /// Names. [default: what somebody has set]
+    #[arg(value_name = "SETTING")]
+    names: Vec<String>,
+    /// Also what nobody has set.
+    #[arg(short, long)]
+    all: bool,
+    #[command(flatten)]
+    of: Of,
+}
+
+/// Sets something. What belongs to all nodes counts for those that set nothing themselves.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  chronik config set log.retention.ms=14d --yes\n  chronik config set retention.ms=1d --topic orders --dry-run"
+)]
+pub(crate) struct Set {
+    /// What to set. Times may be 30d, sizes 10GB.
+    #[arg(required = true, value_name = "SETTING=VALUE")]
+    settings: Vec<String>,
+    #[command(flatten)]
+    of: Of,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+/// Takes back what was set.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  chronik config unset log.retention.ms --yes\n  chronik config unset retention.ms --topic orders --dry-run"
+)]
+pub(crate) struct Unset {
+    /// Names.
+    #[arg(required = true, value_name = "SETTING")]
+    names: Vec<String>,
+    #[command(flatten)]
+    of: Of,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+/// Whose settings.
+#[derive(Debug, Args)]
+#[group(multiple = false)]
+pub(crate) struct Of {
+    /// Of this topic. [default: of all nodes]
+    #[arg(long, value_name = "TOPIC", add = ArgValueCompleter::new(topics))]
+    topic: Option<String>,
+    /// Of this node alone.
+    #[arg(long, value_name = "NODE", add = ArgValueCompleter::new(nodes))]
+    node: Option<i32>,
+    /// Of this consumer group.
+    #[arg(long, value_name = "GROUP", add = ArgValueCompleter::new(groups))]
+    group: Option<String>,
+}
+
+impl Of {
+    fn resource(&self) -> Resource {
+        match (&self.topic, self.node, &self.group) {
+            (Some(topic), _, _) => Resource::Topic(topic.clone()),
+            (None, Some(node), _) => Resource::Node(node),
+            (None, None, Some(group)) => Resource::Group(group.clone()),
+            (None, None, None) => Resource::AllNodes,
+        }
+    }
+}
+
+#[derive(Serialize)]
+struct Answer<'a> {
+    of: String,
+    configs: &'a [Config],
+}
+
+#[derive(Serialize)]
+struct Changed {
+    of: String,
+    setting: String,
+    is: Option<String>,
+    /// Nothing where it is unset.
+    becomes: Option<String>,
+}
+
+pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliError> {
+    match command {
+        Command::Get(get) => show(session, &get),
+        Command::Set(set) => {
+            let changes = set.settings.iter().map(|text| parse(text)).collect::<Result<Vec<_>, _>>();
+            change(session, &set.of.resource(), &changes.map_err(CliError::Usage)?, set.consent)
+        }
+        Command::Unset(unset) => {
+            let changes: Vec<Change> = unset.names.into_iter().map(|name| (name, None)).collect();
+            change(session, &unset.of.resource(), &changes, unset.consent)
+        }
+    }
+}
+
+fn show(session: &mut Session, get: &Get) -> Result<Exit, CliError> {
+    let mut resource = get.of.resource();
+    if resource == Resource::AllNodes {
+        // What all nodes have is the same on each; what the start of one says is its own.
+        let first = session.ask(|client, _| Ok(client.nodes().first().map(|node| node.id)))?;
+        resource = first.map_or(resource, Resource::Node);
+    }
+    let mut configs = configs(session, &resource, &get.names)?;
+    configs.sort_by(|one, other| one.name.cmp(&other.name));
+    configs.retain(|config| get.all || !get.names.is_empty() || config.source != Source::Default);
+    if session.is_json() {
+        session.output.json(&Answer { of: resource.title(), configs: &configs })?;
+        return Ok(Exit::Done);
+    }
+    if let Some(documentation) = configs.first().and_then(|config| config.documentation.as_ref())
+        && configs.len() == 1
+    {
+        session.output.line(documentation)?;
+    }
+    if configs.is_empty() {
+        session.output.line(&format!("Nobody has set anything of {}.", resource.title()))?;
+        return Ok(Exit::Done);
+    }
+    let mut table = Table::new(&["SETTING", "VALUE", "SET BY"]);
+    for config in configs {
+        let by = match config.source {
+            Source::Topic => "the topic",
+            Source::Group => "the group",
+            Source::Node => "the node",
+            Source::Cluster => "the cluster",
+            Source::Start => "the node's start",
+            Source::Default => "nobody",
+            Source::Other => "-",
+        };
+        let value = config.value.filter(|value| !value.is_empty()).map(|value| shown(&config.name, &value));
+        table.row([config.name, dash(value), by.to_owned()]);
+    }
+    session.output.table(&table)?;
+    Ok(Exit::Done)
+}
+
+fn configs(session: &mut Session, resource: &Resource, names: &[String]) -> Result<Vec<Config>, CliError> {
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let names = Some(names.as_slice()).filter(|names| !names.is_empty());
+    let resources = std::slice::from_ref(resource);
+    let described = session.ask(|client, deadline| {
+        let described = describe_configs(client, resources, names, deadline)?.into_iter().next();
+        described.unwrap_or_else(|| Ok(Vec::new())).map_err(|reason| chronik_admin::AdminError::Refused {
+            attempt: format!("cannot show the settings of {}", resource.title()),
+            reason,
+        })
+    })?;
+    if let Some(missing) =
+        names.unwrap_or_default().iter().find(|name| described.iter().all(|config| config.name != **name))
+    {
+        return Err(CliError::Usage(format!(
+            "{} has no setting {missing}; --all shows those that there are",
+            resource.title()
+        )));
+    }
+    Ok(described)
+}
+
+fn change(
+    session: &mut Session,
+    resource: &Resource,
+    changes: &[Change],
+    consent: Consent,
+) -> Result<Exit, CliError> {
+    let names: Vec<&str> = changes.iter().map(|(name, _)| name.as_str()).collect();
+    let resources = std::slice::from_ref(resource);
+    let before =
+        session.ask(|client, deadline| describe_configs(client, resources, Some(&names), deadline))?;
+    let before = before.into_iter().next().and_then(Result::ok).unwrap_or_default();
+    let mut plan = Plan {
+        changes: Vec::new(),
+        table: Table::new(&["OF", "SETTING", "IS", "BECOMES"]),
+        deletes: Vec::new(),
+    };
+    for (setting, becomes) in changes {
+        let is = before.iter().find(|config| config.name == *setting).and_then(|config| config.value.clone());
+        let text = |value: &Option<String>| value.as_ref().map(|value| shown(setting, value));
+        let becomes_text = text(becomes).unwrap_or_else(|| "unset".to_owned());
+        plan.table.row([resource.title(), setting.clone(), dash(text(&is)), becomes_text]);
+        let (setting, becomes) = (setting.clone(), becomes.clone());
+        plan.changes.push(Changed { of: resource.title(), setting, is, becomes });
+    }
+    // The cluster refuses what it would refuse before anybody is asked.
+    session.ask(|client, deadline| alter_configs(client, resource, changes, true, deadline))?;
+    consent.carry_out(session, &plan, |session| {
+        session.ask(|client, deadline| alter_configs(client, resource, changes, false, deadline))
+    })
+}

@@ -1,0 +1,256 @@
+//! `consume`: the last records of topics, or those from a place on.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use chronik_admin::{Layout, Place, Range, Reader, Record, counted, last_records, offsets_at, why_missing};
+use chronik_client::{Client, Deadline};
+use chronik_types::TopicPartition;
+use clap::Args;
+use clap_complete::engine::ArgValueCompleter;
+
+use super::place::{Bound, Selection, commits};
+use crate::clock::now;
+use crate::completion::{groups, topics};
+use crate::error::{CliError, Exit};
+use crate::output::{Pattern, Progress, RecordFormat, RecordPrinter, note};
+use crate::session::Session;
+
+/// Records that are shown where nobody says how many, as with `tail`.
+const TAIL_COUNT: usize = 10;
+/// Records that are printed together, so that their columns fit.
+const PRINTED_AT_ONCE: usize = 100;
+/// How long a leader waits for new records before it says that there are none: alone, and where others must not wait for it.
+const FOLLOW_WAIT: Duration = Duration::from_millis(500);
+const FOLLOW_WAIT_SHARED: Duration = Duration::from_millis(100);
+
+/// Shows the last records of topics, or those from a place on. In a pipe it prints the values alone.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Times: 2h, 30m and 7d are ago; 21:30, 2026-12-21 and 2026-12-21T21:30+01:00 work too. Without a zone they \
+                  are UTC.\n\nExamples:\n  chronik consume orders -n 2\n  chronik consume orders --from 1h --grep paid --format json"
+)]
+pub(crate) struct Arguments {
+    /// The topics. With --next they may be left out.
+    #[arg(value_name = "TOPIC", required_unless_present = "next", add = ArgValueCompleter::new(topics))]
+    topics: Vec<String>,
+    /// So many records: the last ones, or the first ones from a place on.
+    #[arg(short = 'n', long, value_name = "N")]
+    count: Option<usize>,
+    /// Go on with what comes.
+    #[arg(short = 'F', long)]
+    follow: bool,
+    /// Where to begin: 'start', an offset or a time.
+    #[arg(long, value_name = "PLACE", conflicts_with = "next")]
+    from: Option<Bound>,
+    /// Where to end: an offset or a time, neither of which is shown.
+    #[arg(long, value_name = "PLACE", conflicts_with = "follow")]
+    until: Option<Bound>,
+    /// Only these partitions.
+    #[arg(short, long, value_name = "N,…", value_delimiter = ',')]
+    partitions: Vec<i32>,
+    /// The records that this consumer group reads next; without -n the first of each partition.
+    #[arg(long, value_name = "GROUP", add = ArgValueCompleter::new(groups))]
+    next: Option<String>,
+    /// Only records with this text in key, value or headers. Without -n and --from the whole topic is looked through.
+    #[arg(long, value_name = "TEXT")]
+    grep: Option<String>,
+    /// What to print: %t topic, %p partition, %o offset, %k key, %s value, %T time in ms, %h headers, as with kcat.
+    #[arg(short = 'f', long = "fields", value_name = "PATTERN", conflicts_with = "format")]
+    fields: Option<Pattern>,
+}
+
+pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
+    for (word, bound) in [("from", arguments.from), ("until", arguments.until)] {
+        if let Some(time) = bound.and_then(Bound::spoken) {
+            note(&format!("{word} {time}"));
+        }
+    }
+    let client = session.connect()?;
+    let (layout, parts) = session.ask(|client, deadline| {
+        let selection = Selection {
+            topics: &arguments.topics,
+            partitions: &arguments.partitions,
+            group: arguments.next.as_deref(),
+        };
+        let layout = selection.layout(client, deadline)?;
+        let parts = ranges(arguments, &selection, client, &layout, deadline)?;
+        Ok((layout, parts))
+    })?;
+    let format = match &arguments.fields {
+        _ if session.is_json() => RecordFormat::Json,
+        Some(pattern) => RecordFormat::Pattern(pattern.clone()),
+        None if session.output.is_terminal() => RecordFormat::Table,
+        None => RecordFormat::Values,
+    };
+    let mut printer = Printer {
+        records: RecordPrinter::new(format, layout.topics.len() > 1),
+        wanted: arguments.grep.as_deref().map(str::as_bytes),
+        left: usize::MAX,
+        seen: 0,
+        matched: 0,
+        progress: Progress::new(None, false),
+    };
+    let is_tail = arguments.from.is_none() && arguments.next.is_none() && arguments.grep.is_none();
+    if is_tail {
+        let count = arguments.count.unwrap_or(TAIL_COUNT);
+        let records = last_records(&client, &layout, &parts, count, session.limit());
+        let records = records.map_err(|error| session.failure(error))?;
+        printer.print(session, records)?;
+    } else {
+        printer.left = match (&arguments.next, arguments.count) {
+            (Some(_), None) => {
+                return print_next(session, &client, &layout, parts, &mut printer);
+            }
+            (_, count) => count.unwrap_or(usize::MAX),
+        };
+        let offsets = parts.iter().map(|(_, range)| range.until.abs_diff(range.from)).sum();
+        printer.progress = Progress::new(Some(offsets), !session.output.is_terminal());
+        printer.drain(session, &mut Reader::new(client.clone(), layout.clone(), parts.clone()))?;
+        printer.progress = Progress::new(None, false);
+    }
+    if arguments.follow {
+        let ends = parts.into_iter().map(|(id, range)| (id, Range { from: range.until, until: i64::MAX }));
+        follow(session, Reader::new(client, layout, ends), &mut printer)?;
+    }
+    if arguments.grep.is_some() {
+        let seen = counted(printer.seen, "record");
+        session.output.remark(&format!("{} of {seen} match", printer.matched))?;
+    }
+    Ok(Exit::Done)
+}
+
+/// Which offsets of each partition are meant.
+fn ranges(
+    arguments: &Arguments,
+    selection: &Selection<'_>,
+    client: &Client,
+    layout: &Layout,
+    deadline: Deadline,
+) -> Result<Vec<(TopicPartition, Range)>, chronik_admin::AdminError> {
+    let ids = selection.ids(layout)?;
+    let starts = offsets_at(client, layout, ids.clone(), Place::Start, deadline)?;
+    let ends = offsets_at(client, layout, ids.clone(), Place::StableEnd, deadline)?;
+    let from = match (&arguments.next, &arguments.from) {
+        (Some(group), _) => Some(commits(client, group, deadline)?),
+        (None, Some(bound)) => Some(bound.offsets(client, layout, &ids, deadline)?),
+        (None, None) => None,
+    };
+    let until = arguments.until.map(|bound| bound.offsets(client, layout, &ids, deadline)).transpose()?;
+    let mut parts = Vec::with_capacity(ids.len());
+    for id in ids {
+        let (Some(start), Some(end)) = (starts.get(&id), ends.get(&id)) else {
+            return Err(why_missing(client, layout, &id, deadline));
+        };
+        let (start, end) = (start.offset, end.offset);
+        let place = |offsets: &Option<BTreeMap<TopicPartition, i64>>, otherwise: i64| {
+            offsets
+                .as_ref()
+                .map_or(otherwise, |offsets| offsets.get(&id).copied().unwrap_or(otherwise))
+                .clamp(start, end)
+        };
+        let range = Range { from: place(&from, start), until: place(&until, end) };
+        parts.push((id, range));
+    }
+    Ok(parts)
+}
+
+/// The first record of each partition from where a group stands.
+fn print_next(
+    session: &mut Session,
+    client: &Client,
+    layout: &Layout,
+    parts: Vec<(TopicPartition, Range)>,
+    printer: &mut Printer<'_>,
+) -> Result<Exit, CliError> {
+    let first = Reader::new(client.clone(), layout.clone(), parts).first_of_each(session.limit());
+    let first = first.map_err(|error| session.failure(error))?;
+    if first.is_empty() {
+        note("the group has read everything");
+    }
+    printer.left = usize::MAX;
+    printer.print(session, first)?;
+    Ok(Exit::Done)
+}
+
+/// Prints what comes, for ever. Nodes may go and come back meanwhile.
+fn follow(session: &mut Session, mut reader: Reader, printer: &mut Printer<'_>) -> Result<(), CliError> {
+    session.output.flush()?;
+    let mut told = String::new();
+    while printer.left > 0 {
+        let wait = if reader.leader_count() > 1 { FOLLOW_WAIT_SHARED } else { FOLLOW_WAIT };
+        match reader.fetch(wait, Deadline::after(session.limit())) {
+            Ok(_) => {}
+            Err(error) if error.is_silence() => {
+                let words = format!("waiting: {error}");
+                if words != told {
+                    note(&words);
+                    told = words;
+                }
+            }
+            Err(error) => return Err(session.failure(error)),
+        }
+        let mut records = Vec::new();
+        while let Some(record) = reader.pop() {
+            records.push(record);
+        }
+        printer.print(session, records)?;
+        session.output.flush()?;
+    }
+    Ok(())
+}
+
+/// Prints what is wanted, until it is enough.
+struct Printer<'a> {
+    records: RecordPrinter,
+    wanted: Option<&'a [u8]>,
+    left: usize,
+    seen: usize,
+    matched: usize,
+    progress: Progress,
+}
+
+impl Printer<'_> {
+    /// Prints all that a reader has.
+    fn drain(&mut self, session: &mut Session, reader: &mut Reader) -> Result<(), CliError> {
+        let mut records = Vec::new();
+        while self.left > records.len() {
+            let next = reader.next(session.limit()).map_err(|error| session.failure(error))?;
+            let Some(record) = next else { break };
+            if !self.is_wanted(&record) {
+                continue;
+            }
+            records.push(record);
+            if records.len() == PRINTED_AT_ONCE {
+                self.put(session, &std::mem::take(&mut records))?;
+            }
+        }
+        self.put(session, &records)
+    }
+
+    fn print(&mut self, session: &mut Session, mut records: Vec<Record>) -> Result<(), CliError> {
+        records.retain(|record| self.is_wanted(record));
+        records.truncate(self.left);
+        self.put(session, &records)
+    }
+
+    fn put(&mut self, session: &mut Session, records: &[Record]) -> Result<(), CliError> {
+        self.left = self.left.saturating_sub(records.len());
+        Ok(self.records.print(&mut session.output, records, now())?)
+    }
+
+    fn is_wanted(&mut self, record: &Record) -> bool {
+        self.seen += 1;
+        self.progress.advance(1);
+        let Some(wanted) = self.wanted else { return true };
+        let has = |bytes: &[u8]| memchr::memmem::find(bytes, wanted).is_some();
+        let headers = record.headers.iter().flat_map(|(name, value)| [Some(name), value.as_ref()]);
+        let is_wanted = [record.key.as_ref(), record.value.as_ref()]
+            .into_iter()
+            .chain(headers)
+            .flatten()
+            .any(|bytes| has(bytes));
+        self.matched += usize::from(is_wanted);
+        is_wanted
+    }
+}

@@ -1,0 +1,27 @@
+//! `group`: what there is to do with consumer groups.
+
+use clap::Subcommand;
+
+use super::{group_delete, group_describe, group_list, group_reset};
+use crate::error::{CliError, Exit};
+use crate::session::Session;
+
+/// Lists, describes and changes consumer groups.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    #[command(visible_alias = "ls")]
+    List(group_list::Arguments),
+    Describe(group_describe::Arguments),
+    #[command(visible_alias = "seek")]
+    Reset(group_reset::Arguments),
+    Delete(group_delete::Arguments),
+}
+
+pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliError> {
+    match command {
+        Command::List(arguments) => group_list::run(session, &arguments),
+        Command::Describe(arguments) => group_describe::run(session, &arguments),
+        Command::Reset(arguments) => group_reset::run(session, &arguments),
+        Command::Delete(arguments) => group_delete::run(session, &arguments),
+    }
+}

@@ -1,0 +1,34 @@
+//! `group delete`
+
+use chronik_admin::{delete_group, describe_group};
+use clap::Args;
+use clap_complete::engine::ArgValueCompleter;
+
+use super::group_describe;
+use crate::completion::groups;
+use crate::confirm::{Consent, Plan};
+use crate::error::{CliError, Exit};
+use crate::session::Session;
+
+/// Deletes a consumer group without members: its commits are forgotten.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  chronik group delete billing --dry-run\n  chronik group delete billing --yes"
+)]
+pub(crate) struct Arguments {
+    /// The group.
+    #[arg(value_name = "GROUP", add = ArgValueCompleter::new(groups))]
+    group: String,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
+    let name = &arguments.group;
+    let group = session.ask(|client, deadline| describe_group(client, name, deadline))?;
+    let table = group_describe::table(&group, group.partitions.iter());
+    let plan = Plan { changes: vec![group], table, deletes: vec![name.clone()] };
+    arguments.consent.carry_out(session, &plan, |session| {
+        session.ask(|client, deadline| delete_group(client, name, deadline))
+    })
+}

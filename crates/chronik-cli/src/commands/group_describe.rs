@@ -1,0 +1,142 @@
+//! `group describe`: where a group stands in each partition, and who reads it.
+
+use std::collections::BTreeMap;
+
+use chronik_admin::{GroupDetail, GroupPartition, counted, describe_group, grouped};
+use clap::Args;
+use clap_complete::engine::ArgValueCompleter;
+
+use crate::completion::groups;
+use crate::error::{CliError, Exit};
+use crate::output::{Table, dash};
+use crate::session::Session;
+
+/// Describes a consumer group: its members, where it stands in each partition, and how far behind it is.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  chronik group describe billing --all\n  chronik group describe billing --max-lag 1000000"
+)]
+pub(crate) struct Arguments {
+    /// The group.
+    #[arg(value_name = "GROUP", add = ArgValueCompleter::new(groups))]
+    group: String,
+    /// Also partitions without lag. In a pipe they are always there.
+    #[arg(short, long)]
+    all: bool,
+    /// End with 10 where the lag is larger, or cannot be told.
+    #[arg(long, value_name = "N")]
+    max_lag: Option<u64>,
+    /// Show it anew every 2 s.
+    #[arg(long)]
+    watch: bool,
+}
+
+pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
+    session.show(arguments.watch, |session| {
+        let group = session.ask(|client, deadline| describe_group(client, &arguments.group, deadline))?;
+        if session.is_json() {
+            session.output.json(&group)?;
+        } else {
+            print(session, &group, arguments.all)?;
+        }
+        let is_well = |max: u64| group.lag.is_some_and(|lag| lag <= max);
+        Ok(Exit::well(arguments.max_lag.is_none_or(is_well)))
+    })
+}
+
+fn print(session: &mut Session, group: &GroupDetail, with_all: bool) -> Result<(), CliError> {
+    session.output.line(&sentence(group))?;
+    let with_all = with_all || !session.output.is_terminal();
+    let (shown, left_out): (Vec<_>, Vec<_>) =
+        group.partitions.iter().partition(|partition| with_all || partition.lag != Some(0));
+    let table = table(group, shown.into_iter());
+    if !table.is_empty() {
+        session.output.table(&table)?;
+    }
+    if !left_out.is_empty() {
+        session
+            .output
+            .line(&format!("{} without lag (--all)", more_partitions(left_out.len(), table.is_empty())))?;
+    }
+    Ok(())
+}
+
+/// Where the group stands in some of its partitions.
+pub(crate) fn table<'a>(group: &GroupDetail, partitions: impl Iterator<Item = &'a GroupPartition>) -> Table {
+    let names = member_names(group);
+    let mut table = Table::new(&["TOPIC", ">PARTITION", ">COMMITTED", ">NEXT", ">LAG", "MEMBER", ""]);
+    for partition in partitions {
+        let offset =
+            |offset: Option<i64>| dash(offset.and_then(|offset| u64::try_from(offset).ok()).map(grouped));
+        let member =
+            partition.member.as_deref().map(|id| names.get(id).cloned().unwrap_or_else(|| id.to_owned()));
+        table.row([
+            partition.topic.to_string(),
+            partition.partition.to_string(),
+            offset(partition.committed),
+            offset(partition.end),
+            dash(partition.lag.map(grouped)),
+            dash(member),
+            remark(partition).to_owned(),
+        ]);
+    }
+    table
+}
+
+fn more_partitions(count: usize, is_all: bool) -> String {
+    let more = if is_all { "" } else { "more " };
+    counted(count, &format!("{more}partition"))
+}
+
+/// `billing has no members. Its lag is 5,000.`
+fn sentence(group: &GroupDetail) -> String {
+    let name = &group.group;
+    let members = counted(group.members.len(), "member");
+    let state = match group.state.as_str() {
+        "Empty" => format!("{name} has no members."),
+        "Stable" => format!("{name} is stable with {members}."),
+        "PreparingRebalance" | "CompletingRebalance" | "Assigning" | "Reconciling" => {
+            format!("{name} is rebalancing, with {members}.")
+        }
+        other => format!("{name} is in state {other}, with {members}."),
+    };
+    let lag = match group.lag {
+        Some(lag) => format!("Its lag is {}.", grouped(lag)),
+        None => "Its lag is not known, as not all nodes answer.".to_owned(),
+    };
+    format!("{state} {lag}")
+}
+
+fn remark(partition: &GroupPartition) -> &'static str {
+    match (partition.committed, partition.start, partition.end) {
+        (_, _, None) => "its leader does not answer",
+        (None, _, _) if partition.lag > Some(0) => "no commit yet: auto.offset.reset decides where it begins",
+        (Some(committed), Some(start), _) if committed < start => {
+            "records were deleted before they were read"
+        }
+        (Some(committed), _, Some(end)) if committed > end => "the commit is beyond the end",
+        (_, _, _) => "",
+    }
+}
+
+/// What members are called in the table: by what the client calls itself, and where several do so alike, by their host too,
+/// or else by their ids.
+fn member_names(group: &GroupDetail) -> BTreeMap<&str, String> {
+    let mut names = BTreeMap::new();
+    for candidate in [
+        |member: &chronik_admin::Member| member.client_id.clone(),
+        |member: &chronik_admin::Member| format!("{} at {}", member.client_id, member.host),
+    ] {
+        let mut holders: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+        for member in group.members.iter().filter(|member| !names.contains_key(member.id.as_str())) {
+            holders.entry(candidate(member)).or_default().push(&member.id);
+        }
+        let unique = holders.into_iter().filter_map(|(name, ids)| match ids.as_slice() {
+            [only] if !name.is_empty() => Some((*only, name)),
+            _ => None,
+        });
+        let unique: Vec<_> = unique.collect();
+        names.extend(unique);
+    }
+    names
+}

@@ -1,0 +1,82 @@
+//! `group list`: all consumer groups, and how far behind they are.
+
+use std::cmp::Reverse;
+
+use chronik_admin::{GroupSummary, Layout, Place, gather_groups, grouped, offsets_at};
+use clap::{Args, ValueEnum};
+use serde::Serialize;
+
+use crate::error::{CliError, Exit};
+use crate::output::{Table, dash, note};
+use crate::session::Session;
+
+/// Lists consumer groups, and how far behind they are.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  chronik group list --sort lag\n  chronik group list --format json")]
+pub(crate) struct Arguments {
+    /// Only groups whose ids contain this.
+    #[arg(value_name = "TEXT")]
+    find: Option<String>,
+    /// What comes first: ids from a to z, or the largest lag.
+    #[arg(long, value_enum, default_value = "name", value_name = "name|lag", hide_possible_values = true)]
+    sort: Sort,
+    /// Show it anew every 2 s.
+    #[arg(long)]
+    watch: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Sort {
+    Name,
+    Lag,
+}
+
+#[derive(Serialize)]
+struct Answer<'a> {
+    groups: &'a [GroupSummary],
+    missing: &'a [String],
+}
+
+pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
+    session.show(arguments.watch, |session| {
+        let (mut groups, missing) = session.ask(|client, deadline| {
+            let layout = Layout::of_all(client, deadline)?;
+            let gathered = gather_groups(client, deadline);
+            let starts = offsets_at(client, &layout, layout.ids(), Place::Start, deadline)?;
+            let ends = offsets_at(client, &layout, layout.ids(), Place::End, deadline)?;
+            let groups = gathered.groups.iter().map(|group| group.summary(&layout, &starts, &ends));
+            Ok((groups.collect::<Vec<_>>(), gathered.missing))
+        })?;
+        groups.retain(|group| arguments.find.as_ref().is_none_or(|text| group.group.contains(text.as_str())));
+        if arguments.sort == Sort::Lag {
+            groups.sort_by_key(|group| Reverse(group.lag));
+        }
+        print(session, &groups, &missing)
+    })
+}
+
+fn print(session: &mut Session, groups: &[GroupSummary], missing: &[String]) -> Result<Exit, CliError> {
+    if session.is_json() {
+        session.output.json(&Answer { groups, missing })?;
+        return Ok(Exit::Done);
+    }
+    let mut table = Table::new(&["GROUP", "STATE", ">MEMBERS", ">LAG", "TOPICS"]);
+    for group in groups {
+        table.row([
+            group.group.clone(),
+            group.state.clone(),
+            group.member_count.to_string(),
+            dash(group.lag.map(grouped)),
+            if group.topics.is_empty() { "-".to_owned() } else { group.topics.join(", ") },
+        ]);
+    }
+    if table.is_empty() {
+        note("there are no such groups; one is there as soon as a consumer joins it or commits");
+    } else {
+        session.output.table(&table)?;
+    }
+    for missing in missing {
+        session.output.remark(missing)?;
+    }
+    Ok(Exit::Done)
+}

@@ -1,0 +1,123 @@
+//! `group reset`
+
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+
+use chronik_admin::{
+    AdminError, Place, commit_offsets, counted, describe_group, grouped, members_refusal, offsets_at,
+    why_missing,
+};
+use clap::Args;
+use clap_complete::engine::ArgValueCompleter;
+use serde::Serialize;
+
+use super::place::{Bound, Selection};
+use crate::completion::{groups, topics};
+use crate::confirm::{Consent, Plan};
+use crate::error::{CliError, Exit};
+use crate::output::{Table, dash, note};
+use crate::session::Session;
+
+/// Makes a consumer group go on elsewhere: read again, or skip. The group must have no members.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  chronik group reset billing --to 2h --dry-run\n  chronik group reset billing --to start --topic orders -p 5 --yes"
+)]
+pub(crate) struct Arguments {
+    /// The group. One that does not exist yet needs --topic.
+    #[arg(value_name = "GROUP", add = ArgValueCompleter::new(groups))]
+    group: String,
+    /// Where it is to go on: 'start', 'end', an offset or a time.
+    #[arg(long, value_name = "PLACE")]
+    to: Bound,
+    /// Only this topic. [default: all that the group reads]
+    #[arg(long = "topic", value_name = "TOPIC", add = ArgValueCompleter::new(topics))]
+    topics: Vec<String>,
+    /// Only these partitions.
+    #[arg(short, long, value_name = "N,…", value_delimiter = ',')]
+    partitions: Vec<i32>,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+#[derive(Serialize)]
+struct Change {
+    topic: String,
+    partition: i32,
+    committed: Option<i64>,
+    becomes: i64,
+}
+
+pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
+    if let Some(time) = arguments.to.spoken() {
+        note(&format!("to {time}"));
+    }
+    let name = &arguments.group;
+    let group = match session.ask(|client, deadline| describe_group(client, name, deadline)) {
+        Ok(group) => Some(group),
+        // A group comes into being with its first commit.
+        Err(CliError::Refused(AdminError::Wrong(_))) if !arguments.topics.is_empty() => None,
+        Err(error) => return Err(error),
+    };
+    if let Some(refusal) = group.as_ref().and_then(members_refusal) {
+        return Err(CliError::Refused(refusal));
+    }
+    let selection =
+        Selection { topics: &arguments.topics, partitions: &arguments.partitions, group: Some(name) };
+    let (starts, ends, wanted) = session.ask(|client, deadline| {
+        let layout = selection.layout(client, deadline)?;
+        let ids = selection.ids(&layout)?;
+        let starts = offsets_at(client, &layout, ids.clone(), Place::Start, deadline)?;
+        let ends = offsets_at(client, &layout, ids.clone(), Place::End, deadline)?;
+        if let Some(id) = ids.iter().find(|id| !starts.contains_key(id) || !ends.contains_key(id)) {
+            return Err(why_missing(client, &layout, id, deadline));
+        }
+        Ok((starts, ends, arguments.to.offsets(client, &layout, &ids, deadline)?))
+    })?;
+    let partitions = group.iter().flat_map(|group| &group.partitions);
+    let commits: BTreeMap<(&str, i32), i64> = partitions
+        .filter_map(|partition| Some(((&*partition.topic, partition.partition), partition.committed?)))
+        .collect();
+
+    let mut plan = Plan {
+        changes: Vec::new(),
+        table: Table::new(&["TOPIC", ">PARTITION", ">COMMITTED", ">BECOMES", ""]),
+        deletes: Vec::new(),
+    };
+    let mut offsets = BTreeMap::new();
+    for (id, wanted) in wanted {
+        let (start, end) =
+            (starts.get(&id).map_or(0, |it| it.offset), ends.get(&id).map_or(0, |it| it.offset));
+        let becomes = wanted.clamp(start, end);
+        let committed = commits.get(&(&*id.topic, id.partition.0)).copied();
+        let number = |offset: i64| grouped(u64::try_from(offset).unwrap_or(0));
+        let (topic, partition) = (id.topic.to_string(), id.partition.0.to_string());
+        plan.table.row([
+            topic,
+            partition,
+            dash(committed.map(number)),
+            number(becomes),
+            effect(committed, becomes),
+        ]);
+        plan.changes.push(Change {
+            topic: id.topic.to_string(),
+            partition: id.partition.0,
+            committed,
+            becomes,
+        });
+        offsets.insert(id, becomes);
+    }
+    arguments.consent.carry_out(session, &plan, |session| {
+        session.ask(|client, deadline| commit_offsets(client, name, &offsets, deadline))
+    })
+}
+
+fn effect(committed: Option<i64>, becomes: i64) -> String {
+    let Some(committed) = committed else { return "the first commit".to_owned() };
+    let records = counted(committed.abs_diff(becomes), "record");
+    match becomes.cmp(&committed) {
+        Ordering::Less => format!("{records} are read again"),
+        Ordering::Equal => "no change".to_owned(),
+        Ordering::Greater => format!("{records} are skipped"),
+    }
+}

@@ -1,0 +1,57 @@
+//! One file a command.
+
+pub(crate) mod clients;
+pub(crate) mod completions;
+pub(crate) mod config;
+pub(crate) mod console;
+pub(crate) mod consume;
+pub(crate) mod doctor;
+pub(crate) mod events;
+pub(crate) mod group;
+pub(crate) mod group_delete;
+pub(crate) mod group_describe;
+pub(crate) mod group_list;
+pub(crate) mod group_reset;
+mod lines;
+pub(crate) mod moves;
+pub(crate) mod node;
+pub(crate) mod node_list;
+pub(crate) mod node_remove;
+mod place;
+pub(crate) mod produce;
+pub(crate) mod status;
+pub(crate) mod topic;
+pub(crate) mod topic_alter;
+pub(crate) mod topic_create;
+pub(crate) mod topic_delete;
+pub(crate) mod topic_describe;
+pub(crate) mod topic_list;
+pub(crate) mod topic_trim;
+
+use crate::arguments::{ClusterCommand, Command};
+use crate::error::{CliError, Exit};
+use crate::session::Session;
+
+pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliError> {
+    match command {
+        Command::Status(arguments) | Command::Cluster(ClusterCommand::Status(arguments)) => {
+            status::run(session, &arguments)
+        }
+        Command::Clients(arguments) => clients::run(session, &arguments),
+        Command::Completions(arguments) => completions::run(session, &arguments),
+        Command::CommandsDocs => {
+            session.output.raw(crate::docs::markdown().as_bytes())?;
+            Ok(Exit::Done)
+        }
+        Command::Config(command) => config::run(session, command),
+        Command::Console(arguments) => console::run(session, &arguments),
+        Command::Consume(arguments) => consume::run(session, &arguments),
+        Command::Doctor(arguments) => doctor::run(session, &arguments),
+        Command::Events(arguments) => events::run(session, &arguments),
+        Command::Move(command) => moves::run(session, command),
+        Command::Node(command) => node::run(session, command),
+        Command::Produce(arguments) => produce::run(session, &arguments),
+        Command::Topic(command) => topic::run(session, command),
+        Command::Group(command) => group::run(session, command),
+    }
+}

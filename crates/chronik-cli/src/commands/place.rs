@@ -1,0 +1,127 @@
+//! Places in topics as people name them, and the partitions that they mean.
+
+use std::collections::BTreeMap;
+use std::str::FromStr;
+
+use chronik_admin::{AdminError, Layout, Place, describe_group, iso_time, offsets_at, parse_moment};
+use chronik_client::{Client, Deadline};
+use chronik_types::{TimestampMs, TopicPartition};
+
+use crate::clock::now;
+
+/// One end of what is meant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Bound {
+    /// The first record that is still there.
+    Start,
+    /// Behind the last record.
+    End,
+    /// An offset.
+    Offset(i64),
+    /// A time.
+    Time(TimestampMs),
+}
+
+impl FromStr for Bound {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text {
+            "start" | "beginning" | "earliest" => return Ok(Self::Start),
+            "end" | "latest" => return Ok(Self::End),
+            _ => {}
+        }
+        if let Ok(offset) = text.parse::<i64>()
+            && offset >= 0
+        {
+            return Ok(Self::Offset(offset));
+        }
+        let moment = parse_moment(text, now()).map(Self::Time);
+        moment.ok_or_else(|| "a place is 'start', 'end', an offset such as 5192, or a time such as 2h, 21:30 or 2026-12-21T21:30".to_owned())
+    }
+}
+
+impl Bound {
+    /// A time as it was understood.
+    pub(crate) fn spoken(self) -> Option<String> {
+        if let Self::Time(time) = self { iso_time(time) } else { None }
+    }
+
+    /// The offset of this place in each partition; a time after the last record is the end.
+    pub(crate) fn offsets(
+        self,
+        client: &Client,
+        layout: &Layout,
+        ids: &[TopicPartition],
+        deadline: Deadline,
+    ) -> Result<BTreeMap<TopicPartition, i64>, AdminError> {
+        let place = match self {
+            Self::Offset(offset) => return Ok(ids.iter().map(|id| (id.clone(), offset)).collect()),
+            Self::Start => Place::Start,
+            Self::End => Place::End,
+            Self::Time(time) => Place::Time(time),
+        };
+        let found = offsets_at(client, layout, ids.iter().cloned(), place, deadline)?;
+        // ListOffsets says −1 where no record is so young.
+        let is_beyond = |offset: i64| offset < 0;
+        Ok(found
+            .into_iter()
+            .map(|(id, found)| (id, if is_beyond(found.offset) { i64::MAX } else { found.offset }))
+            .collect())
+    }
+}
+
+/// Which partitions are meant.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Selection<'a> {
+    /// These topics; none means all that the group reads.
+    pub(crate) topics: &'a [String],
+    /// These partitions of them; none means all.
+    pub(crate) partitions: &'a [i32],
+    /// The group, where one is meant.
+    pub(crate) group: Option<&'a str>,
+}
+
+impl Selection<'_> {
+    pub(crate) fn layout(&self, client: &Client, deadline: Deadline) -> Result<Layout, AdminError> {
+        match self.group {
+            Some(group) if self.topics.is_empty() => {
+                let group = describe_group(client, group, deadline)?;
+                let topics: std::collections::BTreeSet<String> =
+                    group.partitions.iter().map(|partition| partition.topic.to_string()).collect();
+                Layout::of(client, topics, deadline)
+            }
+            Some(_) | None => Layout::of(client, self.topics, deadline),
+        }
+    }
+
+    pub(crate) fn ids(&self, layout: &Layout) -> Result<Vec<TopicPartition>, AdminError> {
+        for wanted in self.partitions {
+            if let Some(topic) =
+                layout.topics.iter().find(|(_, topic)| topic.partitions.iter().all(|it| it.index != *wanted))
+            {
+                let count = topic.1.partitions.len();
+                return Err(AdminError::Wrong(format!(
+                    "{} has {count} partitions, and no partition {wanted}",
+                    topic.0
+                )));
+            }
+        }
+        let is_meant =
+            |id: &TopicPartition| self.partitions.is_empty() || self.partitions.contains(&id.partition.0);
+        Ok(layout.ids().filter(is_meant).collect())
+    }
+}
+
+/// Where a group goes on. Partitions without a commit are missing.
+pub(crate) fn commits(
+    client: &Client,
+    group: &str,
+    deadline: Deadline,
+) -> Result<BTreeMap<TopicPartition, i64>, AdminError> {
+    let group = describe_group(client, group, deadline)?;
+    let commits = group.partitions.into_iter().filter_map(|partition| {
+        Some((TopicPartition::new(partition.topic, partition.partition), partition.committed?))
+    });
+    Ok(commits.collect())
+}

@@ -1,0 +1,219 @@
+//! `produce`: writes records, from the command line, from lines, or as `consume` printed them.
+
+use std::collections::BTreeMap;
+use std::io::{self, IsTerminal as _};
+
+use bytes::Bytes;
+use chronik_admin::{AdminError, NewRecord, Producer, RecordHeader, Sent, counted};
+use clap::Args;
+use clap_complete::engine::ArgValueCompleter;
+use serde::Serialize;
+
+use super::lines::Lines;
+use crate::clock::now;
+use crate::completion::topics;
+use crate::error::{CliError, Exit};
+use crate::output::{Progress, note};
+use crate::session::Session;
+
+/// Writes records: one from the command line, or one a line from standard input. They are on all replicas in sync when it
+/// ends. With --format json it takes what 'consume --format json' prints, and copies it with keys, headers, times and
+/// partitions.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  chronik produce orders '{\"order\": 1}' -k c-419 -H trace=7f3a91\n  chronik consume orders -n 5 --format json | chronik produce refunds --format json --by-key"
+)]
+pub(crate) struct Arguments {
+    /// The topic.
+    #[arg(value_name = "TOPIC", add = ArgValueCompleter::new(topics))]
+    topic: String,
+    /// The value; without one standard input is read.
+    #[arg(value_name = "VALUE", conflicts_with_all = ["file", "null"])]
+    value: Option<String>,
+    /// The key of all records.
+    #[arg(short, long, value_name = "KEY", conflicts_with = "separator")]
+    key: Option<String>,
+    /// Lines are a key, this separator, and a value.
+    #[arg(short = 'K', long, value_name = "SEPARATOR", conflicts_with_all = ["value", "file"])]
+    separator: Option<String>,
+    /// A header of all records; without '=' its value is null.
+    #[arg(short = 'H', long = "header", value_name = "NAME=VALUE")]
+    headers: Vec<String>,
+    /// A tombstone: the record of -k has no value. With -K, lines with nothing behind the separator are tombstones.
+    #[arg(long)]
+    null: bool,
+    /// One record with the whole content of a file, line ends and all.
+    #[arg(long, value_name = "FILE", conflicts_with = "null")]
+    file: Option<String>,
+    /// The partition; without one the key decides, as with Java's producer.
+    #[arg(short, long, value_name = "N")]
+    partition: Option<i32>,
+    /// Let the keys choose the partitions, also of JSON records that name one.
+    #[arg(long, conflicts_with = "partition")]
+    by_key: bool,
+}
+
+#[derive(Serialize)]
+struct Answer<'a> {
+    topic: &'a str,
+    record_count: usize,
+    partitions: Vec<AnswerPartition>,
+}
+
+#[derive(Serialize)]
+struct AnswerPartition {
+    partition: i32,
+    first_offset: i64,
+    record_count: usize,
+}
+
+pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
+    let is_json = session.is_json();
+    let is_shaped = arguments.key.is_some() || arguments.separator.is_some() || !arguments.headers.is_empty();
+    if is_json && (is_shaped || arguments.null || arguments.file.is_some()) {
+        let text = "with --format json the records have their keys and headers in themselves";
+        return Err(CliError::Usage(text.to_owned()));
+    }
+    if arguments.null && arguments.key.is_none() && arguments.separator.is_none() {
+        return Err(CliError::Usage("--null needs a key: -k KEY, or -K SEPARATOR and lines".to_owned()));
+    }
+    let client = session.connect()?;
+    let seed = now().0.unsigned_abs();
+    let producer = Producer::new(client, &arguments.topic, seed, session.deadline());
+    let mut writer = Writer {
+        producer: producer.map_err(|error| session.failure(error))?,
+        sent: BTreeMap::new(),
+        progress: Progress::new(None, !io::stdin().is_terminal()),
+    };
+    let result = write(session, arguments, &mut writer);
+    if result.is_err() && !writer.sent.is_empty() {
+        note(&format!("{} were written before this:", counted(writer.count(), "record")));
+    }
+    result?;
+    print(session, &arguments.topic, &writer)?;
+    Ok(Exit::Done)
+}
+
+fn write(session: &mut Session, arguments: &Arguments, writer: &mut Writer) -> Result<(), CliError> {
+    let only = match (&arguments.value, &arguments.file) {
+        (Some(value), _) => Some(Some(Bytes::from(value.clone()))),
+        (None, Some(path)) => Some(Some(read_file(path)?)),
+        (None, None) if arguments.null && arguments.separator.is_none() => Some(None),
+        (None, None) => None,
+    };
+    if let Some(value) = only {
+        let record = match value {
+            Some(line) if session.is_json() => parse_json(&line, 1)?,
+            value => NewRecord { key: arguments.key.clone().map(Bytes::from), value, ..NewRecord::default() },
+        };
+        writer.add(session, shape(arguments, record))?;
+        return writer.send(session);
+    }
+    if io::stdin().is_terminal() {
+        note("one record a line; Ctrl-D ends");
+    }
+    let mut lines = Lines::new(io::stdin().lock());
+    // Before it waits for more input, what is there goes out.
+    while let Some(line) = lines.next(|| writer.send(session))? {
+        let record = if session.is_json() {
+            if line.trim_ascii().is_empty() {
+                continue;
+            }
+            parse_json(&line, lines.number())?
+        } else {
+            parse_line(arguments, line, lines.number())?
+        };
+        writer.add(session, shape(arguments, record))?;
+    }
+    writer.send(session)
+}
+
+/// Adds what holds for all records.
+fn shape(arguments: &Arguments, mut record: NewRecord) -> NewRecord {
+    record.headers.extend(arguments.headers.iter().map(|header| header_of(header)));
+    record.partition = if arguments.by_key { None } else { arguments.partition.or(record.partition) };
+    record
+}
+
+fn header_of(text: &str) -> RecordHeader {
+    match text.split_once('=') {
+        Some((name, value)) => (Bytes::from(name.to_owned()), Some(Bytes::from(value.to_owned()))),
+        None => (Bytes::from(text.to_owned()), None),
+    }
+}
+
+fn parse_line(arguments: &Arguments, line: Bytes, number: usize) -> Result<NewRecord, CliError> {
+    let Some(separator) = &arguments.separator else {
+        let key = arguments.key.clone().map(Bytes::from);
+        return Ok(NewRecord { key, value: Some(line), ..NewRecord::default() });
+    };
+    let place = memchr::memmem::find(&line, separator.as_bytes()).ok_or_else(|| {
+        CliError::Usage(format!("line {number} has no '{separator}' between key and value"))
+    })?;
+    let value =
+        Some(line.slice(place + separator.len()..)).filter(|value| !(arguments.null && value.is_empty()));
+    Ok(NewRecord { key: Some(line.slice(..place)), value, ..NewRecord::default() })
+}
+
+fn parse_json(line: &[u8], number: usize) -> Result<NewRecord, CliError> {
+    serde_json::from_slice(line).map_err(|error| {
+        // Its own line numbers count within the line.
+        let text = error.to_string();
+        let text = text.split(" at line ").next().unwrap_or_default();
+        CliError::Usage(format!("line {number} is no record as 'consume --format json' prints it: {text}"))
+    })
+}
+
+#[expect(clippy::disallowed_methods, reason = "the user names a file")]
+fn read_file(path: &str) -> Result<Bytes, CliError> {
+    let content = std::fs::read(path).map_err(|source| CliError::File { path: path.to_owned(), source })?;
+    Ok(Bytes::from(content))
+}
+
+/// A producer, and what it has written.
+struct Writer {
+    producer: Producer,
+    /// First offset and number of records, by partition.
+    sent: BTreeMap<i32, (i64, usize)>,
+    progress: Progress,
+}
+
+impl Writer {
+    fn add(&mut self, session: &mut Session, record: NewRecord) -> Result<(), CliError> {
+        let is_full = self.producer.add(record).map_err(|error| session.failure(error))?;
+        if is_full { self.send(session) } else { Ok(()) }
+    }
+
+    fn send(&mut self, session: &mut Session) -> Result<(), CliError> {
+        let sent: Result<Vec<Sent>, AdminError> = self.producer.send(now(), session.deadline());
+        for Sent { partition, first_offset, count } in sent.map_err(|error| session.failure(error))? {
+            self.progress.advance(count);
+            self.sent.entry(partition).or_insert((first_offset, 0)).1 += count;
+        }
+        Ok(())
+    }
+
+    fn count(&self) -> usize {
+        self.sent.values().map(|(_, count)| count).sum()
+    }
+}
+
+/// `1 record to orders: 1:4895`
+fn print(session: &mut Session, topic: &str, writer: &Writer) -> io::Result<()> {
+    let count = writer.count();
+    if session.is_json() {
+        let partitions = writer.sent.iter().map(|(partition, (first_offset, count))| AnswerPartition {
+            partition: *partition,
+            first_offset: *first_offset,
+            record_count: *count,
+        });
+        return session.output.json(&Answer { topic, record_count: count, partitions: partitions.collect() });
+    }
+    let place = match writer.sent.iter().next() {
+        Some((partition, (offset, 1))) if count == 1 => format!(": {partition}:{offset}"),
+        Some(_) if writer.sent.len() > 1 => format!(", in {}", counted(writer.sent.len(), "partition")),
+        Some((partition, _)) => format!(", in partition {partition}"),
+        None => String::new(),
+    };
+    session.output.line(&format!("{} to {topic}{place}", counted(count, "record")))
+}

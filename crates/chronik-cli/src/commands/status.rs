@@ -1,0 +1,107 @@
+//! `status`: is all well?
+
+use std::time::Duration;
+
+use chronik_admin::{NodeState, Overview, Snapshot};
+use chronik_client::Deadline;
+use clap::Args;
+use clap_complete::engine::ArgValueCompleter;
+
+use crate::arguments::span;
+use crate::completion::nodes;
+use crate::error::{CliError, Exit};
+use crate::output::{Table, bytes, dash, note};
+use crate::session::Session;
+
+/// Between two looks of `--wait`.
+const WAIT_PAUSE: Duration = Duration::from_millis(500);
+
+/// Says whether all is well, and shows the nodes. The exit code is 10 where something is wrong.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  chronik status --wait 1m\n  chronik status --format json")]
+pub(crate) struct Arguments {
+    /// Wait until all is well, at most so long.
+    #[arg(long, value_parser = span, value_name = "TIME")]
+    wait: Option<Duration>,
+    /// Judge as if this node were stopped: may it stop now?
+    #[arg(long, value_name = "NODE", add = ArgValueCompleter::new(nodes))]
+    without: Option<i32>,
+    /// Show it anew every 2 s.
+    #[arg(long, conflicts_with = "wait")]
+    watch: bool,
+}
+
+pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
+    if let Some(limit) = arguments.wait {
+        let overview = wait(session, arguments.without, Deadline::after(limit))?;
+        return print(session, &overview, arguments.without.is_some());
+    }
+    session.show(arguments.watch, |session| {
+        let overview = look(session, arguments.without)?;
+        print(session, &overview, arguments.without.is_some())
+    })
+}
+
+fn look(session: &mut Session, without: Option<i32>) -> Result<Overview, CliError> {
+    let snapshot = session.ask(Snapshot::take)?;
+    let Some(node) = without else { return Ok(Overview::of(&snapshot)) };
+    if !snapshot.layout.has_node(node) && !snapshot.away().contains(&node) {
+        return Err(CliError::Usage(format!("--without names node {node}, and there is no such node")));
+    }
+    Ok(Overview::without(&snapshot, node))
+}
+
+/// Looks until all is well or the time is up; then what was seen last counts. Each change of the verdict is told.
+fn wait(session: &mut Session, without: Option<i32>, deadline: Deadline) -> Result<Overview, CliError> {
+    let mut told = String::new();
+    loop {
+        let seen = look(session, without);
+        let words = match &seen {
+            Ok(overview) if overview.is_well => return seen,
+            Ok(overview) => {
+                let first = overview.findings.first().map(|finding| finding.sentence.as_str());
+                format!("{} {}", overview.verdict, first.unwrap_or_default())
+            }
+            Err(error @ CliError::Silent { .. }) => error.to_string(),
+            Err(_) => return seen,
+        };
+        if words != told {
+            note(&format!("waiting: {words}"));
+            told = words;
+        }
+        if !deadline.pause(WAIT_PAUSE) {
+            return seen;
+        }
+    }
+}
+
+fn print(session: &mut Session, overview: &Overview, is_about_a_stop: bool) -> Result<Exit, CliError> {
+    let exit = Exit::well(overview.is_well);
+    let is_json = session.is_json();
+    let output = &mut session.output;
+    if is_json {
+        output.json(overview)?;
+        return Ok(exit);
+    }
+    output.line(&overview.verdict)?;
+    if !is_about_a_stop {
+        let heads = ["NODE", "ADDRESS", "STATE", ">LEADS", ">REPLICAS", ">LOG SIZE", ">DISK FREE"];
+        let mut table = Table::new(&heads);
+        for node in &overview.nodes {
+            let free = node.disk_free_bytes.zip(node.disk_bytes.filter(|total| *total > 0));
+            let is_away = node.state == NodeState::Away;
+            table.row([
+                format!("{}{}", node.node, if node.is_controller { "*" } else { "" }),
+                dash(node.address.as_ref()),
+                node.state.word().to_owned(),
+                dash(Some(node.leader_count).filter(|_| !is_away)),
+                node.replica_count.to_string(),
+                dash(node.log_bytes.map(bytes)),
+                dash(free.map(|(free, total)| format!("{} %", free.saturating_mul(100) / total))),
+            ]);
+        }
+        output.table(&table)?;
+    }
+    output.findings(&overview.findings, false)?;
+    Ok(exit)
+}

@@ -1,0 +1,59 @@
+//! `topic create`
+
+use chronik_admin::{NewTopic, counted, create_topics};
+use clap::Args;
+use clap_complete::engine::ArgValueCompleter;
+use serde::Serialize;
+
+use crate::completion::topics;
+use crate::error::{CliError, Exit};
+use crate::session::Session;
+use crate::settings::split;
+
+/// Creates topics.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  chronik topic create refunds -p 6 retention=30d\n  chronik topic create customers cleanup.policy=compact --dry-run"
+)]
+pub(crate) struct Arguments {
+    /// Names, and settings of all of them. Times may be 30d, sizes 10GB.
+    #[arg(required = true, value_name = "TOPIC|SETTING=VALUE", add = ArgValueCompleter::new(topics))]
+    words: Vec<String>,
+    /// How many partitions. [default: as the cluster has it]
+    #[arg(short, long, value_name = "N")]
+    partitions: Option<i32>,
+    /// How many copies of each partition. [default: as the cluster has it]
+    #[arg(short, long, value_name = "N")]
+    replicas: Option<i16>,
+    /// Only ask the cluster whether it would.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+#[derive(Serialize)]
+struct Answer<'a> {
+    topics: &'a [NewTopic],
+}
+
+pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
+    let (names, configs) = split(&arguments.words).map_err(CliError::Usage)?;
+    if names.is_empty() {
+        return Err(CliError::Usage("there is no name; chronik topic create refunds -p 6".to_owned()));
+    }
+    let (partitions, replicas, dry_run) = (arguments.partitions, arguments.replicas, arguments.dry_run);
+    let topics = session.ask(|client, deadline| {
+        create_topics(client, &names, partitions, replicas, &configs, dry_run, deadline)
+    })?;
+    if session.is_json() {
+        session.output.json(&Answer { topics: &topics })?;
+        return Ok(Exit::Done);
+    }
+    for topic in &topics {
+        let size = topic.partition_count.zip(topic.replica_count).map(|(partitions, replicas)| {
+            format!(" with {} and {}", counted(partitions, "partition"), counted(replicas, "replica"))
+        });
+        let was = if dry_run { "would be" } else { "was" };
+        session.output.line(&format!("{} {was} created{}.", topic.topic, size.unwrap_or_default()))?;
+    }
+    Ok(Exit::Done)
+}

@@ -1,0 +1,40 @@
+//! `topic delete`
+
+use chronik_admin::{Snapshot, delete_topics, summarize_topics};
+use clap::Args;
+use clap_complete::engine::ArgValueCompleter;
+
+use super::topic_list;
+use crate::completion::topics;
+use crate::confirm::{Consent, Plan};
+use crate::error::{CliError, Exit};
+use crate::session::Session;
+
+/// Deletes topics with all that is in them, after it has shown what that is and who reads it.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  chronik topic delete refunds --dry-run\n  chronik topic delete refunds --yes"
+)]
+pub(crate) struct Arguments {
+    /// The topics.
+    #[arg(required = true, value_name = "TOPIC", add = ArgValueCompleter::new(topics))]
+    topics: Vec<String>,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
+    let snapshot = session.ask(Snapshot::take)?;
+    for name in &arguments.topics {
+        if !snapshot.layout.topics.contains_key(name.as_str()) {
+            return Err(CliError::no_topic(name));
+        }
+    }
+    let mut topics = summarize_topics(&snapshot);
+    topics.retain(|topic| arguments.topics.iter().any(|name| **name == *topic.topic));
+    let plan = Plan { table: topic_list::table(&topics), changes: topics, deletes: arguments.topics.clone() };
+    let names = &arguments.topics;
+    arguments.consent.carry_out(session, &plan, |session| {
+        session.ask(|client, deadline| delete_topics(client, names, deadline))
+    })
+}

@@ -1,0 +1,91 @@
+//! `topic describe`: a topic, partition by partition.
+
+use chronik_admin::{PartitionDetail, TopicDetail, counted, describe_topics, grouped};
+use clap::Args;
+use clap_complete::engine::ArgValueCompleter;
+use serde::Serialize;
+
+use crate::completion::topics;
+use crate::error::{CliError, Exit};
+use crate::output::{Table, bytes, dash, ids};
+use crate::session::Session;
+use crate::settings::shown;
+
+/// Describes topics: what they set themselves, and how each partition stands.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  chronik topic describe orders\n  chronik topic describe orders --format json"
+)]
+pub(crate) struct Arguments {
+    /// The topics.
+    #[arg(required = true, value_name = "TOPIC", add = ArgValueCompleter::new(topics))]
+    topics: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct Answer<'a> {
+    topics: &'a [TopicDetail],
+}
+
+pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
+    let topics = session.ask(|client, deadline| describe_topics(client, &arguments.topics, deadline))?;
+    if session.is_json() {
+        session.output.json(&Answer { topics: &topics })?;
+        return Ok(Exit::Done);
+    }
+    for (place, topic) in topics.iter().enumerate() {
+        if place > 0 {
+            session.output.line("")?;
+        }
+        session.output.line(&sentence(topic))?;
+        let mut table =
+            Table::new(&["PARTITION", ">LEADER", "REPLICAS", "IN SYNC", ">FIRST", ">NEXT", ">SIZE"]);
+        for partition in &topic.partitions {
+            table.row(row(partition));
+        }
+        session.output.table(&table)?;
+    }
+    Ok(Exit::Done)
+}
+
+fn row(partition: &PartitionDetail) -> [String; 7] {
+    let offset =
+        |offset: Option<i64>| dash(offset.and_then(|offset| u64::try_from(offset).ok()).map(grouped));
+    let is_whole = partition.in_sync.len() == partition.replicas.len();
+    let in_sync = if is_whole {
+        "all".to_owned()
+    } else {
+        dash(Some(ids(&partition.in_sync)).filter(|ids| !ids.is_empty()))
+    };
+    [
+        partition.partition.to_string(),
+        partition.leader.map_or_else(|| "offline".to_owned(), |leader| leader.to_string()),
+        ids(&partition.replicas),
+        in_sync,
+        offset(partition.start),
+        offset(partition.end),
+        dash(partition.size_bytes.map(bytes)),
+    ]
+}
+
+/// `payments is compacted. 3 partitions, 3 replicas, min.insync.replicas 1; the rest as the cluster has it.`
+fn sentence(topic: &TopicDetail) -> String {
+    let name = &topic.topic;
+    let kind = match topic.config("cleanup.policy") {
+        Some("compact") => format!("{name} is compacted. "),
+        Some("compact,delete" | "delete,compact") => format!("{name} is compacted, and old records go too. "),
+        Some(_) | None => format!("{name}: "),
+    };
+    let own = topic.own_configs().filter(|config| config.name != "cleanup.policy");
+    let own: Vec<String> = own
+        .map(|config| {
+            format!("{} {}", config.name, shown(&config.name, config.value.as_deref().unwrap_or("-")))
+        })
+        .collect();
+    let own = if own.is_empty() { String::new() } else { format!(", {}", own.join(", ")) };
+    format!(
+        "{kind}{}, {}{own}; the rest as the cluster has it.",
+        counted(topic.partitions.len(), "partition"),
+        counted(topic.replica_count, "replica"),
+    )
+}

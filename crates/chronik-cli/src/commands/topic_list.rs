@@ -1,0 +1,118 @@
+//! `topic list`: all topics, how large they are, and who reads them.
+#![expect(clippy::doc_markdown, reason = "these words are for the help, which shows them as they are")]
+
+use std::cmp::Reverse;
+
+use chronik_admin::{Snapshot, TopicSummary, grouped, summarize_topics};
+use clap::{Args, ValueEnum};
+use serde::Serialize;
+
+use crate::error::{CliError, Exit};
+use crate::output::{Table, bytes, dash, note};
+use crate::session::Session;
+
+/// Lists topics, how large they are, and who reads them.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  chronik topic list --sort size\n  chronik topic list --all --format json"
+)]
+pub(crate) struct Arguments {
+    /// Only topics whose names contain this.
+    #[arg(value_name = "TEXT")]
+    find: Option<String>,
+    /// Also the topics of the cluster itself, such as __consumer_offsets.
+    #[arg(short, long)]
+    all: bool,
+    /// What comes first: names from a to z, or the largest.
+    #[arg(
+        long,
+        value_enum,
+        default_value = "name",
+        value_name = "name|size|records",
+        hide_possible_values = true
+    )]
+    sort: Sort,
+    /// Show it anew every 2 s.
+    #[arg(long)]
+    watch: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Sort {
+    Name,
+    Size,
+    Records,
+}
+
+#[derive(Serialize)]
+struct Answer<'a> {
+    topics: &'a [TopicSummary],
+    missing: &'a [String],
+}
+
+pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
+    session.show(arguments.watch, |session| {
+        let snapshot = session.ask(Snapshot::take)?;
+        let mut topics = summarize_topics(&snapshot);
+        topics.retain(|topic| {
+            let is_found = arguments.find.as_ref().is_none_or(|text| topic.topic.contains(text.as_str()));
+            is_found && (arguments.all || !topic.is_internal)
+        });
+        match arguments.sort {
+            Sort::Name => {}
+            Sort::Size => topics.sort_by_key(|topic| Reverse(topic.size_bytes)),
+            Sort::Records => topics.sort_by_key(|topic| Reverse(topic.record_count)),
+        }
+        print(session, &topics, &snapshot.groups.missing)
+    })
+}
+
+fn print(session: &mut Session, topics: &[TopicSummary], missing: &[String]) -> Result<Exit, CliError> {
+    if session.is_json() {
+        session.output.json(&Answer { topics, missing })?;
+        return Ok(Exit::Done);
+    }
+    let table = table(topics);
+    if table.is_empty() {
+        note("there are no such topics; 'chronik topic list --all' shows those of the cluster itself too");
+    } else {
+        session.output.table(&table)?;
+    }
+    for missing in missing {
+        session.output.remark(missing)?;
+    }
+    Ok(Exit::Done)
+}
+
+/// The topics, a line each.
+pub(crate) fn table(topics: &[TopicSummary]) -> Table {
+    let heads = ["TOPIC", ">PARTITIONS", ">REPLICAS", ">IN SYNC", ">RECORDS", ">SIZE", "GROUPS"];
+    let mut table = Table::new(&heads);
+    for topic in topics {
+        table.row([
+            topic.topic.to_string(),
+            topic.partition_count.to_string(),
+            topic.replica_count.to_string(),
+            in_sync(topic),
+            records(topic),
+            dash(topic.size_bytes.map(bytes)),
+            if topic.groups.is_empty() { "-".to_owned() } else { topic.groups.join(", ") },
+        ]);
+    }
+    table
+}
+
+fn in_sync(topic: &TopicSummary) -> String {
+    if topic.offline_count > 0 {
+        return format!("{} offline", topic.offline_count);
+    }
+    match topic.behind_count {
+        0 => "all".to_owned(),
+        behind => format!("{} of {}", topic.partition_count.saturating_sub(behind), topic.partition_count),
+    }
+}
+
+fn records(topic: &TopicSummary) -> String {
+    let bound = if topic.is_record_count_bound && topic.record_count > Some(0) { "≤ " } else { "" };
+    dash(topic.record_count.map(|count| format!("{bound}{}", grouped(count))))
+}

@@ -1,0 +1,87 @@
+//! `topic trim`
+
+use std::collections::BTreeMap;
+
+use chronik_admin::{Place, counted, grouped, offsets_at, trim};
+use clap::Args;
+use clap_complete::engine::ArgValueCompleter;
+use serde::Serialize;
+
+use super::place::{Bound, Selection};
+use crate::completion::topics;
+use crate::confirm::{Consent, Plan};
+use crate::error::{CliError, Exit};
+use crate::output::{Table, note};
+use crate::session::Session;
+
+/// Deletes the old records of a topic, which makes room on the disks.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  chronik topic trim clicks --before 2d --dry-run\n  chronik topic trim clicks --before end --yes"
+)]
+pub(crate) struct Arguments {
+    /// The topic.
+    #[arg(value_name = "TOPIC", add = ArgValueCompleter::new(topics))]
+    topic: String,
+    /// The first record to keep: an offset, a time, or 'end' to keep none.
+    #[arg(long, value_name = "PLACE")]
+    before: Bound,
+    /// Only these partitions.
+    #[arg(short, long, value_name = "N,…", value_delimiter = ',')]
+    partitions: Vec<i32>,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+#[derive(Serialize)]
+struct Change {
+    partition: i32,
+    start: i64,
+    becomes: i64,
+}
+
+pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
+    if let Some(time) = arguments.before.spoken() {
+        note(&format!("before {time}"));
+    }
+    let topics = [arguments.topic.clone()];
+    let selection = Selection { topics: &topics, partitions: &arguments.partitions, group: None };
+    let (layout, starts, ends, wanted) = session.ask(|client, deadline| {
+        let layout = selection.layout(client, deadline)?;
+        let ids = selection.ids(&layout)?;
+        let starts = offsets_at(client, &layout, ids.clone(), Place::Start, deadline)?;
+        let ends = offsets_at(client, &layout, ids.clone(), Place::End, deadline)?;
+        let wanted = arguments.before.offsets(client, &layout, &ids, deadline)?;
+        Ok((layout, starts, ends, wanted))
+    })?;
+    let mut plan = Plan {
+        changes: Vec::new(),
+        table: Table::new(&["PARTITION", ">FIRST", ">BECOMES", ""]),
+        deletes: topics.to_vec(),
+    };
+    let mut offsets = BTreeMap::new();
+    for (id, start) in &starts {
+        let (Some(end), Some(wanted)) = (ends.get(id), wanted.get(id)) else { continue };
+        let becomes = (*wanted).min(end.offset);
+        if becomes <= start.offset {
+            continue;
+        }
+        let number = |offset: i64| grouped(u64::try_from(offset).unwrap_or(0));
+        let gone = counted(becomes - start.offset, "record");
+        plan.table.row([
+            id.partition.0.to_string(),
+            number(start.offset),
+            number(becomes),
+            format!("{gone} go"),
+        ]);
+        plan.changes.push(Change { partition: id.partition.0, start: start.offset, becomes });
+        offsets.insert(id.clone(), becomes);
+    }
+    if offsets.is_empty() && !session.is_json() {
+        session.output.line(&format!("{} has nothing that old.", arguments.topic))?;
+        return Ok(Exit::Done);
+    }
+    arguments.consent.carry_out(session, &plan, |session| {
+        session.ask(|client, deadline| trim(client, &layout, &offsets, deadline))
+    })
+}

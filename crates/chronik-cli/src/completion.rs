@@ -1,0 +1,74 @@
+//! Completion on the command line: commands and options by clap, and topics, groups and nodes as the cluster names them.
+
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+use std::path::Path;
+use std::time::Duration;
+
+use chronik_admin::{Layout, gather_groups};
+use chronik_client::{Client, Deadline};
+use clap::CommandFactory as _;
+use clap_complete::CompleteEnv;
+use clap_complete::engine::CompletionCandidate;
+
+use crate::arguments::Arguments;
+use crate::profile::Target;
+
+/// The variable by which a shell asks for completions. It begins with no `CHRONIK_`, which is for settings.
+pub(crate) const VARIABLE: &str = "_CHRONIK_COMPLETE";
+/// How long somebody who has pressed Tab waits for the cluster.
+const ANSWER_MAX: Duration = Duration::from_millis(300);
+
+/// Answers a shell that asks for completions; whether one did.
+pub(crate) fn answer(arguments: &[OsString]) -> Result<bool, clap::Error> {
+    let current = std::env::current_dir().ok();
+    CompleteEnv::with_factory(Arguments::command).var(VARIABLE).try_complete(arguments, current.as_deref())
+}
+
+/// The name that this program was called by, for scripts that call it again.
+pub(crate) fn program() -> (String, String) {
+    let path = std::env::args().next().unwrap_or_else(|| "chronik".to_owned());
+    let name = Path::new(&path).file_name().and_then(OsStr::to_str).unwrap_or("chronik").to_owned();
+    (path, name)
+}
+
+pub(crate) fn topics(current: &OsStr) -> Vec<CompletionCandidate> {
+    candidates(current, |client, deadline| {
+        let layout = Layout::of_all(client, deadline).ok()?;
+        Some(layout.topics.keys().map(ToString::to_string).collect())
+    })
+}
+
+pub(crate) fn groups(current: &OsStr) -> Vec<CompletionCandidate> {
+    candidates(current, |client, deadline| {
+        Some(gather_groups(client, deadline).groups.into_iter().map(|group| group.id).collect())
+    })
+}
+
+pub(crate) fn nodes(current: &OsStr) -> Vec<CompletionCandidate> {
+    candidates(current, |client, _| Some(client.nodes().iter().map(|node| node.id.to_string()).collect()))
+}
+
+/// What the cluster names that begins like this. Where it does not answer at once there is nothing to offer.
+fn candidates(
+    current: &OsStr,
+    ask: impl FnOnce(&Client, Deadline) -> Option<Vec<String>>,
+) -> Vec<CompletionCandidate> {
+    let Some(current) = current.to_str() else { return Vec::new() };
+    let variables: BTreeMap<String, String> = std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+        .collect();
+    let typed = |names: &[&str]| {
+        let mut words = std::env::args().skip_while(|word| !names.contains(&word.as_str()));
+        words.nth(1)
+    };
+    let (bootstrap, profile) = (typed(&["-b", "--bootstrap", "--bootstrap-server"]), typed(&["--profile"]));
+    let settings = typed(&["--command-config"]);
+    let target = Target::find(bootstrap.as_deref(), profile.as_deref(), &variables)
+        .and_then(|target| target.with_settings(settings.as_deref(), &variables));
+    let Ok(target) = target else { return Vec::new() };
+    let deadline = Deadline::after(ANSWER_MAX);
+    let names = Client::connect(&target.bootstrap, deadline).ok().and_then(|client| ask(&client, deadline));
+    let names = names.unwrap_or_default().into_iter().filter(|name| name.starts_with(current));
+    names.map(CompletionCandidate::new).collect()
+}

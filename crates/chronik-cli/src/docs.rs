@@ -1,0 +1,102 @@
+//! `docs/commands.md`, made from the tree of commands.
+
+use std::fmt::Write as _;
+
+use clap::{Arg, Command, CommandFactory as _};
+
+use crate::arguments::Arguments;
+
+const HEAD: &str = include_str!("docs_head.md");
+
+/// The page.
+pub(crate) fn markdown() -> String {
+    let mut command = Arguments::command();
+    command.build();
+    let mut page = HEAD.to_owned();
+    page.push_str("\n## Common options\n\nEvery command takes these.\n\n");
+    for argument in command.get_arguments().filter(|argument| argument.is_global_set()) {
+        describe(argument, &mut page);
+    }
+    add(&mut command, "chronik", &mut page);
+    page
+}
+
+fn add(command: &mut Command, path: &str, page: &mut String) {
+    for command in command.get_subcommands_mut().filter(|command| !command.is_hide_set()) {
+        let path = format!("{path} {}", command.get_name());
+        if command.has_subcommands() {
+            add(command, &path, page);
+            continue;
+        }
+        let usage = command.render_usage().to_string();
+        let usage = usage.trim().trim_start_matches("Usage: ");
+        let about = command.get_long_about().or_else(|| command.get_about()).map(ToString::to_string);
+        write(
+            page,
+            format_args!(
+                "\n## `{path}`\n\n{}\n\n```\n{usage}\n```\n\n",
+                sentence(&about.unwrap_or_default())
+            ),
+        );
+        for argument in command.get_arguments().filter(|it| !it.is_global_set() && it.get_id() != "help") {
+            describe(argument, page);
+        }
+        let after = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+        let (remarks, examples) = after.split_once("Examples:").unwrap_or((&after, ""));
+        if !remarks.trim().is_empty() {
+            write(page, format_args!("\n{}\n", remarks.trim()));
+        }
+        page.push_str("\n```console\n");
+        for example in examples.lines().map(str::trim).filter(|line| !line.is_empty()) {
+            write(page, format_args!("$ {example}\n"));
+        }
+        page.push_str("```\n");
+    }
+}
+
+fn describe(argument: &Arg, page: &mut String) {
+    let value = argument
+        .get_value_names()
+        .map(|names| names.join(" "))
+        .filter(|_| argument.get_action().takes_values());
+    let flags = [
+        argument.get_short().map(|short| format!("-{short}")),
+        argument.get_long().map(|long| format!("--{long}")),
+    ];
+    let flags = flags.into_iter().flatten().collect::<Vec<_>>().join(", ");
+    let name = [Some(flags).filter(|flags| !flags.is_empty()), value]
+        .into_iter()
+        .flatten()
+        .collect::<Vec<_>>()
+        .join(" ");
+    let help =
+        argument.get_long_help().or_else(|| argument.get_help()).map(ToString::to_string).unwrap_or_default();
+    let default = argument.get_default_values().first().and_then(|value| value.to_str());
+    let default = default.filter(|value| *value != "false").map(|value| format!(" Default: `{value}`."));
+    let default = default.unwrap_or_default();
+    write(page, format_args!("- `{name}`: {}{default}\n", sentence(&help)));
+}
+
+/// clap takes the dot off the end of a help text.
+fn sentence(text: &str) -> String {
+    let text = text.replace('\n', " ");
+    if text.ends_with(['.', '?', ']', '%']) { text } else { format!("{text}.") }
+}
+
+fn write(page: &mut String, arguments: std::fmt::Arguments<'_>) {
+    page.write_fmt(arguments).expect("writing to a String cannot fail");
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    #[expect(clippy::disallowed_methods, reason = "the committed page is compared with the tree")]
+    fn the_page_is_up_to_date() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/commands.md");
+        let page = std::fs::read_to_string(path).unwrap_or_default();
+        assert!(
+            page == super::markdown(),
+            "docs/commands.md is old; chronik commands-docs > docs/commands.md"
+        );
+    }
+}

@@ -1,0 +1,102 @@
+//! The command line for operators: `chronik status`, `chronik topic list`, `chronik consume orders`.
+//!
+//! It works with Chronik and with Apache Kafka. A command parses its arguments, asks `chronik-admin`, and prints the answer:
+//! a sentence first where there is a verdict, then tables; or the same answer as JSON.
+
+mod arguments;
+mod called;
+mod clock;
+mod commands;
+mod completion;
+mod confirm;
+mod docs;
+mod error;
+mod output;
+mod profile;
+mod session;
+mod settings;
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::process::ExitCode;
+
+use chronik_client::Bootstrap;
+use clap::Parser as _;
+
+pub use called::Called;
+
+use arguments::{Arguments, Color};
+use error::{CliError, Exit};
+use output::{Output, note};
+use profile::Target;
+use session::Session;
+
+/// Variables that are for this tool, and that a node passes over.
+pub const VARIABLES: [&str; 3] =
+    [profile::BOOTSTRAP_VARIABLE, profile::PROFILE_VARIABLE, profile::COMMAND_CONFIG_VARIABLE];
+
+/// Serves the pages of the console over a cluster, at a port of this machine or at the first that is free, until the process ends. It
+/// says where, or why it cannot.
+pub type ConsoleServer = fn(Bootstrap, Option<u16>, told: &dyn Fn(&str)) -> Result<(), String>;
+
+/// Runs one command.
+pub fn run(
+    arguments: impl IntoIterator<Item = OsString>,
+    environment: impl IntoIterator<Item = (OsString, OsString)>,
+    console_server: ConsoleServer,
+) -> ExitCode {
+    let arguments: Vec<OsString> = arguments.into_iter().collect();
+    match completion::answer(&arguments) {
+        Ok(false) => {}
+        Ok(true) => return ExitCode::SUCCESS,
+        Err(error) => {
+            note(&format!("chronik: {error}"));
+            return ExitCode::from(2);
+        }
+    }
+    let arguments = match Arguments::try_parse_from(arguments) {
+        Ok(arguments) => arguments,
+        Err(error) => {
+            let code = u8::try_from(error.exit_code()).unwrap_or(2);
+            // Where nobody reads the help, nobody misses it.
+            drop(error.print());
+            return ExitCode::from(code);
+        }
+    };
+    // What is no text names no cluster.
+    let variables = environment
+        .into_iter()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+        .collect();
+    match execute(arguments, &variables, console_server) {
+        Ok(exit) => ExitCode::from(exit.code()),
+        Err(error) => {
+            let code = error.code();
+            if code != 0 {
+                note(&format!("chronik: {error}"));
+            }
+            ExitCode::from(code)
+        }
+    }
+}
+
+fn execute(
+    arguments: Arguments,
+    variables: &BTreeMap<String, String>,
+    console_server: ConsoleServer,
+) -> Result<Exit, CliError> {
+    let common = arguments.common;
+    let has_color = match common.color {
+        Color::Auto if variables.get("NO_COLOR").is_some_and(|value| !value.is_empty()) => Some(false),
+        Color::Auto => None,
+        Color::Always => Some(true),
+        Color::Never => Some(false),
+    };
+    let target = Target::find(common.bootstrap.as_deref(), common.profile.as_deref(), variables)?;
+    let target = target.with_settings(common.command_config.as_deref(), variables)?;
+    let mut session =
+        Session::new(target, common.format, Output::new(has_color), common.timeout, console_server);
+    let exit = commands::run(&mut session, arguments.command)?;
+    session.output.flush()?;
+    Ok(exit)
+}

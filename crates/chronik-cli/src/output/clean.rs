@@ -1,0 +1,49 @@
+//! Text of users on its way to a terminal: what would move the cursor or turn the line around is written out.
+
+use std::borrow::Cow;
+use std::fmt::Write as _;
+
+/// The text with control characters as escapes, such as `\n` and `\u{1b}`. All else stays as it is.
+pub(crate) fn clean(text: &str) -> Cow<'_, str> {
+    if !text.chars().any(is_dangerous) {
+        return Cow::Borrowed(text);
+    }
+    let mut cleaned = String::with_capacity(text.len() + 8);
+    for char in text.chars() {
+        match char {
+            '\n' => cleaned.push_str("\\n"),
+            '\r' => cleaned.push_str("\\r"),
+            '\t' => cleaned.push_str("\\t"),
+            char if is_dangerous(char) => {
+                write!(cleaned, "\\u{{{:x}}}", u32::from(char)).expect("writing to a String cannot fail");
+            }
+            char => cleaned.push(char),
+        }
+    }
+    Cow::Owned(cleaned)
+}
+
+/// Control characters, line separators, and those that change the direction of what follows.
+fn is_dangerous(char: char) -> bool {
+    char.is_control()
+        || matches!(char, '\u{2028}' | '\u{2029}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nothing_of_a_user_reaches_the_terminal_as_a_command() {
+        for (text, wanted) in [
+            ("größe 日本 🎉", "größe 日本 🎉"),
+            ("a\tb\r\n", "a\\tb\\r\\n"),
+            ("\u{1b}[31mred", "\\u{1b}[31mred"),
+            ("\u{9b}2J", "\\u{9b}2J"),
+            ("a\u{202e}b", "a\\u{202e}b"),
+            ("\u{7f}", "\\u{7f}"),
+        ] {
+            assert_eq!(clean(text), wanted);
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! What goes where: data to standard output, all else to standard error.
+
+mod clean;
+mod pattern;
+mod progress;
+mod records;
+mod table;
+mod units;
+
+use std::io::{self, BufWriter, IsTerminal as _, StdoutLock, Write as _};
+
+use chronik_admin::{Finding, Level};
+use serde::Serialize;
+
+pub(crate) use clean::clean;
+pub(crate) use pattern::Pattern;
+pub(crate) use progress::Progress;
+pub(crate) use records::{RecordFormat, RecordPrinter};
+pub(crate) use table::Table;
+pub(crate) use units::{bytes, dash, ids};
+
+/// Standard output, and how it is to be written to.
+#[derive(Debug)]
+pub(crate) struct Output {
+    stdout: BufWriter<StdoutLock<'static>>,
+    is_terminal: bool,
+    has_color: bool,
+    /// Whether the next thing to be written takes the place of what is on the screen.
+    begins_frame: bool,
+}
+
+impl Output {
+    /// `has_color` is what the user wants; without a wish colours are for terminals.
+    pub(crate) fn new(has_color: Option<bool>) -> Self {
+        let is_terminal = io::stdout().is_terminal();
+        Self {
+            stdout: BufWriter::new(io::stdout().lock()),
+            is_terminal,
+            has_color: has_color.unwrap_or(is_terminal),
+            begins_frame: false,
+        }
+    }
+
+    /// Whether somebody looks.
+    pub(crate) const fn is_terminal(&self) -> bool {
+        self.is_terminal
+    }
+
+    /// How many characters fit on a line; `None` where nothing is to be cut.
+    pub(crate) fn width(&self) -> Option<usize> {
+        if !self.is_terminal {
+            return None;
+        }
+        let size = rustix::termios::tcgetwinsize(io::stdout()).ok()?;
+        Some(usize::from(size.ws_col)).filter(|width| *width > 0)
+    }
+
+    pub(crate) fn raw(&mut self, bytes: &[u8]) -> io::Result<()> {
+        if std::mem::take(&mut self.begins_frame) {
+            self.stdout.write_all(b"\x1b[H\x1b[2J\x1b[3J")?;
+        }
+        self.stdout.write_all(bytes)
+    }
+
+    /// A line of text, cleaned of control characters.
+    pub(crate) fn line(&mut self, text: &str) -> io::Result<()> {
+        self.raw(clean(text).as_bytes())?;
+        self.raw(b"\n")
+    }
+
+    pub(crate) fn table(&mut self, table: &Table) -> io::Result<()> {
+        let text = table.render(self.width());
+        self.raw(text.as_bytes())
+    }
+
+    /// One document on a line.
+    pub(crate) fn json(&mut self, document: &impl Serialize) -> io::Result<()> {
+        serde_json::to_writer(&mut self.stdout, document)?;
+        self.raw(b"\n")
+    }
+
+    /// Findings, each with its sign, with the check that found it where that is asked for, and below it what to do.
+    pub(crate) fn findings(&mut self, findings: &[Finding], with_checks: bool) -> io::Result<()> {
+        for finding in findings {
+            let (sign, color) = match finding.level {
+                Level::Error => ("x", "31"),
+                Level::Warning => ("!", "33"),
+            };
+            let sign =
+                if self.has_color { format!("\u{1b}[{color}m{sign}\u{1b}[0m") } else { sign.to_owned() };
+            let (check, indent) = if with_checks {
+                (format!("{:<12}", finding.check), " ".repeat(12))
+            } else {
+                Default::default()
+            };
+            self.raw(format!("{sign} {check}{}\n", clean(&finding.sentence)).as_bytes())?;
+            if let Some(advice) = &finding.advice {
+                self.raw(format!("  {indent}{}\n", clean(advice)).as_bytes())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// On a terminal, what is written next takes the place of what is there: not before it is known.
+    pub(crate) const fn begin_frame(&mut self) {
+        self.begins_frame = self.is_terminal;
+    }
+
+    /// Says something that is no data, behind the data so far.
+    pub(crate) fn remark(&mut self, text: &str) -> io::Result<()> {
+        self.flush()?;
+        note(text);
+        Ok(())
+    }
+
+    pub(crate) fn flush(&mut self) -> io::Result<()> {
+        self.stdout.flush()
+    }
+}
+
+/// Says something that is no data.
+pub(crate) fn note(text: &str) {
+    // Where nobody listens, nobody misses it.
+    drop(writeln!(io::stderr().lock(), "{}", clean(text)));
+}

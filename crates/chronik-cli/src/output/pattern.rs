@@ -1,0 +1,131 @@
+//! `-f`: a pattern with kcat's letters, such as `%t %p %o %k %s\n`.
+
+use chronik_admin::{Record, RecordHeader};
+
+/// A pattern, read once.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Pattern(Vec<Part>);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Part {
+    Text(Vec<u8>),
+    Field(char),
+}
+
+const LETTERS: &str = "tpokKsSRTh";
+
+impl std::str::FromStr for Pattern {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let mut parts = Vec::new();
+        let mut literal = Vec::new();
+        let mut chars = text.chars();
+        while let Some(char) = chars.next() {
+            match char {
+                '%' => match chars.next() {
+                    Some('%') => literal.push(b'%'),
+                    Some(letter) if LETTERS.contains(letter) => {
+                        parts.push(Part::Text(std::mem::take(&mut literal)));
+                        parts.push(Part::Field(letter));
+                    }
+                    other => {
+                        let other = other.map(String::from).unwrap_or_default();
+                        return Err(format!(
+                            "%{other} is none of %t topic, %p partition, %o offset, %k key, %K its length, %s value, %S its length, %R the same in 4 bytes, %T time in ms, %h headers, %%"
+                        ));
+                    }
+                },
+                '\\' => match chars.next() {
+                    Some('n') => literal.push(b'\n'),
+                    Some('r') => literal.push(b'\r'),
+                    Some('t') => literal.push(b'\t'),
+                    Some('e') => literal.push(0x1b),
+                    Some('x') => {
+                        let digits: String = chars.by_ref().take(2).collect();
+                        let byte =
+                            u8::from_str_radix(&digits, 16).map_err(|_| format!("\\x{digits} is no byte"))?;
+                        literal.push(byte);
+                    }
+                    Some('\\') => literal.push(b'\\'),
+                    other => {
+                        return Err(format!(
+                            "\\{} means nothing",
+                            other.map(String::from).unwrap_or_default()
+                        ));
+                    }
+                },
+                char => literal.extend(char.to_string().into_bytes()),
+            }
+        }
+        parts.push(Part::Text(literal));
+        Ok(Self(parts))
+    }
+}
+
+impl Pattern {
+    /// The record as the pattern has it. `clean` is for what a user wrote, where it goes to a terminal.
+    pub(crate) fn apply(&self, record: &Record, clean: fn(&[u8]) -> Vec<u8>) -> Vec<u8> {
+        let length =
+            |bytes: Option<&[u8]>| bytes.map_or(-1, |bytes| i64::try_from(bytes.len()).unwrap_or(i64::MAX));
+        let (key, value) = (record.key.as_deref(), record.value.as_deref());
+        let mut out = Vec::new();
+        for part in &self.0 {
+            match part {
+                Part::Text(text) => out.extend_from_slice(text),
+                Part::Field(letter) => match letter {
+                    't' => out.extend_from_slice(record.topic.as_bytes()),
+                    'p' => out.extend(record.partition.to_string().into_bytes()),
+                    'o' => out.extend(record.offset.to_string().into_bytes()),
+                    'k' => out.extend(clean(key.unwrap_or_default())),
+                    'K' => out.extend(length(key).to_string().into_bytes()),
+                    's' => out.extend(clean(value.unwrap_or_default())),
+                    'S' => out.extend(length(value).to_string().into_bytes()),
+                    'R' => out.extend(i32::try_from(length(value)).unwrap_or(i32::MAX).to_be_bytes()),
+                    'T' => out.extend(record.timestamp.0.to_string().into_bytes()),
+                    _ => out.extend(headers(&record.headers, clean)),
+                },
+            }
+        }
+        out
+    }
+}
+
+/// `name=value,other=NULL`, as kcat writes them.
+fn headers(headers: &[RecordHeader], clean: fn(&[u8]) -> Vec<u8>) -> Vec<u8> {
+    let shown = headers.iter().map(|(name, value)| {
+        [clean(name), b"=".to_vec(), value.as_ref().map_or_else(|| b"NULL".to_vec(), |value| clean(value))]
+            .concat()
+    });
+    shown.collect::<Vec<_>>().join(&b","[..])
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::TimestampMs;
+
+    use super::*;
+
+    #[test]
+    fn the_letters_are_kcats() {
+        let record = Record {
+            topic: "orders".into(),
+            partition: 3,
+            offset: 5192,
+            timestamp: TimestampMs(7),
+            key: None,
+            value: Some("a\nb".into()),
+            headers: vec![("x".into(), Some("1".into())), ("y".into(), None)],
+        };
+        let check = |pattern: &str, wanted: &str| {
+            let shown = pattern.parse::<Pattern>().map(|pattern| pattern.apply(&record, <[u8]>::to_vec));
+            assert_eq!(String::from_utf8(shown.unwrap()).unwrap(), wanted, "{pattern}");
+        };
+        check(r"%t-%p@%o %T\n", "orders-3@5192 7\n");
+        check(r"[%k] %K %s %S%% %h\x41\t\\", "[] -1 a\nb 3% x=1,y=NULLA\t\\");
+        check("%R", "\0\0\0\u{3}");
+        for wrong in ["%z", "%", r"\q", r"\xg1"] {
+            wrong.parse::<Pattern>().unwrap_err();
+        }
+    }
+}

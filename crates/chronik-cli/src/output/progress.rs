@@ -1,0 +1,77 @@
+//! One line about long work, on a terminal that has nothing else to show.
+
+use std::io::{self, IsTerminal as _, Write as _};
+
+use chronik_admin::{counted, grouped};
+use chronik_types::TimestampMs;
+
+use crate::clock::now;
+
+/// Between two changes of the line, in milliseconds. Work that is done sooner shows none.
+const PAUSE_MS: i64 = 1_000;
+
+/// How far the work is.
+#[derive(Debug)]
+pub(crate) struct Progress {
+    total: Option<u64>,
+    done: u64,
+    began: TimestampMs,
+    told: TimestampMs,
+    is_shown: bool,
+}
+
+impl Progress {
+    /// Begins. `is_shown` is whether the terminal is free; without one nothing is shown.
+    pub(crate) fn new(total: Option<u64>, is_shown: bool) -> Self {
+        let began = now();
+        Self { total, done: 0, began, told: began, is_shown: is_shown && io::stderr().is_terminal() }
+    }
+
+    /// So many more records are done.
+    pub(crate) fn advance(&mut self, count: usize) {
+        self.done = self.done.saturating_add(u64::try_from(count).unwrap_or(0));
+        if !self.is_shown {
+            return;
+        }
+        let now = now();
+        if now.0 - self.told.0 >= PAUSE_MS {
+            self.told = now;
+            // Where nobody listens, nobody misses it.
+            drop(write!(
+                io::stderr().lock(),
+                "\r\u{1b}[K{}",
+                line(self.done, self.total, now.0 - self.began.0)
+            ));
+        }
+    }
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        if self.told != self.began {
+            drop(write!(io::stderr().lock(), "\r\u{1b}[K"));
+        }
+    }
+}
+
+fn line(done: u64, total: Option<u64>, elapsed_ms: i64) -> String {
+    let elapsed_ms = u64::try_from(elapsed_ms).unwrap_or(0).max(1);
+    let rate = done.saturating_mul(1000) / elapsed_ms;
+    let Some(total) = total else {
+        return format!("{}, {} a second", counted(done, "record"), grouped(rate));
+    };
+    let left = total.saturating_sub(done) / rate.max(1);
+    format!("{} of {}, {} a second, {left} s left", grouped(done), counted(total, "record"), grouped(rate))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::line;
+
+    #[test]
+    fn it_tells_the_rate_and_the_time_left() {
+        assert_eq!(line(12_000, None, 2_000), "12,000 records, 6,000 a second");
+        assert_eq!(line(12_000, Some(30_000), 2_000), "12,000 of 30,000 records, 6,000 a second, 3 s left");
+        assert_eq!(line(0, Some(5), 0), "0 of 5 records, 0 a second, 5 s left");
+    }
+}

@@ -1,0 +1,172 @@
+//! Tables: two blanks between columns, no frames, numbers to the right.
+
+use unicode_width::UnicodeWidthStr as _;
+
+use super::clean::clean;
+
+/// The width below which a column is not cut.
+const CUT_WIDTH_MIN: usize = 12;
+const GAP: &str = "  ";
+
+/// Rows under a head. Cells are cleaned of control characters.
+#[derive(Clone, Debug)]
+pub(crate) struct Table {
+    columns: Vec<Column>,
+    rows: Vec<Vec<String>>,
+    /// Widths that columns have at least.
+    widths_min: Vec<usize>,
+}
+
+#[derive(Clone, Debug)]
+struct Column {
+    head: &'static str,
+    is_number: bool,
+}
+
+impl Table {
+    /// A table with these heads. Columns whose head begins with `>` hold numbers, and stand to the right.
+    pub(crate) fn new(heads: &[&'static str]) -> Self {
+        let column = |head: &&'static str| match head.strip_prefix('>') {
+            Some(head) => Column { head, is_number: true },
+            None => Column { head, is_number: false },
+        };
+        Self { columns: heads.iter().map(column).collect(), rows: Vec::new(), widths_min: Vec::new() }
+    }
+
+    /// The same table without its head and rows, for those that come later: columns stay as wide as they are.
+    pub(crate) fn continued(&self) -> Self {
+        let mut widths_min = self.widths();
+        // Nothing stands behind the last column.
+        widths_min.pop();
+        let columns = self.columns.iter().map(|column| Column { head: "", ..column.clone() });
+        Self { columns: columns.collect(), rows: Vec::new(), widths_min }
+    }
+
+    pub(crate) fn row(&mut self, cells: impl IntoIterator<Item = String>) {
+        self.rows.push(cells.into_iter().map(|cell| clean(&cell).into_owned()).collect());
+    }
+
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
+    /// The lines. With a width, the widest columns of text are cut until they fit.
+    pub(crate) fn render(&self, width: Option<usize>) -> String {
+        let mut widths = self.widths();
+        if let Some(width) = width {
+            self.fit(&mut widths, width);
+        }
+        let mut text = String::new();
+        let heads: Vec<String> = self.columns.iter().map(|column| column.head.to_owned()).collect();
+        if !heads.iter().all(String::is_empty) {
+            self.line(&heads, &widths, &mut text);
+        }
+        for row in &self.rows {
+            self.line(row, &widths, &mut text);
+        }
+        text
+    }
+
+    /// What each column needs.
+    fn widths(&self) -> Vec<usize> {
+        let heads = self.columns.iter().map(|column| column.head.width());
+        let mut widths: Vec<usize> = heads.collect();
+        for (width, min) in widths.iter_mut().zip(&self.widths_min) {
+            *width = (*width).max(*min);
+        }
+        for row in &self.rows {
+            for (cell, width) in row.iter().zip(&mut widths) {
+                *width = cell.width().max(*width);
+            }
+        }
+        widths
+    }
+
+    fn fit(&self, widths: &mut [usize], width_max: usize) {
+        loop {
+            let total: usize = widths.iter().sum::<usize>() + GAP.len() * widths.len().saturating_sub(1);
+            let overflow = total.saturating_sub(width_max);
+            let texts = widths.iter_mut().zip(&self.columns).filter(|(_, column)| !column.is_number);
+            let widest = texts.map(|(width, _)| width).max().filter(|width| **width > CUT_WIDTH_MIN);
+            match widest {
+                Some(widest) if overflow > 0 => *widest = widest.saturating_sub(overflow).max(CUT_WIDTH_MIN),
+                Some(_) | None => return,
+            }
+        }
+    }
+
+    fn line(&self, cells: &[String], widths: &[usize], text: &mut String) {
+        let begin = text.len();
+        for (place, ((cell, width), column)) in cells.iter().zip(widths).zip(&self.columns).enumerate() {
+            if place > 0 {
+                text.push_str(GAP);
+            }
+            let cell = cut(cell, *width);
+            let padding = " ".repeat(width.saturating_sub(cell.width()));
+            let (before, after) = if column.is_number { (&*padding, "") } else { ("", &*padding) };
+            text.push_str(before);
+            text.push_str(&cell);
+            text.push_str(after);
+        }
+        text.truncate(begin + text[begin..].trim_end_matches(' ').len());
+        text.push('\n');
+    }
+}
+
+/// The beginning of a text that fits, with a sign where something is missing.
+fn cut(text: &str, width_max: usize) -> String {
+    if text.width() <= width_max {
+        return text.to_owned();
+    }
+    let mut kept = String::new();
+    for char in text.chars() {
+        let longer = format!("{kept}{char}");
+        if longer.width() + 1 > width_max {
+            break;
+        }
+        kept = longer;
+    }
+    kept.push('…');
+    kept
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sample() -> Table {
+        let mut table = Table::new(&["TOPIC", ">SIZE", "NOTE"]);
+        table.row(["orders".into(), "4.4 MB".into(), String::new()]);
+        table.row(["日本".into(), "1 B".into(), "a\nlong note that needs room".into()]);
+        table
+    }
+
+    #[test]
+    fn columns_are_as_wide_as_what_is_seen() {
+        let wanted = "\
+TOPIC     SIZE  NOTE
+orders  4.4 MB
+日本       1 B  a\\nlong note that needs room
+";
+        assert_eq!(sample().render(None), wanted);
+    }
+
+    #[test]
+    fn what_comes_later_stands_below() {
+        let mut later = sample().continued();
+        later.row(["a".into(), "2 B".into(), "b".into()]);
+        assert_eq!(later.render(None), "a          2 B  b\n");
+    }
+
+    #[test]
+    fn a_terminal_is_never_overrun() {
+        let wanted = "\
+TOPIC     SIZE  NOTE
+orders  4.4 MB
+日本       1 B  a\\nlong note …
+";
+        assert_eq!(sample().render(Some(30)), wanted);
+        assert_eq!(cut("日本語", 5), "日本…");
+        assert_eq!(cut("日本語", 4), "日…");
+    }
+}

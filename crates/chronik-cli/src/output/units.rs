@@ -1,0 +1,57 @@
+//! Sizes and lists for tables.
+
+use std::fmt::Display;
+
+/// Bytes as people read them: `440 kB`, `5.9 MB`.
+#[expect(clippy::cast_precision_loss, reason = "three digits are shown")]
+pub(crate) fn bytes(count: u64) -> String {
+    const UNITS: [&str; 6] = ["kB", "MB", "GB", "TB", "PB", "EB"];
+    if count < 1000 {
+        return format!("{count} B");
+    }
+    let mut size = count as f64 / 1000.0;
+    let mut units = UNITS.iter();
+    let mut unit = units.next();
+    while size >= 999.5
+        && let Some(larger) = units.next()
+    {
+        size /= 1000.0;
+        unit = Some(larger);
+    }
+    let unit = unit.unwrap_or(&"");
+    if size < 99.95 { format!("{size:.1} {unit}") } else { format!("{size:.0} {unit}") }
+}
+
+/// The value, or a dash for nothing.
+pub(crate) fn dash<T: Display>(value: Option<T>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}
+
+/// `1,2,3`.
+pub(crate) fn ids(ids: &[i32]) -> String {
+    ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_have_two_or_three_digits() {
+        for (count, wanted) in [
+            (0, "0 B"),
+            (999, "999 B"),
+            (1000, "1.0 kB"),
+            (1049, "1.0 kB"),
+            (1050, "1.1 kB"),
+            (99_949, "99.9 kB"),
+            (440_000, "440 kB"),
+            (999_499, "999 kB"),
+            (999_500, "1.0 MB"),
+            (5_900_000, "5.9 MB"),
+            (u64::MAX, "18.4 EB"),
+        ] {
+            assert_eq!(bytes(count), wanted, "{count}");
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! `retention=30d`: settings as people write them, on their way to Kafka's names and numbers.
+
+use chronik_admin::parse_span;
+
+/// A setting and its new value; without one the cluster's holds.
+pub(crate) type Change = (String, Option<String>);
+
+/// Parts words into names and settings: those with `=` are settings.
+pub(crate) fn split(words: &[String]) -> Result<(Vec<String>, Vec<Change>), String> {
+    let (settings, names): (Vec<&String>, Vec<&String>) = words.iter().partition(|word| word.contains('='));
+    let changes = settings.into_iter().map(|word| parse(word)).collect::<Result<_, _>>()?;
+    Ok((names.into_iter().cloned().collect(), changes))
+}
+
+/// Reads `NAME=VALUE`. Times may be `30d`, sizes `10GB`; nothing behind `=` unsets.
+pub(crate) fn parse(text: &str) -> Result<Change, String> {
+    let Some((name, value)) = text.split_once('=').map(|(name, value)| (name.trim(), value.trim())) else {
+        return Err(format!("'{text}' is no setting; it should look like retention.ms=7d"));
+    };
+    if name.is_empty() {
+        return Err(format!("'{text}' has no name before its '='"));
+    }
+    if value.is_empty() {
+        return Ok((if name == "retention" { "retention.ms" } else { name }.to_owned(), None));
+    }
+    let name = match name {
+        "retention" if parse_size(value).is_some() => "retention.bytes",
+        "retention" => "retention.ms",
+        name => name,
+    };
+    let number = match name.rsplit('.').next() {
+        Some("ms") => parse_span(value).map(|span| span.as_millis().to_string()),
+        Some("bytes") => parse_size(value).map(|bytes| bytes.to_string()),
+        Some(_) | None => None,
+    };
+    Ok((name.to_owned(), Some(number.unwrap_or_else(|| value.to_owned()))))
+}
+
+/// A value as people write it: `30d` for what is stored as 2592000000.
+pub(crate) fn shown(name: &str, value: &str) -> String {
+    const UNITS_MS: [(&str, u64); 4] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000)];
+    let number =
+        value.parse::<u64>().ok().filter(|number| *number > 0 && name.rsplit('.').next() == Some("ms"));
+    let unit = number.and_then(|number| {
+        let unit = UNITS_MS.iter().find(|(_, unit_ms)| number.is_multiple_of(*unit_ms))?;
+        Some(format!("{}{}", number / unit.1, unit.0))
+    });
+    unit.unwrap_or_else(|| value.to_owned())
+}
+
+/// `10GB`, `512 MiB`.
+fn parse_size(text: &str) -> Option<u64> {
+    let digits = text.trim_end_matches(|char: char| char.is_ascii_alphabetic() || char == ' ');
+    let factor = match text.get(digits.len()..)?.trim() {
+        "kB" | "KB" => 1_000,
+        "MB" => 1_000_000,
+        "GB" => 1_000_000_000,
+        "TB" => 1_000_000_000_000,
+        "KiB" => 1 << 10,
+        "MiB" => 1 << 20,
+        "GiB" => 1 << 30,
+        "TiB" => 1 << 40,
+        _ => return None,
+    };
+    digits.parse::<u64>().ok()?.checked_mul(factor)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_are_written_with_units() {
+        let check = |text: &str, name: &str, value: Option<&str>| {
+            assert_eq!(parse(text), Ok((name.to_owned(), value.map(ToOwned::to_owned))), "{text}");
+        };
+        check("retention=30d", "retention.ms", Some("2592000000"));
+        check("retention=10GB", "retention.bytes", Some("10000000000"));
+        check("retention.ms=-1", "retention.ms", Some("-1"));
+        check("segment.bytes=64MiB", "segment.bytes", Some("67108864"));
+        check("cleanup.policy=compact,delete", "cleanup.policy", Some("compact,delete"));
+        check("retention.ms=", "retention.ms", None);
+        assert_eq!(shown("retention.ms", "2592000000"), "30d");
+        assert_eq!(shown("segment.ms", "5400000"), "90m");
+        assert_eq!(shown("flush.ms", "9223372036854775807"), "9223372036854775807");
+        assert_eq!(shown("segment.bytes", "60000"), "60000");
+        parse("=1").unwrap_err();
+        parse("retention").unwrap_err();
+    }
+}

@@ -1,0 +1,90 @@
+//! Addresses as people write them: `host`, `host:9092`, `[::1]:9092`.
+
+use std::fmt;
+
+use thiserror::Error;
+
+/// The port of clients where an address names none.
+pub const DEFAULT_PORT: u16 = 9092;
+
+/// Where a node listens, by name or number.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Address {
+    /// A name or an IP address, without brackets.
+    pub host: String,
+    /// The port.
+    pub port: u16,
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { host, port } = self;
+        if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
+    }
+}
+
+/// Why a text is no list of addresses.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum AddressError {
+    /// There is none.
+    #[error("there is no address; it should look like localhost:9092")]
+    Empty,
+    /// One cannot be read.
+    #[error("'{0}' is no address; it should look like localhost:9092 or [::1]:9092")]
+    Form(String),
+}
+
+/// Reads addresses with commas between them. Where one names no port, it has `default_port`.
+pub fn parse_addresses(text: &str, default_port: u16) -> Result<Vec<Address>, AddressError> {
+    let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
+    let addresses = parts
+        .map(|part| parse_address(part, default_port).ok_or_else(|| AddressError::Form(part.to_owned())))
+        .collect::<Result<Vec<_>, _>>()?;
+    if addresses.is_empty() { Err(AddressError::Empty) } else { Ok(addresses) }
+}
+
+fn parse_address(text: &str, default_port: u16) -> Option<Address> {
+    // Kafka's own lists may name the protocol.
+    let text = text.strip_prefix("PLAINTEXT://").unwrap_or(text);
+    let (host, port) = if let Some(rest) = text.strip_prefix('[') {
+        let (host, after) = rest.split_once(']')?;
+        (host, if after.is_empty() { None } else { Some(after.strip_prefix(':')?) })
+    } else if text.matches(':').count() > 1 {
+        (text, None)
+    } else {
+        text.split_once(':').map_or((text, None), |(host, port)| (host, Some(port)))
+    };
+    let port = port.map_or(Some(default_port), |port| port.parse().ok())?;
+    let is_host = !host.is_empty() && !host.contains(|char: char| char.is_whitespace() || char == '/');
+    (is_host && port != 0).then(|| Address { host: host.to_owned(), port })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_are_read_as_people_write_them() {
+        let check = |text: &str, wanted: &str| {
+            let read = parse_addresses(text, DEFAULT_PORT);
+            let shown = read.map_or_else(
+                |error| error.to_string(),
+                |all| all.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "),
+            );
+            assert_eq!(shown, wanted, "{text}");
+        };
+        check("localhost", "localhost:9092");
+        check("a:1, b ,c:3,", "a:1 b:9092 c:3");
+        check("[::1]", "[::1]:9092");
+        check("[::1]:7", "[::1]:7");
+        check("::1", "[::1]:9092");
+        check("PLAINTEXT://kafka:9093", "kafka:9093");
+        for wrong in ["a:b", "a:0", ":9092", "a:70000", "http://a:9092", "[::1", "[::1]x", "a b"] {
+            check(
+                wrong,
+                &format!("'{wrong}' is no address; it should look like localhost:9092 or [::1]:9092"),
+            );
+        }
+        check(" , ", "there is no address; it should look like localhost:9092");
+    }
+}

@@ -1,0 +1,129 @@
+//! Which answer belongs to which request, and up to which version this client speaks it.
+
+use chronik_protocol::messages::{
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ApiVersionsRequest,
+    ApiVersionsResponse, ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse,
+    CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
+    DeleteGroupsRequest, DeleteGroupsResponse, DeleteRecordsRequest, DeleteRecordsResponse,
+    DeleteTopicsRequest, DeleteTopicsResponse, DescribeClusterRequest, DescribeClusterResponse,
+    DescribeConfigsRequest, DescribeConfigsResponse, DescribeGroupsRequest, DescribeGroupsResponse,
+    DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeQuorumRequest, DescribeQuorumResponse,
+    FetchRequest, FetchResponse, FindCoordinatorRequest, FindCoordinatorResponse,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, InitProducerIdRequest,
+    InitProducerIdResponse, ListConfigResourcesRequest, ListConfigResourcesResponse, ListGroupsRequest,
+    ListGroupsResponse, ListOffsetsRequest, ListOffsetsResponse, ListPartitionReassignmentsRequest,
+    ListPartitionReassignmentsResponse, Message, MetadataRequest, MetadataResponse, OffsetCommitRequest,
+    OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, OffsetFetchRequest, OffsetFetchResponse,
+    ProduceRequest, ProduceResponse, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
+    SaslHandshakeResponse,
+};
+
+/// A request, with the type of its answer.
+pub trait Ask: Message {
+    /// The answer.
+    type Answer: Message;
+    /// The last version to use. Where later ones name topics by their ids alone, it is the last one with names, so that
+    /// one request fits all brokers.
+    const VERSION_MAX: i16;
+    /// Whether the cluster is another one after it, so that it must not be sent twice.
+    const IS_CHANGE: bool = false;
+    /// Whether it moves records or waits for some, which takes a node as long as it takes. Where several are asked other
+    /// things, one that is silent for long after the others have answered is given up.
+    const IS_LONG: bool = false;
+
+    /// The same request as an older version has it.
+    #[must_use]
+    fn fit(self, _version: i16) -> Self {
+        self
+    }
+}
+
+macro_rules! asks {
+    ($($request:ident => $answer:ident $(, at most $max:literal)? $(, change = $change:literal)? $(, long = $long:literal)?;)*) => {
+        $(impl Ask for $request {
+            type Answer = $answer;
+            const VERSION_MAX: i16 = asks!(@max $request $($max)?);
+            $(const IS_CHANGE: bool = $change;)?
+            $(const IS_LONG: bool = $long;)?
+        })*
+    };
+    (@max $request:ident) => { $request::LATEST_STABLE_VERSION };
+    (@max $request:ident $max:literal) => { $max };
+}
+
+asks! {
+    AlterPartitionReassignmentsRequest => AlterPartitionReassignmentsResponse, at most 0, change = true;
+    ApiVersionsRequest => ApiVersionsResponse, at most 3;
+    ConsumerGroupDescribeRequest => ConsumerGroupDescribeResponse;
+    CreatePartitionsRequest => CreatePartitionsResponse, change = true;
+    CreateTopicsRequest => CreateTopicsResponse, change = true;
+    DeleteGroupsRequest => DeleteGroupsResponse, change = true;
+    DeleteRecordsRequest => DeleteRecordsResponse, long = true;
+    DeleteTopicsRequest => DeleteTopicsResponse, at most 5, change = true;
+    DescribeClusterRequest => DescribeClusterResponse;
+    DescribeConfigsRequest => DescribeConfigsResponse;
+    DescribeGroupsRequest => DescribeGroupsResponse;
+    DescribeLogDirsRequest => DescribeLogDirsResponse;
+    DescribeQuorumRequest => DescribeQuorumResponse;
+    FetchRequest => FetchResponse, at most 12, long = true;
+    FindCoordinatorRequest => FindCoordinatorResponse, at most 3;
+    IncrementalAlterConfigsRequest => IncrementalAlterConfigsResponse, change = true;
+    InitProducerIdRequest => InitProducerIdResponse;
+    ListConfigResourcesRequest => ListConfigResourcesResponse;
+    ListGroupsRequest => ListGroupsResponse;
+    ListOffsetsRequest => ListOffsetsResponse;
+    ListPartitionReassignmentsRequest => ListPartitionReassignmentsResponse;
+    MetadataRequest => MetadataResponse, at most 12;
+    OffsetCommitRequest => OffsetCommitResponse, at most 9, change = true;
+    OffsetDeleteRequest => OffsetDeleteResponse, change = true;
+    ProduceRequest => ProduceResponse, at most 12, long = true;
+    SaslAuthenticateRequest => SaslAuthenticateResponse;
+    SaslHandshakeRequest => SaslHandshakeResponse;
+}
+
+impl Ask for OffsetFetchRequest {
+    type Answer = OffsetFetchResponse;
+    const VERSION_MAX: i16 = 9;
+
+    /// Before version 8 a request is about one group.
+    fn fit(self, version: i16) -> Self {
+        use chronik_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
+
+        if version >= 8 {
+            return self;
+        }
+        let Some(group) = self.groups.into_iter().next() else { return Self::default() };
+        let topics = group.topics.map(|topics| {
+            let topics = topics.into_iter();
+            topics
+                .map(|topic| OffsetFetchRequestTopic {
+                    name: topic.name,
+                    partition_indexes: topic.partition_indexes,
+                })
+                .collect()
+        });
+        Self { group_id: group.group_id, topics, ..Self::default() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_version_is_beyond_those_that_exist() {
+        fn check<A: Ask>() {
+            assert!(A::has_version(A::VERSION_MAX), "{}", A::NAME);
+            assert!(A::Answer::has_version(A::VERSION_MAX), "{}", A::NAME);
+            assert_eq!(A::API_KEY, A::Answer::API_KEY, "{}", A::NAME);
+        }
+        check::<ApiVersionsRequest>();
+        check::<DeleteTopicsRequest>();
+        check::<FetchRequest>();
+        check::<FindCoordinatorRequest>();
+        check::<MetadataRequest>();
+        check::<OffsetCommitRequest>();
+        check::<OffsetFetchRequest>();
+        check::<ProduceRequest>();
+    }
+}

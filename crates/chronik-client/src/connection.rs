@@ -1,0 +1,213 @@
+//! One connection to one node: requests go out, answers come back, in turn.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read as _, Write as _};
+
+use bytes::Bytes;
+use chronik_protocol::api::ApiKey;
+use chronik_protocol::frame::{self, FrameError};
+use chronik_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, Message};
+use chronik_types::ErrorCode;
+
+use crate::address::Address;
+use crate::ask::Ask;
+use crate::deadline::Deadline;
+use crate::dial::dial;
+use crate::error::ClientError;
+use crate::log_in::log_in;
+use crate::security::Security;
+use crate::stream::Stream;
+
+/// The longest answer that is read. The largest are fetches, and those ask for far less.
+pub const ANSWER_BYTES_MAX: usize = 512 * 1024 * 1024;
+
+/// What this client calls itself.
+const CLIENT_ID: &str = "chronik";
+
+/// A connection whose node has said what it speaks.
+#[derive(Debug)]
+pub struct Connection {
+    stream: Stream,
+    address: Address,
+    /// First and last version by API key.
+    versions: BTreeMap<i16, (i16, i16)>,
+    correlation_id: i32,
+}
+
+impl Connection {
+    /// Connects, asks which versions the node speaks, and logs in where it has to.
+    pub fn open(address: &Address, security: &Security, deadline: Deadline) -> Result<Self, ClientError> {
+        let socket = dial(address, deadline)?;
+        let stream = match &security.tls {
+            Some(tls) => Stream::encrypted(socket, address, tls)
+                .map_err(|source| ClientError::Connect { address: address.clone(), source })?,
+            None => Stream::Plain(socket),
+        };
+        let mut connection =
+            Self { stream, address: address.clone(), versions: BTreeMap::new(), correlation_id: 0 };
+        let answer = connection.api_versions(deadline)?;
+        let ranges = answer.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version)));
+        connection.versions = ranges.collect();
+        if let Some(user) = &security.log_in {
+            log_in(&mut connection, user, deadline)?;
+        }
+        Ok(connection)
+    }
+
+    /// Where the node is.
+    pub const fn address(&self) -> &Address {
+        &self.address
+    }
+
+    /// First and last version of each API that the node offers, by key.
+    pub const fn versions(&self) -> &BTreeMap<i16, (i16, i16)> {
+        &self.versions
+    }
+
+    /// The version that this client and the node use for a request; `None` where they have none in common.
+    pub fn version_of<Q: Ask>(&self) -> Option<i16> {
+        let (first, last) = self.versions.get(&Q::API_KEY)?;
+        let version = (*last).min(Q::VERSION_MAX);
+        (Q::MIN_VERSION.max(*first) <= version).then_some(version)
+    }
+
+    /// Sends a request and waits for its answer. After an error the connection is of no use any more, unless the error is
+    /// [`ClientError::Unsupported`].
+    pub fn ask<Q: Ask>(&mut self, request: &Q, deadline: Deadline) -> Result<Q::Answer, ClientError> {
+        let version = self.version_of::<Q>().ok_or_else(|| ClientError::Unsupported {
+            address: self.address.clone(),
+            api_key: ApiKey::from_key(Q::API_KEY).unwrap_or(ApiKey::ApiVersions),
+        })?;
+        self.exchange::<Q>(&request.clone().fit(version), version, deadline)
+    }
+
+    /// A node that does not know the version of the question answers in version 0, and names those that it knows (KIP-511).
+    fn api_versions(&mut self, deadline: Deadline) -> Result<ApiVersionsResponse, ClientError> {
+        let question = ApiVersionsRequest {
+            client_software_name: CLIENT_ID.to_owned(),
+            client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+        };
+        let newest = ApiVersionsRequest::VERSION_MAX;
+        let frame = self.exchange_frames(&question, newest, deadline)?;
+        // Behind the correlation id stands the error, in all versions.
+        let error =
+            frame.get(4..6).and_then(|bytes| bytes.first_chunk()).map(|bytes| i16::from_be_bytes(*bytes));
+        if error == Some(ErrorCode::UnsupportedVersion as i16) {
+            return self.exchange::<ApiVersionsRequest>(&ApiVersionsRequest::default(), 0, deadline);
+        }
+        self.decode::<ApiVersionsRequest>(&frame, newest)
+    }
+
+    fn exchange<Q: Ask>(
+        &mut self,
+        request: &Q,
+        version: i16,
+        deadline: Deadline,
+    ) -> Result<Q::Answer, ClientError> {
+        let frame = self.exchange_frames(request, version, deadline)?;
+        self.decode::<Q>(&frame, version)
+    }
+
+    fn decode<Q: Ask>(&self, frame: &Bytes, version: i16) -> Result<Q::Answer, ClientError> {
+        let (correlation_id, answer) = frame::decode_response::<Q::Answer>(frame, version)
+            .map_err(|source| self.misunderstood::<Q>(source))?;
+        if correlation_id == self.correlation_id {
+            Ok(answer)
+        } else {
+            Err(ClientError::Closed { address: self.address.clone(), request: short_name::<Q>() })
+        }
+    }
+
+    fn misunderstood<Q: Message>(&self, source: FrameError) -> ClientError {
+        ClientError::Protocol {
+            address: self.address.clone(),
+            request: short_name::<Q>(),
+            source: Box::new(source),
+        }
+    }
+
+    fn exchange_frames<Q: Message>(
+        &mut self,
+        request: &Q,
+        version: i16,
+        deadline: Deadline,
+    ) -> Result<Bytes, ClientError> {
+        self.correlation_id = self.correlation_id.wrapping_add(1);
+        let frame = frame::encode_request(self.correlation_id, Some(CLIENT_ID), request, version)
+            .map_err(|source| self.misunderstood::<Q>(source))?;
+        let mut length = [0; frame::FRAME_LENGTH_BYTES];
+        let begun = self.write_whole(&frame, deadline).and_then(|()| self.read_whole(&mut length, deadline));
+        begun.map_err(|source| self.broken::<Q>(source, deadline))?;
+        if let Some(protocol) = other_protocol(length) {
+            return Err(ClientError::Speaks { address: self.address.clone(), protocol });
+        }
+        let announced = i32::from_be_bytes(length);
+        let length = usize::try_from(announced).ok().filter(|length| *length <= ANSWER_BYTES_MAX);
+        let length = length.ok_or_else(|| ClientError::Length {
+            address: self.address.clone(),
+            request: short_name::<Q>(),
+            length: announced,
+        })?;
+        let answer = self.read_answer(length, deadline);
+        answer.map(Bytes::from).map_err(|source| self.broken::<Q>(source, deadline))
+    }
+
+    fn write_whole(&mut self, frame: &[u8], deadline: Deadline) -> io::Result<()> {
+        self.stream.set_timeout(deadline.remaining().ok_or(io::ErrorKind::TimedOut)?)?;
+        self.stream.write_all(frame)?;
+        self.stream.flush()
+    }
+
+    /// Reads an answer into a buffer that grows with what has come, not with what was announced.
+    fn read_answer(&mut self, length: usize, deadline: Deadline) -> io::Result<Vec<u8>> {
+        const CHUNK_BYTES: usize = 1024 * 1024;
+        let mut answer = Vec::new();
+        while answer.len() < length {
+            let begin = answer.len();
+            answer.resize(length.min(begin + CHUNK_BYTES.max(begin)), 0);
+            self.read_whole(answer.get_mut(begin..).unwrap_or_default(), deadline)?;
+        }
+        Ok(answer)
+    }
+
+    fn read_whole(&mut self, mut buffer: &mut [u8], deadline: Deadline) -> io::Result<()> {
+        while !buffer.is_empty() {
+            let left = deadline.remaining().ok_or(io::ErrorKind::TimedOut)?;
+            self.stream.set_timeout(left)?;
+            match self.stream.read(buffer) {
+                Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                Ok(count) => buffer = buffer.get_mut(count..).unwrap_or_default(),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    fn broken<Q: Message>(&self, source: io::Error, deadline: Deadline) -> ClientError {
+        let (address, request) = (self.address.clone(), short_name::<Q>());
+        if matches!(source.kind(), io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock) {
+            ClientError::Timeout { address, request, limit: deadline.limit() }
+        } else if matches!(source.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) {
+            ClientError::Closed { address, request }
+        } else {
+            ClientError::Broken { address, request, source }
+        }
+    }
+}
+
+/// `Metadata` for `MetadataRequest`.
+fn short_name<M: Message>() -> &'static str {
+    M::NAME.strip_suffix("Request").unwrap_or(M::NAME)
+}
+
+/// What a port speaks whose first bytes would be an impossible length.
+fn other_protocol(first: [u8; 4]) -> Option<&'static str> {
+    match &first {
+        b"HTTP" => Some("HTTP"),
+        b"SSH-" => Some("SSH"),
+        // A TLS alert, version 3.x.
+        [0x15, 3, _, _] => Some("TLS: security.protocol should be SSL or SASL_SSL (--command-config)"),
+        _ => None,
+    }
+}

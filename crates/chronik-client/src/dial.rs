@@ -1,0 +1,71 @@
+//! From an address to a socket.
+
+use std::io;
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs as _};
+use std::sync::mpsc;
+use std::thread;
+use std::time::Duration;
+
+use crate::address::Address;
+use crate::deadline::{CONNECT_MAX, Deadline};
+use crate::error::ClientError;
+
+/// Connects to the first of the address's numbers that accepts: `localhost` may be `::1` and `127.0.0.1`, and a node may
+/// listen on one of them alone.
+pub(crate) fn dial(address: &Address, deadline: Deadline) -> Result<TcpStream, ClientError> {
+    let deadline = deadline.at_most(CONNECT_MAX);
+    let numbers = resolve(address, deadline)?;
+    let mut failure = io::Error::from(io::ErrorKind::TimedOut);
+    for (tried, number) in numbers.iter().enumerate() {
+        let Some(left) = deadline.remaining() else { break };
+        // One that is silent leaves time for the others.
+        let share = left / u32::try_from(numbers.len() - tried).unwrap_or(u32::MAX);
+        match TcpStream::connect_timeout(number, share) {
+            Ok(stream) => {
+                stream.set_nodelay(true).map_err(|source| connect_error(address, source))?;
+                return Ok(stream);
+            }
+            Err(error) => failure = error,
+        }
+    }
+    Err(connect_error(address, failure))
+}
+
+/// Tries every number of an address; each with whether somebody listens there.
+pub fn survey(address: &Address, deadline: Deadline) -> Result<Vec<(SocketAddr, bool)>, ClientError> {
+    let deadline = deadline.at_most(CONNECT_MAX);
+    let mut seen = Vec::new();
+    for number in resolve(address, deadline)? {
+        let left = deadline.remaining().unwrap_or(Duration::from_millis(1));
+        let is_open = TcpStream::connect_timeout(&number, left / 2).is_ok();
+        seen.push((number, is_open));
+    }
+    Ok(seen)
+}
+
+fn connect_error(address: &Address, source: io::Error) -> ClientError {
+    let source = if source.kind() == io::ErrorKind::TimedOut {
+        io::Error::new(io::ErrorKind::TimedOut, "nothing answers there")
+    } else {
+        source
+    };
+    ClientError::Connect { address: address.clone(), source }
+}
+
+/// The numbers of a name. The system's resolver knows no deadline, so it runs on a thread that is left behind when it
+/// takes too long.
+fn resolve(address: &Address, deadline: Deadline) -> Result<Vec<SocketAddr>, ClientError> {
+    let unknown = || ClientError::Unknown { address: address.clone() };
+    let target = (address.host.clone(), address.port);
+    if let Ok(number) = target.0.parse() {
+        return Ok(vec![SocketAddr::new(number, target.1)]);
+    }
+    let (sender, receiver) = mpsc::sync_channel(1);
+    let resolver = thread::Builder::new().name("resolver".to_owned()).spawn(move || {
+        // Nobody may be waiting any more.
+        drop(sender.send(target.to_socket_addrs().map(Iterator::collect::<Vec<_>>)));
+    });
+    resolver.map_err(|source| connect_error(address, source))?;
+    let numbers = deadline.remaining().and_then(|left| receiver.recv_timeout(left).ok());
+    numbers.and_then(Result::ok).filter(|numbers| !numbers.is_empty()).ok_or_else(unknown)
+}

@@ -1,0 +1,64 @@
+//! Logging in on a connection that has just been opened.
+
+use chronik_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
+use chronik_security::{Failure, Mechanism, ScramClient, digits};
+
+use crate::connection::Connection;
+use crate::deadline::Deadline;
+use crate::error::ClientError;
+use crate::security::LogIn;
+
+/// Random bytes of a nonce.
+const NONCE_BYTES: usize = 32;
+
+/// Proves who the client is, and by SCRAM hears the same of the server.
+pub(crate) fn log_in(
+    connection: &mut Connection,
+    user: &LogIn,
+    deadline: Deadline,
+) -> Result<(), ClientError> {
+    let address = connection.address().clone();
+    let not_let_in = |reason: String| ClientError::NotLetIn { address: address.clone(), reason };
+    let failed = |failure: Failure| not_let_in(failure.to_string());
+    let mechanism = user.mechanism.name().to_owned();
+    let offered = connection.ask(&SaslHandshakeRequest { mechanism }, deadline)?;
+    if offered.error_code != 0 {
+        let others = offered.mechanisms.join(", ");
+        return Err(not_let_in(if others.is_empty() {
+            "nobody has to log in there; security.protocol should be PLAINTEXT or SSL".to_owned()
+        } else {
+            format!("it does not offer {}, but {others}", user.mechanism)
+        }));
+    }
+    let mut send = |message: Vec<u8>| {
+        let request = SaslAuthenticateRequest { auth_bytes: message.into() };
+        let answer = connection.ask(&request, deadline)?;
+        if answer.error_code == 0 {
+            return Ok(answer.auth_bytes);
+        }
+        Err(not_let_in(answer.error_message.unwrap_or_else(|| "the log-in failed".to_owned())))
+    };
+    match user.mechanism {
+        Mechanism::Scram(scram) => {
+            let mut random = [0; NONCE_BYTES];
+            getrandom::fill(&mut random).map_err(|error| not_let_in(error.to_string()))?;
+            let (client, first) =
+                ScramClient::begin(scram, &user.user, user.password.clone(), &digits(&random));
+            let (proof, second) = client.prove(&send(first)?).map_err(failed)?;
+            proof.check(&send(second)?).map_err(failed)
+        }
+        Mechanism::Plain => {
+            send(format!("\0{}\0{}", user.user, user.password.expose()).into_bytes()).map(drop)
+        }
+        Mechanism::OAuthBearer => {
+            let refusal =
+                send(format!("n,,\u{1}auth=Bearer {}\u{1}\u{1}", user.password.expose()).into_bytes())?;
+            if refusal.is_empty() {
+                return Ok(());
+            }
+            // The server says why, and lets the client ask for the error by one byte.
+            send(vec![1])?;
+            Err(not_let_in("it did not take the token".to_owned()))
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! The bytes of a connection, encrypted or not.
+
+use std::io::{self, Read, Write};
+use std::net::TcpStream;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustls::pki_types::ServerName;
+use rustls::{ClientConnection, StreamOwned};
+
+use crate::address::Address;
+use crate::tls::Tls;
+
+/// A connection as its user reads and writes it.
+#[derive(Debug)]
+pub(crate) enum Stream {
+    Plain(TcpStream),
+    Encrypted(Box<StreamOwned<ClientConnection, TcpStream>>),
+}
+
+impl Stream {
+    /// Speaks TLS from the first byte on; the handshake comes with the first request.
+    pub(crate) fn encrypted(socket: TcpStream, address: &Address, tls: &Tls) -> io::Result<Self> {
+        let invalid = |error: String| io::Error::new(io::ErrorKind::InvalidInput, error);
+        let name = ServerName::try_from(address.host.clone()).map_err(|error| invalid(error.to_string()))?;
+        let session = ClientConnection::new(Arc::clone(&tls.config), name);
+        let session = session.map_err(|error| invalid(error.to_string()))?;
+        Ok(Self::Encrypted(Box::new(StreamOwned::new(session, socket))))
+    }
+
+    fn socket(&self) -> &TcpStream {
+        match self {
+            Self::Plain(socket) => socket,
+            Self::Encrypted(stream) => &stream.sock,
+        }
+    }
+
+    /// How long the next read or write may take. Each of both may have to do the other first where it is encrypted.
+    pub(crate) fn set_timeout(&self, limit: Duration) -> io::Result<()> {
+        self.socket().set_read_timeout(Some(limit))?;
+        self.socket().set_write_timeout(Some(limit))
+    }
+}
+
+impl Read for Stream {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        match self {
+            Self::Plain(socket) => socket.read(buffer),
+            Self::Encrypted(stream) => stream.read(buffer),
+        }
+    }
+}
+
+impl Write for Stream {
+    fn write(&mut self, buffer: &[u8]) -> io::Result<usize> {
+        match self {
+            Self::Plain(socket) => socket.write(buffer),
+            Self::Encrypted(stream) => stream.write(buffer),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        match self {
+            Self::Plain(socket) => socket.flush(),
+            Self::Encrypted(stream) => stream.flush(),
+        }
+    }
+}

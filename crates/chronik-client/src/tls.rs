@@ -1,0 +1,197 @@
+//! TLS as a client speaks it: certificates from PEM files, and roots of the system where none are named.
+
+use std::sync::Arc;
+
+use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+
+use crate::security::SecurityError;
+
+/// Where systems keep the certificates that they trust.
+const SYSTEM_ROOTS: [&str; 4] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+];
+
+/// The settings of a client's TLS.
+#[derive(Clone, Debug)]
+pub(crate) struct Tls {
+    pub(crate) config: Arc<ClientConfig>,
+}
+
+/// Who encrypts. It lacks the key exchange that quantum computers could not undo, for which rustls calls it deprecated.
+#[expect(deprecated, reason = "builds stay small")]
+fn provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
+/// A text of PEM, and the setting that it comes from.
+struct Pem {
+    name: &'static str,
+    path: String,
+    text: Vec<u8>,
+}
+
+impl Tls {
+    /// Reads the settings. `checks_names` is whether a certificate has to be for the name that was dialled.
+    pub(crate) fn of_settings<'a>(
+        get: &dyn Fn(&[&str]) -> Option<&'a str>,
+        checks_names: bool,
+    ) -> Result<Self, SecurityError> {
+        for name in ["ssl.truststore.type", "ssl.keystore.type"] {
+            if let Some(kind) = get(&[name]).filter(|kind| !kind.eq_ignore_ascii_case("PEM")) {
+                return Err(SecurityError::Value {
+                    name,
+                    value: kind.to_owned(),
+                    form: "PEM; `keytool` and `openssl` convert the others",
+                });
+            }
+        }
+        let provider = Arc::new(provider());
+        let roots = Arc::new(roots(get)?);
+        let missing = |_| {
+            SecurityError::Missing("no certificates to trust: name a PEM file in ssl.truststore.location")
+        };
+        let verifier = WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(&provider));
+        let verifier: Arc<dyn ServerCertVerifier> = verifier.build().map_err(missing)?;
+        let verifier = if checks_names { verifier } else { Arc::new(AnyName { verifier }) };
+        let wrong = |error: Error| SecurityError::File {
+            name: "ssl.keystore.location",
+            path: "the certificate".to_owned(),
+            reason: error.to_string(),
+        };
+        let builder = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .map_err(wrong)?
+            .dangerous()
+            .with_custom_certificate_verifier(verifier);
+        let config = match own(get)? {
+            Some((chain, key)) => builder.with_client_auth_cert(chain, key).map_err(wrong)?,
+            None => builder.with_no_client_auth(),
+        };
+        Ok(Self { config: Arc::new(config) })
+    }
+}
+
+fn roots<'a>(get: &dyn Fn(&[&str]) -> Option<&'a str>) -> Result<RootCertStore, SecurityError> {
+    let inline = get(&["ssl.truststore.certificates", "ssl.ca.pem"]);
+    let pem = match (inline, get(&["ssl.truststore.location", "ssl.ca.location"])) {
+        (Some(text), _) => inline_pem("ssl.truststore.certificates", text),
+        (None, Some(path)) => read("ssl.truststore.location", path)?,
+        (None, None) => SYSTEM_ROOTS.iter().find_map(|path| read("the system's store", path).ok()).ok_or(
+            SecurityError::Missing(
+                "this system has no certificates to trust: name a PEM file in ssl.truststore.location",
+            ),
+        )?,
+    };
+    let mut roots = RootCertStore::empty();
+    // A system's store has certificates that no library takes any more; the others count.
+    let (added_count, _) = roots.add_parsable_certificates(certificates(&pem)?);
+    if added_count == 0 { Err(pem.has_no("certificate")) } else { Ok(roots) }
+}
+
+/// The client's own certificate with its chain, and its key.
+type Own = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
+
+fn own<'a>(get: &dyn Fn(&[&str]) -> Option<&'a str>) -> Result<Option<Own>, SecurityError> {
+    let chain = match (
+        get(&["ssl.keystore.certificate.chain"]),
+        get(&["ssl.certificate.location", "ssl.keystore.location"]),
+    ) {
+        (Some(text), _) => inline_pem("ssl.keystore.certificate.chain", text),
+        (None, Some(path)) => read("ssl.keystore.location", path)?,
+        (None, None) => return Ok(None),
+    };
+    let key = match (get(&["ssl.keystore.key"]), get(&["ssl.key.location", "ssl.keystore.location"])) {
+        (Some(text), _) => inline_pem("ssl.keystore.key", text),
+        (None, Some(path)) => read("ssl.keystore.location", path)?,
+        (None, None) => {
+            return Err(SecurityError::Missing("ssl.keystore.certificate.chain needs ssl.keystore.key too"));
+        }
+    };
+    let found =
+        PrivateKeyDer::from_pem_slice(&key.text).map_err(|_| key.has_no("private key without a password"))?;
+    let chain_found = certificates(&chain)?;
+    if chain_found.is_empty() { Err(chain.has_no("certificate")) } else { Ok(Some((chain_found, found))) }
+}
+
+fn certificates(pem: &Pem) -> Result<Vec<CertificateDer<'static>>, SecurityError> {
+    CertificateDer::pem_slice_iter(&pem.text)
+        .collect::<Result<_, _>>()
+        .map_err(|_| pem.has_no("certificate that can be read"))
+}
+
+fn inline_pem(name: &'static str, text: &str) -> Pem {
+    Pem { name, path: "a text".to_owned(), text: text.as_bytes().to_vec() }
+}
+
+#[expect(clippy::disallowed_methods, reason = "certificates lie in files")]
+fn read(name: &'static str, path: &str) -> Result<Pem, SecurityError> {
+    match std::fs::read(path) {
+        Ok(text) => Ok(Pem { name, path: path.to_owned(), text }),
+        Err(error) => Err(SecurityError::File { name, path: path.to_owned(), reason: error.to_string() }),
+    }
+}
+
+impl Pem {
+    fn has_no(&self, what: &str) -> SecurityError {
+        SecurityError::File {
+            name: self.name,
+            path: self.path.clone(),
+            reason: format!("there is no {what} in it, as PEM"),
+        }
+    }
+}
+
+/// Checks a server's certificate, and not whether it has the name that was dialled.
+#[derive(Debug)]
+struct AnyName {
+    verifier: Arc<dyn ServerCertVerifier>,
+}
+
+impl ServerCertVerifier for AnyName {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        server_name: &ServerName<'_>,
+        ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        match self.verifier.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now) {
+            // The chain has been checked before the name.
+            Err(Error::InvalidCertificate(
+                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+            )) => Ok(ServerCertVerified::assertion()),
+            outcome => outcome,
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.verifier.verify_tls12_signature(message, cert, dss)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.verifier.verify_tls13_signature(message, cert, dss)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.verifier.supported_verify_schemes()
+    }
+}

@@ -1,0 +1,139 @@
+//! The client against brokers that are made here: old ones, and ones that talk nonsense.
+#![expect(clippy::unwrap_used, reason = "what fails here fails the test")]
+
+use std::io::{Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_client::{Address, Bootstrap, Client, ClientError, Connection, Deadline, Security};
+use chronik_protocol::api::ApiKey;
+use chronik_protocol::frame::{RequestHeader, encode_response};
+use chronik_protocol::messages::api_versions_response::ApiVersion;
+use chronik_protocol::messages::metadata_response::MetadataResponseBroker;
+use chronik_protocol::messages::{ApiVersionsResponse, ListOffsetsRequest, MetadataResponse};
+use chronik_protocol::wire::Reader;
+
+const LIMIT: Duration = Duration::from_secs(10);
+
+/// Listens, and answers each frame with what `answer` makes of it; `None` closes the connection.
+fn broker(answer: impl Fn(&RequestHeader, u16) -> Option<Bytes> + Send + Clone + 'static) -> Address {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
+    thread::spawn(move || {
+        for stream in listener.incoming().map_while(Result::ok) {
+            let answer = answer.clone();
+            thread::spawn(move || serve(stream, port, &answer));
+        }
+    });
+    Address { host: "127.0.0.1".to_owned(), port }
+}
+
+fn serve(mut stream: TcpStream, port: u16, answer: &impl Fn(&RequestHeader, u16) -> Option<Bytes>) {
+    let mut length = [0; 4];
+    while stream.read_exact(&mut length).is_ok() {
+        let mut frame = vec![0; u32::from_be_bytes(length) as usize];
+        stream.read_exact(&mut frame).unwrap();
+        let frame = Bytes::from(frame);
+        let header = RequestHeader::decode(&mut Reader::new(&frame)).unwrap();
+        let Some(answer) = answer(&header, port) else { return };
+        stream.write_all(&answer).unwrap();
+    }
+}
+
+/// A broker from before KIP-511: it does not know version 3 of `ApiVersions`, and has few others.
+fn old_broker(header: &RequestHeader, port: u16) -> Option<Bytes> {
+    let id = header.correlation_id;
+    match (header.api_key, header.api_version) {
+        (ApiKey::ApiVersions, 3..) => {
+            let refusal = ApiVersionsResponse { error_code: 35, ..ApiVersionsResponse::default() };
+            encode_response(id, &refusal, 0).ok()
+        }
+        (ApiKey::ApiVersions, version) => {
+            let offered = [(18, 0, 2), (3, 0, 7), (2, 0, 4)];
+            let api_keys = offered.map(|(api_key, min_version, max_version)| ApiVersion {
+                api_key,
+                min_version,
+                max_version,
+            });
+            let answer = ApiVersionsResponse { api_keys: api_keys.into(), ..ApiVersionsResponse::default() };
+            encode_response(id, &answer, version).ok()
+        }
+        (ApiKey::Metadata, 7) => {
+            let host = "127.0.0.1".to_owned();
+            let broker = MetadataResponseBroker { node_id: 5, host, port: port.into(), rack: None };
+            let answer = MetadataResponse { brokers: vec![broker], ..MetadataResponse::default() };
+            encode_response(id, &answer, 7).ok()
+        }
+        _ => None,
+    }
+}
+
+#[test]
+fn an_old_broker_is_asked_in_its_own_versions() {
+    let bootstrap = Bootstrap {
+        addresses: vec![broker(old_broker)],
+        origin: "the test".to_owned(),
+        security: Arc::default(),
+    };
+    let deadline = Deadline::after(LIMIT);
+    let client = Client::connect(&bootstrap, deadline).unwrap();
+    assert_eq!(client.nodes().iter().map(|node| node.id).collect::<Vec<_>>(), [5]);
+    assert_eq!(client.version_at::<ListOffsetsRequest>(5, deadline).unwrap(), Some(4));
+    let unknown = client.coordinator("billing", deadline).unwrap_err();
+    assert!(
+        matches!(unknown, ClientError::Unsupported { api_key: ApiKey::FindCoordinator, .. }),
+        "{unknown}"
+    );
+}
+
+#[test]
+fn the_first_address_that_answers_is_enough() {
+    let closed = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let dead = Address { host: "127.0.0.1".to_owned(), port: closed };
+    let alive = broker(old_broker);
+    let bootstrap = Bootstrap {
+        addresses: vec![dead, alive.clone()],
+        origin: "the test".to_owned(),
+        security: Arc::default(),
+    };
+    let client = Client::connect(&bootstrap, Deadline::after(LIMIT)).unwrap();
+    assert_eq!(*client.entry(), alive);
+}
+
+#[test]
+fn nonsense_is_an_error_and_no_panic() {
+    let deadline = Deadline::after(LIMIT);
+    let good = old_broker(
+        &RequestHeader { api_key: ApiKey::ApiVersions, api_version: 2, correlation_id: 1, client_id: None },
+        0,
+    );
+    let good = good.unwrap();
+    // Each byte of a good answer changed, and each beginning of it.
+    for place in 0..good.len() {
+        for change in [0x01, 0x80, 0xff] {
+            let mut bytes = good.to_vec();
+            bytes[place] ^= change;
+            let bytes = Bytes::from(bytes);
+            // The length may now promise more than comes: then the connection ends.
+            let address = once(bytes);
+            drop(Connection::open(&address, &Security::default(), deadline));
+        }
+        Connection::open(&once(good.slice(..place)), &Security::default(), deadline).unwrap_err();
+    }
+}
+
+/// Sends these bytes to the first who comes, and closes.
+fn once(bytes: Bytes) -> Address {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
+    thread::spawn(move || {
+        let (mut stream, _) = listener.accept().unwrap();
+        let mut question = [0; 4];
+        stream.read_exact(&mut question).unwrap();
+        stream.write_all(&bytes).unwrap();
+    });
+    Address { host: "127.0.0.1".to_owned(), port }
+}

@@ -1,0 +1,345 @@
+//! Looks for records in the order of their times: forward, or backward from the newest.
+//!
+//! Partitions can be read forward only. So the newest are found by reading a stretch at the end of each partition, and where that is
+//! not enough, a stretch before it that is twice as long. Partition 0 may have been read back to 12:00 and partition 1 only to 12:30:
+//! then what is older than 12:30 waits, since partition 1 may have records between. What an answer leaves out comes with the next, and
+//! nothing comes twice, as each partition's cursor stands exactly behind what was given.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use chronik_admin::{AdminError, Layout, Range, Reader, Record};
+use chronik_client::{Client, Deadline};
+use chronik_types::{TimestampMs, TopicPartition};
+
+use crate::cursor::Cursor;
+use crate::filter::Filter;
+use crate::records::NO_TIME;
+use crate::shown::{LISTED_BYTES_MAX, ShownRecord, size_of};
+
+/// What one answer looks through, in bytes of records and in time.
+const LOOK_BYTES_MAX: usize = 50_000_000;
+const LOOK_MAX: Duration = Duration::from_secs(5);
+/// How long a leader may send nothing.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// Bytes of a stretch at the end of one partition, by the size of the records seen last; so that thirty records of 5 MB are not read
+/// from each of many partitions to show one.
+const STRETCH_BYTES_MAX: usize = 4_000_000;
+const STRETCH_RECORDS_MAX: usize = 20_000;
+
+/// In which order records are wanted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Order {
+    /// The newest first.
+    Backward,
+    /// The oldest first.
+    Forward,
+}
+
+/// What one answer has found.
+#[derive(Debug, Default)]
+pub(crate) struct Found {
+    pub(crate) records: Vec<ShownRecord>,
+    /// Where the next answer goes on.
+    pub(crate) cursor: Cursor,
+    pub(crate) looked_count: usize,
+    pub(crate) is_end: bool,
+}
+
+/// Looks through one topic.
+pub(crate) struct Browser<'a> {
+    client: Client,
+    layout: Layout,
+    topic: &'a str,
+    filter: &'a Filter,
+    limit: usize,
+    /// Whether records are wanted whole, to be saved.
+    is_whole: bool,
+}
+
+impl<'a> Browser<'a> {
+    pub(crate) fn new(
+        client: Client,
+        layout: Layout,
+        topic: &'a str,
+        filter: &'a Filter,
+        limit: usize,
+        is_whole: bool,
+    ) -> Self {
+        Self { client, layout, topic, filter, limit, is_whole }
+    }
+
+    fn shown(&self, record: Record) -> ShownRecord {
+        let mut shown = ShownRecord::of(&record, LISTED_BYTES_MAX);
+        shown.whole = self.is_whole.then(|| Box::new(record));
+        shown
+    }
+
+    fn reader(&self, ranges: impl IntoIterator<Item = (i32, Range)>) -> Reader {
+        let named =
+            ranges.into_iter().map(|(partition, range)| (TopicPartition::new(self.topic, partition), range));
+        Reader::new(self.client.clone(), self.layout.clone(), named)
+    }
+
+    /// The first records of the ranges.
+    pub(crate) fn oldest(&self, ranges: &BTreeMap<i32, Range>) -> Result<Found, AdminError> {
+        let mut found = Found {
+            cursor: ranges.iter().map(|(partition, range)| (*partition, range.from)).collect(),
+            ..Found::default()
+        };
+        let (deadline, mut looked_bytes) = (Deadline::after(LOOK_MAX), 0);
+        let mut reader = self.reader(
+            ranges.iter().filter(|(_, range)| range.from < range.until).map(|(id, range)| (*id, *range)),
+        );
+        while found.records.len() < self.limit
+            && looked_bytes < LOOK_BYTES_MAX
+            && deadline.remaining().is_some()
+        {
+            let Some(record) = reader.next(SILENCE_MAX)? else {
+                found.cursor = ranges
+                    .iter()
+                    .map(|(partition, range)| (*partition, range.until.max(range.from)))
+                    .collect();
+                found.is_end = true;
+                break;
+            };
+            found.looked_count += 1;
+            looked_bytes += size_of(&record);
+            found.cursor.insert(record.partition, record.offset.saturating_add(1));
+            if self.filter.matches(&record) {
+                found.records.push(self.shown(record));
+            }
+        }
+        Ok(found)
+    }
+
+    /// The last records of the ranges, the newest first.
+    pub(crate) fn newest(&self, ranges: BTreeMap<i32, Range>) -> Result<Found, AdminError> {
+        let deadline = Deadline::after(LOOK_MAX);
+        let mut tails: BTreeMap<i32, Tail> =
+            ranges.into_iter().map(|(partition, range)| (partition, Tail::new(range, self.limit))).collect();
+        let (mut looked_count, mut looked_bytes) = (0, 0);
+        loop {
+            let wanted = needed(&tails, self.limit);
+            if wanted.is_empty() || looked_bytes >= LOOK_BYTES_MAX || deadline.remaining().is_none() {
+                break;
+            }
+            let stretches = tails.iter_mut().filter(|(partition, _)| wanted.contains(partition));
+            let stretches: Vec<(i32, Range)> =
+                stretches.map(|(partition, tail)| (*partition, tail.step_back())).collect();
+            let mut reader = self.reader(stretches);
+            while let Some(record) = reader.next(SILENCE_MAX)? {
+                let Some(tail) = tails.get_mut(&record.partition) else { continue };
+                let bytes = size_of(&record);
+                looked_count += 1;
+                looked_bytes += bytes;
+                tail.see(record.timestamp, bytes);
+                if self.filter.matches(&record) {
+                    tail.earlier.push_back(self.shown(record));
+                }
+            }
+            tails.values_mut().for_each(Tail::join);
+        }
+        let mut found = give(&tails, self.limit);
+        found.looked_count = looked_count;
+        Ok(found)
+    }
+}
+
+/// The end of one partition, as far back as it has been read.
+#[derive(Debug)]
+struct Tail {
+    start: i64,
+    /// Everything from here on has been looked at.
+    from: i64,
+    stretch: usize,
+    /// The time of the first record that was looked at: what is unknown is taken for older.
+    reached: Option<TimestampMs>,
+    records: VecDeque<ShownRecord>,
+    /// What the stretch under way has found.
+    earlier: VecDeque<ShownRecord>,
+    /// Whether the stretch under way has seen a record.
+    has_seen: bool,
+    largest_bytes: usize,
+}
+
+impl Tail {
+    fn new(range: Range, limit: usize) -> Self {
+        Self {
+            start: range.from,
+            from: range.until.max(range.from),
+            // How large records are is known after a few.
+            stretch: limit.min(8),
+            reached: None,
+            records: VecDeque::new(),
+            earlier: VecDeque::new(),
+            has_seen: false,
+            largest_bytes: 1,
+        }
+    }
+
+    fn is_whole(&self) -> bool {
+        self.from <= self.start
+    }
+
+    fn step_back(&mut self) -> Range {
+        let until = self.from;
+        self.from = until.saturating_sub(i64::try_from(self.stretch).unwrap_or(i64::MAX)).max(self.start);
+        let most = (STRETCH_BYTES_MAX / self.largest_bytes).clamp(1, STRETCH_RECORDS_MAX);
+        self.stretch = self.stretch.saturating_mul(4).min(most);
+        self.has_seen = false;
+        Range { from: self.from, until }
+    }
+
+    fn see(&mut self, time: TimestampMs, bytes: usize) {
+        if !self.has_seen {
+            (self.has_seen, self.reached) = (true, Some(time));
+        }
+        self.largest_bytes = self.largest_bytes.max(bytes);
+    }
+
+    fn join(&mut self) {
+        self.earlier.append(&mut self.records);
+        std::mem::swap(&mut self.earlier, &mut self.records);
+        let most = (STRETCH_BYTES_MAX / self.largest_bytes).clamp(1, STRETCH_RECORDS_MAX);
+        self.stretch = self.stretch.min(most);
+    }
+
+    /// What is older than this may be missing here.
+    fn horizon(&self) -> TimestampMs {
+        if self.is_whole() { NO_TIME } else { self.reached.unwrap_or(TimestampMs(i64::MAX)) }
+    }
+
+    /// The records, the newest first, each with the latest time up to it: a partition's records stay in their order, and none
+    /// of them is older than the horizon.
+    fn by_time(&self) -> Vec<(TimestampMs, &ShownRecord)> {
+        let timed = self.records.iter().scan(self.reached.unwrap_or(NO_TIME), |latest, record| {
+            *latest = (*latest).max(record.timestamp);
+            Some((*latest, record))
+        });
+        let mut timed: Vec<_> = timed.collect();
+        timed.reverse();
+        timed
+    }
+}
+
+/// The partitions that must be read further back before the newest `limit` records are known.
+fn needed(tails: &BTreeMap<i32, Tail>, limit: usize) -> Vec<i32> {
+    let mut times: Vec<TimestampMs> = tails.values().flat_map(Tail::by_time).map(|(time, _)| time).collect();
+    times.sort_by_key(|time| std::cmp::Reverse(*time));
+    // The oldest that would be given.
+    let last = limit.checked_sub(1).and_then(|last| times.get(last)).copied().unwrap_or(NO_TIME);
+    let holds_back = |tail: &Tail| {
+        !tail.is_whole() && (tail.reached.is_none() || last < tail.horizon() || last == NO_TIME)
+    };
+    tails.iter().filter(|(_, tail)| holds_back(tail)).map(|(partition, _)| *partition).collect()
+}
+
+/// The newest records that are certain, and where each partition goes on.
+fn give(tails: &BTreeMap<i32, Tail>, limit: usize) -> Found {
+    let horizon = tails.values().map(Tail::horizon).max().unwrap_or(NO_TIME);
+    let timed = tails.iter().flat_map(|(partition, tail)| {
+        tail.by_time().into_iter().map(move |(time, record)| (time, *partition, record))
+    });
+    let mut timed: Vec<_> = timed.filter(|(time, ..)| *time >= horizon).collect();
+    // A stable sort: the records of one partition stay in their order.
+    timed.sort_by_key(|(time, partition, _)| (std::cmp::Reverse(*time), *partition));
+    timed.truncate(limit);
+    let mut given: BTreeMap<i32, usize> = BTreeMap::new();
+    let records: Vec<ShownRecord> = timed
+        .into_iter()
+        .map(|(_, partition, record)| {
+            *given.entry(partition).or_default() += 1;
+            record.clone()
+        })
+        .collect();
+    let goes_on = |(partition, tail): (&i32, &Tail)| {
+        let given = given.get(partition).copied().unwrap_or(0);
+        // Behind the newest record that was found and not given; where all were given, before all that was looked at.
+        let kept = tail.records.len().checked_sub(given + 1).and_then(|place| tail.records.get(place));
+        (*partition, kept.map_or(tail.from, |record| record.offset.saturating_add(1)))
+    };
+    let cursor: Cursor = tails.iter().map(goes_on).collect();
+    let is_end =
+        tails.iter().all(|(partition, tail)| cursor.get(partition).is_some_and(|next| *next <= tail.start));
+    Found { records, cursor, looked_count: 0, is_end }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    fn shown(partition: i32, offset: i64, time: i64) -> ShownRecord {
+        let value = Some(Bytes::from_static(b"x"));
+        let timestamp = TimestampMs(time);
+        let record =
+            Record { topic: "t".into(), partition, offset, timestamp, key: None, value, headers: Vec::new() };
+        ShownRecord::of(&record, 10)
+    }
+
+    /// Reads whole partitions page by page; each partition is a list of times.
+    fn pages(partitions: &[&[i64]], limit: usize) -> Vec<(i32, i64)> {
+        let mut cursor: Cursor =
+            (0..).zip(partitions).map(|(id, times)| (id, i64::try_from(times.len()).unwrap())).collect();
+        let mut seen = Vec::new();
+        for _ in 0..1_000 {
+            let mut tails: BTreeMap<i32, Tail> = cursor
+                .iter()
+                .map(|(id, until)| (*id, Tail::new(Range { from: 0, until: *until }, limit)))
+                .collect();
+            loop {
+                let wanted = needed(&tails, limit);
+                if wanted.is_empty() {
+                    break;
+                }
+                for id in wanted {
+                    let tail = tails.get_mut(&id).unwrap();
+                    let stretch = tail.step_back();
+                    for offset in stretch.from..stretch.until {
+                        let time = partitions[usize::try_from(id).unwrap()][usize::try_from(offset).unwrap()];
+                        tail.see(TimestampMs(time), 1);
+                        tail.earlier.push_back(shown(id, offset, time));
+                    }
+                    tail.join();
+                }
+            }
+            let found = give(&tails, limit);
+            seen.extend(found.records.iter().map(|record| (record.partition, record.offset)));
+            cursor = found.cursor;
+            if found.is_end {
+                return seen;
+            }
+        }
+        panic!("there is no end after {seen:?}");
+    }
+
+    #[test]
+    fn nothing_is_missing_and_nothing_comes_twice() {
+        let steady: Vec<i64> = (0..200).collect();
+        let bursts: Vec<i64> = (0..90).map(|record| record / 30 * 50).collect();
+        let disorder: Vec<i64> = (0..70).map(|record| record * 37 % 71).collect();
+        for limit in [1, 3, 10, 50, 1_000] {
+            let partitions: [&[i64]; 4] = [&steady, &bursts, &disorder, &[]];
+            let mut seen = pages(&partitions, limit);
+            for (partition, times) in (0..).zip(partitions) {
+                let own: Vec<i64> =
+                    seen.iter().filter(|(id, _)| *id == partition).map(|(_, offset)| *offset).collect();
+                let wanted: Vec<i64> = (0..i64::try_from(times.len()).unwrap()).rev().collect();
+                assert_eq!(own, wanted, "partition {partition} in pages of {limit}");
+            }
+            seen.sort_unstable();
+            seen.dedup();
+            assert_eq!(seen.len(), 360);
+        }
+        // Times that never go back come in their order, over all partitions and pages.
+        let times: Vec<i64> = pages(&[&steady, &bursts], 7)
+            .into_iter()
+            .map(|(id, offset)| {
+                [&steady, &bursts][usize::try_from(id).unwrap()][usize::try_from(offset).unwrap()]
+            })
+            .collect();
+        assert!(times.is_sorted_by(|one, other| one >= other), "{times:?}");
+    }
+}

@@ -1,0 +1,254 @@
+//! Changes, for who has come by the link with the key. Each is one that the command line makes too, by the same functions.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_admin::{
+    AdminError, Layout, NewRecord, Offsets, Place, Producer, Resource, add_partitions, alter_configs,
+    commit_offsets, counted, create_topics, delete_group, delete_topics, describe_group, members_refusal,
+    moves, offsets_at, parse_moment, reassign, spread, trim,
+};
+use chronik_client::{Client, Deadline};
+use chronik_types::{TimestampMs, TopicPartition};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+
+use crate::answer::Answer;
+use crate::collector::Collector;
+
+/// How long the cluster may take for a change.
+const CHANGE_MAX: Duration = Duration::from_secs(15);
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NewTopic {
+    topic: String,
+    partitions: Option<i32>,
+    replicas: Option<i16>,
+    #[serde(default)]
+    is_compacted: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Setting {
+    name: String,
+    /// Without one the cluster's holds again.
+    value: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Count {
+    count: i32,
+}
+
+/// What is gone for good has to be named twice.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Confirmed {
+    name: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Trim {
+    name: String,
+    before: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Reset {
+    to: String,
+    topic: Option<String>,
+}
+
+/// Makes a change, and says what was done.
+pub(crate) fn answer(collector: &Arc<Collector>, segments: &[&str], body: &[u8]) -> Answer {
+    let client = match collector.client() {
+        Ok(client) => client,
+        Err(reason) => return Answer::refusal(503, &reason),
+    };
+    let change =
+        Change { client, now: collector.surroundings().now(), deadline: Deadline::after(CHANGE_MAX) };
+    match change.make(segments, body) {
+        Ok(Some(done)) => Answer::json(&json!({ "done": done })),
+        Ok(None) => Answer::refusal(404, "There is no such change."),
+        Err(error @ (AdminError::Client(_) | AdminError::Away { .. })) => {
+            Answer::refusal(503, &format!("{error}."))
+        }
+        Err(error) => Answer::refusal(409, &format!("{error}.")),
+    }
+}
+
+struct Change {
+    client: Client,
+    now: TimestampMs,
+    deadline: Deadline,
+}
+
+impl Change {
+    fn make(&self, segments: &[&str], body: &[u8]) -> Result<Option<String>, AdminError> {
+        let (client, deadline) = (&self.client, self.deadline);
+        Ok(Some(match segments {
+            ["topics"] => self.create(&read(body)?)?,
+            ["topics", topic, "configs"] => {
+                let Setting { name, value } = read(body)?;
+                let done = match &value {
+                    Some(value) => format!("{name} of {topic} is {value}."),
+                    None => format!("{name} of {topic} is as the cluster has it."),
+                };
+                let resource = Resource::Topic((*topic).to_owned());
+                alter_configs(client, &resource, &[(name, value)], false, deadline)?;
+                done
+            }
+            ["topics", topic, "partitions"] => {
+                let Count { count } = read(body)?;
+                add_partitions(client, topic, count, false, deadline)?;
+                format!("{topic} has {count} partitions.")
+            }
+            ["topics", topic, "replicas"] => {
+                let Count { count } = read(body)?;
+                let layout = Layout::of_all(client, deadline)?;
+                let targets = spread(&layout, topic, usize::try_from(count).unwrap_or(0))?;
+                let targets = targets.into_iter().map(|(id, nodes)| (id, Some(nodes)));
+                reassign(client, &targets.collect(), deadline)?;
+                format!("{topic} gets {count} replicas; the page of the nodes shows how far it is.")
+            }
+            ["topics", topic, "records"] => self.produce(topic, read(body)?)?,
+            ["topics", topic, "trim"] => self.trim(topic, &read(body)?)?,
+            ["topics", topic, "delete"] => {
+                confirm(topic, &read(body)?)?;
+                delete_topics(client, &[(*topic).to_owned()], deadline)?;
+                format!("{topic} is deleted.")
+            }
+            ["groups", group, "reset"] => self.reset(group, &read(body)?)?,
+            ["groups", group, "delete"] => {
+                confirm(group, &read(body)?)?;
+                delete_group(client, group, deadline)?;
+                format!("{group} is deleted.")
+            }
+            ["moves", "cancel"] => {
+                let stay = moves(client, deadline)?.into_iter();
+                let stay: BTreeMap<_, _> =
+                    stay.map(|it| (TopicPartition::new(it.topic.as_str(), it.partition), None)).collect();
+                reassign(client, &stay, deadline)?;
+                format!(
+                    "{} where they were.",
+                    counted(stay.len(), "partition") + if stay.len() == 1 { " stays" } else { " stay" }
+                )
+            }
+            _ => return Ok(None),
+        }))
+    }
+
+    fn create(&self, wanted: &NewTopic) -> Result<String, AdminError> {
+        let configs = [("cleanup.policy".to_owned(), Some("compact".to_owned()))];
+        let configs = if wanted.is_compacted { &configs[..] } else { &[] };
+        let names = [wanted.topic.trim().to_owned()];
+        create_topics(
+            &self.client,
+            &names,
+            wanted.partitions,
+            wanted.replicas,
+            configs,
+            false,
+            self.deadline,
+        )?;
+        Ok(format!("{} is there.", names.concat()))
+    }
+
+    fn produce(&self, topic: &str, record: NewRecord) -> Result<String, AdminError> {
+        let seed = self.now.get().unsigned_abs();
+        let mut producer = Producer::new(self.client.clone(), topic, seed, self.deadline)?;
+        producer.add(record)?;
+        let sent = producer.send(self.now, self.deadline)?;
+        let place =
+            sent.first().map(|sent| format!("offset {} of partition {}", sent.first_offset, sent.partition));
+        Ok(format!("The record is at {}.", place.unwrap_or_default()))
+    }
+
+    /// Where some partitions begin and end, and the place that is wanted, within that.
+    fn places(
+        &self,
+        layout: &Layout,
+        wanted: &str,
+    ) -> Result<BTreeMap<TopicPartition, (i64, i64)>, AdminError> {
+        let find = |place| offsets_at(&self.client, layout, layout.ids(), place, self.deadline);
+        let (starts, ends) = (find(Place::Start)?, find(Place::End)?);
+        let found: Offsets = match wanted.trim() {
+            "start" => starts.clone(),
+            "end" => ends.clone(),
+            text => {
+                let time = parse_moment(text, self.now);
+                let time = time.ok_or_else(|| {
+                    AdminError::Wrong(format!(
+                        "'{text}' is no time: 2h, 21:30 or 2026-12-21T21:30, or start or end"
+                    ))
+                })?;
+                find(Place::Time(time))?
+            }
+        };
+        let place = |id: TopicPartition| {
+            let (start, end) = (starts.get(&id)?.offset, ends.get(&id)?.offset);
+            let wanted = found.get(&id).map(|found| found.offset).filter(|offset| *offset >= 0);
+            Some((id, (start, wanted.unwrap_or(end).clamp(start, end))))
+        };
+        let places: BTreeMap<_, _> = layout.ids().filter_map(place).collect();
+        if places.len() < layout.ids().count() {
+            let attempt = "cannot look up where to go".to_owned();
+            return Err(AdminError::Away {
+                attempt,
+                reason: "the leader of a partition does not answer".to_owned(),
+            });
+        }
+        Ok(places)
+    }
+
+    fn trim(&self, topic: &str, wanted: &Trim) -> Result<String, AdminError> {
+        confirm(topic, &Confirmed { name: wanted.name.clone() })?;
+        let layout = Layout::of(&self.client, [topic], self.deadline)?;
+        let places = self.places(&layout, &wanted.before)?;
+        let gone: i64 = places.values().map(|(start, place)| place - start).sum();
+        let offsets = places.into_iter().filter(|(_, (start, place))| start < place);
+        let offsets: BTreeMap<_, _> = offsets.map(|(id, (_, place))| (id, place)).collect();
+        if !offsets.is_empty() {
+            trim(&self.client, &layout, &offsets, self.deadline)?;
+        }
+        Ok(format!(
+            "{} of {topic} deleted.",
+            counted(gone, "record") + if gone == 1 { " was" } else { " were" }
+        ))
+    }
+
+    fn reset(&self, group: &str, wanted: &Reset) -> Result<String, AdminError> {
+        let detail = describe_group(&self.client, group, self.deadline)?;
+        if let Some(refusal) = members_refusal(&detail) {
+            return Err(refusal);
+        }
+        let topics = detail.partitions.iter().map(|partition| partition.topic.to_string());
+        let mut topics: Vec<String> =
+            topics.filter(|topic| wanted.topic.as_ref().is_none_or(|wanted| wanted == topic)).collect();
+        topics.dedup();
+        let layout = Layout::of(&self.client, &topics, self.deadline)?;
+        let places = self.places(&layout, &wanted.to)?;
+        let offsets: BTreeMap<_, _> = places.into_iter().map(|(id, (_, place))| (id, place)).collect();
+        commit_offsets(&self.client, group, &offsets, self.deadline)?;
+        Ok(format!("{group} goes on at {} in {}.", wanted.to.trim(), counted(offsets.len(), "partition")))
+    }
+}
+
+fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, AdminError> {
+    serde_json::from_slice(body)
+        .map_err(|error| AdminError::Wrong(format!("the change cannot be read: {error}")))
+}
+
+fn confirm(name: &str, confirmed: &Confirmed) -> Result<(), AdminError> {
+    if confirmed.name == name {
+        return Ok(());
+    }
+    Err(AdminError::Wrong(format!("nothing was deleted, as '{name}' was not typed")))
+}

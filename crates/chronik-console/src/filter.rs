@@ -1,0 +1,249 @@
+//! Which records somebody looks for: a few operators, and never a script.
+//!
+//! | term | finds records |
+//! |---|---|
+//! | `paid`, `"not paid"` | with that text in key or value, in upper or lower case |
+//! | `key:c-41`, `value:paid` | with that text in the key, or in the value |
+//! | `header:trace`, `header:trace=7f` | with that header, or with that text in it |
+//! | `$.state = paid`, `$.amount > 100` | whose value is JSON with such a field; also `!=` and `<` |
+//!
+//! Several terms have to hold together.
+
+use std::iter::Peekable;
+use std::str::Chars;
+
+use bytes::Bytes;
+use chronik_admin::Record;
+use serde_json::Value;
+
+/// What records have to fulfil.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Filter(Vec<Term>);
+
+#[derive(Clone, Debug, PartialEq)]
+enum Term {
+    Anywhere(String),
+    Key(String),
+    Value(String),
+    Header(String, String),
+    Field { path: Vec<String>, operator: Operator, value: String },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Operator {
+    Is,
+    IsNot,
+    Less,
+    More,
+}
+
+impl Filter {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        let mut chars = text.chars().peekable();
+        let mut terms = Vec::new();
+        loop {
+            skip_blanks(&mut chars);
+            match chars.peek() {
+                None => return Ok(Self(terms)),
+                Some('$') => terms.push(field(&mut chars)?),
+                Some('"') => terms.push(Term::Anywhere(word(&mut chars)?)),
+                Some(_) => terms.push(text_term(&mut chars)?),
+            }
+        }
+    }
+
+    pub(crate) fn matches(&self, record: &Record) -> bool {
+        self.0.iter().all(|term| match term {
+            Term::Anywhere(text) => {
+                contains(record.value.as_ref(), text) || contains(record.key.as_ref(), text)
+            }
+            Term::Key(text) => contains(record.key.as_ref(), text),
+            Term::Value(text) => contains(record.value.as_ref(), text),
+            Term::Header(name, text) => record.headers.iter().any(|(header, value)| {
+                **header == *name.as_bytes() && (text.is_empty() || contains(value.as_ref(), text))
+            }),
+            Term::Field { path, operator, value } => {
+                let json =
+                    record.value.as_ref().and_then(|value| serde_json::from_slice::<Value>(value).ok());
+                json.as_ref()
+                    .and_then(|json| find(json, path))
+                    .is_some_and(|found| holds(found, *operator, value))
+            }
+        })
+    }
+}
+
+fn skip_blanks(chars: &mut Peekable<Chars<'_>>) {
+    while chars.next_if(|char| char.is_whitespace()).is_some() {}
+}
+
+/// Text up to a blank, or in quotes.
+fn word(chars: &mut Peekable<Chars<'_>>) -> Result<String, String> {
+    let mut word = String::new();
+    if chars.next_if_eq(&'"').is_none() {
+        while let Some(char) = chars.next_if(|char| !char.is_whitespace()) {
+            word.push(char);
+        }
+        return Ok(word);
+    }
+    loop {
+        match chars.next() {
+            None => return Err(format!("The quote behind \"{word} has no end.")),
+            Some('"') => return Ok(word),
+            Some('\\') => word.extend(chars.next()),
+            Some(char) => word.push(char),
+        }
+    }
+}
+
+/// `key:…`, `value:…`, `header:…` or just text.
+fn text_term(chars: &mut Peekable<Chars<'_>>) -> Result<Term, String> {
+    let mut name = String::new();
+    while let Some(char) = chars.next_if(|char| !char.is_whitespace() && *char != ':') {
+        name.push(char);
+    }
+    if !matches!(name.as_str(), "key" | "value" | "header") || chars.next_if_eq(&':').is_none() {
+        return Ok(Term::Anywhere(name + &word(chars)?));
+    }
+    let text = word(chars)?;
+    if text.is_empty() {
+        return Err(format!("There is nothing behind {name}: to look for."));
+    }
+    Ok(match name.as_str() {
+        "key" => Term::Key(text),
+        "value" => Term::Value(text),
+        _ => {
+            let (header, value) = text.split_once('=').unwrap_or((&text, ""));
+            Term::Header(header.to_owned(), value.to_owned())
+        }
+    })
+}
+
+/// `$.customer.name = "c 1"`, `$.items[0].price > 5`.
+fn field(chars: &mut Peekable<Chars<'_>>) -> Result<Term, String> {
+    let mut path = String::new();
+    while let Some(char) = chars.next_if(|char| !char.is_whitespace() && !"=!<>".contains(*char)) {
+        path.push(char);
+    }
+    skip_blanks(chars);
+    let operator = match chars.next() {
+        Some('=') => Operator::Is,
+        Some('!') if chars.next_if_eq(&'=').is_some() => Operator::IsNot,
+        Some('<') => Operator::Less,
+        Some('>') => Operator::More,
+        _ => {
+            return Err(format!(
+                "{path} needs an operator and a value: {path} = paid. There are =, !=, < and >."
+            ));
+        }
+    };
+    skip_blanks(chars);
+    let value = word(chars)?;
+    let steps = path.split(['.', '[', ']']).skip(1).filter(|step| !step.is_empty());
+    Ok(Term::Field { path: steps.map(ToOwned::to_owned).collect(), operator, value })
+}
+
+fn find<'a>(json: &'a Value, path: &[String]) -> Option<&'a Value> {
+    path.iter().try_fold(json, |json, step| match json.as_array() {
+        Some(items) => items.get(step.parse::<usize>().ok()?),
+        None => json.get(step),
+    })
+}
+
+fn holds(found: &Value, operator: Operator, wanted: &str) -> bool {
+    // Numbers are compared by their digits first: 1152921504606846976 and …977 are the same to a float.
+    let text = found.as_str().map_or_else(|| found.to_string(), ToOwned::to_owned);
+    let order = match (found.as_f64(), wanted.parse::<f64>()) {
+        _ if text == wanted => Some(std::cmp::Ordering::Equal),
+        (Some(found), Ok(wanted)) if operator == Operator::Less || operator == Operator::More => {
+            found.partial_cmp(&wanted)
+        }
+        (Some(found), Ok(wanted)) if found.fract() != 0.0 || wanted.abs() < 9e15 => {
+            found.partial_cmp(&wanted)
+        }
+        (None, _) => Some(text.as_str().cmp(wanted)),
+        _ => None,
+    };
+    match operator {
+        Operator::Is => order == Some(std::cmp::Ordering::Equal),
+        Operator::IsNot => order != Some(std::cmp::Ordering::Equal),
+        Operator::Less => order == Some(std::cmp::Ordering::Less),
+        Operator::More => order == Some(std::cmp::Ordering::Greater),
+    }
+}
+
+/// Whether a text is somewhere in the bytes, whatever the case of its ASCII letters.
+fn contains(bytes: Option<&Bytes>, text: &str) -> bool {
+    let (Some(bytes), text) = (bytes, text.as_bytes()) else { return false };
+    let Some(first) = text.first() else { return true };
+    let (lower, upper) = (first.to_ascii_lowercase(), first.to_ascii_uppercase());
+    memchr::memchr2_iter(lower, upper, bytes)
+        .any(|place| bytes.get(place..place + text.len()).is_some_and(|part| part.eq_ignore_ascii_case(text)))
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::TimestampMs;
+
+    use super::*;
+
+    fn record(key: Option<&'static str>, value: Option<&'static str>) -> Record {
+        Record {
+            topic: "orders".into(),
+            partition: 0,
+            offset: 0,
+            timestamp: TimestampMs(0),
+            key: key.map(Bytes::from),
+            value: value.map(Bytes::from),
+            headers: vec![(Bytes::from_static(b"trace"), Some(Bytes::from_static(b"7f3a91")))],
+        }
+    }
+
+    #[test]
+    fn records_are_found_by_text_key_header_and_field() {
+        let json =
+            r#"{"id":1152921504606846976,"state":"paid","amount":107.04,"items":[{"sku":"a b"}],"ok":true}"#;
+        let order = record(Some("c-419"), Some(json));
+        for (filter, wanted) in [
+            ("", true),
+            ("PAID", true),
+            ("paid c-41", true),
+            ("paid unpaid", false),
+            ("\"a b\"", true),
+            ("key:c-4", true),
+            ("key:paid", false),
+            ("value:c-419", false),
+            ("header:trace", true),
+            ("header:trace=7F", true),
+            ("header:trace=8", false),
+            ("header:span", false),
+            ("$.state = \"paid\"", true),
+            ("$.state=paid $.amount>100", true),
+            ("$.amount < 100", false),
+            ("$.amount = 107.040", true),
+            ("$.id = 1152921504606846976", true),
+            ("$.id = 1152921504606846977", false),
+            ("$.items[0].sku = \"a b\"", true),
+            ("$.ok = true", true),
+            ("$.missing != 1", false),
+            ("$.state != open", true),
+            ("http://x", false),
+        ] {
+            assert_eq!(Filter::parse(filter).unwrap().matches(&order), wanted, "{filter}");
+        }
+        assert!(!Filter::parse("x").unwrap().matches(&record(None, None)));
+        assert!(!Filter::parse("$.a = 1").unwrap().matches(&record(None, Some("no json"))));
+    }
+
+    #[test]
+    fn what_cannot_be_meant_is_told() {
+        for (filter, wanted) in [
+            ("$.state", "needs an operator"),
+            ("$.a ! 1", "needs an operator"),
+            ("\"open", "has no end"),
+            ("key:", "nothing"),
+        ] {
+            assert!(Filter::parse(filter).is_err_and(|error| error.contains(wanted)), "{filter}");
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! What the plots show: the last hour, as far as somebody has looked.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use chronik_admin::Snapshot;
+use serde_json::{Value, json};
+
+/// Samples that are kept as they come: five minutes at a pause of 2 s.
+const FINE_MAX: usize = 150;
+/// The least time between older ones.
+const COARSE_MS: i64 = 15_000;
+/// How far back the plots go.
+const AGE_MS_MAX: i64 = 3_600_000;
+/// The most topics and groups of one sample: those with the highest numbers. With 390 samples that makes some 4 MB.
+const SERIES_MAX: usize = 100;
+/// Lines in one plot.
+const LINES_MAX: usize = 5;
+/// Over how much time the records per second are counted, so that a burst between two looks does not make them jump.
+const RATE_MS: i64 = 10_000;
+
+type Values = BTreeMap<Arc<str>, f64>;
+
+/// One look.
+#[derive(Clone, Debug)]
+struct Sample {
+    at: i64,
+    records_in: Values,
+    lag: Values,
+    log_bytes: Values,
+    produce_p99_ms: Option<f64>,
+}
+
+/// The looks of the last hour.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct History {
+    samples: VecDeque<Sample>,
+    /// Where topics ended at the last looks.
+    ends: VecDeque<(i64, BTreeMap<Arc<str>, i64>)>,
+}
+
+impl History {
+    /// Adds a look, and gives the records per second of each topic.
+    pub(crate) fn add(&mut self, at: i64, snapshot: &Snapshot, produce_p99_ms: Option<f64>) -> Values {
+        let mut ends: BTreeMap<Arc<str>, i64> = BTreeMap::new();
+        for (id, end) in &snapshot.ends {
+            let sum = ends.entry(Arc::clone(&id.topic)).or_default();
+            *sum = sum.saturating_add(end.offset);
+        }
+        while self.ends.len() > 1 && self.ends.get(1).is_some_and(|(then, _)| at - then >= RATE_MS) {
+            self.ends.pop_front();
+        }
+        let rates =
+            self.ends.front().map(|(then, before)| rates(before, &ends, at - then)).unwrap_or_default();
+        self.ends.push_back((at, ends));
+
+        let lags = snapshot.groups.groups.iter().filter_map(|group| {
+            let lag = group.lag(&snapshot.layout, &snapshot.starts, &snapshot.ends)?;
+            Some((Arc::from(group.id.as_str()), float(lag)))
+        });
+        let disks = snapshot.disks.iter().filter_map(|(node, disks)| {
+            Some((Arc::from(format!("node {node}")), float(disks.as_ref().ok()?.log_bytes)))
+        });
+        let own = rates
+            .iter()
+            .filter(|(name, _)| snapshot.layout.topics.get(*name).is_some_and(|topic| !topic.is_internal));
+        self.samples.push_back(Sample {
+            at,
+            records_in: largest(own.map(|(name, rate)| (Arc::clone(name), *rate)), SERIES_MAX),
+            lag: largest(lags, SERIES_MAX),
+            log_bytes: disks.collect(),
+            produce_p99_ms,
+        });
+        self.thin(at);
+        rates
+    }
+
+    /// Keeps the newest samples, and of older ones one each fifteen seconds.
+    fn thin(&mut self, now: i64) {
+        while self.samples.front().is_some_and(|sample| now - sample.at > AGE_MS_MAX) {
+            self.samples.pop_front();
+        }
+        if let Some(place) = self.samples.len().checked_sub(FINE_MAX).filter(|place| *place > 0) {
+            let at = |place: usize| self.samples.get(place).map(|sample| sample.at);
+            if let (Some(before), Some(after)) = (at(place - 1), at(place))
+                && after - before < COARSE_MS
+            {
+                self.samples.remove(place);
+            }
+        }
+    }
+
+    /// The lines of the four plots. Each has a value for each time, or null.
+    pub(crate) fn plots(&self) -> Value {
+        let lines = |of: fn(&Sample) -> &Values| {
+            let newest =
+                self.samples.back().map(|sample| largest(of(sample).clone(), LINES_MAX)).unwrap_or_default();
+            let line = |name: &Arc<str>| {
+                let values =
+                    self.samples.iter().map(|sample| of(sample).get(name).map(|value| rounded(*value)));
+                json!({ "name": name, "values": values.collect::<Vec<_>>() })
+            };
+            newest.keys().map(line).collect::<Vec<_>>()
+        };
+        let latencies: Vec<Option<f64>> =
+            self.samples.iter().map(|sample| sample.produce_p99_ms.map(rounded)).collect();
+        let has_latency = latencies.iter().any(Option::is_some);
+        json!({
+            "at": self.samples.iter().map(|sample| sample.at).collect::<Vec<_>>(),
+            "records_in": lines(|sample| &sample.records_in),
+            "lag": lines(|sample| &sample.lag),
+            "log_bytes": lines(|sample| &sample.log_bytes),
+            "produce_p99_ms": has_latency.then_some(latencies),
+        })
+    }
+}
+
+/// Records per second. A topic that was made anew begins at 0 again.
+fn rates(before: &BTreeMap<Arc<str>, i64>, now: &BTreeMap<Arc<str>, i64>, passed_ms: i64) -> Values {
+    let rate = |(name, end): (&Arc<str>, &i64)| {
+        let records = end.saturating_sub(*before.get(name)?).max(0);
+        Some((Arc::clone(name), float(records.unsigned_abs()) * 1e3 / float(passed_ms.max(1).unsigned_abs())))
+    };
+    now.iter().filter_map(rate).collect()
+}
+
+/// Those with the highest values.
+fn largest(values: impl IntoIterator<Item = (Arc<str>, f64)>, count: usize) -> Values {
+    let mut values: Vec<_> = values.into_iter().collect();
+    values.sort_by(|one, other| other.1.total_cmp(&one.1).then_with(|| one.0.cmp(&other.0)));
+    values.truncate(count);
+    values.into_iter().collect()
+}
+
+fn rounded(value: f64) -> f64 {
+    if value < 100.0 { (value * 100.0).round() / 100.0 } else { value.round() }
+}
+
+#[expect(clippy::cast_precision_loss, reason = "a plot has some hundred pixels")]
+fn float(value: u64) -> f64 {
+    value as f64
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_admin::{Found, Topic};
+    use chronik_types::{TimestampMs, TopicPartition};
+
+    use super::*;
+
+    fn snapshot(ends: &[(&str, i64)]) -> Snapshot {
+        let mut snapshot = Snapshot::default();
+        for (name, offset) in ends {
+            snapshot.layout.topics.insert(Arc::from(*name), Topic::default());
+            let end = Found { offset: *offset, timestamp: TimestampMs::NONE };
+            snapshot.ends.insert(TopicPartition::new(*name, 0), end);
+        }
+        snapshot
+    }
+
+    #[test]
+    fn rates_are_counted_over_ten_seconds() {
+        let mut history = History::default();
+        assert!(history.add(0, &snapshot(&[("a", 0)]), None).is_empty());
+        assert_eq!(history.add(2_000, &snapshot(&[("a", 100)]), None).get("a"), Some(&50.0));
+        for second in 2..10 {
+            history.add(second * 2_000, &snapshot(&[("a", 100)]), None);
+        }
+        assert_eq!(history.add(20_000, &snapshot(&[("a", 200)]), None).get("a"), Some(&10.0));
+        assert_eq!(
+            history.add(22_000, &snapshot(&[("a", 0)]), None).get("a"),
+            Some(&0.0),
+            "it was made anew"
+        );
+    }
+
+    #[test]
+    fn an_hour_is_kept_and_no_more() {
+        let mut history = History::default();
+        for look in 0..3_000 {
+            history.add(look * 2_000, &snapshot(&[("a", look), ("b", 0)]), Some(1.0));
+        }
+        let (first, last) = (history.samples.front().unwrap().at, history.samples.back().unwrap().at);
+        assert!(last - first > AGE_MS_MAX - 2 * COARSE_MS, "{first} to {last}");
+        assert!(history.samples.len() < 450, "{}", history.samples.len());
+        let plots = history.plots();
+        assert_eq!(plots["records_in"][0]["name"], "a");
+        assert_eq!(
+            plots["at"].as_array().unwrap().len(),
+            plots["records_in"][0]["values"].as_array().unwrap().len()
+        );
+    }
+}

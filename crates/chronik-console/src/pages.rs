@@ -1,0 +1,231 @@
+//! What each page needs, as JSON: the same objects that the command line prints, and what a page shows beside them.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use chronik_admin::{
+    GatheredGroup, GroupDetail, Layout, Overview, Resource, TopicSummary, copy_bytes, counted,
+    describe_configs, iso_time, summarize_topics,
+};
+use chronik_client::Deadline;
+use chronik_types::TopicPartition;
+use serde_json::{Value, json};
+
+use crate::answer::Answer;
+use crate::collector::Collector;
+use crate::picture::Picture;
+use crate::query::Query;
+
+/// Rows of one list. Who looks for others narrows it down by their names.
+const ROWS_MAX: usize = 200;
+/// How long the configs of a topic may take.
+const CONFIGS_MAX: std::time::Duration = std::time::Duration::from_secs(5);
+
+/// The data of a page.
+pub(crate) fn answer(picture: &Picture, segments: &[&str], query: &Query) -> Answer {
+    let data = match segments {
+        ["overview"] => Some(overview(picture)),
+        ["topics"] => Some(topics(picture, query)),
+        ["topics", name] => topic(picture, name),
+        ["groups"] => Some(groups(picture, query)),
+        ["groups", id] => group(picture, id),
+        ["nodes"] => Some(nodes(picture)),
+        _ => None,
+    };
+    match (data, segments) {
+        (Some(mut data), _) => {
+            if let Some(data) = data.as_object_mut() {
+                data.insert("at".to_owned(), json!(iso_time(picture.at)));
+                data.insert("node".to_owned(), json!(picture.node));
+                data.insert("trouble".to_owned(), json!(picture.trouble));
+            }
+            Answer::json(&data)
+        }
+        (None, ["topics", name]) => Answer::refusal(404, &format!("There is no topic {name}.")),
+        (None, ["groups", id]) => Answer::refusal(404, &format!("There is no group {id}.")),
+        (None, _) => Answer::refusal(404, "There is no such page."),
+    }
+}
+
+fn overview(picture: &Picture) -> Value {
+    let snapshot = &picture.snapshot;
+    let own = || snapshot.layout.topics.values().filter(|topic| !topic.is_internal);
+    json!({
+        "overview": &*picture.overview,
+        "topic_count": own().count(),
+        "partition_count": own().map(|topic| topic.partitions.len()).sum::<usize>(),
+        "group_count": snapshot.groups.groups.len(),
+        "missing": &snapshot.groups.missing,
+        "plots": &*picture.plots,
+    })
+}
+
+/// Whether a name is looked for; everything is where nothing is.
+fn is_wanted(name: &str, query: &Query) -> bool {
+    query.get("find").is_none_or(|part| name.to_lowercase().contains(&part.to_lowercase()))
+}
+
+fn topics(picture: &Picture, query: &Query) -> Value {
+    let rate = |name: &Arc<str>| picture.rates.get(name).copied();
+    let mut topics = summarize_topics(&picture.snapshot);
+    let all = topics.len();
+    topics.retain(|topic| is_wanted(&topic.topic, query));
+    let internal_count = topics.iter().filter(|topic| topic.is_internal).count();
+    if query.get("internal").is_none() {
+        topics.retain(|topic| !topic.is_internal);
+    }
+    match query.get("sort") {
+        Some("records") => topics.sort_by_key(|topic| Reverse(topic.record_count)),
+        Some("size") => topics.sort_by_key(|topic| Reverse(topic.size_bytes)),
+        Some("rate") => topics.sort_by(|one, other| {
+            let rate = |topic: &TopicSummary| rate(&topic.topic).unwrap_or(0.0);
+            rate(other).total_cmp(&rate(one))
+        }),
+        Some(_) | None => {}
+    }
+    let found = topics.len();
+    topics.truncate(ROWS_MAX);
+    let rows = topics.iter().map(|topic| {
+        let mut row = json!(topic);
+        if let Some(row) = row.as_object_mut() {
+            row.insert("rate".to_owned(), json!(rate(&topic.topic)));
+            row.insert("groups".to_owned(), json!(readers(picture, &topic.topic)));
+        }
+        row
+    });
+    json!({ "topics": rows.collect::<Vec<_>>(), "found_count": found, "count": all, "internal_count": internal_count })
+}
+
+/// The groups that read a topic, with what they have not read of it.
+fn readers(picture: &Picture, topic: &Arc<str>) -> Vec<Value> {
+    let snapshot = &picture.snapshot;
+    let reads = |group: &&GatheredGroup| group.topics().contains(topic);
+    let row = |group: &GatheredGroup| {
+        json!({
+            "group": group.id,
+            "state": group.state,
+            "member_count": group.members.len(),
+            "lag": group.lag_in(topic, &snapshot.layout, &snapshot.starts, &snapshot.ends),
+        })
+    };
+    snapshot.groups.groups.iter().filter(reads).map(row).collect()
+}
+
+fn topic(picture: &Picture, name: &str) -> Option<Value> {
+    let snapshot = &picture.snapshot;
+    let (name, topic) = snapshot.layout.topics.get_key_value(name)?;
+    let partitions = topic.partitions.iter().map(|partition| {
+        let id = TopicPartition::new(Arc::clone(name), partition.index);
+        json!({
+            "partition": partition.index,
+            "leader": partition.leader,
+            "replicas": partition.replicas,
+            "in_sync": partition.in_sync,
+            "start": snapshot.starts.get(&id).map(|found| found.offset),
+            "end": snapshot.ends.get(&id).map(|found| found.offset),
+            "size_bytes": copy_bytes(&snapshot.disks, &id, partition.leader),
+        })
+    });
+    Some(json!({
+        "topic": name,
+        "is_internal": topic.is_internal,
+        "is_compacted": snapshot.settings.get(name).is_some_and(|settings| settings.is_compacted),
+        "rate": picture.rates.get(name),
+        "partitions": partitions.collect::<Vec<_>>(),
+        "groups": readers(picture, name),
+    }))
+}
+
+/// The configs of a topic, as somebody opens their page: no picture has them.
+pub(crate) fn topic_configs(collector: &Arc<Collector>, name: &str) -> Answer {
+    let described = collector.client().and_then(|client| {
+        let resources = [Resource::Topic(name.to_owned())];
+        let described = describe_configs(&client, &resources, None, Deadline::after(CONFIGS_MAX));
+        described.map_err(|error| format!("The configs of {name} cannot be read: {error}."))
+    });
+    match described.map(|topics| topics.into_iter().next()) {
+        Ok(Some(Ok(configs))) => Answer::json(&json!({ "configs": configs })),
+        Ok(Some(Err(reason))) => {
+            Answer::refusal(404, &format!("The configs of {name} cannot be read: {reason}."))
+        }
+        Ok(None) => Answer::refusal(404, &format!("There is no topic {name}.")),
+        Err(reason) => Answer::refusal(503, &reason),
+    }
+}
+
+fn groups(picture: &Picture, query: &Query) -> Value {
+    let snapshot = &picture.snapshot;
+    let all = &snapshot.groups.groups;
+    let summary = |group: &GatheredGroup| group.summary(&snapshot.layout, &snapshot.starts, &snapshot.ends);
+    let mut groups: Vec<_> = all.iter().filter(|group| is_wanted(&group.id, query)).map(summary).collect();
+    if query.get("sort") == Some("lag") {
+        groups.sort_by_key(|group| Reverse(group.lag));
+    }
+    let found = groups.len();
+    groups.truncate(ROWS_MAX);
+    json!({ "groups": groups, "found_count": found, "count": all.len(), "missing": snapshot.groups.missing })
+}
+
+fn group(picture: &Picture, id: &str) -> Option<Value> {
+    let snapshot = &picture.snapshot;
+    let group = snapshot.groups.groups.iter().find(|group| group.id == id)?;
+    let topics = group.topics().into_iter().filter_map(|name| {
+        let (name, topic) = snapshot.layout.topics.get_key_value(name)?;
+        Some((Arc::clone(name), topic.clone()))
+    });
+    let layout = Layout { topics: topics.collect(), ..Layout::default() };
+    let detail = GroupDetail::assemble(group.clone(), &layout, &snapshot.starts, &snapshot.ends);
+    let why = why(&detail);
+    let mut data = json!(detail);
+    if let Some(data) = data.as_object_mut() {
+        data.insert("why".to_owned(), json!(why));
+    }
+    Some(data)
+}
+
+/// How a group is, and what that means for its lag.
+fn why(group: &GroupDetail) -> String {
+    let lag = group.lag.map_or_else(
+        || "How much waits is not known.".to_owned(),
+        |lag| match lag {
+            0 => "It has read everything.".to_owned(),
+            1 => "1 record waits.".to_owned(),
+            lag => format!("{} wait.", counted(lag, "record")),
+        },
+    );
+    let waits = group.lag.is_none_or(|lag| lag > 0);
+    let state = match (group.state.as_str(), group.members.len()) {
+        ("Empty", _) if waits => {
+            "It has no members, so nobody reads. Start its application; it goes on where it stopped."
+                .to_owned()
+        }
+        ("Empty", _) => "It has no members.".to_owned(),
+        ("PreparingRebalance" | "CompletingRebalance" | "Assigning" | "Reconciling", _) => {
+            "Its partitions are being shared out anew; until that is done it may read nothing.".to_owned()
+        }
+        ("Dead", _) => "It is gone.".to_owned(),
+        (_, 1) => "One member reads.".to_owned(),
+        (_, members) => format!("{members} members read."),
+    };
+    format!("{lag} {state}")
+}
+
+fn nodes(picture: &Picture) -> Value {
+    let snapshot = &picture.snapshot;
+    let row = |node: &chronik_admin::NodeSummary| {
+        let without = Overview::without(snapshot, node.node);
+        let mut row = json!(node);
+        if let Some(row) = row.as_object_mut() {
+            row.insert("votes".to_owned(), json!(snapshot.voters.contains_key(&node.node)));
+            row.insert("may_stop".to_owned(), json!(without.is_well));
+            row.insert("without".to_owned(), json!(without.findings));
+        }
+        row
+    };
+    json!({
+        "cluster_id": snapshot.layout.cluster_id,
+        "nodes": picture.overview.nodes.iter().map(row).collect::<Vec<_>>(),
+        "moves": picture.moves.iter().take(ROWS_MAX).collect::<Vec<_>>(),
+        "move_count": picture.moves.len(),
+    })
+}

@@ -1,0 +1,64 @@
+//! What stands behind the question mark.
+
+use std::collections::BTreeMap;
+
+/// Names and values.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Query(BTreeMap<String, String>);
+
+impl Query {
+    pub(crate) fn parse(text: &str) -> Self {
+        let pairs = text.split('&').filter(|pair| !pair.is_empty()).map(|pair| {
+            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+            (decode(&name.replace('+', " ")), decode(&value.replace('+', " ")))
+        });
+        Self(pairs.collect())
+    }
+
+    /// The value of a name, unless it is empty.
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str).filter(|value| !value.is_empty())
+    }
+
+    /// A number, or why it is none.
+    pub(crate) fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, String> {
+        let parse = |text: &str| text.parse().map_err(|_| format!("'{text}' is no {name}."));
+        self.get(name).map(parse).transpose()
+    }
+}
+
+/// Text in which `%2F` stands for `/`.
+pub(crate) fn decode(text: &str) -> String {
+    let bytes = text.as_bytes();
+    let mut decoded = Vec::with_capacity(bytes.len());
+    let mut place = 0;
+    while let Some(byte) = bytes.get(place) {
+        let hex = bytes.get(place + 1..place + 3).filter(|_| *byte == b'%');
+        let hex = hex.and_then(|hex| std::str::from_utf8(hex).ok()).filter(|hex| !hex.starts_with('+'));
+        if let Some(value) = hex.and_then(|hex| u8::from_str_radix(hex, 16).ok()) {
+            decoded.push(value);
+            place += 3;
+        } else {
+            decoded.push(*byte);
+            place += 1;
+        }
+    }
+    String::from_utf8_lossy(&decoded).into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_come_as_they_were_meant() {
+        let query = Query::parse("filter=%24.state+%3D+%22paid%22&partition=3&empty=&x=%zz%2&&flag");
+        assert_eq!(query.get("filter"), Some("$.state = \"paid\""));
+        assert_eq!(query.number::<i32>("partition"), Ok(Some(3)));
+        assert_eq!(query.get("empty"), None);
+        assert_eq!(query.get("x"), Some("%zz%2"), "what is no escape stays");
+        assert_eq!(query.number::<i32>("x"), Err("'%zz%2' is no x.".to_owned()));
+        assert_eq!(decode("gr%C3%B6%C3%9Fe%2Fa+b"), "größe/a+b");
+        assert_eq!(decode("%+1"), "%+1");
+    }
+}

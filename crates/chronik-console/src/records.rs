@@ -1,0 +1,234 @@
+//! The records of a topic: pages of them, single ones, and files.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_admin::{AdminError, Layout, Place, Range, Reader, Record, offsets_at, parse_moment};
+use chronik_client::{Client, Deadline};
+use chronik_types::{TimestampMs, TopicPartition};
+use serde_json::json;
+
+use crate::answer::Answer;
+use crate::browse::{Browser, Order};
+use crate::collector::Collector;
+use crate::cursor::{self, Cursor};
+use crate::filter::Filter;
+use crate::query::Query;
+use crate::shown::{OPENED_BYTES_MAX, ShownRecord};
+
+/// How long the leaders of a topic may take to say where its partitions end.
+const ENDS_MAX: Duration = Duration::from_secs(2);
+/// How long a leader that does not answer may hold up what the others say.
+const STRAGGLER_MAX: Duration = Duration::from_millis(700);
+/// How long the leader of one record may be silent.
+const RECORD_MAX: Duration = Duration::from_secs(10);
+/// Records of one answer, where nobody asks for fewer.
+const LIMIT: usize = 50;
+const LIMIT_MAX: usize = 500;
+
+/// `records`, `records/PARTITION/OFFSET` or `records/PARTITION/OFFSET/value`.
+pub(crate) fn answer(collector: &Arc<Collector>, topic: &str, rest: &[&str], query: &Query) -> Answer {
+    let Some(_reading) = collector.read() else {
+        return silent("Too many read records here at once; try again in a moment.");
+    };
+    let answered = match rest {
+        [] => page(collector, topic, query),
+        [partition, offset, part @ ..] => one(collector, topic, partition, offset, part),
+        _ => return Answer::refusal(404, "There is no such page."),
+    };
+    answered.unwrap_or_else(|refusal| refusal)
+}
+
+/// Why there are no records: the fault is in the question, or nobody answers.
+fn wrong(reason: impl Into<String>) -> Answer {
+    Answer::refusal(400, &reason.into())
+}
+
+fn silent(reason: &str) -> Answer {
+    Answer::refusal(503, reason)
+}
+
+fn failed(error: &AdminError) -> Answer {
+    let status = match error {
+        AdminError::Client(_) | AdminError::Away { .. } => 503,
+        AdminError::Refused { .. } => 502,
+        AdminError::Wrong(_) => 404,
+    };
+    Answer::refusal(status, &format!("{error}."))
+}
+
+/// `from` is `newest`, `start`, an offset, a time, or `group:NAME`. `cursor` goes on where an answer has ended, and `after`
+/// asks for what has come since.
+fn page(collector: &Arc<Collector>, topic: &str, query: &Query) -> Result<Answer, Answer> {
+    let filter = Filter::parse(query.get("filter").unwrap_or_default()).map_err(wrong)?;
+    let partition: Option<i32> = query.number("partition").map_err(wrong)?;
+    let limit = query.number::<usize>("limit").map_err(wrong)?.unwrap_or(LIMIT).clamp(1, LIMIT_MAX);
+    let from = query.get("from").unwrap_or("newest");
+    let is_saved = query.get("save").is_some();
+    let client = collector.client().map_err(|reason| silent(&reason))?;
+    let deadline = Deadline::after(ENDS_MAX).with_stragglers(STRAGGLER_MAX);
+    let layout = Layout::of(&client, [topic], deadline).map_err(|error| failed(&error))?;
+    let wanted = |id: &TopicPartition| partition.is_none_or(|wanted| id.partition.0 == wanted);
+    let ids: Vec<TopicPartition> = layout.ids().filter(wanted).collect();
+    if ids.is_empty() {
+        return Err(wrong(format!("{topic} has no partition {}.", partition.unwrap_or(0))));
+    }
+    let find = |place: Place| -> Result<Cursor, Answer> {
+        let found = offsets_at(&client, &layout, ids.iter().cloned(), place, deadline);
+        let found = found.map_err(|error| failed(&error))?;
+        Ok(found.into_iter().map(|(id, found)| (id.partition.0, found.offset)).collect())
+    };
+    let starts = find(Place::Start)?;
+    let ends = find(Place::StableEnd)?;
+
+    let after = query.get("after").map(cursor::read).transpose().map_err(wrong)?;
+    // Who follows a topic sees the newest of what has come.
+    let order = if from == "newest" || after.is_some() { Order::Backward } else { Order::Forward };
+    let begin = match (query.get("cursor"), order) {
+        (Some(cursor), _) => cursor::read(cursor).map_err(wrong)?,
+        (None, Order::Backward) => ends.clone(),
+        (None, Order::Forward) => begin(collector, topic, from, &starts, &ends, find)?,
+    };
+    let after = after.unwrap_or_default();
+    let ranges = ends.iter().filter_map(|(partition, end)| {
+        let (start, begin) = (*starts.get(partition)?, begin.get(partition).copied());
+        let start = after.get(partition).copied().unwrap_or(start).max(start);
+        // A partition that was added since has all of its records before it.
+        let range = match order {
+            Order::Backward => Range { from: start, until: begin.unwrap_or(start).min(*end) },
+            Order::Forward => Range { from: begin.unwrap_or(start).max(start), until: *end },
+        };
+        Some((*partition, range))
+    });
+    let ranges: BTreeMap<i32, Range> = ranges.collect();
+    let before: i64 = ranges.values().map(|range| range.until.saturating_sub(range.from).max(0)).sum();
+    let missing: Vec<i32> =
+        ids.iter().map(|id| id.partition.0).filter(|partition| !ends.contains_key(partition)).collect();
+    let browser = Browser::new(client.clone(), layout, topic, &filter, limit, is_saved);
+    let found = match order {
+        Order::Backward => browser.newest(ranges),
+        Order::Forward => browser.oldest(&ranges),
+    };
+    let found = found.map_err(|error| failed(&error))?;
+    if is_saved {
+        return Ok(saved(topic, found.records, order));
+    }
+    Ok(Answer::json(&json!({
+        "records": found.records,
+        // Nothing is left to look at.
+        "is_end": found.is_end,
+        "cursor": cursor::write(&found.cursor),
+        "end": cursor::write(&ends),
+        "looked_through": found.looked_count,
+        "offsets_before": before,
+        "missing_partitions": missing,
+    })))
+}
+
+/// Records as a file with one on each line, the oldest first: `chronik produce --format json` writes them unchanged.
+fn saved(topic: &str, mut records: Vec<ShownRecord>, order: Order) -> Answer {
+    if order == Order::Backward {
+        records.reverse();
+    }
+    let mut lines = Vec::new();
+    for record in records.into_iter().filter_map(|record| record.whole) {
+        // A record's parts are all text or numbers.
+        if serde_json::to_writer(&mut lines, &record).is_ok() {
+            lines.push(b'\n');
+        }
+    }
+    let mut file = Answer::of(200, "application/x-ndjson", lines);
+    file.file_name = Some(format!("{topic}.jsonl"));
+    file
+}
+
+/// Where reading forward begins.
+fn begin(
+    collector: &Arc<Collector>,
+    topic: &str,
+    from: &str,
+    starts: &Cursor,
+    ends: &Cursor,
+    find: impl Fn(Place) -> Result<Cursor, Answer>,
+) -> Result<Cursor, Answer> {
+    if from == "start" {
+        return Ok(starts.clone());
+    }
+    if let Some(group) = from.strip_prefix("group:") {
+        let picture = collector.picture().map_err(|reason| silent(&reason))?;
+        let groups = &picture.snapshot.groups.groups;
+        let commits = groups.iter().find(|other| other.id == group).and_then(|group| group.commits.as_ref());
+        let commits = commits.ok_or_else(|| wrong(format!("Where {group} stands is not known.")))?;
+        let committed = |partition: &i32| commits.get(&TopicPartition::new(topic, *partition)).copied();
+        // Without a commit a consumer decides by itself; all that is there is shown.
+        return Ok(starts
+            .iter()
+            .map(|(partition, start)| (*partition, committed(partition).unwrap_or(*start)))
+            .collect());
+    }
+    if let Ok(offset) = from.parse::<i64>() {
+        return Ok(ends.keys().map(|partition| (*partition, offset)).collect());
+    }
+    let time = parse_moment(from, collector.surroundings().now());
+    let time = time.ok_or_else(|| {
+        wrong(format!("'{from}' is no place to begin: an offset, a time such as 21:30, 2026-12-21T21:30 or 2h, or start."))
+    })?;
+    let found = find(Place::Time(time))?;
+    // Where nothing is as young, the leader names no offset.
+    let or_end = |(partition, end): (&i32, &i64)| {
+        (*partition, found.get(partition).copied().filter(|offset| *offset >= 0).unwrap_or(*end))
+    };
+    Ok(ends.iter().map(or_end).collect())
+}
+
+fn one(
+    collector: &Arc<Collector>,
+    topic: &str,
+    partition: &str,
+    offset: &str,
+    part: &[&str],
+) -> Result<Answer, Answer> {
+    let no_place = || wrong(format!("{partition}/{offset} is no partition and offset."));
+    let place = partition.parse::<i32>().ok().zip(offset.parse::<i64>().ok());
+    let (partition, offset) = place.ok_or_else(no_place)?;
+    let client = collector.client().map_err(|reason| silent(&reason))?;
+    let record = read_one(&client, topic, partition, offset).map_err(|error| failed(&error))?;
+    let gone = || {
+        let reason = format!(
+            "There is no record at offset {offset} of {topic}-{partition}: it was deleted, or is yet to come."
+        );
+        Answer::refusal(404, &reason)
+    };
+    let record = record.filter(|record| record.offset == offset).ok_or_else(gone)?;
+    let (name, bytes) = match part {
+        [] => return Ok(Answer::json(&ShownRecord::of(&record, OPENED_BYTES_MAX))),
+        ["value"] => ("value", record.value),
+        ["key"] => ("key", record.key),
+        _ => return Err(Answer::refusal(404, "There is no such page.")),
+    };
+    let mut file = Answer::of(200, "application/octet-stream", bytes.unwrap_or_default());
+    // The characters of a topic's name are all harmless in a header, and others name no topic.
+    file.file_name = Some(format!("{topic}-{partition}-{offset}.{name}"));
+    Ok(file)
+}
+
+fn read_one(client: &Client, topic: &str, partition: i32, offset: i64) -> Result<Option<Record>, AdminError> {
+    let layout = Layout::of(client, [topic], Deadline::after(ENDS_MAX))?;
+    let id = TopicPartition::new(topic, partition);
+    let deadline = Deadline::after(ENDS_MAX);
+    let ends = offsets_at(client, &layout, [id.clone()], Place::StableEnd, deadline)?;
+    let starts = offsets_at(client, &layout, [id.clone()], Place::Start, deadline)?;
+    let offset_of = |found: &chronik_admin::Offsets| found.get(&id).map(|found| found.offset);
+    let (Some(start), Some(end)) = (offset_of(&starts), offset_of(&ends)) else {
+        return Err(chronik_admin::why_missing(client, &layout, &id, deadline));
+    };
+    if offset < start || end <= offset {
+        return Ok(None);
+    }
+    let range = Range { from: offset, until: offset.saturating_add(1) };
+    Reader::new(client.clone(), layout, [(id, range)]).next(RECORD_MAX)
+}
+
+/// "No time", for partitions without records.
+pub(crate) const NO_TIME: TimestampMs = TimestampMs(i64::MIN);

@@ -1,0 +1,127 @@
+//! Records as the pages show them: short, exact, and with null, empty and binary told apart.
+
+use bytes::Bytes;
+use chronik_admin::{Record, iso_time};
+use chronik_types::TimestampMs;
+use serde::Serialize;
+use serde::ser::{SerializeMap as _, Serializer};
+
+/// Bytes of a key or value that a list shows.
+pub(crate) const LISTED_BYTES_MAX: usize = 4 * 1024;
+/// Bytes of a key or value that a page shows; all of it can be saved.
+pub(crate) const OPENED_BYTES_MAX: usize = 1024 * 1024;
+
+/// The beginning of a key, a value or a part of a header.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Excerpt {
+    /// What is shown; `None` for a null.
+    shown: Option<Bytes>,
+    /// How long the whole is.
+    byte_count: usize,
+    is_text: bool,
+}
+
+impl Excerpt {
+    /// Copies the beginning, so that the whole need not be kept.
+    pub(crate) fn of(bytes: Option<&Bytes>, max: usize) -> Self {
+        let Some(bytes) = bytes else { return Self { shown: None, byte_count: 0, is_text: false } };
+        let text = std::str::from_utf8(bytes).ok();
+        let end = text.map_or(max.min(bytes.len()), |text| text.floor_char_boundary(max));
+        let shown = bytes.get(..end).map(Bytes::copy_from_slice);
+        Self { shown, byte_count: bytes.len(), is_text: text.is_some() }
+    }
+}
+
+/// Null is null and a whole text is a string. What is cut or is no text is an object with `text` or `hex`, and the `size_bytes` of
+/// the whole.
+impl Serialize for Excerpt {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Some(shown) = &self.shown else { return serializer.serialize_none() };
+        let text = std::str::from_utf8(shown).ok().filter(|_| self.is_text);
+        if let Some(text) = text
+            && shown.len() == self.byte_count
+        {
+            return serializer.serialize_str(text);
+        }
+        let mut map = serializer.serialize_map(None)?;
+        match text {
+            Some(text) => map.serialize_entry("text", text)?,
+            None => map.serialize_entry("hex", &hex(shown))?,
+        }
+        map.serialize_entry("size_bytes", &self.byte_count)?;
+        map.serialize_entry("is_cut", &(shown.len() < self.byte_count))?;
+        map.end()
+    }
+}
+
+fn hex(bytes: &[u8]) -> String {
+    const DIGITS: &[u8; 16] = b"0123456789abcdef";
+    let digit = |value: u8| char::from(DIGITS.get(usize::from(value)).copied().unwrap_or(b'?'));
+    bytes.iter().flat_map(|byte| [digit(byte >> 4), digit(byte & 15)]).collect()
+}
+
+/// A record in a list or on a page.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct ShownRecord {
+    pub(crate) partition: i32,
+    pub(crate) offset: i64,
+    time: Option<String>,
+    key: Excerpt,
+    value: Excerpt,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    headers: Vec<(Excerpt, Excerpt)>,
+    /// Key, value and headers together.
+    size_bytes: usize,
+    #[serde(skip)]
+    pub(crate) timestamp: TimestampMs,
+    /// All of it, where the records are to be saved.
+    #[serde(skip)]
+    pub(crate) whole: Option<Box<Record>>,
+}
+
+impl ShownRecord {
+    pub(crate) fn of(record: &Record, max: usize) -> Self {
+        let excerpt = |bytes: Option<&Bytes>| Excerpt::of(bytes, max);
+        Self {
+            partition: record.partition,
+            offset: record.offset,
+            time: iso_time(record.timestamp),
+            key: excerpt(record.key.as_ref()),
+            value: excerpt(record.value.as_ref()),
+            headers: record
+                .headers
+                .iter()
+                .map(|(name, value)| (excerpt(Some(name)), excerpt(value.as_ref())))
+                .collect(),
+            size_bytes: size_of(record),
+            timestamp: record.timestamp,
+            whole: None,
+        }
+    }
+}
+
+/// Bytes of key, value and headers.
+pub(crate) fn size_of(record: &Record) -> usize {
+    let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
+    let headers = record.headers.iter().map(|(name, value)| name.len() + length(value));
+    length(&record.key) + length(&record.value) + headers.sum::<usize>()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn null_empty_text_and_binary_look_different() {
+        let check = |bytes: Option<&'static [u8]>, wanted: &str| {
+            let excerpt = Excerpt::of(bytes.map(Bytes::from_static).as_ref(), 8);
+            assert_eq!(serde_json::to_string(&excerpt).unwrap(), wanted);
+        };
+        check(None, "null");
+        check(Some(b""), r#""""#);
+        check(Some(b"null"), r#""null""#);
+        check(Some(b"1234567890"), r#"{"text":"12345678","size_bytes":10,"is_cut":true}"#);
+        check(Some("1234567ö".as_bytes()), r#"{"text":"1234567","size_bytes":9,"is_cut":true}"#);
+        check(Some(b"\xff\x01"), r#"{"hex":"ff01","size_bytes":2,"is_cut":false}"#);
+    }
+}

@@ -1,0 +1,74 @@
+// Changes: a button opens a form, the form says what will happen, and the answer of the cluster stays on the page.
+
+import { html, nothing } from "./vendor/lit-html.js";
+
+/** The form that is open, and what the last one has done. */
+let open = null, done = null;
+
+/** A button that opens a form; nothing for who may not change anything. */
+export const button = (app, text, form) =>
+  app.mayChange ? html`<button @click=${() => {
+    [open, done] = [{ values: {}, ...form, verb: form.verb ?? text.replace("…", "") }, null];
+    app.draw();
+    document.querySelector("#form").showModal();
+  }}>${text}</button>` : nothing;
+
+/** What the last change has done, until another page is opened. */
+export const outcome = () => (done ? html`<p class="panel notice good" role="status">${done}</p>` : nothing);
+
+export const forget = () => {
+  done = null;
+  document.querySelector("#form")?.close();
+};
+
+async function send(app) {
+  const form = open;
+  const values = { ...form.values };
+  for (const { name, type, value } of form.fields) {
+    values[name] ??= value ?? (type === "checkbox" ? false : null);
+    if (type === "number" && typeof values[name] === "string") values[name] = values[name] === "" ? null : Number(values[name]);
+  }
+  [form.isSending, form.error] = [true, null];
+  app.draw();
+  try {
+    const answer = await app.ask(form.path, form.body ? form.body(values) : values);
+    done = answer.done;
+    document.querySelector("#form").close();
+    form.then?.(values);
+    app.refresh();
+  } catch (error) {
+    form.error = error.message;
+  }
+  form.isSending = false;
+  app.draw();
+}
+
+const control = (app, form, field) => {
+  const change = (event) => {
+    form.values[field.name] = field.type === "checkbox" ? event.target.checked : event.target.value;
+    app.draw();
+  };
+  const value = form.values[field.name] ?? field.value ?? "";
+  if (field.type === "checkbox") return html`<label class="check"><input type="checkbox" .checked=${Boolean(value)} @change=${change}> ${field.label}</label>`;
+  return html`<label>${field.label}${field.type === "textarea"
+    ? html`<textarea rows="6" spellcheck="false" .value=${value} @input=${change}></textarea>`
+    : html`<input type=${field.type ?? "text"} autocomplete="off" spellcheck="false" ?required=${field.isRequired} placeholder=${field.hint ?? ""} .value=${String(value)} @input=${change}>`}</label>`;
+};
+
+/** The form itself, for the frame of the page. */
+export const dialog = (app) => html`<dialog id="form" aria-labelledby="form-title" @close=${() => {
+  open = null;
+  app.draw();
+}}>${open ? html`<form @submit=${(event) => {
+  event.preventDefault();
+  send(app);
+}}><h1 id="form-title">${open.title}</h1>${open.text ? html`<p class="sub">${open.text}</p>` : nothing}
+    ${open.fields.map((field) => control(app, open, field))}
+    ${open.error ? html`<p class="bad" role="alert">${open.error}</p>` : nothing}
+    <p class="actions"><button type="submit" class=${open.isFinal ? "final" : "main"} ?disabled=${open.isSending || (open.isFinal && open.values.name !== open.isFinal)}>${open.isSending ? "…" : open.verb}</button>
+      <button type="button" @click=${() => document.querySelector("#form").close()}>Cancel</button></p></form>` : html`<h1 id="form-title">Nothing to change</h1>`}</dialog>`;
+
+/** A form for what is gone for good: its name has to be typed. */
+export const deletion = (what, name, path, then, more = []) => ({
+  title: `Delete ${what}`, path, then, isFinal: name, text: `This cannot be taken back. Type ${name} to delete it.`, fields: [...more, { name: "name", label: "Name", isRequired: true }],
+});

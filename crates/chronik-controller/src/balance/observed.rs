@@ -1,0 +1,260 @@
+//! A plan's input, from the metadata and from what nodes report.
+
+use std::collections::BTreeMap;
+
+use chronik_metadata::{MetadataImage, TopicImage};
+use chronik_types::{NodeId, PartitionIndex, TopicId};
+
+use super::types::{Disk, Lead, Node, NodeState, Partition, Plan};
+use crate::topics::is_internal_topic;
+
+/// What a plan needs and the metadata does not have.
+#[derive(Clone, Debug, Default)]
+pub struct Reports {
+    /// Nodes that leave or are gone for good, and others whose state is known better. Any other node takes replicas if it is in service,
+    /// and keeps what it has while it is not.
+    pub states: BTreeMap<NodeId, NodeState>,
+    /// The disks of those that have reported.
+    pub disks: BTreeMap<NodeId, Disk>,
+    /// The sizes of those partitions that somebody has reported.
+    pub bytes: BTreeMap<(TopicId, PartitionIndex), u64>,
+}
+
+/// A cluster as it is seen at one moment.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Observed {
+    /// The registered nodes.
+    pub nodes: Vec<Node>,
+    /// The partitions of all topics.
+    pub partitions: Vec<Partition>,
+}
+
+impl Observed {
+    /// What an image and reports say, with all that moves where it is to be. A partition wants as many replicas as an operator has given
+    /// it, else as its topic asks for, and never fewer than it has. So a topic of two partitions that was made with three replicas when
+    /// there was one node is `[1]`, `[1]`, and wants three of each; once an operator has moved partition 0 to `[2]`, three of partition 1.
+    pub fn new(image: &MetadataImage, reports: &Reports) -> Self {
+        let nodes = image.brokers().map(|broker| {
+            let usual = if broker.is_active() { NodeState::Takes } else { NodeState::Keeps };
+            Node {
+                id: broker.id,
+                rack: broker.rack.clone(),
+                disk: reports.disks.get(&broker.id).copied(),
+                state: reports.states.get(&broker.id).copied().unwrap_or(usual),
+            }
+        });
+        let partitions = image.topics().flat_map(|topic| {
+            let lead = lead(topic);
+            let usual = usize::try_from(topic.requested_replication_factor).unwrap_or(0);
+            topic.partitions().map(move |(index, partition)| {
+                let replicas = partition.target().to_vec();
+                let given = partition.wanted.and_then(|given| usize::try_from(given).ok());
+                Partition {
+                    topic: topic.id,
+                    index,
+                    wanted: given.unwrap_or(usual).max(replicas.len()),
+                    replicas,
+                    bytes: reports.bytes.get(&(topic.id, index)).copied(),
+                    lead,
+                }
+            })
+        });
+        Self { nodes: nodes.collect(), partitions: partitions.collect() }
+    }
+
+    /// What is to move.
+    pub fn plan(&self) -> Plan {
+        super::plan(&self.nodes, &self.partitions)
+    }
+
+    /// What is to move so that there are as many replicas as are wanted.
+    pub fn repair(&self) -> Plan {
+        super::repair(&self.nodes, &self.partitions)
+    }
+}
+
+fn lead(topic: &TopicImage) -> Lead {
+    if is_internal_topic(&topic.name) {
+        Lead::Coordinates
+    } else if is_in_turn(topic) {
+        Lead::InTurn
+    } else {
+        Lead::Light
+    }
+}
+
+/// Whether the second replica of each partition leads the next one, the third the one after that, and so on: `[1,2,3]`, `[2,3,1]`,
+/// `[3,1,2]`. A single partition has no order to lose.
+fn is_in_turn(topic: &TopicImage) -> bool {
+    let leader = |index: usize| {
+        let index = PartitionIndex(i32::try_from(index).ok()?);
+        topic.partition(index)?.target().first().copied()
+    };
+    let mut partitions = topic.partitions().map(|(_, partition)| partition).enumerate();
+    1 < topic.partition_count()
+        && partitions.all(|(index, partition)| {
+            let mut places = partition.target().iter().enumerate();
+            places.all(|(place, node)| leader(index + place).is_none_or(|leader| leader == *node))
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_metadata::{
+        AssignPartition, Command, CommandBatch, CreateTopic, Endpoint, FenceBroker, InMemoryMetadata,
+        MetadataLog, Reassignment, RegisterBroker, SetFormatVersion, SetReplicas, UnfenceBroker,
+    };
+
+    use chronik_types::PartitionEpoch;
+
+    use super::*;
+    use crate::balance::{Cause, DiskReport, Move, Summary};
+    use crate::topics::OFFSETS_TOPIC;
+
+    /// Four nodes in service, and topics `turn`, `mixed` and that of groups on the first three.
+    fn log() -> InMemoryMetadata {
+        let log = InMemoryMetadata::new(NodeId(1));
+        for id in (1..=4).map(NodeId) {
+            let endpoint = Endpoint {
+                listener: "PLAINTEXT".to_owned(),
+                host: "h".to_owned(),
+                port: 1,
+                security_protocol: 0,
+            };
+            apply(&log, vec![RegisterBroker::new(id, 1, vec![endpoint]).into()]);
+            apply(&log, vec![UnfenceBroker::new(id, None).into()]);
+        }
+        let in_turn = [[1, 2, 3], [2, 3, 1], [3, 1, 2]];
+        let topics =
+            [("turn", in_turn), ("mixed", [[1, 2, 3], [1, 3, 2], [2, 3, 1]]), (OFFSETS_TOPIC, in_turn)];
+        for (id, (name, lists)) in (1..).map(TopicId).zip(topics) {
+            let mut commands: Vec<Command> = vec![CreateTopic::new(name.to_owned(), id, 3, 3).into()];
+            for (index, nodes) in (0..).map(PartitionIndex).zip(lists) {
+                commands.push(AssignPartition::new(id, index, &nodes.map(NodeId)).into());
+            }
+            apply(&log, commands);
+        }
+        log
+    }
+
+    fn apply(log: &InMemoryMetadata, commands: Vec<Command>) {
+        log.propose(CommandBatch::new(commands), Box::new(|outcome| assert!(outcome.is_ok(), "{outcome:?}")));
+    }
+
+    #[test]
+    fn a_fourth_node_gets_a_quarter() {
+        let bytes =
+            (1..=3).flat_map(|id| (0..3).map(move |index| ((TopicId(id), PartitionIndex(index)), 2_000)));
+        let reports = Reports { bytes: bytes.collect(), ..Reports::default() };
+        let observed = Observed::new(&log().image(), &reports);
+        let summary = Summary::new(&observed.plan());
+        assert_eq!(format!("{}: {summary}", Cause::Joined(NodeId(4))), "node 4 joined: 6 replicas, 12 kB");
+        let leads: Vec<Lead> =
+            observed.partitions.iter().step_by(3).map(|partition| partition.lead).collect();
+        // Topics come by name.
+        assert_eq!(leads, [Lead::Coordinates, Lead::Light, Lead::InTurn]);
+    }
+
+    /// Nobody could say in format 2 how many replicas a partition is to have, so that it is to have what it has.
+    #[test]
+    fn a_partition_that_had_lost_replicas_before_format_3_gets_none_back() {
+        let log = log();
+        for topic in [TopicId(1), TopicId(3)] {
+            let one = SetReplicas::new(topic, PartitionIndex(1), PartitionEpoch(0), &[NodeId(2)], None);
+            apply(&log, vec![one.into()]);
+        }
+        apply(&log, vec![SetFormatVersion::new(3).into()]);
+        let repaired = Observed::new(&log.image(), &Reports::default()).repair().moves;
+        let repaired: Vec<_> = repaired.iter().map(|change| (change.topic, change.target.len())).collect();
+        assert_eq!(repaired, [(TopicId(3), 3)], "of the broker's own topics a setting says how many");
+    }
+
+    #[test]
+    fn the_replicas_that_an_operator_gives_one_partition_are_no_wish_for_the_others() {
+        let log = log();
+        apply(&log, vec![SetFormatVersion::new(3).into()]);
+        let topic = TopicId(9);
+        let mut commands: Vec<Command> = vec![CreateTopic::new("single".to_owned(), topic, 3, 1).into()];
+        for index in (0..3).map(PartitionIndex) {
+            commands.push(AssignPartition::new(topic, index, &[NodeId(1)]).into());
+        }
+        apply(&log, commands);
+        let wanted = || {
+            let observed = Observed::new(&log.image(), &Reports::default());
+            let partitions = observed.partitions.iter().filter(|partition| partition.topic == topic);
+            partitions.map(|partition| partition.wanted).collect::<Vec<_>>()
+        };
+        assert_eq!(wanted(), [1, 1, 1]);
+        let three = [1, 2, 3].map(NodeId);
+        let raised = SetReplicas::new(topic, PartitionIndex(0), PartitionEpoch(0), &three, None);
+        apply(&log, vec![raised.with_wanted(Some(3)).into()]);
+        assert_eq!(wanted(), [3, 1, 1]);
+    }
+
+    /// Node 4 joins with a disk that is too small for its share, and node 5 with a large one.
+    #[test]
+    fn no_disk_is_filled_to_even_out_counts() {
+        let log = log();
+        let gigabytes = |count: u64| count * 1_000_000_000;
+        let held = |node: i32| {
+            let image = log.image();
+            let partitions = image.topics().flat_map(|topic| {
+                let with_id = |(index, state): (PartitionIndex, _)| ((topic.id, index), state);
+                topic.partitions().map(with_id).collect::<Vec<_>>()
+            });
+            let held = partitions.filter(|(_, state)| state.replicas.contains(&NodeId(node)));
+            held.map(|(key, _)| (key, gigabytes(10))).collect::<BTreeMap<_, _>>()
+        };
+        let told = |free_by_node: &[u64]| {
+            let disk = |free| Disk { free_bytes: gigabytes(free), size_bytes: gigabytes(1_000) };
+            let report = |(node, free)| (NodeId(node), DiskReport { disk: disk(free), held: held(node) });
+            (1..).zip(free_by_node.iter().copied()).map(report).collect::<BTreeMap<_, _>>()
+        };
+        let given = |free_of_fourth: u64, free_of_others: u64| {
+            let free = [free_of_others, free_of_others, free_of_others, free_of_fourth];
+            let reports = Reports::default().with_disks(&log.image(), &told(&free));
+            let plan = Observed::new(&log.image(), &reports).plan();
+            plan.moves.iter().flat_map(Move::added).filter(|node| *node == NodeId(4)).count()
+        };
+        assert_eq!(given(900, 900), 6, "its share");
+        assert_eq!(given(225, 900), 2, "up to 80 %");
+        assert_eq!(given(205, 900), 0);
+        assert_eq!(given(100, 20), 6, "the others are fuller");
+        assert_eq!(given(19, 10), 0, "copies would stop there");
+    }
+
+    #[test]
+    fn what_is_on_its_way_to_a_disk_is_no_room() {
+        let log = log();
+        let (topic, index) = (TopicId(1), PartitionIndex(0));
+        let [origin, target] = [[1, 2, 3], [1, 2, 4]].map(|nodes| nodes.map(NodeId).as_slice().into());
+        let moving = Reassignment { origin, target, is_automatic: true };
+        let replicas = [1, 2, 4, 3].map(NodeId);
+        apply(&log, vec![SetReplicas::new(topic, index, PartitionEpoch(0), &replicas, Some(&moving)).into()]);
+        let free = |held_by_fourth: Option<u64>| {
+            let disk = Disk { free_bytes: 100 - held_by_fourth.unwrap_or(0), size_bytes: 100 };
+            let report = |bytes: Option<u64>| DiskReport {
+                disk,
+                held: bytes.map(|bytes| ((topic, index), bytes)).into_iter().collect(),
+            };
+            let told = [(NodeId(1), report(Some(10))), (NodeId(4), report(held_by_fourth))];
+            let reports = Reports::default().with_disks(&log.image(), &told.into());
+            assert_eq!(reports.bytes[&(topic, index)], 10);
+            reports.disks[&NodeId(4)].free_bytes
+        };
+        assert_eq!([free(None), free(Some(2)), free(Some(10))], [90, 90, 90]);
+    }
+
+    #[test]
+    fn a_node_that_is_away_keeps_what_it_has_unless_it_is_known_to_be_gone() {
+        let log = log();
+        apply(&log, vec![FenceBroker::new(NodeId(4), None).into()]);
+        let state = |reports: &Reports| Observed::new(&log.image(), reports).nodes[3].state;
+        assert_eq!(state(&Reports::default()), NodeState::Keeps);
+        // Node 1 led one more than node 3, of a topic that is in no order.
+        let plan = Observed::new(&log.image(), &Reports::default()).plan();
+        assert_eq!(Summary::new(&plan).to_string(), "1 leader");
+        let states = BTreeMap::from([(NodeId(4), NodeState::Gone)]);
+        assert_eq!(state(&Reports { states, ..Reports::default() }), NodeState::Gone);
+    }
+}

@@ -1,0 +1,89 @@
+//! Steps 1 and 2: as many replicas as are wanted, on nodes that stay, in as many racks as can be.
+
+use super::layout::Layout;
+use super::types::{NodeState, Partition, Reason, Unplaced};
+use super::way::Hop;
+
+/// Gives partitions the replicas that they lack. What cannot be placed is given back, and keeps its leftovers: a replica on
+/// a node that leaves is better than none, and one on a node that is gone may come back.
+pub(super) fn repair(layout: &mut Layout, partitions: &[Partition]) -> Vec<Unplaced> {
+    let lacks = |part: &usize| {
+        let part = &layout.parts[*part];
+        part.replicas.len() < part.wanted || !part.leftovers.is_empty()
+    };
+    let mut lacking: Vec<usize> = (0..layout.parts.len()).filter(lacks).collect();
+    // Where room is short, it goes to those that have the fewest left.
+    lacking.sort_by_key(|part| {
+        let part = &layout.parts[*part];
+        (part.replicas.len(), part.bytes.is_none(), part.bytes)
+    });
+    let mut unplaced: Vec<(usize, Unplaced)> = Vec::new();
+    for part in lacking {
+        let Err(reason) = fill_up(layout, part) else { continue };
+        let missing = layout.parts[part].wanted - layout.parts[part].replicas.len();
+        let Partition { topic, index, .. } = partitions[layout.parts[part].input];
+        unplaced.push((part, Unplaced { topic, index, missing, reason }));
+    }
+    unplaced.sort_by_key(|(part, _)| *part);
+    unplaced.into_iter().map(|(_, unplaced)| unplaced).collect()
+}
+
+fn fill_up(layout: &mut Layout, part: usize) -> Result<(), Reason> {
+    let is_living = |node: &usize| layout.nodes[*node].state != NodeState::Gone;
+    if layout.parts[part].replicas.is_empty() && !layout.parts[part].leftovers.iter().any(is_living) {
+        return Err(Reason::NothingLeft);
+    }
+    let mut outcome = Ok(());
+    while layout.parts[part].replicas.len() < layout.parts[part].wanted {
+        match place(layout, part) {
+            Ok(node) => layout.add(part, node),
+            Err(reason) => {
+                outcome = Err(reason);
+                break;
+            }
+        }
+    }
+    let nodes = &layout.nodes;
+    let Some(part) = layout.parts.get_mut(part) else { return outcome };
+    let missing_count = part.wanted.saturating_sub(part.replicas.len());
+    part.leftovers.sort_by_key(|node| nodes[*node].state);
+    part.leftovers.truncate(missing_count);
+    outcome
+}
+
+/// The node for another replica: one with room, in a rack of its own, with the fewest replicas, in this order.
+fn place(layout: &Layout, part: usize) -> Result<usize, Reason> {
+    let part = &layout.parts[part];
+    let mut others = layout.takers.iter().copied().filter(|node| !part.replicas.contains(node)).peekable();
+    others.peek().ok_or(Reason::TooFewNodes)?;
+    let is_used = |rack| part.replicas.iter().any(|node| layout.nodes[*node].rack == rack);
+    let able = others.filter(|node| layout.can_hold(*node, part.bytes));
+    let best = able.min_by_key(|node| {
+        (!layout.has_room(*node, part.bytes), is_used(layout.nodes[*node].rack), layout.load(*node))
+    });
+    best.ok_or(Reason::DisksFull)
+}
+
+/// Moves replicas out of racks in which a partition has several, to racks in which it has none.
+pub(super) fn spread_over_racks(layout: &mut Layout) {
+    for part in 0..layout.parts.len() {
+        while let Some(hop) = to_another_rack(layout, part) {
+            layout.replace(hop);
+        }
+    }
+}
+
+fn to_another_rack(layout: &Layout, number: usize) -> Option<Hop> {
+    let part = &layout.parts[number];
+    let rack = |node: &usize| layout.nodes[*node].rack;
+    let in_rack = |wanted: usize| part.replicas.iter().filter(|node| rack(node) == wanted).count();
+    let crowded = part
+        .replicas
+        .iter()
+        .copied()
+        .filter(|node| layout.nodes[*node].state == NodeState::Takes && 1 < in_rack(rack(node)));
+    let from = crowded.max_by_key(|node| layout.load(*node))?;
+    let free = layout.takers.iter().copied().filter(|node| in_rack(rack(node)) == 0);
+    let hop = |to: usize| Hop { part: number, from, to };
+    free.map(hop).filter(|hop| layout.may_get(*hop)).min_by_key(|hop| layout.load(hop.to))
+}

@@ -1,0 +1,57 @@
+//! Broker configs of Kafka that can be set at run time there and mean nothing here, but for the rates at which partitions are
+//! copied, which followers look up in the image.
+//!
+//! Scripts and operators set them together with others. They are checked, stored and shown as by Kafka, and do nothing. What promises protection or an address is not among them: that must not look as if it
+//! held.
+
+use super::Allowed;
+
+/// One of them.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct AcceptedConfig {
+    /// Kafka's name.
+    pub(super) name: &'static str,
+    /// Kafka's default; `None` where it has none to show.
+    pub(super) default: Option<&'static str>,
+    /// Which values Kafka takes.
+    pub(super) allowed: Allowed,
+}
+
+const fn accepted(name: &'static str, default: Option<&'static str>, allowed: Allowed) -> AcceptedConfig {
+    AcceptedConfig { name, default, allowed }
+}
+
+const COUNT: Allowed = Allowed::Int(1, i32::MAX);
+const BYTES_PER_SECOND: Allowed = Allowed::Long(1, i64::MAX);
+/// A rate for reassignments; there is no default to show, as with Kafka.
+const THROTTLE: Allowed = Allowed::Long(0, i64::MAX);
+const INTERVAL: Allowed = Allowed::Int(0, i32::MAX);
+/// Names of Java classes, of which there are none here.
+const NO_CLASSES: Allowed = Allowed::ListOf(&[]);
+
+/// All of them, by name.
+pub(super) const ACCEPTED_CONFIGS: &[AcceptedConfig] = &[
+    accepted("background.threads", Some("10"), COUNT),
+    accepted("config.providers", Some(""), NO_CLASSES),
+    accepted("follower.fetch.last.tiered.offset.enable", Some("false"), Allowed::Boolean),
+    accepted("follower.replication.throttled.rate", None, THROTTLE),
+    accepted("group.consumer.assignment.interval.ms", Some("1000"), INTERVAL),
+    accepted("group.coordinator.cached.buffer.max.bytes", Some("1048588"), Allowed::Int(524_288, i32::MAX)),
+    accepted("group.share.assignment.interval.ms", Some("1000"), INTERVAL),
+    accepted("group.streams.assignment.interval.ms", Some("1000"), INTERVAL),
+    accepted("leader.replication.throttled.rate", None, THROTTLE),
+    accepted("metric.reporters", Some(""), NO_CLASSES),
+    accepted("num.io.threads", Some("8"), COUNT),
+    accepted("num.replica.fetchers", Some("1"), COUNT),
+    accepted("remote.fetch.max.wait.ms", Some("500"), COUNT),
+    accepted("remote.list.offsets.request.timeout.ms", Some("30000"), BYTES_PER_SECOND),
+    accepted("remote.log.index.file.cache.total.size.bytes", Some("1073741824"), BYTES_PER_SECOND),
+    accepted("remote.log.manager.copier.thread.pool.size", Some("10"), COUNT),
+    accepted("remote.log.manager.copy.max.bytes.per.second", Some("9223372036854775807"), BYTES_PER_SECOND),
+    accepted("remote.log.manager.expiration.thread.pool.size", Some("10"), COUNT),
+    accepted("remote.log.manager.fetch.max.bytes.per.second", Some("9223372036854775807"), BYTES_PER_SECOND),
+    accepted("remote.log.manager.follower.thread.pool.size", Some("2"), COUNT),
+    accepted("remote.log.reader.threads", Some("10"), COUNT),
+    accepted("replica.alter.log.dirs.io.max.bytes.per.second", None, THROTTLE),
+    accepted("transaction.partition.verification.enable", Some("true"), Allowed::Boolean),
+];

@@ -1,0 +1,37 @@
+//! What can be configured, what it is set to, and what a change of it comes to.
+
+mod accepted;
+mod broker;
+mod broker_rules;
+mod change;
+mod kafka_names;
+mod loggers;
+mod passed_over;
+mod topic;
+mod values;
+
+pub use broker::{BrokerConfigEntry, BrokerConfigs, Described, Synonym, ValuesListener};
+pub use broker_rules::{BROKER_RULES, BrokerRule};
+pub use change::{ConfigChange, PlannedConfigs, WantedConfigs};
+pub use kafka_names::{is_kafka_broker_config, kafka_broker_configs};
+pub use loggers::{LogLevel, Loggers, ROOT_LOGGER};
+pub use topic::{
+    Allowed, ConfigSource, ConfigType, TOPIC_CONFIGS, TopicCleanup, TopicCompression, TopicConfigDef,
+    TopicOverrides, TopicSettings, check_together, effective,
+};
+pub use values::BrokerValues;
+
+/// How many replicas must be in sync for `acks=all`: a topic's config, and the broker's behind it.
+pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+
+/// Kafka's numbers of the kinds of resource that have configs.
+#[expect(missing_docs, reason = "the names are Kafka's own")]
+pub mod resource_type {
+    pub const TOPIC: i8 = 2;
+    pub const BROKER: i8 = 4;
+    pub const BROKER_LOGGER: i8 = 8;
+    pub const CLIENT_METRICS: i8 = 16;
+    pub const GROUP: i8 = 32;
+    /// All of them.
+    pub const ALL: [i8; 5] = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
+}

@@ -1,0 +1,514 @@
+//! Who leads when brokers come and go.
+//!
+//! A leader is taken from the ISR, or from the ELR (KIP-966), so that nothing that was committed is lost. A broker that leaves service leaves the ISR, unless it is the last one there: then the partition waits
+//! for it without a leader, because it alone is known to have everything.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use chronik_metadata::{Command, MetadataImage, PartitionImage, SetPartitionLeader, TopicImage, UpdateIsr};
+use chronik_types::{MonotonicMs, NodeId, PartitionEpoch, PartitionIndex, TopicId};
+
+/// The most partitions that one proposal changes. What is left is seen to by the next.
+const PARTITIONS_PER_PROPOSAL_MAX: usize = 20_000;
+
+/// What the configs of a topic say about its leaders.
+#[derive(Clone, Copy, Debug)]
+pub struct TopicRules {
+    /// `unclean.leader.election.enable`.
+    pub is_unclean_allowed: bool,
+    /// `min.insync.replicas`.
+    pub min_insync: usize,
+}
+
+/// What the image does not say of brokers.
+#[derive(Debug, Default)]
+pub struct News {
+    /// Out of service from now on.
+    pub fenced: BTreeSet<NodeId>,
+    /// About to stop: each goes on with what nobody else can lead.
+    pub stopping: BTreeSet<NodeId>,
+    /// Back in service since a moment ago, by their time: some clients do not try to reach them yet. They lead what nobody else
+    /// can.
+    pub returned: BTreeMap<NodeId, MonotonicMs>,
+}
+
+/// Who can be elected, and who goes on leading.
+struct Candidates<'a> {
+    image: &'a MetadataImage,
+    active: BTreeSet<NodeId>,
+    stopping: BTreeSet<NodeId>,
+    returned: &'a BTreeMap<NodeId, MonotonicMs>,
+}
+
+impl<'a> Candidates<'a> {
+    fn of(image: &'a MetadataImage, news: &'a News) -> Self {
+        let (mut active, mut stopping) = (BTreeSet::new(), BTreeSet::new());
+        for broker in image.live_brokers().filter(|broker| !news.fenced.contains(&broker.id)) {
+            let is_active = broker.is_active() && !news.stopping.contains(&broker.id);
+            if is_active { &mut active } else { &mut stopping }.insert(broker.id);
+        }
+        Self { image, active, stopping, returned: &news.returned }
+    }
+}
+
+/// The commands that give partitions leaders that are in service and stay there, and take out of ISRs those that do not.
+/// A leader comes from the ISR, or else from the ELR; topics whose rules allow it may be led by another replica when none of
+/// those is in service.
+pub fn elections(
+    image: &MetadataImage,
+    news: &News,
+    rules_of: &dyn Fn(&Arc<str>) -> TopicRules,
+) -> Vec<Command> {
+    let candidates = Candidates::of(image, news);
+    let mut commands = Vec::new();
+    let mut changed_count = 0;
+    for topic in image.topics() {
+        let rules = rules_of(&topic.name);
+        for (index, state) in topic.partitions() {
+            let before = commands.len();
+            elect(&candidates, rules, (topic.id, index), state, &mut commands);
+            if commands.len() > before {
+                changed_count += 1;
+                if changed_count == PARTITIONS_PER_PROPOSAL_MAX {
+                    return commands;
+                }
+            }
+        }
+    }
+    commands
+}
+
+fn elect(
+    candidates: &Candidates<'_>,
+    rules: TopicRules,
+    (topic_id, index): (TopicId, PartitionIndex),
+    state: &PartitionImage,
+    commands: &mut Vec<Command>,
+) {
+    if state.is_new() {
+        // It was assigned and not initialized yet; that is not for an election to do.
+        return;
+    }
+    let live = &candidates.active;
+    let mut epoch = state.partition_epoch;
+    let in_service: Vec<NodeId> = state.isr.iter().copied().filter(|node| live.contains(node)).collect();
+    let leads = state.leader.is_some_and(|leader| live.contains(&leader));
+    if !leads {
+        // In the order of the replicas, so that the preferred leader comes first.
+        let in_sync = state.replicas.iter().copied().filter(|node| in_service.contains(node));
+        let clean = in_sync.min_by_key(|node| candidates.returned.get(node));
+        let of_elr = |node: &NodeId| state.elr.contains(node) && live.contains(node);
+        let clean = clean.or_else(|| state.replicas.iter().copied().find(of_elr));
+        // Of what is being copied to a node it may have next to nothing.
+        let may_lead = |node: &NodeId| rules.is_unclean_allowed && !state.is_copying(*node);
+        let unclean = || any_replica(candidates.image, state, live).filter(may_lead);
+        // One that is about to stop serves until the end what nobody else has in sync.
+        let staying = || state.leader.filter(|leader| candidates.stopping.contains(leader));
+        let candidate = clean.or_else(staying).or_else(unclean);
+        if candidate != state.leader {
+            let mut command = SetPartitionLeader::new(topic_id, index, candidate);
+            // Whoever is elected so is all of the ISR then, and records that only others had are lost.
+            command.unclean = clean.is_none() && candidate.is_some();
+            command.partition_epoch = Some(epoch.get());
+            commands.push(command.into());
+            epoch = PartitionEpoch(epoch.get().saturating_add(1));
+        }
+    }
+    if !in_service.is_empty() && in_service.len() < state.isr.len() {
+        // Whoever was put into the ISR or taken out of it meanwhile must not be forgotten, so that the proposal meets
+        // the state that it was planned on or is planned again; and nobody in it may have been fenced meanwhile.
+        let elr = state.elr_after(&in_service, rules.min_insync);
+        let command = UpdateIsr::new(topic_id, index, &in_service, Some(epoch)).with_elr(&elr);
+        commands.push(command.with_broker_epochs(in_service.iter().map(|_| None)).into());
+    }
+}
+
+/// Who is to lead where nobody who can has all records: the first that is in service. Who got an empty disk since comes last, the
+/// latest behind the others, as these would throw away what they have; and behind them those to whom it is being copied.
+pub(crate) fn any_replica(
+    image: &MetadataImage,
+    state: &PartitionImage,
+    live: &BTreeSet<NodeId>,
+) -> Option<NodeId> {
+    let lack = |node: &NodeId| {
+        let emptied_at = image.broker(*node).and_then(|broker| broker.emptied_at);
+        (state.is_copying(*node), emptied_at)
+    };
+    state.replicas.iter().copied().filter(|node| live.contains(node)).min_by_key(lack)
+}
+
+/// The elections that give partitions of `topics` back to their preferred leaders, where those are in sync and in service, and
+/// `may_return`. One that moves to other nodes waits until it is there.
+pub fn preferred_elections<'a>(
+    image: &MetadataImage,
+    topics: impl IntoIterator<Item = &'a Arc<TopicImage>>,
+    may_return: &dyn Fn(NodeId) -> bool,
+) -> Vec<SetPartitionLeader> {
+    let live: BTreeSet<NodeId> =
+        image.active_brokers().map(|broker| broker.id).filter(|node| may_return(*node)).collect();
+    let mut elections = Vec::new();
+    for topic in topics {
+        for (index, state) in topic.partitions() {
+            let Some(preferred) = state.replicas.first().copied() else { continue };
+            let may_lead = live.contains(&preferred) && state.isr.contains(&preferred);
+            let is_led_by_another = state.leader.is_some_and(|leader| leader != preferred);
+            if is_led_by_another && may_lead && state.moving.is_none() {
+                let mut election = SetPartitionLeader::new(topic.id, index, Some(preferred));
+                election.partition_epoch = Some(state.partition_epoch.get());
+                elections.push(election);
+                if elections.len() == PARTITIONS_PER_PROPOSAL_MAX {
+                    return elections;
+                }
+            }
+        }
+    }
+    elections
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_metadata::{
+        AssignPartition, BeginControlledShutdown, CommandBatch, CreateTopic, Endpoint, FenceBroker,
+        RegisterBroker, UnfenceBroker,
+    };
+    use chronik_metadata::{InMemoryMetadata, MetadataLog as _};
+
+    use super::*;
+
+    const TOPIC: TopicId = TopicId(7);
+    const CLEAN: TopicRules = TopicRules { is_unclean_allowed: false, min_insync: 1 };
+    const UNCLEAN: TopicRules = TopicRules { is_unclean_allowed: true, min_insync: 1 };
+    const TWO: TopicRules = TopicRules { is_unclean_allowed: false, min_insync: 2 };
+
+    struct World(InMemoryMetadata);
+
+    impl World {
+        /// Three brokers, and a topic of three partitions as the round robin places them.
+        fn new() -> Self {
+            let world = Self(InMemoryMetadata::new(NodeId(1)));
+            for id in 1..=3 {
+                let endpoint = Endpoint {
+                    listener: "PLAINTEXT".to_owned(),
+                    host: "h".to_owned(),
+                    port: 1,
+                    security_protocol: 0,
+                };
+                world.apply(vec![
+                    RegisterBroker::new(NodeId(id), 1, vec![endpoint]).into(),
+                    UnfenceBroker::new(NodeId(id), None).into(),
+                ]);
+            }
+            let mut commands: Vec<Command> = vec![CreateTopic::new("t".to_owned(), TOPIC, 3, 3).into()];
+            for (index, nodes) in [[1, 2, 3], [2, 3, 1], [3, 1, 2]].into_iter().enumerate() {
+                let index = PartitionIndex(i32::try_from(index).unwrap());
+                let nodes = nodes.map(NodeId);
+                commands.push(AssignPartition::new(TOPIC, index, &nodes).into());
+                commands.push(SetPartitionLeader::new(TOPIC, index, Some(nodes[0])).into());
+                commands.push(UpdateIsr::new(TOPIC, index, &nodes, None).into());
+            }
+            world.apply(commands);
+            world
+        }
+
+        fn apply(&self, commands: Vec<Command>) {
+            if !commands.is_empty() {
+                self.0.propose(
+                    CommandBatch::new(commands),
+                    Box::new(|outcome| assert!(outcome.is_ok(), "{outcome:?}")),
+                );
+            }
+        }
+
+        fn image(&self) -> Arc<MetadataImage> {
+            self.0.image()
+        }
+
+        fn fence(&self, id: i32) {
+            let mut commands = vec![FenceBroker::new(NodeId(id), None).into()];
+            commands.extend(elections(
+                &self.image(),
+                &News { fenced: BTreeSet::from([NodeId(id)]), ..News::default() },
+                &|_| CLEAN,
+            ));
+            self.apply(commands);
+        }
+
+        fn unfence(&self, id: i32) {
+            self.apply(vec![UnfenceBroker::new(NodeId(id), None).into()]);
+            self.apply(elections(&self.image(), &News::default(), &|_| CLEAN));
+        }
+
+        /// What goes back to preferred leaders.
+        fn preferred(&self) -> Vec<Command> {
+            let image = self.image();
+            preferred_elections(&image, image.topics(), &|_| true).into_iter().map(Command::from).collect()
+        }
+
+        /// Leader and ISR of each partition.
+        fn state(&self) -> Vec<(Option<i32>, Vec<i32>)> {
+            let image = self.image();
+            let topic = image.topic_by_id(TOPIC).unwrap();
+            topic
+                .partitions()
+                .map(|(_, state)| {
+                    (state.leader.map(NodeId::get), state.isr.iter().map(|node| node.get()).collect())
+                })
+                .collect()
+        }
+    }
+
+    #[test]
+    fn a_dead_leader_is_replaced_from_the_isr_and_leaves_it() {
+        let world = World::new();
+        world.fence(1);
+        assert_eq!(world.state(), [(Some(2), vec![2, 3]), (Some(2), vec![2, 3]), (Some(3), vec![3, 2])]);
+        assert!(
+            elections(&world.image(), &News::default(), &|_| CLEAN).is_empty(),
+            "there is nothing left to do"
+        );
+    }
+
+    #[test]
+    fn who_has_just_returned_leads_what_nobody_else_can() {
+        let leaders_without = |fenced: &[i32], returned: &[i32]| {
+            let returned = returned.iter().zip(0..).map(|(id, at_ms)| (NodeId(*id), MonotonicMs(at_ms)));
+            let fenced = fenced.iter().copied().map(NodeId).collect();
+            let news = News { fenced, returned: returned.collect(), ..News::default() };
+            let world = World::new();
+            world.apply(elections(&world.image(), &news, &|_| CLEAN));
+            world.state().into_iter().filter_map(|(leader, _)| leader).collect::<Vec<_>>()
+        };
+        assert_eq!(leaders_without(&[1], &[]), [2, 2, 3]);
+        assert_eq!(leaders_without(&[1], &[2]), [3, 2, 3]);
+        assert_eq!(leaders_without(&[1], &[2, 3]), [2, 2, 3]);
+        assert_eq!(leaders_without(&[1], &[3, 2]), [3, 2, 3], "broker 3 came first");
+        assert_eq!(leaders_without(&[1, 3], &[2]), [2, 2, 2]);
+        assert_eq!(leaders_without(&[], &[2]), [1, 2, 3], "it goes on with what it leads");
+    }
+
+    #[test]
+    fn kip_966_below_the_minimum_those_who_leave_stay_eligible() {
+        let world = World::new();
+        let fence = |id: i32| {
+            let news = News { fenced: BTreeSet::from([NodeId(id)]), ..News::default() };
+            let mut commands = vec![FenceBroker::new(NodeId(id), None).into()];
+            commands.extend(elections(&world.image(), &news, &|_| TWO));
+            world.apply(commands);
+        };
+        let elr = || -> Vec<i32> {
+            let image = world.image();
+            let state = image.topic_by_id(TOPIC).unwrap().partition(PartitionIndex(0)).unwrap();
+            state.elr.iter().map(|node| node.get()).collect()
+        };
+        fence(1);
+        assert_eq!((world.state()[0].clone(), elr()), ((Some(2), vec![2, 3]), vec![]), "two are enough");
+        fence(2);
+        assert_eq!((world.state()[0].clone(), elr()), ((Some(3), vec![3]), vec![2]));
+        fence(3);
+        assert_eq!((world.state()[0].clone(), elr()), ((None, vec![3]), vec![2]));
+        world.apply(vec![UnfenceBroker::new(NodeId(1), None).into()]);
+        assert!(elections(&world.image(), &News::default(), &|_| TWO).is_empty(), "broker 1 lacks records");
+        world.apply(vec![UnfenceBroker::new(NodeId(2), None).into()]);
+        world.apply(elections(&world.image(), &News::default(), &|_| TWO));
+        assert_eq!((world.state()[0].clone(), elr()), ((Some(2), vec![2]), vec![3]));
+    }
+
+    #[test]
+    fn the_last_in_sync_is_waited_for() {
+        let world = World::new();
+        world.fence(1);
+        world.fence(2);
+        world.fence(3);
+        // Whoever was last is all that is known to have everything.
+        assert_eq!(world.state(), [(None, vec![3]), (None, vec![3]), (None, vec![3])]);
+        world.unfence(1);
+        assert_eq!(world.state(), [(None, vec![3]), (None, vec![3]), (None, vec![3])]);
+        world.unfence(3);
+        assert_eq!(world.state(), [(Some(3), vec![3]), (Some(3), vec![3]), (Some(3), vec![3])]);
+    }
+
+    #[test]
+    fn a_topic_that_prefers_to_be_served_is_led_by_whoever_is_there() {
+        let world = World::new();
+        world.fence(1);
+        world.fence(2);
+        world.fence(3);
+        world.apply(vec![UnfenceBroker::new(NodeId(1), None).into()]);
+        world.apply(elections(&world.image(), &News::default(), &|_| UNCLEAN));
+        assert_eq!(world.state(), [(Some(1), vec![1]), (Some(1), vec![1]), (Some(1), vec![1])]);
+    }
+
+    /// Broker 1 was the last in sync, and came back with an empty disk.
+    #[test]
+    fn whoever_has_something_goes_before_who_has_nothing() {
+        let world = World::new();
+        for id in [2, 3, 1] {
+            world.fence(id);
+        }
+        let endpoint = world.image().broker(NodeId(1)).unwrap().endpoints[0].clone();
+        let mut register = RegisterBroker::new(NodeId(1), 2, vec![endpoint]);
+        register.previous_broker_epoch = Some(-1);
+        register.has_nothing = true;
+        world.apply(vec![register.into(), UnfenceBroker::new(NodeId(1), None).into()]);
+        let nobody = [(None, vec![]), (None, vec![]), (None, vec![])];
+        assert_eq!(world.state(), nobody);
+        world.apply(elections(&world.image(), &News::default(), &|_| CLEAN));
+        assert_eq!(world.state(), nobody, "it waits for whoever says that records may be lost");
+        world.apply(vec![UnfenceBroker::new(NodeId(3), None).into()]);
+        world.apply(elections(&world.image(), &News::default(), &|_| UNCLEAN));
+        assert_eq!(world.state(), [(Some(3), vec![3]), (Some(3), vec![3]), (Some(3), vec![3])]);
+    }
+
+    /// Registers a broker anew; `previous` is what its disk says of its last registration.
+    fn register_anew(world: &World, id: i32, incarnation: u128, previous: i64, has_nothing: bool) {
+        let endpoint = world.image().broker(NodeId(id)).unwrap().endpoints[0].clone();
+        let mut register = RegisterBroker::new(NodeId(id), incarnation, vec![endpoint]);
+        register.previous_broker_epoch = Some(previous);
+        register.has_nothing = has_nothing;
+        world.apply(vec![register.into(), UnfenceBroker::new(NodeId(id), None).into()]);
+    }
+
+    /// Broker 1 was the last in sync, got an empty disk, and is started once more before anybody elects a leader. It has still
+    /// nothing.
+    #[test]
+    fn a_broker_that_has_nothing_has_nothing_after_a_restart() {
+        let world = World::new();
+        for id in [2, 3, 1] {
+            world.fence(id);
+        }
+        register_anew(&world, 1, 2, -1, true);
+        let epoch = world.image().broker(NodeId(1)).unwrap().epoch.get();
+        register_anew(&world, 1, 3, epoch, false);
+        world.apply(vec![UnfenceBroker::new(NodeId(3), None).into()]);
+        world.apply(elections(&world.image(), &News::default(), &|_| UNCLEAN));
+        assert_eq!(world.state(), [(Some(3), vec![3]), (Some(3), vec![3]), (Some(3), vec![3])]);
+    }
+
+    /// Broker 3 got an empty disk long ago, and has copied everything since. Now broker 1, the last in sync, gets one.
+    #[test]
+    fn who_had_nothing_long_ago_goes_before_who_has_nothing_now() {
+        let world = World::new();
+        world.fence(3);
+        register_anew(&world, 3, 2, -1, true);
+        for index in 0..3 {
+            let nodes = [1, 2, 3].map(NodeId);
+            world.apply(vec![UpdateIsr::new(TOPIC, PartitionIndex(index), &nodes, None).into()]);
+        }
+        for id in [2, 3, 1] {
+            world.fence(id);
+        }
+        register_anew(&world, 1, 2, -1, true);
+        world.apply(vec![UnfenceBroker::new(NodeId(3), None).into()]);
+        world.apply(elections(&world.image(), &News::default(), &|_| UNCLEAN));
+        assert_eq!(world.state(), [(Some(3), vec![3]), (Some(3), vec![3]), (Some(3), vec![3])]);
+    }
+
+    /// Broker 1, the last in sync, is away for good. Broker 2 has an empty disk, and broker 3 nearly everything.
+    #[test]
+    fn who_has_something_goes_before_who_has_nothing_also_while_another_is_awaited() {
+        let world = World::new();
+        for id in [2, 3, 1] {
+            world.fence(id);
+        }
+        register_anew(&world, 2, 2, -1, true);
+        world.apply(vec![UnfenceBroker::new(NodeId(3), None).into()]);
+        world.apply(elections(&world.image(), &News::default(), &|_| UNCLEAN));
+        assert_eq!(world.state(), [(Some(3), vec![3]), (Some(3), vec![3]), (Some(3), vec![3])]);
+    }
+
+    /// What docs/operations.md says: "If the old disk can still be used, start the node with it."
+    #[test]
+    fn the_old_disk_of_the_last_in_sync_leads_again() {
+        let world = World::new();
+        let epoch = world.image().broker(NodeId(1)).unwrap().epoch.get();
+        for id in [2, 3, 1] {
+            world.fence(id);
+        }
+        register_anew(&world, 1, 2, -1, true);
+        register_anew(&world, 1, 3, epoch, false);
+        world.apply(elections(&world.image(), &News::default(), &|_| CLEAN));
+        assert_eq!(world.state(), [(Some(1), vec![1]), (Some(1), vec![1]), (Some(1), vec![1])]);
+    }
+
+    /// The machine of broker 1, the last in sync, lost power; it started again without its disk mounted, and once more with it.
+    /// Nobody can say that nothing is missing there, and nobody has more.
+    #[test]
+    fn the_old_disk_of_the_last_in_sync_leads_again_after_a_loss_of_power() {
+        for rules in [CLEAN, UNCLEAN] {
+            let world = World::new();
+            let epoch = world.image().broker(NodeId(1)).unwrap().epoch.get();
+            for id in [2, 3, 1] {
+                world.fence(id);
+            }
+            register_anew(&world, 1, 2, -1, true);
+            let endpoint = world.image().broker(NodeId(1)).unwrap().endpoints[0].clone();
+            let mut register = RegisterBroker::new(NodeId(1), 3, vec![endpoint]);
+            (register.previous_broker_epoch, register.disk_epoch) = (Some(-1), Some(epoch));
+            let unfence = [1, 3].map(|id| UnfenceBroker::new(NodeId(id), None).into());
+            world.apply([register.into()].into_iter().chain(unfence).collect());
+            world.apply(elections(&world.image(), &News::default(), &|_| rules));
+            assert_eq!(world.state(), [(Some(1), vec![1]), (Some(1), vec![1]), (Some(1), vec![1])]);
+        }
+    }
+
+    /// Broker 1 got an empty disk, has copied everything, and was the last in sync in the end. Then it is started with the disk
+    /// that it had before all that, which has less than the others.
+    #[test]
+    fn an_older_disk_is_not_taken_for_that_of_the_last_in_sync() {
+        let world = World::new();
+        let old_epoch = world.image().broker(NodeId(1)).unwrap().epoch.get();
+        world.fence(1);
+        register_anew(&world, 1, 2, -1, true);
+        for index in 0..3 {
+            let nodes = [1, 2, 3].map(NodeId);
+            world.apply(vec![UpdateIsr::new(TOPIC, PartitionIndex(index), &nodes, None).into()]);
+        }
+        for id in [2, 3, 1] {
+            world.fence(id);
+        }
+        register_anew(&world, 1, 3, old_epoch, false);
+        world.apply(vec![UnfenceBroker::new(NodeId(3), None).into()]);
+        world.apply(elections(&world.image(), &News::default(), &|_| CLEAN));
+        assert_eq!(world.state(), [(None, vec![]), (None, vec![]), (None, vec![])]);
+    }
+
+    #[test]
+    fn kip_841_a_broker_that_is_about_to_stop_hands_over_what_others_have_in_sync() {
+        let world = World::new();
+        let stopping = News { stopping: BTreeSet::from([NodeId(1)]), ..News::default() };
+        let epoch = world.image().broker(NodeId(1)).unwrap().epoch;
+        let mut commands = vec![BeginControlledShutdown::new(NodeId(1), epoch).into()];
+        commands.extend(elections(&world.image(), &stopping, &|_| UNCLEAN));
+        world.apply(commands);
+        assert_eq!(world.state(), [(Some(2), vec![2, 3]), (Some(2), vec![2, 3]), (Some(3), vec![3, 2])]);
+        assert!(elections(&world.image(), &News::default(), &|_| UNCLEAN).is_empty());
+        assert!(world.preferred().is_empty(), "it is not given anything back");
+    }
+
+    #[test]
+    fn a_broker_that_is_about_to_stop_goes_on_with_what_nobody_else_has_in_sync() {
+        let world = World::new();
+        world.fence(2);
+        world.fence(3);
+        let epoch = world.image().broker(NodeId(1)).unwrap().epoch;
+        world.apply(vec![BeginControlledShutdown::new(NodeId(1), epoch).into()]);
+        assert!(elections(&world.image(), &News::default(), &|_| UNCLEAN).is_empty());
+        world.fence(1);
+        assert_eq!(world.state(), [(None, vec![1]), (None, vec![1]), (None, vec![1])]);
+    }
+
+    #[test]
+    fn preferred_leaders_come_back_once_they_are_in_sync() {
+        let world = World::new();
+        world.fence(1);
+        world.unfence(1);
+        assert!(world.preferred().is_empty(), "broker 1 is not in sync yet");
+        world.apply(vec![UpdateIsr::new(TOPIC, PartitionIndex(0), &[1, 2, 3].map(NodeId), None).into()]);
+        let commands = world.preferred();
+        assert_eq!(commands.len(), 1);
+        world.apply(commands);
+        assert_eq!(world.state()[0].0, Some(1));
+        assert!(world.preferred().is_empty());
+    }
+}

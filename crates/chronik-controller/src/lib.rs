@@ -1,0 +1,33 @@
+//! What the controller decides: an image and a request in, commands or a [`Refusal`] out.
+//!
+//! The metadata state machine never chooses. Everything that is a choice is made here, before it is proposed: names, placement,
+//! leaders, which configs may have which values. Nothing here proposes, waits, looks at a clock or draws a number.
+
+pub mod assignment;
+pub mod balance;
+pub mod configs;
+mod elections;
+mod fencing;
+mod placement;
+mod quorum;
+mod reassignment;
+mod refusal;
+mod removal;
+mod requested_elections;
+mod topics;
+
+pub use elections::{News, TopicRules, elections, preferred_elections};
+pub use fencing::fencing_commands;
+pub use placement::{Placer, Replicas};
+pub use quorum::{
+    LEARNER_SERVED_MS, LIVING_MS, MemberWish, NodeHealth, QuorumView, VOTER_OUT_MS, next_change,
+    wanted_voter_count,
+};
+pub use reassignment::{EndOfMove, REASSIGNMENTS_PER_REQUEST_MAX, RequestedReassignments, end_of_move};
+pub use refusal::Refusal;
+pub use removal::{holds_replicas, next_removal, reasons_to_stay};
+pub use requested_elections::{ElectionError, ElectionType, RequestedElections};
+pub use topics::{
+    META_TOPIC, NewTopic, OFFSETS_TOPIC, PARTITIONS_PER_REQUEST_MAX, PlannedTopic, TRANSACTIONS_TOPIC,
+    TopicDefaults, check_configs, is_internal_topic, is_listed_topic, plan_topic,
+};

@@ -1,0 +1,247 @@
+use proptest::prelude::*;
+
+use super::*;
+
+const VOTERS_MAX: usize = 5;
+const FINE: NodeHealth = NodeHealth { silent_ms: 50, has_all: true, served_ms: 3_600_000 };
+const OUT: NodeHealth = NodeHealth { silent_ms: VOTER_OUT_MS, has_all: false, served_ms: 0 };
+
+/// A cluster whose changes take effect at once.
+#[derive(Clone, Debug)]
+struct Cluster {
+    members: BTreeMap<NodeId, MemberWish>,
+    health: BTreeMap<NodeId, NodeHealth>,
+    leader: NodeId,
+    voters: Vec<NodeId>,
+    learners: Vec<NodeId>,
+}
+
+impl Cluster {
+    fn new(members: &[i32], voters: &[i32], learners: &[i32]) -> Self {
+        let nodes = |ids: &[i32]| ids.iter().copied().map(NodeId).collect::<Vec<NodeId>>();
+        let all = [members, voters, learners].concat();
+        Self {
+            members: nodes(members).into_iter().map(|node| (node, MemberWish::Stays)).collect(),
+            health: nodes(&all).into_iter().map(|node| (node, FINE)).collect(),
+            leader: NodeId(voters[0]),
+            voters: nodes(voters),
+            learners: nodes(learners),
+        }
+    }
+
+    fn with(mut self, node: i32, health: NodeHealth) -> Self {
+        self.health.insert(NodeId(node), health);
+        self
+    }
+
+    /// It leaves, and some partition may have a replica on it.
+    fn leaving(mut self, node: i32, has_replicas: bool) -> Self {
+        self.members.insert(NodeId(node), MemberWish::Leaves { has_replicas });
+        self
+    }
+
+    fn next(&self) -> Option<QuorumChange> {
+        let quorum = QuorumView { leader: self.leader, voters: &self.voters, learners: &self.learners };
+        next_change(&self.members, VOTERS_MAX, quorum, &self.health)
+    }
+
+    fn take(&mut self, change: QuorumChange) {
+        let node = change.node();
+        if let QuorumChange::TransferLeadership(to) = change {
+            assert!(self.voters.contains(&to) && to != self.leader, "{change:?} in {self:?}");
+            self.leader = to;
+            return;
+        }
+        assert_ne!(node, self.leader, "{change:?} in {self:?}");
+        if matches!(change, QuorumChange::AddVoter(_) | QuorumChange::RemoveLearner(_)) {
+            assert!(self.learners.contains(&node), "{change:?} in {self:?}");
+        }
+        self.voters.retain(|other| *other != node);
+        self.learners.retain(|other| *other != node);
+        match change {
+            QuorumChange::AddLearner(_) => self.learners.push(node),
+            QuorumChange::AddVoter(_) => self.voters.push(node),
+            QuorumChange::RemoveLearner(_) | QuorumChange::TransferLeadership(_) => {}
+        }
+    }
+
+    /// Takes all steps, and gives them.
+    fn settle(&mut self) -> Vec<QuorumChange> {
+        let mut taken = Vec::new();
+        while let Some(change) = self.next() {
+            self.take(change);
+            taken.push(change);
+            assert!(taken.len() < 100, "it goes round in circles: {taken:?}");
+        }
+        taken
+    }
+}
+
+fn learns(node: i32) -> QuorumChange {
+    QuorumChange::AddLearner(NodeId(node))
+}
+
+fn votes(node: i32) -> QuorumChange {
+    QuorumChange::AddVoter(NodeId(node))
+}
+
+#[test]
+fn as_many_vote_as_an_election_needs() {
+    let counts: Vec<usize> = (1..=9).map(|count| wanted_voter_count(count, VOTERS_MAX)).collect();
+    assert_eq!(counts, [1, 2, 3, 3, 5, 5, 5, 5, 5]);
+    let counts: Vec<usize> = (0..=9).map(|max| wanted_voter_count(9, max)).collect();
+    assert_eq!(counts, [1, 1, 2, 3, 3, 5, 5, 7, 7, 9]);
+}
+
+#[test]
+fn nodes_that_join_learn_and_then_vote_where_they_are_wanted() {
+    let mut cluster = Cluster::new(&[1, 2], &[1], &[]);
+    assert_eq!(cluster.settle(), [learns(2), votes(2)]);
+    cluster.members.insert(NodeId(3), MemberWish::Stays);
+    let fresh = NodeHealth { served_ms: LEARNER_SERVED_MS - 1, ..FINE };
+    let mut cluster = cluster.with(3, fresh);
+    assert_eq!(cluster.settle(), [learns(3)], "it has to prove itself");
+    let mut cluster = cluster.with(3, NodeHealth { has_all: false, ..FINE });
+    assert_eq!(cluster.settle(), []);
+    cluster = cluster.with(3, FINE);
+    assert_eq!(cluster.settle(), [votes(3)]);
+    cluster.members.insert(NodeId(4), MemberWish::Stays);
+    cluster = cluster.with(4, FINE);
+    assert_eq!(cluster.settle(), [learns(4)], "a fourth voter would help nobody");
+}
+
+#[test]
+fn a_voter_that_is_out_gives_its_vote_to_a_learner_first_in_then_out() {
+    let cluster = Cluster::new(&[1, 2, 3, 4], &[1, 2, 3], &[4]);
+    assert_eq!(cluster.next(), None);
+    let restarting = NodeHealth { silent_ms: VOTER_OUT_MS - 1, ..OUT };
+    assert_eq!(cluster.clone().with(3, restarting).next(), None);
+    let mut cluster = cluster.with(3, OUT);
+    assert_eq!(cluster.settle(), [votes(4), learns(3)]);
+    assert_eq!(cluster.with(3, FINE).next(), None, "it is back, and others vote");
+    let without_learners = Cluster::new(&[1, 2, 3], &[1, 2, 3], &[]);
+    assert_eq!(without_learners.with(3, OUT).next(), None, "it votes when it is back");
+}
+
+#[test]
+fn no_change_leaves_a_quorum_without_a_living_majority() {
+    let silent = NodeHealth { silent_ms: LIVING_MS, ..FINE };
+    // Of five voters two are out and one has just fallen silent: with one of the first gone, two of four would live.
+    let cluster = Cluster::new(&[1, 2, 3], &[1, 2, 3, 4, 5], &[]).with(4, OUT).with(5, OUT);
+    assert_eq!(cluster.clone().with(3, silent).next(), None);
+    assert_eq!(cluster.next(), Some(learns(5)));
+    let cluster = Cluster::new(&[1, 2, 3], &[1, 2], &[3]);
+    assert_eq!(cluster.next(), Some(votes(3)));
+    assert_eq!(cluster.with(2, silent).next(), Some(votes(3)), "two of three live");
+}
+
+#[test]
+fn a_leader_that_is_to_lose_its_vote_hands_over_first() {
+    let mut cluster = Cluster::new(&[1, 2, 3, 4], &[1, 2, 3], &[4]).leaving(1, false).with(2, OUT);
+    let to_3 = QuorumChange::TransferLeadership(NodeId(3));
+    assert_eq!(cluster.settle(), [votes(4), to_3, learns(1)]);
+    // Node 2 is out, and nobody is left to take its place.
+    assert_eq!(cluster.voters, [2, 3, 4].map(NodeId));
+}
+
+#[test]
+fn whoever_leaves_votes_until_there_is_a_successor() {
+    let cluster = Cluster::new(&[1, 2, 3, 4], &[1, 2, 3], &[4]).leaving(3, false);
+    let fresh = NodeHealth { served_ms: 0, ..FINE };
+    assert_eq!(cluster.clone().with(4, fresh).next(), None);
+    assert_eq!(cluster.clone().settle(), [votes(4), learns(3)]);
+    assert_eq!(cluster.with(4, OUT).settle(), [learns(3)], "there is nobody to wait for");
+    let mut smaller = Cluster::new(&[1, 2, 3], &[1, 2, 3], &[]).leaving(3, false);
+    assert_eq!(smaller.settle(), [learns(3)]);
+    // Once its partitions are moved it is forgotten, and hears of that.
+    smaller.members.remove(&NodeId(3));
+    let behind = NodeHealth { has_all: false, ..FINE };
+    assert_eq!(smaller.clone().with(3, behind).next(), None);
+    let removed = QuorumChange::RemoveLearner(NodeId(3));
+    assert_eq!(smaller.clone().with(3, OUT).next(), Some(removed));
+    assert_eq!(smaller.settle(), [removed]);
+}
+
+#[test]
+fn a_living_node_that_leaves_votes_until_it_holds_nothing() {
+    let moving = Cluster::new(&[1, 2, 3], &[1, 2, 3], &[]).leaving(3, true);
+    assert_eq!(moving.next(), None, "with voters 1 and 2 alone, no node could fail");
+    assert_eq!(moving.clone().leaving(3, false).settle(), [learns(3)]);
+    assert_eq!(moving.clone().with(3, OUT).settle(), [learns(3)], "nobody waits for one that is lost");
+    let fourth_votes = Cluster::new(&[1, 2, 3, 4], &[1, 2, 3], &[4]).leaving(3, true);
+    assert_eq!(fourth_votes.next(), None);
+    assert_eq!(fourth_votes.leaving(3, false).settle(), [votes(4), learns(3)]);
+    // The leader too goes on.
+    let mut leading = Cluster::new(&[1, 2, 3], &[1, 2, 3], &[]).leaving(1, true);
+    assert_eq!(leading.next(), None);
+    leading = leading.leaving(1, false);
+    assert_eq!(leading.settle(), [QuorumChange::TransferLeadership(NodeId(2)), learns(1)]);
+}
+
+#[test]
+fn whoever_stays_votes_before_whoever_leaves() {
+    let out = Cluster::new(&[1, 2, 3, 4, 5], &[1, 2, 3], &[4, 5]).with(3, OUT).leaving(4, true);
+    assert_eq!(out.next(), Some(votes(5)));
+    let many = Cluster::new(&[1, 2, 3, 4], &[1, 2, 3, 4], &[]).leaving(2, true);
+    assert_eq!(many.next(), Some(learns(2)));
+}
+
+fn any_health() -> impl Strategy<Value = NodeHealth> {
+    prop_oneof![
+        4 => Just(FINE),
+        1 => Just(OUT),
+        1 => Just(NodeHealth { silent_ms: LIVING_MS, ..FINE }),
+        1 => Just(NodeHealth { has_all: false, ..FINE }),
+        1 => Just(NodeHealth { served_ms: 0, ..FINE }),
+    ]
+}
+
+fn any_wish() -> impl Strategy<Value = MemberWish> {
+    let leaves = any::<bool>().prop_map(|has_replicas| MemberWish::Leaves { has_replicas });
+    prop_oneof![Just(MemberWish::Stays), leaves]
+}
+
+proptest! {
+    /// From any quorum, whatever its nodes do: each step keeps a living majority where there is one, and there is an end. When all
+    /// are well the wanted ones vote.
+    #[test]
+    fn the_quorum_comes_to_rest_with_the_wanted_voters(
+        wishes in prop::collection::vec((prop::option::of(any_wish()), 0..3_u8, any_health()), 1..9),
+    ) {
+        let mut cluster = Cluster::new(&[], &[99], &[]);
+        cluster.voters.clear();
+        for (id, (wish, place, health)) in (1..).map(NodeId).zip(&wishes) {
+            cluster.members.extend(wish.map(|wish| (id, wish)));
+            cluster.health.insert(id, *health);
+            match place {
+                0 => cluster.voters.push(id),
+                1 => cluster.learners.push(id),
+                _ => {}
+            }
+        }
+        let lives = |cluster: &Cluster| {
+            let living = cluster.voters.iter().filter(|voter| cluster.health[*voter].silent_ms < LIVING_MS);
+            cluster.voters.len() / 2 < living.count()
+        };
+        let leader = cluster.voters.iter().copied().find(|voter| cluster.health[voter] == FINE);
+        prop_assume!(leader.is_some() && lives(&cluster));
+        cluster.leader = leader.unwrap();
+        let mut step_count = 0;
+        while let Some(change) = cluster.next() {
+            cluster.take(change);
+            prop_assert!(lives(&cluster), "{change:?} leads to {cluster:?}");
+            step_count += 1;
+            prop_assert!(step_count < 50, "no end: {cluster:?}");
+        }
+        cluster.health.values_mut().for_each(|health| *health = FINE);
+        cluster.settle();
+        let counted: Vec<NodeId> = cluster.members.iter()
+            .filter(|(_, wish)| **wish != MemberWish::Leaves { has_replicas: false })
+            .map(|(node, _)| *node).collect();
+        if !counted.is_empty() {
+            prop_assert_eq!(cluster.voters.len(), wanted_voter_count(counted.len(), VOTERS_MAX));
+            prop_assert!(cluster.voters.iter().all(|voter| counted.contains(voter)));
+            prop_assert!(cluster.learners.iter().all(|learner| cluster.members.contains_key(learner)));
+        }
+    }
+}

@@ -1,0 +1,251 @@
+//! Moving partitions to other nodes (KIP-455): what an operator or the cluster itself asks for, and when a move is at its end.
+//!
+//! A move begins with the new replicas beside the old ones, and ends with the new ones alone, once they are in sync. In between
+//! the partition is led, written and read as ever. `[1,2,3]` is to be `[4,2,3]`:
+//!
+//! | | replicas | in sync |
+//! |---|---|---|
+//! | it begins | `[4,2,3,1]` | `[2,3,1]` |
+//! | 4 has caught up | `[4,2,3,1]` | `[4,2,3,1]` |
+//! | the leader ends it | `[4,2,3]` | `[4,2,3]` |
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use chronik_metadata::{
+    Command, MetadataImage, PartitionImage, Reassignment, SetPartitionLeader, SetReplicas, TopicImage,
+    UpdateIsr,
+};
+use chronik_types::{ErrorCode, NodeId, PartitionEpoch, PartitionIndex, TopicId};
+
+use crate::Refusal;
+
+/// Partitions that one request may move. Each takes two commands at most.
+pub const REASSIGNMENTS_PER_REQUEST_MAX: usize = 40_000;
+
+/// The first format that tells how many replicas an operator wants, and moves of the cluster's own.
+const WISHES_FORMAT: u32 = 3;
+
+/// The moves of one request, planned on one image.
+pub struct RequestedReassignments<'a> {
+    image: &'a MetadataImage,
+    /// Whether a partition may get more or fewer replicas than it has (KIP-860).
+    is_factor_free: bool,
+    min_insync_of: &'a dyn Fn(&str) -> usize,
+    planned: BTreeSet<(TopicId, PartitionIndex)>,
+    commands: Vec<Command>,
+}
+
+impl<'a> RequestedReassignments<'a> {
+    /// No moves yet. `min_insync_of` gives a topic's `min.insync.replicas`.
+    pub fn new(
+        image: &'a MetadataImage,
+        is_factor_free: bool,
+        min_insync_of: &'a dyn Fn(&str) -> usize,
+    ) -> Self {
+        Self { image, is_factor_free, min_insync_of, planned: BTreeSet::new(), commands: Vec::new() }
+    }
+
+    /// What is to be proposed.
+    pub fn into_commands(self) -> Vec<Command> {
+        self.commands
+    }
+
+    /// Plans where one partition is to go: to these nodes, the preferred leader first, or without any back to where it came from.
+    pub fn reassign(
+        &mut self,
+        topic: &str,
+        index: PartitionIndex,
+        target: Option<&[i32]>,
+    ) -> Result<(), Refusal> {
+        let unknown = |what: String| Refusal::new(ErrorCode::UnknownTopicOrPartition, what);
+        let found = self.image.topic(topic);
+        let found = found.ok_or_else(|| unknown(format!("Unable to find a topic named {topic}.")))?;
+        let state = found.partition(index);
+        let state = state.ok_or_else(|| unknown(format!("Unable to find partition {topic}:{index}.")))?;
+        if !self.planned.insert((found.id, index)) {
+            let message = format!("The request names partition {topic}:{index} more than once.");
+            return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+        }
+        let (moving, count) = if let Some(target) = target {
+            (self.checked_move(state, target)?, Some(target.len()))
+        } else {
+            let back = cancelled(state, (topic, index))?;
+            // Who has never said how many they want has not done so by this either.
+            let count = state.wanted.map(|_| back.target.len());
+            (Some(back), count)
+        };
+        let knows_wishes = WISHES_FORMAT <= self.image.format_version();
+        let wanted = count.filter(|_| knows_wishes).and_then(|count| u32::try_from(count).ok());
+        let Some(moving) = moving else { return Ok(()) };
+        self.set_out((found.id, topic, index), state, moving, wanted);
+        Ok(())
+    }
+
+    /// Moves a partition as the cluster has decided for itself: to these nodes, which are registered and named once each.
+    pub fn balance(&mut self, topic: &TopicImage, index: PartitionIndex, target: &[NodeId]) {
+        let Some(state) = topic.partition(index).filter(|_| WISHES_FORMAT <= self.image.format_version())
+        else {
+            return;
+        };
+        let origin = state.moving.as_ref().map_or(&state.replicas, |moving| &moving.origin);
+        let moving = Reassignment { origin: Arc::clone(origin), target: target.into(), is_automatic: true };
+        self.set_out((topic.id, &topic.name, index), state, moving, state.wanted);
+    }
+
+    fn set_out(
+        &mut self,
+        (topic_id, topic, index): (TopicId, &str, PartitionIndex),
+        state: &PartitionImage,
+        moving: Reassignment,
+        wanted: Option<u32>,
+    ) {
+        let begun = PartitionImage { wanted, ..begin(state, moving) };
+        // Where nobody has to catch up and the leader stays, it is done at once.
+        if let Some(end) =
+            end_of_move((topic_id, index), &begun, (self.min_insync_of)(topic), &BTreeSet::new())
+        {
+            self.commands.extend(end.commands);
+        } else if state.replicas != begun.replicas || state.moving != begun.moving {
+            let moving = begun.moving.as_deref();
+            let command = SetReplicas::new(topic_id, index, state.partition_epoch, &begun.replicas, moving);
+            self.commands.push(command.with_wanted(wanted).into());
+        }
+    }
+
+    /// Where a partition is to go; nowhere, if it is there or on its way.
+    fn checked_move(&self, state: &PartitionImage, target: &[i32]) -> Result<Option<Reassignment>, Refusal> {
+        let invalid = |why: String| {
+            Err(Refusal::new(
+                ErrorCode::InvalidReplicaAssignment,
+                format!("The manual partition assignment {why}"),
+            ))
+        };
+        if target.is_empty() {
+            return invalid("includes an empty replica list.".to_owned());
+        }
+        let (mut seen, leaving) = (BTreeSet::new(), self.image.leaving());
+        for node in target {
+            if leaving.contains(&NodeId(*node)) && !state.replicas.contains(&NodeId(*node)) {
+                return invalid(format!("includes broker {node}, which is about to leave the cluster."));
+            }
+            if self.image.broker(NodeId(*node)).is_none() {
+                return invalid(format!("includes broker {node}, but no such broker is registered."));
+            }
+            if !seen.insert(node) {
+                return invalid(format!("includes the broker {node} more than once."));
+            }
+        }
+        let origin = state.moving.as_ref().map_or(&state.replicas, |moving| &moving.origin);
+        let (before, after) = (state.target().len(), target.len());
+        if !self.is_factor_free && before != after {
+            let message = format!("The replication factor is changed from {before} to {after}");
+            return Err(Refusal::new(ErrorCode::InvalidReplicationFactor, message));
+        }
+        let moving = Reassignment {
+            origin: Arc::clone(origin),
+            target: target.iter().copied().map(NodeId).collect(),
+            is_automatic: false,
+        };
+        let is_there = state.moving.is_none() && state.replicas == moving.target;
+        let is_on_its_way = state.moving.as_deref() == Some(&moving);
+        Ok((!is_there && !is_on_its_way).then_some(moving))
+    }
+}
+
+/// The way back of a partition that moves.
+fn cancelled(
+    state: &PartitionImage,
+    (topic, index): (&str, PartitionIndex),
+) -> Result<Reassignment, Refusal> {
+    let Some(moving) = &state.moving else {
+        return Err(Refusal::new(
+            ErrorCode::NoReassignmentInProgress,
+            "No partition reassignment is in progress.",
+        ));
+    };
+    if !state.is_new() && !moving.origin.iter().any(|node| state.isr.contains(node)) {
+        let message = format!(
+            "Unable to revert partition assignment for {topic}:{index}: only replicas that it was to get are in sync. \
+             Wait until one that it had before is."
+        );
+        return Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message));
+    }
+    let (origin, is_automatic) = (&moving.origin, moving.is_automatic);
+    Ok(Reassignment { origin: Arc::clone(origin), target: Arc::clone(origin), is_automatic })
+}
+
+/// The partition once a move has begun. Whom neither end needs goes at once, unless it holds what others lack.
+fn begin(state: &PartitionImage, moving: Reassignment) -> PartitionImage {
+    let is_kept = |node: &NodeId| {
+        let counts = state.isr.contains(node) || state.elr.contains(node) || state.leader == Some(*node);
+        !moving.target.contains(node) && (moving.origin.contains(node) || counts)
+    };
+    let others: BTreeSet<NodeId> = state.replicas.iter().copied().filter(is_kept).collect();
+    let replicas = moving.target.iter().copied().chain(others).collect();
+    PartitionImage { replicas, moving: Some(moving.into()), ..state.clone() }
+}
+
+/// Whether those to whom a partition moves can do without the others: all that are new have caught up, and nothing that is
+/// acknowledged is on fewer nodes than `min.insync.replicas` asks for, or than now if that is fewer. Of a partition that never
+/// had a leader there is nothing to copy.
+fn is_due(state: &PartitionImage, min_insync: usize) -> bool {
+    let Some(moving) = &state.moving else { return false };
+    let is_in_sync = |node: &NodeId| state.isr.contains(node);
+    let staying_count = moving.target.iter().filter(|node| is_in_sync(node)).count();
+    let are_new_in_sync = moving.target.iter().filter(|node| !moving.origin.contains(node)).all(is_in_sync);
+    let is_shrinking = moving.target.len() < moving.origin.len();
+    let needed = min_insync.max(1).min(moving.target.len()).min(state.isr.len());
+    state.is_new()
+        || are_new_in_sync
+            && (!is_shrinking || staying_count == moving.target.len())
+            && needed <= staying_count
+            && 0 < staying_count
+}
+
+/// How a move ends.
+#[derive(Clone, Debug, PartialEq)]
+pub struct EndOfMove {
+    /// What leaves the partition to those to whom it moves.
+    pub commands: Vec<Command>,
+    /// Whether another node leads from then on. What this one has acknowledged the others must have by then.
+    pub is_led_by_another: bool,
+}
+
+/// The end of a partition's move, if it is time. Where its leader goes, the next is taken from `candidates`.
+pub fn end_of_move(
+    (topic_id, index): (TopicId, PartitionIndex),
+    state: &PartitionImage,
+    min_insync: usize,
+    candidates: &BTreeSet<NodeId>,
+) -> Option<EndOfMove> {
+    let moving = state.moving.as_ref().filter(|_| is_due(state, min_insync))?;
+    let staying = |nodes: &[NodeId]| -> Vec<NodeId> {
+        moving.target.iter().copied().filter(|node| nodes.contains(node)).collect()
+    };
+    let (isr, elr) = (staying(&state.isr), staying(&state.elr));
+    let mut commands: Vec<Command> = Vec::new();
+    // Each command meets the partition as those before it have left it.
+    let epoch_after = |commands: &[Command]| {
+        let count = i32::try_from(commands.len()).unwrap_or(i32::MAX);
+        PartitionEpoch(state.partition_epoch.get().saturating_add(count))
+    };
+    let is_led_by_another = state.leader.is_some_and(|leader| !moving.target.contains(&leader));
+    if is_led_by_another {
+        let next = isr.iter().copied().find(|node| candidates.contains(node))?;
+        let mut command = SetPartitionLeader::new(topic_id, index, Some(next));
+        command.partition_epoch = Some(state.partition_epoch.get());
+        commands.push(command.into());
+    }
+    if isr.len() < state.isr.len() || elr.len() < state.elr.len() {
+        let epoch = epoch_after(&commands);
+        commands.push(UpdateIsr::new(topic_id, index, &isr, Some(epoch)).with_elr(&elr).into());
+    }
+    let epoch = epoch_after(&commands);
+    let command = SetReplicas::new(topic_id, index, epoch, &moving.target, None);
+    commands.push(command.with_wanted(state.wanted).into());
+    Some(EndOfMove { commands, is_led_by_another })
+}
+
+#[cfg(test)]
+mod tests;

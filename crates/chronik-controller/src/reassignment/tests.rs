@@ -1,0 +1,235 @@
+use std::sync::Arc;
+
+use chronik_metadata::{
+    AssignPartition, CommandBatch, CreateTopic, Endpoint, FenceBroker, InMemoryMetadata, MetadataLog as _,
+    RegisterBroker, UnfenceBroker,
+};
+
+use super::*;
+
+const TOPIC: TopicId = TopicId(7);
+const FIRST: PartitionIndex = PartitionIndex(0);
+
+/// Five nodes, and a topic whose one partition is on nodes 1, 2 and 3.
+struct World(InMemoryMetadata);
+
+fn nodes(ids: &[i32]) -> Vec<NodeId> {
+    ids.iter().copied().map(NodeId).collect()
+}
+
+impl World {
+    fn new() -> Self {
+        let world = Self(InMemoryMetadata::new(NodeId(1)));
+        for id in 1..=5 {
+            let endpoint = Endpoint {
+                listener: "PLAINTEXT".to_owned(),
+                host: "h".to_owned(),
+                port: 1,
+                security_protocol: 0,
+            };
+            let register = RegisterBroker::new(NodeId(id), 1, vec![endpoint]);
+            world.apply(vec![register.into(), UnfenceBroker::new(NodeId(id), None).into()]);
+        }
+        let first = nodes(&[1, 2, 3]);
+        world.apply(vec![
+            CreateTopic::new("t".to_owned(), TOPIC, 1, 3).into(),
+            AssignPartition::new(TOPIC, FIRST, &first).into(),
+            SetPartitionLeader::new(TOPIC, FIRST, Some(NodeId(1))).into(),
+        ]);
+        world.in_sync(&[1, 2, 3]);
+        world
+    }
+
+    fn apply(&self, commands: Vec<Command>) {
+        if !commands.is_empty() {
+            let applied = Box::new(|outcome: Result<_, _>| assert!(outcome.is_ok(), "{outcome:?}"));
+            self.0.propose(CommandBatch::new(commands), applied);
+        }
+    }
+
+    fn in_sync(&self, ids: &[i32]) {
+        self.apply(vec![UpdateIsr::new(TOPIC, FIRST, &nodes(ids), None).into()]);
+    }
+
+    fn state(&self) -> Arc<PartitionImage> {
+        Arc::clone(self.0.image().topic_by_id(TOPIC).unwrap().partition(FIRST).unwrap())
+    }
+
+    /// Replicas, those in sync, and the leader.
+    fn told(&self) -> (Vec<i32>, Vec<i32>, Option<i32>) {
+        let state = self.state();
+        let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.get()).collect::<Vec<_>>();
+        let mut isr = ids(&state.isr);
+        isr.sort_unstable();
+        (ids(&state.replicas), isr, state.leader.map(NodeId::get))
+    }
+
+    fn ask(&self, target: Option<&[i32]>, is_factor_free: bool) -> Result<(), Refusal> {
+        let image = self.0.image();
+        let min_insync = |_: &str| 2;
+        let mut requested = RequestedReassignments::new(&image, is_factor_free, &min_insync);
+        requested.reassign("t", FIRST, target)?;
+        self.apply(requested.into_commands());
+        Ok(())
+    }
+
+    fn reassign(&self, target: &[i32]) {
+        self.ask(Some(target), true).unwrap();
+    }
+
+    fn refused(&self, target: Option<&[i32]>) -> ErrorCode {
+        self.ask(target, true).unwrap_err().code
+    }
+
+    fn due(&self) -> Option<EndOfMove> {
+        let image = self.0.image();
+        let active = image.active_brokers().map(|broker| broker.id).collect();
+        end_of_move((TOPIC, FIRST), &self.state(), 2, &active)
+    }
+
+    /// What the partition's leader does when it looks; whether there was anything to do.
+    fn end(&self) -> bool {
+        let end = self.due();
+        self.apply(end.clone().map_or_else(Vec::new, |end| end.commands));
+        end.is_some()
+    }
+}
+
+#[test]
+fn a_partition_moves_once_the_new_replica_has_caught_up() {
+    let world = World::new();
+    world.reassign(&[4, 2, 3]);
+    assert_eq!(world.told(), (vec![4, 2, 3, 1], vec![1, 2, 3], Some(1)));
+    let epoch = world.state().partition_epoch;
+    world.reassign(&[4, 2, 3]);
+    assert_eq!(world.state().partition_epoch, epoch, "it is on its way");
+    assert!(!world.end(), "node 4 has nothing yet");
+    world.in_sync(&[1, 2, 3, 4]);
+    assert!(world.end());
+    assert_eq!(world.told(), (vec![4, 2, 3], vec![2, 3, 4], Some(4)), "the leader was to go");
+    assert!(world.state().moving.is_none() && !world.end());
+}
+
+#[test]
+fn the_leader_stays_where_it_may() {
+    let world = World::new();
+    world.reassign(&[4, 1, 5]);
+    let leader_epoch = world.state().leader_epoch;
+    world.in_sync(&[1, 2, 3, 4]);
+    assert!(!world.end(), "node 5 is missing");
+    world.in_sync(&[1, 3, 4, 5]);
+    assert!(world.end());
+    assert_eq!(world.told(), (vec![4, 1, 5], vec![1, 4, 5], Some(1)));
+    assert_eq!(world.state().leader_epoch, leader_epoch, "producers and groups notice nothing");
+}
+
+#[test]
+fn what_needs_no_copy_is_done_at_once() {
+    let world = World::new();
+    world.reassign(&[3, 1, 2]);
+    assert_eq!(world.told(), (vec![3, 1, 2], vec![1, 2, 3], Some(1)));
+    world.reassign(&[1, 2]);
+    assert_eq!(world.told(), (vec![1, 2], vec![1, 2], Some(1)));
+    // The leader goes, and has to see to it that the other one has everything.
+    world.reassign(&[2]);
+    assert_eq!(world.told(), (vec![2, 1], vec![1, 2], Some(1)));
+    assert!(world.due().unwrap().is_led_by_another);
+    assert!(world.end());
+    assert_eq!(world.told(), (vec![2], vec![2], Some(2)));
+}
+
+#[test]
+fn a_partition_without_a_leader_yet_goes_at_once() {
+    let world = World::new();
+    world.apply(vec![AssignPartition::new(TOPIC, PartitionIndex(1), &nodes(&[1, 2])).into()]);
+    let image = world.0.image();
+    let min_insync = |_: &str| 2;
+    let mut requested = RequestedReassignments::new(&image, true, &min_insync);
+    requested.reassign("t", PartitionIndex(1), Some(&[4, 5])).unwrap();
+    world.apply(requested.into_commands());
+    let state = Arc::clone(world.0.image().topic_by_id(TOPIC).unwrap().partition(PartitionIndex(1)).unwrap());
+    assert_eq!((&*state.replicas, &state.moving), (&*nodes(&[4, 5]), &None));
+}
+
+#[test]
+fn a_cancel_leads_back_to_the_same_nodes_in_the_same_order() {
+    let world = World::new();
+    assert_eq!(world.refused(None), ErrorCode::NoReassignmentInProgress);
+    world.reassign(&[4, 2, 3]);
+    world.ask(None, true).unwrap();
+    assert_eq!(world.told(), (vec![1, 2, 3], vec![1, 2, 3], Some(1)));
+    // Another target meanwhile does not make one forget where it began.
+    world.reassign(&[4, 2, 3]);
+    world.reassign(&[5, 2, 3]);
+    assert_eq!(world.told().0, [5, 2, 3, 1], "nobody needs node 4");
+    world.in_sync(&[1, 2, 3, 5]);
+    world.ask(None, true).unwrap();
+    assert_eq!(world.told(), (vec![1, 2, 3], vec![1, 2, 3], Some(1)));
+    // What `--execute` of the file for the rollback does.
+    world.reassign(&[4, 2, 3]);
+    world.reassign(&[1, 2, 3]);
+    assert_eq!((world.told().0, world.state().moving.is_none()), (vec![1, 2, 3], true));
+}
+
+#[test]
+fn a_cancel_waits_for_the_leader_or_is_refused_where_only_new_replicas_have_everything() {
+    let world = World::new();
+    world.reassign(&[4, 5]);
+    world.in_sync(&[1, 2, 3, 4]);
+    world.apply(vec![SetPartitionLeader::new(TOPIC, FIRST, Some(NodeId(4))).into()]);
+    world.ask(None, true).unwrap();
+    assert_eq!(world.told(), (vec![1, 2, 3, 4], vec![1, 2, 3, 4], Some(4)), "it leads until another can");
+    assert!(world.end());
+    assert_eq!(world.told(), (vec![1, 2, 3], vec![1, 2, 3], Some(1)));
+
+    world.reassign(&[4, 5]);
+    world.in_sync(&[1, 4]);
+    world.apply(vec![SetPartitionLeader::new(TOPIC, FIRST, Some(NodeId(4))).into()]);
+    world.in_sync(&[4]);
+    assert_eq!(world.refused(None), ErrorCode::InvalidReplicaAssignment);
+}
+
+/// KAFKA-15665: with an ISR of 3, and 1, 2 and 4 to hold it, the end would leave one node in sync.
+#[test]
+fn a_move_does_not_end_below_the_minimum() {
+    let world = World::new();
+    world.apply(vec![SetPartitionLeader::new(TOPIC, FIRST, Some(NodeId(3))).into()]);
+    world.in_sync(&[3]);
+    world.reassign(&[1, 2, 4]);
+    world.in_sync(&[3, 4]);
+    assert!(!world.end());
+    world.in_sync(&[3, 4, 2]);
+    assert!(world.end());
+    assert_eq!(world.told(), (vec![1, 2, 4], vec![2, 4], Some(2)));
+}
+
+#[test]
+fn the_next_leader_is_in_service() {
+    let world = World::new();
+    world.reassign(&[2, 4, 3]);
+    world.in_sync(&[1, 2, 3, 4]);
+    world.apply(vec![FenceBroker::new(NodeId(2), None).into()]);
+    assert!(world.end());
+    assert_eq!(world.told().2, Some(4));
+}
+
+#[test]
+fn what_makes_no_sense_is_refused_by_name() {
+    let world = World::new();
+    for target in [&[][..], &[1, 1], &[-1], &[1, 9]] {
+        assert_eq!(world.refused(Some(target)), ErrorCode::InvalidReplicaAssignment);
+    }
+    let refusal = world.ask(Some(&[1, 2]), false).unwrap_err();
+    assert_eq!(refusal.code, ErrorCode::InvalidReplicationFactor);
+    assert!(refusal.message.contains("from 3 to 2"), "{refusal:?}");
+    world.ask(Some(&[4, 2, 3]), false).unwrap();
+    world.ask(Some(&[4, 5, 3]), false).unwrap();
+    let image = world.0.image();
+    let min_insync = |_: &str| 2;
+    let mut requested = RequestedReassignments::new(&image, true, &min_insync);
+    let code = |outcome: Result<(), Refusal>| outcome.unwrap_err().code;
+    assert_eq!(code(requested.reassign("u", FIRST, None)), ErrorCode::UnknownTopicOrPartition);
+    assert_eq!(code(requested.reassign("t", PartitionIndex(1), None)), ErrorCode::UnknownTopicOrPartition);
+    requested.reassign("t", FIRST, None).unwrap();
+    assert_eq!(code(requested.reassign("t", FIRST, None)), ErrorCode::InvalidRequest);
+}

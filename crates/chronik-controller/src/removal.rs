@@ -1,0 +1,163 @@
+//! Nodes that are to leave the cluster: what keeps them, and when they have left.
+//!
+//! The wish is a config of all brokers, `cluster.nodes.leaving=4`. Whoever takes it checks it against all that could keep the node,
+//! so that an operator hears of everything at once. Then the node's partitions move to others, its vote does, and it is
+//! forgotten, which ends the wish.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chronik_metadata::{Command, ConfigResource, ForgetNode, MetadataImage, NODES_LEAVING_CONFIG};
+use chronik_types::{ErrorCode, NodeId, PartitionIndex};
+
+use crate::RequestedReassignments;
+use crate::refusal::Refusal;
+use crate::topics::is_internal_topic;
+
+/// How many topics a reason names.
+const NAMED_MAX: usize = 5;
+/// The config that says whether the cluster moves partitions by itself.
+const BALANCE_ENABLED: &str = "cluster.balance.enabled";
+
+/// Checks a new list of nodes that are to leave: all that keeps one of them is in the refusal.
+pub(crate) fn check_leaving(image: &MetadataImage, value: &str) -> Result<(), Refusal> {
+    let wanted: BTreeSet<NodeId> = ids(value).collect();
+    if wanted.is_subset(&image.leaving()) {
+        return Ok(());
+    }
+    let reasons = reasons_to_stay(image, &wanted);
+    if reasons.is_empty() {
+        return Ok(());
+    }
+    let message = format!("{NODES_LEAVING_CONFIG} cannot be '{value}': {}", reasons.join("; "));
+    Err(Refusal::new(ErrorCode::InvalidConfig, message))
+}
+
+fn ids(value: &str) -> impl Iterator<Item = NodeId> {
+    value.split(',').filter_map(|id| id.trim().parse().ok()).map(NodeId)
+}
+
+/// All that keeps these nodes from leaving together.
+pub fn reasons_to_stay(image: &MetadataImage, leaving: &BTreeSet<NodeId>) -> Vec<String> {
+    if image.members().len() == 0 {
+        if image.brokers().count() < 2 {
+            return vec!["this is a single node, and no cluster that one could leave".to_owned()];
+        }
+        return vec![
+            "this cluster is of a version whose nodes cannot leave: upgrade all of them first".to_owned(),
+        ];
+    }
+    let mut reasons = Vec::new();
+    for node in leaving.iter().filter(|node| image.member(**node).is_none()) {
+        reasons.push(format!("node {node} does not belong to the cluster"));
+    }
+    let staying: BTreeSet<NodeId> =
+        image.members().map(|member| member.id).filter(|node| !leaving.contains(node)).collect();
+    if staying.is_empty() {
+        reasons.push("no node would remain".to_owned());
+        return reasons;
+    }
+    if image.config(&ConfigResource::BrokerDefault, BALANCE_ENABLED) == Some("false") {
+        reasons.push(format!("{BALANCE_ENABLED} is false, so that nothing would move to other nodes"));
+    }
+    let is_active = |node: &NodeId| image.broker(*node).is_some_and(|broker| broker.is_active());
+    let active_count = staying.iter().filter(|node| is_active(node)).count();
+    if active_count <= staying.len() / 2 {
+        reasons.push(format!(
+            "of the {} nodes that would remain only {active_count} are in service, which is no majority",
+            staying.len()
+        ));
+    }
+    let (mut too_wide, mut only_copy) = (Named::default(), Named::default());
+    for topic in image.topics() {
+        for (index, partition) in topic.partitions() {
+            let target = partition.target();
+            if !partition.replicas.iter().any(|node| leaving.contains(node)) {
+                continue;
+            }
+            if staying.len() < target.len() && !is_internal_topic(&topic.name) {
+                too_wide.note(&topic.name, index);
+            }
+            // Nobody can copy from a node that is away.
+            let holders = || partition.isr.iter().chain(partition.elr.iter());
+            if !partition.is_new() && holders().all(|node| leaving.contains(node) && !is_active(node)) {
+                only_copy.note(&topic.name, index);
+            }
+        }
+    }
+    if !too_wide.is_empty() {
+        reasons.push(format!(
+            "{} nodes would remain, and more replicas than that have {too_wide}: give them fewer with \
+             kafka-reassign-partitions.sh first",
+            staying.len()
+        ));
+    }
+    if !only_copy.is_empty() {
+        reasons.push(format!("it is away, and has the only complete copy of {only_copy}"));
+    }
+    reasons
+}
+
+/// Topics with some of their partitions, of which a text names a few.
+#[derive(Default)]
+struct Named(BTreeMap<String, BTreeSet<PartitionIndex>>);
+
+impl Named {
+    fn note(&mut self, topic: &str, index: PartitionIndex) {
+        self.0.entry(topic.to_owned()).or_default().insert(index);
+    }
+
+    fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl std::fmt::Display for Named {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let named = self.0.iter().take(NAMED_MAX).map(|(topic, partitions)| match partitions.first() {
+            Some(only) if partitions.len() == 1 => format!("{topic}-{only}"),
+            _ => format!("{} partitions of {topic}", partitions.len()),
+        });
+        f.write_str(&named.collect::<Vec<_>>().join(", "))?;
+        match self.0.len().saturating_sub(NAMED_MAX) {
+            0 => Ok(()),
+            more => write!(f, " and {more} more topics"),
+        }
+    }
+}
+
+/// Whether some partition has a replica on this node.
+pub fn holds_replicas(image: &MetadataImage, node: NodeId) -> bool {
+    let mut partitions = image.topics().flat_map(|topic| topic.partitions());
+    partitions.any(|(_, partition)| partition.replicas.contains(&node))
+}
+
+/// The next step of the nodes that leave, which the balance relieves of their partitions: those that hold nothing any more and do not
+/// vote are forgotten, one at a time. Internal topics that have more replicas than nodes stay get fewer.
+pub fn next_removal(
+    image: &MetadataImage,
+    voters: &[NodeId],
+    min_insync_of: &dyn Fn(&str) -> usize,
+) -> Vec<Command> {
+    let leaving = image.leaving();
+    let has_left = |node: &&NodeId| !voters.contains(node) && !holds_replicas(image, **node);
+    let left = leaving.iter().find(has_left).and_then(|node| image.member(*node));
+    if let Some(member) = left.filter(|_| 1 < image.members().len()) {
+        return vec![ForgetNode::new(member.id, member.disk_id).into()];
+    }
+    let staying = image.members().filter(|member| !leaving.contains(&member.id)).count();
+    let mut requested = RequestedReassignments::new(image, true, min_insync_of);
+    for topic in image.topics().filter(|topic| is_internal_topic(&topic.name)) {
+        for (index, partition) in topic.partitions() {
+            let target = partition.target();
+            let kept: Vec<NodeId> = target.iter().copied().filter(|node| !leaving.contains(node)).collect();
+            let is_shrunk = staying < target.len() && kept.len() < target.len() && !kept.is_empty();
+            if partition.moving.is_none() && is_shrunk {
+                requested.balance(topic, index, &kept);
+            }
+        }
+    }
+    requested.into_commands()
+}
+
+#[cfg(test)]
+mod tests;

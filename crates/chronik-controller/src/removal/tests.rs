@@ -1,0 +1,117 @@
+//! Who may leave, and who has left.
+
+use chronik_metadata::{
+    AdmitNode, AssignPartition, CommandBatch, ConfigResource, CreateTopic, Endpoint, FenceBroker,
+    InMemoryMetadata, MemberImage, MetadataLog, RegisterBroker, SetConfig, SetFormatVersion,
+    SetPartitionLeader, UnfenceBroker, UpdateIsr,
+};
+use chronik_types::{DiskId, TopicId};
+
+use super::*;
+use crate::topics::META_TOPIC;
+
+fn apply(log: &InMemoryMetadata, commands: Vec<Command>) {
+    log.propose(CommandBatch::new(commands), Box::new(|outcome| assert!(outcome.is_ok(), "{outcome:?}")));
+}
+
+/// Nodes 1 to `count` in service.
+fn cluster(count: i32) -> InMemoryMetadata {
+    let log = InMemoryMetadata::new(NodeId(1));
+    apply(&log, vec![SetFormatVersion::new(3).into()]);
+    for id in (1..=count).map(NodeId) {
+        let host = format!("n{id}");
+        let disk_id = DiskId(id.get().unsigned_abs().into());
+        let member = MemberImage { id, disk_id, host: host.clone(), kafka_port: 1, raft_port: 2 };
+        let endpoint = Endpoint { listener: "PLAINTEXT".to_owned(), host, port: 1, security_protocol: 0 };
+        apply(&log, vec![AdmitNode::new(&member).into()]);
+        apply(&log, vec![RegisterBroker::new(id, 1, vec![endpoint]).into()]);
+        apply(&log, vec![UnfenceBroker::new(id, None).into()]);
+    }
+    log
+}
+
+/// A topic of one partition.
+fn topic(log: &InMemoryMetadata, name: &str, replicas: &[i32], isr: &[i32]) {
+    let nodes = |ids: &[i32]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
+    let id = TopicId(log.image().topics().count() as u128 + 1);
+    let (replicas, isr, first) = (nodes(replicas), nodes(isr), PartitionIndex(0));
+    apply(
+        log,
+        vec![
+            CreateTopic::new(name.to_owned(), id, 1, 1).into(),
+            AssignPartition::new(id, first, &replicas).into(),
+            SetPartitionLeader::new(id, first, isr.first().copied()).into(),
+            UpdateIsr::new(id, first, &isr, None).into(),
+        ],
+    );
+}
+
+fn leave(log: &InMemoryMetadata, nodes: &str) {
+    check_leaving(&log.image(), nodes).unwrap();
+    let wish = SetConfig::new(&ConfigResource::BrokerDefault, NODES_LEAVING_CONFIG, Some(nodes.to_owned()));
+    apply(log, vec![wish.into()]);
+}
+
+#[test]
+fn all_reasons_are_told_at_once() {
+    let log = cluster(4);
+    topic(&log, "wide", &[1, 2, 3, 4], &[1, 2, 3, 4]);
+    topic(&log, "alone", &[4], &[4]);
+    topic(&log, META_TOPIC, &[1, 2, 3], &[1, 2, 3]);
+    apply(&log, vec![FenceBroker::new(NodeId(3), None).into(), FenceBroker::new(NodeId(4), None).into()]);
+    let refusal = check_leaving(&log.image(), "4,9").unwrap_err();
+    assert_eq!(refusal.code, ErrorCode::InvalidConfig);
+    for part in [
+        "node 9 does not belong to the cluster",
+        "3 nodes would remain, and more replicas than that have wide-0",
+        "the only complete copy of alone-0",
+    ] {
+        assert!(refusal.message.contains(part), "{refusal:?} lacks {part}");
+    }
+    let reasons = |nodes: &[i32]| reasons_to_stay(&log.image(), &nodes.iter().copied().map(NodeId).collect());
+    assert!(reasons(&[1, 2]).iter().any(|reason| reason.contains("no majority")));
+    assert_eq!(reasons(&[1, 2, 3, 4]), ["no node would remain"]);
+    assert!(check_leaving(&log.image(), "").is_ok());
+    let alone = check_leaving(&InMemoryMetadata::new(NodeId(1)).image(), "1").unwrap_err();
+    assert!(alone.message.contains("this is a single node"), "{alone:?}");
+}
+
+#[test]
+fn a_node_is_forgotten_when_it_holds_nothing_and_does_not_vote() {
+    let log = cluster(3);
+    topic(&log, "t", &[1, 3], &[1, 3]);
+    topic(&log, META_TOPIC, &[1, 2, 3], &[1, 2, 3]);
+    leave(&log, "3");
+    let next = |voters: &[i32]| {
+        let voters: Vec<NodeId> = voters.iter().copied().map(NodeId).collect();
+        next_removal(&log.image(), &voters, &|_| 1)
+    };
+    // The first topic cannot have three replicas on two nodes. That of a user moves with the balance.
+    apply(&log, next(&[1, 2, 3]));
+    let image = log.image();
+    let meta = image.topic(META_TOPIC).and_then(|topic| topic.partition(PartitionIndex(0))).unwrap();
+    assert_eq!(*meta.replicas, [1, 2].map(NodeId));
+    assert_eq!(next(&[1, 2]), [], "it still holds a partition");
+    let mut requested = RequestedReassignments::new(&image, false, &|_| 1);
+    requested.reassign("t", PartitionIndex(0), Some(&[1, 2])).unwrap();
+    apply(&log, requested.into_commands());
+    let t = log.image().topic("t").unwrap().clone();
+    let moved = t.partition(PartitionIndex(0)).unwrap();
+    apply(
+        &log,
+        vec![
+            UpdateIsr::new(t.id, PartitionIndex(0), &[1, 2, 3].map(NodeId), Some(moved.partition_epoch))
+                .into(),
+        ],
+    );
+    let t = log.image().topic("t").unwrap().clone();
+    let state = t.partition(PartitionIndex(0)).unwrap();
+    let end = crate::end_of_move((t.id, PartitionIndex(0)), state, 1, &BTreeSet::new()).unwrap();
+    apply(&log, end.commands);
+    assert_eq!(next(&[1, 2, 3]), [], "it votes");
+    apply(&log, next(&[1, 2]));
+    let image = log.image();
+    assert!(image.member(NodeId(3)).is_none() && image.broker(NodeId(3)).is_none());
+    assert!(image.leaving().is_empty() && image.is_removed(DiskId(3)));
+    assert_eq!(next(&[1, 2]), []);
+}

@@ -1,0 +1,306 @@
+//! What every plan has, whatever the cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chronik_controller::balance::{Disk, Lead, Node, NodeState, Partition, Plan, Reason, plan};
+use chronik_types::{NodeId, PartitionIndex, TopicId};
+use proptest::prelude::*;
+
+/// A cluster as a plan sees it.
+#[derive(Clone, Debug)]
+struct Cluster {
+    nodes: Vec<Node>,
+    partitions: Vec<Partition>,
+}
+
+impl Cluster {
+    /// Does what a plan says, as far as it is one: it knows the lists that it changes, and each only once.
+    fn follow(&mut self, plan: &Plan) {
+        let mut places: BTreeMap<_, _> = self
+            .partitions
+            .iter_mut()
+            .map(|partition| ((partition.topic, partition.index), partition))
+            .collect();
+        for change in &plan.moves {
+            let partition = places.remove(&(change.topic, change.index)).expect("each partition moves once");
+            assert_eq!(partition.replicas, change.origin);
+            assert_ne!(change.target, change.origin, "a move moves something");
+            let bytes = partition.bytes.unwrap_or(0);
+            for node in &mut self.nodes {
+                let Some(disk) = &mut node.disk else { continue };
+                if change.origin.contains(&node.id) && !change.target.contains(&node.id) {
+                    disk.free_bytes += bytes;
+                }
+                if !change.origin.contains(&node.id) && change.target.contains(&node.id) {
+                    disk.free_bytes -= bytes;
+                }
+            }
+            partition.replicas.clone_from(&change.target);
+        }
+    }
+
+    /// Plans, follows the plan, and checks that there is nothing more to do.
+    fn settle(&mut self) -> Plan {
+        let first = plan(&self.nodes, &self.partitions);
+        self.follow(&first);
+        let second = plan(&self.nodes, &self.partitions);
+        assert_eq!(second.moves, [], "a second plan finds more to do");
+        assert_eq!(second.unplaced, first.unplaced);
+        first
+    }
+
+    fn with_state(&self, states: &[NodeState]) -> BTreeSet<NodeId> {
+        self.nodes.iter().filter(|node| states.contains(&node.state)).map(|node| node.id).collect()
+    }
+
+    fn takers(&self) -> BTreeSet<NodeId> {
+        self.with_state(&[NodeState::Takes])
+    }
+
+    fn replica_counts(&self) -> Vec<usize> {
+        self.counts(self.partitions.iter().flat_map(|partition| partition.replicas.iter().copied()))
+    }
+
+    fn lead_counts(&self) -> Vec<usize> {
+        self.counts(self.partitions.iter().filter_map(|partition| partition.replicas.first().copied()))
+    }
+
+    /// How often each node that takes replicas has something.
+    fn counts(&self, nodes: impl Iterator<Item = NodeId>) -> Vec<usize> {
+        let mut counts: BTreeMap<NodeId, usize> = self.takers().into_iter().map(|node| (node, 0)).collect();
+        for node in nodes {
+            counts.entry(node).and_modify(|count| *count += 1);
+        }
+        counts.into_values().collect()
+    }
+
+    /// The fewest copies after which all nodes have as many replicas as any other, or one more: what those lack that have too few.
+    fn copies_min(&self) -> usize {
+        let mut counts = self.replica_counts();
+        counts.sort_unstable_by(|one, other| other.cmp(one));
+        let total: usize = self.partitions.iter().map(|partition| partition.wanted).sum();
+        let (each, more) = (total / counts.len(), total % counts.len());
+        let shares = (0..counts.len()).map(|place| each + usize::from(place < more));
+        shares.zip(counts).map(|(share, count)| share.saturating_sub(count)).sum()
+    }
+
+    /// The fewest and the most partitions that a node leads at best with these lists: any group of nodes leads at least what only they hold, so
+    /// its fullest has a share of that; and at most what they hold at all, so that its emptiest has no more than a share of that.
+    fn lead_bounds(&self) -> (usize, usize) {
+        let takers: Vec<NodeId> = self.takers().into_iter().collect();
+        let (mut most, mut least) = (0, usize::MAX);
+        for group in 1_u32..1 << takers.len() {
+            let is_in = |node: &NodeId| {
+                takers.iter().position(|taker| taker == node).is_some_and(|place| group >> place & 1 == 1)
+            };
+            let size = usize::try_from(group.count_ones()).expect("it is at most 32");
+            let lists = || self.partitions.iter().map(|partition| &partition.replicas);
+            most = most.max(lists().filter(|list| list.iter().all(is_in)).count().div_ceil(size));
+            least = least.min(lists().filter(|list| list.iter().any(is_in)).count() / size);
+        }
+        (least, most)
+    }
+}
+
+fn spread(counts: &[usize]) -> usize {
+    counts.iter().max().unwrap_or(&0) - counts.iter().min().unwrap_or(&0)
+}
+
+fn copy_count(plan: &Plan) -> usize {
+    plan.moves.iter().map(|change| change.added().count()).sum()
+}
+
+fn node(id: i32, state: NodeState) -> Node {
+    Node { id: NodeId(id), rack: None, disk: None, state }
+}
+
+fn partition(topic: u128, index: i32, replicas: Vec<NodeId>) -> Partition {
+    Partition {
+        topic: TopicId(topic),
+        index: PartitionIndex(index),
+        wanted: replicas.len(),
+        replicas,
+        bytes: None,
+        lead: Lead::Light,
+    }
+}
+
+/// Topics with partitions on any of `nodes`, each node once.
+fn topics(nodes: Vec<NodeId>, replicas_max: usize) -> impl Strategy<Value = Vec<Partition>> {
+    let replicas_max = replicas_max.min(nodes.len());
+    let topic = (1..=replicas_max, 1..20_usize).prop_flat_map(move |(factor, count)| {
+        let list = Just(nodes.clone()).prop_shuffle().prop_map(move |mut nodes| {
+            nodes.truncate(factor);
+            nodes
+        });
+        prop::collection::vec(list, count)
+    });
+    prop::collection::vec(topic, 1..12).prop_map(|topics| {
+        let topics = (0..).zip(topics);
+        let partitions = topics.flat_map(|(topic, lists)| {
+            (0..).zip(lists).map(move |(index, replicas)| partition(topic, index, replicas))
+        });
+        partitions.collect()
+    })
+}
+
+/// `count` nodes without racks that take replicas, with partitions anywhere, and evened out if `is_even`.
+fn clusters(is_even: bool) -> impl Strategy<Value = Cluster> {
+    (2..8_i32)
+        .prop_flat_map(|count| {
+            topics((1..=count).map(NodeId).collect(), 4).prop_map(move |partitions| {
+                let nodes = (1..=count).map(|id| node(id, NodeState::Takes)).collect();
+                Cluster { nodes, partitions }
+            })
+        })
+        .prop_map(move |mut cluster| {
+            if is_even {
+                cluster.settle();
+            }
+            cluster
+        })
+}
+
+/// Nodes of all kinds, in racks or not, with disks or without, and partitions that want more or fewer replicas than they have.
+fn any_clusters() -> impl Strategy<Value = Cluster> {
+    let state = prop_oneof![
+        5 => Just(NodeState::Takes),
+        1 => Just(NodeState::Keeps),
+        1 => Just(NodeState::Leaves),
+        1 => Just(NodeState::Gone),
+    ];
+    let disk = prop::option::weighted(0.9, (0..=100_u64).prop_map(|free| (free + 100) * 10));
+    let nodes = prop::collection::vec((state, "[abc]", disk), 1..9);
+    (nodes, any::<bool>(), any::<bool>()).prop_flat_map(|(nodes, has_racks, has_disks)| {
+        let nodes: Vec<Node> = (1..)
+            .zip(nodes)
+            .map(|(id, (state, rack, free_bytes))| {
+                let disk = free_bytes.map(|free_bytes| Disk { free_bytes, size_bytes: 2500 });
+                Node { rack: has_racks.then_some(rack), disk: disk.filter(|_| has_disks), ..node(id, state) }
+            })
+            .collect();
+        // One node that nobody knows.
+        let ids = (1..=i32::try_from(nodes.len()).expect("they are few") + 1).map(NodeId).collect();
+        let extras = prop::collection::vec((0..5_usize, prop::option::of(0..40_u64)), 240);
+        (Just(nodes), topics(ids, 4), extras).prop_map(|(nodes, mut partitions, extras)| {
+            for (partition, (wanted, bytes)) in partitions.iter_mut().zip(extras) {
+                partition.wanted = if wanted == 0 { partition.replicas.len() } else { wanted };
+                partition.bytes = bytes;
+            }
+            Cluster { nodes, partitions }
+        })
+    })
+}
+
+proptest! {
+    #[test]
+    fn a_node_that_joins_gets_its_share_with_the_fewest_copies(mut cluster in clusters(true), more in 1..3_i32) {
+        let count = i32::try_from(cluster.nodes.len()).unwrap();
+        cluster.nodes.extend((1..=more).map(|id| node(count + id, NodeState::Takes)));
+        let copies_min = cluster.copies_min();
+        let plan = cluster.settle();
+        prop_assert_eq!(copy_count(&plan), copies_min);
+        prop_assert!(spread(&cluster.replica_counts()) <= 1);
+    }
+
+    #[test]
+    fn a_node_that_goes_hands_its_share_over(mut cluster in clusters(true), place in 0..8_usize, is_gone: bool) {
+        let place = place % cluster.nodes.len();
+        cluster.nodes[place].state = if is_gone { NodeState::Gone } else { NodeState::Leaves };
+        let nodes_left = cluster.nodes.len() - 1;
+        let removed = cluster.nodes[place].id;
+        // What has no other replica, or needs all nodes, is another test's.
+        cluster.partitions.retain(|partition| partition.wanted < nodes_left && partition.replicas != [removed]);
+        let copies_min = cluster.copies_min();
+        let plan = cluster.settle();
+        prop_assert_eq!(&plan.unplaced, &[]);
+        prop_assert!(spread(&cluster.replica_counts()) <= 1);
+        prop_assert!(copies_min <= copy_count(&plan));
+        prop_assert!(copy_count(&plan) <= copies_min + 3, "{} copies, not {copies_min}", copy_count(&plan));
+        prop_assert!(cluster.partitions.iter().all(|partition| !partition.replicas.contains(&removed)));
+    }
+
+    #[test]
+    fn counts_and_leads_are_even_whatever_was_before(mut cluster in clusters(false)) {
+        let copies_min = cluster.copies_min();
+        let plan = cluster.settle();
+        prop_assert!(spread(&cluster.replica_counts()) <= 1);
+        prop_assert_eq!(copy_count(&plan), copies_min);
+        let leads = cluster.lead_counts();
+        let (least, most) = cluster.lead_bounds();
+        prop_assert_eq!((leads.iter().min(), leads.iter().max()), (Some(&least), Some(&most)));
+    }
+
+    #[test]
+    fn each_partition_is_as_it_should_or_it_is_said_why(mut cluster in any_clusters()) {
+        let before = cluster.clone();
+        let plan = cluster.settle();
+        let staying = cluster.with_state(&[NodeState::Takes, NodeState::Keeps]);
+        let leaving = cluster.with_state(&[NodeState::Leaves]);
+        let takers = cluster.takers();
+        let unplaced: BTreeMap<_, _> =
+            plan.unplaced.iter().map(|unplaced| ((unplaced.topic, unplaced.index), unplaced)).collect();
+        for (partition, before) in cluster.partitions.iter().zip(&before.partitions) {
+            let replicas: BTreeSet<NodeId> = partition.replicas.iter().copied().collect();
+            prop_assert_eq!(replicas.len(), partition.replicas.len(), "a node is there twice");
+            let staying_count = replicas.intersection(&staying).count();
+            let Some(unplaced) = unplaced.get(&(partition.topic, partition.index)) else {
+                prop_assert!(replicas.is_subset(&staying), "{:?}", partition);
+                prop_assert!(partition.wanted <= staying_count);
+                continue;
+            };
+            prop_assert_eq!(unplaced.missing, partition.wanted - staying_count);
+            match unplaced.reason {
+                Reason::NothingLeft => {
+                    prop_assert!(before.replicas.iter().all(|node| !staying.contains(node) && !leaving.contains(node)));
+                    prop_assert_eq!(&partition.replicas, &before.replicas);
+                }
+                Reason::TooFewNodes => prop_assert!(takers.is_subset(&replicas)),
+                Reason::DisksFull => prop_assert!(!takers.is_subset(&replicas)),
+            }
+        }
+    }
+
+    #[test]
+    fn partitions_stand_in_as_many_racks_as_can_be(
+        mut cluster in clusters(false),
+        racks in prop::collection::vec(0..3_usize, 8),
+        gone in 0..8_usize,
+    ) {
+        for (node, rack) in cluster.nodes.iter_mut().zip(&racks) {
+            node.rack = Some(rack.to_string());
+        }
+        if 1 < cluster.nodes.len() && let Some(node) = cluster.nodes.get_mut(gone) {
+            node.state = NodeState::Leaves;
+        }
+        cluster.settle();
+        let rack = |id: &NodeId| cluster.nodes.iter().find(|node| node.id == *id).and_then(|node| node.rack.clone());
+        let takers = cluster.takers();
+        let rack_count = takers.iter().map(rack).collect::<BTreeSet<_>>().len();
+        for partition in &cluster.partitions {
+            let replicas = partition.replicas.iter().filter(|node| takers.contains(node));
+            let used: BTreeSet<_> = replicas.clone().map(rack).collect();
+            prop_assert_eq!(used.len(), rack_count.min(replicas.count()));
+        }
+    }
+
+    #[test]
+    fn racks_of_one_size_have_even_counts(mut cluster in clusters(false), rack_count in 1..4_usize) {
+        let even = cluster.nodes.len() / rack_count * rack_count;
+        prop_assume!(0 < even && cluster.partitions.iter().all(|partition| partition.wanted <= even));
+        for (number, node) in cluster.nodes.iter_mut().enumerate() {
+            node.rack = Some((number % rack_count).to_string());
+            node.state = if number < even { NodeState::Takes } else { NodeState::Leaves };
+        }
+        cluster.settle();
+        prop_assert!(spread(&cluster.replica_counts()) <= 1, "{:?}", cluster.replica_counts());
+    }
+
+    #[test]
+    fn the_order_of_the_input_does_not_matter(cluster in any_clusters()) {
+        let mut reversed = cluster.clone();
+        reversed.nodes.reverse();
+        reversed.partitions.reverse();
+        prop_assert_eq!(plan(&cluster.nodes, &cluster.partitions), plan(&reversed.nodes, &reversed.partitions));
+    }
+}

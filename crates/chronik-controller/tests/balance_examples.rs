@@ -1,0 +1,112 @@
+//! Plans for small clusters that can be checked by hand.
+
+use chronik_controller::balance::{Cause, Lead, Node, NodeState, Partition, Plan, Summary, plan};
+use chronik_types::{NodeId, PartitionIndex, TopicId};
+
+/// Plans for nodes such as `1`, `2a` (in rack a), `3-` (leaves), `4!` (gone) and `5=` (keeps what it has), and lists such as `1,2,3`,
+/// or `1,2 of 3` for a partition that wants three replicas. All are of one topic.
+fn plan_of(nodes: &str, lists: &[&str]) -> Plan {
+    let nodes: Vec<Node> = nodes
+        .split(' ')
+        .map(|node| {
+            let id = node.trim_end_matches(|mark: char| !mark.is_ascii_digit());
+            let (mut state, mut rack) = (NodeState::Takes, None);
+            match &node[id.len()..] {
+                "" => {}
+                "-" => state = NodeState::Leaves,
+                "!" => state = NodeState::Gone,
+                "=" => state = NodeState::Keeps,
+                name => rack = Some(name.to_owned()),
+            }
+            Node { id: NodeId(id.parse().expect("an id is a number")), rack, disk: None, state }
+        })
+        .collect();
+    let partition = |(index, list): (i32, &&str)| {
+        let (list, wanted) = list.split_once(" of ").unwrap_or((list, ""));
+        let replicas: Vec<NodeId> =
+            list.split(',').map(|id| NodeId(id.parse().expect("an id is a number"))).collect();
+        Partition {
+            topic: TopicId(1),
+            index: PartitionIndex(index),
+            wanted: wanted.parse().unwrap_or(replicas.len()),
+            replicas,
+            bytes: Some(1_000_000),
+            lead: Lead::Light,
+        }
+    };
+    let partitions: Vec<Partition> = (0..).zip(lists).map(partition).collect();
+    plan(&nodes, &partitions)
+}
+
+/// Compares moves such as `0: 4,2,3`, in their order, and what cannot be placed, such as `1 lacks 1: there are too few nodes`.
+fn check(nodes: &str, lists: &[&str], expected: &[&str]) {
+    let plan = plan_of(nodes, lists);
+    let moves = plan.moves.iter().map(|change| {
+        let target: Vec<String> = change.target.iter().map(ToString::to_string).collect();
+        format!("{}: {}", change.index, target.join(","))
+    });
+    let unplaced = plan.unplaced.iter();
+    let unplaced = unplaced.map(|left| format!("{} lacks {}: {}", left.index, left.missing, left.reason));
+    assert_eq!(moves.chain(unplaced).collect::<Vec<_>>(), expected, "nodes {nodes}, partitions {lists:?}");
+}
+
+#[test]
+fn a_node_joins() {
+    check(
+        "1 2 3 4",
+        &["1,2,3", "2,3,1", "3,1,2", "1,2,3"],
+        &["0: 1,2,4", "1: 4,3,1", "2: 3,4,2", "3: 2,1,3"],
+    );
+    check("1 2", &["1", "1", "1", "1"], &["0: 2", "1: 2"]);
+}
+
+#[test]
+fn a_node_leaves_or_is_gone() {
+    check("1 2 3 4-", &["1,2,4", "4,3,1", "2,3,4"], &["0: 1,2,3", "1: 3,1,2", "2: 2,3,1"]);
+    // Partition 1 has a single replica left, and is copied first.
+    check("1! 2! 3 4 5", &["1,3,4", "1,2,3", "3,4,5"], &["1: 5,3,4", "0: 3,4,5", "2: 4,3,5"]);
+    check(
+        "1 2 3!",
+        &["1,2,3", "3"],
+        &["0 lacks 1: there are too few nodes", "1 lacks 1: all nodes that held it are gone"],
+    );
+    // Where nobody can take the place of a node that is gone, it keeps it.
+    check(
+        "1 2 3!",
+        &["3,1,2", "2,3,1"],
+        &["0 lacks 1: there are too few nodes", "1 lacks 1: there are too few nodes"],
+    );
+    // The last replica stays on the node that leaves until there is another node, and does not lead.
+    check("1 2 3-", &["3,2,1"], &["0: 2,1,3", "0 lacks 1: there are too few nodes"]);
+}
+
+#[test]
+fn too_few_replicas_are_filled_up() {
+    check("1 2 3", &["1 of 3", "2,1 of 3"], &["0: 1,3,2", "1: 2,1,3"]);
+    check("1 2", &["1 of 3"], &["0: 1,2", "0 lacks 1: there are too few nodes"]);
+}
+
+#[test]
+fn racks_win_over_counts() {
+    // Node 4 is alone in rack b, and has one of each.
+    check("1a 2a 3a 4b", &["1,2", "2,3", "3,1"], &["0: 1,4", "1: 2,4", "2: 3,4"]);
+    check("1a 2a 3a 4b", &["1,4", "2,4", "3,4"], &[]);
+}
+
+#[test]
+fn leads_are_evened_out_without_copies() {
+    check("1 2 3", &["1,2,3", "1,2,3", "1,2,3"], &["1: 3,2,1", "2: 2,1,3"]);
+    check("1 2 3", &["1,2", "1,3", "2,3"], &["1: 3,1"]);
+}
+
+#[test]
+fn who_keeps_is_left_alone() {
+    check("1= 2 3", &["1,2", "1,3", "1,2", "1,3"], &[]);
+}
+
+#[test]
+fn three_nodes_with_ten_thousand_partitions_get_a_fourth() {
+    let lists: Vec<&str> = ["1,2,3", "2,3,1", "3,1,2"].into_iter().cycle().take(10_000).collect();
+    let summary = Summary::new(&plan_of("1 2 3 4", &lists));
+    assert_eq!(format!("{}: {summary}", Cause::Joined(NodeId(4))), "node 4 joined: 7,500 replicas, 7 GB");
+}

@@ -1,0 +1,149 @@
+//! `TxnOffsetCommit` (28), versions 0–5: offsets that are committed with a transaction (KIP-98, KIP-447), and the markers that
+//! end it.
+//!
+//! The broker has asked the coordinator of transactions whether the group's partition is in the transaction before it comes here.
+
+use chronik_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use chronik_protocol::messages::txn_offset_commit_response::{
+    TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
+};
+use chronik_protocol::messages::{
+    OffsetCommitRequest, OffsetCommitResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
+};
+use chronik_protocol::records::{ControlType, EndTxnMarker};
+use chronik_types::{ErrorCode, Now, ProducerEpoch, ProducerId};
+
+use crate::coordinator::{GroupCoordinator, env};
+use crate::env::{Changes, Effects};
+use crate::group::{Group, State};
+use crate::response::Response;
+use crate::runtime::{Batch, Producer, RequestContext, RequestId, Waiter};
+use crate::topics::Topics;
+
+/// The first version whose clients get another epoch with each transaction, by which late requests are known.
+const RAISES_EPOCH_FROM: i16 = 5;
+/// How many producers are remembered with their connections; a late request of an older one is not told from others.
+const PRODUCERS_MAX: usize = 10_000;
+
+impl GroupCoordinator {
+    /// Handles a `TxnOffsetCommit`.
+    pub fn txn_offset_commit(
+        &mut self,
+        now: Now,
+        context: &RequestContext,
+        request: &TxnOffsetCommitRequest,
+        topics: &dyn Topics,
+    ) -> Effects {
+        let mut fx = Effects::default();
+        let producer =
+            Producer { id: ProducerId(request.producer_id), epoch: ProducerEpoch(request.producer_epoch) };
+        if context.api_version < RAISES_EPOCH_FROM && self.is_overtaken(producer, context.connection) {
+            fx.complete(context.waiter(), Response::Overtaken);
+            return fx;
+        }
+        let group = self.groups.get(request.group_id.as_str());
+        let checked = self.check_writing().and_then(|()| check_commit(group, request));
+        let plain = plain(request);
+        let (response, write) =
+            self.commit_offsets(now, &plain, checked, Some(producer), false, topics, &mut fx);
+        let response = Response::TxnOffsetCommit(in_transaction(response));
+        env!(self, now, fx).reply_after(write, context.waiter(), response);
+        fx
+    }
+
+    /// Whether a producer has gone on over a newer connection. Say that a commit of offset 10 is held up on connection 3, and its client
+    /// commits 10 and then 20 over connection 4, in two transactions of one epoch. The first one, which arrives then, would take the
+    /// group back.
+    fn is_overtaken(&mut self, producer: Producer, connection: u64) -> bool {
+        let newest = self.producers.entry(producer.id).or_insert((producer.epoch, connection));
+        if newest.0 < producer.epoch {
+            *newest = (producer.epoch, connection);
+        }
+        let is_overtaken = newest.0 == producer.epoch && connection < newest.1;
+        newest.1 = newest.1.max(connection);
+        while PRODUCERS_MAX < self.producers.len() {
+            // Ids are given in their order: this one is the oldest.
+            self.producers.pop_first();
+        }
+        is_overtaken
+    }
+
+    /// Ends the transaction of a producer in this partition. The answer comes when the marker is committed.
+    pub fn end_transaction(
+        &mut self,
+        now: Now,
+        request_id: RequestId,
+        producer: Producer,
+        marker: EndTxnMarker,
+    ) -> Effects {
+        let mut fx = Effects::default();
+        let checked = self.check_writing();
+        let mut env = env!(self, now, fx);
+        let write = checked.is_ok().then(|| {
+            let ends = Some((producer.id, marker.control_type == ControlType::Commit));
+            env.write(Batch::Marker { producer, marker }, Changes { ends, ..Changes::default() })
+        });
+        let answer = Response::Ended(checked.err().unwrap_or(ErrorCode::None));
+        env.reply_after(write, Waiter { request_id, api_version: 0 }, answer);
+        fx
+    }
+}
+
+/// Who may commit, by Kafka's rules. A producer that does not say for which member it writes may do so whoever is in the group,
+/// and one that does may also while the group waits for its assignment.
+fn check_commit(group: Option<&Group>, request: &TxnOffsetCommitRequest) -> Result<(), ErrorCode> {
+    let generation = request.generation_id;
+    let Some(group) = group else {
+        return if generation < 0 { Ok(()) } else { Err(ErrorCode::IllegalGeneration) };
+    };
+    let names_member =
+        generation >= 0 || !request.member_id.is_empty() || request.group_instance_id.is_some();
+    if !names_member || (generation < 0 && group.is(State::Empty)) {
+        return Ok(());
+    }
+    group.validate_member(&request.member_id, request.group_instance_id.as_deref())?;
+    if generation == group.generation { Ok(()) } else { Err(ErrorCode::IllegalGeneration) }
+}
+
+/// The same offsets as a request without transaction has them.
+fn plain(request: &TxnOffsetCommitRequest) -> OffsetCommitRequest {
+    let topics = request.topics.iter().map(|topic| OffsetCommitRequestTopic {
+        name: topic.name.clone(),
+        partitions: topic
+            .partitions
+            .iter()
+            .map(|partition| OffsetCommitRequestPartition {
+                partition_index: partition.partition_index,
+                committed_offset: partition.committed_offset,
+                committed_leader_epoch: partition.committed_leader_epoch,
+                committed_metadata: partition.committed_metadata.clone(),
+            })
+            .collect(),
+        ..Default::default()
+    });
+    OffsetCommitRequest {
+        group_id: request.group_id.clone(),
+        generation_id_or_member_epoch: request.generation_id,
+        member_id: request.member_id.clone(),
+        group_instance_id: request.group_instance_id.clone(),
+        retention_time_ms: -1,
+        topics: topics.collect(),
+    }
+}
+
+fn in_transaction(response: OffsetCommitResponse) -> TxnOffsetCommitResponse {
+    let topics = response.topics.into_iter().map(|topic| TxnOffsetCommitResponseTopic {
+        name: topic.name,
+        partitions: topic
+            .partitions
+            .into_iter()
+            .map(|partition| TxnOffsetCommitResponsePartition {
+                partition_index: partition.partition_index,
+                error_code: partition.error_code,
+            })
+            .collect(),
+    });
+    TxnOffsetCommitResponse { topics: topics.collect(), ..Default::default() }
+}

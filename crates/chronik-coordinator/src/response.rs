@@ -1,0 +1,79 @@
+//! The answers of the group coordinator.
+
+use chronik_protocol::messages::delete_groups_response::DeletableGroupResult;
+use chronik_protocol::messages::{
+    HeartbeatResponse, JoinGroupResponse, LeaveGroupResponse, OffsetCommitResponse, OffsetDeleteResponse,
+    SyncGroupResponse, TxnOffsetCommitResponse,
+};
+use chronik_types::ErrorCode;
+
+use crate::runtime::Refuse;
+
+/// An answer, by API.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Response {
+    /// To `JoinGroup`.
+    JoinGroup(JoinGroupResponse),
+    /// To `SyncGroup`.
+    SyncGroup(SyncGroupResponse),
+    /// To Heartbeat.
+    Heartbeat(HeartbeatResponse),
+    /// To `LeaveGroup`.
+    LeaveGroup(LeaveGroupResponse),
+    /// To `OffsetCommit`.
+    OffsetCommit(OffsetCommitResponse),
+    /// To `TxnOffsetCommit`.
+    TxnOffsetCommit(TxnOffsetCommitResponse),
+    /// To the marker that ends a transaction in this partition.
+    Ended(ErrorCode),
+    /// To a `TxnOffsetCommit` that its client has given up. It is not answered, and its connection is closed.
+    Overtaken,
+    /// To `OffsetDelete`.
+    OffsetDelete(OffsetDeleteResponse),
+    /// To this shard's share of a `DeleteGroups`.
+    DeleteGroups(Vec<DeletableGroupResult>),
+}
+
+impl Refuse for Response {
+    fn refused(mut self, error: ErrorCode) -> Self {
+        let code = error.code();
+        match &mut self {
+            Self::JoinGroup(response) => {
+                *response = JoinGroupResponse {
+                    error_code: code,
+                    protocol_name: response.protocol_name.as_ref().map(|_| String::new()),
+                    ..JoinGroupResponse::default()
+                };
+            }
+            Self::SyncGroup(response) => {
+                *response = SyncGroupResponse { error_code: code, ..SyncGroupResponse::default() };
+            }
+            Self::Heartbeat(response) => response.error_code = code,
+            Self::LeaveGroup(response) => {
+                *response = LeaveGroupResponse { error_code: code, ..LeaveGroupResponse::default() };
+            }
+            Self::OffsetCommit(response) => {
+                let partitions = response.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+                partitions
+                    .filter(|partition| partition.error_code == 0)
+                    .for_each(|partition| partition.error_code = code);
+            }
+            Self::TxnOffsetCommit(response) => {
+                let partitions = response.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+                partitions
+                    .filter(|partition| partition.error_code == 0)
+                    .for_each(|partition| partition.error_code = code);
+            }
+            Self::Ended(ended) => *ended = error,
+            Self::Overtaken => {}
+            Self::OffsetDelete(response) => {
+                *response = OffsetDeleteResponse { error_code: code, ..OffsetDeleteResponse::default() };
+            }
+            Self::DeleteGroups(results) => {
+                let granted = results.iter_mut().filter(|result| result.error_code == 0);
+                granted.for_each(|result| result.error_code = code);
+            }
+        }
+        self
+    }
+}

@@ -1,0 +1,64 @@
+//! `AddPartitionsToTxn` (24), versions 0–5: a transaction reaches further partitions. Up to version 3 clients send it; from
+//! version 4 on the leaders of partitions, which may also ask whether a partition is in the transaction.
+
+use chronik_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTransaction;
+use chronik_types::{ErrorCode, Now, ProducerEpoch, ProducerId};
+
+use crate::runtime::{Effects, Producer, RequestContext};
+use crate::transactions::coordinator::TransactionCoordinator;
+use crate::transactions::response::{Form, TransactionResponse, partition_results};
+use crate::transactions::transaction::Partitions;
+use crate::transactions::transitions::{Event, RAISES_EPOCH_FROM, check_producer};
+
+/// The first version that leaders of partitions send.
+const FROM_LEADERS: i16 = 4;
+
+impl TransactionCoordinator {
+    /// Handles one transaction of an `AddPartitionsToTxn`.
+    pub fn add_partitions_to_txn(
+        &mut self,
+        now: Now,
+        context: &RequestContext,
+        request: &AddPartitionsToTxnTransaction,
+    ) -> Effects<TransactionResponse> {
+        let id = request.transactional_id.as_str();
+        let producer =
+            Producer { id: ProducerId(request.producer_id), epoch: ProducerEpoch(request.producer_epoch) };
+        let mut partitions = Partitions::default();
+        for topic in &request.topics {
+            for partition in &topic.partitions {
+                partitions.insert(&topic.name, *partition);
+            }
+        }
+        if request.verify_only {
+            let mut fx = Effects::default();
+            let found = self.verify(id, producer);
+            let result = partition_results(id, &partitions, |topic, partition| match found {
+                Ok(reached) if reached.contains(topic, partition) => ErrorCode::None,
+                Ok(_) => ErrorCode::TransactionAbortable,
+                Err(error) => error,
+            });
+            fx.complete(context.waiter(), TransactionResponse::AddPartitionsToTxn(result));
+            return fx;
+        }
+        let client_version = if context.api_version < FROM_LEADERS { 0 } else { RAISES_EPOCH_FROM };
+        let form = Form::AddPartitionsToTxn(partitions.clone());
+        self.ask(now, context, id, form, Event::Add { producer, partitions, client_version })
+    }
+
+    /// The partitions of a producer's transaction. A transition that is under way changes nothing about them: whoever asks looks
+    /// again when the records are appended.
+    fn verify(&self, id: &str, producer: Producer) -> Result<&Partitions, ErrorCode> {
+        self.check_serving()?;
+        if id.is_empty() {
+            return Err(ErrorCode::InvalidRequest);
+        }
+        let transaction = self.entries.get(id).and_then(|entry| entry.transaction.as_ref());
+        let transaction = transaction.ok_or(ErrorCode::InvalidProducerIdMapping)?;
+        check_producer(transaction, producer)?;
+        if transaction.status.is_ending() {
+            return Err(ErrorCode::ConcurrentTransactions);
+        }
+        Ok(&transaction.partitions)
+    }
+}

@@ -1,0 +1,10 @@
+//! One file for each request to the transaction coordinator.
+
+mod add_offsets_to_txn;
+mod add_partitions_to_txn;
+mod describe_transactions;
+mod end_txn;
+mod init_producer_id;
+mod list_transactions;
+
+pub use list_transactions::{TransactionFilter, TransactionStateName};

@@ -1,0 +1,152 @@
+//! What is known of one transactional id.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use chronik_types::{ProducerEpoch, ProducerId, TimestampMs};
+
+use crate::runtime::Producer;
+
+/// Partitions, by topic.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Partitions(BTreeMap<Arc<str>, BTreeSet<i32>>);
+
+impl Partitions {
+    /// Adds a partition. False if it was there.
+    pub fn insert(&mut self, topic: &str, partition: i32) -> bool {
+        match self.0.get_mut(topic) {
+            Some(of_topic) => of_topic.insert(partition),
+            None => self.0.entry(topic.into()).or_default().insert(partition),
+        }
+    }
+
+    /// Takes a partition out. False if it was not there.
+    pub fn remove(&mut self, topic: &str, partition: i32) -> bool {
+        let Some(of_topic) = self.0.get_mut(topic) else { return false };
+        let was_there = of_topic.remove(&partition);
+        if of_topic.is_empty() {
+            self.0.remove(topic);
+        }
+        was_there
+    }
+
+    /// Whether the partition is there.
+    pub fn contains(&self, topic: &str, partition: i32) -> bool {
+        self.0.get(topic).is_some_and(|of_topic| of_topic.contains(&partition))
+    }
+
+    /// Whether there is none.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Each topic with its partitions, in the order of the names.
+    pub fn topics(&self) -> impl Iterator<Item = (&Arc<str>, &BTreeSet<i32>)> {
+        self.0.iter()
+    }
+
+    /// Every partition.
+    pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, i32)> {
+        self.0.iter().flat_map(|(topic, of_topic)| of_topic.iter().map(move |partition| (topic, *partition)))
+    }
+
+    pub(crate) fn includes(&self, others: &Self) -> bool {
+        others
+            .0
+            .iter()
+            .all(|(topic, of_topic)| self.0.get(topic).is_some_and(|own| own.is_superset(of_topic)))
+    }
+
+    pub(crate) fn extend(&mut self, others: &Self) {
+        for (topic, of_topic) in &others.0 {
+            self.0.entry(Arc::clone(topic)).or_default().extend(of_topic);
+        }
+    }
+}
+
+/// The state of a transaction. The numbers are those of the log, and the names those that `DescribeTransactions` tells.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Status {
+    Empty = 0,
+    Ongoing = 1,
+    PrepareCommit = 2,
+    PrepareAbort = 3,
+    CompleteCommit = 4,
+    CompleteAbort = 5,
+}
+
+impl Status {
+    const ALL: [Self; 6] = [
+        Self::Empty,
+        Self::Ongoing,
+        Self::PrepareCommit,
+        Self::PrepareAbort,
+        Self::CompleteCommit,
+        Self::CompleteAbort,
+    ];
+
+    pub(crate) fn from_number(number: i8) -> Option<Self> {
+        Self::ALL.into_iter().find(|status| *status as i8 == number)
+    }
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Empty => "Empty",
+            Self::Ongoing => "Ongoing",
+            Self::PrepareCommit => "PrepareCommit",
+            Self::PrepareAbort => "PrepareAbort",
+            Self::CompleteCommit => "CompleteCommit",
+            Self::CompleteAbort => "CompleteAbort",
+        }
+    }
+
+    /// Whether the end of the transaction is decided, and has not reached all of its partitions.
+    pub(crate) fn is_ending(self) -> bool {
+        matches!(self, Self::PrepareCommit | Self::PrepareAbort)
+    }
+
+    /// Whether no partition has anything open.
+    pub(crate) fn is_at_rest(self) -> bool {
+        matches!(self, Self::Empty | Self::CompleteCommit | Self::CompleteAbort)
+    }
+}
+
+/// What the record of a transactional id says.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Transaction {
+    /// Who may write.
+    pub(crate) producer: Producer,
+    /// The producer id before the last transition.
+    pub(crate) previous_producer_id: ProducerId,
+    /// The id that takes over when the transaction has ended, since the epochs of this one are used up.
+    pub(crate) next_producer_id: ProducerId,
+    /// The epoch that the producer had before it was raised for it. A producer that names it has not heard of the newer one.
+    /// None where somebody else has taken over since.
+    pub(crate) last_epoch: ProducerEpoch,
+    /// How long a transaction may take.
+    pub(crate) timeout_ms: i32,
+    pub(crate) status: Status,
+    /// Where markers are to be written.
+    pub(crate) partitions: Partitions,
+    /// When the last record was written.
+    pub(crate) updated: TimestampMs,
+    /// When the transaction began; −1 where there has been none.
+    pub(crate) started: TimestampMs,
+    /// The version of transactions that its client speaks: 2 where each end raises the epoch (KIP-890), else 0.
+    pub(crate) client_version: i16,
+}
+
+/// The last epoch but one, and so the last that is given to a producer: the coordinator needs one more to fence it.
+pub(crate) const LAST_GIVEN_EPOCH: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
+
+impl Transaction {
+    /// Whether the next raise would leave no epoch to fence with.
+    pub(crate) fn is_exhausted(&self) -> bool {
+        LAST_GIVEN_EPOCH <= self.producer.epoch
+    }
+
+    /// When the transaction must have ended, by the wall clock.
+    pub(crate) fn deadline(&self) -> TimestampMs {
+        TimestampMs(self.started.get().saturating_add(self.timeout_ms.into()))
+    }
+}

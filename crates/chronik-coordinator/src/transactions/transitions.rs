@@ -1,0 +1,342 @@
+//! What may follow what: Kafka's rules for transactional ids, as one function from a state and an event to the next record.
+//!
+//! | From → to | By |
+//! |---|---|
+//! | nothing, Empty, Complete* → Empty | `InitProducerId` |
+//! | Empty, Complete* → Ongoing, Ongoing → Ongoing | a partition is added |
+//! | Ongoing → Prepare* | `EndTxn` |
+//! | Ongoing → `PrepareAbort` | its time is up, or `InitProducerId`: both raise the epoch once, which keeps its producer out |
+//! | Empty, Complete* → `PrepareAbort` | `EndTxn` of version 5, whose client cannot know whether anything was added |
+//! | Prepare* → Complete* | every partition has its marker |
+
+use chronik_types::{ErrorCode, ProducerEpoch, ProducerId, TimestampMs};
+
+use crate::runtime::Producer;
+
+use super::transaction::{LAST_GIVEN_EPOCH, Partitions, Status, Transaction};
+
+/// The first version of transactions in which each end raises the producer's epoch (KIP-890).
+pub(crate) const RAISES_EPOCH_FROM: i16 = 2;
+
+/// The epoch of a producer id that nobody has used.
+const FIRST_EPOCH: ProducerEpoch = ProducerEpoch(0);
+
+/// What happens to a transactional id.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Event {
+    /// A producer begins. One that goes on after an error names who it has been (KIP-360).
+    Init { expected: Option<Producer>, timeout_ms: i32 },
+    /// A producer writes to partitions, or is about to.
+    Add { producer: Producer, partitions: Partitions, client_version: i16 },
+    /// A producer ends its transaction.
+    End { producer: Producer, commits: bool, client_version: i16 },
+    /// The transaction has taken longer than its producer has said.
+    TimeOut,
+    /// Every partition has its marker.
+    Ended,
+}
+
+impl Event {
+    /// The producer of a request that does not tell its transaction from the next one, since both have the same epoch.
+    pub(crate) fn producer_of_one_epoch(&self) -> Option<Producer> {
+        match self {
+            Self::Add { producer, client_version, .. } | Self::End { producer, client_version, .. } => {
+                (*client_version < RAISES_EPOCH_FROM).then_some(*producer)
+            }
+            Self::Init { .. } | Self::TimeOut | Self::Ended => None,
+        }
+    }
+}
+
+/// What follows from an event.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// The request is refused, and nothing changes.
+    Refuse(ErrorCode),
+    /// It is so already. The producer is who may write from here on.
+    Grant(Producer),
+    /// The request is granted once this is committed. The producer is who may write from then on.
+    Write(Transaction, Producer),
+    /// An open transaction is aborted first, by this; then the event is looked at again.
+    AbortFirst(Transaction),
+    /// It takes a producer id that nobody has had.
+    NeedsProducerId,
+}
+
+/// What follows from `event`, where `current` is committed and `is_pending` says that another transition is under way.
+/// `fresh` is a producer id that nobody has had, after [`Step::NeedsProducerId`].
+pub(crate) fn step(
+    current: Option<&Transaction>,
+    is_pending: bool,
+    event: &Event,
+    fresh: Option<ProducerId>,
+    now: TimestampMs,
+) -> Step {
+    let at = At { is_pending, fresh, now };
+    let Some(current) = current else {
+        return match event {
+            _ if is_pending => Step::Refuse(ErrorCode::ConcurrentTransactions),
+            Event::Init { timeout_ms, .. } => at.first(*timeout_ms),
+            Event::Add { .. } | Event::End { .. } | Event::TimeOut | Event::Ended => {
+                Step::Refuse(ErrorCode::InvalidProducerIdMapping)
+            }
+        };
+    };
+    let decided = match event {
+        Event::Init { expected, timeout_ms } => at.init(current, *expected, *timeout_ms),
+        Event::Add { producer, partitions, client_version } => {
+            at.add(current, *producer, partitions, *client_version)
+        }
+        Event::End { producer, commits, client_version } if *client_version < RAISES_EPOCH_FROM => {
+            at.end(current, *producer, *commits)
+        }
+        Event::End { producer, commits, .. } => at.end_and_raise(current, *producer, *commits),
+        Event::TimeOut if !is_pending && current.status == Status::Ongoing => {
+            Ok(at.raise(current, false).map_or(Step::NeedsProducerId, granted))
+        }
+        Event::Ended if !is_pending && current.status.is_ending() => Ok(at.complete(current)),
+        Event::TimeOut | Event::Ended => Err(ErrorCode::ConcurrentTransactions),
+    };
+    decided.unwrap_or_else(Step::Refuse)
+}
+
+/// The circumstances of an event.
+struct At {
+    is_pending: bool,
+    fresh: Option<ProducerId>,
+    now: TimestampMs,
+}
+
+type Decision = Result<Step, ErrorCode>;
+
+fn granted(next: Transaction) -> Step {
+    let producer = after_end(&next);
+    Step::Write(next, producer)
+}
+
+/// Who may write once the transaction has ended.
+fn after_end(transaction: &Transaction) -> Producer {
+    if transaction.next_producer_id == ProducerId::NONE {
+        transaction.producer
+    } else {
+        Producer { id: transaction.next_producer_id, epoch: FIRST_EPOCH }
+    }
+}
+
+impl At {
+    fn check_settled(&self, current: &Transaction) -> Result<(), ErrorCode> {
+        if self.is_pending || current.status.is_ending() {
+            Err(ErrorCode::ConcurrentTransactions)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// The record that follows `current`, with everything that stays.
+    fn next(&self, current: &Transaction, status: Status) -> Transaction {
+        Transaction {
+            status,
+            previous_producer_id: current.producer.id,
+            updated: self.now,
+            ..current.clone()
+        }
+    }
+
+    fn first(&self, timeout_ms: i32) -> Step {
+        let Some(id) = self.fresh else { return Step::NeedsProducerId };
+        granted(Transaction {
+            producer: Producer { id, epoch: FIRST_EPOCH },
+            previous_producer_id: ProducerId::NONE,
+            next_producer_id: ProducerId::NONE,
+            last_epoch: ProducerEpoch::NONE,
+            timeout_ms,
+            status: Status::Empty,
+            partitions: Partitions::default(),
+            updated: self.now,
+            started: TimestampMs::NONE,
+            client_version: 0,
+        })
+    }
+
+    fn init(&self, current: &Transaction, expected: Option<Producer>, timeout_ms: i32) -> Decision {
+        // First: a client that has just been given another id must not be fenced by its own past.
+        if self.is_pending {
+            return Err(ErrorCode::ConcurrentTransactions);
+        }
+        let is_known = |expected: Producer| {
+            expected.id == current.producer.id
+                || (expected.id == current.previous_producer_id && LAST_GIVEN_EPOCH <= expected.epoch)
+        };
+        if !expected.is_none_or(is_known) {
+            return Err(ErrorCode::ProducerFenced);
+        }
+        self.check_settled(current)?;
+        if current.status == Status::Ongoing {
+            // Only who was given the epoch in force has begun it. Kafka 4.3.1 aborts it for whoever had an earlier one, too: both are fenced.
+            if expected.is_some_and(|expected| expected != current.producer) {
+                return Err(ErrorCode::ProducerFenced);
+            }
+            // In the name of nobody: the producer before can write no more.
+            return Ok(self.raise(current, false).map_or(Step::NeedsProducerId, Step::AbortFirst));
+        }
+        let mut next = Transaction {
+            timeout_ms,
+            partitions: Partitions::default(),
+            started: TimestampMs::NONE,
+            ..self.next(current, Status::Empty)
+        };
+        let epoch = current.producer.epoch;
+        let expected = expected.map(|expected| expected.epoch);
+        if expected.is_none_or(|expected| expected == epoch) {
+            next.last_epoch = expected.unwrap_or(ProducerEpoch::NONE);
+            if current.is_exhausted() {
+                let Some(id) = self.fresh else { return Ok(Step::NeedsProducerId) };
+                next.producer = Producer { id, epoch: FIRST_EPOCH };
+            } else {
+                next.producer.epoch = raised(epoch);
+            }
+        } else if expected != Some(current.last_epoch) {
+            return Err(ErrorCode::ProducerFenced);
+        }
+        // Else the answer to an earlier request was lost, and is given again.
+        Ok(granted(next))
+    }
+
+    fn add(
+        &self,
+        current: &Transaction,
+        producer: Producer,
+        partitions: &Partitions,
+        client_version: i16,
+    ) -> Decision {
+        if self.is_pending {
+            return Err(ErrorCode::ConcurrentTransactions);
+        }
+        check_producer(current, producer)?;
+        self.check_settled(current)?;
+        let is_open = current.status == Status::Ongoing;
+        if is_open && current.partitions.includes(partitions) {
+            return Ok(Step::Grant(producer));
+        }
+        let mut next = self.next(current, Status::Ongoing);
+        if !is_open {
+            next.started = self.now;
+            next.client_version = client_version;
+        }
+        next.partitions.extend(partitions);
+        Ok(granted(next))
+    }
+
+    /// `EndTxn` of a client that keeps its epoch.
+    fn end(&self, current: &Transaction, producer: Producer, commits: bool) -> Decision {
+        check_producer(current, producer)?;
+        if self.is_pending {
+            return Err(ErrorCode::ConcurrentTransactions);
+        }
+        match (current.status, commits) {
+            (Status::Ongoing, _) => {
+                let next = self.next(current, prepared(commits));
+                Ok(granted(Transaction { client_version: 0, ..next }))
+            }
+            (Status::PrepareCommit, true) | (Status::PrepareAbort, false) => {
+                Err(ErrorCode::ConcurrentTransactions)
+            }
+            (Status::CompleteCommit, true) | (Status::CompleteAbort, false) => Ok(Step::Grant(producer)),
+            (
+                Status::Empty
+                | Status::PrepareCommit
+                | Status::PrepareAbort
+                | Status::CompleteCommit
+                | Status::CompleteAbort,
+                _,
+            ) => Err(ErrorCode::InvalidTxnState),
+        }
+    }
+
+    /// `EndTxn` of a client that is given another epoch with the answer. One that names the epoch before has not heard of it.
+    fn end_and_raise(&self, current: &Transaction, producer: Producer, commits: bool) -> Decision {
+        // First: the client may have an id already that is only being written.
+        if self.is_pending {
+            return Err(ErrorCode::ConcurrentTransactions);
+        }
+        if producer.id != current.producer.id && producer.id != current.previous_producer_id {
+            return Err(ErrorCode::InvalidProducerIdMapping);
+        }
+        // By the epoch that was raised for it, and not by the one below the current: that may have been given to another
+        // producer since, which has fenced this one.
+        let is_retry = producer.epoch != ProducerEpoch::NONE && producer.epoch == current.last_epoch;
+        let is_current = producer == current.producer;
+        match (current.status, commits) {
+            (Status::Ongoing, _) if is_current => {
+                Ok(self.raise(current, commits).map_or(Step::NeedsProducerId, granted))
+            }
+            // Nothing was added, or everything was refused: there is nothing to abort, and the epoch is raised all the same.
+            (Status::Empty | Status::CompleteCommit | Status::CompleteAbort, false) if is_current => {
+                let next = self.raise(current, false);
+                let next = next.map(|next| Transaction { started: self.now, ..next });
+                Ok(next.map_or(Step::NeedsProducerId, granted))
+            }
+            (Status::Empty | Status::CompleteCommit | Status::CompleteAbort, true) if is_current => {
+                Err(ErrorCode::InvalidTxnState)
+            }
+            (Status::PrepareCommit, true) | (Status::PrepareAbort, false) if is_retry => {
+                Err(ErrorCode::ConcurrentTransactions)
+            }
+            (Status::CompleteCommit, true) | (Status::CompleteAbort, false) if is_retry => {
+                Ok(Step::Grant(current.producer))
+            }
+            (Status::PrepareCommit | Status::CompleteCommit, false) if is_retry => {
+                Err(ErrorCode::InvalidTxnState)
+            }
+            // Also a commit that meets an abort: time was up, and the producer has been fenced by that. Kafka 4.3.1 tells it
+            // `INVALID_TXN_STATE`.
+            _ => Err(ErrorCode::ProducerFenced),
+        }
+    }
+
+    /// The end of a transaction with a raised epoch, which its markers carry too. `None` where it takes a new producer id.
+    fn raise(&self, current: &Transaction, commits: bool) -> Option<Transaction> {
+        let mut next = self.next(current, prepared(commits));
+        if current.is_exhausted() {
+            next.next_producer_id = self.fresh?;
+        }
+        next.last_epoch = current.producer.epoch;
+        next.producer.epoch = raised(current.producer.epoch);
+        next.client_version = RAISES_EPOCH_FROM;
+        Some(next)
+    }
+
+    fn complete(&self, current: &Transaction) -> Step {
+        let status = if current.status == Status::PrepareCommit {
+            Status::CompleteCommit
+        } else {
+            Status::CompleteAbort
+        };
+        granted(Transaction {
+            producer: after_end(current),
+            next_producer_id: ProducerId::NONE,
+            partitions: Partitions::default(),
+            ..self.next(current, status)
+        })
+    }
+}
+
+/// Whether a request comes from who may write.
+pub(crate) fn check_producer(current: &Transaction, producer: Producer) -> Result<(), ErrorCode> {
+    if producer.id != current.producer.id {
+        Err(ErrorCode::InvalidProducerIdMapping)
+    } else if producer.epoch != current.producer.epoch {
+        Err(ErrorCode::ProducerFenced)
+    } else {
+        Ok(())
+    }
+}
+
+fn prepared(commits: bool) -> Status {
+    if commits { Status::PrepareCommit } else { Status::PrepareAbort }
+}
+
+/// The next epoch. The last one of all follows itself: Kafka 4.0 could leave an id there, which has to be ended somehow.
+fn raised(epoch: ProducerEpoch) -> ProducerEpoch {
+    ProducerEpoch(epoch.get().saturating_add(1))
+}

@@ -1,0 +1,138 @@
+//! Offsets that are committed with a transaction. The points are those of what clones get wrong.
+
+use chronik_coordinator::{Coordinator as _, Producer, Response};
+use chronik_protocol::messages::TxnOffsetCommitRequest;
+use chronik_protocol::messages::txn_offset_commit_request::{
+    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+};
+use chronik_protocol::records::{ControlType, EndTxnMarker};
+use chronik_types::{ErrorCode, Offset, ProducerEpoch, ProducerId};
+
+use crate::common::{Harness, Join, error, replayed};
+
+const PRODUCER: Producer = Producer { id: ProducerId(7), epoch: ProducerEpoch(0) };
+const COMMIT: EndTxnMarker = EndTxnMarker { control_type: ControlType::Commit, coordinator_epoch: 3 };
+const ABORT: EndTxnMarker = EndTxnMarker { control_type: ControlType::Abort, coordinator_epoch: 3 };
+
+/// A commit of partition 0 of `t0`, for a member of a generation or for nobody.
+fn commit(harness: &mut Harness, offset: i64, generation_id: i32, member_id: &str) -> ErrorCode {
+    let context = harness.context_v(3);
+    let request = TxnOffsetCommitRequest {
+        transactional_id: "id".to_owned(),
+        group_id: "g".to_owned(),
+        producer_id: PRODUCER.id.get(),
+        producer_epoch: PRODUCER.epoch.get(),
+        generation_id,
+        member_id: member_id.to_owned(),
+        group_instance_id: None,
+        topics: vec![TxnOffsetCommitRequestTopic {
+            name: "t0".to_owned(),
+            partitions: vec![TxnOffsetCommitRequestPartition {
+                committed_offset: offset,
+                ..Default::default()
+            }],
+        }],
+    };
+    let effects =
+        harness.coordinator.txn_offset_commit(harness.now, &context, &request, &crate::common::TestTopics);
+    harness.carry_out(effects);
+    match harness.answer(context.request_id) {
+        Some(Response::TxnOffsetCommit(response)) => error(response.topics[0].partitions[0].error_code),
+        other => panic!("no answer to the commit: {other:?}"),
+    }
+}
+
+fn end(harness: &mut Harness, marker: EndTxnMarker) {
+    let context = harness.context();
+    let effects = harness.coordinator.end_transaction(harness.now, context.request_id, PRODUCER, marker);
+    harness.carry_out(effects);
+    assert_eq!(harness.answer(context.request_id), Some(&Response::Ended(ErrorCode::None)));
+}
+
+/// Points 28 and 38.
+#[test]
+fn offsets_of_a_transaction_are_seen_with_its_end() {
+    let mut harness = Harness::new();
+    for _ in 0..2 {
+        assert_eq!(commit(&mut harness, 5, -1, ""), ErrorCode::None);
+    }
+    let unstable = ErrorCode::UnstableOffsetCommit.code();
+    assert_eq!(harness.fetch("g", "t0", 0).error_code, unstable);
+    end(&mut harness, COMMIT);
+    assert_eq!(harness.fetched("g", "t0", 0), 5);
+    commit(&mut harness, 6, -1, "");
+    end(&mut harness, ABORT);
+    end(&mut harness, ABORT);
+    assert_eq!(harness.fetched("g", "t0", 0), 5);
+}
+
+/// Point 38, while a shard loads.
+#[test]
+fn a_load_knows_which_offsets_wait_for_their_transaction() {
+    let mut harness = Harness::new();
+    commit(&mut harness, 5, -1, "");
+    for (marker, offset) in [(None, -1), (Some(ABORT), -1), (Some(COMMIT), 5)] {
+        let mut coordinator = replayed(&[], &harness.config, 9);
+        coordinator.replay(Offset(0), Some(PRODUCER), &harness.log[0]).unwrap();
+        if let Some(marker) = marker {
+            coordinator.replay_marker(Offset(1), PRODUCER, marker);
+        }
+        drop(coordinator.loaded(harness.now));
+        harness.coordinator = coordinator;
+        let found = harness.fetch("g", "t0", 0);
+        assert_eq!(found.committed_offset, offset);
+        assert_eq!(found.error_code != 0, marker.is_none());
+    }
+}
+
+/// Point 40 (KIP-447).
+#[test]
+fn members_of_an_old_generation_commit_nothing() {
+    let mut harness = Harness::new();
+    assert_eq!(commit(&mut harness, 5, 3, "gone"), ErrorCode::IllegalGeneration);
+    let members = harness.stable_group("g", 1);
+    assert_eq!(commit(&mut harness, 5, 0, &members[0]), ErrorCode::IllegalGeneration);
+    assert_eq!(commit(&mut harness, 5, 1, "stranger"), ErrorCode::UnknownMemberId);
+    assert_eq!(commit(&mut harness, 5, 1, &members[0]), ErrorCode::None);
+    assert_eq!(commit(&mut harness, 5, -1, ""), ErrorCode::None, "a producer that knows no members");
+    // The group waits for its assignment, and takes what was worked off before.
+    harness.send_join(&Join { member_id: &members[0], ..Join::default() });
+    assert_eq!(harness.state("g"), "CompletingRebalance");
+    assert_eq!(commit(&mut harness, 6, 2, &members[0]), ErrorCode::None);
+}
+
+/// Point 41.
+#[test]
+fn a_group_with_an_open_transaction_does_not_expire() {
+    let mut harness = Harness::new();
+    commit(&mut harness, 5, -1, "");
+    let retention_ms = u64::try_from(harness.config.offsets_retention_ms).unwrap();
+    harness.advance(2 * retention_ms);
+    assert_eq!(harness.state("g"), "Empty");
+    end(&mut harness, COMMIT);
+    assert_eq!(harness.fetched("g", "t0", 0), 5);
+}
+
+/// Point 1, for offsets.
+#[test]
+fn offsets_that_come_late_do_not_take_the_group_back() {
+    let mut harness = Harness::new();
+    let mut send = |connection, producer_epoch| {
+        let mut context = harness.context_v(3);
+        context.connection = connection;
+        let request = TxnOffsetCommitRequest {
+            group_id: "g".to_owned(),
+            producer_id: 7,
+            producer_epoch,
+            generation_id: -1,
+            ..Default::default()
+        };
+        let topics = &crate::common::TestTopics;
+        let effects = harness.coordinator.txn_offset_commit(harness.now, &context, &request, topics);
+        harness.carry_out(effects);
+        harness.answer(context.request_id) == Some(&Response::Overtaken)
+    };
+    assert_eq!([send(3, 0), send(4, 0), send(3, 0), send(4, 0)], [false, false, true, false]);
+    // Whoever takes over may have an older connection.
+    assert_eq!([send(2, 1), send(1, 1)], [false, true]);
+}

@@ -1,0 +1,252 @@
+//! What a request is told, by its version and by the state that it meets.
+
+use chronik_coordinator::{Coordinator as _, TransactionConfig, TransactionCoordinator, TransactionResponse};
+use chronik_protocol::messages::InitProducerIdRequest;
+use chronik_types::ErrorCode;
+use chronik_types::ErrorCode::{
+    ConcurrentTransactions, CoordinatorLoadInProgress, CoordinatorNotAvailable, InvalidProducerEpoch,
+    InvalidProducerIdMapping, InvalidRequest, InvalidTransactionTimeout, InvalidTxnState, NotCoordinator,
+    ProducerFenced, TransactionAbortable,
+};
+
+use crate::harness::{
+    Answer, COMPLETE_ABORT, COMPLETE_COMMIT, EMPTY, Harness, ID, ONGOING, PATIENCE_MS, PREPARE_ABORT,
+    PREPARE_COMMIT, value,
+};
+
+#[test]
+fn a_transaction_goes_from_its_first_partition_to_its_end() {
+    let mut harness = Harness::new();
+    let first = harness.init(None).unwrap();
+    assert_eq!(first.1, 0);
+    // A client of the first protocol keeps its epoch.
+    harness.add(3, first, 0).unwrap();
+    harness.add(3, first, 1).unwrap();
+    let written = harness.log.len();
+    harness.add(3, first, 1).unwrap();
+    assert_eq!(harness.log.len(), written, "a partition that is there already is not written again");
+    assert_eq!(harness.state(), (ONGOING, first));
+    harness.end(4, first, true).unwrap();
+    assert_eq!(harness.state(), (COMPLETE_COMMIT, first));
+    // One of the second protocol has another with each end (KIP-890).
+    harness.add(5, first, 0).unwrap();
+    let next = (first.0, 1);
+    assert_eq!(harness.end(5, first, false), Ok(next));
+    assert_eq!(harness.state(), (COMPLETE_ABORT, next));
+}
+
+#[test]
+fn the_answer_to_an_end_waits_for_the_decision_and_not_for_markers() {
+    let mut harness = Harness::new();
+    let producer = harness.init(None).unwrap();
+    harness.add(3, producer, 0).unwrap();
+    (harness.commits_at_once, harness.places_at_once) = (false, false);
+    let end = harness.send_end(4, producer, true);
+    assert!(!harness.answers.contains_key(&end), "GROUP-1");
+    harness.commit_all();
+    harness.answer(end).unwrap();
+    assert_eq!(harness.state().0, PREPARE_COMMIT);
+    assert_eq!(harness.markers.len(), 1);
+}
+
+/// The tables of `EndTxn`: what a client hears in each state that its transaction may be in.
+#[test]
+fn an_end_is_answered_by_the_state_that_it_meets() {
+    let raised: Answer = Ok((7, 6));
+    let again: Answer = Ok((7, 5));
+    // For the state: an abort and a commit of a client whose epoch is the one before, and of one that has the current epoch.
+    let table = [
+        (EMPTY, [Err(ProducerFenced), Err(ProducerFenced), raised, Err(InvalidTxnState)]),
+        (COMPLETE_ABORT, [again, Err(ProducerFenced), raised, Err(InvalidTxnState)]),
+        (COMPLETE_COMMIT, [Err(InvalidTxnState), again, raised, Err(InvalidTxnState)]),
+        (
+            PREPARE_ABORT,
+            [Err(ConcurrentTransactions), Err(ProducerFenced), Err(ProducerFenced), Err(ProducerFenced)],
+        ),
+        (
+            PREPARE_COMMIT,
+            [Err(InvalidTxnState), Err(ConcurrentTransactions), Err(ProducerFenced), Err(ProducerFenced)],
+        ),
+    ];
+    for (status, expected) in table {
+        let cases = [(4, false), (4, true), (5, false), (5, true)];
+        for ((epoch, commits), expected) in cases.into_iter().zip(expected) {
+            let mut harness = stuck(status);
+            let end = harness.send_end(5, (7, epoch), commits);
+            harness.advance(PATIENCE_MS);
+            assert_eq!(harness.answer(end), expected, "state {status}, epoch {epoch}, commits: {commits}");
+        }
+        assert_eq!(stuck(status).end(5, (8, 5), true), Err(InvalidProducerIdMapping));
+    }
+    // A client that keeps its epoch.
+    let table = [
+        (EMPTY, [Err(InvalidTxnState); 2]),
+        (COMPLETE_ABORT, [again, Err(InvalidTxnState)]),
+        (COMPLETE_COMMIT, [Err(InvalidTxnState), again]),
+        (PREPARE_ABORT, [Err(ConcurrentTransactions), Err(InvalidTxnState)]),
+        (PREPARE_COMMIT, [Err(InvalidTxnState), Err(ConcurrentTransactions)]),
+    ];
+    for (status, expected) in table {
+        for (commits, expected) in [false, true].into_iter().zip(expected) {
+            let mut harness = stuck(status);
+            let end = harness.send_end(4, (7, 5), commits);
+            harness.advance(PATIENCE_MS);
+            assert_eq!(harness.answer(end), expected, "state {status}, commits: {commits}");
+        }
+        assert_eq!(stuck(status).end(4, (7, 4), true), Err(ProducerFenced));
+    }
+}
+
+/// An id in this state, whose markers nobody places.
+fn stuck(status: i8) -> Harness {
+    let mut harness = Harness::new();
+    harness.places_at_once = false;
+    let mut value = value(status, 5);
+    if [PREPARE_ABORT, PREPARE_COMMIT].contains(&status) {
+        let partitions = chronik_protocol::messages::transaction_log_value::PartitionsSchema {
+            topic: "orders".to_owned(),
+            partition_ids: vec![0],
+        };
+        value.transaction_partitions = Some(vec![partitions]);
+    }
+    harness.log.push(crate::harness::record(&value));
+    harness.fail_over();
+    harness
+}
+
+#[test]
+fn who_is_fenced_hears_so_in_the_words_of_its_version() {
+    let mut harness = Harness::new();
+    let old = harness.init(None).unwrap();
+    harness.init(None).unwrap();
+    assert_eq!(harness.add(1, old, 0), Err(InvalidProducerEpoch));
+    assert_eq!(harness.add(2, old, 0), Err(ProducerFenced));
+    assert_eq!(harness.end(1, old, true), Err(InvalidProducerEpoch));
+    assert_eq!(harness.end(2, old, true), Err(ProducerFenced));
+    let stranger = Some((old.0 + 100, 0));
+    let asked = harness.send_init(3, stranger);
+    assert_eq!(harness.answer(asked), Err(InvalidProducerEpoch));
+    assert_eq!(harness.init(stranger), Err(ProducerFenced));
+}
+
+#[test]
+fn a_leader_learns_whether_a_partition_is_in_the_transaction() {
+    let mut harness = Harness::new();
+    let producer = harness.init(None).unwrap();
+    harness.add(3, producer, 0).unwrap();
+    assert_eq!(harness.verify(producer, 0), ErrorCode::None);
+    assert_eq!(harness.verify(producer, 1), TransactionAbortable);
+    assert_eq!(harness.verify((producer.0, 7), 0), ProducerFenced);
+    assert_eq!(harness.verify((producer.0 + 1, 0), 0), InvalidProducerIdMapping);
+}
+
+#[test]
+fn what_is_wrong_with_a_request_is_told_before_anything_is_looked_at() {
+    let mut harness = Harness::new();
+    assert_eq!(harness.init(Some((5, -1))), Err(InvalidRequest));
+    for timeout_ms in [0, -1, 900_001] {
+        let context = harness.context(5);
+        let request = InitProducerIdRequest {
+            transactional_id: Some(ID.to_owned()),
+            transaction_timeout_ms: timeout_ms,
+            producer_id: -1,
+            producer_epoch: -1,
+            ..Default::default()
+        };
+        let effects = harness.coordinator.init_producer_id(harness.now, &context, &request);
+        harness.carry_out(effects);
+        assert_eq!(harness.answer(context.request_id), Err(InvalidTransactionTimeout), "{timeout_ms}");
+    }
+    assert!(harness.log.is_empty());
+}
+
+#[test]
+fn a_coordinator_that_loads_or_is_deposed_says_so() {
+    let mut harness = Harness::new();
+    let producer = harness.init(None).unwrap();
+    harness.add(3, producer, 0).unwrap();
+    harness.commits_at_once = false;
+    let end = harness.send_end(4, producer, true);
+    let parked = harness.send_add(3, producer, 1);
+    let effects = harness.coordinator.unload();
+    harness.carry_out(effects);
+    assert_eq!(harness.answer(end), Err(NotCoordinator));
+    assert_eq!(harness.answer(parked), Err(NotCoordinator));
+    assert_eq!(harness.end(4, producer, true), Err(NotCoordinator));
+    harness.coordinator = TransactionCoordinator::new(TransactionConfig::default(), 9);
+    assert_eq!(harness.end(4, producer, true), Err(CoordinatorLoadInProgress));
+}
+
+#[test]
+fn what_cannot_be_written_is_refused_and_has_not_happened() {
+    let mut harness = Harness::new();
+    let producer = harness.init(None).unwrap();
+    harness.append_error = Some(ErrorCode::NotEnoughReplicas);
+    assert_eq!(harness.add(3, producer, 0), Err(CoordinatorNotAvailable));
+    assert_eq!(harness.state().0, EMPTY);
+    harness.add(3, producer, 0).unwrap();
+}
+
+/// Point 1 of what clones get wrong: KAFKA-17754.
+#[test]
+fn an_end_that_was_held_up_does_not_end_the_next_transaction() {
+    let mut harness = Harness::new();
+    harness.connection = 3;
+    let producer = harness.init(None).unwrap();
+    harness.add(3, producer, 0).unwrap();
+    // Its EndTxn is held up, so the client connects anew and sends it again.
+    harness.connection = 4;
+    harness.end(4, producer, true).unwrap();
+    harness.add(3, producer, 1).unwrap();
+    harness.connection = 3;
+    for late in [harness.send_end(4, producer, true), harness.send_add(3, producer, 0)] {
+        assert_eq!(harness.answers.remove(&late), Some(TransactionResponse::Overtaken));
+    }
+    assert_eq!(harness.state().0, ONGOING);
+}
+
+#[test]
+fn a_producer_may_have_connected_before_the_one_that_it_fences() {
+    let mut harness = Harness::new();
+    harness.connection = 8;
+    let first = harness.init(None).unwrap();
+    harness.connection = 3;
+    harness.commits_at_once = false;
+    let asked = harness.send_init(5, None);
+    // The first one goes on until it is fenced.
+    harness.connection = 9;
+    let add = harness.send_add(3, first, 0);
+    harness.commit_all();
+    assert_eq!(harness.answer(add), Err(ProducerFenced));
+    harness.connection = 3;
+    harness.commits_at_once = true;
+    let next = harness.answer(asked).unwrap();
+    harness.add(3, next, 0).unwrap();
+}
+
+#[test]
+fn requests_for_one_id_wait_for_each_other_instead_of_being_sent_away() {
+    let mut harness = Harness::new();
+    let producer = harness.init(None).unwrap();
+    harness.add(3, producer, 0).unwrap();
+    harness.places_at_once = false;
+    harness.end(4, producer, true).unwrap();
+    let add = harness.send_add(3, producer, 0);
+    assert!(!harness.answers.contains_key(&add), "the markers are under way");
+    harness.place_all();
+    harness.answer(add).unwrap();
+    // Nobody waits for ever.
+    harness.end(4, producer, true).unwrap();
+    let add = harness.send_add(3, producer, 0);
+    harness.advance(PATIENCE_MS);
+    assert_eq!(harness.answer(add), Err(ConcurrentTransactions));
+}
+
+#[test]
+fn a_coordinator_without_replicas_answers_all_the_same() {
+    let mut harness = Harness::new();
+    harness.commits_at_once = false;
+    let asked = harness.send_init(5, None);
+    harness.advance(10_000);
+    assert_eq!(harness.answer(asked), Err(CoordinatorNotAvailable));
+}

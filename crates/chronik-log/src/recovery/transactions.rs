@@ -1,0 +1,116 @@
+//! The indexes of aborted transactions.
+
+use chronik_disk::OpenMode;
+
+use super::Recovery;
+use super::producers::{read_marker, rebuild_producers};
+use crate::index::{Index, IndexEntry};
+use crate::scan::{BatchWalker, ScanError};
+use crate::segment::Segment;
+use crate::txn_index::{AbortedTransaction, read_entries};
+use crate::{LogError, names};
+
+impl Recovery<'_> {
+    /// Takes over the index of a segment that is believed, as far as the segment reaches: what an append of later has written is
+    /// written again. `known_count` is what the checkpoint counts on, 0 too where an earlier version wrote it, which knew of no such
+    /// index and left Kafka's as they were.
+    pub(super) fn take_txn_index(
+        &mut self,
+        segment: &mut Segment,
+        known_count: Option<u32>,
+    ) -> Result<(), LogError> {
+        let base_offset = segment.base_offset;
+        let len = self.file_len(base_offset, names::TXN_INDEX).unwrap_or(0);
+        let known_count = known_count.unwrap_or(0);
+        segment.txn_index = Index::default();
+        if len == 0 && known_count == 0 {
+            return Ok(());
+        }
+        let entries = self.read_txn_index(segment, len)?;
+        let count = u32::try_from(entries.len()).unwrap_or(u32::MAX);
+        if count < known_count {
+            self.warn(base_offset, names::TXN_INDEX, "the index is missing or cut off; it is made anew");
+            self.unindexed_aborts.insert(base_offset);
+            return Ok(());
+        }
+        let len_bytes = u64::from(count) * AbortedTransaction::BYTES as u64;
+        if len_bytes < len {
+            self.cut_file(base_offset, names::TXN_INDEX, len_bytes)?;
+        }
+        segment.txn_index = Index::on_disk(count, entries.last().copied());
+        Ok(())
+    }
+
+    /// The entries at the front of a segment's index that are about what it holds.
+    fn read_txn_index(&self, segment: &Segment, len: u64) -> Result<Vec<AbortedTransaction>, LogError> {
+        if len == 0 {
+            return Ok(Vec::new());
+        }
+        let path = self.dir.file_path(&self.partition, segment.base_offset, names::TXN_INDEX);
+        let count = u32::try_from(len / AbortedTransaction::BYTES as u64).unwrap_or(u32::MAX);
+        let mut entries = self
+            .dir
+            .open(&path, OpenMode::Read)
+            .and_then(|file| read_entries(&*file, 0..count))
+            .map_err(|source| LogError::io("read", &path, source))?;
+        let mut behind = segment.base_offset;
+        let is_in_order = |entry: &AbortedTransaction| {
+            let marker_offset = entry.marker_offset.get();
+            let follows = behind <= marker_offset && marker_offset < segment.next_offset;
+            behind = marker_offset.saturating_add(1);
+            follows
+        };
+        let count = entries.iter().map(is_in_order).take_while(|follows| *follows).count();
+        entries.truncate(count);
+        Ok(entries)
+    }
+
+    /// Makes the indexes anew of segments that were read without what came before them. Where a transaction began that a marker
+    /// ends, an earlier segment may tell.
+    pub(super) fn index_aborts(&mut self, segments: &mut [Segment]) -> Result<(), LogError> {
+        for base_offset in std::mem::take(&mut self.unindexed_aborts) {
+            let Ok(at) = segments.binary_search_by_key(&base_offset, |segment| segment.base_offset) else {
+                continue;
+            };
+            let (before, rest) = segments.split_at_mut(at);
+            let Some(segment) = rest.first_mut() else { continue };
+            let (mut producers, damaged) =
+                rebuild_producers(self.dir, &self.partition, before, &self.snapshots, base_offset)?;
+            for offset in damaged {
+                self.snapshots.remove(&offset);
+            }
+            let path = self.dir.file_path(&self.partition, base_offset, names::LOG);
+            let mut walk = || -> Result<Index<AbortedTransaction>, ScanError> {
+                let file = self.dir.open(&path, OpenMode::Read)?;
+                let mut walker = BatchWalker::headers(&*file, 0, segment.size_bytes);
+                let mut index = Index::default();
+                while let Some(found) = walker.next_header()? {
+                    let marker = read_marker(&*file, &found)?;
+                    let applied = producers.replay(&found.header, marker);
+                    let ended = applied.and_then(|applied| applied.ended);
+                    if let Some(aborted) = ended.and_then(|ended| ended.aborted) {
+                        index.push(aborted);
+                    }
+                }
+                Ok(index)
+            };
+            segment.txn_index = walk().map_err(|error| match error {
+                ScanError::Io(source) => LogError::io("read", &path, source),
+                ScanError::Batch { position, error } => {
+                    LogError::Corrupt { path: path.clone(), position, source: error }
+                }
+            })?;
+            if segment.txn_index.len() > 0 {
+                self.append_index(base_offset, names::TXN_INDEX, &mut segment.txn_index)?;
+            } else {
+                self.remove_txn_index(base_offset)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn remove_txn_index(&mut self, base_offset: i64) -> Result<(), LogError> {
+        let is_there = self.file_len(base_offset, names::TXN_INDEX).is_some();
+        if is_there { self.remove_file(base_offset, names::TXN_INDEX) } else { Ok(()) }
+    }
+}

@@ -1,0 +1,199 @@
+//! `.txnindex`, in Kafka's format: the aborted transactions whose markers lie in a segment.
+//!
+//! | bytes | what they hold |
+//! |---|---|
+//! | 2 | the version, 0 |
+//! | 8 | the producer |
+//! | 8 | the transaction's first offset |
+//! | 8 | its marker's offset |
+//! | 8 | up to where everything was decided once it had ended |
+//!
+//! Entries stand in the order of their markers. A segment without any has no such file.
+
+use std::io;
+use std::ops::Range;
+
+use chronik_disk::DiskFile;
+use chronik_types::{Offset, ProducerId};
+
+use crate::bytes_io::{ByteReader, put_i16, put_i64};
+use crate::file_cache::FileKind;
+use crate::index::{IndexEntry, partition_point_on_disk};
+use crate::log::Log;
+use crate::reader::ATTEMPTS_MAX;
+use crate::{LogError, ReadRequest, ReadResult, names};
+
+const VERSION: i16 = 0;
+/// How many entries are read at a time.
+const ENTRIES_READ: u32 = 1024;
+
+/// A transaction that was aborted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AbortedTransaction {
+    /// Whose it was.
+    pub producer_id: ProducerId,
+    /// The offset of its first record.
+    pub first_offset: Offset,
+    /// The offset of its marker.
+    pub marker_offset: Offset,
+    /// Where the first transaction began that was open when this one had ended, or the offset behind the marker.
+    pub last_stable_offset: Offset,
+}
+
+impl IndexEntry for AbortedTransaction {
+    const BYTES: usize = 34;
+
+    fn encode(self, out: &mut Vec<u8>) {
+        put_i16(out, VERSION);
+        put_i64(out, self.producer_id.get());
+        put_i64(out, self.first_offset.get());
+        put_i64(out, self.marker_offset.get());
+        put_i64(out, self.last_stable_offset.get());
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let mut reader = ByteReader::new(bytes);
+        // A later version may only append fields, and none is known.
+        (reader.read_i16()? == VERSION).then_some(())?;
+        Some(Self {
+            producer_id: ProducerId(reader.read_i64()?),
+            first_offset: Offset(reader.read_i64()?),
+            marker_offset: Offset(reader.read_i64()?),
+            last_stable_offset: Offset(reader.read_i64()?),
+        })
+    }
+}
+
+/// Reads entries of a file, fewer where it is shorter or one of them is none.
+pub(crate) fn read_entries(file: &dyn DiskFile, range: Range<u32>) -> io::Result<Vec<AbortedTransaction>> {
+    let count = range.end.saturating_sub(range.start) as usize;
+    let mut bytes = vec![0; count * AbortedTransaction::BYTES];
+    let read = file.read_at(&mut bytes, u64::from(range.start) * AbortedTransaction::BYTES as u64)?;
+    bytes.truncate(read);
+    Ok(bytes.chunks_exact(AbortedTransaction::BYTES).map_while(AbortedTransaction::decode).collect())
+}
+
+/// The entries of one segment, as a search goes on with them without the view's lock.
+struct Part {
+    base_offset: i64,
+    on_disk_count: u32,
+    tail: Vec<AbortedTransaction>,
+}
+
+/// Collects what a reader of a range must know.
+struct Search {
+    from: Offset,
+    to: Offset,
+    found: Vec<AbortedTransaction>,
+}
+
+impl Search {
+    /// Takes entries in; false once what follows can hold nothing more.
+    fn take(&mut self, entries: &[AbortedTransaction]) -> bool {
+        for entry in entries {
+            if self.from <= entry.marker_offset && entry.first_offset < self.to {
+                self.found.push(*entry);
+            }
+            if self.to <= entry.last_stable_offset {
+                return false;
+            }
+        }
+        true
+    }
+}
+
+impl Log {
+    /// Reads batches, and tells which transactions in them were aborted: those whose markers lie at or behind the offset asked for,
+    /// and which begin before the end of what is given.
+    pub fn read_decided(
+        &self,
+        request: ReadRequest,
+    ) -> Result<(ReadResult, Vec<AbortedTransaction>), LogError> {
+        let mut attempts_left = ATTEMPTS_MAX;
+        loop {
+            let file_number = self.view.lock().file_number;
+            let result = self.read(request)?;
+            if result.len_bytes == 0 {
+                return Ok((result, Vec::new()));
+            }
+            let found = self.aborted_between(file_number, request.start_offset, result.next_offset);
+            // What a clean has dropped of a transaction is gone from the index too, and may be in what was read before.
+            let is_current = self.view.lock().file_number == file_number;
+            match found {
+                Ok(aborted) if is_current => return Ok((result, aborted)),
+                Err(error) if is_current && error.kind() != io::ErrorKind::NotFound || attempts_left == 0 => {
+                    return Err(LogError::io("read the aborted transactions of", &self.path(), error));
+                }
+                Ok(_) if attempts_left == 0 => {
+                    let error = io::Error::other("its segments are replaced all the time");
+                    return Err(LogError::io("read the aborted transactions of", &self.path(), error));
+                }
+                Ok(_) | Err(_) => attempts_left -= 1,
+            }
+        }
+    }
+
+    fn aborted_between(
+        &self,
+        file_number: u64,
+        from: Offset,
+        to: Offset,
+    ) -> io::Result<Vec<AbortedTransaction>> {
+        let mut search = Search { from, to, found: Vec::new() };
+        for Part { base_offset, on_disk_count, tail } in self.parts_from(from) {
+            if on_disk_count > 0 {
+                let file = self.open_file(file_number, base_offset, FileKind::TxnIndex)?;
+                let is_before = |entry: &AbortedTransaction| entry.marker_offset < from;
+                let mut at = partition_point_on_disk(&*file, on_disk_count, is_before)?;
+                while at < on_disk_count {
+                    let end = at.saturating_add(ENTRIES_READ).min(on_disk_count);
+                    let entries = read_entries(&*file, at..end)?;
+                    if entries.len() < (end - at) as usize {
+                        return Err(io::Error::other("the index is cut off"));
+                    }
+                    if !search.take(&entries) {
+                        return Ok(search.found);
+                    }
+                    at = end;
+                }
+            }
+            if !search.take(&tail) {
+                break;
+            }
+        }
+        Ok(search.found)
+    }
+
+    /// The segments with entries, from the one on that holds `from`. Mostly there are none.
+    fn parts_from(&self, from: Offset) -> Vec<Part> {
+        let view = self.view.lock();
+        let first = view.segments.partition_point(|segment| segment.next_offset <= from.get());
+        let segments = view.segments.get(first..).unwrap_or_default().iter();
+        segments
+            .filter(|segment| segment.txn_index.len() > 0)
+            .map(|segment| Part {
+                base_offset: segment.base_offset,
+                on_disk_count: segment.txn_index.on_disk_count(),
+                tail: segment.txn_index.unwritten().to_vec(),
+            })
+            .collect()
+    }
+
+    /// All entries of a closed segment.
+    pub(crate) fn aborted_in(
+        &self,
+        base_offset: i64,
+        count: u32,
+    ) -> Result<Vec<AbortedTransaction>, LogError> {
+        if count == 0 {
+            return Ok(Vec::new());
+        }
+        let path = self.file_path(base_offset, names::TXN_INDEX);
+        let entries = self
+            .dir
+            .open(&path, chronik_disk::OpenMode::Read)
+            .and_then(|file| read_entries(&*file, 0..count))
+            .map_err(|source| LogError::io("read", &path, source))?;
+        Ok(entries)
+    }
+}

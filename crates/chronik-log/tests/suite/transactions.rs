@@ -1,0 +1,529 @@
+//! Transactions in a log: up to where everything is decided, and which of them a reader has to pass over.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::common::compaction::*;
+use crate::common::*;
+use chronik_disk::{Crash, Disk, SimDisk};
+use chronik_log::{
+    AbortedTransaction, AppendError, AppendOrigin, CleanupPolicy, Log, LogConfig, ReadRequest,
+    TransactionNumber,
+};
+use chronik_protocol::records::{BatchBuilder, BatchHeader, BatchOptions, ControlType, EndTxnMarker};
+use chronik_types::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
+
+/// A batch of a transaction, with one record.
+fn within(producer: i64, key: &[u8]) -> bytes::BytesMut {
+    let mut builder = BatchBuilder::new(BatchOptions { is_transactional: true, ..of(producer) });
+    builder.append(TimestampMs(BASE_MS), Some(key), Some(b"a value of some length"), &[]).unwrap();
+    builder.finish().unwrap()
+}
+
+fn of(producer: i64) -> BatchOptions {
+    BatchOptions {
+        producer_id: ProducerId(producer),
+        producer_epoch: ProducerEpoch(0),
+        ..BatchOptions::default()
+    }
+}
+
+fn put(log: &Log, batch: bytes::BytesMut) -> i64 {
+    log.append(now_at(0), batch, AppendOrigin::Coordinator, LeaderEpoch(0)).unwrap().first_offset.get()
+}
+
+fn end(log: &Log, producer: i64, is_committed: bool) -> i64 {
+    put(log, control_batch(of(producer), BASE_MS, is_committed))
+}
+
+/// Reads like a consumer that wants decided records only; gives the transactions that it is to pass over as producer, first offset
+/// and marker, and where it reads next.
+fn read_decided(log: &Log, from: i64, max_bytes: usize) -> (Vec<AbortedTransaction>, i64) {
+    let (read, aborted) = log
+        .read_decided(ReadRequest {
+            start_offset: Offset(from),
+            max_bytes,
+            at_least_one_batch: true,
+            upper_bound_offset: log.log_end_offset(),
+        })
+        .unwrap();
+    (aborted, read.next_offset.get())
+}
+
+fn brief(aborted: &[AbortedTransaction]) -> Vec<(i64, i64, i64)> {
+    let brief = |found: &AbortedTransaction| {
+        (found.producer_id.get(), found.first_offset.get(), found.marker_offset.get())
+    };
+    aborted.iter().map(brief).collect()
+}
+
+/// All that a reader of the whole log is told of.
+fn all_aborted(log: &Log) -> Vec<(i64, i64, i64)> {
+    let mut found = std::collections::BTreeSet::new();
+    let mut offset = log.log_start_offset().get();
+    while offset < log.log_end_offset().get() {
+        let (aborted, next) = read_decided(log, offset, 500);
+        found.extend(brief(&aborted));
+        offset = next;
+    }
+    found.into_iter().collect()
+}
+
+/// What a log should tell of its transactions.
+#[derive(Default)]
+struct Model {
+    /// By offset: whose transaction's data it is, or how whose transaction ends there.
+    log: BTreeMap<i64, (i64, Option<bool>)>,
+}
+
+impl Model {
+    /// Every aborted transaction, and by first offset the markers of those that have ended; of the others nothing.
+    fn transactions(&self) -> (Vec<AbortedTransaction>, BTreeMap<i64, Option<i64>>) {
+        let (mut open, mut aborted, mut all) = (BTreeMap::new(), Vec::new(), BTreeMap::new());
+        for (&offset, &(producer, end)) in &self.log {
+            let Some(is_committed) = end else {
+                open.entry(producer).or_insert(offset);
+                continue;
+            };
+            let Some(first) = open.remove(&producer) else { continue };
+            all.insert(first, Some(offset));
+            if !is_committed {
+                aborted.push(AbortedTransaction {
+                    producer_id: ProducerId(producer),
+                    first_offset: Offset(first),
+                    marker_offset: Offset(offset),
+                    last_stable_offset: Offset(open.values().min().copied().unwrap_or(offset + 1)),
+                });
+            }
+        }
+        all.extend(open.into_values().map(|first| (first, None)));
+        (aborted, all)
+    }
+
+    /// The first offset that is undecided, where only what lies from `start` on counts.
+    fn first_undecided(&self, start: i64, high_watermark: i64) -> i64 {
+        let model = Self { log: self.log.range(start..).map(|(offset, what)| (*offset, *what)).collect() };
+        let all = model.transactions().1;
+        let undecided = all.iter().find(|(_, marker)| marker.is_none_or(|marker| high_watermark <= marker));
+        undecided.map_or(high_watermark, |(first, _)| *first).min(high_watermark)
+    }
+
+    fn check(&self, log: &Log, rng: &mut Rng, at: &str) {
+        let (start, end) = (log.log_start_offset().get(), log.log_end_offset().get());
+        let high_watermark = log.high_watermark().get();
+        let found = log.last_stable_offset(log.high_watermark()).get();
+        // Of a transaction whose records are all deleted a power loss may take what was known.
+        let expected = [start, 0].map(|from| self.first_undecided(from, high_watermark).max(start));
+        assert!(
+            expected.contains(&found),
+            "{at}: {found} is stable, and not {expected:?} of {high_watermark}"
+        );
+        let aborted = self.transactions().0;
+        let from_start = |found: AbortedTransaction| AbortedTransaction {
+            first_offset: found.first_offset.max(Offset(start)),
+            last_stable_offset: found.last_stable_offset.max(Offset(start)),
+            ..found
+        };
+        for _ in 0..6 {
+            let from = start + i64::try_from(rng.below(u64::try_from(end - start).unwrap() + 1)).unwrap();
+            let (found, to) = read_decided(log, from, [1, 300, 5_000][rng.index(3)]);
+            let is_met = |abort: &&AbortedTransaction| {
+                from < to && from <= abort.marker_offset.get() && abort.first_offset.get() < to
+            };
+            let expected: Vec<_> = aborted.iter().filter(is_met).copied().map(from_start).collect();
+            let found: Vec<_> = found.into_iter().map(from_start).collect();
+            assert_eq!(found, expected, "{at}: what was aborted from {from} to {to}");
+        }
+    }
+}
+
+/// Points 31 to 35 of the design: whatever happens to a log, it tells the same as a reader would find out from its beginning.
+#[test]
+fn random_logs_tell_what_their_batches_say() {
+    for seed in (0..120).step_by(each(4)) {
+        let mut rng = Rng(seed);
+        let mut node = filed_on(SimDisk::new(), small_segments(), "boot 0");
+        let mut model = Model::default();
+        let mut told = vec![format!("seed {seed}")];
+        for step in 0..250_u64 {
+            let log = node.log();
+            let now = now_at(step * 1_000);
+            let producer = i64::try_from(rng.below(4)).unwrap();
+            match rng.below(30) {
+                0 => {
+                    let most = log.log_end_offset().get() - log.high_watermark().get();
+                    let cut = i64::try_from(rng.below(u64::try_from(most).unwrap() + 1)).unwrap();
+                    let offset = log.log_end_offset().get() - cut;
+                    log.truncate_to(now, Offset(offset)).unwrap();
+                    drop(model.log.split_off(&offset));
+                    if offset <= log.log_start_offset().get() {
+                        // Nothing is left, and nothing of it is known.
+                        model.log.clear();
+                    }
+                    told.push(format!("cut at {offset}"));
+                }
+                1 => {
+                    let start = log.high_watermark().get() - i64::try_from(rng.below(20)).unwrap();
+                    log.delete_records(Offset(start.max(0))).unwrap();
+                    told.push(format!("begins at {}", log.log_start_offset()));
+                }
+                2 | 3 => {
+                    let crash = [Crash::Process, Crash::PowerLoss { seed }][rng.index(2)];
+                    if crash != Crash::Process {
+                        // What lies behind it may be lost.
+                        log.sync().unwrap();
+                        for producer in [producer, 1, 2] {
+                            let offset = put(&log, within(producer, b"k"));
+                            model.log.insert(offset, (producer, None));
+                            let offset = end(&log, producer, false);
+                            model.log.insert(offset, (producer, Some(false)));
+                        }
+                    }
+                    if rng.one_in(4) {
+                        node.manager.shutdown(now).unwrap();
+                    }
+                    let high_watermark = log.high_watermark();
+                    drop(log);
+                    node = restart(node, crash, &format!("boot {step}"));
+                    let log = node.log();
+                    // As its leader would tell.
+                    log.set_high_watermark(high_watermark);
+                    drop(model.log.split_off(&log.log_end_offset().get()));
+                    told.push(format!("{crash:?}, ends at {}", log.log_end_offset()));
+                }
+                4 | 5 => {
+                    node.manager.maintain(now);
+                    told.push("maintenance".to_owned());
+                }
+                6..=9 => {
+                    let (mark, end) = (log.high_watermark().get(), log.log_end_offset().get());
+                    let more = i64::try_from(rng.below(u64::try_from(end - mark).unwrap() + 1)).unwrap();
+                    log.set_high_watermark(Offset(mark + more));
+                    told.push(format!("committed up to {}", mark + more));
+                }
+                10..=14 => {
+                    let is_committed = rng.one_in(2);
+                    let offset = end(&log, producer, is_committed);
+                    model.log.insert(offset, (producer, Some(is_committed)));
+                    told.push(format!("{producer} ends at {offset}"));
+                }
+                15..=17 => drop(put(&log, batch(BASE_MS, &[b"outside of all transactions"]))),
+                _ => {
+                    let offset = put(&log, within(producer, b"k"));
+                    model.log.insert(offset, (producer, None));
+                    told.push(format!("{producer} writes {offset}"));
+                }
+            }
+            model.check(&node.log(), &mut rng, &format!("{}, step {step}", told.join(", ")));
+        }
+    }
+}
+
+/// A replica copies batches and nothing else.
+#[test]
+fn a_replica_tells_the_same_as_its_leader() {
+    let (leader, replica) = (Node::new(small_segments()), Node::new(small_segments()));
+    let (from, to) = (leader.log(), replica.log());
+    for round in 0..40 {
+        put(&from, within(round % 3, b"k"));
+        put(&from, within(7, b"k"));
+        end(&from, round % 3, round % 4 == 0);
+    }
+    end(&from, 7, false);
+    for bytes in all_batches(&from, 500) {
+        to.append_as_follower(now_at(0), bytes.into(), LeaderEpoch(0)).unwrap();
+    }
+    assert_eq!(to.first_unstable_offset(), Some(Offset(0)), "nothing is committed yet");
+    to.set_high_watermark(Offset(120));
+    assert_eq!(to.first_unstable_offset(), Some(Offset(1)), "the long one has its marker at 120");
+    to.set_high_watermark(Offset(121));
+    assert_eq!(to.first_unstable_offset(), None);
+    for offset in 0..121 {
+        assert_eq!(read_decided(&to, offset, 1), read_decided(&from, offset, 1), "{offset}");
+    }
+    assert_eq!(brief(&read_decided(&to, 119, 1).0), [(0, 117, 119), (7, 1, 120)]);
+}
+
+/// What is lost of an index is made anew from the batches, or a consumer would take what was aborted for committed.
+#[test]
+fn a_lost_index_is_made_anew() {
+    let node = filed(small_segments());
+    let log = node.log();
+    for round in 0..40 {
+        put(&log, within(round % 3, b"k"));
+        put(&log, within(7, b"k"));
+        end(&log, round % 3, false);
+    }
+    let expected = all_aborted(&log);
+    node.manager.shutdown(now_at(1_000)).unwrap();
+    drop(log);
+    let lost: Vec<_> = node
+        .disk
+        .read_dir(&partition_dir())
+        .unwrap()
+        .into_iter()
+        .filter(|entry| entry.name.ends_with(".txnindex"))
+        .collect();
+    assert!(lost.len() > 3, "{lost:?}");
+    for entry in lost {
+        node.disk.remove_file(&file(&entry.name)).unwrap();
+    }
+    let node = restart(node, Crash::Process, "boot-1");
+    assert_eq!(all_aborted(&node.log()), expected);
+}
+
+/// Point 37: compaction goes no further than the first transaction that is undecided, drops what was aborted, and keeps the marker
+/// and what tells of it for as long as anything of the transaction is there.
+#[test]
+fn compaction_knows_what_was_aborted() {
+    let config = LogConfig {
+        cleanup_policy: CleanupPolicy::COMPACT,
+        min_cleanable_dirty_ratio: 0.0,
+        delete_retention_ms: 5_000,
+        ..small_segments()
+    };
+    let node = filed(config);
+    let log = node.log();
+    let mut worker = worker(&node.manager, small_steps());
+    let fill = |log: &Arc<Log>, count: i32| {
+        for at in 0..count {
+            let mut builder = BatchBuilder::new(BatchOptions::default());
+            let key = format!("key {at}");
+            builder.append(TimestampMs(BASE_MS), Some(key.as_bytes()), Some(b"value"), &[]).unwrap();
+            put(log, builder.finish().unwrap());
+        }
+    };
+    let keys = |log: &Log| -> Vec<i64> {
+        all_seen(log, 1_000)
+            .into_iter()
+            .filter(|(_, seen)| seen.key.as_deref() == Some(b"k"))
+            .map(|(offset, _)| offset)
+            .collect()
+    };
+    let kept = put(&log, within(1, b"k"));
+    end(&log, 1, true);
+    let dropped = put(&log, within(2, b"k"));
+    let marker = end(&log, 2, false);
+    fill(&log, 30);
+    let open = put(&log, within(3, b"k"));
+    fill(&log, 30);
+    log.set_high_watermark(log.log_end_offset());
+    clean(&mut worker, now_at(10_000));
+    assert_eq!(keys(&log), [kept, open], "{dropped} was aborted, and {open} may yet be");
+    assert!(log.cleaned_up_to().unwrap().get() <= open);
+    let open_marker = end(&log, 3, false);
+    fill(&log, 30);
+    // The marker is there, and may be lost.
+    log.set_high_watermark(Offset(open_marker));
+    clean(&mut worker, now_at(20_000));
+    assert_eq!(keys(&log), [kept, open]);
+    assert_eq!(brief(&read_decided(&log, open, 1).0), [(3, open, open_marker)]);
+    log.set_high_watermark(log.log_end_offset());
+    clean(&mut worker, now_at(30_000));
+    assert_eq!(keys(&log), [kept]);
+    assert_eq!(all_aborted(&log), [(2, dropped, marker), (3, open, open_marker)]);
+    // While a producer is known its last batches stay, without records, and with them their markers.
+    let days = |count: u64| now_at(count * 24 * 60 * 60 * 1_000);
+    node.manager.maintain(days(2));
+    for round in 3..6 {
+        fill(&log, 30);
+        log.set_high_watermark(log.log_end_offset());
+        clean(&mut worker, days(round));
+    }
+    assert_eq!(all_aborted(&log), []);
+    let node = restart(node, Crash::Process, "boot-1");
+    assert_eq!((keys(&node.log()), all_aborted(&node.log())), (vec![kept], vec![]));
+}
+
+/// A producer's batch of a transaction, as a client sends it.
+fn sent(epoch: i16, sequence: i32) -> bytes::BytesMut {
+    let options = BatchOptions {
+        producer_epoch: ProducerEpoch(epoch),
+        base_sequence: sequence,
+        is_transactional: true,
+        ..of(1)
+    };
+    batch_with(options, BASE_MS, &[b"v"])
+}
+
+/// Appends it once the coordinator has been asked, if that is needed; says whether it was, and the offset or the error.
+fn send(log: &Log, epoch: i16, sequence: i32) -> (bool, Result<i64, ErrorCode>) {
+    let batch = sent(epoch, sequence);
+    let admission = log.needs_admission(&BatchHeader::parse(&batch).unwrap(), LeaderEpoch(0));
+    let origin = admission.map_or(AppendOrigin::Client, AppendOrigin::Admitted);
+    let appended = log.append(now_at(0), batch, origin, LeaderEpoch(0));
+    (admission.is_some(), outcome(appended))
+}
+
+fn outcome(appended: Result<chronik_log::Appended, AppendError>) -> Result<i64, ErrorCode> {
+    appended.map(|appended| appended.first_offset.get()).map_err(|error| error.error_code())
+}
+
+/// Ends the producer's transaction as a coordinator does; says whether a marker was written.
+fn tell_end(
+    log: &Log,
+    epoch: i16,
+    coordinator_epoch: i32,
+    number: TransactionNumber,
+) -> Result<bool, ErrorCode> {
+    let appended = append_end(log, epoch, coordinator_epoch, number);
+    appended.map(|appended| !appended.is_duplicate).map_err(|error| error.error_code())
+}
+
+fn append_end(
+    log: &Log,
+    epoch: i16,
+    coordinator_epoch: i32,
+    number: TransactionNumber,
+) -> Result<chronik_log::Appended, AppendError> {
+    let options = BatchOptions {
+        producer_epoch: ProducerEpoch(epoch),
+        is_control: true,
+        is_transactional: true,
+        ..of(1)
+    };
+    let mut builder = BatchBuilder::new(options);
+    let marker = EndTxnMarker { control_type: ControlType::Abort, coordinator_epoch };
+    builder.append_marker(TimestampMs(BASE_MS), marker).unwrap();
+    let origin = AppendOrigin::EndOfTransaction(number);
+    log.append(now_at(0), builder.finish().unwrap(), origin, LeaderEpoch(0))
+}
+
+/// Else a coordinator would never hear that a transaction has ended in a log that others write to all the time, and whose followers
+/// are slow.
+#[test]
+fn who_tells_again_of_an_end_waits_for_the_marker_and_for_nothing_after_it() {
+    let node = Node::new(LogConfig::default());
+    let log = node.log();
+    let ended_at = |log: &Log, number| {
+        let number = TransactionNumber { number, raises_epoch: false };
+        let appended = append_end(log, 0, 5, number).unwrap();
+        (appended.is_duplicate, appended.last_offset.get())
+    };
+    let others_write = |log: &Log| put(log, batch_with(BatchOptions::default(), BASE_MS, &[b"v"]));
+    assert_eq!(send(&log, 0, 0), (true, Ok(0)));
+    assert_eq!(ended_at(&log, 1), (false, 1));
+    for _ in 0..2 {
+        others_write(&log);
+        assert_eq!(ended_at(&log, 1), (true, 1));
+    }
+    // With the next transaction open too.
+    assert_eq!(send(&log, 0, 1), (true, Ok(4)));
+    assert_eq!(ended_at(&log, 1), (true, 1));
+    assert_eq!(ended_at(&log, 2), (false, 5));
+    drop(log);
+    node.manager.shutdown(now_at(0)).unwrap();
+    let node = node.restart(Crash::Process, "boot-1");
+    let log = node.log();
+    // Nobody knows where the marker lies: it is somewhere up to here.
+    others_write(&log);
+    assert_eq!(ended_at(&log, 2), (true, 6));
+    others_write(&log);
+    assert_eq!(ended_at(&log, 2), (true, 6));
+}
+
+/// Points 16 to 18 of the design.
+#[test]
+fn a_marker_ends_one_transaction_and_no_other() {
+    let node = Node::new(LogConfig::default());
+    let log = node.log();
+    let numbered = |number| TransactionNumber { number, raises_epoch: false };
+    assert_eq!(send(&log, 0, 0), (true, Ok(0)));
+    assert_eq!(tell_end(&log, 0, 5, numbered(1)), Ok(true));
+    assert_eq!(tell_end(&log, 0, 5, numbered(1)), Ok(false), "nothing is open");
+    assert_eq!(send(&log, 0, 1), (true, Ok(2)));
+    // It comes again when the next transaction is open.
+    assert_eq!(tell_end(&log, 0, 5, numbered(1)), Ok(false));
+    assert_eq!(log.first_unstable_offset(), Some(Offset(0)), "nothing is committed yet");
+    log.set_high_watermark(Offset(3));
+    assert_eq!(log.first_unstable_offset(), Some(Offset(2)));
+    let fenced = Err(ErrorCode::TransactionCoordinatorFenced);
+    assert_eq!(tell_end(&log, 0, 4, numbered(9)), fenced);
+    assert_eq!(tell_end(&log, 0, 5, numbered(2)), Ok(true));
+    // A later coordinator is known from then on, whatever there was to end.
+    assert_eq!(tell_end(&log, 0, 6, numbered(1)), Ok(true));
+    assert_eq!(tell_end(&log, 0, 5, numbered(3)), fenced);
+    drop(log);
+    node.manager.shutdown(now_at(0)).unwrap();
+    let node = node.restart(Crash::Process, "boot-1");
+    let log = node.log();
+    assert_eq!(tell_end(&log, 0, 5, numbered(3)), fenced, "after a restart too");
+    // Where the epoch rises with each transaction one that has not risen is late. Kafka's Admin raises none.
+    let raising = TransactionNumber { number: 0, raises_epoch: true };
+    assert_eq!(send(&log, 1, 0), (true, Ok(5)));
+    assert_eq!(tell_end(&log, 1, 6, raising), Err(ErrorCode::InvalidProducerEpoch));
+    assert_eq!(tell_end(&log, 1, 6, TransactionNumber::default()), Ok(true));
+    assert_eq!(send(&log, 1, 1), (true, Ok(7)));
+    assert_eq!(tell_end(&log, 2, 6, raising), Ok(true));
+    assert_eq!(tell_end(&log, 2, 6, raising), Ok(false));
+    assert_eq!(send(&log, 1, 2), (false, Err(ErrorCode::InvalidProducerEpoch)));
+}
+
+/// Points 21 to 24 of the design.
+#[test]
+fn a_batch_opens_a_transaction_only_if_its_coordinator_knows() {
+    let node = Node::new(LogConfig::default());
+    let log = node.log();
+    let header = |epoch, sequence| BatchHeader::parse(&sent(epoch, sequence)).unwrap();
+    let refused = || outcome(append(&log, sent(0, 0)));
+    assert_eq!(refused(), Err(ErrorCode::NotEnoughReplicas));
+    let early = log.needs_admission(&header(0, 0), LeaderEpoch(0)).unwrap();
+    // The transaction ends before the batch is here.
+    assert_eq!(tell_end(&log, 0, 0, TransactionNumber::default()), Ok(true));
+    let late = log.append(now_at(0), sent(0, 0), AppendOrigin::Admitted(early), LeaderEpoch(0));
+    assert_eq!(outcome(late), Err(ErrorCode::NotEnoughReplicas));
+    // A marker that is written no more ends it as well.
+    let early = log.needs_admission(&header(0, 0), LeaderEpoch(0)).unwrap();
+    assert_eq!(tell_end(&log, 0, 0, TransactionNumber::default()), Ok(false));
+    let late = log.append(now_at(0), sent(0, 0), AppendOrigin::Admitted(early), LeaderEpoch(0));
+    assert_eq!(outcome(late), Err(ErrorCode::NotEnoughReplicas));
+    assert_eq!(send(&log, 0, 0), (true, Ok(1)));
+    assert!(log.has_open_transaction(ProducerId(1), ProducerEpoch(0)));
+    assert_eq!(send(&log, 0, 1), (false, Ok(2)));
+    assert_eq!(tell_end(&log, 0, 0, TransactionNumber::default()), Ok(true));
+    assert!(!log.has_open_transaction(ProducerId(1), ProducerEpoch(0)));
+    // What is there already needs nobody's leave, and what is refused anyhow neither.
+    assert_eq!(send(&log, 0, 1), (false, Ok(2)));
+    assert_eq!(send(&log, 0, 7), (false, Err(ErrorCode::OutOfOrderSequenceNumber)));
+    // Whoever has led in between may have ended it.
+    let earlier = log.needs_admission(&header(0, 2), LeaderEpoch(0)).unwrap();
+    let later = log.append(now_at(0), sent(0, 2), AppendOrigin::Admitted(earlier), LeaderEpoch(2));
+    assert_eq!(outcome(later), Err(ErrorCode::NotEnoughReplicas));
+    // Of an unknown producer any sequence is taken, unless its numbers begin anew with each transaction.
+    let of_other = || {
+        let options = BatchOptions { base_sequence: 3, is_transactional: true, ..of(2) };
+        batch_with(options, BASE_MS, &[b"v"])
+    };
+    let admission = log.needs_admission(&BatchHeader::parse(&of_other()).unwrap(), LeaderEpoch(2)).unwrap();
+    let at_zero = AppendOrigin::Admitted(admission.beginning_at_zero());
+    let appended = log.append(now_at(0), of_other(), at_zero, LeaderEpoch(2));
+    assert_eq!(outcome(appended), Err(ErrorCode::OutOfOrderSequenceNumber));
+    let appended = log.append(now_at(0), of_other(), AppendOrigin::Admitted(admission), LeaderEpoch(2));
+    assert_eq!(outcome(appended), Ok(4));
+}
+
+/// Point 43 of the design: what an unclean election has lost of a marker holds nobody up for ever, and a transaction that goes on is not
+/// aborted by mistake.
+#[test]
+fn a_transaction_that_nobody_knows_can_be_ended() {
+    let node = Node::new(LogConfig::default());
+    let log = node.log();
+    let abort = || {
+        let marker =
+            control_batch(BatchOptions { producer_epoch: ProducerEpoch(0), ..of(1) }, BASE_MS, false);
+        log.append(now_at(0), marker, AppendOrigin::EndOfDoubted, LeaderEpoch(0)).unwrap()
+    };
+    assert_eq!(log.open_transactions(), []);
+    assert_eq!(send(&log, 0, 0), (true, Ok(0)));
+    assert_eq!(log.open_transactions()[0].current_txn_start_offset, Some(Offset(0)));
+    assert!(abort().is_duplicate, "nobody has doubts");
+    assert!(!log.doubt_transaction(ProducerId(1), Offset(7)));
+    assert!(log.doubt_transaction(ProducerId(1), Offset(0)));
+    assert_eq!(log.first_unstable_offset(), Some(Offset(0)));
+    assert_eq!(send(&log, 0, 1), (true, Ok(1)), "its coordinator knows it");
+    assert!(abort().is_duplicate);
+    assert!(log.doubt_transaction(ProducerId(1), Offset(0)));
+    assert!(!abort().is_duplicate);
+    log.set_high_watermark(log.log_end_offset());
+    assert_eq!(log.first_unstable_offset(), None);
+}

@@ -1,0 +1,140 @@
+//! The cluster as a whole: its name, and the format of its log.
+
+use std::sync::Arc;
+
+use prost::Message;
+
+use super::reassignment::WISHES_FORMAT;
+use super::{Record, Section};
+use crate::apply::{CommandOutput, Draft};
+use crate::command::FORMAT_VERSION_MAX;
+use crate::error::CommandError;
+use crate::image::MetadataImage;
+use crate::snapshot::SnapshotError;
+
+/// Names the cluster. A name stays: the same one again changes nothing, another is refused.
+#[derive(Clone, PartialEq, Message)]
+pub struct SetClusterId {
+    /// The cluster id, as clients see it.
+    #[prost(string, tag = "1")]
+    pub cluster_id: String,
+}
+
+impl SetClusterId {
+    /// Names the cluster.
+    pub fn new(cluster_id: impl Into<String>) -> Self {
+        Self { cluster_id: cluster_id.into() }
+    }
+}
+
+impl Record for SetClusterId {
+    fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
+        if self.cluster_id.is_empty() {
+            return Err(CommandError::EmptyClusterId);
+        }
+        match &draft.next.sections.cluster.id {
+            Some(current) if **current != *self.cluster_id => Err(CommandError::ClusterIdSet {
+                current: current.to_string(),
+                proposed: self.cluster_id.clone(),
+            }),
+            Some(_) => Ok(CommandOutput::Done),
+            None => {
+                draft.next.sections.cluster.id = Some(self.cluster_id.as_str().into());
+                Ok(CommandOutput::Done)
+            }
+        }
+    }
+}
+
+/// Raises the format that batches may be written in, once every node knows it.
+#[derive(Clone, PartialEq, Message)]
+pub struct SetFormatVersion {
+    /// The new format.
+    #[prost(uint32, tag = "1")]
+    pub format_version: u32,
+}
+
+impl SetFormatVersion {
+    /// Raises the format to this one.
+    pub fn new(format_version: u32) -> Self {
+        Self { format_version }
+    }
+}
+
+impl Record for SetFormatVersion {
+    fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
+        let (current, proposed) = (draft.next.format_version(), self.format_version);
+        if proposed < current {
+            return Err(CommandError::FormatDowngrade { current, proposed });
+        }
+        if current < proposed {
+            draft.next.note_format_raised();
+        }
+        if current < WISHES_FORMAT && WISHES_FORMAT <= proposed {
+            draft.want_what_they_have();
+        }
+        draft.next.sections.cluster.format_version = proposed;
+        Ok(CommandOutput::Done)
+    }
+}
+
+/// What the image says of the cluster as a whole.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Cluster {
+    format_version: u32,
+    id: Option<Arc<str>>,
+}
+
+impl Default for Cluster {
+    fn default() -> Self {
+        Self { format_version: 1, id: None }
+    }
+}
+
+impl MetadataImage {
+    /// The format that batches may be written in.
+    pub fn format_version(&self) -> u32 {
+        self.sections.cluster.format_version
+    }
+
+    /// The cluster's name, once it has one.
+    pub fn cluster_id(&self) -> Option<&str> {
+        self.sections.cluster.id.as_deref()
+    }
+}
+
+#[cfg(test)]
+impl MetadataImage {
+    /// The same image in another format, such as one that this build does not know.
+    #[must_use]
+    pub(crate) fn with_format_version(mut self, format_version: u32) -> Self {
+        self.sections.cluster.format_version = format_version;
+        self
+    }
+}
+
+/// These fields of a snapshot.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct ClusterMessage {
+    #[prost(uint32, tag = "3")]
+    format_version: u32,
+    #[prost(string, optional, tag = "4")]
+    cluster_id: Option<String>,
+}
+
+impl Section for Cluster {
+    type Message = ClusterMessage;
+
+    fn to_message(&self) -> ClusterMessage {
+        let cluster_id = self.id.as_deref().map(str::to_owned);
+        ClusterMessage { format_version: self.format_version, cluster_id }
+    }
+
+    fn from_message(message: ClusterMessage) -> Result<Self, SnapshotError> {
+        if FORMAT_VERSION_MAX < message.format_version {
+            let (found, known) = (message.format_version, FORMAT_VERSION_MAX);
+            return Err(SnapshotError::UnknownVersion { what: "format version", found, known });
+        }
+        Ok(Self { format_version: message.format_version, id: message.cluster_id.map(Into::into) })
+    }
+}

@@ -1,0 +1,243 @@
+//! Configs of topics, brokers and what else has them. What a value means is not the state machine's business.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use chronik_types::NodeId;
+use prost::Message;
+use rpds::RedBlackTreeMapSync;
+
+use super::{Record, Section};
+use crate::apply::{CommandOutput, Draft};
+use crate::error::CommandError;
+use crate::image::MetadataImage;
+use crate::snapshot::{SnapshotError, inconsistent};
+
+/// Configs of one resource that differ from the defaults, by name.
+pub type ConfigMap = BTreeMap<String, String>;
+
+/// Sets or removes one config of one resource.
+#[derive(Clone, PartialEq, Message)]
+pub struct SetConfig {
+    /// Kafka's number of the resource's type: 2 a topic, 4 a broker, 16 client metrics, 32 a group.
+    #[prost(int32, tag = "1")]
+    pub resource_type: i32,
+    /// The resource's name; the empty name of a broker means all brokers.
+    #[prost(string, tag = "2")]
+    pub resource_name: String,
+    /// The config's name.
+    #[prost(string, tag = "3")]
+    pub key: String,
+    /// Its value; absent to go back to the default.
+    #[prost(string, optional, tag = "4")]
+    pub value: Option<String>,
+    /// What the proposer last saw; absent where that does not matter.
+    #[prost(message, optional, tag = "5")]
+    pub expected: Option<ExpectedConfig>,
+}
+
+/// What a config must be for a change of it to be applied.
+#[derive(Clone, PartialEq, Eq, Hash, Message)]
+pub struct ExpectedConfig {
+    /// Its value; absent where it must not be set.
+    #[prost(string, optional, tag = "1")]
+    pub value: Option<String>,
+}
+
+impl SetConfig {
+    /// Sets a config, or removes it where there is no value.
+    pub fn new(resource: &ConfigResource, key: impl Into<String>, value: Option<String>) -> Self {
+        let (resource_type, resource_name) = resource.to_kafka();
+        Self {
+            resource_type: i32::from(resource_type),
+            resource_name,
+            key: key.into(),
+            value,
+            expected: None,
+        }
+    }
+
+    /// The same change, only where the config is what the proposer last saw.
+    #[must_use]
+    pub fn expecting(mut self, value: Option<&String>) -> Self {
+        self.expected = Some(ExpectedConfig { value: value.cloned() });
+        self
+    }
+}
+
+impl Record for SetConfig {
+    fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
+        if self.key.is_empty() {
+            return Err(CommandError::EmptyConfigKey);
+        }
+        let resource = i8::try_from(self.resource_type)
+            .ok()
+            .and_then(|resource_type| ConfigResource::from_kafka(resource_type, &self.resource_name))
+            .ok_or_else(|| CommandError::UnknownConfigResource {
+                resource_type: self.resource_type,
+                resource_name: self.resource_name.clone(),
+            })?;
+        if let ConfigResource::Topic(name) = &resource
+            && draft.topic_id_of(name).is_none()
+        {
+            return Err(CommandError::UnknownTopic { name: name.to_string() });
+        }
+        let mut configs =
+            draft.next.configs(&resource).map(|configs| ConfigMap::clone(configs)).unwrap_or_default();
+        if let Some(expected) = &self.expected
+            && configs.get(&self.key) != expected.value.as_ref()
+        {
+            return Err(CommandError::ConfigChanged {
+                resource: resource.to_string(),
+                key: self.key.clone(),
+            });
+        }
+        match &self.value {
+            Some(value) => configs.insert(self.key.clone(), value.clone()),
+            None => configs.remove(&self.key),
+        };
+        draft.put_configs(resource, configs);
+        Ok(CommandOutput::Done)
+    }
+}
+
+impl Draft<'_> {
+    /// Sets all configs of a resource at once.
+    pub(super) fn put_configs(&mut self, resource: ConfigResource, configs: ConfigMap) {
+        if configs.is_empty() {
+            self.next.sections.configs.by_resource.remove_mut(&resource);
+        } else {
+            self.next.sections.configs.by_resource.insert_mut(resource.clone(), Arc::new(configs));
+        }
+        self.touched.configs.insert(resource);
+    }
+}
+
+/// What configs belong to.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ConfigResource {
+    /// A topic, by name.
+    Topic(Arc<str>),
+    /// One broker.
+    Broker(NodeId),
+    /// All brokers.
+    BrokerDefault,
+    /// A client metrics subscription, by name (KIP-714).
+    ClientMetrics(Arc<str>),
+    /// A group, by id (KIP-848).
+    Group(Arc<str>),
+}
+
+impl ConfigResource {
+    const TOPIC: i8 = 2;
+    const BROKER: i8 = 4;
+    const CLIENT_METRICS: i8 = 16;
+    const GROUP: i8 = 32;
+
+    /// Kafka's number of the type, and the name.
+    pub fn to_kafka(&self) -> (i8, String) {
+        match self {
+            Self::Topic(name) => (Self::TOPIC, name.to_string()),
+            Self::Broker(node_id) => (Self::BROKER, node_id.to_string()),
+            Self::BrokerDefault => (Self::BROKER, String::new()),
+            Self::ClientMetrics(name) => (Self::CLIENT_METRICS, name.to_string()),
+            Self::Group(name) => (Self::GROUP, name.to_string()),
+        }
+    }
+
+    /// The resource of this type and name, or `None` where Chronik keeps no configs of such a thing.
+    pub fn from_kafka(resource_type: i8, name: &str) -> Option<Self> {
+        match resource_type {
+            Self::TOPIC => Some(Self::Topic(name.into())),
+            Self::BROKER if name.is_empty() => Some(Self::BrokerDefault),
+            Self::BROKER => {
+                let node_id = name.parse().ok().filter(|id| 0 <= *id)?;
+                Some(Self::Broker(NodeId(node_id)))
+            }
+            Self::CLIENT_METRICS => Some(Self::ClientMetrics(name.into())),
+            Self::GROUP => Some(Self::Group(name.into())),
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for ConfigResource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Topic(name) => write!(f, "topic '{name}'"),
+            Self::Broker(node_id) => write!(f, "broker {node_id}"),
+            Self::BrokerDefault => f.write_str("all brokers"),
+            Self::ClientMetrics(name) => write!(f, "client metrics '{name}'"),
+            Self::Group(name) => write!(f, "group '{name}'"),
+        }
+    }
+}
+
+/// All configs that differ from the defaults.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Configs {
+    /// No resource is in it without a config.
+    by_resource: RedBlackTreeMapSync<ConfigResource, Arc<ConfigMap>>,
+}
+
+impl MetadataImage {
+    /// The configs of a resource that differ from the defaults, or `None` where there are none.
+    pub fn configs(&self, resource: &ConfigResource) -> Option<&Arc<ConfigMap>> {
+        self.sections.configs.by_resource.get(resource)
+    }
+
+    /// One config of a resource, where it differs from the default.
+    pub fn config(&self, resource: &ConfigResource, key: &str) -> Option<&str> {
+        self.sections.configs.by_resource.get(resource)?.get(key).map(String::as_str)
+    }
+
+    /// All resources with configs, in order.
+    pub fn config_resources(&self) -> impl Iterator<Item = (&ConfigResource, &Arc<ConfigMap>)> {
+        self.sections.configs.by_resource.iter()
+    }
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct ConfigMessage {
+    #[prost(int32, tag = "1")]
+    resource_type: i32,
+    #[prost(string, tag = "2")]
+    resource_name: String,
+    #[prost(btree_map = "string, string", tag = "3")]
+    configs: ConfigMap,
+}
+
+/// These fields of a snapshot.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct ConfigsMessage {
+    #[prost(message, repeated, tag = "8")]
+    configs: Vec<ConfigMessage>,
+}
+
+impl Section for Configs {
+    type Message = ConfigsMessage;
+
+    fn to_message(&self) -> ConfigsMessage {
+        let configs = self.by_resource.iter().map(|(resource, configs)| {
+            let (resource_type, resource_name) = resource.to_kafka();
+            let configs = ConfigMap::clone(configs);
+            ConfigMessage { resource_type: i32::from(resource_type), resource_name, configs }
+        });
+        ConfigsMessage { configs: configs.collect() }
+    }
+
+    fn from_message(message: ConfigsMessage) -> Result<Self, SnapshotError> {
+        let mut configs = Self::default();
+        for config in message.configs {
+            let resource = i8::try_from(config.resource_type)
+                .ok()
+                .and_then(|resource_type| ConfigResource::from_kafka(resource_type, &config.resource_name));
+            let resource = resource.ok_or_else(|| {
+                inconsistent(format!("there are no configs of type {}", config.resource_type))
+            })?;
+            configs.by_resource.insert_mut(resource, Arc::new(config.configs));
+        }
+        Ok(configs)
+    }
+}

@@ -1,0 +1,340 @@
+//! Who belongs to the cluster, where each node is, and which disks were removed from it.
+//!
+//! A node is its id and its disk. Of a cluster of nodes 1 to 3 that 4 joins and 2 leaves, the members are 1, 3 and 4, and
+//! whoever comes with the disk that 2 had is told that it was removed. A node that runs alone has no members, and neither has
+//! a cluster below format 3, until its controller has written down all who vote.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use chronik_types::{DiskId, NodeId};
+use prost::Message;
+use rpds::RedBlackTreeMapSync;
+
+use super::{ConfigMap, ConfigResource, Record, Section, join, split};
+use crate::apply::{CommandOutput, Draft};
+use crate::error::CommandError;
+use crate::image::MetadataImage;
+use crate::snapshot::{SnapshotError, inconsistent};
+
+/// The config of all brokers that names the nodes that are to leave the cluster, such as `4,5`. Whoever sets it wishes for that, and
+/// it ends with their membership.
+pub const NODES_LEAVING_CONFIG: &str = "cluster.nodes.leaving";
+
+/// How many removed disks are known by name. Whoever comes with an older one is a stranger, and is not spoken with either.
+const REMOVED_DISKS_MAX: usize = 1_000;
+
+/// Takes a node into the cluster, or notes where one is now, or that it has another disk.
+#[derive(Clone, PartialEq, Message)]
+pub struct AdmitNode {
+    /// The node.
+    #[prost(int32, tag = "1")]
+    pub node_id: i32,
+    /// The upper half of its disk's id.
+    #[prost(fixed64, tag = "2")]
+    pub disk_id_high: u64,
+    /// The lower half.
+    #[prost(fixed64, tag = "3")]
+    pub disk_id_low: u64,
+    /// The host name or address at which the other nodes reach it.
+    #[prost(string, tag = "4")]
+    pub host: String,
+    /// Its Kafka port, 1 to 65535.
+    #[prost(uint32, tag = "5")]
+    pub kafka_port: u32,
+    /// Its port for the metadata log, 1 to 65535.
+    #[prost(uint32, tag = "6")]
+    pub raft_port: u32,
+    /// The upper half of the id of the disk that the node had until now, in whose place this one comes.
+    #[prost(fixed64, tag = "7")]
+    pub replaced_disk_id_high: u64,
+    /// The lower half.
+    #[prost(fixed64, tag = "8")]
+    pub replaced_disk_id_low: u64,
+}
+
+impl AdmitNode {
+    /// The node is a member from now on, with this disk and at these addresses.
+    pub fn new(member: &MemberImage) -> Self {
+        let (disk_id_high, disk_id_low) = split(member.disk_id.0);
+        Self {
+            node_id: member.id.get(),
+            disk_id_high,
+            disk_id_low,
+            host: member.host.clone(),
+            kafka_port: member.kafka_port.into(),
+            raft_port: member.raft_port.into(),
+            replaced_disk_id_high: 0,
+            replaced_disk_id_low: 0,
+        }
+    }
+
+    /// The same, in place of a disk that the node had until now.
+    #[must_use]
+    pub fn replacing(mut self, disk_id: DiskId) -> Self {
+        (self.replaced_disk_id_high, self.replaced_disk_id_low) = split(disk_id.0);
+        self
+    }
+}
+
+impl Record for AdmitNode {
+    fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
+        let id = NodeId(self.node_id);
+        let invalid = |reason: &str| CommandError::InvalidMember { node: id, reason: reason.to_owned() };
+        let port = |port: u32| u16::try_from(port).ok().filter(|port| *port != 0);
+        if self.node_id < 0 {
+            return Err(invalid("a node id is not negative"));
+        }
+        if self.host.is_empty() {
+            return Err(invalid("it has no host"));
+        }
+        let (Some(kafka_port), Some(raft_port)) = (port(self.kafka_port), port(self.raft_port)) else {
+            return Err(invalid("a port is outside 1 to 65535"));
+        };
+        let disk_id = DiskId(join(self.disk_id_high, self.disk_id_low));
+        let replaced = DiskId(join(self.replaced_disk_id_high, self.replaced_disk_id_low));
+        let members = &draft.next.sections.members;
+        if members.removed.iter().any(|removed| removed.disk_id == disk_id) {
+            return Err(CommandError::DiskRemoved { node: id, disk_id });
+        }
+        let known = members.by_id.get(&id).map_or(DiskId::UNKNOWN, |known| known.disk_id);
+        if known != disk_id && known != replaced {
+            return Err(CommandError::OtherDisk { node: id, disk_id: known });
+        }
+        let is_other = |other: &&Arc<MemberImage>| other.id != id && other.disk_id == disk_id;
+        if disk_id != DiskId::UNKNOWN
+            && let Some(other) = members.by_id.values().find(is_other)
+        {
+            return Err(invalid(&format!("its disk is that of node {}", other.id)));
+        }
+        let member = MemberImage { id, disk_id, host: self.host.clone(), kafka_port, raft_port };
+        draft.next.sections.members.by_id.insert_mut(id, Arc::new(member));
+        draft.touched.members.insert(id);
+        Ok(CommandOutput::Done)
+    }
+}
+
+/// Ends a node's membership, with its registration and its configs. It must not hold a partition any more.
+#[derive(Clone, PartialEq, Message)]
+pub struct ForgetNode {
+    /// The node.
+    #[prost(int32, tag = "1")]
+    pub node_id: i32,
+    /// The upper half of its disk's id: one that has come back with another disk meanwhile stays.
+    #[prost(fixed64, tag = "2")]
+    pub disk_id_high: u64,
+    /// The lower half.
+    #[prost(fixed64, tag = "3")]
+    pub disk_id_low: u64,
+}
+
+impl ForgetNode {
+    /// The node with this disk does not belong to the cluster any more.
+    pub fn new(node_id: NodeId, disk_id: DiskId) -> Self {
+        let (disk_id_high, disk_id_low) = split(disk_id.0);
+        Self { node_id: node_id.get(), disk_id_high, disk_id_low }
+    }
+}
+
+impl Record for ForgetNode {
+    fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
+        let (node, disk_id) = (NodeId(self.node_id), DiskId(join(self.disk_id_high, self.disk_id_low)));
+        let members = &draft.next.sections.members;
+        let known = members.by_id.get(&node).ok_or(CommandError::NotMember { node })?;
+        if known.disk_id != disk_id {
+            return Err(CommandError::OtherDisk { node, disk_id: known.disk_id });
+        }
+        if members.by_id.size() == 1 {
+            return Err(CommandError::LastMember { node });
+        }
+        if let Some((topic, partition)) = draft.partition_of(node) {
+            return Err(CommandError::HoldsPartition { node, topic, partition });
+        }
+        let members = &mut draft.next.sections.members;
+        members.by_id.remove_mut(&node);
+        if disk_id != DiskId::UNKNOWN {
+            let excess = members.removed.len().saturating_add(1).saturating_sub(REMOVED_DISKS_MAX);
+            let kept = members.removed.iter().skip(excess).copied();
+            members.removed = kept.chain([RemovedDisk { node_id: node, disk_id }]).collect();
+        }
+        draft.touched.members.insert(node);
+        draft.remove_broker(node);
+        draft.put_configs(ConfigResource::Broker(node), ConfigMap::new());
+        draft.end_wish_for(node);
+        Ok(CommandOutput::Done)
+    }
+}
+
+impl Draft<'_> {
+    /// Takes a node out of those that are to leave: it has left.
+    fn end_wish_for(&mut self, node: NodeId) {
+        let all = ConfigResource::BrokerDefault;
+        let Some(configs) =
+            self.next.configs(&all).filter(|configs| configs.contains_key(NODES_LEAVING_CONFIG))
+        else {
+            return;
+        };
+        let mut configs = ConfigMap::clone(configs);
+        let wish = configs.remove(NODES_LEAVING_CONFIG).unwrap_or_default();
+        let others: Vec<String> = node_ids(&wish).filter(|id| *id != node).map(|id| id.to_string()).collect();
+        if !others.is_empty() {
+            configs.insert(NODES_LEAVING_CONFIG.to_owned(), others.join(","));
+        }
+        self.put_configs(all, configs);
+    }
+}
+
+/// The node ids of a list such as `4, 5`; what is none is passed over.
+fn node_ids(list: &str) -> impl Iterator<Item = NodeId> {
+    list.split(',').filter_map(|id| id.trim().parse().ok()).map(NodeId)
+}
+
+/// One node that belongs to the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MemberImage {
+    /// Its id.
+    pub id: NodeId,
+    /// Its disk; [`DiskId::UNKNOWN`] until a node of an older cluster has said it.
+    pub disk_id: DiskId,
+    /// The host name or address at which the other nodes reach it.
+    pub host: String,
+    /// Its Kafka port.
+    pub kafka_port: u16,
+    /// Its port for the metadata log.
+    pub raft_port: u16,
+}
+
+/// A disk that was removed from the cluster with its node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RemovedDisk {
+    /// The node that had it. Its id may be another's by now.
+    pub node_id: NodeId,
+    /// The disk.
+    pub disk_id: DiskId,
+}
+
+/// The members, and the disks of those that were.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Members {
+    by_id: RedBlackTreeMapSync<NodeId, Arc<MemberImage>>,
+    /// The one that was removed last at the end.
+    removed: Arc<[RemovedDisk]>,
+}
+
+impl Members {
+    /// Whether a node may register: there are no members yet, or it is one.
+    pub(super) fn takes(&self, node_id: NodeId) -> bool {
+        self.by_id.is_empty() || self.by_id.contains_key(&node_id)
+    }
+}
+
+impl MetadataImage {
+    /// The nodes that belong to the cluster, ascending. There are none on a node that runs alone, and in a cluster below
+    /// format 3.
+    pub fn members(&self) -> impl ExactSizeIterator<Item = &Arc<MemberImage>> {
+        self.sections.members.by_id.values()
+    }
+
+    /// The member of this id.
+    pub fn member(&self, node_id: NodeId) -> Option<&Arc<MemberImage>> {
+        self.sections.members.by_id.get(&node_id)
+    }
+
+    /// The members that are to leave the cluster: they get no replicas and no leads any more, and are forgotten when they hold
+    /// nothing.
+    pub fn leaving(&self) -> BTreeSet<NodeId> {
+        let wish = self.config(&ConfigResource::BrokerDefault, NODES_LEAVING_CONFIG).unwrap_or_default();
+        node_ids(wish).filter(|node| self.member(*node).is_some()).collect()
+    }
+
+    /// The disks that were removed from the cluster, the last one at the end.
+    pub fn removed_disks(&self) -> &[RemovedDisk] {
+        &self.sections.members.removed
+    }
+
+    /// Whether this disk was removed from the cluster.
+    pub fn is_removed(&self, disk_id: DiskId) -> bool {
+        self.removed_disks().iter().any(|removed| removed.disk_id == disk_id)
+    }
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct MemberMessage {
+    #[prost(int32, tag = "1")]
+    id: i32,
+    #[prost(fixed64, tag = "2")]
+    disk_id_high: u64,
+    #[prost(fixed64, tag = "3")]
+    disk_id_low: u64,
+    #[prost(string, tag = "4")]
+    host: String,
+    #[prost(uint32, tag = "5")]
+    kafka_port: u32,
+    #[prost(uint32, tag = "6")]
+    raft_port: u32,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct RemovedDiskMessage {
+    #[prost(int32, tag = "1")]
+    node_id: i32,
+    #[prost(fixed64, tag = "2")]
+    disk_id_high: u64,
+    #[prost(fixed64, tag = "3")]
+    disk_id_low: u64,
+}
+
+/// These fields of a snapshot.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct MembersMessage {
+    #[prost(message, repeated, tag = "10")]
+    members: Vec<MemberMessage>,
+    #[prost(message, repeated, tag = "11")]
+    removed: Vec<RemovedDiskMessage>,
+}
+
+impl Section for Members {
+    type Message = MembersMessage;
+
+    fn to_message(&self) -> MembersMessage {
+        let members = self.by_id.values().map(|member| {
+            let (disk_id_high, disk_id_low) = split(member.disk_id.0);
+            MemberMessage {
+                id: member.id.get(),
+                disk_id_high,
+                disk_id_low,
+                host: member.host.clone(),
+                kafka_port: member.kafka_port.into(),
+                raft_port: member.raft_port.into(),
+            }
+        });
+        let removed = self.removed.iter().map(|removed| {
+            let (disk_id_high, disk_id_low) = split(removed.disk_id.0);
+            RemovedDiskMessage { node_id: removed.node_id.get(), disk_id_high, disk_id_low }
+        });
+        MembersMessage { members: members.collect(), removed: removed.collect() }
+    }
+
+    fn from_message(message: MembersMessage) -> Result<Self, SnapshotError> {
+        let port = |port: u32| {
+            u16::try_from(port).map_err(|_| inconsistent(format!("a member listens on port {port}")))
+        };
+        let mut members = Self::default();
+        for member in message.members {
+            let member = MemberImage {
+                id: NodeId(member.id),
+                disk_id: DiskId(join(member.disk_id_high, member.disk_id_low)),
+                host: member.host,
+                kafka_port: port(member.kafka_port)?,
+                raft_port: port(member.raft_port)?,
+            };
+            members.by_id.insert_mut(member.id, Arc::new(member));
+        }
+        let removed = message.removed.into_iter().map(|removed| RemovedDisk {
+            node_id: NodeId(removed.node_id),
+            disk_id: DiskId(join(removed.disk_id_high, removed.disk_id_low)),
+        });
+        members.removed = removed.collect();
+        Ok(members)
+    }
+}

@@ -1,0 +1,207 @@
+//! The kinds of metadata records, a file each: the commands, what they keep in the image, and its part of a snapshot.
+//!
+//! A new kind is a file and its rows in the two tables below, under a new format: [`crate::FORMAT_VERSION_MAX`] goes up by one.
+//! Nodes write it when all registered ones know it, so that a rolling upgrade stops none of them.
+
+mod acl;
+mod broker;
+mod cluster;
+mod config;
+mod credential;
+mod feature;
+mod member;
+mod partition;
+mod producer_ids;
+mod quota;
+mod reassignment;
+mod topic;
+
+use chronik_types::TopicId;
+use prost::{Message, Oneof};
+
+pub use acl::{AclMessage, AddAcl, RemoveAcl};
+pub use broker::{
+    BeginControlledShutdown, BrokerImage, Endpoint, FenceBroker, Incarnation, RegisterBroker, UnfenceBroker,
+};
+pub use cluster::{SetClusterId, SetFormatVersion};
+pub use config::{ConfigMap, ConfigResource, ExpectedConfig, SetConfig};
+pub use credential::{RemoveScramCredential, SetScramCredential, SetSecured};
+pub use feature::{SUPPORTED_FEATURES, SetFeatureLevel, SupportedFeature};
+pub use member::{AdmitNode, ForgetNode, MemberImage, NODES_LEAVING_CONFIG, RemovedDisk};
+pub use partition::{AssignPartition, PartitionImage, SetPartitionLeader, UpdateIsr};
+pub use producer_ids::AllocateProducerIds;
+pub use quota::{QuotaEntityMessage, QuotaMap, QuotaNameMessage, SetClientQuota};
+pub use reassignment::{Reassignment, SetReplicas};
+pub use topic::{CreateTopic, DeleteTopic, TopicImage};
+
+use crate::apply::{CommandOutput, Draft};
+use crate::error::CommandError;
+use crate::requests::Requests;
+use crate::snapshot::SnapshotError;
+
+/// What a command does to the metadata.
+pub(crate) trait Record {
+    /// Changes the draft, or refuses to, and with that the whole batch. It chooses nothing and looks at no clock.
+    fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError>;
+
+    /// The format from which on this one may be written, where `first` is that of its kind. Later ones may have taught it more.
+    fn format_version(&self, first: u32) -> u32 {
+        first
+    }
+}
+
+/// What one kind of record keeps in the image.
+pub(crate) trait Section: Sized {
+    /// Its fields of a snapshot. Their tags are its own: a snapshot is the messages of all sections, one after the other.
+    type Message: Message + Default;
+
+    fn to_message(&self) -> Self::Message;
+
+    fn from_message(message: Self::Message) -> Result<Self, SnapshotError>;
+}
+
+macro_rules! records {
+    ($(format $format:literal { $($number:tt $name:ident,)* })*) => {
+        /// One command.
+        #[derive(Clone, PartialEq, Message)]
+        pub struct Command {
+            /// What to do; absent where a newer node wrote a command that this one does not know.
+            #[prost(oneof = "CommandKind", tags($($($number,)*)*))]
+            pub kind: Option<CommandKind>,
+        }
+
+        /// What a command does.
+        #[derive(Clone, PartialEq, Oneof)]
+        pub enum CommandKind {
+            $($(#[doc = concat!("See [`", stringify!($name), "`].")]
+            #[prost(message, tag($number))]
+            $name($name),)*)*
+        }
+
+        $($(impl From<$name> for Command {
+            fn from(command: $name) -> Self {
+                Self { kind: Some(CommandKind::$name(command)) }
+            }
+        })*)*
+
+        impl Command {
+            /// The command's name, for logs and errors.
+            pub fn name(&self) -> &'static str {
+                match &self.kind {
+                    $($(Some(CommandKind::$name(_)) => stringify!($name),)*)*
+                    None => "unknown command",
+                }
+            }
+
+            /// The first format that has this command.
+            pub fn format_version(&self) -> u32 {
+                let Some(kind) = &self.kind else { return u32::MAX };
+                match kind {
+                    $($(CommandKind::$name(command) => Record::format_version(command, $format),)*)*
+                }
+            }
+        }
+
+        impl Record for CommandKind {
+            fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
+                match self {
+                    $($(Self::$name(command) => command.apply(draft),)*)*
+                }
+            }
+        }
+    };
+}
+
+// The commands, by their numbers in the log and the format from which they may be written. A number stays its command's.
+records! {
+    format 1 {
+        1 RegisterBroker,
+        2 FenceBroker,
+        3 UnfenceBroker,
+        4 CreateTopic,
+        5 AssignPartition,
+        6 SetPartitionLeader,
+        7 UpdateIsr,
+        8 DeleteTopic,
+        9 SetConfig,
+        10 AllocateProducerIds,
+        11 SetClusterId,
+        12 SetFormatVersion,
+        13 BeginControlledShutdown,
+    }
+    format 2 {
+        14 SetReplicas,
+    }
+    format 3 {
+        15 AdmitNode,
+        16 ForgetNode,
+        17 SetFeatureLevel,
+    }
+    format 4 {
+        18 AddAcl,
+        19 RemoveAcl,
+        20 SetScramCredential,
+        21 RemoveScramCredential,
+        22 SetSecured,
+        23 SetClientQuota,
+    }
+}
+
+macro_rules! sections {
+    ($($name:ident: $section:ty,)*) => {
+        /// The image without its place in the log.
+        #[derive(Clone, Debug, Default, PartialEq)]
+        pub(crate) struct Sections {
+            $(pub(crate) $name: $section,)*
+        }
+
+        impl Sections {
+            /// Appends all sections to the body of a snapshot.
+            pub(crate) fn encode(&self, body: &mut Vec<u8>) {
+                $(body.extend_from_slice(&self.$name.to_message().encode_to_vec());)*
+            }
+
+            /// The sections that the body of a snapshot holds.
+            pub(crate) fn decode(body: &[u8]) -> Result<Self, SnapshotError> {
+                Ok(Self { $($name: Section::from_message(Message::decode(body)?)?,)* })
+            }
+        }
+    };
+}
+
+// What the image is made of, in the order of the tags.
+sections! {
+    cluster: cluster::Cluster,
+    producer_ids: producer_ids::ProducerIds,
+    brokers: broker::Brokers,
+    topics: topic::Topics,
+    configs: config::Configs,
+    requests: Requests,
+    members: member::Members,
+    features: feature::Features,
+    acls: acl::AclSection,
+    credentials: credential::Credentials,
+    quotas: quota::Quotas,
+}
+
+macro_rules! topic_id_field {
+    ($($name:ident),*) => {
+        $(impl $name {
+            /// The topic meant.
+            pub fn topic_id(&self) -> TopicId {
+                TopicId(join(self.topic_id_high, self.topic_id_low))
+            }
+        })*
+    };
+}
+
+topic_id_field!(CreateTopic, AssignPartition, SetPartitionLeader, UpdateIsr, DeleteTopic, SetReplicas);
+
+fn split(id: u128) -> (u64, u64) {
+    #[expect(clippy::cast_possible_truncation, reason = "the halves are what is meant")]
+    ((id >> 64) as u64, id as u64)
+}
+
+fn join(high: u64, low: u64) -> u128 {
+    (u128::from(high) << 64) | u128::from(low)
+}

@@ -1,0 +1,667 @@
+//! Partitions: assignment, leader, in-sync replicas.
+//!
+//! | command | leader | ISR | leader epoch | partition epoch |
+//! |---|---|---|---|---|
+//! | `AssignPartition` | none | empty | −1 | 0 |
+//! | `SetPartitionLeader` in the ISR | as told | same | +1 | +1 |
+//! | `SetPartitionLeader`, ISR empty or `unclean` | as told | the leader alone | +1 | +1 |
+//! | `SetPartitionLeader` in the ELR | as told | the leader alone, the others in the ELR | +1 | +1 |
+//! | `SetPartitionLeader` to none | none | same | +1 | +1 |
+//! | `UpdateIsr` | same | as told | same | +1 |
+//!
+//! An election outside the ISR and the ELR begins a recovery (KIP-704), and so does the return of a last known leader that
+//! may have lost records; an `UpdateIsr` of the leader ends it.
+//!
+//! A command that would leave everything as it is changes no epoch either.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use chronik_types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex, TopicId};
+use prost::Message;
+
+use super::reassignment::WISHES_FORMAT;
+use super::{Reassignment, Record, split};
+use crate::apply::{CommandOutput, Draft};
+use crate::error::CommandError;
+use crate::snapshot::{SnapshotError, inconsistent};
+
+/// In [`UpdateIsr`], for a broker whose registration nobody knows.
+const ANY_BROKER_EPOCH: i64 = -1;
+
+/// Adds partition number `partition` of a topic, which must be its next one, without a leader and with an empty
+/// ISR. It gets partition epoch 0.
+#[derive(Clone, PartialEq, Message)]
+pub struct AssignPartition {
+    /// The upper half of the topic's id.
+    #[prost(fixed64, tag = "1")]
+    pub topic_id_high: u64,
+    /// The lower half.
+    #[prost(fixed64, tag = "2")]
+    pub topic_id_low: u64,
+    /// The partition's number, the count of those before it.
+    #[prost(int32, tag = "3")]
+    pub partition: i32,
+    /// The nodes that hold it, the preferred leader first, each once.
+    #[prost(int32, repeated, tag = "4")]
+    pub replicas: Vec<i32>,
+    /// How many replicas an operator wants; absent where none has said it, and the topic's number counts.
+    #[prost(uint32, optional, tag = "5")]
+    pub wanted: Option<u32>,
+}
+
+impl AssignPartition {
+    /// Places a partition on these nodes, the preferred leader first.
+    pub fn new(topic_id: TopicId, partition: PartitionIndex, replicas: &[NodeId]) -> Self {
+        let (topic_id_high, topic_id_low) = split(topic_id.0);
+        Self {
+            topic_id_high,
+            topic_id_low,
+            partition: partition.get(),
+            replicas: replicas.iter().map(|node| node.get()).collect(),
+            wanted: None,
+        }
+    }
+
+    /// The same, where an operator wants so many replicas.
+    #[must_use]
+    pub fn with_wanted(mut self, wanted: Option<u32>) -> Self {
+        self.wanted = wanted;
+        self
+    }
+}
+
+impl Record for AssignPartition {
+    fn format_version(&self, first: u32) -> u32 {
+        if self.wanted.is_some() { WISHES_FORMAT } else { first }
+    }
+
+    fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
+        let replicas: Arc<[NodeId]> = self.replicas.iter().copied().map(NodeId).collect();
+        let distinct = no_node_twice(&replicas);
+        if replicas.is_empty() || !distinct || replicas.iter().any(|node| node.get() < 0) {
+            return Err(CommandError::InvalidReplicas { replicas: self.replicas.clone() });
+        }
+        for node in replicas.iter() {
+            if draft.next.broker(*node).is_none() {
+                return Err(CommandError::UnknownBroker { node: *node });
+            }
+        }
+        let partition = PartitionIndex(self.partition);
+        let topic = draft.topic_mut(self.topic_id())?;
+        let next = topic.next_partition();
+        if partition < next {
+            return Err(CommandError::PartitionAssigned { topic: topic.name.to_string(), partition });
+        }
+        if next < partition {
+            return Err(CommandError::PartitionGap { topic: topic.name.to_string(), partition, next });
+        }
+        let assigned = Arc::new(PartitionImage {
+            replicas,
+            isr: Arc::new([]),
+            elr: Arc::new([]),
+            leader: None,
+            is_recovering: false,
+            last_in_sync: None,
+            moving: None,
+            wanted: self.wanted,
+            dropped: Arc::new([]),
+            leader_epoch: LeaderEpoch::NONE,
+            partition_epoch: PartitionEpoch(0),
+        });
+        topic.partitions.push_back_mut(Arc::clone(&assigned));
+        draft.next.sections.topics.note(self.topic_id(), partition, None, Some(&assigned));
+        draft.touched.partitions.insert((self.topic_id(), partition));
+        Ok(CommandOutput::Done)
+    }
+}
+
+/// Gives a partition a leader, or none, and with it a new leader epoch. The leader comes from the ISR or the ELR; where the
+/// ISR is still empty, or `unclean` says that it may, from the other replicas. Unless it was in the ISR it is then the ISR
+/// alone; where it comes from the ELR, those who were in the ISR are in the ELR with the others.
+#[derive(Clone, PartialEq, Message)]
+pub struct SetPartitionLeader {
+    /// The upper half of the topic's id.
+    #[prost(fixed64, tag = "1")]
+    pub topic_id_high: u64,
+    /// The lower half.
+    #[prost(fixed64, tag = "2")]
+    pub topic_id_low: u64,
+    /// The partition's number.
+    #[prost(int32, tag = "3")]
+    pub partition: i32,
+    /// The leader; absent for none.
+    #[prost(int32, optional, tag = "4")]
+    pub leader: Option<i32>,
+    /// Only at this partition epoch; absent for any.
+    #[prost(int32, optional, tag = "5")]
+    pub partition_epoch: Option<i32>,
+    /// Whether a leader from outside the ISR is taken, at the price of records (KIP-106). The partition is recovering then,
+    /// until an [`UpdateIsr`] says that it has recovered (KIP-704).
+    #[prost(bool, tag = "6")]
+    pub unclean: bool,
+    /// Whether a new leader epoch starts even where the leader stays who it is, as after an unclean restart.
+    #[prost(bool, tag = "7")]
+    pub always_new_epoch: bool,
+}
+
+impl SetPartitionLeader {
+    /// A clean election, at whatever partition epoch.
+    pub fn new(topic_id: TopicId, partition: PartitionIndex, leader: Option<NodeId>) -> Self {
+        let (topic_id_high, topic_id_low) = split(topic_id.0);
+        Self {
+            topic_id_high,
+            topic_id_low,
+            partition: partition.get(),
+            leader: leader.map(NodeId::get),
+            partition_epoch: None,
+            unclean: false,
+            always_new_epoch: false,
+        }
+    }
+}
+
+impl Record for SetPartitionLeader {
+    fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
+        let (topic_id, index) = (self.topic_id(), PartitionIndex(self.partition));
+        draft.change_partition(topic_id, index, self.partition_epoch, |topic, partition| {
+            let leader = self.leader.map(NodeId);
+            if leader == partition.leader && !self.always_new_epoch {
+                return Ok(false);
+            }
+            if let Some(leader) = leader
+                && !partition.isr.contains(&leader)
+            {
+                if !partition.replicas.contains(&leader) {
+                    return Err(CommandError::NotReplica {
+                        topic: topic.to_owned(),
+                        partition: index,
+                        node: leader,
+                    });
+                }
+                let is_eligible = partition.elr.contains(&leader);
+                if !partition.is_new() && !self.unclean && !is_eligible {
+                    return Err(CommandError::LeaderNotInSync {
+                        topic: topic.to_owned(),
+                        partition: index,
+                        leader,
+                        isr: partition.isr.to_vec(),
+                    });
+                }
+                let holds = |node: &NodeId| partition.isr.contains(node) || partition.elr.contains(node);
+                partition.is_recovering |= !partition.is_new() && !is_eligible;
+                partition.elr = if is_eligible {
+                    partition.replicas.iter().copied().filter(|node| *node != leader && holds(node)).collect()
+                } else {
+                    Arc::new([])
+                };
+                partition.isr = Arc::new([leader]);
+                partition.last_in_sync = None;
+            }
+            partition.leader = leader;
+            let leader_epoch = partition.leader_epoch.get().checked_add(1);
+            partition.leader_epoch =
+                LeaderEpoch(leader_epoch.ok_or_else(|| CommandError::EpochExhausted {
+                    topic: topic.to_owned(),
+                    partition: index,
+                })?);
+            partition.dropped = Arc::new([]);
+            Ok(true)
+        })
+    }
+}
+
+/// Sets a partition's in-sync replicas (KIP-497): replicas all, not empty, the leader among them, and that alone while
+/// the partition is recovering.
+#[derive(Clone, PartialEq, Message)]
+pub struct UpdateIsr {
+    /// The upper half of the topic's id.
+    #[prost(fixed64, tag = "1")]
+    pub topic_id_high: u64,
+    /// The lower half.
+    #[prost(fixed64, tag = "2")]
+    pub topic_id_low: u64,
+    /// The partition's number.
+    #[prost(int32, tag = "3")]
+    pub partition: i32,
+    /// The in-sync replicas, each once.
+    #[prost(int32, repeated, tag = "4")]
+    pub isr: Vec<i32>,
+    /// Only at this partition epoch; absent for any.
+    #[prost(int32, optional, tag = "5")]
+    pub partition_epoch: Option<i32>,
+    /// Only at this leader epoch; absent for any.
+    #[prost(int32, optional, tag = "6")]
+    pub leader_epoch: Option<i32>,
+    /// The registrations of the brokers in `isr`, in their order, −1 for one that is not known; empty where nobody
+    /// looked. None of them may have been fenced or have registered anew since (KIP-841, KIP-903).
+    #[prost(sint64, repeated, tag = "7")]
+    pub broker_epochs: Vec<i64>,
+    /// The eligible leader replicas from now on (KIP-966), none of them in the ISR.
+    #[prost(int32, repeated, tag = "8")]
+    pub elr: Vec<i32>,
+    /// Whether the leader has made do with what there is, after an election that may have lost records (KIP-704).
+    #[prost(bool, tag = "9")]
+    pub has_recovered: bool,
+}
+
+impl UpdateIsr {
+    /// A new ISR; `partition_epoch` is what the proposer last saw, or `None` for any.
+    pub fn new(
+        topic_id: TopicId,
+        partition: PartitionIndex,
+        isr: &[NodeId],
+        partition_epoch: Option<PartitionEpoch>,
+    ) -> Self {
+        let (topic_id_high, topic_id_low) = split(topic_id.0);
+        Self {
+            topic_id_high,
+            topic_id_low,
+            partition: partition.get(),
+            isr: isr.iter().map(|node| node.get()).collect(),
+            partition_epoch: partition_epoch.map(PartitionEpoch::get),
+            leader_epoch: None,
+            broker_epochs: Vec::new(),
+            elr: Vec::new(),
+            has_recovered: false,
+        }
+    }
+
+    /// The same, which ends the recovery of the partition if `has_recovered`.
+    #[must_use]
+    pub fn with_recovery(mut self, has_recovered: bool) -> Self {
+        self.has_recovered = has_recovered;
+        self
+    }
+
+    /// The same, with these eligible leader replicas.
+    #[must_use]
+    pub fn with_elr(mut self, elr: &[NodeId]) -> Self {
+        self.elr = elr.iter().map(|node| node.get()).collect();
+        self
+    }
+
+    /// The same, refused unless each broker of the ISR, in its order, is in service under this registration, or under
+    /// any where there is none.
+    #[must_use]
+    pub fn with_broker_epochs(
+        mut self,
+        broker_epochs: impl IntoIterator<Item = Option<BrokerEpoch>>,
+    ) -> Self {
+        self.broker_epochs =
+            broker_epochs.into_iter().map(|epoch| epoch.map_or(ANY_BROKER_EPOCH, BrokerEpoch::get)).collect();
+        self
+    }
+
+    /// The brokers of the ISR that somebody looked at, each with the registration that it must have, if one in particular.
+    pub fn eligibility(&self) -> impl Iterator<Item = (NodeId, Option<BrokerEpoch>)> {
+        let epochs = self
+            .broker_epochs
+            .iter()
+            .map(|epoch| (*epoch != ANY_BROKER_EPOCH).then_some(BrokerEpoch(*epoch)));
+        self.isr.iter().copied().map(NodeId).zip(epochs)
+    }
+}
+
+impl Record for UpdateIsr {
+    fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
+        let (topic_id, index) = (self.topic_id(), PartitionIndex(self.partition));
+        let ineligible = self.eligibility().find_map(|(node, epoch)| {
+            let broker = draft.next.broker(node).filter(|broker| broker.is_active());
+            let is_eligible = broker.is_some_and(|broker| epoch.is_none_or(|epoch| epoch == broker.epoch));
+            (!is_eligible).then_some(node)
+        });
+        draft.change_partition(topic_id, index, self.partition_epoch, |topic, partition| {
+            if let Some(node) = ineligible {
+                let topic = topic.to_owned();
+                return Err(CommandError::IneligibleReplica { topic, partition: index, node });
+            }
+            let current = partition.leader_epoch.get();
+            if let Some(proposed) = self.leader_epoch
+                && proposed != current
+            {
+                let topic = topic.to_owned();
+                return Err(CommandError::StaleLeaderEpoch { topic, partition: index, proposed, current });
+            }
+            let isr: Vec<NodeId> = self.isr.iter().copied().map(NodeId).collect();
+            if let Some(node) = isr.iter().find(|node| !partition.replicas.contains(node)) {
+                let topic = topic.to_owned();
+                return Err(CommandError::NotReplica { topic, partition: index, node: *node });
+            }
+            if isr.is_empty() || !no_node_twice(&isr) {
+                let topic = topic.to_owned();
+                return Err(CommandError::InvalidIsr { topic, partition: index, isr: self.isr.clone() });
+            }
+            if let Some(leader) = partition.leader.filter(|leader| !isr.contains(leader)) {
+                let topic = topic.to_owned();
+                return Err(CommandError::LeaderNotInSync { topic, partition: index, leader, isr });
+            }
+            let elr: Vec<NodeId> = self.elr.iter().copied().map(NodeId).collect();
+            if let Some(node) = elr.iter().find(|node| !partition.replicas.contains(node)) {
+                let topic = topic.to_owned();
+                return Err(CommandError::NotReplica { topic, partition: index, node: *node });
+            }
+            if !no_node_twice(&elr) || elr.iter().any(|node| isr.contains(node)) {
+                let topic = topic.to_owned();
+                return Err(CommandError::InvalidIsr { topic, partition: index, isr: self.isr.clone() });
+            }
+            let is_recovering = partition.is_recovering && !self.has_recovered;
+            if is_recovering && isr.len() > 1 {
+                let topic = topic.to_owned();
+                return Err(CommandError::InvalidIsr { topic, partition: index, isr: self.isr.clone() });
+            }
+            if *partition.isr == *isr && *partition.elr == *elr && partition.is_recovering == is_recovering {
+                return Ok(false);
+            }
+            partition.is_recovering = is_recovering;
+            partition.last_in_sync = None;
+            partition.elr = elr.into();
+            // Usually all replicas are in sync, and one list in memory serves for both.
+            partition.isr =
+                if *partition.replicas == *isr { Arc::clone(&partition.replicas) } else { isr.into() };
+            Ok(true)
+        })
+    }
+}
+
+impl Draft<'_> {
+    /// Takes a broker that may have lost records out of every ISR and ELR, and from every lead (KIP-966). Where it is the
+    /// last that is known to have had everything, it stays: it is the last known leader, and there is nobody better. One that
+    /// has nothing is worse than any other replica: the others would throw away what they have. `emptied` is the registration under
+    /// which such a one had something.
+    pub(super) fn lose_records_of(
+        &mut self,
+        node: NodeId,
+        emptied: Option<BrokerEpoch>,
+    ) -> Result<(), CommandError> {
+        let is_concerned = |state: &PartitionImage| state.isr.contains(&node) || state.elr.contains(&node);
+        self.change_partitions(is_concerned, |partition| lose_replica(partition, node, emptied))
+    }
+
+    /// A broker came with an empty disk, and has its old one again, of this registration: it holds what nobody else does.
+    pub(super) fn regain_records_of(&mut self, node: NodeId, epoch: BrokerEpoch) -> Result<(), CommandError> {
+        self.change_partitions(
+            |state| state.last_in_sync == Some(epoch),
+            |partition| {
+                partition.isr = Arc::new([node]);
+                partition.last_in_sync = None;
+                Some(true)
+            },
+        )
+    }
+
+    /// A partition that a node holds, as the batch has left it so far.
+    pub(super) fn partition_of(&self, node: NodeId) -> Option<(String, PartitionIndex)> {
+        let untouched =
+            self.base.topics().filter(|topic| !self.topics.contains_key(&topic.id)).map(|topic| &**topic);
+        untouched.chain(self.topics.values().flatten()).find_map(|topic| {
+            let mut partitions = topic.partitions();
+            let (index, _) = partitions.find(|(_, partition)| partition.replicas.contains(&node))?;
+            Some((topic.name.to_string(), index))
+        })
+    }
+
+    /// Runs `change` on all partitions that are concerned. It gives nothing where they have run out of leader epochs.
+    fn change_partitions(
+        &mut self,
+        is_concerned: impl Fn(&PartitionImage) -> bool,
+        change: impl Fn(&mut PartitionImage) -> Option<bool>,
+    ) -> Result<(), CommandError> {
+        let concerned: Vec<(TopicId, Vec<PartitionIndex>)> = self
+            .base
+            .topics()
+            .map(|topic| {
+                let partitions = topic.partitions().filter(|(_, state)| is_concerned(state));
+                (topic.id, partitions.map(|(index, _)| index).collect::<Vec<_>>())
+            })
+            .filter(|(_, partitions)| !partitions.is_empty())
+            .collect();
+        for (topic_id, partitions) in concerned {
+            for index in partitions {
+                self.change_partition(topic_id, index, None, |topic, partition| {
+                    change(partition).ok_or_else(|| CommandError::EpochExhausted {
+                        topic: topic.to_owned(),
+                        partition: index,
+                    })
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs `change` on a partition at the partition epoch meant, and counts it where it changed something.
+    pub(super) fn change_partition(
+        &mut self,
+        topic_id: TopicId,
+        index: PartitionIndex,
+        expected_epoch: Option<i32>,
+        change: impl FnOnce(&str, &mut PartitionImage) -> Result<bool, CommandError>,
+    ) -> Result<CommandOutput, CommandError> {
+        let topic = self.topic_mut(topic_id)?;
+        let name = Arc::clone(&topic.name);
+        let slot = usize::try_from(index.get()).ok().and_then(|place| topic.partitions.get_mut(place));
+        let slot =
+            slot.ok_or_else(|| CommandError::UnknownPartition { topic: name.to_string(), partition: index })?;
+        let current = slot.partition_epoch.get();
+        if let Some(proposed) = expected_epoch
+            && proposed != current
+        {
+            let topic = name.to_string();
+            return Err(CommandError::StalePartitionEpoch { topic, partition: index, proposed, current });
+        }
+        let partition = Arc::make_mut(slot);
+        if change(&name, partition)? {
+            // META-2.
+            partition.partition_epoch =
+                PartitionEpoch(current.checked_add(1).ok_or_else(|| CommandError::EpochExhausted {
+                    topic: name.to_string(),
+                    partition: index,
+                })?);
+            self.touched.partitions.insert((topic_id, index));
+        }
+        Ok(CommandOutput::Done)
+    }
+}
+
+/// Whether that changes anything; `None` where the partition has run out of leader epochs.
+fn lose_replica(partition: &mut PartitionImage, node: NodeId, emptied: Option<BrokerEpoch>) -> Option<bool> {
+    let others = |nodes: &[NodeId]| -> Arc<[NodeId]> {
+        nodes.iter().copied().filter(|other| *other != node).collect()
+    };
+    let mut changed = partition.elr.contains(&node);
+    partition.elr = others(&partition.elr);
+    if partition.isr.contains(&node) {
+        let in_sync = others(&partition.isr);
+        if !in_sync.is_empty() {
+            partition.isr = in_sync;
+            changed = true;
+        } else if !partition.elr.is_empty() {
+            // They hold what it held, and one of them leads as soon as it is in service.
+            partition.isr = std::mem::replace(&mut partition.elr, Arc::new([]));
+            partition.is_recovering = false;
+            changed = true;
+        } else if emptied.is_some() && partition.replicas.len() > 1 {
+            // Who is to lead is for an unclean election to say.
+            partition.isr = Arc::new([]);
+            partition.last_in_sync = emptied;
+            partition.is_recovering = true;
+            changed = true;
+        } else {
+            changed |= !partition.is_recovering;
+            partition.is_recovering = true;
+        }
+    }
+    if partition.leader == Some(node) {
+        // Also where it stays: what it writes from now on is another epoch's.
+        partition.leader = None;
+        partition.leader_epoch = LeaderEpoch(partition.leader_epoch.get().checked_add(1)?);
+        partition.dropped = Arc::new([]);
+        changed = true;
+    }
+    Some(changed)
+}
+
+/// Lists of replicas are short, and a set is cheap enough for those that are not.
+pub(super) fn no_node_twice(nodes: &[NodeId]) -> bool {
+    nodes.iter().collect::<BTreeSet<_>>().len() == nodes.len()
+}
+
+/// One partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PartitionImage {
+    /// The nodes that hold it, the preferred leader first. Never empty.
+    pub replicas: Arc<[NodeId]>,
+    /// META-3: those of them that are in sync. Empty only until the partition gets its first leader, and where the last of them
+    /// has come back with an empty disk.
+    pub isr: Arc<[NodeId]>,
+    /// Replicas that have left the ISR when it had fewer than `min.insync.replicas` left, or had fewer afterwards (KIP-966).
+    /// The high watermark stands still while there are any, so that each holds everything below it, and may lead as
+    /// well as those in sync.
+    pub elr: Arc<[NodeId]>,
+    /// The leader, one of the ISR.
+    pub leader: Option<NodeId>,
+    /// The last leader may have lacked records that were committed, and no leader has said since that it has made do with
+    /// what there is (KIP-704). The ISR has one member until one does.
+    pub is_recovering: bool,
+    /// Without any ISR: under which registration the last of it held everything, until that came with an empty disk. The old disk
+    /// may come back.
+    pub last_in_sync: Option<BrokerEpoch>,
+    /// Where the partition is going, while it moves to other nodes.
+    pub moving: Option<Arc<Reassignment>>,
+    /// How many replicas an operator has given it; absent where none has, and the topic's number counts.
+    pub wanted: Option<u32>,
+    /// Who has been taken out of the replicas in this leader epoch (MOVE-3).
+    pub dropped: Arc<[NodeId]>,
+    /// Counts the leaders; −1 before the first.
+    pub leader_epoch: LeaderEpoch,
+    /// META-2: counts the changes of this partition.
+    pub partition_epoch: PartitionEpoch,
+}
+
+impl PartitionImage {
+    /// Whether META-3 holds.
+    pub(crate) fn is_consistent(&self) -> bool {
+        self.isr.iter().all(|node| self.replicas.contains(node))
+            && self.leader.is_none_or(|leader| self.isr.contains(&leader))
+            && self.elr.iter().all(|node| self.replicas.contains(node) && !self.isr.contains(node))
+            && (!self.is_recovering || self.isr.len() <= 1)
+            && (self.last_in_sync.is_none() || self.isr.is_empty())
+            && self.moving.as_ref().is_none_or(|moving| {
+                moving.origin.iter().chain(moving.target.iter()).all(|node| self.replicas.contains(node))
+            })
+    }
+
+    /// Whether a node is being given the partition and has not caught up yet. Nobody counts on it, and nothing is wrong while
+    /// that is so.
+    pub fn is_copying(&self, node: NodeId) -> bool {
+        self.moving.as_ref().is_some_and(|moving| !moving.origin.contains(&node)) && !self.isr.contains(&node)
+    }
+
+    /// Who is to hold it: those to whom it moves, or those who have it.
+    pub fn target(&self) -> &[NodeId] {
+        self.moving.as_ref().map_or(&self.replicas, |moving| &moving.target)
+    }
+
+    /// How many replicas the partition has, without those that are being copied.
+    pub fn settled_count(&self) -> usize {
+        self.replicas.iter().filter(|node| !self.is_copying(**node)).count()
+    }
+
+    /// Whether it was assigned and has never had a replica in sync.
+    pub fn is_new(&self) -> bool {
+        self.isr.is_empty() && !self.is_recovering
+    }
+
+    /// The ELR once the ISR is `isr`: nobody while that has at least `min_insync` members (or all replicas), else those
+    /// who were in the ISR or the ELR and are in neither now.
+    pub fn elr_after(&self, isr: &[NodeId], min_insync: usize) -> Vec<NodeId> {
+        if min_insync.min(self.settled_count()) <= isr.len() {
+            return Vec::new();
+        }
+        let holds = |node: &NodeId| self.isr.contains(node) || self.elr.contains(node);
+        self.replicas.iter().copied().filter(|node| holds(node) && !isr.contains(node)).collect()
+    }
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct PartitionMessage {
+    #[prost(int32, repeated, tag = "1")]
+    replicas: Vec<i32>,
+    #[prost(int32, repeated, tag = "2")]
+    isr: Vec<i32>,
+    #[prost(int32, optional, tag = "3")]
+    leader: Option<i32>,
+    #[prost(sint32, tag = "4")]
+    leader_epoch: i32,
+    #[prost(int32, tag = "5")]
+    partition_epoch: i32,
+    #[prost(int32, repeated, tag = "6")]
+    elr: Vec<i32>,
+    #[prost(bool, tag = "7")]
+    is_recovering: bool,
+    #[prost(int64, optional, tag = "8")]
+    last_in_sync: Option<i64>,
+    #[prost(int32, repeated, tag = "9")]
+    origin: Vec<i32>,
+    #[prost(int32, repeated, tag = "10")]
+    target: Vec<i32>,
+    #[prost(int32, repeated, tag = "11")]
+    dropped: Vec<i32>,
+    #[prost(uint32, optional, tag = "12")]
+    wanted: Option<u32>,
+    #[prost(bool, tag = "13")]
+    is_automatic: bool,
+}
+
+impl PartitionImage {
+    pub(super) fn to_message(&self) -> PartitionMessage {
+        let numbers = |nodes: &[NodeId]| nodes.iter().map(|node| node.get()).collect();
+        PartitionMessage {
+            replicas: numbers(&self.replicas),
+            isr: numbers(&self.isr),
+            elr: numbers(&self.elr),
+            leader: self.leader.map(NodeId::get),
+            is_recovering: self.is_recovering,
+            last_in_sync: self.last_in_sync.map(BrokerEpoch::get),
+            origin: self.moving.as_ref().map_or_else(Vec::new, |moving| numbers(&moving.origin)),
+            target: self.moving.as_ref().map_or_else(Vec::new, |moving| numbers(&moving.target)),
+            dropped: numbers(&self.dropped),
+            wanted: self.wanted,
+            is_automatic: self.moving.as_ref().is_some_and(|moving| moving.is_automatic),
+            leader_epoch: self.leader_epoch.get(),
+            partition_epoch: self.partition_epoch.get(),
+        }
+    }
+
+    pub(super) fn from_message(message: &PartitionMessage, topic: &str) -> Result<Self, SnapshotError> {
+        let nodes = |ids: &[i32]| -> Arc<[NodeId]> { ids.iter().copied().map(NodeId).collect() };
+        let replicas = nodes(&message.replicas);
+        let moving = Reassignment {
+            origin: nodes(&message.origin),
+            target: nodes(&message.target),
+            is_automatic: message.is_automatic,
+        };
+        let isr = if message.isr == message.replicas {
+            Arc::clone(&replicas)
+        } else {
+            message.isr.iter().copied().map(NodeId).collect()
+        };
+        let partition = Self {
+            replicas,
+            isr,
+            elr: nodes(&message.elr),
+            leader: message.leader.map(NodeId),
+            is_recovering: message.is_recovering,
+            last_in_sync: message.last_in_sync.map(BrokerEpoch),
+            moving: (!moving.target.is_empty()).then(|| Arc::new(moving)),
+            wanted: message.wanted,
+            dropped: nodes(&message.dropped),
+            leader_epoch: LeaderEpoch(message.leader_epoch),
+            partition_epoch: PartitionEpoch(message.partition_epoch),
+        };
+        if partition.replicas.is_empty() || !partition.is_consistent() {
+            return Err(inconsistent(format!("a partition of topic '{topic}' is {partition:?}")));
+        }
+        Ok(partition)
+    }
+}

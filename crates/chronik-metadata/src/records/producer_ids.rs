@@ -1,0 +1,74 @@
+//! Producer ids, which brokers are given by the block (KIP-730).
+
+use chronik_types::{BrokerEpoch, NodeId, ProducerId};
+use prost::Message;
+
+use super::{Record, Section};
+use crate::apply::{CommandOutput, Draft};
+use crate::error::CommandError;
+use crate::image::MetadataImage;
+use crate::snapshot::SnapshotError;
+
+/// Hands the next producer ids to a broker, which gives them out one by one (KIP-730).
+#[derive(Clone, PartialEq, Message)]
+pub struct AllocateProducerIds {
+    /// The broker's node id.
+    #[prost(int32, tag = "1")]
+    pub broker_id: i32,
+    /// The broker's epoch.
+    #[prost(int64, tag = "2")]
+    pub broker_epoch: i64,
+    /// How many ids, at least one.
+    #[prost(int32, tag = "3")]
+    pub count: i32,
+}
+
+impl AllocateProducerIds {
+    /// A block of `count` ids for this registration of a broker.
+    pub fn new(broker_id: NodeId, broker_epoch: BrokerEpoch, count: i32) -> Self {
+        Self { broker_id: broker_id.get(), broker_epoch: broker_epoch.get(), count }
+    }
+}
+
+impl Record for AllocateProducerIds {
+    fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
+        draft.broker(NodeId(self.broker_id), Some(self.broker_epoch))?;
+        let first = draft.next.next_producer_id();
+        let after = first.get().checked_add(i64::from(self.count)).filter(|_| 0 < self.count);
+        let after = after.ok_or(CommandError::InvalidProducerIdBlock { count: self.count })?;
+        draft.next.sections.producer_ids.next = after;
+        Ok(CommandOutput::ProducerIdsAllocated { first, count: self.count })
+    }
+}
+
+/// What the image says of producer ids.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct ProducerIds {
+    next: i64,
+}
+
+impl MetadataImage {
+    /// The first producer id of the next block.
+    pub fn next_producer_id(&self) -> ProducerId {
+        ProducerId(self.sections.producer_ids.next)
+    }
+}
+
+/// These fields of a snapshot.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct ProducerIdsMessage {
+    #[prost(int64, tag = "5")]
+    next_producer_id: i64,
+}
+
+impl Section for ProducerIds {
+    type Message = ProducerIdsMessage;
+
+    fn to_message(&self) -> ProducerIdsMessage {
+        ProducerIdsMessage { next_producer_id: self.next }
+    }
+
+    fn from_message(message: ProducerIdsMessage) -> Result<Self, SnapshotError> {
+        Ok(Self { next: message.next_producer_id })
+    }
+}

@@ -1,0 +1,362 @@
+//! Topics: creation and deletion.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use chronik_types::{NodeId, PartitionIndex, TopicId, TopicPartition, validate_topic_name};
+use prost::Message;
+use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync, VectorSync};
+
+use super::partition::PartitionMessage;
+use super::{Record, Section, join, split};
+use crate::apply::{CommandOutput, Draft};
+use crate::error::CommandError;
+use crate::image::MetadataImage;
+use crate::records::{ConfigMap, ConfigResource, PartitionImage};
+use crate::snapshot::{SnapshotError, inconsistent};
+
+/// Adds a topic without partitions; [`AssignPartition`] adds them, in the same batch or later.
+#[derive(Clone, PartialEq, Message)]
+pub struct CreateTopic {
+    /// The topic's name, legal by Kafka's rules and in no use.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// The upper half of the topic's id.
+    #[prost(fixed64, tag = "2")]
+    pub topic_id_high: u64,
+    /// The lower half.
+    #[prost(fixed64, tag = "3")]
+    pub topic_id_low: u64,
+    /// How many partitions were asked for, for a topic whose assignment comes later.
+    #[prost(int32, tag = "4")]
+    pub requested_partition_count: i32,
+    /// How many replicas of each were asked for.
+    #[prost(int32, tag = "5")]
+    pub requested_replication_factor: i32,
+    /// Configs that differ from the defaults: names and values, a name once.
+    #[prost(btree_map = "string, string", tag = "6")]
+    pub configs: BTreeMap<String, String>,
+}
+
+impl CreateTopic {
+    /// A topic without configs of its own.
+    pub fn new(
+        name: impl Into<String>,
+        topic_id: TopicId,
+        partition_count: i32,
+        replication_factor: i32,
+    ) -> Self {
+        let (topic_id_high, topic_id_low) = split(topic_id.0);
+        Self {
+            name: name.into(),
+            topic_id_high,
+            topic_id_low,
+            requested_partition_count: partition_count,
+            requested_replication_factor: replication_factor,
+            configs: BTreeMap::new(),
+        }
+    }
+}
+
+impl Record for CreateTopic {
+    fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
+        validate_topic_name(&self.name).map_err(CommandError::InvalidTopicName)?;
+        if draft.topic_id_of(&self.name).is_some() {
+            return Err(CommandError::TopicExists { name: self.name.clone() });
+        }
+        let id = self.topic_id();
+        // An id is never given twice, not even to a topic that this batch has deleted.
+        if draft.topics.contains_key(&id) || draft.base.topic_by_id(id).is_some() {
+            return Err(CommandError::TopicIdExists { topic_id: id });
+        }
+        if self.configs.keys().any(String::is_empty) {
+            return Err(CommandError::EmptyConfigKey);
+        }
+        let name: Arc<str> = self.name.as_str().into();
+        let topic = TopicImage {
+            name: Arc::clone(&name),
+            id,
+            requested_partition_count: self.requested_partition_count,
+            requested_replication_factor: self.requested_replication_factor,
+            partitions: VectorSync::new_sync(),
+        };
+        draft.names.insert(Arc::clone(&name), Some(id));
+        draft.topics.insert(id, Some(topic));
+        draft.touched.topics.insert(id);
+        if !self.configs.is_empty() {
+            draft.put_configs(ConfigResource::Topic(name), self.configs.clone());
+        }
+        Ok(CommandOutput::Done)
+    }
+}
+
+/// Removes a topic with its partitions and configs.
+#[derive(Clone, PartialEq, Message)]
+pub struct DeleteTopic {
+    /// The upper half of the topic's id.
+    #[prost(fixed64, tag = "1")]
+    pub topic_id_high: u64,
+    /// The lower half.
+    #[prost(fixed64, tag = "2")]
+    pub topic_id_low: u64,
+}
+
+impl DeleteTopic {
+    /// Deletes the topic of this id.
+    pub fn new(topic_id: TopicId) -> Self {
+        let (topic_id_high, topic_id_low) = split(topic_id.0);
+        Self { topic_id_high, topic_id_low }
+    }
+}
+
+impl Record for DeleteTopic {
+    fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
+        let topic_id = self.topic_id();
+        let deleted = draft.topic_mut(topic_id)?.clone();
+        let name = Arc::clone(&deleted.name);
+        for (index, partition) in deleted.partitions() {
+            draft.next.sections.topics.note(topic_id, index, Some(partition), None);
+        }
+        draft.names.insert(Arc::clone(&name), None);
+        draft.topics.insert(topic_id, None);
+        draft.touched.topics.insert(topic_id);
+        draft.put_configs(ConfigResource::Topic(name), ConfigMap::new());
+        Ok(CommandOutput::Done)
+    }
+}
+
+/// The broker's own topics that there were before format 3. This list stays as it is, or nodes would disagree.
+const OWN_TOPICS_BEFORE_WISHES: [&str; 3] = ["__meta", "__consumer_offsets", "__transaction_state"];
+
+impl Draft<'_> {
+    /// Has topics from before format 3 want as many replicas as their partitions have. Until then an operator could not say how
+    /// many these are to have: of a topic made with three, and moved to `[1]` since, nothing else tells that one is enough. The
+    /// broker's own topics go on to want what their settings say.
+    pub(super) fn want_what_they_have(&mut self) {
+        let untouched = self.base.topics().filter(|topic| !self.topics.contains_key(&topic.id));
+        let topics = untouched.map(|topic| &**topic).chain(self.topics.values().flatten());
+        let lowered =
+            topics.filter(|topic| !OWN_TOPICS_BEFORE_WISHES.contains(&&*topic.name)).filter_map(|topic| {
+                let fewest = topic.partitions().map(|(_, partition)| partition.target().len()).min()?;
+                let fewest = i32::try_from(fewest).ok()?;
+                (fewest < topic.requested_replication_factor).then_some((topic.id, fewest))
+            });
+        for (topic_id, count) in lowered.collect::<Vec<_>>() {
+            if let Ok(topic) = self.topic_mut(topic_id) {
+                topic.requested_replication_factor = count;
+            }
+        }
+    }
+}
+
+/// One topic.
+#[derive(Clone, Debug, PartialEq)]
+pub struct TopicImage {
+    /// Its name.
+    pub name: Arc<str>,
+    /// Its id.
+    pub id: TopicId,
+    /// How many partitions its creation asked for.
+    pub requested_partition_count: i32,
+    /// How many replicas of each its creation asked for, or the fewest that one had when the cluster came to format 3.
+    pub requested_replication_factor: i32,
+    pub(super) partitions: VectorSync<Arc<PartitionImage>>,
+}
+
+impl TopicImage {
+    /// The partition of this number.
+    pub fn partition(&self, partition: PartitionIndex) -> Option<&Arc<PartitionImage>> {
+        self.partitions.get(usize::try_from(partition.get()).ok()?)
+    }
+
+    /// All partitions, in order.
+    pub fn partitions(&self) -> impl Iterator<Item = (PartitionIndex, &Arc<PartitionImage>)> {
+        (0..).map(PartitionIndex).zip(self.partitions.iter())
+    }
+
+    /// The number of partitions.
+    pub fn partition_count(&self) -> usize {
+        self.partitions.len()
+    }
+
+    /// The number that the next partition of this topic gets.
+    pub fn next_partition(&self) -> PartitionIndex {
+        PartitionIndex(i32::try_from(self.partitions.len()).unwrap_or(i32::MAX))
+    }
+}
+
+/// All topics.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Topics {
+    /// The same topics as in `by_id`.
+    by_name: RedBlackTreeMapSync<Arc<str>, Arc<TopicImage>>,
+    by_id: RedBlackTreeMapSync<TopicId, Arc<TopicImage>>,
+    /// Counted from the topics, so that a new one need not look through them all; no node is in it with 0.
+    preferred_counts: RedBlackTreeMapSync<NodeId, usize>,
+    /// The partitions that move to other nodes, so that nobody need look through them all.
+    moving: RedBlackTreeSetSync<(TopicId, PartitionIndex)>,
+}
+
+impl Topics {
+    pub(crate) fn put(&mut self, topic: TopicImage) {
+        let topic = Arc::new(topic);
+        self.by_name.insert_mut(Arc::clone(&topic.name), Arc::clone(&topic));
+        self.by_id.insert_mut(topic.id, topic);
+    }
+
+    pub(crate) fn remove(&mut self, topic: &TopicImage) {
+        self.by_id.remove_mut(&topic.id);
+        self.by_name.remove_mut(&topic.name);
+    }
+
+    fn preferred_count(&self, node_id: NodeId) -> usize {
+        self.preferred_counts.get(&node_id).copied().unwrap_or(0)
+    }
+
+    /// Takes what is counted of a partition from what it was to what it is now.
+    pub(super) fn note(
+        &mut self,
+        topic_id: TopicId,
+        index: PartitionIndex,
+        before: Option<&PartitionImage>,
+        now: Option<&PartitionImage>,
+    ) {
+        for (partition, is_new) in [(before, false), (now, true)] {
+            let Some(node_id) = partition.and_then(|partition| partition.replicas.first()) else { continue };
+            let counted = self.preferred_count(*node_id);
+            let count = if is_new { counted.saturating_add(1) } else { counted.saturating_sub(1) };
+            if count == 0 {
+                self.preferred_counts.remove_mut(node_id);
+            } else {
+                self.preferred_counts.insert_mut(*node_id, count);
+            }
+        }
+        if now.is_some_and(|partition| partition.moving.is_some()) {
+            self.moving.insert_mut((topic_id, index));
+        } else {
+            self.moving.remove_mut(&(topic_id, index));
+        }
+    }
+}
+
+impl MetadataImage {
+    /// The topic of this name.
+    pub fn topic(&self, name: &str) -> Option<&Arc<TopicImage>> {
+        self.sections.topics.by_name.get(name)
+    }
+
+    /// The topic of this id.
+    pub fn topic_by_id(&self, topic_id: TopicId) -> Option<&Arc<TopicImage>> {
+        self.sections.topics.by_id.get(&topic_id)
+    }
+
+    /// All topics, by name.
+    pub fn topics(&self) -> impl Iterator<Item = &Arc<TopicImage>> {
+        self.sections.topics.by_name.values()
+    }
+
+    /// The number of topics.
+    pub fn topic_count(&self) -> usize {
+        self.sections.topics.by_name.size()
+    }
+
+    /// The number of partitions of all topics.
+    pub fn partition_count(&self) -> usize {
+        self.topics().map(|topic| topic.partition_count()).sum()
+    }
+
+    /// One partition, by topic name.
+    pub fn partition(&self, topic_partition: &TopicPartition) -> Option<&Arc<PartitionImage>> {
+        self.topic(&topic_partition.topic)?.partition(topic_partition.partition)
+    }
+
+    /// Of how many partitions a node is the preferred leader: the first of their replicas.
+    pub fn preferred_count(&self, node_id: NodeId) -> usize {
+        self.sections.topics.preferred_count(node_id)
+    }
+
+    /// The partitions that move to other nodes.
+    pub fn moving(&self) -> impl Iterator<Item = (&Arc<TopicImage>, PartitionIndex, &Arc<PartitionImage>)> {
+        self.sections.topics.moving.iter().filter_map(|(topic_id, index)| {
+            let topic = self.topic_by_id(*topic_id)?;
+            Some((topic, *index, topic.partition(*index)?))
+        })
+    }
+
+    /// How many partitions move to other nodes.
+    pub fn moving_count(&self) -> usize {
+        self.sections.topics.moving.size()
+    }
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct TopicMessage {
+    #[prost(string, tag = "1")]
+    name: String,
+    #[prost(fixed64, tag = "2")]
+    id_high: u64,
+    #[prost(fixed64, tag = "3")]
+    id_low: u64,
+    #[prost(int32, tag = "4")]
+    requested_partition_count: i32,
+    #[prost(int32, tag = "5")]
+    requested_replication_factor: i32,
+    #[prost(message, repeated, tag = "6")]
+    partitions: Vec<PartitionMessage>,
+}
+
+/// These fields of a snapshot.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct TopicsMessage {
+    #[prost(message, repeated, tag = "7")]
+    topics: Vec<TopicMessage>,
+}
+
+impl Section for Topics {
+    type Message = TopicsMessage;
+
+    fn to_message(&self) -> TopicsMessage {
+        TopicsMessage { topics: self.by_name.values().map(|topic| topic_message(topic)).collect() }
+    }
+
+    fn from_message(message: TopicsMessage) -> Result<Self, SnapshotError> {
+        let mut topics = Self::default();
+        for topic in message.topics {
+            let topic = topic_from(topic)?;
+            if topics.by_name.contains_key(&topic.name) || topics.by_id.contains_key(&topic.id) {
+                return Err(inconsistent(format!("topic '{}' is in it twice", topic.name)));
+            }
+            for (index, partition) in topic.partitions() {
+                topics.note(topic.id, index, None, Some(partition));
+            }
+            topics.put(topic);
+        }
+        Ok(topics)
+    }
+}
+
+fn topic_message(topic: &TopicImage) -> TopicMessage {
+    let (id_high, id_low) = split(topic.id.0);
+    TopicMessage {
+        name: topic.name.to_string(),
+        id_high,
+        id_low,
+        requested_partition_count: topic.requested_partition_count,
+        requested_replication_factor: topic.requested_replication_factor,
+        partitions: topic.partitions.iter().map(|partition| partition.to_message()).collect(),
+    }
+}
+
+fn topic_from(message: TopicMessage) -> Result<TopicImage, SnapshotError> {
+    let mut partitions = VectorSync::new_sync();
+    for partition in &message.partitions {
+        partitions.push_back_mut(Arc::new(PartitionImage::from_message(partition, &message.name)?));
+    }
+    Ok(TopicImage {
+        name: message.name.into(),
+        id: TopicId(join(message.id_high, message.id_low)),
+        requested_partition_count: message.requested_partition_count,
+        requested_replication_factor: message.requested_replication_factor,
+        partitions,
+    })
+}

@@ -1,0 +1,345 @@
+//! What requests gave, for as long as whoever sent them may send them again.
+//!
+//! A process numbers its requests and says with each up to where it waits for no answer any more (Ongaro's Raft
+//! thesis, section 6.3, has clients do the same). Below that, nothing need be remembered: such a request is late,
+//! and is refused without a look at what it asks for. So a request takes effect once however often it arrives, and
+//! one that was refused stays refused.
+//!
+//! Two numbers bound the memory. A process has at most [`REQUESTS_OUTSTANDING_MAX`] requests under way, and no more
+//! are kept for it. And a node's last [`INCARNATIONS_REMEMBERED_MAX`] processes are remembered: a message would
+//! have to outlive three further starts of the node that sent it to be taken for a new one.
+
+use std::sync::Arc;
+
+use chronik_types::{BrokerEpoch, ErrorCode, LogIndex, ProducerId};
+use prost::Message;
+use rpds::RedBlackTreeMapSync;
+
+use crate::apply::{BatchOutcome, CommandOutput};
+use crate::command::{COMMANDS_PER_BATCH_MAX, RequestId};
+use crate::error::CommandError;
+use crate::records::Section;
+use crate::snapshot::{SnapshotError, inconsistent};
+
+/// The most requests that one process may have under way: its newest is less than this above its oldest.
+pub const REQUESTS_OUTSTANDING_MAX: u64 = 4096;
+
+/// How many processes of each node are remembered.
+pub(super) const INCARNATIONS_REMEMBERED_MAX: usize = 4;
+
+/// How much is kept of the words of a refusal.
+const REFUSAL_BYTES_MAX: usize = 512;
+
+/// The requests of all nodes.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Requests {
+    /// The processes of each node, the one that was heard of last at the end.
+    nodes: RedBlackTreeMapSync<i32, Arc<Vec<Arc<Session>>>>,
+}
+
+/// The requests of one process.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Session {
+    pub(super) incarnation: u64,
+    /// The process waits for no request below this one.
+    pub(super) answered_below: u64,
+    /// What its requests from there on gave, those that have been applied.
+    pub(super) outcomes: RedBlackTreeMapSync<u64, Arc<RememberedRequest>>,
+}
+
+/// What is kept of one request: enough to answer it again.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct RememberedRequest {
+    pub(super) index: LogIndex,
+    pub(super) command_count: usize,
+    /// The outputs other than [`CommandOutput::Done`], by position.
+    pub(super) outputs: Vec<(usize, CommandOutput)>,
+    pub(super) refusal: Option<Refusal>,
+}
+
+/// Why a request was refused, in short.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Refusal {
+    pub(super) command_position: usize,
+    pub(super) error_code: ErrorCode,
+    pub(super) reason: String,
+}
+
+/// What is known of a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Known {
+    /// It has not been applied.
+    New,
+    /// It was applied at this entry, with this outcome.
+    Applied {
+        /// The entry.
+        index: LogIndex,
+        /// What it gave.
+        outcome: BatchOutcome,
+    },
+    /// Whoever sent it has stopped waiting for it, and what it gave is forgotten.
+    Expired,
+}
+
+impl RememberedRequest {
+    fn of(index: LogIndex, outcome: &BatchOutcome) -> Self {
+        match outcome {
+            BatchOutcome::Applied(outputs) => {
+                let told =
+                    outputs.iter().copied().enumerate().filter(|(_, output)| *output != CommandOutput::Done);
+                Self { index, command_count: outputs.len(), outputs: told.collect(), refusal: None }
+            }
+            BatchOutcome::Refused { command_position, error } => {
+                let mut reason = error.to_string();
+                let end =
+                    (0..=REFUSAL_BYTES_MAX.min(reason.len())).rev().find(|end| reason.is_char_boundary(*end));
+                reason.truncate(end.unwrap_or_default());
+                let refusal =
+                    Refusal { command_position: *command_position, error_code: error.error_code(), reason };
+                Self { index, command_count: 0, outputs: Vec::new(), refusal: Some(refusal) }
+            }
+        }
+    }
+
+    fn outcome(&self) -> BatchOutcome {
+        if let Some(refusal) = &self.refusal {
+            let Refusal { command_position, error_code, reason } = refusal.clone();
+            let error = CommandError::RefusedBefore { error_code, reason };
+            return BatchOutcome::Refused { command_position, error };
+        }
+        let mut outputs = vec![CommandOutput::Done; self.command_count];
+        for (position, output) in &self.outputs {
+            if let Some(slot) = outputs.get_mut(*position) {
+                *slot = *output;
+            }
+        }
+        BatchOutcome::Applied(outputs)
+    }
+}
+
+impl Requests {
+    /// What is known of a request.
+    pub(super) fn known(&self, id: RequestId) -> Known {
+        let sessions = self.nodes.get(&id.node_id);
+        let session = sessions.and_then(|all| all.iter().find(|one| one.incarnation == id.incarnation));
+        let Some(session) = session else { return Known::New };
+        match session.outcomes.get(&id.sequence) {
+            Some(known) => Known::Applied { index: known.index, outcome: known.outcome() },
+            None if id.sequence < session.answered_below => Known::Expired,
+            None => Known::New,
+        }
+    }
+
+    /// Remembers what a request gave, and forgets what its process no longer waits for.
+    pub(super) fn remember(
+        &mut self,
+        id: RequestId,
+        answered_below: u64,
+        index: LogIndex,
+        outcome: &BatchOutcome,
+    ) {
+        let mut sessions = self.nodes.get(&id.node_id).map(|all| Vec::clone(all)).unwrap_or_default();
+        let known = sessions.iter().position(|one| one.incarnation == id.incarnation);
+        let mut session = match known {
+            Some(position) => Session::clone(&sessions.remove(position)),
+            None => Session {
+                incarnation: id.incarnation,
+                answered_below: 0,
+                outcomes: RedBlackTreeMapSync::new_sync(),
+            },
+        };
+        session.answered_below = session.answered_below.max(answered_below);
+        session.outcomes.insert_mut(id.sequence, Arc::new(RememberedRequest::of(index, outcome)));
+        while let Some(oldest) = session.outcomes.first().map(|(sequence, _)| *sequence)
+            && (oldest < session.answered_below || REQUESTS_OUTSTANDING_MAX < session.outcomes.size() as u64)
+        {
+            session.answered_below = session.answered_below.max(oldest.saturating_add(1));
+            session.outcomes.remove_mut(&oldest);
+        }
+        // A process that is known keeps its place: an old one does not become young by a message that was late.
+        let place = known.unwrap_or(sessions.len());
+        sessions.insert(place, Arc::new(session));
+        if INCARNATIONS_REMEMBERED_MAX < sessions.len() {
+            sessions.remove(0);
+        }
+        self.nodes.insert_mut(id.node_id, Arc::new(sessions));
+    }
+
+    /// All that is remembered: nodes in order, and each one's processes from the oldest.
+    pub(super) fn sessions(&self) -> impl Iterator<Item = (i32, &Arc<Session>)> {
+        self.nodes.iter().flat_map(|(node, sessions)| sessions.iter().map(|session| (*node, session)))
+    }
+
+    /// Takes in what [`Requests::sessions`] gave; `false` where there is more of it than there can be.
+    pub(super) fn restore(&mut self, node_id: i32, session: Session) -> bool {
+        let mut sessions = self.nodes.get(&node_id).map(|all| Vec::clone(all)).unwrap_or_default();
+        let fits = sessions.len() < INCARNATIONS_REMEMBERED_MAX
+            && session.outcomes.size() as u64 <= REQUESTS_OUTSTANDING_MAX;
+        sessions.push(Arc::new(session));
+        self.nodes.insert_mut(node_id, Arc::new(sessions));
+        fits
+    }
+}
+
+/// The requests of one process of one node.
+#[derive(Clone, PartialEq, Message)]
+struct SessionMessage {
+    #[prost(int32, tag = "1")]
+    node_id: i32,
+    #[prost(fixed64, tag = "2")]
+    incarnation: u64,
+    #[prost(uint64, tag = "3")]
+    answered_below: u64,
+    #[prost(message, repeated, tag = "4")]
+    outcomes: Vec<OutcomeMessage>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct OutcomeMessage {
+    #[prost(uint64, tag = "1")]
+    sequence: u64,
+    #[prost(uint64, tag = "2")]
+    index: u64,
+    #[prost(uint32, tag = "3")]
+    command_count: u32,
+    #[prost(message, repeated, tag = "4")]
+    outputs: Vec<OutputMessage>,
+    #[prost(message, optional, tag = "5")]
+    refusal: Option<RefusalMessage>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct RefusalMessage {
+    #[prost(uint32, tag = "1")]
+    command_position: u32,
+    #[prost(int32, tag = "2")]
+    error_code: i32,
+    #[prost(string, tag = "3")]
+    reason: String,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct OutputMessage {
+    #[prost(uint32, tag = "1")]
+    position: u32,
+    #[prost(int64, optional, tag = "2")]
+    broker_epoch: Option<i64>,
+    #[prost(int64, optional, tag = "3")]
+    first_producer_id: Option<i64>,
+    #[prost(int32, tag = "4")]
+    producer_id_count: i32,
+}
+
+/// These fields of a snapshot.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct RequestsMessage {
+    #[prost(message, repeated, tag = "9")]
+    sessions: Vec<SessionMessage>,
+}
+
+impl Section for Requests {
+    type Message = RequestsMessage;
+
+    fn to_message(&self) -> RequestsMessage {
+        let sessions = self.sessions().map(|(node, session)| session_message(node, session));
+        RequestsMessage { sessions: sessions.collect() }
+    }
+
+    fn from_message(message: RequestsMessage) -> Result<Self, SnapshotError> {
+        let mut requests = Self::default();
+        for session in message.sessions {
+            let (node_id, session) = session_from(session)?;
+            if !requests.restore(node_id, session) {
+                return Err(inconsistent(format!("too many requests of node {node_id} are remembered")));
+            }
+        }
+        Ok(requests)
+    }
+}
+
+fn session_message(node_id: i32, session: &Session) -> SessionMessage {
+    SessionMessage {
+        node_id,
+        incarnation: session.incarnation,
+        answered_below: session.answered_below,
+        outcomes: session
+            .outcomes
+            .iter()
+            .map(|(sequence, known)| outcome_message(*sequence, known))
+            .collect(),
+    }
+}
+
+fn outcome_message(sequence: u64, known: &RememberedRequest) -> OutcomeMessage {
+    let outputs = known.outputs.iter().map(|(position, output)| {
+        let mut message = OutputMessage { position: small(*position), ..OutputMessage::default() };
+        match output {
+            CommandOutput::Done => {}
+            CommandOutput::BrokerRegistered { epoch } => message.broker_epoch = Some(epoch.get()),
+            CommandOutput::ProducerIdsAllocated { first, count } => {
+                message.first_producer_id = Some(first.get());
+                message.producer_id_count = *count;
+            }
+        }
+        message
+    });
+    OutcomeMessage {
+        sequence,
+        index: known.index.get(),
+        command_count: small(known.command_count),
+        outputs: outputs.collect(),
+        refusal: known.refusal.as_ref().map(|refusal| RefusalMessage {
+            command_position: small(refusal.command_position),
+            error_code: i32::from(refusal.error_code.code()),
+            reason: refusal.reason.clone(),
+        }),
+    }
+}
+
+fn session_from(message: SessionMessage) -> Result<(i32, Session), SnapshotError> {
+    let mut outcomes = RedBlackTreeMapSync::new_sync();
+    for outcome in message.outcomes {
+        let sequence = outcome.sequence;
+        outcomes.insert_mut(sequence, Arc::new(outcome_from(outcome)?));
+    }
+    let SessionMessage { node_id, incarnation, answered_below, .. } = message;
+    Ok((node_id, Session { incarnation, answered_below, outcomes }))
+}
+
+fn outcome_from(message: OutcomeMessage) -> Result<RememberedRequest, SnapshotError> {
+    let command_count = message.command_count as usize;
+    if COMMANDS_PER_BATCH_MAX < command_count {
+        return Err(inconsistent(format!("a request of {command_count} commands is remembered")));
+    }
+    let outputs = message.outputs.into_iter().map(|output| {
+        let told = match (output.broker_epoch, output.first_producer_id) {
+            (Some(epoch), _) => CommandOutput::BrokerRegistered { epoch: BrokerEpoch(epoch) },
+            (None, Some(first)) => CommandOutput::ProducerIdsAllocated {
+                first: ProducerId(first),
+                count: output.producer_id_count,
+            },
+            (None, None) => CommandOutput::Done,
+        };
+        (output.position as usize, told)
+    });
+    let refusal = message.refusal.map(|refusal| Refusal {
+        command_position: refusal.command_position as usize,
+        // A code that only a newer build knows is an error all the same.
+        error_code: i16::try_from(refusal.error_code)
+            .ok()
+            .and_then(ErrorCode::from_code)
+            .unwrap_or(ErrorCode::UnknownServerError),
+        reason: refusal.reason,
+    });
+    Ok(RememberedRequest {
+        index: LogIndex(message.index),
+        command_count,
+        outputs: outputs.collect(),
+        refusal,
+    })
+}
+
+/// Batches hold at most `COMMANDS_PER_BATCH_MAX` commands, so this loses nothing.
+fn small(count: usize) -> u32 {
+    u32::try_from(count).unwrap_or(u32::MAX)
+}

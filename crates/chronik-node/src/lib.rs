@@ -1,0 +1,22 @@
+//! One node of a cluster, from its disk to its last word.
+//!
+//! The server and the simulation run the same node: they hand it a disk, a clock and the ways to other nodes, and call its
+//! duties when those are due. So what is simulated is what ships. Nothing here waits, starts a thread or opens a socket.
+//!
+//! 1. [`open_metadata`]: the metadata log comes first, because it says which topics there are and what their settings are.
+//! 2. [`chronik_broker::Recovery`]: the logs are recovered, by as many threads as there are.
+//! 3. [`Node::start`]: the broker follows the metadata, and its duties become due.
+//! 4. [`Node::enter_service`]: it registers, and waits until its cluster counts on it.
+//! 5. [`Node::leave`]: it hands over what it leads; then [`Node::shut_down`].
+
+mod duty;
+mod entry;
+mod exit;
+mod metadata;
+mod node;
+
+pub use duty::{Duty, Wake};
+pub use entry::Entry;
+pub use exit::Exit;
+pub use metadata::{METADATA_DIR, METADATA_LOCK, OpenMetadata, OpenMetadataError, open_metadata};
+pub use node::{Node, NodeParts, ShutDownError};

@@ -1,0 +1,102 @@
+//! A node that runs.
+
+use std::sync::Arc;
+
+use chronik_broker::{Broker, BrokerConfig, LastLife, PeerClient, Recovered, SharedClock, Surroundings};
+use chronik_log::{LogError, LogManager};
+use chronik_metadata::MetadataLog;
+use chronik_raft::RaftHandle;
+use chronik_types::{LogIndex, MonotonicMs, Now, Term};
+use thiserror::Error;
+
+use crate::duty::{Duty, Wake};
+
+/// What a node is made of.
+pub struct NodeParts {
+    /// The settings of its broker.
+    pub config: BrokerConfig,
+    /// Its logs.
+    pub recovered: Recovered,
+    /// Its metadata log,
+    pub raft: RaftHandle,
+    /// as the broker is to see it,
+    pub metadata: Arc<dyn MetadataLog>,
+    /// and the last entry that it had when the process started.
+    pub replayed_to: (LogIndex, Term),
+    /// The way to other brokers.
+    pub peers: Arc<dyn PeerClient>,
+    /// The clock.
+    pub clock: SharedClock,
+    /// Seeds every random choice.
+    pub seed: [u8; 32],
+    /// Told when a duty is due.
+    pub wake: Wake,
+}
+
+/// A node: a broker with its logs and its part of the metadata log.
+pub struct Node {
+    /// Its broker, which answers requests.
+    pub broker: Arc<Broker>,
+    /// Its logs.
+    pub logs: Arc<LogManager>,
+    pub(crate) raft: RaftHandle,
+    pub(crate) metadata: Arc<dyn MetadataLog>,
+    pub(crate) clock: SharedClock,
+    last_life: LastLife,
+}
+
+/// Why the end of a node was not noted: the next process takes this one for killed, and nothing is lost by that.
+#[derive(Debug, Error)]
+pub enum ShutDownError {
+    /// The logs cannot be closed in good order.
+    #[error(transparent)]
+    Logs(#[from] LogError),
+    /// The record of the registration cannot be written.
+    #[error("cannot note that this node has ended in good order")]
+    Record(#[from] std::io::Error),
+}
+
+impl Node {
+    /// Puts a node together. Its duties are called from now on when they are due.
+    pub fn start(parts: NodeParts) -> Self {
+        let NodeParts { config, recovered, raft, metadata, replayed_to, peers, clock, seed, wake } = parts;
+        let (logs, last_life) = (Arc::clone(&recovered.logs), recovered.last_life.clone());
+        let waker = |duty: Duty| {
+            let wake = Arc::clone(&wake);
+            move || wake(duty, MonotonicMs(0))
+        };
+        logs.flush_queue().set_waker(Box::new(waker(Duty::Sync)));
+        // A topic may keep more by now than it did when this node last heard of it.
+        logs.hold_deletions();
+        let broker = recovered.into_broker(
+            config,
+            Surroundings {
+                metadata: Arc::clone(&metadata),
+                replayed_to,
+                image_changed: Box::new(waker(Duty::Controller)),
+                peers,
+                clock: Arc::clone(&clock),
+                seed,
+            },
+        );
+        let fencing = Arc::downgrade(&broker);
+        raft.set_liveness_listener(Box::new(move |term, changes| {
+            if let Some(broker) = fencing.upgrade() {
+                broker.controller.liveness_changed(term, changes);
+            }
+        }));
+        let timers = Arc::clone(&wake);
+        broker.set_timer_waker(Box::new(move |deadline| timers(Duty::Timers, deadline)));
+        broker.start_replica_checks(clock.now());
+        logs.set_maintenance_waker(Box::new(waker(Duty::Maintenance)));
+        logs.set_scrub_waker(Box::new(waker(Duty::Scrub)));
+        Self { broker, logs, raft, metadata, clock, last_life }
+    }
+
+    /// The last thing that a node does, once no request is left: syncs, writes the checkpoint, closes what is open.
+    pub fn shut_down(&self, now: Now) -> Result<(), ShutDownError> {
+        // Where a sync has failed, the directory is offline, and whoever listens to that has given up the record.
+        self.logs.shutdown(now)?;
+        Ok(self.last_life.end(self.broker.cluster.registered_epoch())?)
+    }
+}

@@ -1,0 +1,134 @@
+//! A majority is gone for good, and one node goes on alone.
+
+use chronik_metadata::QuorumChange::{AddLearner, AddVoter};
+use chronik_metadata::SetClusterId;
+
+use super::quorum::change;
+use super::*;
+
+/// Three nodes of cluster `one` with topic 0, of which only the first is left. Its log has topic 1 too, which nobody has confirmed.
+fn survivor() -> Cluster {
+    let mut cluster = Cluster::led();
+    cluster.ask(0, CommandBatch::new(vec![SetClusterId::new("one").into()]));
+    cluster.create(0, 0);
+    cluster.pass_ms(200);
+    cluster.lost_kinds = vec![MessageKind::AppendResponse];
+    cluster.ask(0, topic(1));
+    cluster.settle();
+    (0..3).for_each(|at| cluster.stop(at));
+    cluster.heal();
+    cluster
+}
+
+fn recover(word: &str) -> fn(&mut RaftConfig) {
+    match word {
+        "one" => |config| config.recovery = "one".parse().ok(),
+        "one:2" => |config| config.recovery = "one:2".parse().ok(),
+        "one:7" => |config| config.recovery = "one:7".parse().ok(),
+        _ => |config| config.recovery = "another".parse().ok(),
+    }
+}
+
+fn refusal(error: Option<RaftError>) -> String {
+    match error {
+        Some(RaftError::NotRecovered { reason }) => reason,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn the_node_that_is_left_goes_on_with_all_that_it_has() {
+    let mut cluster = survivor();
+    cluster.config = recover("one");
+    cluster.start(0).unwrap();
+    cluster.pass_ms(9_000);
+    assert_eq!(cluster.leaders(), [] as [usize; 0], "it listens");
+    cluster.pass_ms(2_000);
+    assert_eq!((cluster.leaders(), cluster.node(0).recovery()), (vec![0], 1));
+    assert!(cluster.has(0, 0) && cluster.has(0, 1));
+    cluster.create(0, 2);
+    // The same word has no effect on the next start, and another one has.
+    cluster.stop(0);
+    cluster.start(0).unwrap();
+    cluster.settle();
+    assert_eq!((cluster.leaders(), cluster.node(0).recovery()), (vec![0], 1));
+    assert!(cluster.has(0, 2));
+    // A node that comes back with what it had disturbs nobody, is told so, and is sent everything.
+    cluster.config = |_| {};
+    cluster.start(1).unwrap();
+    let term = cluster.node(0).term();
+    cluster.pass_ms(2_000);
+    assert_eq!((cluster.leaders(), cluster.node(0).term()), (vec![0], term));
+    change(&mut cluster, 0, AddLearner(node(1)));
+    assert!(matches!(cluster.stopped[1].take(), Some(RaftError::Superseded)));
+    cluster.start(1).unwrap();
+    assert_eq!((cluster.node(1).recovery(), cluster.node(1).last_index()), (1, LogIndex(0)));
+    cluster.pass_ms(1_000);
+    change(&mut cluster, 0, AddVoter(node(1)));
+    // One with another disk has nothing to give up.
+    let at = cluster.add_node();
+    change(&mut cluster, 0, AddLearner(node(at)));
+    cluster.create(1, 3);
+    for at in [1, at] {
+        assert!([0, 1, 2, 3].into_iter().all(|number| cluster.has(at, number)), "node {at}");
+        assert_eq!(cluster.node(at).recovery(), 1);
+    }
+}
+
+#[test]
+fn nobody_decides_alone_while_others_may_know_more() {
+    let mut cluster = survivor();
+    for (word, reason) in [("another", "belongs to one"), ("one:7", "the next one is called one")] {
+        cluster.config = recover(word);
+        let error = refusal(cluster.start(0).err());
+        assert!(error.contains(reason), "{error}");
+    }
+    cluster.config = |_| {};
+    cluster.start(0).unwrap();
+    cluster.config = recover("one");
+    // Node 0 has an entry more, and does not get node 1's vote.
+    cluster.start(1).unwrap();
+    cluster.cut.insert((1, 0));
+    cluster.pass_ms(9_000);
+    assert!(refusal(cluster.stopped[1].take()).contains("node 0 has more metadata"));
+    cluster.heal();
+    cluster.config = |_| {};
+    cluster.start(2).unwrap();
+    cluster.pass_ms(3_000);
+    cluster.config = recover("one");
+    cluster.start(1).unwrap();
+    cluster.pass_ms(3_000);
+    assert!(refusal(cluster.stopped[1].take()).contains("a majority is there"));
+}
+
+/// It ends anywhere between two operations on its disk.
+#[test]
+fn a_node_that_ends_while_it_recovers_begins_again_or_is_through() {
+    for operation_count in 0..25 {
+        let mut cluster = survivor();
+        cluster.config = recover("one");
+        cluster.start(0).unwrap();
+        cluster.pass_ms(9_900);
+        let disk = cluster.disks[0].clone();
+        disk.stop_after(operation_count);
+        cluster.pass_ms(1_000);
+        cluster.stop(0);
+        disk.crash(chronik_disk::Crash::PowerLoss { seed: operation_count });
+        cluster.start(0).unwrap_or_else(|error| panic!("{operation_count}: {error:?}"));
+        cluster.pass_ms(11_000);
+        assert_eq!((cluster.leaders(), cluster.node(0).recovery()), (vec![0], 1), "{operation_count}");
+        assert!(cluster.has(0, 0) && cluster.has(0, 1), "{operation_count}");
+        // And so does one that gives way.
+        cluster.config = |_| {};
+        cluster.start(1).unwrap();
+        change(&mut cluster, 0, AddLearner(node(1)));
+        assert!(matches!(cluster.stopped[1].take(), Some(RaftError::Superseded)));
+        let disk = cluster.disks[1].clone();
+        disk.stop_after(operation_count);
+        drop(cluster.start(1));
+        cluster.stop(1);
+        disk.crash(chronik_disk::Crash::PowerLoss { seed: operation_count });
+        cluster.start(1).unwrap_or_else(|error| panic!("{operation_count}: {error:?}"));
+        assert_eq!((cluster.node(1).recovery(), cluster.node(1).last_index()), (1, LogIndex(0)));
+    }
+}

@@ -1,0 +1,106 @@
+//! Quorums that change while everything else goes wrong, and come to rest when it does not.
+
+use std::collections::BTreeMap;
+
+use chronik_controller::{LIVING_MS, MemberWish, NodeHealth, QuorumView, next_change, wanted_voter_count};
+use chronik_metadata::{MetadataLog, QuorumChange, QuorumState};
+use chronik_types::MonotonicMs;
+
+use crate::world::World;
+
+/// How many nodes vote at the most, once all is well: less than there are, in some histories.
+const VOTERS_MAX: usize = 5;
+
+/// How often a controller looks at the quorum.
+const LOOK_MS: u64 = 100;
+
+impl World {
+    fn is_changing(&self) -> bool {
+        self.founder_count < self.nodes.len()
+    }
+
+    /// Asks a leader, or whoever takes itself for one, for a change of any kind.
+    pub(crate) fn change_something(&mut self) {
+        // It is put off while a disk is new: what others have of the quorum would be gone with it.
+        let is_in_doubt = self.is_replacing && 0 < self.replaced_count;
+        if !self.is_changing() || is_in_doubt || self.random.below(60) != 0 {
+            return;
+        }
+        let node = self.nodes[self.random.index(self.nodes.len())].id;
+        let change = match self.random.below(16) {
+            0..6 => QuorumChange::AddLearner(node),
+            6..13 => QuorumChange::AddVoter(node),
+            13..15 => QuorumChange::RemoveLearner(node),
+            _ => QuorumChange::TransferLeadership(node),
+        };
+        for at in 0..self.nodes.len() {
+            self.propose_change(at, change);
+        }
+    }
+
+    fn propose_change(&mut self, at: usize, change: QuorumChange) {
+        let now_ms = self.now_ms;
+        let node = &mut self.nodes[at];
+        let Some(driver) = &node.driver else { return };
+        let quorum = driver.handle().quorum();
+        if quorum.is_leader {
+            driver.handle().change_quorum(quorum.term, change, Box::new(drop));
+            node.wake_at = now_ms;
+            self.change_count += 1;
+        }
+    }
+
+    /// Whether one disk more can be lost: nothing of the quorum is in doubt, and others have what that disk has.
+    pub(crate) fn can_lose_a_disk(&self) -> bool {
+        let mut known = Vec::new();
+        for node in &self.nodes {
+            let Some(driver) = &node.driver else { return false };
+            let QuorumState { voters, learners, applied_index, .. } = driver.node().quorum();
+            if driver.node().last_index() != applied_index || voters.len() < 3 {
+                return !self.is_changing();
+            }
+            known.push((voters, learners, applied_index));
+        }
+        !self.is_changing() || known.windows(2).all(|pair| pair[0] == pair[1])
+    }
+
+    /// What the controller does about the quorum, where all nodes belong to the cluster.
+    pub(crate) fn mend_quorum(&mut self) {
+        if !self.is_changing() || !self.now_ms.is_multiple_of(LOOK_MS) {
+            return;
+        }
+        for at in 0..self.nodes.len() {
+            let Some(driver) = &self.nodes[at].driver else { continue };
+            if let Some(change) = self.wanted_change(&driver.handle().quorum()) {
+                self.propose_change(at, change);
+            }
+        }
+    }
+
+    fn wanted_change(&self, quorum: &QuorumState) -> Option<QuorumChange> {
+        let members = self.nodes.iter().map(|node| (node.id, MemberWish::Stays)).collect();
+        let now = MonotonicMs(self.now_ms);
+        let ago_ms = |at: Option<MonotonicMs>| at.map_or(u64::MAX, |at| now.since_ms(at));
+        let health = |replica: &chronik_metadata::ReplicaState| NodeHealth {
+            // Nobody is away for good here.
+            silent_ms: ago_ms(replica.last_fetch).min(LIVING_MS),
+            has_all: ago_ms(replica.last_caught_up) < LIVING_MS,
+            served_ms: u64::MAX,
+        };
+        let health: BTreeMap<_, _> =
+            quorum.replicas.iter().map(|replica| (replica.node, health(replica))).collect();
+        let view = QuorumView { leader: quorum.leader?, voters: &quorum.voters, learners: &quorum.learners };
+        next_change(&members, VOTERS_MAX, view, &health).filter(|_| quorum.is_leader)
+    }
+
+    /// Whether as many vote as are wanted, and the others learn.
+    pub(crate) fn is_quorum_mended(&self) -> bool {
+        let count = self.nodes.len();
+        !self.is_changing()
+            || self.nodes.iter().all(|node| {
+                let quorum = node.driver.as_ref().map(|driver| driver.node().quorum()).unwrap_or_default();
+                quorum.voters.len() == wanted_voter_count(count, VOTERS_MAX)
+                    && quorum.voters.len() + quorum.learners.len() == count
+            })
+    }
+}

@@ -1,0 +1,33 @@
+//! Who somebody is, and what they may do: principals, ACLs, credentials, quotas.
+//!
+//! Values and rules only. Sockets, TLS, files and clocks are the server's; the metadata log holds what is stored of this.
+
+mod acl;
+mod acl_filter;
+mod acls;
+mod authorizer;
+mod credential;
+mod login;
+mod mechanism;
+mod principal;
+mod quota;
+mod quota_meter;
+mod scram;
+mod scram_client;
+mod secret;
+mod tokens;
+
+pub use acl::{Acl, Entry, Operation, Pattern, PatternType, Permission, ResourceType};
+pub use acl_filter::{AclFilter, PatternFilter};
+pub use acls::Acls;
+pub use authorizer::{Asker, Authorizer, Resource};
+pub use credential::{ScramCredential, ScramMechanism};
+pub use login::{Failure, PlainLogin};
+pub use mechanism::{Mechanism, UnknownMechanism};
+pub use principal::Principal;
+pub use quota::{QuotaEntity, QuotaName};
+pub use quota_meter::{BURST_MS, CONNECTION_RATE, MUTATION_BURST_MS, QuotaKind, QuotaMeter, entities_of};
+pub use scram::{ClientFirst, ITERATIONS_MAX, ITERATIONS_MIN, ScramServer, digits, keyed_hash};
+pub use scram_client::{ScramClient, ScramProof};
+pub use secret::Secret;
+pub use tokens::{TokenError, TokenKeys, TokenRules};

@@ -1,0 +1,54 @@
+//! The ways to log in.
+
+use std::fmt;
+use std::str::FromStr;
+
+use crate::ScramMechanism;
+
+/// A mechanism of SASL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Mechanism {
+    /// A password that never travels (RFC 5802).
+    Scram(ScramMechanism),
+    /// A password in clear text (RFC 4616).
+    Plain,
+    /// A token that somebody else has signed (RFC 7628).
+    OAuthBearer,
+}
+
+impl Mechanism {
+    /// All of them, the better ones first.
+    pub const ALL: [Self; 4] = [
+        Self::Scram(ScramMechanism::Sha512),
+        Self::Scram(ScramMechanism::Sha256),
+        Self::OAuthBearer,
+        Self::Plain,
+    ];
+
+    /// Its name, as clients ask for it.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Scram(mechanism) => mechanism.name(),
+            Self::Plain => "PLAIN",
+            Self::OAuthBearer => "OAUTHBEARER",
+        }
+    }
+}
+
+impl fmt::Display for Mechanism {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+/// There is no such mechanism.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct UnknownMechanism;
+
+impl FromStr for Mechanism {
+    type Err = UnknownMechanism;
+
+    fn from_str(name: &str) -> Result<Self, UnknownMechanism> {
+        Self::ALL.into_iter().find(|mechanism| mechanism.name() == name).ok_or(UnknownMechanism)
+    }
+}

@@ -1,0 +1,60 @@
+//! The file that clients of a secured node need.
+
+use std::fmt::Write as _;
+
+use super::load::ConfigError;
+use super::options::Config;
+use crate::tls::Pem;
+
+impl Config {
+    /// What `--command-config` takes, for the user `admin`.
+    pub(super) fn client_properties(&self) -> Result<String, ConfigError> {
+        self.check_secured()?;
+        let main = self.listener_settings()?.into_iter().next();
+        let tls = main.and_then(|main| main.tls);
+        let password = self.password_of_admin();
+        let protocol = match (tls.is_some(), password.is_some()) {
+            (false, false) => "PLAINTEXT",
+            (true, false) => "SSL",
+            (false, true) => "SASL_PLAINTEXT",
+            (true, true) => "SASL_SSL",
+        };
+        let mut text = format!("security.protocol={protocol}\n");
+        if let Some(password) = password {
+            let quoted = password.expose().replace('\\', "\\\\").replace('"', "\\\"");
+            // What Java reads of a property file takes one of each two backslashes away.
+            let quoted = quoted.replace('\\', "\\\\");
+            write_all(
+                &mut text,
+                format_args!(
+                    "sasl.mechanism=SCRAM-SHA-512\nsasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required \
+                     username=\"admin\" password=\"{quoted}\";\n"
+                ),
+            );
+        }
+        if let Some(Pem::File(chain)) = tls.map(|tls| tls.chain) {
+            write_all(
+                &mut text,
+                format_args!(
+                    "# The file of the authority does as well, and stays good when the certificate is renewed.\n\
+                     ssl.truststore.type=PEM\nssl.truststore.location={}\n",
+                    chain.display()
+                ),
+            );
+        }
+        if let Some(token) = self.token_for_metrics() {
+            write_all(
+                &mut text,
+                format_args!(
+                    "# Metrics over HTTP want this header: Authorization: Bearer {}\n",
+                    token.expose()
+                ),
+            );
+        }
+        Ok(text)
+    }
+}
+
+fn write_all(text: &mut String, arguments: std::fmt::Arguments<'_>) {
+    text.write_fmt(arguments).expect("writing to a String cannot fail");
+}

@@ -1,0 +1,287 @@
+//! Whether a node is secured, and who may do what then.
+//!
+//! | set | nodes | clients | ACLs |
+//! |---|---|---|---|
+//! | nothing | believe each other | may do everything | none |
+//! | `cluster.secret` | prove that they know it | log in | decide |
+//! | `admin.password` on a node without others | | log in | decide |
+//! | `authorizer.class.name` on a node without others | | as its listeners say | decide |
+//!
+//! `security=transition` asks for all of that, and lets those come in too who do not do it yet.
+
+use std::io;
+use std::path::Path;
+
+use chronik_broker::config::{Authorization, SecurityConfig};
+use chronik_security::{Principal, Secret};
+
+use super::load::{ConfigError, Written};
+use super::options::{Config, option};
+use super::value::SecurityMode;
+use crate::tls::{NodeKeys, NodeProof, admin_password, metrics_token};
+
+/// The user of the configuration.
+const ADMIN: &str = "admin";
+/// Whoever connects is shown a public key made from the secret, and could try short ones without asking anybody.
+const SECRET_CHARS_MIN: usize = 32;
+/// Kafka's class of which Chronik does the same.
+const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+/// What may stand in `sasl.jaas.config`: the users of PLAIN, and what only a client would need.
+const LOGIN_MODULES: [&str; 2] = [
+    "org.apache.kafka.common.security.plain.PlainLoginModule",
+    "org.apache.kafka.common.security.scram.ScramLoginModule",
+];
+/// What stands before a user's name there.
+const JAAS_USER: &str = "user_";
+
+/// Reads a secret that stands in a file.
+fn take_secret(
+    config: &Config,
+    setting: &'static str,
+    (text, path): (Option<&Secret>, Option<&Path>),
+    read: &mut impl FnMut(&Path) -> io::Result<Vec<u8>>,
+) -> Result<Option<Secret>, ConfigError> {
+    let Some(path) = path else { return Ok(text.cloned()) };
+    let written = config.values.written(&format!("{setting}.file"));
+    if text.is_some() {
+        return Err(ConfigError::Twice { first: config.values.written(setting), second: written });
+    }
+    let refuse = |what: &str| {
+        Err(ConfigError::Contradiction(format!("{written} is '{}', which {what}", path.display())))
+    };
+    match read(path).map(String::from_utf8) {
+        Err(error) => refuse(&format!("cannot be read: {error}")),
+        Ok(Err(_)) => refuse("is no text"),
+        Ok(Ok(text)) if text.trim().is_empty() => refuse("is empty"),
+        Ok(Ok(text)) => Ok(Some(Secret::from(text.trim()))),
+    }
+}
+
+impl Config {
+    /// Reads the files that hold secrets.
+    pub(super) fn take_secrets(
+        &mut self,
+        mut read: impl FnMut(&Path) -> io::Result<Vec<u8>>,
+    ) -> Result<(), ConfigError> {
+        let secret = (self.cluster_secret.as_ref(), self.cluster_secret_file.as_deref());
+        self.cluster_secret = take_secret(self, "cluster.secret", secret, &mut read)?;
+        let password = (self.admin_password.as_ref(), self.admin_password_file.as_deref());
+        self.admin_password = take_secret(self, "admin.password", password, &mut read)?;
+        let token = (self.metrics_token.as_ref(), self.metrics_token_file.as_deref());
+        self.metrics_token = take_secret(self, "metrics.token", token, &mut read)?;
+        Ok(())
+    }
+
+    /// The cluster's secrets, the one in use first.
+    fn secrets(&self) -> Vec<Secret> {
+        let all = self.cluster_secret.iter().flat_map(|text| text.expose().split(','));
+        all.map(str::trim).filter(|secret| !secret.is_empty()).map(Secret::from).collect()
+    }
+
+    /// Whether nodes and clients prove who they are.
+    pub fn security_mode(&self) -> SecurityMode {
+        let is_wanted = self.cluster_secret.is_some() || self.admin_password.is_some();
+        self.security.unwrap_or(if is_wanted { SecurityMode::Enforced } else { SecurityMode::Off })
+    }
+
+    /// The password of `admin`, where there is such a user.
+    pub fn password_of_admin(&self) -> Option<Secret> {
+        if self.security_mode() == SecurityMode::Off {
+            return None;
+        }
+        self.admin_password.clone().or_else(|| self.secrets().first().map(admin_password))
+    }
+
+    /// What whoever reads metrics has to show, if anything.
+    pub fn token_for_metrics(&self) -> Option<Secret> {
+        if self.security_mode() == SecurityMode::Off && self.metrics_token.is_none() {
+            return None;
+        }
+        self.metrics_token.clone().or_else(|| self.secrets().first().map(metrics_token))
+    }
+
+    /// How this node proves to others that it belongs to the cluster.
+    pub fn node_proof(&self) -> Result<NodeProof, rustls::Error> {
+        let secrets = self.secrets();
+        match self.security_mode() {
+            SecurityMode::Off => Ok(NodeProof::None),
+            _ if secrets.is_empty() => Ok(NodeProof::None),
+            SecurityMode::Enforced => Ok(NodeProof::Wanted(NodeKeys::new(&secrets)?)),
+            SecurityMode::Transition => Ok(NodeProof::Offered(NodeKeys::new(&secrets)?)),
+        }
+    }
+
+    /// What the broker is told.
+    pub(super) fn security_config(&self) -> SecurityConfig {
+        let admin = self.password_of_admin().map(|password| (ADMIN.to_owned(), password));
+        let named = self
+            .super_users
+            .iter()
+            .flat_map(|users| users.split(';'))
+            .filter_map(|user| Principal::parse(user.trim()));
+        let is_admin_there = admin.is_some();
+        SecurityConfig {
+            authorization: match self.security_mode() {
+                SecurityMode::Enforced => Authorization::Enforced,
+                SecurityMode::Transition => Authorization::Rehearsed,
+                SecurityMode::Off if self.authorizer_class_name.is_some() => Authorization::Enforced,
+                SecurityMode::Off => Authorization::Off,
+            },
+            super_users: named.chain(is_admin_there.then(|| Principal::user(ADMIN))).collect(),
+            allow_everyone_if_no_acl_found: self.allow_everyone_if_no_acl_found,
+            users: self.jaas_users().unwrap_or_default().into_iter().chain(admin).collect(),
+            reauth_ms_max: self.connections_max_reauth_ms,
+            failed_login_delay_ms: self.connection_failed_authentication_delay_ms,
+            noted: match self.security_mode() {
+                SecurityMode::Enforced => Some(true),
+                // Only whoever says so opens a cluster that was secured.
+                SecurityMode::Off => self.security.map(|_| false),
+                SecurityMode::Transition => None,
+            },
+        }
+    }
+
+    /// The users that `sasl.jaas.config` names for PLAIN.
+    fn jaas_users(&self) -> Result<Vec<(String, Secret)>, ConfigError> {
+        let mut users = Vec::new();
+        for (text, written) in self.values.jaas_configs() {
+            let refuse = |what: &str| {
+                ConfigError::Unprotected(format!(
+                    "{written} {what}; Chronik reads users of it, as in {} required user_alice=\"her password\";",
+                    LOGIN_MODULES[0]
+                ))
+            };
+            let words = jaas_words(text).ok_or_else(|| refuse("cannot be read"))?;
+            let module = words.first().map(String::as_str).unwrap_or_default();
+            if !LOGIN_MODULES.contains(&module) {
+                return Err(refuse("names a login module that Chronik does not have"));
+            }
+            let options = words.iter().filter_map(|word| word.split_once('='));
+            users.extend(options.filter_map(|(name, value)| {
+                Some((name.strip_prefix(JAAS_USER)?.to_owned(), Secret::from(value)))
+            }));
+        }
+        Ok(users)
+    }
+
+    /// Finds half a protection.
+    pub(super) fn check_secured(&self) -> Result<(), ConfigError> {
+        let written = |name: &str| self.values.written(name);
+        let refuse = |text: String| Err(ConfigError::Unprotected(text));
+        for secret in self.secrets() {
+            let count = secret.expose().chars().count();
+            if count < SECRET_CHARS_MIN {
+                return refuse(format!(
+                    "{} has {count} characters and needs {SECRET_CHARS_MIN}, or it could be guessed; make one with: openssl rand -base64 32",
+                    written("cluster.secret")
+                ));
+            }
+        }
+        let has_secret = self.cluster_secret.is_some();
+        let is_wanted = has_secret || self.admin_password.is_some();
+        if let Some(mode @ (SecurityMode::Enforced | SecurityMode::Transition)) = self.security
+            && !is_wanted
+        {
+            return refuse(format!(
+                "{} is '{}', but there is nothing to prove; set CHRONIK_CLUSTER_SECRET, the same on every node",
+                written("security"),
+                mode.as_str()
+            ));
+        }
+        if let Some(class) = self.authorizer_class_name.as_ref().filter(|class| *class != AUTHORIZER) {
+            return refuse(format!(
+                "{} is '{class}', but Chronik does what {AUTHORIZER} does; set it to that, or take the line out if only clients \
+                 that you trust can reach this node",
+                written("authorizer.class.name")
+            ));
+        }
+        let by = [
+            ("admin.password", self.admin_password.is_some()),
+            ("authorizer.class.name", self.authorizer_class_name.is_some()),
+        ];
+        if let Some((name, _)) =
+            by.into_iter().find(|(_, is_set)| *is_set && self.has_others() && !has_secret)
+        {
+            return refuse(format!(
+                "{} is set, but whoever reaches the ports of this cluster could pose as one of its nodes; set CHRONIK_CLUSTER_SECRET too, \
+                 the same on every node",
+                written(name)
+            ));
+        }
+        if let Some(text) = &self.super_users
+            && let Some(wrong) = text
+                .split(';')
+                .map(str::trim)
+                .find(|user| !user.is_empty() && Principal::parse(user).is_none())
+        {
+            return Err(ConfigError::Value {
+                written: written("super.users"),
+                value: wrong.to_owned(),
+                form: "a list such as User:alice;User:bob".to_owned(),
+                detail: None,
+            });
+        }
+        self.check_tokens()?;
+        self.jaas_users().map(drop)
+    }
+
+    /// Whether anybody could log in who is known from the start.
+    pub(super) fn has_users(&self) -> bool {
+        self.password_of_admin().is_some() || self.jaas_users().is_ok_and(|users| !users.is_empty())
+    }
+
+    /// What to say of a node without the settings that a secured cluster has.
+    pub fn is_open_by_accident(&self) -> Option<String> {
+        let is_meant = self.security_mode() != SecurityMode::Off || self.security.is_some();
+        (!is_meant).then(|| {
+            let setting = if self.has_others() { "cluster.secret" } else { "admin.password" };
+            let name = option(setting).map(super::OptionSpec::env_name).unwrap_or_default();
+            format!(
+                "what this node keeps is secured, but neither CHRONIK_CLUSTER_SECRET nor CHRONIK_ADMIN_PASSWORD is set any more; set \
+                 {name} to what it was, or CHRONIK_SECURITY=off to open everything to everybody"
+            )
+        })
+    }
+}
+
+/// Whether this names users of a mechanism.
+pub(super) fn is_jaas(written: &Written) -> bool {
+    written.name == "sasl.jaas.config" || written.name.ends_with(".sasl.jaas.config")
+}
+
+/// The words of a JAAS entry, without the quotes around values: `a.Module required user_x="y z";`.
+fn jaas_words(text: &str) -> Option<Vec<String>> {
+    let (mut words, mut word, mut is_quoted) = (Vec::new(), String::new(), false);
+    let mut chars = text.trim().strip_suffix(';')?.chars();
+    while let Some(char) = chars.next() {
+        match char {
+            '"' => is_quoted = !is_quoted,
+            '\\' if is_quoted => word.push(chars.next()?),
+            char if char.is_whitespace() && !is_quoted => {
+                if !word.is_empty() {
+                    words.push(std::mem::take(&mut word));
+                }
+            }
+            char => word.push(char),
+        }
+    }
+    words.extend((!word.is_empty()).then_some(word));
+    (!is_quoted && !words.is_empty()).then_some(words)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_jaas_entry_is_words_with_quotes() {
+        let words = |text: &str| jaas_words(text).map(|words| words.join("|"));
+        assert_eq!(
+            words("a.B required user_x=\"y z\"\n  user_q=\"\\\"\" ;").as_deref(),
+            Some("a.B|required|user_x=y z|user_q=\"")
+        );
+        for wrong in ["", "a.B required", ";", "a.B x=\"y;"] {
+            assert_eq!(words(wrong), None, "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,323 @@
+//! How clients are let in: what each listener asks of them, by Chronik's settings and by Kafka's.
+//!
+//! | a listener | speaks |
+//! |---|---|
+//! | that Kafka's `listeners` names | what `listener.security.protocol.map` says, or else its own name |
+//! | that only Chronik's settings have | TLS where `tls.cert` is set |
+//!
+//! A setting with a listener's name before it, `listener.name.external.ssl.client.auth`, comes before the one for all. What would
+//! be served less protected than a setting promises stops the start.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use chronik_security::{Mechanism, Secret};
+
+use super::external::ExternalListeners;
+use super::listeners::Described;
+use super::load::{ConfigError, Written};
+use super::options::{Config, option};
+use super::value::SecurityMode;
+use crate::net::Mechanisms;
+use crate::tls::{self, ClientAuth, Pem, PrincipalRules, TlsSettings};
+
+/// What stands before a setting for one listener.
+pub(super) const OF_LISTENER: &str = "listener.name.";
+
+/// The settings that there are for one listener too, by how they begin.
+const FOR_ONE_LISTENER: [&str; 2] = ["ssl.", "sasl.enabled.mechanisms"];
+
+/// Settings of Kafka's that name code of its user's, which would decide who comes in.
+const CODE: [&str; 3] =
+    ["principal.builder.class", "sasl.server.callback.handler.class", "ssl.engine.factory.class"];
+/// What Kafka names users by where nothing is set.
+const DEFAULT_BUILDER: &str = "DefaultKafkaPrincipalBuilder";
+
+/// How a listener talks with clients, by Kafka's names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Protocol {
+    Plaintext,
+    Ssl,
+    SaslPlaintext,
+    SaslSsl,
+}
+
+impl Protocol {
+    const ALL: [(Self, &'static str); 4] = [
+        (Self::Plaintext, "PLAINTEXT"),
+        (Self::Ssl, "SSL"),
+        (Self::SaslPlaintext, "SASL_PLAINTEXT"),
+        (Self::SaslSsl, "SASL_SSL"),
+    ];
+
+    /// The protocol of this name, in whatever letters.
+    pub(super) fn named(name: &str) -> Option<Self> {
+        Self::ALL
+            .into_iter()
+            .find(|(_, known)| known.eq_ignore_ascii_case(name))
+            .map(|(protocol, _)| protocol)
+    }
+
+    pub(super) fn is_encrypted(self) -> bool {
+        matches!(self, Self::Ssl | Self::SaslSsl)
+    }
+
+    fn has_login(self) -> bool {
+        matches!(self, Self::SaslPlaintext | Self::SaslSsl)
+    }
+}
+
+impl fmt::Display for Protocol {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = Self::ALL.into_iter().find(|(protocol, _)| protocol == self).map(|(_, name)| name);
+        f.write_str(name.unwrap_or_default())
+    }
+}
+
+/// What a listener asks of whoever comes by it.
+#[derive(Clone, Debug)]
+pub struct ListenerSettings {
+    /// The name under which it is known to the other nodes; `None` for the listener that every node has.
+    pub name: Option<Arc<str>>,
+    /// What it is called in logs.
+    pub shown: String,
+    /// How it speaks TLS, if it does.
+    pub tls: Option<TlsSettings>,
+    /// Which users clients are by their certificates, where these say it.
+    pub rules: Option<PrincipalRules>,
+    /// How clients log in.
+    pub mechanisms: Mechanisms,
+    /// Clients may come without TLS and without logging in, for the time in which they learn it.
+    pub is_lenient: bool,
+}
+
+/// Refuses what Chronik could only pass over, and what would protect a Kafka.
+pub(super) fn refuse_code(written: &Written, text: &str) -> Result<(), ConfigError> {
+    let name = written.name.strip_prefix(OF_LISTENER).unwrap_or(&written.name);
+    let is_code = CODE.iter().any(|code| name.ends_with(code));
+    if is_code && !text.is_empty() && !text.ends_with(DEFAULT_BUILDER) {
+        return Err(ConfigError::Unprotected(format!(
+            "{written} is '{text}', but Chronik runs no Java, and would let in whoever that refuses; take the line out if \
+             nobody relies on it"
+        )));
+    }
+    Ok(())
+}
+
+/// Whether there is a setting of this name for one listener.
+pub(super) fn is_for_listener(name: &str) -> bool {
+    let setting = name.strip_prefix(OF_LISTENER).and_then(|rest| rest.split_once('.'));
+    setting.is_some_and(|(_, setting)| {
+        FOR_ONE_LISTENER.iter().any(|known| setting.starts_with(known)) && option(setting).is_some()
+    })
+}
+
+/// The settings as one listener sees them.
+struct View<'a> {
+    config: &'a Config,
+    /// Kafka's name of the listener, in small letters.
+    kafka_name: Option<String>,
+}
+
+impl View<'_> {
+    /// The text of a setting and who wrote it, where somebody has.
+    fn text(&self, name: &str) -> Option<(&str, Written)> {
+        let values = &self.config.values;
+        let own = self
+            .kafka_name
+            .as_ref()
+            .and_then(|listener| values.of_listener(&format!("{OF_LISTENER}{listener}.{name}")));
+        own.or_else(|| {
+            let text = option(name).filter(|_| values.is_set(name)).and_then(|spec| values.text(spec))?;
+            Some((text, values.written(name)))
+        })
+    }
+
+    fn path(&self, name: &str) -> Option<Pem> {
+        self.text(name).map(|(text, _)| Pem::File(PathBuf::from(text)))
+    }
+
+    fn inline(&self, name: &str) -> Option<Pem> {
+        self.text(name).map(|(text, written)| Pem::Setting(written.to_string(), Secret::from(text)))
+    }
+
+    /// The words of a list, each as what `read` makes of it.
+    fn list<T>(&self, name: &str, read: impl Fn(&str) -> Option<T>) -> Result<Vec<T>, ConfigError> {
+        let Some((text, written)) = self.text(name) else { return Ok(Vec::new()) };
+        let known: Vec<T> = text.split(',').filter_map(|word| read(word.trim())).collect();
+        if known.is_empty() {
+            return Err(ConfigError::Value {
+                written,
+                value: text.to_owned(),
+                form: option(name).map(super::OptionSpec::form).unwrap_or_default(),
+                detail: Some("Chronik knows none of them".to_owned()),
+            });
+        }
+        Ok(known)
+    }
+
+    fn rules(&self) -> Result<PrincipalRules, ConfigError> {
+        let Some((text, written)) = self.text("ssl.principal.mapping.rules") else {
+            return Ok(PrincipalRules::default());
+        };
+        text.parse().map_err(|detail| ConfigError::Value {
+            written,
+            value: text.to_owned(),
+            form: "a list of DEFAULT and RULE:pattern/replacement/".to_owned(),
+            detail: Some(detail),
+        })
+    }
+
+    fn client_auth(&self, has_ca: bool) -> Result<ClientAuth, ConfigError> {
+        let Some((text, written)) = self.text("ssl.client.auth") else {
+            // Whoever names authorities wants their certificates, or a password in their place where there are passwords.
+            return Ok(match has_ca && self.config.tls_client_ca.is_some() {
+                false => ClientAuth::None,
+                true if self.config.security_mode() == SecurityMode::Off => ClientAuth::Required,
+                true => ClientAuth::Requested,
+            });
+        };
+        let auth = match text.to_ascii_lowercase().as_str() {
+            "none" => ClientAuth::None,
+            "requested" => ClientAuth::Requested,
+            "required" => ClientAuth::Required,
+            _ => {
+                return Err(ConfigError::Value {
+                    written,
+                    value: text.to_owned(),
+                    form: "none or requested or required".to_owned(),
+                    detail: None,
+                });
+            }
+        };
+        if auth != ClientAuth::None && !has_ca {
+            return Err(ConfigError::Contradiction(format!(
+                "{written} is '{text}', but nothing says whose certificates clients may have; set CHRONIK_TLS_CLIENT_CA or \
+                 ssl.truststore.location to a PEM file of the authorities"
+            )));
+        }
+        Ok(auth)
+    }
+
+    /// How clients log in. A password in clear text is for connections that are encrypted, unless somebody names PLAIN.
+    fn mechanisms(&self) -> Result<Mechanisms, ConfigError> {
+        let has_tokens = self.config.token_settings().is_some();
+        let named: Vec<Mechanism> = self.list("sasl.enabled.mechanisms", |name| name.parse().ok())?;
+        if named.contains(&Mechanism::OAuthBearer) && !has_tokens {
+            return Err(ConfigError::Contradiction(format!(
+                "{} names OAUTHBEARER, but nothing says whose tokens count; set sasl.oauthbearer.jwks.endpoint.url",
+                self.config.values.written("sasl.enabled.mechanisms")
+            )));
+        }
+        if !named.is_empty() {
+            let all: Arc<[Mechanism]> = named.into();
+            return Ok(Mechanisms { encrypted: Arc::clone(&all), plain: all });
+        }
+        let by_default = |is_encrypted: bool| {
+            let is_meant = |mechanism: &Mechanism| match mechanism {
+                Mechanism::Scram(_) => true,
+                Mechanism::Plain => is_encrypted,
+                Mechanism::OAuthBearer => is_encrypted && has_tokens,
+            };
+            Mechanism::ALL.into_iter().filter(is_meant).collect()
+        };
+        Ok(Mechanisms { encrypted: by_default(true), plain: by_default(false) })
+    }
+
+    fn tls(&self, because: &str) -> Result<TlsSettings, ConfigError> {
+        let missing = |what: &str| {
+            Err(ConfigError::Unprotected(format!(
+                "{because}, but there is no {what}; set CHRONIK_TLS_CERT and CHRONIK_TLS_KEY, or ssl.keystore.location, to PEM files"
+            )))
+        };
+        let store = self.path("ssl.keystore.location");
+        let chain = self.inline("ssl.keystore.certificate.chain").or_else(|| store.clone());
+        let key = self.inline("ssl.keystore.key").or(store);
+        let Some(chain) = chain.or_else(|| self.path("tls.cert")) else { return missing("certificate") };
+        let Some(key) = key.or_else(|| self.path("tls.key")) else { return missing("key") };
+        let client_ca = self.inline("ssl.truststore.certificates");
+        let client_ca = client_ca.or_else(|| self.path("ssl.truststore.location"));
+        let client_ca = client_ca.or_else(|| self.path("tls.client.ca"));
+        let versions = self.list("ssl.enabled.protocols", tls::version)?;
+        Ok(TlsSettings {
+            client_auth: self.client_auth(client_ca.is_some())?,
+            chain,
+            key,
+            client_ca,
+            versions: if versions.is_empty() { rustls::ALL_VERSIONS.to_vec() } else { versions },
+            cipher_suites: self.list("ssl.cipher.suites", tls::cipher)?,
+        })
+    }
+}
+
+impl Config {
+    /// What each listener asks of clients, the one that every node has first.
+    pub fn listener_settings(&self) -> Result<Vec<ListenerSettings>, ConfigError> {
+        let further = self.external_listeners.iter().flat_map(ExternalListeners::as_slice);
+        let names = std::iter::once(None).chain(further.map(|listener| Some(listener.name.as_str())));
+        names.map(|name| self.settings_of(name)).collect()
+    }
+
+    fn settings_of(&self, name: Option<&str>) -> Result<ListenerSettings, ConfigError> {
+        let known = self.values.described(name);
+        let kafka_name = known.as_ref().map(|known| known.name.as_str());
+        let shown = kafka_name.or(name).unwrap_or("PLAINTEXT");
+        let view = View { config: self, kafka_name: kafka_name.map(str::to_ascii_lowercase) };
+        let (is_encrypted, because) = match &known {
+            Some(Described { name, protocol, written }) => (
+                protocol.is_encrypted(),
+                format!("{written} has the listener {name} with the protocol {protocol}"),
+            ),
+            None => (self.tls_cert.is_some(), format!("{} is set", self.values.written("tls.cert"))),
+        };
+        let tls = if is_encrypted { Some(view.tls(&because)?) } else { None };
+        let protocol = known.as_ref().map(|known| known.protocol);
+        let mode = self.security_mode();
+        let has_login = mode != SecurityMode::Off || protocol.is_some_and(Protocol::has_login);
+        if has_login && !self.has_users() {
+            return Err(ConfigError::Unprotected(format!(
+                "{because}, but there is nobody who could log in; set CHRONIK_ADMIN_PASSWORD, or CHRONIK_CLUSTER_SECRET in a cluster"
+            )));
+        }
+        let rules = view.rules()?;
+        Ok(ListenerSettings {
+            name: name.map(Arc::from),
+            shown: shown.to_owned(),
+            tls,
+            // With SASL_SSL the user is who has logged in, as in Kafka.
+            rules: (protocol != Some(Protocol::SaslSsl)).then_some(rules),
+            mechanisms: if has_login { view.mechanisms()? } else { Mechanisms::default() },
+            is_lenient: mode == SecurityMode::Transition,
+        })
+    }
+
+    /// Finds settings that would protect less than they promise.
+    pub(super) fn check_security(&self) -> Result<(), ConfigError> {
+        let listeners = self.listener_settings()?;
+        let written = |name: &str| self.values.written(name);
+        let are_all_plain = listeners.iter().all(|listener| listener.tls.is_none());
+        for name in ["tls.cert", "tls.key", "tls.client.ca"] {
+            if self.values.is_set(name)
+                && option(name).and_then(|spec| self.values.text(spec)).is_some()
+                && are_all_plain
+            {
+                let why = if self.tls_cert.is_some() {
+                    "no listener has the protocol SSL; map one to it in listener.security.protocol.map, or leave out listeners"
+                } else {
+                    "there is no certificate; set CHRONIK_TLS_CERT to a PEM file too"
+                };
+                return Err(ConfigError::Unprotected(format!("{} is set, but {why}", written(name))));
+            }
+        }
+        let is_guarded = |main: &ListenerSettings| main.tls.is_some() || !main.mechanisms.plain.is_empty();
+        if self.has_others() && self.cluster_secret.is_none() && listeners.first().is_some_and(is_guarded) {
+            return Err(ConfigError::Unprotected(
+                "the nodes of this cluster reach each other by the first listener, and have nothing to prove there who they are; set \
+                 CHRONIK_CLUSTER_SECRET, the same on every node"
+                    .to_owned(),
+            ));
+        }
+        Ok(())
+    }
+}

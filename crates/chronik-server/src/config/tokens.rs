@@ -1,0 +1,51 @@
+//! What the settings say of tokens that somebody else has signed.
+
+use super::load::ConfigError;
+use super::options::Config;
+use crate::threads::TokenSettings;
+use chronik_security::TokenRules;
+
+/// Where the keys are that check them.
+const URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
+const AUDIENCE: &str = "sasl.oauthbearer.expected.audience";
+const ISSUER: &str = "sasl.oauthbearer.expected.issuer";
+
+impl Config {
+    /// Whose tokens let clients in, and what they have to say.
+    pub(crate) fn token_settings(&self) -> Option<TokenSettings> {
+        let text = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
+        let audiences = text(&self.sasl_oauthbearer_expected_audience).unwrap_or_default();
+        Some(TokenSettings {
+            url: text(&self.sasl_oauthbearer_jwks_endpoint_url)?,
+            roots: self.sasl_oauthbearer_jwks_ca.as_ref().map(|path| path.display().to_string()),
+            rules: TokenRules {
+                audiences: audiences
+                    .split(',')
+                    .map(|one| one.trim().to_owned())
+                    .filter(|one| !one.is_empty())
+                    .collect(),
+                issuer: text(&self.sasl_oauthbearer_expected_issuer),
+                subject_claim: self.sasl_oauthbearer_sub_claim_name.clone(),
+                skew_ms: i64::from(self.sasl_oauthbearer_clock_skew_seconds).saturating_mul(1_000),
+            },
+        })
+    }
+
+    /// Finds settings by which tokens would be taken that are meant for others.
+    pub(super) fn check_tokens(&self) -> Result<(), ConfigError> {
+        let Some(TokenSettings { url, rules, .. }) = self.token_settings() else { return Ok(()) };
+        let written = self.values.written(URL);
+        if !url.starts_with("https://") && !url.starts_with("file:") {
+            let form = "an address such as https://issuer/keys, or file:/etc/chronik/keys.json".to_owned();
+            return Err(ConfigError::Value { written, value: url, form, detail: None });
+        }
+        let missing = [(AUDIENCE, rules.audiences.is_empty()), (ISSUER, rules.issuer.is_none())];
+        match missing.into_iter().find(|(_, is_missing)| *is_missing) {
+            Some((name, _)) => Err(ConfigError::Unprotected(format!(
+                "{written} is set, but {name} is not, and tokens that its issuer made for other systems would let in whoever has one; set it \
+                 to what yours say"
+            ))),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! `/cluster`: who belongs to the cluster, what moves, and what the cluster is about to do by itself.
+
+use std::collections::BTreeMap;
+
+use chronik_metadata::{MetadataImage, MetadataLog as _, PartitionImage, TopicImage};
+use chronik_types::{NodeId, PartitionIndex};
+use serde_json::{Value, json};
+
+use crate::metrics::NodeSources;
+
+/// The most moves that one answer lists; `moving_partitions` counts all.
+const MOVES_MAX: usize = 1_000;
+
+/// What this node knows of its cluster.
+pub(super) fn describe(node: &NodeSources) -> Value {
+    let (image, quorum) = (node.metadata.image(), node.metadata.quorum());
+    let mut shares: BTreeMap<NodeId, (usize, usize)> = BTreeMap::new();
+    for (_, partition) in image.topics().flat_map(|topic| topic.partitions()) {
+        for replica in partition.replicas.iter() {
+            shares.entry(*replica).or_default().0 += 1;
+        }
+        if let Some(leader) = partition.leader {
+            shares.entry(leader).or_default().1 += 1;
+        }
+    }
+    let leaving = image.leaving();
+    let nodes = image.brokers().map(|broker| {
+        let (replicas, leads) = shares.get(&broker.id).copied().unwrap_or_default();
+        json!({
+            "id": broker.id.get(),
+            "address": broker.endpoints.first().map(|endpoint| format!("{}:{}", endpoint.host, endpoint.port)),
+            "rack": broker.rack,
+            "in_service": broker.is_active(),
+            "votes": quorum.voters.contains(&broker.id),
+            "leaves": leaving.contains(&broker.id),
+            "replicas": replicas,
+            "leads": leads,
+        })
+    });
+    let nodes: Vec<Value> = nodes.collect();
+    let left = node.broker.bytes_to_copy();
+    let moves = image.moving().take(MOVES_MAX).map(|(topic, index, state)| {
+        describe_move(topic, index, state, left.get(&(topic.id, index)).copied())
+    });
+    let moves: Vec<Value> = moves.collect();
+    json!({
+        "cluster_id": image.cluster_id(),
+        "controller": quorum.leader.map(NodeId::get),
+        "nodes": nodes,
+        "moving_partitions": image.moving_count(),
+        "moves": moves,
+        "balance": describe_balance(node, &image),
+    })
+}
+
+fn describe_move(
+    topic: &TopicImage,
+    index: PartitionIndex,
+    state: &PartitionImage,
+    left: Option<u64>,
+) -> Value {
+    let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.get()).collect::<Vec<_>>();
+    let copying: Vec<i32> =
+        state.replicas.iter().filter(|node| state.is_copying(**node)).map(|node| node.get()).collect();
+    let moving = state.moving.as_ref();
+    json!({
+        "topic": &*topic.name,
+        "partition": index.get(),
+        "from": moving.map(|moving| ids(&moving.origin)),
+        "to": moving.map(|moving| ids(&moving.target)),
+        "copying_to": copying,
+        "is_automatic": moving.is_some_and(|moving| moving.is_automatic),
+        // Told by the node that leads the partition.
+        "bytes_left": left,
+    })
+}
+
+/// What the controller is about; `null` on other nodes.
+fn describe_balance(node: &NodeSources, image: &MetadataImage) -> Value {
+    if !node.metadata.quorum().is_leader {
+        return Value::Null;
+    }
+    let status = node.broker.balance_status();
+    let is_known = |count: usize| (count > 0).then_some(count);
+    json!({
+        "enabled": status.is_enabled,
+        "because": status.cause.map(|cause| cause.to_string()),
+        "moves_to_begin": is_known(status.waiting_count),
+        "moves_begun": is_known(image.moving_count()),
+        "waits_because": status.obstacle,
+    })
+}

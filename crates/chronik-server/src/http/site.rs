@@ -1,0 +1,238 @@
+//! What a port serves, and to whom.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use chronik_admin::{Connected, Event};
+use chronik_broker::{Connection, Introduction};
+use chronik_client::{Address, Bootstrap, Security, parse_properties};
+use chronik_console::{Access, Console, Entry, Guard, Surroundings};
+use chronik_types::TimestampMs;
+use parking_lot::Mutex;
+
+use super::key::Key;
+use crate::clock::Clock;
+use crate::config::{Config, ConsoleAccess};
+use crate::health::Step;
+use crate::logging;
+use crate::metrics::{ApiStats, LATENCY_BOUNDS_US, Telemetry};
+use crate::system;
+use crate::threads::OnPanic;
+
+/// Produce, by its number in the protocol.
+const PRODUCE: i16 = 0;
+
+/// What a port serves.
+#[derive(Debug)]
+pub struct Site {
+    /// What is told of the process; `None` where it runs no node.
+    pub telemetry: Option<Arc<Telemetry>>,
+    /// The console, where there is one.
+    pub console: Option<Arc<Console>>,
+    /// What somebody must have who changes something; `None` where nobody can.
+    pub key: Option<Key>,
+    /// Keeps foreign pages out of the console.
+    pub guard: Guard,
+    /// Whether it keeps them out of the rest too. A port that somebody has set may be scraped by any name.
+    pub is_guarded_whole: bool,
+}
+
+impl Site {
+    /// What a node serves whose HTTP port is on the loopback address alone, or is not.
+    /// `kafka` are the addresses that clients connect to.
+    pub fn of_node(
+        config: &Config,
+        is_loopback: bool,
+        kafka: &[SocketAddr],
+        telemetry: &Arc<Telemetry>,
+    ) -> Result<Self, String> {
+        let entry = Entry {
+            bootstrap: Bootstrap {
+                addresses: own_addresses(kafka),
+                origin: "this node".to_owned(),
+                security: security(config)?,
+            },
+            node: Some(config.node_id.0),
+        };
+        let access = match config.console {
+            Some(ConsoleAccess::Off) => None,
+            Some(ConsoleAccess::Metadata) => Some(Access::Metadata),
+            Some(ConsoleAccess::Read) => Some(Access::Read),
+            Some(ConsoleAccess::Write) => Some(Access::Write),
+            None => is_loopback.then_some(Access::Read),
+        };
+        let surroundings = Arc::new(NodeSurroundings::new(config.node_id.0, telemetry));
+        let named = config.http_hosts.iter().flat_map(|names| names.split(','));
+        // Other nodes, and tools, know it by these.
+        let known =
+            config.advertise.iter().map(|own| &own.host).chain(config.place.iter().map(|own| &own.host));
+        let named = named.map(|name| name.trim().to_owned()).chain(known.cloned());
+        Ok(Self {
+            telemetry: Some(Arc::clone(telemetry)),
+            console: access.map(|access| Arc::new(Console::new(entry, access, surroundings))),
+            key: (access == Some(Access::Write)).then(Key::draw).flatten(),
+            guard: Guard::new(named),
+            is_guarded_whole: config.http_port.is_none(),
+        })
+    }
+}
+
+/// Serves the console alone, over any cluster, until the process ends: at a port of 127.0.0.1, or at the first that is free. `told`
+/// hears where.
+pub fn serve_console(bootstrap: Bootstrap, port: Option<u16>, told: &dyn Fn(&str)) -> Result<(), String> {
+    let opened = match port {
+        Some(port) => super::open("127.0.0.1", port).map_err(|error| error.to_string())?,
+        None => super::open_default().ok_or("the ports 9644 to 9653 are taken; --port names another")?,
+    };
+    told(&opened.url().unwrap_or_default());
+    let surroundings = Arc::new(NoNode(Clock::start()));
+    let console = Console::new(Entry { bootstrap, node: None }, Access::Read, surroundings);
+    let site = Site {
+        telemetry: None,
+        console: Some(Arc::new(console)),
+        key: None,
+        guard: Guard::default(),
+        is_guarded_whole: true,
+    };
+    let (failed, end) = std::sync::mpsc::channel();
+    // Nobody may be waiting any more.
+    let on_panic: OnPanic = Arc::new(move |_, text| drop(failed.send(text.to_owned())));
+    let _worker =
+        opened.serve(site, on_panic).map_err(|error| format!("there is no thread for it: {error}"))?;
+    end.recv().map_or(Ok(()), Err)
+}
+
+/// A console that runs apart.
+struct NoNode(Clock);
+
+impl Surroundings for NoNode {
+    fn now(&self) -> TimestampMs {
+        self.0.now().wall
+    }
+}
+
+/// How the console proves to the cluster who it is.
+fn security(config: &Config) -> Result<Arc<Security>, String> {
+    let Some(path) = &config.console_client_config else { return Ok(Arc::default()) };
+    let wrong = |reason: String| format!("console.client.config names {}: {reason}", path.display());
+    let bytes = system::read_file(path).map_err(|error| wrong(error.to_string()))?;
+    let text = String::from_utf8(bytes).map_err(|_| wrong("it is no text".to_owned()))?;
+    let properties =
+        parse_properties(&text).map_err(|(line, reason)| wrong(format!("line {line}: {reason}")))?;
+    Security::of_properties(&properties).map(Arc::new).map_err(|error| wrong(error.to_string()))
+}
+
+/// Where a node reaches its own port for clients. One that listens everywhere may have IPv4 alone, or IPv6.
+fn own_addresses(listening: &[SocketAddr]) -> Vec<Address> {
+    let hosts = |address: &SocketAddr| match address.ip() {
+        ip if ip.is_unspecified() => vec!["localhost".to_owned(), "127.0.0.1".to_owned(), "::1".to_owned()],
+        // A certificate rather has the name.
+        ip if ip.is_loopback() => vec!["localhost".to_owned(), ip.to_string()],
+        ip => vec![ip.to_string()],
+    };
+    let of_port = |address: &SocketAddr| {
+        let port = address.port();
+        hosts(address).into_iter().map(move |host| Address { host, port })
+    };
+    listening.iter().flat_map(of_port).collect()
+}
+
+/// The node around its console.
+struct NodeSurroundings {
+    node: i32,
+    telemetry: Arc<Telemetry>,
+    /// How many produce requests each class of latencies had at the last looks.
+    produced: Mutex<Vec<[u64; LATENCY_BOUNDS_US.len() + 1]>>,
+}
+
+/// Over how many looks the latency of produce requests is told, so that it does not jump.
+const LOOKS: usize = 5;
+
+impl NodeSurroundings {
+    fn new(node: i32, telemetry: &Arc<Telemetry>) -> Self {
+        Self { node, telemetry: Arc::clone(telemetry), produced: Mutex::default() }
+    }
+}
+
+impl Surroundings for NodeSurroundings {
+    fn now(&self) -> TimestampMs {
+        self.telemetry.clock().now().wall
+    }
+
+    fn obstacle(&self) -> Option<String> {
+        if self.telemetry.health.step() == Step::Serving {
+            return None;
+        }
+        let readiness = self.telemetry.health.readiness(self.telemetry.node());
+        let reason = readiness.body.get("message").and_then(|message| message.as_str());
+        Some(format!("This node does not serve clients: {}.", reason.unwrap_or("it starts")))
+    }
+
+    fn events(&self) -> Option<Vec<Event>> {
+        Some(logging::recent_events().of_node(self.node))
+    }
+
+    fn clients(&self) -> Option<Vec<Connected>> {
+        let connected = |connection: Arc<Connection>| {
+            let Introduction { client_id, software, version } =
+                connection.introduction().cloned().unwrap_or_default();
+            Connected {
+                node: self.node,
+                client_id,
+                software: format!("{software} {version}").trim().to_owned(),
+                host: connection.peer.ip().to_canonical().to_string(),
+                user: connection.principal().to_string(),
+            }
+        };
+        Some(self.telemetry.requests.open().into_iter().map(connected).collect())
+    }
+
+    fn produce_p99_ms(&self) -> Option<f64> {
+        let ApiStats { classes, .. } = self.telemetry.requests.of(Some(PRODUCE));
+        let mut looks = self.produced.lock();
+        let before = looks.first().copied().unwrap_or(classes);
+        looks.push(classes);
+        if looks.len() > LOOKS {
+            looks.remove(0);
+        }
+        let mut since = classes;
+        since.iter_mut().zip(before).for_each(|(now, before)| *now = now.saturating_sub(before));
+        percentile_99_ms(&since)
+    }
+}
+
+/// The latency below which 99 of 100 requests stayed, with the requests of a class spread evenly over it.
+#[expect(clippy::cast_precision_loss, reason = "a plot has some hundred pixels")]
+fn percentile_99_ms(classes: &[u64]) -> Option<f64> {
+    let all: u64 = classes.iter().sum();
+    let wanted = all as f64 * 0.99;
+    let (mut below, mut lower_us) = (0.0, 0.0);
+    for (place, count) in classes.iter().enumerate() {
+        // Beyond the last bound nothing is known but that it took longer.
+        let upper_us = LATENCY_BOUNDS_US.get(place).map_or(lower_us, |bound| *bound as f64);
+        let count = *count as f64;
+        if count > 0.0 && wanted <= below + count {
+            return Some((lower_us + (upper_us - lower_us) * (wanted - below) / count) / 1e3);
+        }
+        (below, lower_us) = (below + count, upper_us);
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_latency_lies_within_its_class() {
+        let mut classes = [0; LATENCY_BOUNDS_US.len() + 1];
+        assert_eq!(percentile_99_ms(&classes), None);
+        classes[3] = 100;
+        let latency = percentile_99_ms(&classes).unwrap() * 1e3;
+        let bound = |place: usize| f64::from(u32::try_from(LATENCY_BOUNDS_US[place]).unwrap());
+        assert!(bound(2) < latency && latency <= bound(3), "{latency}");
+        classes[LATENCY_BOUNDS_US.len()] = 100;
+        let latency = percentile_99_ms(&classes).unwrap() * 1e3;
+        assert!((latency - bound(LATENCY_BOUNDS_US.len() - 1)).abs() < 1e-6, "{latency}");
+    }
+}

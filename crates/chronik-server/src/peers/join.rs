@@ -1,0 +1,290 @@
+//! How a node is taken into a cluster that runs.
+//!
+//! 1. It asks any member, at an address of `cluster.join` or of its list of peers. Who does not lead names the leader.
+//! 2. The leader connects to where the node says that it is: one that it does not reach could never be sent anything.
+//! 3. It writes the node into the metadata, and names all members. The node is a learner of the metadata log soon after, is sent a
+//!    snapshot, registers and serves.
+//!
+//! Each step may be done twice: a node that ends in between asks again, and is welcomed as the member that it is.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_metadata::{AdmitNode, CommandBatch, CommandError, MemberImage, MetadataLog as _, ProposeError};
+use chronik_types::DiskId;
+use tokio::io::AsyncWriteExt as _;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::Shared;
+use super::frame::{read_frame, write_frame};
+use super::handshake::{self, About, HandshakeError, Hello, Refusal, RefusalKind};
+use super::meeting::{is_elsewhere, removed, taken};
+use super::outgoing::{ADMISSION_MS_MAX, NotConnected, ask_to_join, probe};
+use crate::config::{Contact, Peer, Peers};
+use crate::tls::Stream;
+
+/// How long a leader tries to reach a node that wants to join, in milliseconds. A name server may learn its name only now.
+const REACH_MS_MAX: u64 = 5_000;
+/// The pause between two attempts, in milliseconds.
+const REACH_PAUSE_MS: u64 = 250;
+/// The pause before all are asked again, in milliseconds.
+const ASK_PAUSE_MS: u64 = 500;
+/// How many nodes one after the other may name another as the leader.
+const DETOURS_MAX: usize = 4;
+/// The longest welcome: a list of a thousand nodes fits.
+const WELCOME_BYTES_MAX: usize = 256 << 10;
+
+/// What a cluster tells a node that it has taken in.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Welcome {
+    pub(super) cluster_id: String,
+    pub(super) members: Peers,
+}
+
+impl Welcome {
+    fn encode(&self) -> String {
+        format!("{}\n{}", self.cluster_id, self.members)
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let (cluster_id, members) = std::str::from_utf8(bytes).ok()?.split_once('\n')?;
+        Some(Self { cluster_id: cluster_id.to_owned(), members: members.parse().ok()? })
+    }
+}
+
+/// Asks to be taken in whenever that is wanted, for as long as the runtime runs.
+pub(super) async fn run(shared: Arc<Shared>) {
+    loop {
+        shared.join_wanted.notified().await;
+        let mut said = None;
+        loop {
+            match ask_all(&shared).await {
+                Ok(welcome) => {
+                    tracing::info!("This node was taken into cluster {}", welcome.cluster_id);
+                    shared.taken_in(welcome);
+                    break;
+                }
+                Err(reason) if reason.is_final => {
+                    shared.give_up(reason.refusal);
+                    return;
+                }
+                Err(reason) => {
+                    let text = reason.refusal.text;
+                    if said.as_ref() != Some(&text) {
+                        tracing::info!("This node waits to be taken into a cluster: {text}");
+                        said = Some(text);
+                    }
+                }
+            }
+            sleep(Duration::from_millis(ASK_PAUSE_MS)).await;
+        }
+    }
+}
+
+/// Why this node is not taken in.
+struct NotTakenIn {
+    refusal: Refusal,
+    /// Whether it makes no sense to ask again.
+    is_final: bool,
+}
+
+/// Asks one node after the other until one has an answer.
+async fn ask_all(shared: &Shared) -> Result<Welcome, NotTakenIn> {
+    let text = "no node of a cluster is known".to_owned();
+    let mut last = NotTakenIn { refusal: Refusal { kind: RefusalKind::NotYet, text }, is_final: false };
+    for contact in shared.contacts() {
+        match ask(shared, contact).await {
+            Ok(welcome) => return Ok(welcome),
+            Err(reason) if reason.is_final => return Err(reason),
+            Err(reason) => last = reason,
+        }
+    }
+    Err(last)
+}
+
+async fn ask(shared: &Shared, first: Contact) -> Result<Welcome, NotTakenIn> {
+    let mut contact = first;
+    let waits = |contact: &Contact, why: &dyn std::fmt::Display| {
+        let text = format!("{contact}: {why}");
+        Err(NotTakenIn { refusal: Refusal { kind: RefusalKind::NotYet, text }, is_final: false })
+    };
+    for _ in 0..DETOURS_MAX {
+        let refusal = match ask_to_join(shared, &contact).await {
+            Ok(mut stream) => {
+                let welcome = read_frame(&mut stream, WELCOME_BYTES_MAX).await;
+                return match welcome.map(|bytes| Welcome::decode(&bytes)) {
+                    Ok(Some(welcome)) => Ok(welcome),
+                    Ok(None) => waits(&contact, &"its answer cannot be read"),
+                    Err(error) => waits(&contact, &error),
+                };
+            }
+            Err(NotConnected::Refused(refusal)) => refusal,
+            Err(NotConnected::PortClosed) => return waits(&contact, &"nobody listens there"),
+            Err(NotConnected::Other(error)) => return waits(&contact, &error),
+        };
+        match refusal.kind {
+            RefusalKind::Elsewhere => match refusal.text.parse() {
+                Ok(leader) => contact = leader,
+                Err(error) => return waits(&contact, &error),
+            },
+            RefusalKind::NotYet | RefusalKind::Stranger | RefusalKind::Peers | RefusalKind::Secret => {
+                return waits(&contact, &refusal.text);
+            }
+            RefusalKind::Cluster | RefusalKind::Node | RefusalKind::Removed | RefusalKind::Unfit => {
+                return Err(NotTakenIn { refusal, is_final: true });
+            }
+        }
+    }
+    waits(&contact, &"its cluster has no leader at the moment")
+}
+
+/// Answers a node that wants to be taken in.
+pub(super) async fn answer(shared: &Arc<Shared>, hello: &Hello, mut stream: Stream) {
+    let admitting = admit(shared, hello);
+    let admitted = timeout(Duration::from_millis(ADMISSION_MS_MAX), admitting).await;
+    let admitted = admitted.unwrap_or_else(|_| not_yet("the cluster has not decided in time"));
+    let answering = async {
+        let verdict = admitted.as_ref().map(|_| shared.greeting()).map_err(Refusal::clone);
+        handshake::answer(&mut stream, hello, &verdict).await?;
+        if let Ok(welcome) = &admitted {
+            write_frame(&mut stream, welcome.encode().as_bytes()).await?;
+            stream.flush().await?;
+        }
+        Ok::<_, HandshakeError>(())
+    };
+    if let Err(error) = answering.await {
+        tracing::debug!("Node {} did not hear whether it is taken in: {error}", hello.from);
+    }
+}
+
+fn not_yet<T>(text: &str) -> Result<T, Refusal> {
+    Err(Refusal { kind: RefusalKind::NotYet, text: text.to_owned() })
+}
+
+fn refuse<T>(kind: RefusalKind, text: String) -> Result<T, Refusal> {
+    Err(Refusal { kind, text })
+}
+
+/// Takes a node into this node's cluster, if it leads that.
+async fn admit(shared: &Arc<Shared>, hello: &Hello) -> Result<Welcome, Refusal> {
+    let (image, quorum) = (shared.raft.image(), shared.raft.quorum());
+    let Some(about) = &hello.about else { return not_yet("it speaks an older version") };
+    let Some(cluster_id) = image.cluster_id() else {
+        return not_yet("its cluster has not begun");
+    };
+    if hello.cluster_id.as_ref().is_some_and(|theirs| theirs != cluster_id) {
+        let text = format!(
+            "the data directory of node {} belongs to another cluster than {cluster_id}; set CHRONIK_DATA_DIR to an empty \
+             directory to have the node join",
+            hello.from
+        );
+        return refuse(RefusalKind::Cluster, text);
+    }
+    if !shared.has_members() {
+        return not_yet(
+            "some nodes of its cluster are of a version that takes nobody in: upgrade them first",
+        );
+    }
+    if image.is_removed(about.disk_id) {
+        return refuse(RefusalKind::Removed, removed(hello.from));
+    }
+    if !quorum.is_leader {
+        let leader = quorum.leader.and_then(|leader| image.member(leader));
+        let Some(leader) = leader else { return not_yet("its cluster has no leader at the moment") };
+        let contact = Contact { host: leader.host.clone(), raft_port: leader.raft_port };
+        return refuse(RefusalKind::Elsewhere, contact.to_string());
+    }
+    if image.applied_term() < quorum.term {
+        return not_yet("its cluster has a new leader, which does not know everything yet");
+    }
+    let known = image.member(hello.from).cloned();
+    if known.is_none() && hello.cluster_id.is_some() {
+        // It was forgotten before it had said which disk it has.
+        return refuse(RefusalKind::Removed, removed(hello.from));
+    }
+    let member = MemberImage {
+        id: hello.from,
+        disk_id: about.disk_id,
+        host: about.place.host.clone(),
+        kafka_port: about.place.kafka_port,
+        raft_port: about.place.raft_port,
+    };
+    if known.as_deref() != Some(&member) {
+        if let Some(known) = &known
+            && known.disk_id != member.disk_id
+            && let Some(place) = is_elsewhere(shared, known, member.disk_id).await
+        {
+            return refuse(RefusalKind::Unfit, taken(shared, hello.from, &place));
+        }
+        reach(shared, about).await?;
+        let replaced = known.map_or(DiskId::UNKNOWN, |known| known.disk_id);
+        write_down(shared, quorum.term, &member, replaced).await?;
+        tracing::info!("Node {} at {}:{} joins the cluster", member.id, member.host, member.raft_port);
+    }
+    let members = Peers::from(shared.members());
+    Ok(Welcome { cluster_id: cluster_id.to_owned(), members })
+}
+
+/// Whether this node reaches the one that wants to join.
+async fn reach(shared: &Shared, about: &About) -> Result<(), Refusal> {
+    let Peer { id, host, raft_port, .. } = &about.place;
+    let deadline = Instant::now() + Duration::from_millis(REACH_MS_MAX);
+    loop {
+        let why = match probe(shared, &about.place).await {
+            Ok(found) if found == about.disk_id => return Ok(()),
+            Ok(_) => "another node is there".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        if deadline <= Instant::now() {
+            let text = format!(
+                "node {} of the cluster does not reach node {id} at {host}:{raft_port} ({why}); set CHRONIK_ADVERTISE on node \
+                 {id}, or its entry in CHRONIK_CLUSTER_PEERS, to an address at which the others find it",
+                shared.own_id
+            );
+            return refuse(RefusalKind::Unfit, text);
+        }
+        sleep(Duration::from_millis(REACH_PAUSE_MS)).await;
+    }
+}
+
+/// Writes the node into the metadata.
+async fn write_down(
+    shared: &Shared,
+    term: chronik_types::Term,
+    member: &MemberImage,
+    replaced: DiskId,
+) -> Result<(), Refusal> {
+    let (sender, decided) = oneshot::channel();
+    let command = AdmitNode::new(member).replacing(replaced);
+    let told = Box::new(move |outcome| {
+        // The receiver is gone only when its time is over.
+        drop(sender.send(outcome));
+    });
+    shared.raft.propose_as_leader(term, CommandBatch::new(vec![command.into()]), told);
+    match decided.await {
+        Ok(Ok(_)) => Ok(()),
+        // Another was faster under the same id.
+        Ok(Err(ProposeError::Refused { error: CommandError::OtherDisk { node, .. }, .. })) => {
+            let place = shared.members().into_iter().find(|peer| peer.id == node);
+            match place {
+                Some(place) => refuse(RefusalKind::Unfit, taken(shared, node, &place)),
+                None => not_yet("another node has joined under its id"),
+            }
+        }
+        Ok(Err(error @ ProposeError::Refused { .. })) => {
+            let cause =
+                std::error::Error::source(&error).map_or_else(|| error.to_string(), ToString::to_string);
+            refuse(RefusalKind::Unfit, cause)
+        }
+        Ok(Err(error)) => not_yet(&error.to_string()),
+        Err(_) => not_yet("its leader is about to end"),
+    }
+}
+
+/// The nodes that are asked, each once.
+pub(super) fn distinct(contacts: impl Iterator<Item = Contact>) -> Vec<Contact> {
+    let mut seen = BTreeSet::new();
+    contacts.filter(|contact| seen.insert(contact.clone())).collect()
+}

@@ -1,0 +1,91 @@
+//! The ways to all other nodes: they come and go with the members of the cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use chronik_raft::{Dropped, PeerMessage, Transport};
+use chronik_types::NodeId;
+use parking_lot::RwLock;
+
+use super::link::Link;
+use crate::config::Peer;
+
+/// The ways, by node.
+#[derive(Debug, Default)]
+pub(crate) struct Links(RwLock<BTreeMap<NodeId, Arc<Link>>>);
+
+impl Links {
+    /// Ways to these nodes, each at the address that the metadata has, and at that of the list where it is another.
+    pub(crate) fn new(peers: impl Iterator<Item = (Peer, Option<Peer>)>) -> Self {
+        let link = |(peer, listed): (Peer, _)| (peer.id, Arc::new(Link::new(peer, listed)));
+        Self(RwLock::new(peers.map(link).collect()))
+    }
+
+    /// The way to one node.
+    pub(crate) fn get(&self, node: NodeId) -> Option<Arc<Link>> {
+        self.0.read().get(&node).cloned()
+    }
+
+    /// All ways, by ascending node.
+    pub(crate) fn all(&self) -> Vec<Arc<Link>> {
+        self.0.read().values().cloned().collect()
+    }
+
+    /// Goes by these nodes from now on, and gives the ways that are new. Ways to others end, but for those that are `kept`.
+    pub(crate) fn follow(
+        &self,
+        peers: impl Iterator<Item = Peer>,
+        kept: &BTreeSet<NodeId>,
+    ) -> Vec<Arc<Link>> {
+        let (mut new, mut named) = (Vec::new(), kept.clone());
+        let mut links = self.0.write();
+        for peer in peers {
+            named.insert(peer.id);
+            if let Some(link) = links.get(&peer.id) {
+                link.is_listed_at(peer);
+            } else {
+                let link = Arc::new(Link::new(peer, None));
+                links.insert(link.id, Arc::clone(&link));
+                new.push(link);
+            }
+        }
+        links.retain(|node, link| {
+            let stays = named.contains(node);
+            if !stays {
+                link.end();
+            }
+            stays
+        });
+        new
+    }
+}
+
+/// The Raft thread's end of the queues.
+#[derive(Debug)]
+pub struct PeerTransport(pub(super) Arc<Links>);
+
+impl Transport for PeerTransport {
+    fn send(&mut self, to: NodeId, message: PeerMessage) -> Result<(), Dropped> {
+        self.0.0.read().get(&to).ok_or(Dropped)?.send(message)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ways_come_and_go_with_the_members() {
+        let at =
+            |id: i32, host: &str| Peer { id: NodeId(id), host: host.to_owned(), kafka_port: 1, raft_port: 2 };
+        let links = Links::new([(at(2, "b"), None), (at(3, "c"), None)].into_iter());
+        let ids = |links: &[Arc<Link>]| links.iter().map(|link| link.id.get()).collect::<Vec<_>>();
+        let (second, third) = (links.get(NodeId(2)).unwrap(), links.get(NodeId(3)).unwrap());
+        let new = links.follow([at(2, "moved"), at(4, "d")].into_iter(), &BTreeSet::from([NodeId(3)]));
+        assert_eq!((ids(&new), ids(&links.all())), (vec![4], vec![2, 3, 4]), "3 has yet to be told");
+        assert_eq!(second.target().0.host, "moved");
+        assert!(links.follow([at(2, "moved"), at(4, "d")].into_iter(), &BTreeSet::new()).is_empty());
+        assert_eq!(ids(&links.all()), [2, 4]);
+        assert!(third.has_ended() && !second.has_ended());
+    }
+}

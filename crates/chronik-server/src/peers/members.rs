@@ -1,0 +1,134 @@
+//! Which cluster this node belongs to, and who else does: the metadata says it, and the ways to other nodes follow.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_metadata::{MemberImage, MetadataLog as _};
+use chronik_types::{MonotonicMs, NodeId};
+use tokio::sync::Notify;
+
+use super::handshake::{Greeting, Refusal, RefusalKind};
+use super::join::{self, Welcome};
+use super::link::Link;
+use super::{Shared, meeting, outgoing};
+use crate::config::{Contact, Peer, Peers};
+use crate::race::race;
+
+/// How soon a node looks whether the quorum has changed without the metadata, in milliseconds.
+const FOLLOW_MS_MAX: u64 = 1_000;
+
+/// Keeps ways to the members of the cluster, and remembers where they are, for as long as the runtime runs.
+pub(super) async fn follow(shared: Arc<Shared>, changed: Arc<Notify>, remembered: PathBuf) {
+    let mut last = None;
+    loop {
+        if shared.has_members() {
+            let members = shared.members();
+            let quorum = shared.raft.quorum();
+            // One that was forgotten has yet to be told so.
+            let kept: BTreeSet<NodeId> = quorum.voters.iter().chain(&quorum.learners).copied().collect();
+            let others = members.iter().filter(|peer| peer.id != shared.own_id).cloned();
+            for link in shared.links.follow(others, &kept) {
+                shared.open(link);
+            }
+            let told = Peers::from(members).to_string();
+            if last.as_ref() != Some(&told) {
+                remember(remembered.clone(), told.clone()).await;
+                last = Some(told);
+            }
+            if shared.raft.image().is_removed(shared.disk_id) {
+                let text = meeting::removed(shared.own_id);
+                shared.give_up(Refusal { kind: RefusalKind::Removed, text });
+            }
+        }
+        // The time is up, or there is news: both are reasons to look.
+        drop(tokio::time::timeout(Duration::from_millis(FOLLOW_MS_MAX), changed.notified()).await);
+    }
+}
+
+/// Notes where the cluster's nodes are, for the next start.
+async fn remember(path: PathBuf, members: String) {
+    let writing = tokio::task::spawn_blocking(move || {
+        let disk: &dyn chronik_disk::Disk = &chronik_disk::RealDisk;
+        disk.replace_file(&path, members.as_bytes())
+    });
+    if let Ok(Err(error)) = writing.await {
+        tracing::debug!("Where the cluster's nodes are is not noted for the next start: {error}");
+    }
+}
+
+impl Shared {
+    /// The cluster that this node belongs to.
+    pub(super) fn cluster_id(&self) -> Option<String> {
+        let known = self.raft.cluster_id().map(|id| id.to_string());
+        known.or_else(|| self.taken_in_by.lock().clone())
+    }
+
+    /// Whether a cluster has taken this node in.
+    pub(super) fn is_taken_in(&self) -> bool {
+        self.taken_in_by.lock().is_some()
+    }
+
+    /// Whether the metadata says who belongs to the cluster, as it does from format 3 on.
+    pub(super) fn has_members(&self) -> bool {
+        self.raft.image().members().len() != 0
+    }
+
+    /// The members by the metadata, ascending.
+    pub(super) fn members(&self) -> Vec<Peer> {
+        let peer = |member: &Arc<MemberImage>| Peer {
+            id: member.id,
+            host: member.host.clone(),
+            kafka_port: member.kafka_port,
+            raft_port: member.raft_port,
+        };
+        self.raft.image().members().map(peer).collect()
+    }
+
+    /// The list of peers in its one form; empty where there is none.
+    pub(super) fn list(&self) -> String {
+        self.peers.as_ref().map(Peers::to_string).unwrap_or_default()
+    }
+
+    /// Whom to ask to be taken into their cluster.
+    pub(super) fn contacts(&self) -> Vec<Contact> {
+        let links = self.links.all();
+        let known = links.iter().map(|link| Contact::of(&link.place()));
+        join::distinct(self.contacts.iter().cloned().chain(known))
+    }
+
+    /// What this node says of itself to whom it speaks with.
+    pub(super) fn greeting(&self) -> Greeting {
+        Greeting { disk_id: self.disk_id, cluster_id: self.cluster_id() }
+    }
+
+    /// A node that speaks with this one belongs to this cluster, and so does this one.
+    pub(super) fn belongs_to(&self, cluster_id: Option<String>) {
+        if cluster_id.is_some() && self.raft.cluster_id().is_none() {
+            *self.taken_in_by.lock() = cluster_id;
+        }
+    }
+
+    /// A cluster has taken this node in.
+    pub(super) fn taken_in(self: &Arc<Self>, welcome: Welcome) {
+        *self.taken_in_by.lock() = Some(welcome.cluster_id);
+        let others = welcome.members.as_slice().iter().filter(|peer| peer.id != self.own_id).cloned();
+        for link in self.links.follow(others, &BTreeSet::new()) {
+            self.open(link);
+        }
+    }
+
+    /// Connects to a peer from now on, for as long as it belongs to the cluster.
+    pub(super) fn open(self: &Arc<Self>, link: Arc<Link>) {
+        let (shared, way) = (Arc::clone(self), Arc::clone(&link));
+        tokio::spawn(async move {
+            race(outgoing::keep_connected(shared, Arc::clone(&way)), way.ended()).await;
+            way.disconnected(MonotonicMs(0));
+        });
+        let shared = Arc::clone(self);
+        tokio::spawn(async move {
+            race(outgoing::send_snapshots(shared, Arc::clone(&link)), link.ended()).await;
+        });
+    }
+}

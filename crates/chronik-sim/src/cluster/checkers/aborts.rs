@@ -1,0 +1,68 @@
+//! What each replica knows of aborted transactions: the same as a reader of its log from the beginning.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chronik_log::{Log, LogError, ReadRequest};
+use chronik_protocol::records::{BatchIter, ControlType, EndTxnMarker, RecordIter};
+
+use super::replicas::{INFLATED_BYTES_MAX, Stored};
+
+/// A producer, and where its transaction begins and is aborted.
+type Abort = (i64, i64, i64);
+
+/// What is wrong, if anything is.
+pub(super) fn fault(log: &Log, stored: &[Stored]) -> Option<String> {
+    let expected = in_batches(stored);
+    let told = match told(log) {
+        Ok(told) => told,
+        Err(error) => return Some(format!("which transactions were aborted cannot be read: {error}")),
+    };
+    let different = expected.symmetric_difference(&told).next()?;
+    let whose = if told.contains(different) { "told of" } else { "in the log" };
+    Some(format!("the abort {different:?} is only {whose}"))
+}
+
+fn told(log: &Log) -> Result<BTreeSet<Abort>, LogError> {
+    let mut told = BTreeSet::new();
+    let mut start_offset = log.log_start_offset();
+    loop {
+        let request = ReadRequest {
+            start_offset,
+            max_bytes: 1 << 20,
+            at_least_one_batch: true,
+            upper_bound_offset: log.log_end_offset(),
+        };
+        let (read, aborted) = log.read_decided(request)?;
+        if read.len_bytes == 0 {
+            return Ok(told);
+        }
+        let parts = aborted
+            .iter()
+            .map(|abort| (abort.producer_id.get(), abort.first_offset.get(), abort.marker_offset.get()));
+        told.extend(parts);
+        start_offset = read.next_offset;
+    }
+}
+
+fn in_batches(stored: &[Stored]) -> BTreeSet<Abort> {
+    let mut open = BTreeMap::new();
+    let mut aborts = BTreeSet::new();
+    for batch in stored.iter().filter_map(|stored| BatchIter::new(&stored.bytes).next()?.ok()) {
+        let producer = batch.header.producer_id.get();
+        let base_offset = batch.header.base_offset.get();
+        if !batch.header.attributes.is_control() {
+            if batch.header.attributes.is_transactional() {
+                open.entry(producer).or_insert(base_offset);
+            }
+            continue;
+        }
+        let Some(first_offset) = open.remove(&producer) else { continue };
+        let record = RecordIter::new(batch.bytes, INFLATED_BYTES_MAX)
+            .ok()
+            .and_then(|mut records| EndTxnMarker::from_record(&records.next_record().ok()??).ok()?);
+        if record.is_some_and(|marker| marker.control_type == ControlType::Abort) {
+            aborts.insert((producer, first_offset, base_offset));
+        }
+    }
+    aborts
+}

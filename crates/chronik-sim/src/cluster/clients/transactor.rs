@@ -1,0 +1,546 @@
+//! A producer that does each step of its work in one transaction: it reads from its group how far it is, writes the next number to some
+//! partitions, and commits that it is one further.
+//!
+//! Others may have the same transactional id and the same group. Whoever comes later keeps the earlier ones out, so that each number is
+//! committed once, whoever does it. Some are clients of `transaction.version` 2: what they write joins their transaction by itself, and each
+//! end gives them another epoch (KIP-890).
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use chronik_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use chronik_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use chronik_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use chronik_protocol::messages::txn_offset_commit_request::{
+    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+};
+use chronik_protocol::messages::{
+    AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
+    EndTxnRequest, EndTxnResponse, FindCoordinatorRequest, FindCoordinatorResponse, InitProducerIdRequest,
+    InitProducerIdResponse, OffsetFetchRequest, OffsetFetchResponse, ProduceRequest, ProduceResponse,
+    TxnOffsetCommitRequest, TxnOffsetCommitResponse,
+};
+use chronik_protocol::records::{BatchBuilder, BatchOptions};
+use chronik_types::{ErrorCode, ProducerEpoch, ProducerId, TimestampMs, TopicId};
+
+use super::Context;
+use super::routing::Routing;
+use crate::cluster::checkers::{Rule, Value};
+use crate::cluster::network::Answer;
+use crate::cluster::plan::Plan;
+use crate::cluster::sabotage::Sabotage;
+
+/// The topic that is written to, which is never deleted.
+pub(in crate::cluster) const COPIES: &str = "copies";
+/// Its partitions.
+pub(in crate::cluster) const COPY_PARTITIONS: i32 = 3;
+/// The topic whose offsets are committed.
+const SOURCE: &str = "kept";
+const ROUTING: u64 = 0;
+/// How long a transaction may take: less than one that is held up for long does.
+pub(in crate::cluster) const TIMEOUT_MS: i32 = 2_000;
+/// The wall clock when the world begins.
+const START_MS: i64 = 1_700_000_000_000;
+/// Attempts at one number are told apart in the values.
+const ATTEMPTS_MAX: u64 = 1 << 20;
+
+const FIND_VERSION: i16 = 4;
+const INIT_VERSION: i16 = 4;
+const FETCH_VERSION: i16 = 8;
+const ADD_VERSION: i16 = 3;
+
+/// The versions of requests that depend on `transaction.version`.
+#[derive(Clone, Copy, Debug)]
+struct Versions {
+    produce: i16,
+    commit: i16,
+    end: i16,
+}
+
+const FIRST_PROTOCOL: Versions = Versions { produce: 11, commit: 3, end: 3 };
+const SECOND_PROTOCOL: Versions = Versions { produce: 12, commit: 5, end: 5 };
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    FindCoordinator,
+    Begin,
+    FindGroup,
+    AskPosition,
+    AddPartitions,
+    Write(i32),
+    AddOffsets,
+    CommitOffsets,
+    End { commits: bool },
+}
+
+/// What a transaction writes, as its value says: the number, and whose how-manieth attempt at it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::cluster) struct Attempt {
+    /// Who shares an id.
+    pub(in crate::cluster) id: u32,
+    pub(in crate::cluster) number: u64,
+    /// Which one of all attempts of its producers.
+    pub(in crate::cluster) serial: u64,
+}
+
+impl Attempt {
+    fn value(self, topic: TopicId) -> Value {
+        Value { producer: self.id, number: self.number * ATTEMPTS_MAX + self.serial, topic }
+    }
+
+    pub(in crate::cluster) fn of(value: Value) -> Self {
+        Self { id: value.producer, number: value.number / ATTEMPTS_MAX, serial: value.number % ATTEMPTS_MAX }
+    }
+
+    /// Where a number is written to.
+    pub(in crate::cluster) fn partitions(number: u64) -> impl Iterator<Item = i32> {
+        (0..COPY_PARTITIONS).filter(move |partition| number % 4 != u64::from(partition.unsigned_abs()))
+    }
+}
+
+pub(in crate::cluster) struct Transactor {
+    /// Tells it from those who have the same id.
+    own: u64,
+    id: u32,
+    /// Whether each end of a transaction gives it another epoch.
+    is_raised: bool,
+    pause_ms: u64,
+    routing: Routing,
+    coordinator: Option<usize>,
+    group_coordinator: Option<usize>,
+    producer: Option<(i64, i16)>,
+    /// The next sequence number in each partition.
+    sequences: BTreeMap<i32, i32>,
+    steps: VecDeque<Step>,
+    position: u64,
+    attempt: u64,
+    under_way: Option<(u64, Step)>,
+    next_token: u64,
+    retry_at_ms: u64,
+    failures: u32,
+    is_finishing: bool,
+    /// It has asked for its position once more, and nothing of it is open.
+    is_done: bool,
+}
+
+impl Transactor {
+    pub(super) fn new(seed: u64, own: usize, plan: &Plan) -> Self {
+        Self {
+            own: own as u64,
+            // The first two are twins.
+            id: u32::try_from(own.saturating_sub(1)).unwrap_or(0),
+            is_raised: !(seed + own as u64).is_multiple_of(2),
+            pause_ms: plan.produce_pause_ms,
+            routing: Routing::new(vec![COPIES.to_owned()]),
+            coordinator: None,
+            group_coordinator: None,
+            producer: None,
+            sequences: BTreeMap::new(),
+            steps: VecDeque::new(),
+            position: 0,
+            attempt: 0,
+            under_way: None,
+            next_token: ROUTING + 1,
+            retry_at_ms: 0,
+            failures: 0,
+            is_finishing: false,
+            is_done: false,
+        }
+    }
+
+    fn versions(&self) -> Versions {
+        if self.is_raised { SECOND_PROTOCOL } else { FIRST_PROTOCOL }
+    }
+
+    fn name(&self) -> String {
+        format!("copier-{}", self.id)
+    }
+
+    pub(super) fn finish(&mut self) {
+        self.is_finishing = true;
+    }
+
+    pub(in crate::cluster) fn is_idle(&self) -> bool {
+        self.is_done
+    }
+
+    pub(super) fn wake(&mut self, context: &mut Context<'_>) {
+        self.routing.refresh(context, ROUTING);
+        if self.under_way.is_none() && self.retry_at_ms <= context.now_ms && !self.is_done {
+            self.act(context);
+        }
+        if !self.is_done {
+            let pause_ms = 2 + context.rng.below(self.pause_ms);
+            context.wake_in(pause_ms);
+        }
+    }
+
+    /// Whoever does not know how things stand takes the id over, and so has everything aborted that is open.
+    fn begin_anew(&mut self) {
+        self.producer = None;
+        self.sequences.clear();
+        self.steps = [Step::FindCoordinator, Step::Begin, Step::FindGroup, Step::AskPosition].into();
+    }
+
+    fn plan_transaction(&mut self, context: &mut Context<'_>) {
+        self.attempt += 1;
+        self.steps.clear();
+        if self.is_raised && context.rng.chance(5) {
+            // Such a client cannot know whether anything was added, and ends what may be nothing.
+            self.steps.push_back(Step::End { commits: false });
+            return;
+        }
+        self.steps.extend((!self.is_raised).then_some(Step::AddPartitions));
+        self.steps.extend(Attempt::partitions(self.position).map(Step::Write));
+        self.steps.extend((!self.is_raised).then_some(Step::AddOffsets));
+        self.steps.push_back(Step::CommitOffsets);
+        self.steps.push_back(Step::End { commits: !context.rng.chance(25) });
+    }
+
+    fn act(&mut self, context: &mut Context<'_>) {
+        if self.producer.is_none() && self.steps.is_empty() {
+            self.begin_anew();
+        }
+        if self.steps.is_empty() {
+            if self.is_finishing {
+                self.is_done = true;
+                context.checkers.transactor_ends(self.id, self.position);
+                return;
+            }
+            self.plan_transaction(context);
+        }
+        let Some(step) = self.steps.front().copied() else { return };
+        let token = self.next_token;
+        if self.send(context, step, token) {
+            self.next_token += 1;
+            self.under_way = Some((token, step));
+        } else {
+            self.retry_at_ms = context.now_ms + 20;
+        }
+    }
+
+    /// The name, the id and the epoch that each request of a transaction begins with.
+    fn identity(&self, context: &Context<'_>) -> (String, i64, i16) {
+        let newest = context.checkers.newest_producer(self.id);
+        let taken = newest.filter(|_| context.sabotage == Some(Sabotage::TakeNewestEpoch));
+        let (producer_id, producer_epoch) = self.producer.max(taken).unwrap_or((-1, -1));
+        (self.name(), producer_id, producer_epoch)
+    }
+
+    fn attempt(&self) -> Attempt {
+        // Attempts of twins differ.
+        Attempt { id: self.id, number: self.position, serial: self.attempt * 16 + self.own }
+    }
+
+    /// Sends what a step takes. False where it is not known yet where to.
+    fn send(&mut self, context: &mut Context<'_>, step: Step, token: u64) -> bool {
+        let (transactional_id, producer_id, producer_epoch) = self.identity(context);
+        let coordinator = match step {
+            Step::AskPosition | Step::CommitOffsets => self.group_coordinator,
+            Step::FindCoordinator | Step::FindGroup | Step::Write(_) => None,
+            Step::Begin | Step::AddPartitions | Step::AddOffsets | Step::End { .. } => self.coordinator,
+        };
+        match (step, coordinator) {
+            (Step::FindCoordinator | Step::FindGroup, _) => {
+                let request = FindCoordinatorRequest {
+                    key_type: i8::from(step == Step::FindCoordinator),
+                    coordinator_keys: vec![transactional_id],
+                    ..FindCoordinatorRequest::default()
+                };
+                let node = context.any_node();
+                context.call(node, FIND_VERSION, &request, token);
+            }
+            (Step::Write(partition), _) => return self.write(context, partition, token),
+            (_, None) => {
+                // It is looked for first, and then the step is done.
+                let find = matches!(step, Step::AskPosition | Step::CommitOffsets);
+                self.steps.push_front(if find { Step::FindGroup } else { Step::FindCoordinator });
+                return false;
+            }
+            (Step::Begin, Some(node)) => {
+                let request = InitProducerIdRequest {
+                    transactional_id: Some(transactional_id),
+                    transaction_timeout_ms: TIMEOUT_MS,
+                    ..InitProducerIdRequest::default()
+                };
+                context.call_patiently(node, INIT_VERSION, &request, token, 2_500);
+            }
+            (Step::AskPosition, Some(node)) => {
+                let request = OffsetFetchRequest {
+                    groups: vec![OffsetFetchRequestGroup {
+                        group_id: transactional_id,
+                        topics: Some(vec![OffsetFetchRequestTopics {
+                            name: SOURCE.to_owned(),
+                            partition_indexes: vec![0],
+                            ..OffsetFetchRequestTopics::default()
+                        }]),
+                        ..OffsetFetchRequestGroup::default()
+                    }],
+                    require_stable: true,
+                    ..OffsetFetchRequest::default()
+                };
+                context.call(node, FETCH_VERSION, &request, token);
+            }
+            (Step::AddPartitions, Some(node)) => {
+                let request = AddPartitionsToTxnRequest {
+                    v3_and_below_transactional_id: transactional_id,
+                    v3_and_below_producer_id: producer_id,
+                    v3_and_below_producer_epoch: producer_epoch,
+                    v3_and_below_topics: vec![AddPartitionsToTxnTopic {
+                        name: COPIES.to_owned(),
+                        partitions: Attempt::partitions(self.position).collect(),
+                    }],
+                    ..AddPartitionsToTxnRequest::default()
+                };
+                context.call_patiently(node, ADD_VERSION, &request, token, 2_500);
+            }
+            (Step::AddOffsets, Some(node)) => {
+                let group_id = transactional_id.clone();
+                let request =
+                    AddOffsetsToTxnRequest { transactional_id, producer_id, producer_epoch, group_id };
+                context.call_patiently(node, ADD_VERSION, &request, token, 2_500);
+            }
+            (Step::CommitOffsets, Some(node)) => {
+                let request = TxnOffsetCommitRequest {
+                    group_id: transactional_id.clone(),
+                    transactional_id,
+                    producer_id,
+                    producer_epoch,
+                    topics: vec![TxnOffsetCommitRequestTopic {
+                        name: SOURCE.to_owned(),
+                        partitions: vec![TxnOffsetCommitRequestPartition {
+                            committed_offset: i64::try_from(self.position + 1).unwrap_or(0),
+                            ..TxnOffsetCommitRequestPartition::default()
+                        }],
+                    }],
+                    ..TxnOffsetCommitRequest::default()
+                };
+                context.call_patiently(node, self.versions().commit, &request, token, 2_500);
+            }
+            (Step::End { commits: committed }, Some(node)) => {
+                let request = EndTxnRequest { transactional_id, producer_id, producer_epoch, committed };
+                if committed {
+                    context.checkers.attempt_may_commit(self.attempt(), self.producer);
+                }
+                context.call_patiently(node, self.versions().end, &request, token, 2_500);
+            }
+        }
+        true
+    }
+
+    fn write(&mut self, context: &mut Context<'_>, partition: i32, token: u64) -> bool {
+        let topic = self.routing.topics.get(COPIES);
+        let found = topic.and_then(|topic| Some((topic.id, topic.leader(partition).node?)));
+        let Some((topic_id, leader)) = found else {
+            self.routing.distrust();
+            return false;
+        };
+        let Some(records) = self.records(context, topic_id, partition) else { return false };
+        let request = ProduceRequest {
+            transactional_id: Some(self.name()),
+            acks: -1,
+            timeout_ms: 1_000,
+            topic_data: vec![TopicProduceData {
+                name: COPIES.to_owned(),
+                partition_data: vec![PartitionProduceData { index: partition, records: Some(records) }],
+                ..TopicProduceData::default()
+            }],
+        };
+        context.call(leader, self.versions().produce, &request, token);
+        true
+    }
+
+    fn records(&self, context: &mut Context<'_>, topic: TopicId, partition: i32) -> Option<Bytes> {
+        let (_, producer_id, producer_epoch) = self.identity(context);
+        let mut builder = BatchBuilder::new(BatchOptions {
+            producer_id: ProducerId(producer_id),
+            producer_epoch: ProducerEpoch(producer_epoch),
+            base_sequence: self.sequences.get(&partition).copied().unwrap_or(0),
+            is_transactional: true,
+            ..BatchOptions::default()
+        });
+        let time = TimestampMs(START_MS.saturating_add_unsigned(context.now_ms));
+        let value = self.attempt().value(topic);
+        // Each has a key of its own, so that nothing is compacted away.
+        let built = builder.append(time, Some(&value.number.to_be_bytes()), Some(&value.encode()), &[]);
+        match built.and_then(|()| builder.finish()) {
+            Ok(records) => Some(records.freeze()),
+            Err(error) => {
+                context.checkers.defect(&format!("a batch cannot be written: {error}"));
+                None
+            }
+        }
+    }
+
+    pub(super) fn answered(&mut self, context: &mut Context<'_>, token: u64, answer: Option<&Answer>) {
+        if token == ROUTING {
+            self.routing.answered(context, answer);
+            return;
+        }
+        let Some((_, step)) = self.under_way.take_if(|(under_way, _)| *under_way == token) else { return };
+        let error = self.take(context, step, answer);
+        if error == ErrorCode::None {
+            self.failures = 0;
+            self.steps.pop_front();
+            if self.steps.is_empty() {
+                context.trace.note(format_args!(
+                    "{} {} ({}) is at {} as {:?}",
+                    context.now_ms,
+                    self.name(),
+                    self.own,
+                    self.position,
+                    self.producer
+                ));
+            }
+            return;
+        }
+        context.trace.note(format_args!(
+            "{} {} ({}) {step:?} of {:?}: {error}",
+            context.now_ms,
+            self.name(),
+            self.own,
+            self.attempt()
+        ));
+        self.take_error(context, step, error);
+    }
+
+    /// What comes of a step.
+    fn take(&mut self, context: &mut Context<'_>, step: Step, answer: Option<&Answer>) -> ErrorCode {
+        let code = match step {
+            Step::FindCoordinator | Step::FindGroup => {
+                let response = context.read::<FindCoordinatorResponse>(answer, FIND_VERSION);
+                let found = response.and_then(|response| response.coordinators.into_iter().next());
+                let node = found.as_ref().and_then(|found| usize::try_from(found.node_id - 1).ok());
+                let place =
+                    if step == Step::FindGroup { &mut self.group_coordinator } else { &mut self.coordinator };
+                *place = node;
+                found.map(|found| found.error_code)
+            }
+            Step::Begin => {
+                let response = context.read::<InitProducerIdResponse>(answer, INIT_VERSION);
+                response.map(|response| {
+                    if response.error_code == 0 {
+                        let given = (response.producer_id, response.producer_epoch);
+                        context.checkers.producer_id(given.0, given.1);
+                        context.checkers.producer_takes_over(self.id, given);
+                        self.producer = Some(given);
+                    }
+                    response.error_code
+                })
+            }
+            Step::AskPosition => {
+                let response = context.read::<OffsetFetchResponse>(answer, FETCH_VERSION);
+                let group = response.as_ref().and_then(|response| response.groups.first());
+                group.map(|group| {
+                    let part = group.topics.first().and_then(|topic| topic.partitions.first());
+                    let code = part.map_or(group.error_code, |part| part.error_code);
+                    if code == 0 {
+                        let committed = part.map_or(-1, |part| part.committed_offset);
+                        self.position = u64::try_from(committed).unwrap_or(0);
+                    }
+                    code
+                })
+            }
+            Step::AddPartitions => {
+                let response = context.read::<AddPartitionsToTxnResponse>(answer, ADD_VERSION);
+                response.map(|response| {
+                    let topics = response.results_by_topic_v3_and_below.into_iter();
+                    let mut codes = topics
+                        .flat_map(|topic| topic.results_by_partition)
+                        .map(|result| result.partition_error_code);
+                    codes.find(|code| *code != 0).unwrap_or(0)
+                })
+            }
+            Step::AddOffsets => {
+                let response = context.read::<AddOffsetsToTxnResponse>(answer, ADD_VERSION);
+                response.map(|response| response.error_code)
+            }
+            Step::Write(partition) => {
+                let response = context.read::<ProduceResponse>(answer, self.versions().produce);
+                let part = response
+                    .as_ref()
+                    .and_then(|response| response.responses.first()?.partition_responses.first());
+                let code = part.map(|part| part.error_code);
+                let is_known = code == Some(ErrorCode::DuplicateSequenceNumber.code());
+                if code == Some(0) || is_known {
+                    *self.sequences.entry(partition).or_default() += 1;
+                }
+                if is_known { Some(0) } else { code }
+            }
+            Step::CommitOffsets => {
+                let response = context.read::<TxnOffsetCommitResponse>(answer, self.versions().commit);
+                response.and_then(|response| Some(response.topics.first()?.partitions.first()?.error_code))
+            }
+            Step::End { commits } => {
+                let response = context.read::<EndTxnResponse>(answer, self.versions().end);
+                let is_lost = context.sabotage == Some(Sabotage::AcknowledgeLostCommits);
+                if response.as_ref().is_some_and(|response| response.error_code == 0) || is_lost {
+                    if commits {
+                        context.checkers.attempt_committed(self.attempt());
+                        context.counts.acknowledged += 1;
+                    }
+                    if commits || context.sabotage == Some(Sabotage::CountAbortedOffsets) {
+                        self.position += 1;
+                    }
+                }
+                if let Some(EndTxnResponse { error_code: 0, producer_id, producer_epoch, .. }) = response
+                    && self.is_raised
+                {
+                    context.checkers.producer_id(producer_id, producer_epoch);
+                    self.producer = Some((producer_id, producer_epoch));
+                    self.sequences.clear();
+                }
+                if is_lost { Some(0) } else { response.map(|response| response.error_code) }
+            }
+        };
+        code.map_or(ErrorCode::NetworkException, |code| {
+            ErrorCode::from_code(context.told_error(code)).unwrap_or(ErrorCode::UnknownServerError)
+        })
+    }
+
+    fn take_error(&mut self, context: &mut Context<'_>, step: Step, error: ErrorCode) {
+        self.retry_at_ms = context.now_ms + 10 + context.rng.below(60);
+        self.failures += 1;
+        self.routing.distrust();
+        match error {
+            // These pass.
+            ErrorCode::NetworkException
+            | ErrorCode::NotCoordinator
+            | ErrorCode::CoordinatorNotAvailable
+            | ErrorCode::CoordinatorLoadInProgress
+            | ErrorCode::NotLeaderOrFollower
+            | ErrorCode::LeaderNotAvailable
+            | ErrorCode::UnknownTopicOrPartition
+            | ErrorCode::NotEnoughReplicas
+            | ErrorCode::NotEnoughReplicasAfterAppend
+            | ErrorCode::RequestTimedOut
+            | ErrorCode::KafkaStorageError
+            | ErrorCode::UnstableOffsetCommit
+            | ErrorCode::ConcurrentTransactions => {
+                if matches!(step, Step::AskPosition | Step::CommitOffsets) {
+                    self.group_coordinator = None;
+                } else if !matches!(step, Step::Write(_)) {
+                    self.coordinator = None;
+                }
+                // Applications lose their patience, too.
+                if 8 < self.failures || context.rng.chance(5) {
+                    self.failures = 0;
+                    self.begin_anew();
+                }
+            }
+            // Somebody else has the id, or the transaction has taken too long.
+            ErrorCode::ProducerFenced | ErrorCode::InvalidProducerEpoch => {
+                // Else the two would keep each other from work.
+                let pause_ms = if self.is_finishing { 300 } else { 1_500 };
+                self.retry_at_ms = context.now_ms + context.rng.below(pause_ms);
+                self.begin_anew();
+            }
+            // A client tells its application of others.
+            _ => {
+                let text = format!("{} is refused with {error} at {step:?}", self.name());
+                context.checkers.report(Rule::Errors, text);
+                self.begin_anew();
+            }
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Nodes that join a cluster while it works, and the voters that come of it.
+
+use chronik_controller::wanted_voter_count;
+use chronik_metadata::{AdmitNode, CommandBatch, MemberImage, MetadataLog as _};
+use chronik_types::DiskId;
+
+use super::effects::Duty;
+use super::leaving::Whereabouts;
+use super::node::{Process, voters_max};
+use super::world::World;
+
+impl World {
+    /// Whether the nodes that did not found the cluster are on their way into it.
+    pub(super) fn are_joining(&self) -> bool {
+        self.network.is_faulty || self.is_mended
+    }
+
+    /// Takes in who wants to join, as the leader of the metadata log does that they ask.
+    pub(super) fn admit_joiners(&mut self) {
+        if !self.are_joining() || self.plan.founder_count == self.plan.node_count {
+            return;
+        }
+        let Some(leader) = self.leader() else { return };
+        let (handle, life) = (leader.handle.clone(), leader.life);
+        let image = handle.image();
+        let joining = self.nodes[self.plan.founder_count..].iter();
+        let waiting = joining.filter(|node| {
+            let is_new = node.whereabouts == Whereabouts::Outside;
+            is_new && node.process.is_some() && image.member(node.id).is_none()
+        });
+        let Some(id) = waiting.map(|node| node.id).next().filter(|_| image.members().len() != 0) else {
+            return;
+        };
+        let member = MemberImage {
+            id,
+            disk_id: DiskId::UNKNOWN,
+            host: format!("node-{id}"),
+            kafka_port: 9_092,
+            raft_port: 9_093,
+        };
+        let batch = CommandBatch::new(vec![AdmitNode::new(&member).into()]);
+        handle.propose_as_leader(handle.quorum().term, batch, Box::new(drop));
+        self.effects.due(life, Duty::Raft, 0);
+    }
+
+    /// Who leads the metadata log in the newest term.
+    pub(super) fn leader(&self) -> Option<&Process> {
+        let processes = self.nodes.iter().filter_map(|node| node.process.as_ref());
+        let leaders = processes.filter(|process| process.handle.is_leader());
+        leaders.max_by_key(|process| process.handle.quorum().term)
+    }
+
+    /// What is wrong with the quorum, if others vote than its leader wants.
+    pub(super) fn other_quorum(&self) -> Option<String> {
+        if self.plan.founder_count == self.plan.node_count && self.plan.removal.is_none() {
+            return None;
+        }
+        let node_count = self.staying_count();
+        let Some(leader) = self.leader() else { return Some("nobody leads the metadata log".to_owned()) };
+        let quorum = leader.handle.quorum();
+        let id = leader.broker.cluster.node_id();
+        let wanted_count = wanted_voter_count(node_count, voters_max(id));
+        let is_wanted =
+            quorum.voters.len() == wanted_count && quorum.voters.len() + quorum.learners.len() == node_count;
+        (!is_wanted).then(|| {
+            format!("{wanted_count} of {node_count} nodes are to vote, and the quorum is {quorum:?}")
+        })
+    }
+}

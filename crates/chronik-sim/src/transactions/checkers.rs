@@ -1,0 +1,146 @@
+//! What must hold. The committed log is read here by the messages alone, without the coordinator's own reader.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chronik_coordinator::Record;
+use chronik_protocol::messages::{Message, TransactionLogKey, TransactionLogValue};
+use chronik_protocol::wire::Reader;
+
+use super::client::Producer;
+use super::partitions::number_of;
+
+/// Why reading the log cannot fail.
+const READABLE: &str = "the coordinator writes what Kafka's schemas can read";
+
+/// The numbers of the states.
+pub(super) const ONGOING: i8 = 1;
+pub(super) const PREPARE_COMMIT: i8 = 2;
+pub(super) const PREPARE_ABORT: i8 = 3;
+pub(super) const COMPLETE_COMMIT: i8 = 4;
+pub(super) const COMPLETE_ABORT: i8 = 5;
+
+/// What the committed log says of each id, and who has ever been a producer by it.
+#[derive(Default)]
+pub(super) struct CommittedLog {
+    values: BTreeMap<String, TransactionLogValue>,
+    producer_ids: BTreeSet<i64>,
+}
+
+impl CommittedLog {
+    pub(super) fn get(&self, id: &str) -> Option<&TransactionLogValue> {
+        self.values.get(id)
+    }
+
+    pub(super) fn ids(&self) -> impl Iterator<Item = (&String, &TransactionLogValue)> {
+        self.values.iter()
+    }
+
+    /// Whether the newest record of an id has its transaction open in this partition.
+    pub(super) fn has_partition(&self, id: &str, partition: i32) -> bool {
+        let topics = self.values.get(id).and_then(|value| value.transaction_partitions.as_ref());
+        topics
+            .into_iter()
+            .flatten()
+            .any(|topic| topic.partition_ids.iter().any(|index| number_of(&topic.topic, *index) == partition))
+    }
+
+    pub(super) fn add(&mut self, record: &Record) -> Result<(), String> {
+        let mut key = Reader::new(&record.key);
+        key.i16().expect(READABLE);
+        let id = TransactionLogKey::decode(&mut key, 0).expect(READABLE).transactional_id;
+        let next = record.value.as_ref().map(|value| {
+            let mut reader = Reader::new(value);
+            let version = reader.i16().expect(READABLE);
+            TransactionLogValue::decode(&mut reader, version).expect(READABLE)
+        });
+        let previous = self.values.remove(&id);
+        let states = [&previous, &next].map(|value| value.as_ref().map(|value| value.transaction_status));
+        let is_known = matches!(
+            states,
+            [None | Some(0 | COMPLETE_COMMIT | COMPLETE_ABORT), Some(0)]
+                | [Some(0 | COMPLETE_COMMIT | COMPLETE_ABORT), None | Some(ONGOING | PREPARE_ABORT)]
+                | [Some(ONGOING), Some(ONGOING | PREPARE_COMMIT | PREPARE_ABORT)]
+                | [Some(PREPARE_COMMIT), Some(COMPLETE_COMMIT)]
+                | [Some(PREPARE_ABORT), Some(COMPLETE_ABORT)]
+        );
+        if !is_known {
+            return Err(format!("TRANSITION: {id} goes from {previous:?} to {next:?}"));
+        }
+        let Some(next) = next else { return Ok(()) };
+        let goes_on = previous.as_ref().is_some_and(|previous| previous.producer_id == next.producer_id);
+        let is_later =
+            previous.as_ref().is_some_and(|previous| previous.producer_epoch <= next.producer_epoch);
+        if if goes_on { !is_later } else { !self.producer_ids.insert(next.producer_id) } {
+            return Err(format!("TRANSITION: {id} goes back from {previous:?} to {next:?}"));
+        }
+        self.values.insert(id, next);
+        Ok(())
+    }
+}
+
+/// Who was given which epoch.
+#[derive(Default)]
+pub(super) struct Given(BTreeMap<Producer, (usize, u64)>);
+
+impl Given {
+    /// Notes that a client, in one of its lives, may write as this producer.
+    pub(super) fn check(&mut self, producer: Producer, client: usize, life: u64) -> Result<(), String> {
+        let first = *self.0.entry(producer).or_insert((client, life));
+        if first != (client, life) {
+            return Err(format!("GIVEN: {producer:?} is given to {first:?} and to {:?}", (client, life)));
+        }
+        Ok(())
+    }
+}
+
+/// What has become of each transaction.
+#[derive(Default)]
+pub(super) struct Fates {
+    /// Where its records are, with the result of their marker.
+    partitions: BTreeMap<u64, BTreeMap<i32, Option<bool>>>,
+    /// How its producer wants it to end, from when it says so.
+    asked: BTreeMap<u64, bool>,
+    /// What its producer was told.
+    told: BTreeMap<u64, bool>,
+}
+
+impl Fates {
+    pub(super) fn written(&mut self, transaction: u64, partition: i32) -> Result<(), String> {
+        let of_partition = self.partitions.entry(transaction).or_default().entry(partition).or_default();
+        match of_partition {
+            None => Ok(()),
+            Some(_) => Err(format!("ATOMIC: transaction {transaction} writes to {partition} after its end")),
+        }
+    }
+
+    /// A marker has ended a transaction in a partition. Only its producer can have it committed.
+    pub(super) fn ended(&mut self, transaction: u64, partition: i32, commits: bool) -> Result<(), String> {
+        if commits && self.asked.get(&transaction) != Some(&true) {
+            return Err(format!("ATOMIC: transaction {transaction} is committed, and its producer goes on"));
+        }
+        self.partitions.entry(transaction).or_default().insert(partition, Some(commits));
+        Ok(())
+    }
+
+    pub(super) fn asked(&mut self, transaction: u64, commits: bool) {
+        self.asked.insert(transaction, commits);
+    }
+
+    pub(super) fn told(&mut self, transaction: u64, commits: bool) {
+        self.told.insert(transaction, commits);
+    }
+
+    /// Everything has ended.
+    pub(super) fn check(&self) -> Result<(), String> {
+        for (transaction, partitions) in &self.partitions {
+            let results: BTreeSet<Option<bool>> = partitions.values().copied().collect();
+            let told = self.told.get(transaction).copied();
+            if results.len() > 1 || told.is_some_and(|told| !results.contains(&Some(told))) {
+                return Err(format!(
+                    "ATOMIC: transaction {transaction} ends as {partitions:?}, and its producer heard {told:?}"
+                ));
+            }
+        }
+        Ok(())
+    }
+}

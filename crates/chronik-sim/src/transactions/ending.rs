@@ -1,0 +1,99 @@
+//! What must hold at any time, and what must come about once the faults have ended.
+
+use chronik_coordinator::Coordinator as _;
+use chronik_types::MonotonicMs;
+
+use super::checkers::{ONGOING, PREPARE_ABORT, PREPARE_COMMIT};
+use super::partitions::Partition;
+use super::requests::TIMEOUT_MS;
+use super::world::{Sabotage, World};
+
+/// How many rounds of everybody's turns each producer may need to commit something.
+const ROUNDS_MAX: u32 = 300;
+/// How long one round takes, in milliseconds.
+const ROUND_MS: u64 = 50;
+
+impl World {
+    /// Commits what is on its way, and compares with a coordinator that has read the log.
+    pub(super) fn check_replay(&mut self) -> Result<(), String> {
+        while !self.appended.is_empty() {
+            self.commit(self.appended.len())?;
+        }
+        let mut log = self.log.clone();
+        if self.sabotage == Some(Sabotage::SkipReplayedRecord) {
+            log.pop();
+        }
+        let mut replica = self.replayed(&log, u64::from(u32::MAX))?;
+        drop(replica.loaded(self.clock.now()));
+        for client in &self.clients {
+            let ours = self.coordinator.describe_transaction(&client.id);
+            let theirs = replica.describe_transaction(&client.id);
+            if ours != theirs {
+                return Err(format!("REPLAY: {ours:?} is replayed as {theirs:?}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends the faults, has every producer commit, and checks what has become of all transactions.
+    pub(super) fn heal_and_check(&mut self) -> Result<(), String> {
+        self.faults = false;
+        self.trace.note(format_args!("the faults end"));
+        let mut ids = std::collections::BTreeSet::new();
+        for client in &mut self.clients {
+            client.away_until = MonotonicMs(0);
+            client.committed_count = 0;
+            // Twins would fence each other for ever.
+            client.is_retired = !ids.insert(client.id.clone());
+        }
+        for _ in 0..ROUNDS_MAX {
+            self.go_on(true)?;
+            if self.clients.iter().all(|client| client.is_retired || client.committed_count > 1) {
+                break;
+            }
+        }
+        for (index, client) in self.clients.iter().enumerate() {
+            if !client.is_retired && client.committed_count < 2 {
+                return Err(format!("LIVENESS: client {index} cannot commit: {client:?}"));
+            }
+        }
+        for client in &mut self.clients {
+            client.is_retired = true;
+        }
+        // Whoever has gone silent is aborted.
+        let rounds = u64::from(TIMEOUT_MS.unsigned_abs()) / ROUND_MS + 100;
+        for _ in 0..rounds {
+            self.go_on(false)?;
+        }
+        self.check_replay()?;
+        for (id, value) in self.committed.ids() {
+            if [ONGOING, PREPARE_ABORT, PREPARE_COMMIT].contains(&value.transaction_status) {
+                return Err(format!("LIVENESS: {id} stays in {value:?}"));
+            }
+        }
+        let open: Vec<u64> = self.partitions.values().flat_map(Partition::open).collect();
+        if !open.is_empty() {
+            return Err(format!("LIVENESS: {open:?} stay open"));
+        }
+        for (id, sent) in &self.asked {
+            if !self.answers.contains_key(id) {
+                return Err(format!("ANSWERS: {id:?} is never answered: {sent:?}"));
+            }
+        }
+        self.fates.check()
+    }
+
+    /// Everybody has a turn, and nothing goes wrong.
+    fn go_on(&mut self, clients: bool) -> Result<(), String> {
+        if clients {
+            for index in 0..self.clients.len() {
+                self.tick(index)?;
+            }
+        }
+        self.commit(self.appended.len())?;
+        for _ in 0..self.under_way.len() {
+            self.run_errand()?;
+        }
+        self.advance(ROUND_MS)
+    }
+}

@@ -1,0 +1,255 @@
+//! What is asked, by clients and by the leaders of partitions.
+
+use chronik_coordinator::{Effects, RequestContext, RequestId, TransactionResponse};
+use chronik_protocol::messages::add_partitions_to_txn_request::{
+    AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
+};
+use chronik_protocol::messages::{AddOffsetsToTxnRequest, EndTxnRequest, InitProducerIdRequest};
+use chronik_types::ErrorCode;
+
+use super::client::{Client, Producer, Stage};
+use super::partitions::{OFFSETS, PARTITION_COUNT, name_of};
+use super::world::{Sabotage, World};
+
+/// How long the transactions of clients may take, in milliseconds.
+pub(super) const TIMEOUT_MS: i32 = 10_000;
+
+/// What a request is about.
+#[derive(Clone, Debug)]
+pub(super) enum Asked {
+    /// `InitProducerId`.
+    Init { expected: Option<Producer> },
+    /// `AddPartitionsToTxn` or `AddOffsetsToTxn` of a client.
+    Add { producer: Producer, partition: i32 },
+    /// A Produce, whose leader asks the coordinator where it would open a transaction.
+    Write { producer: Producer, transaction: u64, partition: i32, end_count: u64 },
+    /// `EndTxn`.
+    End { producer: Producer, commits: bool },
+}
+
+/// A request on its way.
+#[derive(Clone, Debug)]
+pub(super) struct Sent {
+    pub(super) client: usize,
+    pub(super) life: u64,
+    pub(super) connection: u64,
+    pub(super) request_id: RequestId,
+    pub(super) api_version: i16,
+    pub(super) asked: Asked,
+}
+
+impl World {
+    /// A client does what it has to do next.
+    pub(super) fn tick(&mut self, index: usize) -> Result<(), String> {
+        let client = &mut self.clients[index];
+        if client.is_retired || client.away_until > self.clock.now().monotonic {
+            return Ok(());
+        }
+        if let Some(awaited) = client.awaits {
+            if let Some(outcome) = self.answers.get(&awaited).copied() {
+                client.awaits = None;
+                self.take(index, outcome);
+            } else if self.rng.chance(20) {
+                self.trace.note(format_args!("client {index} gives its connection up"));
+                self.connect(index);
+            } else {
+                return Ok(());
+            }
+        }
+        self.send_next(index)
+    }
+
+    /// A client connects anew, and asks again what was not answered.
+    pub(super) fn connect(&mut self, index: usize) {
+        self.next_connection += 1;
+        self.clients[index].connection = self.next_connection;
+        self.clients[index].awaits = None;
+    }
+
+    fn send_next(&mut self, index: usize) -> Result<(), String> {
+        let client = self.clients[index].clone();
+        let (versions, asked) = match (client.stage, client.producer, client.left.last().copied()) {
+            (Stage::Out, producer, _) => {
+                let expected = producer.filter(|_| client.goes_on);
+                let first = if expected.is_some() { 3 } else { 0 };
+                ((first, if client.raises_epoch { 5 } else { 4 }), Asked::Init { expected })
+            }
+            (Stage::Open, Some(producer), Some(partition)) => {
+                if client.raises_epoch {
+                    let transaction = client.transaction;
+                    ((5, 5), Asked::Write { producer, transaction, partition, end_count: 0 })
+                } else if client.is_added {
+                    return self.write_verified(index, producer, partition);
+                } else {
+                    ((0, if partition == OFFSETS { 4 } else { 3 }), Asked::Add { producer, partition })
+                }
+            }
+            (Stage::Open, Some(producer), None) => {
+                self.fates.asked(client.transaction, client.commits);
+                let versions = if client.raises_epoch { (5, 5) } else { (0, 4) };
+                (versions, Asked::End { producer, commits: client.commits })
+            }
+            (Stage::Open, None, _) => return Err("ANSWERS: a client writes without a producer id".to_owned()),
+        };
+        self.send(index, &client, versions, asked)
+    }
+
+    fn send(
+        &mut self,
+        index: usize,
+        client: &Client,
+        (first, last): (i16, i16),
+        asked: Asked,
+    ) -> Result<(), String> {
+        self.next_request += 1;
+        let request_id = RequestId(self.next_request);
+        let connection = if self.sabotage == Some(Sabotage::MixConnections) { 0 } else { client.connection };
+        let api_version = self.rng.version(first, last);
+        let sent = Sent { client: index, life: client.life, connection, request_id, api_version, asked };
+        self.trace.note(format_args!("request {} v{api_version} of {index}: {:?}", request_id.0, sent.asked));
+        self.clients[index].awaits = Some(request_id);
+        // An end that comes late does the most harm.
+        let held_up = if matches!(sent.asked, Asked::End { .. }) { 3..28 } else { 3..9 };
+        match self.rng.below(100) {
+            0..3 if self.faults => {
+                self.trace.note(format_args!("it is lost"));
+                Ok(())
+            }
+            number if self.faults && held_up.contains(&number) => {
+                self.trace.note(format_args!("it is held up"));
+                self.late.push(sent);
+                Ok(())
+            }
+            _ => self.deliver(sent),
+        }
+    }
+
+    /// The coordinator gets a request, or a partition's leader does.
+    pub(super) fn deliver(&mut self, mut sent: Sent) -> Result<(), String> {
+        if let Asked::Write { producer, transaction, partition, end_count } = &mut sent.asked {
+            let admits_everything = self.sabotage == Some(Sabotage::AdmitEverything);
+            let held = self.partition(*partition);
+            if held.has_open(*producer) || admits_everything {
+                let (producer, transaction, partition) = (*producer, *transaction, *partition);
+                self.append(producer, transaction, partition)?;
+                self.answers.insert(sent.request_id, Ok(producer));
+                return Ok(());
+            }
+            *end_count = held.end_count(*producer);
+        }
+        let effects = self.call(&sent);
+        self.asked.insert(sent.request_id, sent);
+        self.carry_out(effects)
+    }
+
+    fn call(&mut self, sent: &Sent) -> Effects<TransactionResponse> {
+        let now = self.clock.now();
+        let transactional_id = self.clients[sent.client].id.clone();
+        let context = RequestContext {
+            request_id: sent.request_id,
+            api_version: sent.api_version,
+            client_id: "client".to_owned(),
+            client_host: "/127.0.0.1".to_owned(),
+            connection: sent.connection,
+        };
+        match sent.asked {
+            Asked::Init { expected } => {
+                let (producer_id, producer_epoch) = expected.unwrap_or((-1, -1));
+                let request = InitProducerIdRequest {
+                    transactional_id: Some(transactional_id),
+                    transaction_timeout_ms: TIMEOUT_MS,
+                    producer_id,
+                    producer_epoch,
+                    ..Default::default()
+                };
+                self.coordinator.init_producer_id(now, &context, &request)
+            }
+            Asked::Add { producer: (producer_id, producer_epoch), partition: OFFSETS } => {
+                let group_id = "group".to_owned();
+                let request =
+                    AddOffsetsToTxnRequest { transactional_id, producer_id, producer_epoch, group_id };
+                self.coordinator.add_offsets_to_txn(now, &context, &request, 0)
+            }
+            Asked::Add { producer, partition } | Asked::Write { producer, partition, .. } => {
+                let request = partition_of(transactional_id, producer, partition, false);
+                self.coordinator.add_partitions_to_txn(now, &context, &request)
+            }
+            Asked::End { producer: (producer_id, producer_epoch), commits, .. } => {
+                let request =
+                    EndTxnRequest { transactional_id, producer_id, producer_epoch, committed: commits };
+                self.coordinator.end_txn(now, &context, &request)
+            }
+        }
+    }
+
+    /// A client that has added a partition writes to it: the leader asks whether it has.
+    fn write_verified(&mut self, index: usize, producer: Producer, partition: i32) -> Result<(), String> {
+        let Client { id, transaction, .. } = self.clients[index].clone();
+        let is_checked = !self.partition(partition).has_open(producer);
+        let verified = if is_checked {
+            let request = partition_of(id, producer, partition, true);
+            self.next_request += 1;
+            let context = RequestContext {
+                request_id: RequestId(self.next_request),
+                api_version: 4,
+                client_id: String::new(),
+                client_host: String::new(),
+                connection: 0,
+            };
+            let effects = self.coordinator.add_partitions_to_txn(self.clock.now(), &context, &request);
+            match effects.completions.into_iter().next().map(|completion| completion.response) {
+                Some(TransactionResponse::AddPartitionsToTxn(result)) => super::answers::error(
+                    result.topic_results[0].results_by_partition[0].partition_error_code,
+                ),
+                other => return Err(format!("ANSWERS: a leader's question is answered with {other:?}")),
+            }
+        } else {
+            ErrorCode::None
+        };
+        self.trace.note(format_args!("client {index} writes to {partition}: {verified}"));
+        match verified {
+            ErrorCode::None => {
+                self.append(producer, transaction, partition)?;
+                self.wrote(index);
+            }
+            error if super::client::is_passing(error) => {}
+            _ => self.clients[index].begin_anew(true),
+        }
+        Ok(())
+    }
+
+    pub(super) fn wrote(&mut self, index: usize) {
+        let client = &mut self.clients[index];
+        client.left.pop();
+        client.is_added = false;
+    }
+
+    /// A client begins a transaction.
+    pub(super) fn begin_transaction(&mut self, index: usize) {
+        self.next_transaction += 1;
+        let first = usize::from(!self.clients[index].raises_epoch);
+        let count = first + self.rng.index(4 - first);
+        let offset = self.rng.index(4);
+        let left: Vec<i32> = (0..PARTITION_COUNT).cycle().skip(offset).take(count).collect();
+        // Nothing cannot be committed.
+        let commits = !left.is_empty() && (!self.faults || self.rng.chance(75));
+        let client = &mut self.clients[index];
+        client.stage = Stage::Open;
+        client.is_added = false;
+        client.transaction = self.next_transaction;
+        self.transactions.insert(client.transaction, client.id.clone());
+        client.left = left;
+        client.commits = commits;
+    }
+}
+
+fn partition_of(
+    transactional_id: String,
+    (producer_id, producer_epoch): Producer,
+    partition: i32,
+    verify_only: bool,
+) -> AddPartitionsToTxnTransaction {
+    let (topic, index) = name_of(partition);
+    let topics = vec![AddPartitionsToTxnTopic { name: topic.to_owned(), partitions: vec![index] }];
+    AddPartitionsToTxnTransaction { transactional_id, producer_id, producer_epoch, verify_only, topics }
+}
