@@ -26,6 +26,8 @@ RUN groupadd --gid 10001 chronik \
     && useradd --uid 10001 --gid chronik --no-create-home --home-dir /var/lib/chronik --shell /usr/sbin/nologin chronik \
     && install -d -o chronik -g chronik /var/lib/chronik
 COPY --from=build /out/chronik-server /usr/local/bin/chronik-server
+# The command line: docker exec NODE chronik status
+RUN ln -s chronik-server /usr/local/bin/chronik
 USER chronik
 # A new volume takes its owner from the directory, so that the user may write to it.
 VOLUME /var/lib/chronik

@@ -5,8 +5,16 @@
 # Clients on this machine connect to localhost:9092, 9093 and 9094. Containers on the network chronik connect to
 # chronik-node-1:9092, chronik-node-2:9092 and chronik-node-3:9092. Each is told the addresses that it can reach: the
 # published ports lead to a listener of their own, EXTERNAL, with addresses of its own. For clients on other machines
-# set CHRONIK_HOST to this machine's name. Health and metrics are at http://localhost:9644, 9645 and 9646. KAFKA_PORT_1
-# to 3 and HTTP_PORT_1 to 3 publish other ports.
+# set CHRONIK_HOST to this machine's name. Health and metrics are at http://localhost:9644, 9645 and 9646, and with
+# CHRONIK_CONSOLE=read the console, which has no log-in. KAFKA_PORT_1 to 4 and HTTP_PORT_1 to 4 publish other ports.
+#
+# A fourth node joins, gets its share of the partitions, and leaves again:
+#
+#   docker-compose -f docker-compose.cluster.yml up -d chronik-node-4
+#   docker exec chronik-node-1 chronik node list
+#   docker exec chronik-node-1 chronik node remove 4 --yes
+#   docker-compose -f docker-compose.cluster.yml rm -s -f chronik-node-4
+#   docker volume rm "$(docker volume ls -q -f name=chronik-data-4)"
 version: "3.8"
 
 x-node: &node
@@ -25,6 +33,9 @@ x-environment: &environment
   CHRONIK_CLUSTER_ENABLED: "true"
   CHRONIK_CLUSTER_PEERS: chronik-node-1:9092:9093,chronik-node-2:9092:9093,chronik-node-3:9092:9093
   CHRONIK_KAFKA_PORT: "9092"
+  CHRONIK_CONSOLE: ${CHRONIK_CONSOLE:-}
+  # Secures nodes and clients (docs/security.md): echo "CHRONIK_CLUSTER_SECRET=$(openssl rand -base64 32)" >> .env
+  CHRONIK_CLUSTER_SECRET: ${CHRONIK_CLUSTER_SECRET:-}
 
 services:
   chronik-node-1:
@@ -60,6 +71,20 @@ services:
     ports: ["${KAFKA_PORT_3:-9094}:19092", "${HTTP_PORT_3:-9646}:9644"]
     volumes: ["chronik-data-3:/var/lib/chronik"]
 
+  # Only this one is told whom to ask: what all have in common stays as it is, so that no other container is made anew.
+  chronik-node-4:
+    <<: *node
+    profiles: [grow]
+    container_name: chronik-node-4
+    hostname: chronik-node-4
+    environment:
+      <<: *environment
+      CHRONIK_NODE_ID: "4"
+      CHRONIK_CLUSTER_JOIN: chronik-node-1:9093,chronik-node-2:9093,chronik-node-3:9093
+      CHRONIK_EXTERNAL_LISTENERS: EXTERNAL:19092=${CHRONIK_HOST:-localhost}:${KAFKA_PORT_4:-9095}
+    ports: ["${KAFKA_PORT_4:-9095}:19092", "${HTTP_PORT_4:-9647}:9644"]
+    volumes: ["chronik-data-4:/var/lib/chronik"]
+
 networks:
   chronik:
     name: chronik
@@ -68,3 +93,4 @@ volumes:
   chronik-data-1:
   chronik-data-2:
   chronik-data-3:
+  chronik-data-4:

@@ -14,21 +14,28 @@ install_for() {
             install_venv tools tests/requirements.txt
             ;;
         kafka-python-2.0.2) install_venv "$1" $clients/kafka-python/requirements-2.0.2.txt ;;
-        kafka-python | stored | cluster-replication | groups-kafka-python) install_venv_of kafka-python ;;
-        confluent-kafka | cluster-rolling | cluster-script | groups-confluent-kafka) install_venv_of confluent-kafka ;;
+        kafka-python | stored | cluster-replication | groups-kafka-python | transactions-kafka-python) install_venv_of kafka-python ;;
+        confluent-kafka | cli | cli-nodes | cluster-balance | cluster-growing | cluster-growing-figures | cluster-racks | cluster-rolling | cluster-script | groups-confluent-kafka | transactions-confluent-kafka) install_venv_of confluent-kafka ;;
         groups-aiokafka) install_venv_of aiokafka ;;
-        kafkajs | groups-kafkajs) install_kafkajs ;;
-        go | groups-go) install_go_suite ;;
+        kafkajs | groups-kafkajs | transactions-kafkajs) install_kafkajs ;;
+        go | groups-go | transactions-go) install_go_suite ;;
         rskafka) install_rskafka_suite ;;
         kcat) install_apt kcat kcat ;;
-        cargo-test | java-tools | log-compaction-tester | dump-log | cluster-tools | groups-java-tools) install_kafka ;;
+        cargo-test | rights | java-tools | log-compaction-tester | dump-log | cluster-tools | groups-java-tools | transactions-java-tools) install_kafka ;;
         chaos)
             install_kafka
             install_venv_of confluent-kafka
             install_venv_of kafka-python
             install_network
             ;;
-        crash | foreign-directories)
+        security)
+            install_apt kcat kcat
+            install_kafka
+            install_venv_of confluent-kafka
+            install_venv_of kafka-python
+            ;;
+        transactions-streams) install_streams ;;
+        crash | foreign-directories | transactions-failover)
             install_kafka
             install_venv_of confluent-kafka
             ;;
@@ -54,6 +61,15 @@ install_for() {
             install_venv_of kafka-python
             ;;
         metrics) install_venv metrics tests/metrics/requirements.txt ;;
+        console)
+            install_apt chromium chromium
+            install_venv console tests/console/requirements.txt
+            install_node_packages tests/console
+            ;;
+        monitoring)
+            install_apt promtool prometheus
+            install_venv console tests/console/requirements.txt
+            ;;
         docker)
             install_docker
             install_venv_of kafka-python
@@ -127,14 +143,28 @@ install_kafka() (
     touch "$stamp"
 )
 
-install_kafkajs() (
-    lock "kafkajs"
-    local folder=tests/clients/kafkajs stamp
-    stamp="$folder/node_modules/installed-$(sha256sum $folder/package-lock.json | cut -c1-16)"
+# Kafka Streams and its smoke test.
+install_streams() (
+    lock "streams"
+    local pom=tests/clients/java/streams/pom.xml stamp
+    stamp="$CACHE/streams/installed-$(sha256sum $pom | cut -c1-16)"
     if [ -e "$stamp" ]; then exit; fi
-    npm ci --prefix $folder --no-audit --no-fund --loglevel=error
+    rm -rf "$CACHE/streams"
+    mvn --batch-mode --quiet --define style.color=never --file $pom dependency:copy-dependencies "-DoutputDirectory=$CACHE/streams/libs"
     touch "$stamp"
 )
+
+# What a folder's package-lock.json names: install_node_packages FOLDER
+install_node_packages() (
+    lock "$(basename "$1")"
+    local folder=$1 stamp
+    stamp="$folder/node_modules/installed-$(sha256sum "$folder/package-lock.json" | cut -c1-16)"
+    if [ -e "$stamp" ]; then exit; fi
+    npm ci --prefix "$folder" --no-audit --no-fund --loglevel=error
+    touch "$stamp"
+)
+
+install_kafkajs() { install_node_packages tests/clients/kafkajs; }
 
 # A Docker engine and what makes a base image for it. Where they cannot be installed the unit says so itself.
 install_docker() {

@@ -33,9 +33,12 @@ run_units() {
     fi
     # What computes gives way to what waits for a broker.
     (renice -n 10 -p $BASHPID >/dev/null && at_once 1 "${computing[@]}") &
-    at_once "$SUITES_AT_ONCE" "${waiting[@]}" &
+    (
+        # Not joined by "&&", behind which bash would go on after commands that fail.
+        at_once "$SUITES_AT_ONCE" "${waiting[@]}"
+        at_once 1 "${last[@]}"
+    ) &
     wait
-    at_once 1 "${last[@]}"
 }
 
 # Install what units need, quietly: they do it again when they run, and fail where it fails.
@@ -79,23 +82,30 @@ record_figures() {
     sed 's/^/    /' "$LOGS/$1.log"
 }
 
-# Run one unit: one line with its outcome, and the end of its log if it failed.
+# Run one unit: one line with its outcome and what it took, and the end of its log if it failed.
 run_unit() {
-    local name=$1 log="$LOGS/$1.log" started=$SECONDS code=0 skips
-    if [ "$BROKER" = kafka ] && [[ $name = crash || $name = stored || $name = chaos || $name = cluster-* || $name = foreign-directories || $name = metrics || $name = docker ]]; then
+    local name=$1 log="$LOGS/$1.log" started=$SECONDS code=0 skips user system took TIMEFORMAT="%0U %0S"
+    if [ "$BROKER" = kafka ] && [[ $name = crash || $name = stored || $name = chaos || $name = cluster-* || $name = cli-nodes || $name = foreign-directories || $name = metrics || $name = docker ]]; then
         echo "SKIP $name (it starts and kills Chronik's own nodes)"
         echo "skipped $name" >>"$OUTCOMES"
         return
     fi
     # Not behind "||" or "if", where bash would go on after commands that fail.
     set +e
-    (
-        set -euo pipefail
-        install_for "$name"
-        execute_unit "$name"
-    ) </dev/null >"$log" 2>&1
+    {
+        time {
+            (
+                set -euo pipefail
+                install_for "$name"
+                execute_unit "$name"
+            ) </dev/null >"$log" 2>&1
+        }
+    } 2>"$log.processor"
     code=$?
     set -e
+    read -r user system <"$log.processor"
+    rm "$log.processor"
+    took="$((SECONDS - started)) s, $((user + system)) s of a processor"
     if [ $code = 77 ]; then
         echo "SKIP $name ($(grep '^skip' "$log" | tail -n 1))"
         echo "skipped $name" >>"$OUTCOMES"
@@ -104,7 +114,7 @@ run_unit() {
     if [ $code = 0 ]; then
         skips=$(grep -c '^skip ' "$log" || true)
         [ "$skips" = 0 ] && skips="" || skips=", $skips skipped"
-        echo "PASS $name ($((SECONDS - started)) s$skips)"
+        echo "PASS $name ($took$skips)"
         if [[ $name = *-figures ]]; then record_figures "$name"; fi
         echo "passed $name" >>"$OUTCOMES"
         return
@@ -112,7 +122,7 @@ run_unit() {
     # In one piece, since others end meanwhile: the cases that failed, then the end, which is where a crash or a time
     # limit shows.
     printf '%s\n' "$(
-        echo "FAIL $name (exit code $code after $((SECONDS - started)) s; $log)"
+        echo "FAIL $name (exit code $code after $took; $log)"
         grep '^not ok' "$log" | cut -c1-600 | sed 's/^/    /'
         echo "    --- end of the log"
         tail -n 40 "$log" | cut -c1-600 | sed 's/^/    /'

@@ -8,12 +8,13 @@ UNIT_S_MAX=$([ "$PROFILE" = release ] && echo 28800 || echo 7200)
 limited() { timeout --kill-after=60 "$UNIT_S_MAX" "$@"; }
 
 # Build the server and the simulation. In the gate that is done by way of two tests that run them: Cargo compiles nearly
-# everything anew where tests turn on features that a plain build does not, such as the JSON of chronik-protocol.
+# everything anew where tests turn on features that a plain build does not, such as the JSON of chronik-protocol. Without
+# chronik-bench, which shares a crate with build scripts, those would be built in another way here than in cargo-test.
 build_programs() {
     if [ "$PROFILE" = release ]; then
         limited cargo build --release --workspace --bins --locked
     else
-        limited cargo test --workspace --locked --no-run --test process --test groups
+        limited cargo test --workspace --locked --no-run --test process --test groups --bin chronik-bench
     fi
 }
 
@@ -42,10 +43,22 @@ execute_unit() {
     case $1 in
         fmt) cargo fmt --all --check ;;
         clippy) limited cargo clippy --workspace --all-targets --locked -- -D warnings ;;
-        cargo-test) limited cargo test --workspace --locked ;;
+        cargo-test)
+            if [ "$PROFILE" = release ]; then
+                CHRONIK_EVERY_CASE=1 CHRONIK_SIMULATION_SEEDS=2000 CHRONIK_SIM_SEEDS=3000 limited cargo test --workspace --locked
+            else
+                # There are no examples in the documentation, and looking for them parses each crate once more.
+                limited cargo test --workspace --locked --tests
+            fi
+            ;;
         simulation)
             build_programs
             limited "$TARGET/chronik-sim" cluster --seeds "$SIMULATION_SEEDS"
+            limited "$TARGET/chronik-sim" cluster --transactions --seeds "$SIMULATION_SEEDS"
+            if [ "$PROFILE" = release ]; then
+                limited "$TARGET/chronik-sim" groups --seeds 0..10000
+                limited "$TARGET/chronik-sim" transactions --seeds 0..10000
+            fi
             ;;
         scripts)
             shellcheck --external-sources scripts/test scripts/cluster scripts/lib/*.sh .ci/run
@@ -54,11 +67,12 @@ execute_unit() {
             # The clients' packages are in environments of their own.
             # Several folders have a suite.py, which are one module to mypy.
             local sources
-            for sources in "tests/crash/*.py tests/cluster/*.py tests/chaos/*.py" "tests/foreign/*.py" "tests/stored/*.py"; do
+            for sources in "tests/crash/*.py tests/cluster/*.py tests/chaos/*.py" "tests/transactions/*.py" "tests/foreign/*.py" "tests/stored/*.py" "tests/cli/*.py" "tests/security/*.py tests/cluster/rolling.py" "tests/console/*.py" "tests/monitoring/*.py"; do
                 # shellcheck disable=SC2086 # These are patterns.
                 "$python/tools/bin/mypy" --cache-dir "$CACHE/mypy" --disable-error-code import-not-found tests/lib $sources
             done
             python3 tests/docs/names.py
+            python3 tests/structure/edges.py
             test -z "$(gofmt -l $clients/go)"
             cargo fmt --check --manifest-path $clients/rust/Cargo.toml
             ;;
@@ -144,14 +158,57 @@ execute_unit() {
             limited "$python/confluent-kafka/bin/python" tests/groups/failover.py --binary "$BINARY" \
                 --logs "$LOGS/$1"
             ;;
+        cluster-quorum)
+            limited python3 tests/cluster/quorum.py --binary "$BINARY"
+            ;;
+        cluster-racks)
+            limited "$python/confluent-kafka/bin/python" tests/cluster/racks.py --binary "$BINARY"
+            ;;
+        cluster-balance)
+            limited "$python/confluent-kafka/bin/python" tests/cluster/balance.py --binary "$BINARY"
+            ;;
+        cluster-growing)
+            limited "$python/confluent-kafka/bin/python" tests/cluster/growing.py --binary "$BINARY"
+            ;;
+        cluster-growing-figures)
+            limited "$python/confluent-kafka/bin/python" tests/cluster/growing.py --binary "$BINARY" --rate 20 --old 2000 --calm 600
+            ;;
+        cluster-elastic)
+            limited python3 tests/cluster/elastic.py --binary "$BINARY"
+            ;;
         cluster-tools)
             limited python3 tests/cluster/tools.py --binary "$BINARY" --libs "$KAFKA_LIBS"
+            ;;
+        cli)
+            against_broker cli "$python/confluent-kafka/bin/python" tests/cli/suite.py '{bootstrap}' --binary "$BINARY"
+            ;;
+        cli-nodes)
+            limited "$python/confluent-kafka/bin/python" tests/cli/nodes.py --binary "$BINARY"
             ;;
         foreign-directories)
             limited "$python/confluent-kafka/bin/python" tests/foreign/suite.py --binary "$BINARY" --libs "$KAFKA_LIBS"
             ;;
         metrics)
             limited "$python/metrics/bin/python" tests/metrics/suite.py --binary "$BINARY"
+            ;;
+        console)
+            limited "$python/console/bin/python" tests/console/suite.py --binary "$BINARY" ${is_long:+--long}
+            ;;
+        monitoring)
+            limited "$python/console/bin/python" tests/monitoring/suite.py --binary "$BINARY"
+            ;;
+        security)
+            local long=()
+            [ "$PROFILE" = dev ] || long=(--long)
+            limited "$python/confluent-kafka/bin/python" tests/security/suite.py \
+                --binary "$BINARY" --libs "$KAFKA_LIBS" --venvs "$python" "${long[@]}"
+            limited "$python/kafka-python/bin/python" tests/security/tokens.py --binary "$BINARY"
+            ;;
+        rights)
+            local extent=all
+            [ "$PROFILE" = dev ] && extent=some
+            limited python3 tests/security/rights.py --binary "$BINARY" --libs "$KAFKA_LIBS"
+            limited python3 tests/security/judge.py "$extent" --binary "$BINARY" --libs "$KAFKA_LIBS"
             ;;
         cluster-script)
             limited "$python/confluent-kafka/bin/python" tests/cluster-launch/suite.py --binary "$BINARY"
@@ -183,6 +240,25 @@ execute_unit() {
             ;;
         groups-java-tools)
             against_broker_with "$1" "$GROUPS_CONFIGS" python3 $clients/java/groups.py '{bootstrap}'
+            ;;
+        transactions-protocol) against_broker "$1" python3 tests/transactions/protocol.py '{bootstrap}' ;;
+        transactions-confluent-kafka)
+            against_broker "$1" "$python/confluent-kafka/bin/python" $clients/confluent-kafka/transactions.py '{bootstrap}'
+            ;;
+        transactions-kafka-python)
+            against_broker "$1" "$python/kafka-python/bin/python" $clients/kafka-python/transactions.py '{bootstrap}'
+            ;;
+        transactions-kafkajs) against_broker "$1" node $clients/kafkajs/suite.js '{bootstrap}' transactions ;;
+        transactions-go) against_broker "$1" "$CACHE/go-suite" '{bootstrap}' transactions ;;
+        transactions-java-tools) against_broker "$1" python3 $clients/java/transactions.py '{bootstrap}' ;;
+        transactions-streams)
+            against_broker "$1" python3 $clients/java/streams_smoke.py '{bootstrap}' "$CACHE/streams/libs"
+            ;;
+        transactions-failover)
+            local of_kafka=()
+            [ "$BROKER" = chronik ] || of_kafka=(--kafka)
+            limited "$python/confluent-kafka/bin/python" tests/transactions/failover.py "${of_kafka[@]}" \
+                --binary "$BINARY" --libs "$KAFKA_LIBS" --kills "$((KILL_ROUNDS * 2))"
             ;;
         groups-checker) python3 -m unittest discover -s tests/groups -p 'test_*.py' ;;
         groups-load)

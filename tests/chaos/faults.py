@@ -15,7 +15,7 @@ from network import Link, Network
 from replicas import HEADER_BYTES, batches, values
 
 import wire
-from cluster import Node, create_topics, delete_topics, eventually, topic_id
+from cluster import Node, create_topics, delete_topics, eventually, reassign, topic_id
 
 # How long a fault lasts that has to be noticed: beyond the session timeout of 2 s, or not.
 LONG_S, SHORT_S = 4.0, 1.0
@@ -152,6 +152,27 @@ def stop_one_after_the_other(world: World) -> None:
     for node in [world.leader, *world.others(world.leader)]:
         node.stop()
         node.start()
+
+
+def moves_while_nodes_die(world: World) -> None:
+    """The leader of partition 0 is to give it away and to get it back, and nodes are killed on both ways."""
+    before = world.leader.metadata([world.topic]).topics[world.topic][0].replicas
+
+    def moved(replicas: list[int]) -> None:
+        def is_begun() -> bool:
+            # Whoever runs takes it, and one that has just been killed does not.
+            standing = next(node for node in world.others(world.leader) if node.alive())
+            with standing.connect(5.0) as connection:
+                return reassign(connection, world.topic, 0, replicas) == 0
+
+        eventually(f"partition 0 is on its way to {replicas}", is_begun)
+
+    moved([node for node in before if node != world.leader.node_id])
+    time.sleep(world.random.uniform(0.0, 0.3))
+    kill(world, world.random.choice(world.nodes))
+    moved(before)
+    time.sleep(world.random.uniform(0.0, 0.3))
+    kill(world, world.leader)
 
 
 @contextlib.contextmanager
@@ -490,6 +511,7 @@ KILLS: Faults = [
     kill_all_while_they_recover,
     kill_one_after_the_other,
     topics_come_and_go,
+    moves_while_nodes_die,
 ]
 STOPS: Faults = [stop_leader, stop_controller, stop_one_after_the_other]
 PAUSES: Faults = [

@@ -1,7 +1,7 @@
 """Three nodes, real clients, faults, and a look at every replica's disk afterwards.
 
     run.py --binary target/release/chronik-server --venvs .cache/venv --libs .cache/kafka/libs
-           [--faults 43] [--records 0] [--records-per-second 4000] [--seed N] [--only PART-OF-A-FAULT'S-NAME]
+           [--faults 44] [--records 0] [--records-per-second 4000] [--seed N] [--only PART-OF-A-FAULT'S-NAME]
     run.py --judge DIRECTORY
 
 Producers of librdkafka, kafka-python and Java (Kafka's VerifiableProducer), all idempotent with acks=all, write all the
@@ -308,7 +308,7 @@ def main() -> int:
     parser.add_argument("--binary", default="target/release/chronik-server")
     parser.add_argument("--venvs", default=".cache/venv")
     parser.add_argument("--libs", default=".cache/kafka/libs")
-    parser.add_argument("--faults", type=int, default=43)
+    parser.add_argument("--faults", type=int, default=44)
     parser.add_argument("--records", type=int, default=0)
     parser.add_argument("--records-per-second", type=int, default=4_000)
     parser.add_argument("--seed", type=int, default=int(time.time()))

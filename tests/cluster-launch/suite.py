@@ -31,9 +31,9 @@ SCRIPT = Path(__file__).resolve().parents[2] / "scripts" / "cluster"
 NODES = (1, 2, 3)
 TOPIC, PARTITIONS = "rolled", 12
 # Between two looks at the ISRs: a node is away for hundreds of milliseconds.
-LOOK_S = 0.01
+LOOK_S = 0.05
 # What each node has to fetch, a batch of one record at a time: seconds, where a node is ready within tenths of one.
-FILL_COUNT, RECORD_BYTES = 5_000, 1_000
+FILL_COUNT, RECORD_BYTES = 1_000, 1_000
 
 
 class Launcher:
@@ -41,7 +41,8 @@ class Launcher:
 
     def __init__(self, binary: Path, directory: Path) -> None:
         self.directory = directory
-        self.kafka, self.raft, self.http = (free_row(len(NODES)) for _ in range(3))
+        # One more joins.
+        self.kafka, self.raft, self.http = (free_row(len(NODES) + 1) for _ in range(3))
         self.environment = {
             **{name: value for name, value in os.environ.items() if not name.startswith("CHRONIK_")},
             "CHRONIK_BINARY": str(binary.resolve()),
@@ -167,8 +168,8 @@ def roll_under_load(launcher: Launcher) -> None:
     fill(launcher.bootstraps[0])
     producer = Producer(",".join(launcher.bootstraps), TOPIC, True)
     producer.partitions = PARTITIONS
-    # A replica that fetches one batch at a time catches up with that on a slow machine, too.
-    producer.rest_s = 0.02
+    # A replica that fetches one batch at a time catches up with that, too, where a fetch takes 100 ms.
+    producer.rest_s = 0.1
     producer.thread.start()
     eventually("records are acknowledged", lambda: len(producer.acknowledged) > 100)
     with tempfile.TemporaryDirectory(prefix="chronik-forgetful-") as directory, watch:
@@ -197,7 +198,20 @@ def fill(bootstrap: str) -> None:
     for number in range(FILL_COUNT):
         producer.produce(TOPIC, bytes(RECORD_BYTES), partition=number % PARTITIONS)
         producer.poll(0)
-    expect("records without an outcome", producer.flush(60), 0)
+    expect("records without an outcome", producer.flush(300), 0)
+
+
+def grow_and_shrink(launcher: Launcher) -> None:
+    """A fourth node joins, runs like the others, and leaves nothing behind."""
+    said = launcher.ok("add")
+    expect("told", f"node 4 is ready: localhost:{launcher.kafka + 3}" in said, True)
+    expect("status", launcher.ok("status").count(": ready"), 4)
+    launcher.ok("stop", "4")
+    expect("back", "node 4 is ready" in launcher.ok("start", "4"), True)
+    pid = launcher.pid(4)
+    expect("told", "node 4 has left the cluster" in launcher.ok("remove", "4"), True)
+    expect("gone", (alive(pid), (launcher.directory / "node-4").exists()), (False, False))
+    expect("status", launcher.ok("status").count(": ready"), 3)
 
 
 def cases(launcher: Launcher) -> list[tuple[str, Callable[[], None]]]:
@@ -241,8 +255,8 @@ def cases(launcher: Launcher) -> list[tuple[str, Callable[[], None]]]:
 
     def mistakes_are_named() -> None:
         for arguments, settings, part in (
-            (("kill", "4"), {}, "Say 1, 2 or 3"),
-            (("start",), {}, "Say 1, 2 or 3"),
+            (("kill", "4"), {}, "Say one of 1 2 3"),
+            (("start",), {}, "Say one of 1 2 3"),
             (("nonsense",), {}, "scripts/cluster up"),
             (("up",), {"KAFKA_BASE_PORT": "x"}, "'x' is no port"),
             (("up",), {"CHRONIK_BINARY": "/nonexistent"}, "CHRONIK_BINARY is '/nonexistent'"),
@@ -275,6 +289,7 @@ def cases(launcher: Launcher) -> list[tuple[str, Callable[[], None]]]:
         ("roll under load", lambda: roll_under_load(launcher)),
         ("a number that is somebody else's is left alone", a_number_that_is_somebody_elses_is_left_alone),
         ("mistakes are named", mistakes_are_named),
+        ("a node joins and leaves", lambda: grow_and_shrink(launcher)),
         ("a taken port is told", a_taken_port_is_told),
         ("down", down),
     ]

@@ -14,12 +14,14 @@ import argparse
 import os
 import re
 import sys
+import tempfile
 import time
 from collections.abc import Callable
 from pathlib import Path
 
 import wire
 from cluster import Cluster, Node, create_topics, delete_topics, eventually
+from daemon import Chronik
 from kafka_cluster import KafkaCluster, KafkaNode
 from report import unwind_when_terminated
 
@@ -139,6 +141,55 @@ def idle(binary: Path) -> tuple[list[float], list[float]]:
         return [resident_mb(node) for node in cluster.nodes], cpu
 
 
+def stop_with_written(binary: Path, count: int) -> float:
+    """From SIGTERM to the end of a node on which each of many partitions has a record."""
+    with tempfile.TemporaryDirectory() as directory:
+        node = Chronik(binary, Path(directory) / "data")
+        node.start()
+        try:
+            with wire.Connection(node.bootstrap, 60.0) as connection:
+                wire.create_topic(connection, "written", count)
+                records = wire.batch(b"value").encode()
+                for partition in range(count):
+                    code, _ = wire.produce(connection, "written", records, partition=partition)
+                    if code != 0:
+                        raise AssertionError(f"partition {partition}: error {code}")
+            started = time.monotonic()
+            node.stop()
+            return time.monotonic() - started
+        finally:
+            node.kill()
+
+
+def configs_of_many(binary: Path, count: int) -> tuple[float, float]:
+    """One request that changes a config of many topics, and one that describes them all."""
+    names = [f"topic-{number}" for number in range(count)]
+    with tempfile.TemporaryDirectory() as directory:
+        node = Chronik(binary, Path(directory) / "data")
+        node.start()
+        try:
+            with wire.Connection(node.bootstrap, 120.0) as connection:
+                for first in range(0, count, 1_000):
+                    create_topics(connection, dict.fromkeys(names[first : first + 1_000], (1, 1)), 60_000)
+                started = time.monotonic()
+                change = wire.array(wire.string("retention.ms") + wire.i8(0) + wire.string("3600000"))
+                changes = [wire.i8(2) + wire.string(name) + change for name in names]
+                reader = connection.ask(44, 0, wire.array(*changes) + wire.i8(0))
+                reader.i32()
+                if reader.i32() != count or reader.i16() != 0:
+                    raise AssertionError("not all topics were changed")
+                changed_s = time.monotonic() - started
+                started = time.monotonic()
+                wanted = [wire.i8(2) + wire.string(name) + wire.i32(-1) for name in names]
+                reader = connection.ask(32, 1, wire.array(*wanted) + wire.i8(0))
+                reader.i32()
+                if reader.i32() != count or reader.i16() != 0:
+                    raise AssertionError("not all topics were described")
+                return changed_s, time.monotonic() - started
+        finally:
+            node.kill()
+
+
 def cpu_s(node: Node | KafkaNode) -> float:
     fields = Path(f"/proc/{node.pid()}/stat").read_text().rsplit(")", 1)[1].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
@@ -201,6 +252,10 @@ def main() -> int:
     made, restarts = restart_with_history(binary, options.entries)
     tell("10,000 partitions, seen on all nodes", [made], "s", 3.0)
     tell(f"restart behind 10,000 partitions and {options.entries} entries", restarts, "s", 1.0)
+    tell("10,000 written partitions, SIGTERM to the end", [stop_with_written(binary, 10_000)], "s", 10.0)
+    changed_s, described_s = configs_of_many(binary, 15_000)
+    tell("a config of 15,000 topics changed by one request", [changed_s], "s", 30.0)
+    tell("the configs of 15,000 topics described by one request", [described_s], "s", 30.0)
     memory, cpu = idle(binary)
     tell("idle memory", memory, "MB", 30.0)
     tell("idle processor", cpu, "% of a core", 1.0)

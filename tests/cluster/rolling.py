@@ -123,10 +123,13 @@ class Member:
         self.consumer.close()
 
 
-def read_all(bootstrap: str, topic: str, partitions: int = PARTITIONS) -> dict[tuple[int, int], bytes]:
+def read_all(
+    bootstrap: str, topic: str, partitions: int = PARTITIONS, settings: dict[str, Any] | None = None
+) -> dict[tuple[int, int], bytes]:
     """The values of all records of a topic by their place."""
     kafka: Any = importlib.import_module("confluent_kafka")
-    consumer = kafka.Consumer({"bootstrap.servers": bootstrap, "group.id": "nobody", "enable.partition.eof": True})
+    own = {"bootstrap.servers": bootstrap, "group.id": "nobody", "enable.partition.eof": True}
+    consumer = kafka.Consumer(own | (settings or {}))
     consumer.assign([kafka.TopicPartition(topic, index, 0) for index in range(partitions)])
     found: dict[tuple[int, int], bytes] = {}
     ended: set[int] = set()

@@ -104,6 +104,12 @@ def lines_of(text: str, words: str) -> list[str]:
     return [line for line in text.splitlines() if words in line]
 
 
+def wrote(node: Node, words: str, times: int) -> None:
+    """A node has written a line so many times. It writes its log beside its work: what it has answered comes soon."""
+    eventually(f"node {node.node_id} writes {words!r}", lambda: len(lines_of(node.log(), words)) >= times)
+    expect(f"times that node {node.node_id} wrote {words!r}", len(lines_of(node.log(), words)), times)
+
+
 # --- one cluster that works
 
 
@@ -185,7 +191,6 @@ def the_log_says_what_people_look_for() -> None:
             metadata(connection, ["invoices"])
         everywhere(cluster, "orders", table(ROUND_ROBIN))
         everywhere(cluster, "invoices", table(ROUND_ROBIN[:3]))
-        text = leader.log()
         for words in [
             "Cluster mode enabled - performing initial partition assignment",
             "Starting partition assignment for existing topics",
@@ -201,14 +206,13 @@ def the_log_says_what_people_look_for() -> None:
             "✓ Completed Raft partition metadata initialization for topic 'orders' (leader node)",
             "became leader at term",
         ]:
-            expect(f"times that the leader wrote {words!r}", len(lines_of(text, f" INFO {words}")), 1)
-        text = follower.log()
+            wrote(leader, f" INFO {words}", 1)
         for words in [
             "Topic 'invoices' not found, attempting auto-creation",
             "Auto-creating topic 'invoices' in cluster mode with 3 peers",
             "Successfully auto-created topic 'invoices' with 3 partitions and replication factor 3",
         ]:
-            expect(f"times that the follower wrote {words!r}", len(lines_of(text, f" INFO {words}")), 1)
+            wrote(follower, f" INFO {words}", 1)
         skipped = (
             "✓ Skipping metadata initialization - this node is a Raft follower "
             "(will receive metadata via Raft replication)"
@@ -217,8 +221,8 @@ def the_log_says_what_people_look_for() -> None:
             for topic, count in (("orders", 9), ("invoices", 3)):
                 for index in range(count):
                     words = f" INFO Assigned partition {topic}/{index} to node {index % 3 + 1} (leader)"
-                    expect(f"node {node.node_id}: {words}", len(lines_of(node.log(), words)), 1)
-            expect(f"node {node.node_id} skipped", len(lines_of(node.log(), skipped)), 0 if node is leader else 1)
+                    wrote(node, words, 1)
+            wrote(node, skipped, 0 if node is leader else 1)
             if node is not leader:
                 expect("followers propose nothing", lines_of(node.log(), "Proposed Raft metadata"), [])
 
@@ -279,8 +283,7 @@ def the_log_says_who_changed_a_topic() -> None:
             "Deleted topic 'told'",
         ]:
             for node in cluster.nodes:
-                count = len(lines_of(node.log(), f" INFO {words} {client}"))
-                expect(f"times that node {node.node_id} wrote {words!r}", count, 1 if node is asked else 0)
+                wrote(node, f" INFO {words} {client}", 1 if node is asked else 0)
 
 
 def any_legal_id_and_address_will_do() -> None:
@@ -487,7 +490,7 @@ def restarts_change_nothing() -> None:
             expect("exit code", node.stop(), 0)
 
             def is_fenced(node: Node = node) -> bool:
-                return node.node_id not in next(cluster.running()).metadata([]).brokers
+                return node.node_id not in next(cluster.running()).in_service()
 
             eventually("fenced", is_fenced)
             others = [other for other in cluster.nodes if other is not node]
@@ -512,7 +515,7 @@ def a_day_with_one_node_away_is_an_ordinary_one() -> None:
         cluster.start()
         away = cluster.nodes[1]
         away.kill()
-        eventually("fenced", lambda: all(away.node_id not in node.metadata([]).brokers for node in cluster.running()))
+        eventually("fenced", lambda: all(away.node_id not in node.in_service() for node in cluster.running()))
         with cluster.nodes[0].connect() as connection:
             made = create_topics(connection, {"meanwhile": (9, 3), "wide": (1, 4)})
             expect(
@@ -622,7 +625,7 @@ def a_leader_that_sleeps_is_replaced() -> None:
         try:
 
             def is_fenced() -> bool:
-                return leader.node_id not in first.metadata([]).brokers
+                return leader.node_id not in first.in_service()
 
             eventually("it is fenced", is_fenced)
             with second.connect() as connection:
@@ -651,7 +654,7 @@ def brokers_are_fenced_once_and_return_once() -> None:
             return [change for change, _ in itertools.groupby(words)]
 
         def is_fenced(node: Node) -> bool:
-            return all(node.node_id not in other.metadata([]).brokers for other in cluster.running())
+            return all(node.node_id not in other.in_service() for other in cluster.running())
 
         def returns(node: Node, positions: dict[Node, int]) -> None:
             cluster.wait_until_ready()
@@ -676,7 +679,7 @@ def brokers_are_fenced_once_and_return_once() -> None:
         others = [other for other in cluster.nodes if other is not node]
         node.fall_asleep()
         try:
-            eventually("it is fenced", lambda: all(node.node_id not in o.metadata([]).brokers for o in others))
+            eventually("it is fenced", lambda: all(node.node_id not in o.in_service() for o in others))
         finally:
             os.kill(node.pid(), signal.SIGCONT)
         returns(node, sizes)
@@ -971,8 +974,8 @@ def a_list_that_disagrees_stops_the_node() -> None:
         for part in ("CHRONIK_CLUSTER_PEERS", str(other), str(cluster.raft_ports[0]), "same list"):
             expect(f"it says {part}", part in line[0], True)
         cluster.wait_until_ready()
-        told = [bool(lines_of(node.log(), "CHRONIK_CLUSTER_PEERS is '")) for node in cluster.nodes[:2]]
-        expect("the others say it too", told, [True, True])
+        words = "CHRONIK_CLUSTER_PEERS is '"
+        eventually("the others say it too", lambda: all(words in node.log() for node in cluster.nodes[:2]))
         wrong.settings["CHRONIK_CLUSTER_PEERS"] = right
         wrong.spawn()
         cluster.wait_until_ready()

@@ -16,7 +16,7 @@ import kafka_tools
 import report
 import wire
 from cluster import CLUSTERS_AT_ONCE, Cluster, Node, await_same_segments, create_topics, eventually
-from kafka_tools import CONFIGS, DELETE_RECORDS, GET_OFFSETS, LEADER_ELECTION, TOPICS
+from kafka_tools import CONFIGS, DELETE_RECORDS, GET_OFFSETS, LEADER_ELECTION, REASSIGN, TOPICS
 from report import expect
 
 WHAT = {"binary": Path("target/release/chronik-server"), "libs": Path(".cache/kafka/libs")}
@@ -105,8 +105,9 @@ def led_at(node: Node, topic: str, index: int, wanted: int) -> Callable[[], bool
 
 def is_told_as_unclean(nodes: list[Node], topic: str, index: int, leader: int) -> None:
     """The nodes' logs tell an election once, and what it may have cost."""
-    logged = [line for node in nodes for line in node.log().splitlines()]
-    lines = [line for line in logged if f"Leader of {topic}-{index} is now {leader}" in line]
+    words = f"Leader of {topic}-{index} is now {leader}"
+    eventually("a log tells it", lambda: any(words in node.log() for node in nodes))
+    lines = [line for node in nodes for line in node.log().splitlines() if words in line]
     expect("it is told once", len(lines), 1)
     expect("with its cause", "unclean election, records may be lost" in lines[0], True)
 
@@ -332,7 +333,85 @@ def records_are_deleted_on_every_replica() -> None:
         expect("the next leader's log starts there", said.strip(), f"{TOPIC}:0:7")
 
 
+def assignment(topic: str, replicas: list[list[int]]) -> str:
+    """What kafka-reassign-partitions reads."""
+    partitions = [{"topic": topic, "partition": index, "replicas": nodes} for index, nodes in enumerate(replicas)]
+    return json.dumps({"version": 1, "partitions": partitions})
+
+
+def replicas(node: Node, topic: str) -> list[list[int]]:
+    """The replicas of each partition as a node sees them, the preferred leader first."""
+    return [partition.replicas for partition in node.metadata([topic]).topics[topic]]
+
+
+def partitions_move_to_other_nodes_and_back() -> None:
+    topic, before, after = "moved", [[1, 2], [2, 3], [3, 1]], [[3, 1], [2, 1], [2, 3]]
+    with Cluster(WHAT["binary"], settings={"CHRONIK_MIN_INSYNC_REPLICAS": "1"}) as cluster:
+        cluster.start()
+        one, two, three = cluster.nodes
+        make_topic(one, topic, 2)
+        expect("where it begins", replicas(one, topic), before)
+        for index in range(PARTITIONS):
+            leader = cluster.nodes[index]
+            eventually("its leader is told", led_at(leader, topic, index, leader.node_id))
+            for offset in range(5):
+                expect("written", written(leader, topic, index, acks=1), (0, offset))
+        plan, rollback, topics = (cluster.directory / f"{name}.json" for name in ("plan", "rollback", "topics"))
+        topics.write_text(json.dumps({"version": 1, "topics": [{"topic": topic}]}))
+        plan.write_text(assignment(topic, after))
+
+        def ask(node: Node, verb: str, path: Path, code: int = 0) -> str:
+            return tool(node, REASSIGN, verb, "--reassignment-json-file", str(path), code=code)
+
+        def is_at(wanted: list[list[int]], path: Path) -> None:
+            for node in cluster.nodes:
+                eventually(
+                    f"node {node.node_id} sees it moved",
+                    lambda node=node: replicas(node, topic) == wanted,  # type: ignore[misc]
+                )
+            said = ask(three, "--verify", path)
+            for index in range(PARTITIONS):
+                expect(f"told: {said}", f"Reassignment of partition {topic}-{index} is completed." in said, True)
+            for index, nodes in enumerate(wanted):
+                holders = [node for node in cluster.nodes if node.node_id in nodes]
+                others = [node for node in cluster.nodes if node.node_id not in nodes]
+                await_same_segments(holders, topic, index)
+                expect(
+                    "the others have nothing",
+                    [(node.data_dir / f"{topic}-{index}").exists() for node in others],
+                    [False],
+                )
+                leader = cluster.nodes[leaders(one, topic)[index] - 1]
+                eventually("all records are there", lambda: high_watermark(leader, topic, index) == 5)  # noqa: B023
+
+        proposed = tool(
+            two, REASSIGN, "--generate", "--topics-to-move-json-file", str(topics), "--broker-list", "1,2,3"
+        )
+        expect("a plan is made", "Proposed partition reassignment configuration" in proposed, True)
+        said = ask(two, "--execute", plan)
+        expect("it begins", "Successfully started partition reassignments for moved-0,moved-1,moved-2" in said, True)
+        rollback.write_text(next(line for line in said.splitlines() if line.startswith('{"version":1')))
+        is_at(after, plan)
+        ask(one, "--execute", rollback)
+        is_at(before, rollback)
+
+        # More than a minute's worth at this rate, of which a follower takes 1 MiB at a time.
+        with one.connect() as connection:
+            for _ in range(20):
+                expect("written", wire.produce(connection, topic, wire.batch(bytes(500_000)).encode())[0], 0)
+        plan.write_text(assignment(topic, [[1, 3]]))
+        tool(one, REASSIGN, "--execute", "--throttle", "1000", "--reassignment-json-file", str(plan))
+        said = tool(two, REASSIGN, "--list")
+        expect(f"told: {said}", "moved-0: replicas: 1,3,2. adding: 3. removing: 2." in said, True)
+        expect("nothing is missing", described(two, "under-replicated", topic), [])
+        said = ask(two, "--cancel", plan)
+        expect(f"told: {said}", "Successfully cancelled partition reassignment for: moved-0" in said, True)
+        expect("none is left", "No partition reassignments found." in tool(one, REASSIGN, "--list"), True)
+        expect("as before", replicas(one, topic), before)
+
+
 CASES = [
+    partitions_move_to_other_nodes_and_back,
     what_is_missing_is_told_on_every_node,
     partitions_without_enough_or_any_are_told_on_every_node,
     an_operator_takes_a_leader_that_lacks_records,

@@ -97,6 +97,20 @@ class Described:
     last_known_elr: list[int]
 
 
+def in_service(connection: wire.Connection) -> list[int]:
+    """The nodes that are not fenced, by DescribeCluster v0."""
+    reader = connection.ask(wire.DESCRIBE_CLUSTER, 0, wire.i8(0) + wire.NO_TAGS)
+    reader.i32()
+    if (code := reader.i16()) != 0:
+        raise AssertionError(f"describe the cluster: error {code}")
+    reader.compact_bytes(), reader.compact_bytes(), reader.i32()
+    nodes = []
+    for _ in range(reader.uvarint() - 1):
+        nodes.append(reader.i32())
+        reader.compact_bytes(), reader.i32(), reader.compact_bytes(), reader.tagged()
+    return sorted(nodes)
+
+
 def topic_id(connection: wire.Connection, topic: str) -> bytes:
     """The id of a topic, by Metadata v12."""
     wanted = bytes(16) + wire.compact_string(topic) + wire.NO_TAGS
@@ -159,6 +173,19 @@ def delete_topics(connection: wire.Connection, names: list[str]) -> dict[str, in
     return outcomes
 
 
+def reassign(connection: wire.Connection, topic: str, index: int, replicas: list[int]) -> int:
+    """AlterPartitionReassignments v0 of one partition; the error code."""
+    nodes = wire.compact_array(*[wire.i32(node) for node in replicas])
+    partitions = wire.compact_array(wire.i32(index) + nodes + wire.NO_TAGS)
+    topics = wire.compact_array(wire.compact_string(topic) + partitions + wire.NO_TAGS)
+    reader = connection.ask(wire.ALTER_PARTITION_REASSIGNMENTS, 0, wire.i32(30_000) + topics + wire.NO_TAGS)
+    reader.i32()
+    if (code := reader.i16()) != 0:
+        return code
+    reader.compact_bytes(), reader.uvarint(), reader.compact_bytes(), reader.uvarint(), reader.i32()
+    return reader.i16()
+
+
 def grow_topic(connection: wire.Connection, name: str, partitions: int) -> int:
     """CreatePartitions v0; the error code."""
     wanted = wire.string(name) + wire.i32(partitions) + wire.i32(-1)
@@ -213,6 +240,11 @@ class Node(Chronik):
         """What this node tells of the cluster."""
         with self.connect() as connection:
             return metadata(connection, topics)
+
+    def in_service(self) -> list[int]:
+        """The nodes that are not fenced, by what this one knows. Metadata names others for some seconds more."""
+        with self.connect() as connection:
+            return in_service(connection)
 
     def describe(self, topic: str) -> list[Described]:
         """What this node tells of a topic's partitions, and who else may lead them."""
@@ -301,7 +333,7 @@ class Cluster:
         for node in self.running():
 
             def sees_all(node: Node = node) -> bool:
-                return sorted(node.metadata([]).brokers) == ids
+                return node.in_service() == ids
 
             eventually(f"node {node.node_id} sees {ids}", sees_all)
 

@@ -14,7 +14,7 @@ import kafka_tools
 
 # One JVM reads this many files: a command line is limited, and starting a JVM is what costs.
 FILES_PER_RUN = 400
-SUFFIXES = [".log", ".index", ".timeindex", ".snapshot"]
+SUFFIXES = [".log", ".index", ".timeindex", ".txnindex", ".snapshot"]
 # The tool prints no payload, so a match is its own word. It calls every segment that does not begin at
 # offset 0 non-consecutive ("-1 is followed by 20"): a gap counts only between two real offsets.
 WRONG = re.compile(

@@ -9,6 +9,7 @@ from pathlib import Path
 from ports import free_ports
 
 import wire
+from cluster import Metadata, metadata
 from daemon import Kafka
 
 DESCRIBE_QUORUM = 55
@@ -44,6 +45,11 @@ class KafkaNode(Kafka):
         """A connection to this node."""
         return wire.Connection(self.bootstrap, timeout_s)
 
+    def metadata(self, topics: list[str] | None = None) -> Metadata:
+        """What this node tells of the cluster."""
+        with self.connect() as connection:
+            return metadata(connection, topics)
+
     def pid(self) -> int:
         """The number of the process."""
         if self.process is None:
@@ -54,11 +60,13 @@ class KafkaNode(Kafka):
 class KafkaCluster:
     """Three nodes that know of each other."""
 
-    def __init__(self, libs: Path) -> None:
+    def __init__(self, libs: Path, configs: dict[str, str] | None = None) -> None:
         self.directory = Path(tempfile.mkdtemp(prefix="kafka-cluster-"))
         ports = free_ports(6)
         voters = dict(zip([1, 2, 3], ports[3:], strict=True))
         self.nodes = [KafkaNode(libs, self.directory, number, port, voters) for number, port in enumerate(ports[:3], 1)]
+        for node in self.nodes:
+            node.configs |= configs or {}
 
     def __enter__(self) -> KafkaCluster:
         return self
@@ -67,6 +75,11 @@ class KafkaCluster:
         for node in self.nodes:
             node.kill()
         shutil.rmtree(self.directory, ignore_errors=True)
+
+    @property
+    def bootstrap(self) -> str:
+        """What a client is given: all nodes."""
+        return ",".join(node.bootstrap for node in self.nodes)
 
     def prepare(self) -> None:
         """Format the directories, which Chronik does not ask for and is not part of a start."""

@@ -7,13 +7,15 @@ import socket
 import struct
 import time
 from dataclasses import dataclass
+from typing import Any
 
 PRODUCE, FETCH, LIST_OFFSETS, METADATA, FIND_COORDINATOR = 0, 1, 2, 3, 10
 API_VERSIONS, CREATE_TOPICS, DELETE_TOPICS, INIT_PRODUCER_ID = 18, 19, 20, 22
-DESCRIBE_TOPIC_PARTITIONS = 75
+ALTER_PARTITION_REASSIGNMENTS, DESCRIBE_CLUSTER, UNREGISTER_BROKER, DESCRIBE_TOPIC_PARTITIONS = 45, 60, 64, 75
 
 FIRST_FLEXIBLE = {PRODUCE: 9, FETCH: 12, LIST_OFFSETS: 6, METADATA: 9, API_VERSIONS: 3}
 FIRST_FLEXIBLE |= {CREATE_TOPICS: 5, DELETE_TOPICS: 4, INIT_PRODUCER_ID: 2, DESCRIBE_TOPIC_PARTITIONS: 0}
+FIRST_FLEXIBLE |= {ALTER_PARTITION_REASSIGNMENTS: 0, UNREGISTER_BROKER: 0, DESCRIBE_CLUSTER: 0}
 
 TIMEOUT_S = 90.0
 
@@ -249,11 +251,16 @@ class Connection:
 
 
 def produce_body(
-    topic: str, records: bytes | None, partition: int = 0, acks: int = -1, timeout_ms: int = 10_000
+    topic: str,
+    records: bytes | None,
+    partition: int = 0,
+    acks: int = -1,
+    timeout_ms: int = 10_000,
+    transactional_id: str | None = None,
 ) -> bytes:
     """The body of Produce v3 to v8."""
     data = i32(-1) if records is None else i32(len(records)) + records
-    return string(None) + i16(acks) + i32(timeout_ms) + array(string(topic) + array(i32(partition) + data))
+    return string(transactional_id) + i16(acks) + i32(timeout_ms) + array(string(topic) + array(i32(partition) + data))
 
 
 def fetch_body(topic: str, partition: int, offset: int, wait_ms: int = 0, session: int = 0, epoch: int = -1) -> bytes:
@@ -264,7 +271,7 @@ def fetch_body(topic: str, partition: int, offset: int, wait_ms: int = 0, sessio
 
 
 def produce(
-    connection: Connection, topic: str, records: bytes | None, version: int = 7, **settings: int
+    connection: Connection, topic: str, records: bytes | None, version: int = 7, **settings: Any
 ) -> tuple[int, int]:
     """Produce to one partition; its error code and base offset."""
     reader = connection.ask(PRODUCE, version, produce_body(topic, records, **settings))

@@ -25,6 +25,7 @@ from prometheus_client.parser import text_string_to_metric_families as parse_pla
 
 from cluster import eventually
 from daemon import Chronik
+from kafka_python_join import take_up_join
 from report import expect, run
 
 NAME = re.compile(r"^[a-z][a-z0-9_]*$")
@@ -189,7 +190,9 @@ class Suite:
         consumer.subscribe(["orders"])
 
         def has_committed() -> bool:
-            if not consumer.poll(timeout_ms=1000, max_records=1):
+            polled = consumer.poll(timeout_ms=1000, max_records=1)
+            take_up_join(consumer)
+            if not polled:
                 return False
             try:
                 consumer.seek(partition, 5)

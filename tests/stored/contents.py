@@ -7,6 +7,7 @@ are text of Latin-1, in which each byte is the character of its number: the byte
 from __future__ import annotations
 
 import json
+import struct
 from pathlib import Path
 from typing import Any
 
@@ -14,12 +15,15 @@ from client import CODECS, EARLIEST, LATEST, Client
 from kafka import TopicPartition
 from kafka.admin import ConfigResource, ConfigResourceType, KafkaAdminClient
 
+import wire
+
 # How the names of internal topics begin. Nobody produces to them, and what the records of `__consumer_offsets` mean
 # stands in the lines of the groups.
 INTERNAL = "__"
 # The first topic of every cluster.
 META = "__meta"
 DIFFERENCES_TOLD_MAX = 10
+DESCRIBE_CLIENT_QUOTAS = 48
 
 Contents = dict[str, Any]
 
@@ -48,9 +52,33 @@ def read(bootstrap: str) -> Contents:
                         "leader_epoch": committed.leader_epoch,
                         "metadata": committed.metadata,
                     }
+            # The first releases do not know them.
+            if DESCRIBE_CLIENT_QUOTAS in wire.advertised_keys(bootstrap.split(",", maxsplit=1)[0]):
+                found |= _users(admin) | _quotas(client)
             return found
     finally:
         admin.close()
+
+
+def _users(admin: Any) -> Contents:
+    """How the passwords of users are hashed."""
+    return {
+        f"user {name}": [[int(info["mechanism"]), info["iterations"]] for info in about["credential_infos"]]
+        for name, about in sorted(admin.describe_user_scram_credentials().items())
+    }
+
+
+def _quotas(client: Client) -> Contents:
+    """What clients may do, by whom it is for."""
+    reader = client.any().ask(DESCRIBE_CLIENT_QUOTAS, 0, wire.array() + wire.i8(0))
+    reader.i32(), reader.i16(), reader.string()
+    found: Contents = {}
+    for _ in range(max(reader.i32(), 0)):
+        entity = [f"{reader.string()} {reader.string()}" for _ in range(reader.i32())]
+        for _ in range(reader.i32()):
+            name = reader.string()
+            found[f"quota {name} of {', '.join(entity)}"] = struct.unpack(">d", reader.take(8))[0]
+    return found
 
 
 def _configs(admin: Any, kind: Any, name: str) -> dict[str, list[str]]:

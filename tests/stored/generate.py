@@ -19,6 +19,8 @@ from __future__ import annotations
 import argparse
 import io
 import lzma
+import shutil
+import struct
 import sys
 import tarfile
 import tempfile
@@ -28,11 +30,12 @@ from pathlib import Path
 from client import CODECS, Client, Record, encode
 from contents import read, write_file
 from kafka import KafkaConsumer, OffsetAndMetadata, TopicPartition
-from kafka.admin import ConfigResourceType, KafkaAdminClient, NewTopic
+from kafka.admin import ConfigResourceType, KafkaAdminClient, NewTopic, UserScramCredentialUpsertion
 from kafka.record import MemoryRecords
+from ports import free_ports
 
 import wire
-from cluster import Cluster, eventually
+from cluster import Cluster, Node, eventually
 from daemon import Chronik
 
 SETTINGS = {
@@ -43,6 +46,7 @@ SETTINGS = {
     "CHRONIK_GROUP_INITIAL_REBALANCE_DELAY_MS": "0",
 }
 INCREMENTAL_ALTER_CONFIGS = 44
+ALTER_CLIENT_QUOTAS = 49
 HOUR_MS = 3_600_000
 # 1 January 2026, and 1 January 2100: a producer is forgotten a day after its last timestamp, and this one is to stay.
 CREATED_MS, FAR_MS = 1_767_225_600_000, 4_102_444_800_000
@@ -91,9 +95,11 @@ class Filling:
         self.idempotent_producer()
         self.segments_and_deleted_records()
         self.compacted()
+        self.moved()
         self.metadata_snapshot()
         self.groups()
         self.settings()
+        self.users_and_quotas()
         self.deleted_topic()
         self.admin.close()
 
@@ -171,6 +177,17 @@ class Filling:
         # From now on the cleaner has nothing to do here, whatever is written.
         self.alter(ConfigResourceType.TOPIC, "compacted", min_cleanable_dirty_ratio="1.0")
 
+    def moved(self) -> None:
+        """A partition that one of three nodes does not hold any more (since format 2)."""
+        if len(self.data_dirs) == 1:
+            return
+        self.topic("moved")
+        self.client.produce("moved", 0, encode(numbered(1)))
+        place = TopicPartition("moved", 0)
+        self.admin.alter_partition_reassignments({place: [3, 2]})
+        eventually("it has moved", lambda: not self.admin.list_partition_reassignments())
+        eventually("its old log is gone", lambda: not (self.data_dirs[0] / "moved-0").exists())
+
     def metadata_snapshot(self) -> None:
         """Changes that fill the metadata log until a snapshot takes its place; what comes later is in the log again."""
         long = ",".join(f"{partition}:1" for partition in range(LONG_CONFIG_ITEMS))
@@ -209,6 +226,22 @@ class Filling:
         self.alter(ConfigResourceType.BROKER, "1", log_index_interval_bytes="5000", log_flush_interval_ms="60000")
         self.alter(ConfigResourceType.BROKER, "1", log_flush_interval_ms=None)
         self.alter(ConfigResourceType.BROKER, "", log_retention_ms=AGES_MS, log_cleaner_delete_retention_ms=AGES_MS)
+
+    def users_and_quotas(self) -> None:
+        """Two users with passwords, and what one of them and all clients may write (since format 4)."""
+        users = [("alice", "SCRAM-SHA-256"), ("alice", "SCRAM-SHA-512"), ("bob", "SCRAM-SHA-512")]
+        for name, mechanism in users:
+            user = UserScramCredentialUpsertion(name, mechanism, f"{name}'s password", salt=b"the salt")
+            refused = [error for error in self.admin.alter_user_scram_credentials([user]).values() if error]
+            if refused:
+                raise RuntimeError(f"a password for {name}: {refused}")
+        for kind, entity, bytes_per_s in [("user", "alice", 1e9), ("client-id", None, 2.5e9)]:
+            named = wire.array(wire.string(kind) + wire.string(entity))
+            quota = wire.array(wire.string("producer_byte_rate") + struct.pack(">d", bytes_per_s) + wire.i8(0))
+            reader = self.client.any().ask(ALTER_CLIENT_QUOTAS, 0, wire.array(named + quota) + wire.i8(0))
+            reader.i32(), reader.i32()
+            if (code := reader.i16()) != 0:
+                raise RuntimeError(f"a quota for {kind} {entity}: error {code}, {reader.string()}")
 
     def deleted_topic(self) -> None:
         """A topic that is gone, and one that came after it under the same name."""
@@ -250,11 +283,33 @@ def make_node(binary: Path, target: Path) -> None:
         pack(target / "node.tar.xz", node.data_dir)
 
 
+def come_and_go(cluster: Cluster, filling: Filling) -> None:
+    """A node that has joined and left again: the metadata keep the id of its disk (since format 3)."""
+    kafka_port, raft_port = free_ports(2)
+    guest = Node(cluster.nodes[0].binary, cluster.directory, 4, kafka_port, "")
+    guest.settings = {
+        "CHRONIK_NODE_ID": "4",
+        "CHRONIK_CLUSTER_JOIN": f"localhost:{cluster.raft_ports[0]}",
+        "CHRONIK_RAFT_PORT": str(raft_port),
+        "CHRONIK_ADVERTISE": "localhost",
+    }
+    try:
+        guest.start()
+        filling.alter(ConfigResourceType.BROKER, "", cluster_nodes_leaving="4")
+        eventually("it has left", lambda: "was removed from its cluster" in guest.log())
+    finally:
+        guest.kill()
+    shutil.rmtree(guest.data_dir)
+    guest.log_path.unlink()
+
+
 def make_cluster(binary: Path, target: Path) -> None:
     """Three nodes that end in good order."""
     with Cluster(binary, settings=SETTINGS) as cluster:
         cluster.start()
-        Filling(cluster.bootstrap, [node.data_dir for node in cluster.nodes]).fill()
+        filling = Filling(cluster.bootstrap, [node.data_dir for node in cluster.nodes])
+        come_and_go(cluster, filling)
+        filling.fill()
         write_file(target / "cluster.json", read(cluster.bootstrap))
         cluster.stop()
         for node in cluster.nodes:

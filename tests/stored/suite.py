@@ -113,7 +113,7 @@ def in_sync(cluster: Cluster) -> None:
         def is_so(node=node) -> bool:  # type: ignore[no-untyped-def]
             topics = node.metadata().topics
             partitions = [partition for topic in topics.values() for partition in topic]
-            return len(topics) > 0 and all(len(partition.isr) == 3 for partition in partitions)
+            return len(topics) > 0 and all(len(partition.isr) == len(partition.replicas) for partition in partitions)
 
         eventually(f"node {node.node_id} sees all in sync", is_so, 60)
 

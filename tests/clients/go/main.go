@@ -100,6 +100,9 @@ func main() {
 	if slices.Contains(os.Args[2:], "groups") {
 		cases, only = groupCases(), ""
 	}
+	if slices.Contains(os.Args[2:], "transactions") {
+		cases, only = transactionCases(), ""
+	}
 	failed := false
 	for _, c := range cases {
 		if !strings.Contains(c.name, only) {

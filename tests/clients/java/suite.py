@@ -305,9 +305,6 @@ def without_security(tools: Tools) -> None:
     for entity_type in ("users", "clients", "ips"):
         said = tools.ask("kafka-configs", "--describe", "--entity-type", entity_type)
         expect(f"configs of {entity_type}", said.strip(), "")
-    said = tools.ask("kafka-transactions", "list")
-    has("list of transactions", said, r"^TransactionalId\s+Coordinator")
-    expect("lines", len(said.split("\n")), 2)
 
 
 def transactional_producer(tools: Tools) -> None:
@@ -316,10 +313,8 @@ def transactional_producer(tools: Tools) -> None:
         "kafka-producer-perf-test",
         *["--topic", topic, "--num-records", "10", "--record-size", "10", "--throughput", "-1"],
         *["--producer-props", f"bootstrap.servers={tools.bootstrap}", "--transactional-id", "t"],
-        code=None,
     )
-    # Whoever has no transactions says so at once.
-    has("transactions", said, r"^10 records sent|Could not find a coordinator .*has no transactions yet")
+    has("transactions", said, r"^10 records sent")
 
 
 def broker_id(tools: Tools) -> str:

@@ -16,6 +16,7 @@ from suite import OLD, KafkaPython
 
 import report
 from data import Record
+from kafka_python_join import take_up_join
 
 PARTITIONS_MOVED = (CommitFailedError, IllegalGenerationError, RebalanceInProgressError, UnknownMemberIdError)
 
@@ -34,6 +35,7 @@ class KafkaPythonMember:
 
     def poll(self) -> list[Place]:
         polled = self.consumer.poll(timeout_ms=500, max_records=200)
+        take_up_join(self.consumer)
         return [(message.partition, message.offset) for messages in polled.values() for message in messages]
 
     def commit(self) -> None:

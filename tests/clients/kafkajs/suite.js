@@ -1,7 +1,8 @@
 // kafkajs: produce with every codec, read back with kafkajs's own fetch decoder, admin calls.
 //
 // kafkajs consumes in groups only, so the reading here goes through its cluster object, one layer
-// below its public consumer; `node suite.js HOST:PORT groups` runs the public one.
+// below its public consumer; `node suite.js HOST:PORT groups` runs the public one, and
+// `transactions` the producer's.
 'use strict'
 
 const assert = require('node:assert')
@@ -10,6 +11,7 @@ const { Kafka, CompressionTypes, CompressionCodecs, KafkaJSProtocolError, logLev
 const SnappyCodec = require('kafkajs-snappy')
 const { ZstdCodec } = require('zstd-codec')
 const { groupCases } = require('./groups')
+const { transactionCases } = require('./transactions')
 
 const TIMEOUT_MS = 30_000
 const [bootstrap, only = ''] = process.argv.slice(2)
@@ -212,10 +214,11 @@ const cases = {
 }
 
 async function main() {
-  const chosen = only === 'groups' ? groupCases(kafka, { createTopic, produce, withAdmin }) : cases
+  const others = { groups: groupCases, transactions: transactionCases }
+  const chosen = others[only]?.(kafka, { createTopic, produce, withAdmin }) ?? cases
   let failed = false
   for (const [name, run] of Object.entries(chosen)) {
-    if (only !== 'groups' && !name.includes(only)) continue
+    if (!(only in others) && !name.includes(only)) continue
     const started = Date.now()
     try {
       await run()

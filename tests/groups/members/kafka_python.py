@@ -12,6 +12,8 @@ from kafka.coordinator.assignors.sticky.sticky_assignor import StickyPartitionAs
 from kafka.errors import KafkaError
 from say import Member
 
+from kafka_python_join import take_up_join
+
 ASSIGNORS = {
     "range": RangePartitionAssignor,
     "roundrobin": RoundRobinPartitionAssignor,
@@ -57,6 +59,7 @@ def main() -> None:
     consumer.subscribe([member.topic], listener=Listener(member, consumer))
     while not member.leaves:
         polled = consumer.poll(timeout_ms=200, max_records=500)
+        take_up_join(consumer)
         member.consumed((m.partition, m.offset) for messages in polled.values() for m in messages)
         if polled:
             # Partitions that moved meanwhile are read again by whoever has them.

@@ -1,0 +1,216 @@
+"""The command line against nodes that are away, hang, or are not what they seem.
+
+nodes.py --binary target/debug/chronik-server
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+import urllib.request
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+
+from ports import free_port
+from tool import Tool
+
+import report
+from cluster import Cluster, eventually
+from daemon import Chronik
+from report import Case, expect
+
+
+@contextmanager
+def listener(answer: bytes | None) -> Iterator[int]:
+    """A port that gives everybody the same answer, or none."""
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        held = list[socket.socket]()
+
+        def serve() -> None:
+            while True:
+                try:
+                    connection = server.accept()[0]
+                except OSError:
+                    return
+                held.append(connection)
+                if answer is not None:
+                    connection.recv(4096)
+                    connection.sendall(answer)
+
+        threading.Thread(target=serve, daemon=True).start()
+        try:
+            yield server.getsockname()[1]
+        finally:
+            server.shutdown(socket.SHUT_RDWR)
+            for connection in held:
+                connection.close()
+
+
+def wrong_addresses(binary: Path) -> None:
+    """A wrong address ends with the reason, and with who gave it."""
+    closed = f"127.0.0.1:{free_port()}"
+    tool = Tool(binary, closed)
+    words = tool.refusal("status", code=3)
+    expect("nobody listens", f"{closed} cannot be reached: connection refused" in words, True)
+    expect("who said so", "CHRONIK_BOOTSTRAP" in words, True)
+    expect("a flag comes first", "from -b" in tool.refusal("status", "-b", closed, code=3), True)
+    # Too long for any name server to be asked.
+    expect("a name", "is not known here" in tool.refusal("topic", "list", "-b", "x" * 64, code=3), True)
+    for answer, wanted in [
+        (b"HTTP/1.1 400 Bad Request\r\n\r\n", "speaks HTTP"),
+        (b"\x15\x03\x01\x00\x02\x02\x16", "speaks TLS"),
+        (b"", "did not answer ApiVersions within 1 s"),
+        (b"\x7f\xff\xff\xff", "which cannot be"),
+        (b"\x00\x00\x00\x05\x00\x00\x00\x01\x00", "do not understand each other"),
+    ]:
+        with listener(answer or None) as port:
+            address = f"127.0.0.1:{port}"
+            done = tool.end("group", "list", "-b", address, "--timeout", "1s")
+            expect(
+                f"{wanted} ({done.stderr.decode()})",
+                (address in done.stderr.decode(), wanted in done.stderr.decode()),
+                (True, True),
+            )
+            expect(f"data and exit code where it {wanted}", (done.stdout, done.returncode in (1, 3)), (b"", True))
+
+
+def advertised(binary: Path) -> None:
+    """Nodes are listed and nothing loads: the advertised address is not reachable, and the tool says so."""
+    closed = free_port()
+    with tempfile.TemporaryDirectory(prefix="chronik-cli-") as directory:
+        node = Chronik(binary, Path(directory) / "data")
+        # What is for the tool does not keep a node from starting.
+        node.settings |= {"CHRONIK_ADVERTISE": f"127.0.0.1:{closed}", "CHRONIK_BOOTSTRAP": "x", "CHRONIK_PROFILE": "x"}
+        try:
+            node.start()
+            tool = Tool(binary, node.bootstrap)
+            tool.text("topic", "create", "orders", "-p", "1")
+            wanted = f"node 1 cannot be reached at 127.0.0.1:{closed}"
+            expect("reading", wanted in tool.refusal("consume", "orders", code=3), True)
+            overview = tool.json("status", code=10)
+            expect("the rest is shown", [node["state"] for node in overview["nodes"]], ["silent"])
+            expect("and why", wanted in overview["findings"][0]["sentence"], True)
+        finally:
+            node.kill()
+
+
+def console_shows(tool: Tool) -> None:
+    """The console of the tool shows a cluster that it is no part of."""
+    port = free_port()
+    command = [str(tool.path), "console", "--port", str(port)]
+    console = subprocess.Popen(command, env=tool.environment, stderr=subprocess.PIPE)
+    try:
+        assert console.stderr is not None
+        expect("where it is", f"http://localhost:{port}" in console.stderr.readline().decode(), True)
+        with urllib.request.urlopen(f"http://localhost:{port}/api/v1/overview", timeout=30) as answer:
+            overview = json.load(answer)["overview"]
+        expect("nodes", [node["state"] for node in overview["nodes"]], ["ready"] * 3)
+    finally:
+        console.terminate()
+        console.wait()
+
+
+def three_nodes(binary: Path) -> None:
+    """One node after the other: may it stop, is it away, is all well again."""
+    with Cluster(binary) as cluster:
+        cluster.start()
+        tool = Tool(binary, cluster.bootstrap)
+        tool.text("topic", "create", "orders", "-p", "6", "-r", "3", "min.insync.replicas=2")
+        tool.text("topic", "create", "notes", "-p", "3", "-r", "1")
+        tool.text("produce", "orders", given=b"x\n" * 600)
+        tool.text("group", "reset", "billing", "--topic", "orders", "--to", "start", "--yes")
+        overview = tool.json("status", "--wait", "60s")
+        expect("three nodes", [node["state"] for node in overview["nodes"]], ["ready"] * 3)
+        expect("one controller", sum(node["is_controller"] for node in overview["nodes"]), 1)
+        stop = tool.json("status", "--without", "2", code=10)
+        expect("who has no other copy", "notes-" in stop["findings"][0]["sentence"], True)
+        tool.text("topic", "alter", "notes", "replicas=2", "--yes")
+
+        def replicas() -> list[int]:
+            (topic,) = tool.json("topic", "describe", "notes")["topics"]
+            return [len(partition["in_sync"]) for partition in topic["partitions"]]
+
+        eventually("each partition has another copy", lambda: replicas() == [2] * 3)
+        eventually("nothing moves any more", lambda: tool.json("move", "list") == [])
+        expect("nothing to cancel", tool.text("move", "cancel", "--all"), "")
+        told = [event["text"] for event in tool.json_lines("events", "orders", "-n", "1000")]
+        expect("what happened", sum(text.startswith("Created topic 'orders'") for text in told), 1)
+        expect("to nothing", tool.text("events", "nobody"), "")
+        clients = tool.json("clients", "chronik")["clients"]
+        expect("who is connected", {client["client_id"] for client in clients}, {"chronik"})
+        console_shows(tool)
+        tool.text("topic", "delete", "notes", "--yes")
+        expect("it may stop", tool.json("status", "--without", "2", "--wait", "60s")["is_well"], True)
+
+        node = cluster.nodes[1]
+        node.kill()
+        eventually("it is named", lambda: "node 2 is away" in tool.text("status", code=10))
+        expect("nobody else may stop", tool.json("status", "--without", "3", code=10)["is_well"], False)
+        expect("lag is complete", tool.json("group", "describe", "billing")["lag"], 600)
+        expect("records are there", len(tool.text("consume", "orders", "--from", "start").splitlines()), 600)
+        node.start()
+        expect("all is well again", tool.json("status", "--wait", "90s")["is_well"], True)
+
+        # One that hangs accepts connections, and must not keep back what the others say.
+        node.fall_asleep()
+        try:
+            text = tool.text("status", code=10)
+            expect("it is told apart", any(words in text for words in ("node 2 is silent", "node 2 is away")), True)
+            eventually("the others lead", lambda: tool.json("group", "describe", "billing")["lag"] == 600)
+        finally:
+            assert node.process is not None
+            node.process.send_signal(signal.SIGCONT)
+        expect("and again", tool.json("status", "--wait", "90s")["is_well"], True)
+
+
+def wrong_node(binary: Path) -> None:
+    """A node that sends its clients to another one is found out."""
+    with Cluster(binary) as cluster:
+        third = f"localhost:{cluster.nodes[2].port}"
+        cluster.nodes[1].settings["CHRONIK_ADVERTISE"] = third
+        cluster.start()
+        tool = Tool(binary, cluster.nodes[0].bootstrap)
+        findings = [finding["sentence"] for finding in tool.json("doctor", "advertised", code=10)["findings"]]
+        wanted = [f"nodes 2, 3 all say {third}, and one address leads to one node"]
+        expect("findings", findings, [*wanted, "behind the address of node 2 answers another node"])
+
+
+def no_majority(binary: Path) -> None:
+    """What one node of three still knows is shown."""
+    with Cluster(binary) as cluster:
+        cluster.start()
+        tool = Tool(binary, cluster.bootstrap)
+        tool.text("topic", "create", "orders", "-p", "6", "-r", "3")
+        tool.text("status", "--wait", "60s")
+        for node in cluster.nodes[1:]:
+            node.kill()
+        eventually(
+            "the last node answers", lambda: "nobody leads the metadata log" in tool.end("status").stdout.decode()
+        )
+        overview = tool.json("status", code=10)
+        expect("it is there", overview["nodes"][0]["node"], 1)
+
+
+def main() -> int:
+    """Run the cases."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument(
+        "--binary", type=Path, required=True, help="the chronik-server that runs nodes and has the tool"
+    )
+    parser.add_argument("--only", default="", help="a part of the names of the cases to run")
+    options = parser.parse_args()
+    whole: list[Callable[[Path], None]] = [wrong_addresses, advertised, wrong_node, three_nodes, no_majority]
+    cases: list[tuple[str, Case]] = [(f"cli-{case.__name__}", partial(case, options.binary)) for case in whole]
+    return report.run(cases, options.only, at_once=2)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,434 @@
+"""The command line against one broker, Chronik or Apache Kafka: what people see, and what scripts read.
+
+suite.py BOOTSTRAP --binary target/debug/chronik-server
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import re
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+
+from confluent_kafka import Consumer, Producer
+from tool import Tool, rows
+
+import report
+from cluster import eventually
+from data import topic_name
+from report import Case, expect
+
+LARGE = 1152921504606846976
+
+
+def make_topic(tool: Tool, purpose: str, *words: str) -> str:
+    """A topic of its own, once everybody knows it."""
+    name = topic_name(purpose)
+    tool.text("topic", "create", name, *words)
+    eventually(f"{name} has leaders", lambda: tool.end("consume", name, "-n", "1").returncode == 0)
+    return name
+
+
+@contextmanager
+def member(bootstrap: str, group: str, topic: str) -> Iterator[Consumer]:
+    """A consumer that has joined a group and read something."""
+    settings = {
+        "bootstrap.servers": bootstrap,
+        "group.id": group,
+        "client.id": "reader-1",
+        "auto.offset.reset": "earliest",
+        "enable.auto.commit": False,
+    }
+    consumer = Consumer(settings)
+    consumer.subscribe([topic])
+    try:
+        eventually("the consumer reads", lambda: consumer.poll(0.5) is not None)
+        yield consumer
+    finally:
+        consumer.close()
+
+
+def status(tool: Tool) -> None:
+    overview = tool.json("status", "--wait", "30s")
+    nodes = overview["nodes"]
+    expect("all nodes", [node["state"] for node in nodes], ["ready"] * len(nodes))
+    expect("one controller", sum(node["is_controller"] for node in nodes), 1)
+    text = tool.text("status")
+    verdict = "The node is ready." if len(nodes) == 1 else f"All {len(nodes)} nodes are ready."
+    expect("a sentence first", text[: len(verdict)], verdict)
+    table = rows("\n".join(text.splitlines()[1 : 2 + len(nodes)]))
+    expect("then the nodes", [row[1:3] for row in table], [[node["address"], "ready"] for node in nodes])
+    expect("other names", tool.text("cluster", "health")[: len(verdict)], verdict)
+    words = tool.refusal("status", "--without", "77", code=2)
+    expect("a node that is not there", "no such node" in words, True)
+    if len(nodes) == 1:
+        make_topic(tool, "cli-status", "-p", "1")
+        stopped = tool.json("status", "--without", "1", code=10)
+        expect("the only node may not stop", (stopped["is_well"], bool(stopped["findings"])), (False, True))
+
+
+def topics(tool: Tool) -> None:
+    name = make_topic(tool, "cli-topics", "-p", "3", "retention=30d")
+    tool.text("produce", name, given=b"x\n" * 1000)
+    group = topic_name("cli-reader")
+    tool.text("group", "reset", group, "--topic", name, "--to", "start", "--yes")
+
+    def listed() -> bool:
+        found = [topic for topic in tool.json("topic", "list", name)["topics"] if topic["topic"] == name]
+        counts = [(topic["partition_count"], topic["record_count"], topic["groups"]) for topic in found]
+        return counts == [(3, 1000, [group])]
+
+    eventually("the list says who reads it", listed)
+    line = rows(tool.text("topics", "ls", name))[0]
+    expect("in a table", (line[:2], line[3:5], line[6:]), ([name, "3"], ["all", "1,000"], [group]))
+    text = tool.text("topic", "describe", name)
+    expect("own settings first", "retention.ms 30d; the rest as the cluster has it" in text.splitlines()[0], True)
+    partitions = tool.json("topic", "describe", name)["topics"][0]["partitions"]
+    expect("records by partition", sum(partition["end"] for partition in partitions), 1000)
+    words = tool.refusal("topic", "describe", "no-such-topic")
+    expect("a wrong name", "there is no topic no-such-topic" in words, True)
+    eventually("a question creates nothing", lambda: "no-such-topic" not in tool.text("topic", "list", "--all"))
+
+
+def compacted(tool: Tool) -> None:
+    """The count of a compacted topic is an upper bound, and is marked as one."""
+    name = make_topic(tool, "cli-compacted", "-p", "1", "cleanup.policy=compact")
+    tool.text("produce", name, "-K", ":", given=b"a:1\na:2\n")
+    expect("a bound", rows(tool.text("topic", "list", name))[0][4], "≤ 2")
+    summary = next(topic for topic in tool.json("topic", "list")["topics"] if topic["topic"] == name)
+    expect("in JSON", (summary["record_count"], summary["is_record_count_bound"]), (2, True))
+
+
+def alter(tool: Tool) -> None:
+    name = make_topic(tool, "cli-alter", "-p", "2")
+    change = ["topic", "alter", name, "retention=1d", "partitions=4"]
+    partitions = lambda: len(tool.json("topic", "describe", name)["topics"][0]["partitions"])  # noqa: E731
+    expect("a rehearsal", tool.json(*change, "--dry-run")["is_applied"], False)
+    expect("needs an answer", "--yes agrees" in tool.end(*change).stderr.decode(), True)
+    expect("no", "Nothing was changed." in tool.on_terminal(*change, typed=b"n"), True)
+    expect("still the same", partitions(), 2)
+    applied = tool.json(*change, "--yes")
+    wanted = [("partitions", "2", "4"), ("retention.ms", "604800000", "86400000")]
+    expect("what changes", [(each["setting"], each["is"], each["becomes"]) for each in applied["changes"]], wanted)
+    eventually("four partitions", lambda: partitions() == 4)
+    own = lambda: {config["name"]: config["value"] for config in tool.json("config", "get", "--topic", name)["configs"]}  # noqa: E731
+    eventually("a day", lambda: own().get("retention.ms") == "86400000")
+    expect("yes", "Done." in tool.on_terminal("topic", "alter", name, "retention=", typed=b"y"), True)
+    eventually("it is the cluster's again", lambda: "retention.ms" not in own())
+    words = tool.end("topic", "alter", name, "partitions=1", "--yes")
+    expect("fewer partitions", (words.returncode, b"INVALID_PARTITIONS" in words.stderr), (1, True))
+
+
+def trim(tool: Tool) -> None:
+    name = make_topic(tool, "cli-trim", "-p", "1")
+    tool.text("produce", name, given=b"x\n" * 10)
+    expect("nothing is so old", "nothing that old" in tool.text("topic", "trim", name, "--before", "1d"), True)
+    tool.text("topic", "trim", name, "--before", "4", "--yes")
+    expect("what is left", [record["offset"] for record in tool.json_lines("consume", name)], list(range(4, 10)))
+
+
+def delete(tool: Tool) -> None:
+    name = make_topic(tool, "cli-delete", "-p", "1")
+    production = Tool(tool.path, "", {"CHRONIK_PROFILE": "prod"})
+    config = Path(production.directory.name) / "config"
+    production.environment["XDG_CONFIG_HOME"] = str(config)
+    (config / "chronik").mkdir(parents=True)
+    profile = f'[prod]\nbootstrap = "{tool.environment["CHRONIK_BOOTSTRAP"]}"\nproduction = true\n'
+    (config / "chronik" / "profiles.toml").write_text(profile)
+    slip = production.end("topic", "delete", name, "--yes", given=b"y\n")
+    expect("--yes is not enough in production", (slip.returncode, b"was not typed" in slip.stderr), (2, True))
+    expect("it is still there", tool.text("topic", "list", name) != "", True)
+    production.text("topic", "delete", name, given=f"{name}\n".encode())
+    eventually("it is gone", lambda: tool.text("topic", "list", name) == "")
+
+
+def records(tool: Tool) -> None:
+    """Null, empty and `null` differ, numbers stay what they are, and control characters stay away from terminals."""
+    name = make_topic(tool, "cli-records", "-p", "1")
+    value = json.dumps({"id": LARGE})
+    tool.text("produce", name, value, "-k", "k", "-H", "trace=7f", "-H", "gone")
+    tool.text("produce", name, "null", "-k", "")
+    tool.text("produce", name, "", "-k", "a\x1b[31mb")
+    tool.text("produce", name, "-k", "k", "--null")
+    listed = tool.json_lines("consume", name)
+    seen = [(record["offset"], record["key"], record["value"]) for record in listed]
+    expect("keys and values", seen, [(0, "k", value), (1, "", "null"), (2, "a\x1b[31mb", ""), (3, "k", None)])
+    expect("headers", listed[0]["headers"], [{"name": "trace", "value": "7f"}, {"name": "gone", "value": None}])
+    expect(
+        "a time",
+        abs(time.time() - time.mktime(time.strptime(listed[0]["time"][:19], "%Y-%m-%dT%H:%M:%S")) + time.timezone)
+        < 3600,
+        True,
+    )
+    expect("values in a pipe", tool.text("consume", name), f"{value}\nnull\n\n\n")
+    shape = tool.text("consume", name, "-f", r"%p:%o %k %S %h\n").splitlines()
+    expect("letters of kcat", (shape[0], shape[3]), (f"0:0 k {len(value)} trace=7f,gone=NULL", "0:3 k -1 "))
+    shown = tool.on_terminal("consume", name, width=200)
+    expect("no escape sequence", "\x1b" in shown, False)
+    values = [line[-1] for line in rows(shown)]
+    expect("on a terminal", values, [value, '"null"', '""', "null"])
+    narrow = tool.on_terminal("consume", name, "-n", "4", width=70).splitlines()
+    expect("no line is longer than the terminal", max(len(line) for line in narrow) <= 70, True)
+
+
+def places(tool: Tool) -> None:
+    """From offsets, times and where a group stands; of one partition, and of all; none missing and none twice."""
+    name = make_topic(tool, "cli-places", "-p", "3")
+    base = 1_797_000_000_000
+    times = [time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(base / 1000 + 60 * index)) for index in range(90)]
+    lines = [json.dumps({"value": str(i), "time": moment, "partition": i % 3}) for i, moment in enumerate(times)]
+    tool.raw("produce", name, "--format", "json", given="\n".join(lines).encode())
+    read = lambda *arguments: [int(line) for line in tool.text("consume", name, *arguments).split()]  # noqa: E731
+    expect("the last ten", read(), list(range(80, 90)))
+    expect("all, by time", read("--from", "start"), list(range(90)))
+    expect("the first five", read("--from", "start", "-n", "5"), [0, 1, 2, 3, 4])
+    expect("from a time to another", read("--from", times[10], "--until", times[20]), list(range(10, 20)))
+    expect("from an offset of one partition", read("--from", "28", "-p", "1"), [85, 88])
+    expect("the last before a time", read("--until", times[50], "-n", "2"), [48, 49])
+    expect("after the last", read("--from", "2099-01-01"), [])
+    expect("by text", read("--grep", "77"), [77])
+    group = topic_name("cli-stand")
+    tool.text("group", "reset", group, "--topic", name, "--to", times[60], "--yes")
+    expect(
+        "what a group reads next",
+        sorted(int(line) for line in tool.text("consume", "--next", group).split()),
+        [60, 61, 62],
+    )
+    words = tool.refusal("consume", name, "--from", "yesterday", code=2)
+    expect("a place that is none", "2026-12-21T21:30" in words, True)
+
+
+def follow(tool: Tool) -> None:
+    name = make_topic(tool, "cli-follow", "-p", "2")
+    tool.text("produce", name, "first")
+    follower = subprocess.Popen([tool.path, "consume", name, "-F"], stdout=subprocess.PIPE, env=tool.environment)
+    assert follower.stdout is not None
+    try:
+        expect("what was there", follower.stdout.readline(), b"first\n")
+        tool.text("produce", name, given=b"second\nthird\n")
+        expect("what comes", {follower.stdout.readline(), follower.stdout.readline()}, {b"second\n", b"third\n"})
+    finally:
+        follower.kill()
+        follower.wait()
+
+
+def copy(tool: Tool) -> None:
+    """What `consume` prints, `produce` takes back unchanged."""
+    source, target = (make_topic(tool, f"cli-{purpose}", "-p", "4") for purpose in ("source", "target"))
+    producer = Producer({"bootstrap.servers": tool.environment["CHRONIK_BOOTSTRAP"], "linger.ms": 20})
+    values = [None, b"", b"null", b"\xff\x00", 'größe "日本" \t'.encode(), b"x" * 3000, str(LARGE).encode()]
+    for index in range(5000):
+        headers = [("a", b"\xff"), ("a", None)] if index % 5 == 0 else None
+        moment = 1_797_000_000_000 + index // 3
+        key = [None, b"", b"k"][index % 3]
+        producer.produce(source, values[index % 7], key, partition=index % 4, timestamp=moment, headers=headers)
+    producer.flush()
+    done = tool.shell(f"chronik consume {source} --from start --format json | chronik produce {target} --format json")
+    expect("exit code", (done.returncode, json.loads(done.stdout or b"{}").get("record_count")), (0, 5000))
+
+    def partition(topic: str, index: int) -> list[dict[str, object]]:
+        read = tool.json_lines("consume", topic, "--from", "start", "-p", str(index))
+        return [record | {"topic": ""} for record in read]
+
+    for index in range(4):
+        expect(f"partition {index}", partition(target, index) == partition(source, index), True)
+
+
+def keys(tool: Tool) -> None:
+    """A key goes where Java sends it."""
+    name = make_topic(tool, "cli-keys", "-p", "6")
+    lines = [f"c-{index}:{index}" for index in range(500)]
+    tool.text("produce", name, "-K", ":", given="\n".join(lines).encode())
+    chosen = {record["key"]: record["partition"] for record in tool.json_lines("consume", name, "--from", "start")}
+    settings = {"bootstrap.servers": tool.environment["CHRONIK_BOOTSTRAP"], "partitioner": "murmur2"}
+    producer, others = Producer(settings), dict[str, int]()
+    for index in range(500):
+        producer.produce(
+            name,
+            b"",
+            f"c-{index}",
+            on_delivery=lambda _, record: others.update({record.key().decode(): record.partition()}),
+        )
+    producer.flush()
+    expect("partitions of 500 keys", chosen == others, True)
+    words = tool.refusal("produce", name, "-K", ":", given=b"none\n", code=2)
+    expect("a line without a key", "line 1 has no ':'" in words, True)
+
+
+def large(tool: Tool) -> None:
+    name = make_topic(tool, "cli-large", "-p", "1", "max.message.bytes=2000000")
+    tool.raw("produce", name, given=b"\n".join(bytes([65 + index]) * 900_000 for index in range(5)))
+    expect("all are there", [record["value"][0] for record in tool.json_lines("consume", name)], list("ABCDE"))
+    done = tool.end("produce", name, given=b"x" * 3_000_000)
+    expect("too large", (done.returncode, b"max.message.bytes" in done.stderr), (1, True))
+
+
+def groups(tool: Tool) -> None:
+    """Lag counts partitions without a commit, and groups without members."""
+    name = make_topic(tool, "cli-groups", "-p", "2")
+    tool.raw("produce", name, "-p", "0", given=b"x\n" * 30)
+    tool.raw("produce", name, "-p", "1", given=b"x\n" * 12)
+    group = topic_name("cli-group")
+    tool.text("group", "reset", group, "--topic", name, "-p", "0", "--to", "10", "--yes")
+    described = tool.json("group", "describe", group)
+    expect("lag", (described["state"], described["lag"]), ("Empty", 32))
+    seen = [(each["partition"], each["committed"], each["end"], each["lag"]) for each in described["partitions"]]
+    expect("by partition", seen, [(0, 10, 30, 20), (1, None, 12, 12)])
+    text = tool.text("group", "describe", group).splitlines()
+    expect("a sentence first", text[0], f"{group} has no members. Its lag is 32.")
+    expect("and why", text[3].endswith("auto.offset.reset decides where it begins"), True)
+    expect("too much", tool.end("group", "describe", group, "--max-lag", "31").returncode, 10)
+    expect("not too much", tool.end("group", "describe", group, "--max-lag", "32").returncode, 0)
+    listed = next(each for each in tool.json("group", "list", group)["groups"] if each["group"] == group)
+    expect("in the list", (listed["member_count"], listed["lag"], listed["topics"]), (0, 32, [name]))
+    findings = [finding["sentence"] for finding in tool.json("status")["findings"]]
+    several = any("more groups have lag" in sentence for sentence in findings)
+    expect("in the status", several or any(group in sentence for sentence in findings), True)
+
+
+def reset(tool: Tool) -> None:
+    """A group with members is not reset, and they are named."""
+    name = make_topic(tool, "cli-reset", "-p", "1")
+    tool.raw("produce", name, given=b"x\n" * 20)
+    group = topic_name("cli-running")
+    with member(tool.environment["CHRONIK_BOOTSTRAP"], group, name) as consumer:
+        words = tool.refusal("group", "reset", group, "--to", "start", "--yes")
+        expect("who is in the way", "1 member, which must stop first: reader-1 at" in words, True)
+        described = tool.json("group", "describe", group)
+        expect("who reads", [each["partitions"] for each in described["members"]], [[f"{name}-0"]])
+        expect("by name", rows("\n".join(tool.text("group", "describe", group).splitlines()[1:]))[0][5], "reader-1")
+        consumer.commit(asynchronous=False)
+    eventually("the member has left", lambda: tool.json("group", "describe", group)["members"] == [])
+    changes = tool.json("group", "reset", group, "--to", "15", "--yes")["changes"]
+    expect("what becomes of it", [change["becomes"] for change in changes], [15])
+    expect("it goes on there", tool.json("group", "describe", group)["lag"], 5)
+    tool.text("group", "delete", group, "--yes")
+    words = tool.refusal("group", "describe", group)
+    expect("it is forgotten", f"there is no group {group}" in words, True)
+
+
+def configs(tool: Tool) -> None:
+    setting = "log.cleaner.backoff.ms"
+    value = lambda: tool.json("config", "get", setting)["configs"][0]["value"]  # noqa: E731
+    tool.text("config", "set", f"{setting}=20s", "--yes")
+    eventually("it is set", lambda: value() == "20000")
+    expect(
+        "for people", rows(tool.text("config", "get", setting).split("\n", 1)[1])[0], [setting, "20s", "the cluster"]
+    )
+    tool.text("config", "unset", setting, "--yes")
+    eventually("it is as before", lambda: value() == "15000")
+    words = tool.end("config", "set", "no.such.setting=1", "--topic", make_topic(tool, "cli-configs"), "--yes")
+    expect("an unknown setting", (words.returncode, b"no.such.setting" in words.stderr), (1, True))
+
+
+def old_records(tool: Tool) -> None:
+    """Records that vanish soon after they were sent, as their times are old: `doctor` says so."""
+    name = make_topic(tool, "cli-old", "-p", "1", "retention=7d")
+    record = {"value": "x", "time": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() - 12 * 86400))}
+    doctor = subprocess.Popen(
+        [tool.path, "doctor", "retention", "--format", "json"], stdout=subprocess.PIPE, env=tool.environment
+    )
+    try:
+        while doctor.poll() is None:
+            tool.raw("produce", name, json.dumps(record), "--format", "json")
+        assert doctor.stdout is not None
+        examination = json.load(doctor.stdout)
+    finally:
+        doctor.kill()
+        doctor.wait()
+    findings = [finding["sentence"] for finding in examination["findings"] if name in finding["sentence"]]
+    wanted = f"{name}: records arrive 12 days old and go at once, since retention.ms is 7 days"
+    expect("the finding, and that it is an error", (findings, doctor.returncode), ([wanted], 10))
+
+
+def pipes(tool: Tool) -> None:
+    """A reader that has seen enough is a good end."""
+    name = make_topic(tool, "cli-pipes", "-p", "1")
+    tool.raw("produce", name, given=b"x" * 99 + b"\n" + (b"y" * 99 + b"\n") * 20000)
+    done = tool.shell(f"chronik consume {name} --from start | head -n 1")
+    expect("head", (done.returncode, done.stdout, done.stderr), (0, b"x" * 99 + b"\n", b""))
+
+
+def completions(tool: Tool) -> None:
+    name = make_topic(tool, "cli-complete", "-p", "1")
+    script = tool.text("completions", "bash")
+    expect("a script for this name", "chronik" in script and "_CHRONIK_COMPLETE" in script, True)
+    asked = Tool(tool.path, tool.environment["CHRONIK_BOOTSTRAP"])
+    asked.environment |= {"_CHRONIK_COMPLETE": "bash", "_CLAP_COMPLETE_INDEX": "3", "_CLAP_IFS": "\n"}
+    offered = lambda: asked.text("--", "chronik", "topic", "describe", "cli-compl").split()  # noqa: E731
+    eventually("topics are offered", lambda: name in offered())
+
+
+def examples(tool: Tool, binary: Path) -> None:
+    """Every example in the help works."""
+    page = tool.text("commands-docs")
+    committed = Path("docs/commands.md").read_text()
+    expect("docs/commands.md is up to date", page == committed, True)
+    lines = [line[2:] for block in re.findall(r"```console\n(.*?)```", page, re.S) for line in block.splitlines()]
+    expect("there are examples", len(lines) > 30, True)
+    for line in lines:
+        if line.startswith("chronik node remove"):
+            # It takes a cluster: tests/cluster/elastic.py removes nodes.
+            continue
+        if line.startswith("chronik console"):
+            # It has no end: tests/cli/nodes.py looks at its pages.
+            continue
+        # Each finds what it speaks of: topics with a few records, and a group without members.
+        tool.end("topic", "create", "orders", "-p", "6")
+        tool.end("topic", "create", "clicks", "-p", "3")
+        if "create refunds" in line:
+            tool.end("topic", "delete", "refunds", "--yes")
+            eventually("refunds is gone", lambda: tool.text("topic", "list", "refunds") == "")
+        else:
+            tool.end("topic", "create", "refunds", "-p", "6")
+        eventually("there are orders", lambda: tool.end("produce", "orders", "paid", "-k", "c-1").returncode == 0)
+        tool.text("group", "reset", "billing", "--to", "0", "--topic", "orders", "--yes")
+        # Nobody has to stop here, and with one node nobody could.
+        done = tool.shell(line.replace("--without 2", ""))
+        if line.startswith(("chronik events", "chronik clients")) and b"HTTP ports of Chronik's nodes" in done.stderr:
+            # Apache Kafka tells of neither.
+            continue
+        expect(f"exit code of {line} ({done.stderr.decode()[:300]})", done.returncode, 0)
+
+
+def main() -> int:
+    """Run the cases against the broker that the command line names."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("bootstrap")
+    parser.add_argument("--binary", type=Path, required=True, help="the chronik-server that has the tool")
+    parser.add_argument("--only", default="", help="a part of the names of the cases to run")
+    options = parser.parse_args()
+    tool = Tool(options.binary, options.bootstrap)
+    whole: list[Callable[[Tool], None]] = [
+        status,
+        topics,
+        compacted,
+        alter,
+        trim,
+        delete,
+        records,
+        places,
+        follow,
+        copy,
+        keys,
+        large,
+        groups,
+        reset,
+        configs,
+        old_records,
+        pipes,
+        completions,
+    ]
+    cases: list[tuple[str, Case]] = [(f"cli-{case.__name__}", partial(case, tool)) for case in whole]
+    cases.append(("cli-examples", partial(examples, tool, options.binary)))
+    return report.run(cases, options.only, at_once=4)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

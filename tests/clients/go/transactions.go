@@ -1,0 +1,193 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/IBM/sarama"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+func transactionCases() []namedCase {
+	return []namedCase{
+		{"franz_transactions", franzTransactions},
+		{"franz_copies_in_a_group", franzCopies},
+		{"sarama_transactions", saramaTransactions},
+	}
+}
+
+// committed reads what is committed in a partition, up to the last record that will come.
+func committed(bootstrap, topic string, partition int32, last string) ([]string, error) {
+	var values []string
+	err := withFranz(bootstrap, func(ctx context.Context, client *kgo.Client, _ *kadm.Client) error {
+		for !slices.Contains(values, last) {
+			fetches := client.PollFetches(ctx)
+			if err := fetches.Err(); err != nil {
+				return fmt.Errorf("after %d records: %w", len(values), err)
+			}
+			fetches.EachRecord(func(r *kgo.Record) { values = append(values, string(r.Value)) })
+		}
+		return nil
+	}, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {partition: kgo.NewOffset().AtStart()}}),
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	return values, err
+}
+
+func newTopic(bootstrap, purpose string, partitions int32) (string, error) {
+	topic := topicName(purpose)
+	return topic, withFranz(bootstrap, func(ctx context.Context, _ *kgo.Client, admin *kadm.Client) error {
+		_, err := admin.CreateTopic(ctx, partitions, 1, nil, topic)
+		return err
+	})
+}
+
+// franzTransactions aborts every third transaction; others follow without a pause.
+func franzTransactions(bootstrap string) error {
+	topic, err := newTopic(bootstrap, "transactions", 2)
+	if err != nil {
+		return err
+	}
+	var want []string
+	err = withFranz(bootstrap, func(ctx context.Context, client *kgo.Client, _ *kadm.Client) error {
+		for number := range 31 {
+			if err := client.BeginTransaction(); err != nil {
+				return err
+			}
+			value := fmt.Sprint(number)
+			for partition := range int32(2) {
+				client.Produce(ctx, toFranz(topic, partition, Record{Value: []byte(value), Timestamp: baseTimestampMs}), nil)
+			}
+			if err := client.Flush(ctx); err != nil {
+				return err
+			}
+			commit := kgo.TransactionEndTry(number%3 != 1)
+			if err := client.EndTransaction(ctx, commit); err != nil {
+				return fmt.Errorf("transaction %d: %w", number, err)
+			}
+			if commit {
+				want = append(want, value)
+			}
+		}
+		return nil
+	}, kgo.TransactionalID(topic))
+	if err != nil {
+		return err
+	}
+	for partition := range int32(2) {
+		got, err := committed(bootstrap, topic, partition, want[len(want)-1])
+		if err != nil {
+			return err
+		}
+		if !slices.Equal(got, want) {
+			return fmt.Errorf("partition %d: got %v, want %v", partition, got, want)
+		}
+	}
+	return nil
+}
+
+// franzCopies has a member of a group copy records with their offsets, with some aborts.
+func franzCopies(bootstrap string) error {
+	const count = 500
+	source, err := groupTopic(bootstrap, 1, count)
+	if err != nil {
+		return err
+	}
+	target, err := newTopic(bootstrap, "copies", 1)
+	if err != nil {
+		return err
+	}
+	session, err := kgo.NewGroupTransactSession(kgo.SeedBrokers(bootstrap), kgo.TransactionalID(target), kgo.ConsumerGroup(target),
+		kgo.ConsumeTopics(source), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.RequireStableFetchOffsets(),
+		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+	if err != nil {
+		return err
+	}
+	defer session.Close()
+	ctx, cancel := context.WithTimeout(context.Background(), groupTimeout)
+	defer cancel()
+	copied := 0
+	for round := 0; copied < count; round++ {
+		fetches := session.PollRecords(ctx, 50)
+		if err := fetches.Err(); err != nil {
+			return err
+		}
+		if err := session.Begin(); err != nil {
+			return err
+		}
+		found := 0
+		fetches.EachRecord(func(r *kgo.Record) {
+			found++
+			session.Produce(ctx, &kgo.Record{Topic: target, Value: r.Value}, nil)
+		})
+		done, err := session.End(ctx, kgo.TransactionEndTry(round%4 != 1))
+		if err != nil {
+			return fmt.Errorf("round %d: %w", round, err)
+		}
+		if done {
+			copied += found
+		}
+	}
+	got, err := committed(bootstrap, target, 0, fmt.Sprint(count-1))
+	if err != nil {
+		return err
+	}
+	for i, value := range got {
+		if value != fmt.Sprint(i) {
+			return fmt.Errorf("copy %d is %q", i, value)
+		}
+	}
+	if len(got) != count {
+		return fmt.Errorf("got %d copies, want %d", len(got), count)
+	}
+	return nil
+}
+
+func saramaTransactions(bootstrap string) error {
+	topic, err := newTopic(bootstrap, "sarama", 1)
+	if err != nil {
+		return err
+	}
+	config := sarama.NewConfig()
+	config.Version = sarama.V3_6_0_0
+	config.Net.MaxOpenRequests = 1
+	config.Producer.Idempotent = true
+	config.Producer.RequiredAcks = sarama.WaitForAll
+	config.Producer.Return.Successes = true
+	config.Producer.Transaction.ID = topic
+	config.Producer.Transaction.Timeout = 20 * time.Second
+	producer, err := sarama.NewSyncProducer([]string{bootstrap}, config)
+	if err != nil {
+		return err
+	}
+	var want []string
+	for number := range 10 {
+		if err := producer.BeginTxn(); err != nil {
+			return errors.Join(err, producer.Close())
+		}
+		value := fmt.Sprint(number)
+		if _, _, err := producer.SendMessage(&sarama.ProducerMessage{Topic: topic, Value: sarama.StringEncoder(value)}); err != nil {
+			return errors.Join(err, producer.Close())
+		}
+		end := producer.CommitTxn
+		if number%3 == 1 {
+			end = producer.AbortTxn
+		} else {
+			want = append(want, value)
+		}
+		if err := end(); err != nil {
+			return errors.Join(fmt.Errorf("transaction %d: %w", number, err), producer.Close())
+		}
+	}
+	if err := producer.Close(); err != nil {
+		return err
+	}
+	got, err := committed(bootstrap, topic, 0, want[len(want)-1])
+	if err == nil && !slices.Equal(got, want) {
+		err = fmt.Errorf("got %v, want %v", got, want)
+	}
+	return err
+}

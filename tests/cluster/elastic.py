@@ -1,0 +1,300 @@
+"""Clusters that grow and shrink: real nodes that join, move, leave, and come back.
+
+elastic.py --binary target/release/chronik-server [PART-OF-A-NAME]
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import shutil
+import subprocess
+import sys
+import urllib.error
+import urllib.request
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from ports import free_ports
+
+import report
+import wire
+from cluster import CLUSTERS_AT_ONCE, Cluster, Node, await_same_segments, create_topics, eventually
+from report import expect
+
+WHAT: dict[str, Path] = {"binary": Path("target/release/chronik-server")}
+INVALID_REQUEST, NOT_REGISTERED = 42, 102
+
+
+def newcomer(cluster: Cluster, node_id: int, peers: str | None = None) -> Node:
+    """A node that is not in the cluster's list: it is given a list of its own, or an address to ask."""
+    kafka_port, raft_port, http_port = free_ports(3)
+    node = Node(WHAT["binary"], cluster.directory, node_id, kafka_port, "")
+    node.settings = {
+        "CHRONIK_NODE_ID": str(node_id),
+        "CHRONIK_HTTP_PORT": str(http_port),
+        "CHRONIK_REPLICATION_FACTOR": "3",
+    }
+    if peers is None:
+        # The first does not lead, and any may be away: one has to answer.
+        contacts = ",".join(f"localhost:{port}" for port in cluster.raft_ports)
+        node.settings |= {
+            "CHRONIK_CLUSTER_JOIN": contacts,
+            "CHRONIK_RAFT_PORT": str(raft_port),
+            "CHRONIK_ADVERTISE": "localhost",
+        }
+    else:
+        own = f"localhost:{kafka_port}:{raft_port}"
+        node.settings |= {"CHRONIK_CLUSTER_ENABLED": "true", "CHRONIK_CLUSTER_PEERS": f"{peers},{own}"}
+    cluster.nodes.append(node)
+    return node
+
+
+def tool(cluster: Cluster, *arguments: str, code: int = 0) -> str:
+    """What the command line says of a change, or of why it is none."""
+    via = ",".join(node.bootstrap for node in cluster.running())
+    done = subprocess.run(
+        [WHAT["binary"], *arguments, "-b", via],
+        capture_output=True,
+        text=True,
+        check=False,
+        env={"PATH": "/usr/bin:/bin", "HOME": str(cluster.directory)},
+        timeout=180,
+    )
+    expect(f"exit code of {' '.join(arguments)} ({done.stderr[:500]})", done.returncode, code)
+    return done.stdout if code == 0 else done.stderr
+
+
+def members(cluster: Cluster) -> dict[int, Any]:
+    """The nodes of the cluster as the command line lists them."""
+    return {node["node"]: node for node in json.loads(tool(cluster, "node", "list", "--format", "json"))}
+
+
+def roles(cluster: Cluster) -> dict[int, str]:
+    """What each node does for the metadata log."""
+    return {node: about["role"] for node, about in members(cluster).items()}
+
+
+def voter_count(cluster: Cluster) -> int:
+    return sum(role in ("leads", "votes") for role in roles(cluster).values())
+
+
+def readiness(node: Node) -> dict[str, Any]:
+    """What a node says at /health/ready."""
+    url = f"http://127.0.0.1:{node.settings['CHRONIK_HTTP_PORT']}/health/ready"
+    try:
+        with urllib.request.urlopen(url, timeout=5) as answer:
+            body = answer.read()
+    except urllib.error.HTTPError as error:
+        body = error.read()
+    told: dict[str, Any] = json.loads(body)
+    return told
+
+
+def is_removed(node: Node) -> None:
+    """A node says that it was removed, and lives on without serving anybody."""
+    eventually(f"node {node.node_id} says that it was removed", lambda: readiness(node).get("reason") == "removed")
+    expect("it says what to do", "empty its data directory" in readiness(node)["message"], True)
+    expect("it lives", node.alive(), True)
+
+
+def write(cluster: Cluster, topic: str, partitions: int, factor: int, through: Node) -> None:
+    """Make a topic, write a record to each partition, and see it on all replicas."""
+    with through.connect() as connection:
+        expect(f"create {topic}", create_topics(connection, {topic: (partitions, factor)})[topic], (0, None))
+    by_id = {node.node_id: node for node in cluster.nodes}
+    for index, partition in enumerate(through.metadata([topic]).topics[topic]):
+
+        def is_written(leader: Node = by_id[partition.leader], index: int = index) -> bool:
+            # The leader may hear of the topic a moment after the node that was asked to make it.
+            with leader.connect() as connection:
+                return wire.produce(connection, topic, wire.batch(b"value").encode(), partition=index, acks=-1)[0] == 0
+
+        eventually(f"{topic}-{index} is written to", is_written)
+        await_same_segments([by_id[node] for node in partition.replicas], topic, index)
+
+
+def stops_with(node: Node, *parts: str) -> None:
+    """A node ends with one line that has all of these words."""
+    eventually(f"node {node.node_id} stops", lambda: not node.alive())
+    lines = [line for line in node.log().splitlines() if "chronik-server: " in line]
+    expect("one line", len(lines), 1)
+    for part in parts:
+        expect(f"'{lines[0]}' says {part}", part in lines[0], True)
+
+
+def unregister(node: Node, broker: int) -> tuple[int, str]:
+    """UnregisterBroker v0."""
+    with node.connect() as connection:
+        reader = connection.ask(wire.UNREGISTER_BROKER, 0, wire.i32(broker) + wire.NO_TAGS)
+    reader.i32()
+    return reader.i16(), (reader.compact_bytes() or b"").decode()
+
+
+# --- joining
+
+
+def a_fourth_node_joins_by_an_address_and_serves() -> None:
+    with Cluster(WHAT["binary"]) as cluster:
+        cluster.start()
+        fourth = newcomer(cluster, 4)
+        fourth.spawn()
+        cluster.wait_until_ready()
+        write(cluster, "wide", 4, 4, fourth)
+        expect("one cluster", len({node.metadata([]).cluster_id for node in cluster.nodes}), 1)
+        expect("voters", (voter_count(cluster), roles(cluster)[4]), (3, "learns"))
+        # All go on as they were started, in any order, with and without the others.
+        for node in [fourth, *cluster.nodes[:3]]:
+            expect("exit code", node.stop(), 0)
+            node.spawn()
+            cluster.wait_until_ready()
+        write(cluster, "later", 4, 4, cluster.nodes[0])
+        cluster.stop()
+        cluster.start()
+        write(cluster, "latest", 4, 4, cluster.nodes[1])
+
+
+def a_fourth_node_joins_with_the_longer_list() -> None:
+    with Cluster(WHAT["binary"]) as cluster:
+        cluster.start()
+        fourth = newcomer(cluster, 4, cluster.peers)
+        fourth.spawn()
+        cluster.wait_until_ready()
+        write(cluster, "wide", 4, 4, fourth)
+        longer, old = fourth.settings["CHRONIK_CLUSTER_PEERS"], cluster.peers
+        without_third = ",".join(old.split(",")[:2])
+        for node, peers in [(cluster.nodes[0], longer), (cluster.nodes[2], without_third), (fourth, old)]:
+            expect("exit code", node.stop(), 0)
+            node.settings["CHRONIK_CLUSTER_PEERS"] = peers
+            node.spawn()
+            cluster.wait_until_ready()
+        write(cluster, "later", 4, 4, cluster.nodes[2])
+
+
+def a_single_node_becomes_a_cluster() -> None:
+    with Cluster(WHAT["binary"], [1]) as cluster:
+        cluster.start()
+        write(cluster, "first", 1, 1, cluster.nodes[0])
+        for node_id in (2, 3):
+            newcomer(cluster, node_id).spawn()
+            cluster.wait_until_ready()
+        write(cluster, "wide", 3, 3, cluster.nodes[2])
+        eventually("all three vote", lambda: voter_count(cluster) == 3)
+        cluster.nodes[0].kill()
+        write(cluster, "two", 2, 2, cluster.nodes[1])
+
+
+def who_cannot_join_is_told_why() -> None:
+    with Cluster(WHAT["binary"]) as cluster:
+        cluster.start()
+        taken = newcomer(cluster, 2)
+        taken.settings["CHRONIK_DATA_DIR"] = str(cluster.directory / "other")
+        taken.spawn()
+        stops_with(taken, "CHRONIK_NODE_ID is '2'", "such as 4, 5, 6")
+        unreachable = newcomer(cluster, 5)
+        unreachable.settings["CHRONIK_ADVERTISE"] = "nowhere.invalid"
+        unreachable.spawn()
+        stops_with(unreachable, "does not reach node 5 at nowhere.invalid", "CHRONIK_ADVERTISE")
+        early = newcomer(cluster, 6)
+        early.settings["CHRONIK_CLUSTER_JOIN"] = f"localhost:{free_ports(1)[0]}"
+        early.spawn()
+        eventually("it waits", lambda: "waits to be taken into a cluster" in early.log())
+        expect("members", sorted(members(cluster)), [1, 2, 3])
+        expect("and lives", early.alive(), True)
+
+
+def all_nodes_come_back_elsewhere() -> None:
+    with Cluster(WHAT["binary"]) as cluster:
+        cluster.start()
+        write(cluster, "kept", 3, 3, cluster.nodes[0])
+        cluster.stop()
+        ports = free_ports(6)
+        peers = ",".join(f"localhost:{ports[at]}:{ports[at + 3]}" for at in range(3))
+        for node, port in zip(cluster.nodes, ports, strict=False):
+            node.port = port
+            node.settings["CHRONIK_CLUSTER_PEERS"] = peers
+        cluster.start()
+        write(cluster, "later", 3, 3, cluster.nodes[1])
+        # A newcomer is told where they are now.
+        cluster.raft_ports = ports[3:4]
+        newcomer(cluster, 4).spawn()
+        cluster.wait_until_ready()
+
+
+# --- leaving
+
+
+def a_living_node_leaves_and_comes_back_as_a_new_one() -> None:
+    with Cluster(WHAT["binary"]) as cluster:
+        cluster.start()
+        fourth = newcomer(cluster, 4)
+        fourth.spawn()
+        cluster.wait_until_ready()
+        write(cluster, "kept", 4, 3, cluster.nodes[0])
+        tool(cluster, "node", "remove", "4", "--yes")
+        expect("members", sorted(members(cluster)), [1, 2, 3])
+        is_removed(fourth)
+        # Its disk is refused at each start, also where nobody is told of that before.
+        expect("exit code", fourth.stop(), 0)
+        fourth.spawn()
+        is_removed(fourth)
+        expect("exit code", fourth.stop(), 0)
+        shutil.rmtree(fourth.data_dir)
+        fourth.spawn()
+        cluster.wait_until_ready()
+        write(cluster, "wide", 4, 4, fourth)
+
+
+def a_dead_node_is_removed_and_refused_when_it_returns() -> None:
+    with Cluster(WHAT["binary"]) as cluster:
+        cluster.start()
+        fourth = newcomer(cluster, 4)
+        fourth.spawn()
+        cluster.wait_until_ready()
+        code, text = unregister(cluster.nodes[0], 4)
+        expect("one that lives", (code, "cluster.nodes.leaving" in text), (INVALID_REQUEST, True))
+        expect("one that nobody knows", unregister(cluster.nodes[0], 9)[0], NOT_REGISTERED)
+        fourth.kill()
+        eventually("it is unregistered", lambda: unregister(cluster.nodes[1], 4)[0] in (0, NOT_REGISTERED))
+        eventually("it is forgotten", lambda: sorted(members(cluster)) == [1, 2, 3])
+        fourth.spawn()
+        is_removed(fourth)
+
+
+def all_that_keeps_a_node_is_told_at_once() -> None:
+    with Cluster(WHAT["binary"]) as cluster:
+        cluster.start()
+        write(cluster, "wide", 1, 3, cluster.nodes[0])
+        text = tool(cluster, "node", "remove", "3", "--yes", code=1)
+        expect(text, "2 nodes would remain" in text and "wide-0" in text, True)
+        text = tool(cluster, "node", "remove", "9", "--yes", code=1)
+        expect(text, "node 9 does not belong to the cluster" in text, True)
+        expect("nobody leaves", [node["is_leaving"] for node in members(cluster).values()], [False] * 3)
+
+
+CASES: list[Callable[[], None]] = [
+    a_fourth_node_joins_by_an_address_and_serves,
+    a_fourth_node_joins_with_the_longer_list,
+    a_single_node_becomes_a_cluster,
+    who_cannot_join_is_told_why,
+    all_nodes_come_back_elsewhere,
+    a_living_node_leaves_and_comes_back_as_a_new_one,
+    a_dead_node_is_removed_and_refused_when_it_returns,
+    all_that_keeps_a_node_is_told_at_once,
+]
+
+
+def main() -> int:
+    """Run the cases that are asked for."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--binary", default=str(WHAT["binary"]))
+    parser.add_argument("only", nargs="?", default="")
+    options = parser.parse_args()
+    WHAT["binary"] = Path(options.binary).resolve()
+    named = [(case.__name__.replace("_", " "), case) for case in CASES]
+    return report.run(named, options.only.replace("_", " "), CLUSTERS_AT_ONCE)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

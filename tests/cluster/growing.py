@@ -1,0 +1,369 @@
+"""A cluster goes from 3 nodes to 4, to 5 and back to 3 under a steady load, and applications notice nothing of it.
+
+growing.py --binary target/release/chronik-server                               short, with little load
+growing.py --binary target/release/chronik-server --rate 20 --old 2000 --calm 600    what a release is to show
+
+An idempotent producer with acks=all writes at a steady rate, a consumer follows it, and a group reads the same. Of the
+two nodes that go one lives and one has died. No record may be lost, doubled or out of order, and in the end nothing
+moves any more. Prints how long records took before anything moved, and while partitions did.
+"""
+
+from __future__ import annotations
+
+import argparse
+import importlib
+import json
+import sys
+import threading
+import time
+import urllib.request
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import elastic
+
+import report
+import wire
+from cluster import Cluster, Node, create_topics, eventually, reassign
+from report import expect
+
+TOPIC, OLD = "flow", "old"
+PARTITIONS = 6
+RECORD_BYTES = 10_000
+NUMBER_BYTES = 8
+MEGABYTE = 1_000_000
+# How much of a partition is kept: a follower of the load is never that far behind.
+RETENTION_BYTES = 200 * MEGABYTE
+SETTINGS = {
+    "CHRONIK_MIN_INSYNC_REPLICAS": "2",
+    "CHRONIK_OFFSETS_TOPIC_NUM_PARTITIONS": "3",
+    # Nodes that join get their share after as long as this, where that is less than a minute.
+    "CHRONIK_CLUSTER_REPLACE_AFTER_MS": "3000",
+}
+
+
+@dataclass
+class Options:
+    """What is asked for."""
+
+    # Megabytes a second, megabytes that are there before, and seconds of calm at the end.
+    rate: float = 2.0
+    old: int = 20
+    calm: float = 5.0
+
+
+OPTIONS = Options()
+
+
+class Worker:
+    """Something that goes on until it is told to stop."""
+
+    def __init__(self) -> None:
+        self.kafka: Any = importlib.import_module("confluent_kafka")
+        self.errors: list[str] = []
+        self.stopping = threading.Event()
+        self.thread = threading.Thread(target=self.run, daemon=True)
+
+    def run(self) -> None:
+        """What it does."""
+        raise NotImplementedError
+
+    def stop(self) -> None:
+        """Let it come to its end."""
+        self.stopping.set()
+        self.thread.join(120)
+        expect(f"{type(self).__name__} has ended", self.thread.is_alive(), False)
+
+
+class Writer(Worker):
+    """An idempotent producer that writes numbers at a steady rate, to each partition in turn."""
+
+    def __init__(self, bootstrap: str, topic: str, megabytes_per_s: float, count_max: int = sys.maxsize) -> None:
+        super().__init__()
+        self.topic, self.count_max = topic, count_max
+        self.per_s = megabytes_per_s * MEGABYTE / RECORD_BYTES
+        self.settings = {
+            "bootstrap.servers": bootstrap,
+            "enable.idempotence": True,
+            "linger.ms": 2,
+            "queue.buffering.max.kbytes": 1_000_000,
+        }
+        self.sent_count = 0
+        self.acknowledged_count = 0
+        # When each record was sent, and how long it took.
+        self.took_s: list[tuple[float, float]] = []
+
+    def run(self) -> None:
+        """Send as many records as are due, again and again."""
+        producer = self.kafka.Producer(self.settings)
+        padding = bytes(range(250)) * (RECORD_BYTES // 250)
+        began = time.monotonic()
+        while not self.stopping.is_set() and self.sent_count < self.count_max:
+            due_count = min(int((time.monotonic() - began) * self.per_s), self.count_max)
+            while self.sent_count < due_count:
+                self.send(producer, padding)
+            producer.poll(0.005)
+        if left := producer.flush(100):
+            self.errors.append(f"{left} records have no outcome")
+
+    def send(self, producer: Any, padding: bytes) -> None:
+        """Send the next number."""
+        number, sent = self.sent_count, time.monotonic()
+        self.sent_count += 1
+
+        def told(error: Any, _message: Any) -> None:
+            if error is not None:
+                self.errors.append(str(error))
+                return
+            self.acknowledged_count += 1
+            self.took_s.append((sent, time.monotonic() - sent))
+
+        value = number.to_bytes(NUMBER_BYTES, "big") + padding[NUMBER_BYTES:]
+        producer.produce(self.topic, value, partition=number % PARTITIONS, on_delivery=told)
+
+    def p99_ms(self, since: float, until: float) -> float:
+        """What 99 of 100 records took at the most that were sent in this time."""
+        took = sorted(took for sent, took in self.took_s if since <= sent < until)
+        return took[len(took) * 99 // 100] * 1000 if took else float("nan")
+
+
+class Reader(Worker):
+    """A consumer that holds each record against the one before it."""
+
+    def __init__(self, bootstrap: str, topic: str, group: str | None) -> None:
+        super().__init__()
+        self.topic, self.group = topic, group
+        self.settings = {
+            "bootstrap.servers": bootstrap,
+            "group.id": group or "nobody",
+            "auto.offset.reset": "earliest" if group else "error",
+            "auto.commit.interval.ms": 500,
+            "enable.auto.commit": group is not None,
+        }
+        self.next_numbers: dict[int, int] = {}
+
+    def follow(self, other: Reader) -> None:
+        """Read in one group with another: what one has read the other goes on from."""
+        self.next_numbers = other.next_numbers
+
+    def run(self) -> None:
+        """Read until told to stop."""
+        consumer = self.kafka.Consumer(self.settings)
+        if self.group is None:
+            consumer.assign([self.kafka.TopicPartition(self.topic, index, 0) for index in range(PARTITIONS)])
+        else:
+            consumer.subscribe([self.topic])
+        while not self.stopping.is_set():
+            for message in consumer.consume(500, 0.1):
+                if message.error() is None:
+                    self.take(message.partition(), int.from_bytes(message.value()[:NUMBER_BYTES], "big"))
+                elif message.error().code() == self.kafka.KafkaError._AUTO_OFFSET_RESET:
+                    self.errors.append(str(message.error()))
+        consumer.close()
+
+    def take(self, partition: int, number: int) -> None:
+        """Each number follows the last one of its partition. Groups may get again what was not committed."""
+        wanted = self.next_numbers.get(partition, partition)
+        if number > wanted or (number < wanted and self.group is None):
+            self.errors.append(f"partition {partition}: {number} came where {wanted} was to come")
+        self.next_numbers[partition] = max(wanted, number + PARTITIONS)
+
+    def read_count(self) -> int:
+        """How many records were read, those that came again aside."""
+        return sum((following - partition) // PARTITIONS for partition, following in self.next_numbers.items())
+
+
+@dataclass
+class Phase:
+    """A time in which partitions moved."""
+
+    name: str
+    began: float = field(default_factory=time.monotonic)
+    ended: float = 0.0
+
+
+def overview(node: Node) -> dict[str, Any]:
+    """What a node says at /cluster."""
+    with urllib.request.urlopen(f"http://127.0.0.1:{node.settings['CHRONIK_HTTP_PORT']}/cluster", timeout=10) as answer:
+        told: dict[str, Any] = json.loads(answer.read())
+    return told
+
+
+def is_shared(cluster: Cluster, ids: set[int]) -> bool:
+    """Whether these nodes have equal shares of everything, or one more, and nothing moves."""
+    told = overview(next(cluster.running()))
+    held = [node["replicas"] for node in told["nodes"]]
+    is_even = max(held) - min(held) <= 1
+    return is_even and told["moving_partitions"] == 0 and {node["id"] for node in told["nodes"]} == ids
+
+
+def moved(cluster: Cluster, ids: set[int], name: str, change: Callable[[], object]) -> Phase:
+    """Change who belongs to the cluster, and wait until these nodes share everything."""
+    phase = Phase(name)
+    change()
+    eventually(f"{sorted(ids)} share everything", lambda: is_shared(cluster, ids), 120 + OPTIONS.old / 5)
+    phase.ended = time.monotonic()
+    return phase
+
+
+def holders(node: Node) -> dict[str, list[list[int]]]:
+    """Who holds the partitions of all topics, in whatever order: leads are evened out without a copy."""
+    topics = node.metadata([TOPIC, OLD, "__consumer_offsets"]).topics
+    return {name: [sorted(partition.replicas) for partition in partitions] for name, partitions in topics.items()}
+
+
+def is_calm(cluster: Cluster) -> bool:
+    """Whether the controller is about nothing."""
+    balance = overview(cluster.leader())["balance"]
+    return balance is not None and balance["because"] is None and balance["moves_to_begin"] is None
+
+
+def grow_and_shrink(cluster: Cluster) -> list[Phase]:
+    """From 3 nodes to 5, and back."""
+    phases = []
+    for node_id in (4, 5):
+        newcomer = elastic.newcomer(cluster, node_id)
+        newcomer.settings |= SETTINGS
+        phases.append(moved(cluster, set(range(1, node_id + 1)), f"node {node_id} joins", newcomer.spawn))
+    leaving, dying = cluster.nodes[1], cluster.nodes[4]
+
+    def remove(node: Node) -> None:
+        elastic.tool(cluster, "node", "remove", str(node.node_id), "--yes")
+
+    phases.append(moved(cluster, {1, 3, 4, 5}, "a living node leaves", lambda: remove(leaving)))
+    elastic.is_removed(leaving)
+    expect("exit code", leaving.stop(), 0)
+    dying.kill()
+    phases.append(moved(cluster, {1, 3, 4}, "a dead node leaves", lambda: remove(dying)))
+    return phases
+
+
+def tell(writer: Writer, before: Phase, phases: list[Phase]) -> None:
+    """How long records took."""
+    usual_ms = writer.p99_ms(before.began, before.ended)
+    print(f"# {writer.sent_count} records; 99 of 100 took {usual_ms:.1f} ms at the most before")
+    for phase in phases:
+        during_ms = writer.p99_ms(phase.began, phase.ended)
+        print(f"# {phase.name}: {during_ms:.1f} ms, in {phase.ended - phase.began:.1f} s", flush=True)
+
+
+def a_cluster_grows_and_shrinks_under_load() -> None:
+    with Cluster(elastic.WHAT["binary"], settings=SETTINGS) as cluster:
+        for node in cluster.nodes:
+            node.settings["CHRONIK_HTTP_PORT"] = str(elastic.free_ports(1)[0])
+        cluster.start()
+        with cluster.nodes[0].connect() as connection:
+            made = create_topics(connection, {TOPIC: (PARTITIONS, 3), OLD: (PARTITIONS, 3)})
+        expect("the topics are made", [code for code, _ in made.values()], [0, 0])
+        retention = f"retention.bytes={RETENTION_BYTES}"
+        elastic.tool(cluster, "config", "set", retention, "segment.bytes=50000000", "--topic", TOPIC, "--yes")
+        old = Writer(cluster.bootstrap, OLD, 200, OPTIONS.old * MEGABYTE // RECORD_BYTES)
+        old.thread.start()
+        old.thread.join(600)
+        expect("old records are written", (old.errors, old.acknowledged_count), ([], old.count_max))
+        writer = Writer(cluster.bootstrap, TOPIC, OPTIONS.rate)
+        follower = Reader(cluster.bootstrap, TOPIC, None)
+        members = [Reader(cluster.bootstrap, TOPIC, "readers") for _ in range(2)]
+        members[1].follow(members[0])
+        workers: list[Worker] = [writer, follower, *members]
+        for worker in workers:
+            worker.thread.start()
+        eventually("the group reads", lambda: members[0].read_count() > 0)
+        before = Phase("before")
+        time.sleep(max(2.0, OPTIONS.calm / 20))
+        before.ended = time.monotonic()
+        phases = grow_and_shrink(cluster)
+        eventually("the controller is about nothing", lambda: is_calm(cluster))
+        settled = holders(cluster.nodes[0])
+        time.sleep(OPTIONS.calm)
+        expect("nothing moves any more", holders(cluster.nodes[0]), settled)
+        eventually("nor is anything to", lambda: is_calm(cluster))
+        writer.stop()
+        expect("every record is acknowledged", (writer.errors, writer.acknowledged_count), ([], writer.sent_count))
+        for reader in (follower, members[0]):
+            eventually("all is read", lambda reader=reader: reader.read_count() == writer.sent_count)  # type: ignore[misc]
+        for worker in workers[1:]:
+            worker.stop()
+            expect("each record came once and in order", worker.errors[:5], [])
+        again = Reader(cluster.bootstrap, OLD, None)
+        again.thread.start()
+        eventually("old records are read", lambda: again.read_count() == old.count_max, 90 + OPTIONS.old / 5)
+        again.stop()
+        expect("they are as they were", again.errors[:5], [])
+        tell(writer, before, phases)
+
+
+def metrics(node: Node) -> dict[str, float]:
+    """What a node's metrics say of moves."""
+    with urllib.request.urlopen(f"http://127.0.0.1:{node.settings['CHRONIK_HTTP_PORT']}/metrics", timeout=10) as answer:
+        lines = answer.read().decode().splitlines()
+    samples = (line.rsplit(" ", 1) for line in lines if line.startswith(("chronik_move", "kafka_server_replicam")))
+    return {name: float(value) for name, value in samples}
+
+
+def what_moves_is_told() -> None:
+    """An operator moves a partition of 2 MB from node 3 to node 4, at first at 10 kB a second."""
+    settings = {"CHRONIK_CLUSTER_MOVE_BYTES_PER_SECOND": "10000"}
+    with Cluster(elastic.WHAT["binary"], ids=[1, 2, 3, 4], settings=settings) as cluster:
+        for node in cluster.nodes:
+            node.settings["CHRONIK_HTTP_PORT"] = str(elastic.free_ports(1)[0])
+        cluster.start()
+        leader = cluster.nodes[0]
+        with leader.connect() as connection:
+            expect("the topic is made", create_topics(connection, {OLD: (1, 1)})[OLD][0], 0)
+        eventually("it is moved to the first three", lambda: put(cluster, [1, 2, 3]))
+        with leader.connect() as connection:
+            for _ in range(40):
+                expect("written", wire.produce(connection, OLD, wire.batch(b"x" * 50_000).encode(), acks=-1)[0], 0)
+        begun, operator = 'chronik_moves{begun_by="cluster"}', 'chronik_moves{begun_by="operator"}'
+        left, led = "chronik_move_bytes_left", "kafka_server_replicamanager_reassigningpartitions"
+        expect("nothing moves", [metrics(leader)[name] for name in (begun, operator, left, led)], [0.0] * 4)
+        with leader.connect() as connection:
+            expect("it is to move", reassign(connection, OLD, 0, [1, 2, 4]), 0)
+        eventually("all know", lambda: all(overview(node)["moving_partitions"] == 1 for node in cluster.nodes))
+        eventually("the leader knows how much is left", lambda: overview(leader)["moves"][0]["bytes_left"])
+        move = overview(leader)["moves"][0]
+        bytes_left = move.pop("bytes_left")
+        expect("between", 0 < bytes_left <= 40 * 51_000, True)
+        told = {"topic": OLD, "partition": 0, "from": [1, 2, 3], "to": [1, 2, 4], "copying_to": [4]}
+        expect("the move", move, told | {"is_automatic": False})
+        found = metrics(leader)
+        expect("counts", [found[begun], found[operator], found[led], found[left] > 0], [0.0, 1.0, 1.0, True])
+        expect("another leads none that moves", metrics(cluster.nodes[1])[led], 0.0)
+        elastic.tool(cluster, "config", "set", "cluster.move.bytes.per.second=50000000", "--yes")
+        eventually("it has moved", lambda: overview(leader)["moving_partitions"] == 0)
+        expect("nothing moves any more", [metrics(leader)[name] for name in (operator, left, led)], [0.0] * 3)
+
+
+def put(cluster: Cluster, replicas: list[int]) -> bool:
+    """Whether these hold the old records, the first as their leader; has them do so."""
+    partition = cluster.nodes[0].metadata([OLD]).topics[OLD][0]
+    if (partition.replicas, sorted(partition.isr), partition.leader) == (replicas, sorted(replicas), replicas[0]):
+        return True
+    with cluster.nodes[0].connect() as connection:
+        reassign(connection, OLD, 0, replicas)
+    return False
+
+
+CASES = [a_cluster_grows_and_shrinks_under_load, what_moves_is_told]
+
+
+def main() -> int:
+    """Run the cases that are asked for."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--binary", default=str(elastic.WHAT["binary"]))
+    parser.add_argument("only", nargs="?", default="")
+    parser.add_argument("--rate", type=float, default=OPTIONS.rate, help="megabytes a second")
+    parser.add_argument("--old", type=int, default=OPTIONS.old, help="megabytes that are there before")
+    parser.add_argument("--calm", type=float, default=OPTIONS.calm, help="seconds in which nothing may move in the end")
+    options = parser.parse_args()
+    elastic.WHAT["binary"] = Path(options.binary).resolve()
+    OPTIONS.rate, OPTIONS.old, OPTIONS.calm = options.rate, options.old, options.calm
+    named = [(case.__name__.replace("_", " "), case) for case in CASES]
+    return report.run(named, options.only.replace("_", " "))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,102 @@
+"""Who votes on the metadata of a cluster, and what is to be done when a majority of them is lost.
+
+quorum.py --binary target/release/chronik-server
+"""
+
+from __future__ import annotations
+
+import argparse
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import report
+from cluster import Cluster, Node, create_topics, eventually
+from report import expect
+
+WHAT = {"binary": Path("target/release/chronik-server")}
+VOTERS = re.compile(r"quorum has the voters \[([\d, ]*)\] and the learners \[([\d, ]*)\]")
+
+
+def last_told(node: Node) -> tuple[list[int], list[int]]:
+    """Voters and learners, as a node has logged them last."""
+    told = VOTERS.findall(node.log())
+    voters, learners = told[-1] if told else ("", "")
+    return [int(id) for id in voters.split(",") if id], [int(id) for id in learners.split(",") if id]
+
+
+def of_four_nodes_three_vote_and_the_fourth_takes_the_place_of_one_that_is_lost() -> None:
+    """A voter that is away for a minute gives its vote to the learner."""
+    with Cluster(WHAT["binary"], [1, 2, 3, 4]) as cluster:
+        cluster.start()
+        first = cluster.nodes[0]
+        eventually("three vote, and one learns", lambda: [len(ids) for ids in last_told(first)] == [3, 1])
+        voters, learners = last_told(first)
+        lost = next(node for node in cluster.nodes if node.node_id in voters and node is not cluster.leader())
+        lost.kill()
+        others = sorted({*voters, *learners} - {lost.node_id})
+        left = next(cluster.running())
+        eventually("the learner votes", lambda: last_told(left) == (others, [lost.node_id]), 180.0)
+        lost.spawn()
+        cluster.wait_until_ready()
+        eventually("the lost node learns", lambda: last_told(lost) == (others, [lost.node_id]))
+
+
+def one_of_two_nodes_is_lost_for_good_and_the_other_goes_on() -> None:
+    """The documented way, word by word."""
+    with Cluster(WHAT["binary"], [1, 2]) as cluster:
+        cluster.start()
+        survivor, lost = cluster.nodes
+        with survivor.connect() as connection:
+            expect("a topic is made", create_topics(connection, {"kept": (3, 2)})["kept"][0], 0)
+        lost.kill()
+        survivor.stop()
+        told = subprocess.run(
+            [str(WHAT["binary"]), "quorum"],
+            env=survivor.environment(),
+            cwd=cluster.directory,
+            capture_output=True,
+            text=True,
+            check=True,
+        ).stdout
+        word = re.search(r"CHRONIK_QUORUM_RECOVER=(\S+?),", told)
+        if word is None:
+            raise AssertionError(f"it does not say what to write: {told}")
+        survivor.settings["CHRONIK_QUORUM_RECOVER"] = word[1]
+        survivor.spawn()
+        survivor.wait_until_ready()
+        with survivor.connect() as connection:
+            expect("another topic is made", create_topics(connection, {"new": (3, 1)})["new"][0], 0)
+        topics = survivor.metadata(["kept", "new"]).topics
+        expect("the survivor has both", sorted(topics), ["kept", "new"])
+        # The same word again changes nothing.
+        survivor.stop()
+        survivor.spawn()
+        survivor.wait_until_ready()
+        del survivor.settings["CHRONIK_QUORUM_RECOVER"]
+        # Another machine takes the place of the lost one.
+        shutil.rmtree(lost.data_dir)
+        lost.spawn()
+        cluster.wait_until_ready()
+        eventually("both vote", lambda: last_told(survivor) == ([1, 2], []))
+        expect("the new node knows both topics", sorted(lost.metadata(["kept", "new"]).topics), ["kept", "new"])
+
+
+def main() -> int:
+    """Run the cases."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--binary", default=str(WHAT["binary"]))
+    parser.add_argument("--only", default="", help="a part of the name of the cases to run")
+    options = parser.parse_args()
+    WHAT["binary"] = Path(options.binary).resolve()
+    cases = [
+        of_four_nodes_three_vote_and_the_fourth_takes_the_place_of_one_that_is_lost,
+        one_of_two_nodes_is_lost_for_good_and_the_other_goes_on,
+    ]
+    return report.run([(case.__name__.replace("_", " "), case) for case in cases], options.only, at_once=2)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,108 @@
+"""A small shop on a cluster: topics that are written to, a group that reads, and one that has stopped."""
+
+from __future__ import annotations
+
+import json
+import threading
+from types import TracebackType
+
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, NewTopic
+
+# Beyond what a float holds exactly.
+LARGE_NUMBER = 1152921504606846977
+LARGE_VALUE_BYTES = 900_000
+TOPICS = {
+    "orders": (6, 3, {}),
+    "clicks": (12, 2, {}),
+    "payments": (3, 3, {"cleanup.policy": "compact"}),
+    "kinds": (1, 3, {}),
+}
+
+
+def order(number: int) -> tuple[str, str]:
+    """Key and value of an order."""
+    customer = f"c-{number % 97 + 400}"
+    state = ("new", "paid", "sent")[number % 3]
+    amount = round(number * 7.31 % 200, 2)
+    return customer, json.dumps({"order": number, "customer": customer, "amount": amount, "state": state})
+
+
+class Scene:
+    """What happens on the cluster while somebody looks; it ends with the block."""
+
+    def __init__(self, bootstrap: str, records_per_s: int = 40) -> None:
+        self.bootstrap = bootstrap
+        self.pause_s = 1 / records_per_s
+        self.stopped = threading.Event()
+        self.threads = [threading.Thread(target=self.write), threading.Thread(target=self.read)]
+        self.producer = Producer({"bootstrap.servers": bootstrap, "linger.ms": 5, "message.max.bytes": 2_000_000})
+
+    def __enter__(self) -> Scene:
+        admin = AdminClient({"bootstrap.servers": self.bootstrap})
+        made = admin.create_topics(
+            [NewTopic(name, count, copies, config=config) for name, (count, copies, config) in TOPICS.items()]
+        )
+        for outcome in made.values():
+            outcome.result()
+        for number in range(3_000):
+            self.send("orders", *order(number))
+            self.send("clicks", f"u-{number % 50}", f'{{"page": "/item/{number % 300}", "ms": {number % 90}}}')
+            if number % 10 == 0:
+                self.send("payments", f"p-{number % 40}", f'{{"order": {number}, "paid": true}}')
+        self.producer.flush()
+        self.leave_behind("billing")
+        for thread in self.threads:
+            thread.start()
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self.stopped.set()
+        for thread in self.threads:
+            thread.join()
+
+    def send(self, topic: str, key: str | bytes | None, value: str | bytes | None, **more: object) -> None:
+        """Hand a record to the producer, and wait where it has too many."""
+        self.producer.produce(topic, key=key, value=value, **more)
+        self.producer.poll(0)
+
+    def leave_behind(self, group: str) -> None:
+        """A group that has read the first half of the orders, and nothing since."""
+        consumer = Consumer({"bootstrap.servers": self.bootstrap, "group.id": group, "enable.auto.commit": False})
+        ends = {part: consumer.get_watermark_offsets(TopicPartition("orders", part))[1] for part in range(5)}
+        consumer.commit(
+            offsets=[TopicPartition("orders", part, end // 2) for part, end in ends.items()], asynchronous=False
+        )
+        consumer.close()
+
+    def write(self) -> None:
+        """Write orders and clicks until the end."""
+        number = 3_000
+        while not self.stopped.wait(self.pause_s):
+            number += 1
+            self.send("orders", *order(number))
+            for visit in range(3 + number // 100 % 5):
+                self.send("clicks", f"u-{number % 50}", f'{{"page": "/item/{(number + visit) % 300}"}}')
+        self.producer.flush(10)
+
+    def read(self) -> None:
+        """Read clicks and orders until the end."""
+        consumer = Consumer(
+            {
+                "bootstrap.servers": self.bootstrap,
+                "group.id": "search",
+                "client.id": "search-1",
+                "auto.offset.reset": "earliest",
+                "auto.commit.interval.ms": 1_000,
+            }
+        )
+        consumer.subscribe(["clicks", "orders"])
+        while not self.stopped.is_set():
+            try:
+                consumer.consume(500, timeout=0.2)
+            except KafkaException:
+                # A node that is killed takes its partitions along for a moment.
+                self.stopped.wait(0.2)
+        consumer.close()

@@ -1,0 +1,100 @@
+"""Holds who may know whom: the crates, and the top modules of the broker.
+
+edges.py, from the top of the repository
+
+A crate or a module uses those of lower layers only, so that a change of one is no concern of those below it. Where a
+new edge is wanted, it is wanted here too.
+"""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+# From the lowest. What stands in one layer does not know each other.
+CRATES = [
+    ["types", "disk", "protocol-gen"],
+    ["protocol", "security", "replication"],
+    ["metadata"],
+    ["log", "raft", "controller", "coordinator", "client", "bench"],
+    ["broker", "admin"],
+    ["node", "cli", "console"],
+    ["server", "sim"],
+]
+BROKER = [
+    ["audit", "clock", "config", "connection", "deleted_topics", "fetch_session", "first_batches", "last_life"],
+    ["random", "reply", "stats", "timers"],
+    ["cluster", "context", "partition"],
+    ["partitions", "producer_ids", "rights", "waiting"],
+    ["coordination", "login", "replication"],
+    ["groups", "quotas"],
+    ["transactions"],
+    ["controller"],
+]
+# They put the parts together, and know each other.
+COMPOSITION = {"api", "assembly", "broker", "contact"}
+
+Edges = dict[str, set[str]]
+
+
+def forbidden(edges: Edges, layers: list[list[str]], top: set[str]) -> list[str]:
+    """The edges that do not lead to a lower layer, in words."""
+    layer_of = {name: depth for depth, names in enumerate(layers) for name in names}
+    layer_of |= dict.fromkeys(top, len(layers))
+    found = [f"{name} stands in no layer" for name in sorted(edges) if name not in layer_of]
+    for name, used in sorted(edges.items()):
+        for other in sorted(used - {name}):
+            if name in top and other in top:
+                continue
+            if layer_of.get(other, len(layers)) >= layer_of.get(name, 0):
+                found.append(f"{name} uses {other}, which is not below it")
+    return found
+
+
+def crate_edges() -> Edges:
+    """What each crate depends on, tests aside."""
+    edges = {}
+    for manifest in Path("crates").glob("*/Cargo.toml"):
+        section = re.search(r"^\[dependencies\]\n(.*?)(?:^\[|\Z)", manifest.read_text(), re.M | re.S)
+        used = re.findall(r"^chronik-([\w-]+)", section[1], re.M) if section else []
+        edges[manifest.parent.name.removeprefix("chronik-")] = set(used)
+    return edges
+
+
+def module_edges(root: Path) -> Edges:
+    """What the top modules of a crate use of each other, by paths that begin at the crate; tests and comments aside."""
+    lib = (root / "lib.rs").read_text()
+    modules = set(re.findall(r"^(?:pub )?mod (\w+);", lib, re.M)) - {"tests"}
+    exported = {
+        name: module
+        for module, names in re.findall(r"pub use (\w+)::(\{[^}]*\}|\w+);", lib)
+        for name in re.findall(r"\w+", names)
+    }
+    edges: Edges = {module: set() for module in modules}
+    listed = subprocess.run(["git", "ls-files", "-co", str(root)], check=True, stdout=subprocess.PIPE, text=True)
+    for path in map(Path, listed.stdout.split()):
+        module = path.relative_to(root).parts[0].removesuffix(".rs")
+        if module not in modules or path.suffix != ".rs" or not path.exists():
+            continue
+        text = re.sub(r"//.*", "", path.read_text().split("#[cfg(test)]\nmod tests")[0])
+        used = re.findall(r"crate::(\w+)", text)
+        for names in re.findall(r"use crate::\{([^}]*)\}", text):
+            used += re.findall(r"(?:^|,)\s*(\w+)", names)
+        edges[module] |= {exported.get(name, name) for name in used} & modules
+    return edges
+
+
+def main() -> int:
+    """Check the edges, and the check itself by an edge that leads up."""
+    assert forbidden({"a": {"b"}, "b": {"a"}}, [["a"], ["b"]], set()) == ["a uses b, which is not below it"]
+    found = [f"crate {words}" for words in forbidden(crate_edges(), CRATES, set())]
+    found += forbidden(module_edges(Path("crates/chronik-broker/src")), BROKER, COMPOSITION)
+    for words in found:
+        print(f"{words}; see tests/structure/edges.py")
+    return 1 if found else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
