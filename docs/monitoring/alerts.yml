@@ -1,0 +1,98 @@
+# Alerts for Prometheus, for `rule_files`. Each has a paragraph in docs/troubleshooting.md.
+groups:
+  - name: chronik
+    rules:
+      - alert: NodeAway
+        expr: max by (job) (chronik_brokers_fenced) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} nodes of {{ $labels.job }} are out of service"
+          runbook: docs/troubleshooting.md#nodes
+      - alert: NoController
+        expr: sum by (job) (kafka_controller_kafkacontroller_activecontrollercount) != 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has {{ $value }} controllers, where there should be one"
+          runbook: docs/troubleshooting.md#quorum
+      - alert: PartitionOffline
+        expr: max by (job) (kafka_controller_kafkacontroller_offlinepartitionscount) > 0
+        for: 10s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions can be neither read nor written"
+          runbook: docs/troubleshooting.md#partition-offline
+      - alert: WritesRefused
+        expr: sum by (job) (kafka_server_replicamanager_underminisrpartitioncount) > 0
+        for: 10s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions refuse producers with acks=all"
+          runbook: docs/troubleshooting.md#writes-refused
+      - alert: UnderReplicated
+        expr: sum by (job) (kafka_server_replicamanager_underreplicatedpartitions) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} partitions have a replica that lacks records"
+          runbook: docs/troubleshooting.md#replicas-behind
+      - alert: RecordsLost
+        expr: max by (job) (increase(kafka_controller_controllerstats_uncleanleaderelections_total[10m])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: A leader was elected that lacked acknowledged records
+          runbook: docs/troubleshooting.md#records-lost
+      - alert: DiskFullInADay
+        expr: >-
+          predict_linear(chronik_log_dir_usable_bytes[6h], 86400) < 0
+          and chronik_log_dir_usable_bytes / chronik_log_dir_total_bytes < 0.4
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is full within a day, if it goes on like this"
+          runbook: docs/troubleshooting.md#disks
+      - alert: DiskLow
+        expr: chronik_log_dir_usable_bytes / chronik_log_dir_total_bytes < 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has {{ $value | humanizePercentage }} left"
+          runbook: docs/troubleshooting.md#disks
+      - alert: DiskFailed
+        expr: kafka_log_logmanager_offlinelogdirectorycount > 0 or kafka_server_replicamanager_offlinereplicacount > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has given up logs after an error of its disk"
+          runbook: docs/troubleshooting.md#disk-failed
+      - alert: GroupStuck
+        expr: >-
+          sum by (job, consumergroup, topic) (kafka_consumergroup_lag) > 0
+          and sum by (job, consumergroup, topic) (delta(kafka_consumergroup_current_offset[10m])) == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.consumergroup }} does not get on with {{ $labels.topic }}, and {{ $value }} records wait"
+          runbook: docs/troubleshooting.md#groups
+      - alert: ProduceSlow
+        expr: >-
+          histogram_quantile(0.99, sum by (job, le) (rate(chronik_request_duration_seconds_bucket{request="Produce"}[5m]))) > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "One in 100 produce requests takes more than {{ $value | humanizeDuration }}"
+          runbook: docs/troubleshooting.md#produce-slow
+      - alert: FilesNearLimit
+        expr: process_open_fds / process_max_fds > 0.8 and on (job, instance) chronik_build_info
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of the files open that it may"
+          runbook: docs/troubleshooting.md#limits
+      - alert: MetricsOmitted
+        expr: max by (job, kind) (chronik_metrics_omitted) > 0
+        for: 1h
+        labels: {severity: info}
+        annotations:
+          summary: "{{ $value }} things of the kind {{ $labels.kind }} have no metrics of their own"
+          runbook: docs/troubleshooting.md#metrics-omitted
