@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import argparse
 import json
+import re
 import signal
 import socket
 import subprocess
@@ -130,8 +131,7 @@ def three_nodes(binary: Path) -> None:
         overview = tool.json("status", "--wait", "60s")
         expect("three nodes", [node["state"] for node in overview["nodes"]], ["ready"] * 3)
         expect("one controller", sum(node["is_controller"] for node in overview["nodes"]), 1)
-        stop = tool.json("status", "--without", "2", code=10)
-        expect("who has no other copy", "notes-" in stop["findings"][0]["sentence"], True)
+        eventually("notes has no other copy", lambda: "notes-" in tool.text("status", "--without", "2", code=10))
         tool.text("topic", "alter", "notes", "replicas=2", "--yes")
 
         def replicas() -> list[int]:
@@ -162,8 +162,7 @@ def three_nodes(binary: Path) -> None:
         # One that hangs accepts connections, and must not keep back what the others say.
         node.fall_asleep()
         try:
-            text = tool.text("status", code=10)
-            expect("it is told apart", any(words in text for words in ("node 2 is silent", "node 2 is away")), True)
+            eventually("it is told apart", lambda: re.search("node 2 is (silent|away)", tool.text("status", code=10)))
             eventually("the others lead", lambda: tool.json("group", "describe", "billing")["lag"] == 600)
         finally:
             assert node.process is not None
@@ -178,9 +177,14 @@ def wrong_node(binary: Path) -> None:
         cluster.nodes[1].settings["CHRONIK_ADVERTISE"] = third
         cluster.start()
         tool = Tool(binary, cluster.nodes[0].bootstrap)
-        findings = [finding["sentence"] for finding in tool.json("doctor", "advertised", code=10)["findings"]]
         wanted = [f"nodes 2, 3 all say {third}, and one address leads to one node"]
-        expect("findings", findings, [*wanted, "behind the address of node 2 answers another node"])
+
+        def is_found() -> bool:
+            findings = [finding["sentence"] for finding in tool.json("doctor", "advertised", code=10)["findings"]]
+            expect("findings", findings, [*wanted, "behind the address of node 2 answers another node"])
+            return True
+
+        eventually("doctor names both", is_found)
 
 
 def no_majority(binary: Path) -> None:

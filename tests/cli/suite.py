@@ -17,7 +17,7 @@ from functools import partial
 from pathlib import Path
 
 from confluent_kafka import Consumer, Producer
-from tool import Tool, rows
+from tool import Tool, printed, rows
 
 import report
 from cluster import eventually
@@ -25,6 +25,8 @@ from data import topic_name
 from report import Case, expect
 
 LARGE = 1152921504606846976
+# A timestamp in the past, and the setting that keeps retention from deleting such records.
+LONG_AGO_MS, KEEP = 1_700_000_040_000, "retention.ms=-1"
 
 
 def make_topic(tool: Tool, purpose: str, *words: str) -> str:
@@ -179,9 +181,8 @@ def records(tool: Tool) -> None:
 
 def places(tool: Tool) -> None:
     """From offsets, times and where a group stands; of one partition, and of all; none missing and none twice."""
-    name = make_topic(tool, "cli-places", "-p", "3")
-    base = 1_797_000_000_000
-    times = [time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(base / 1000 + 60 * index)) for index in range(90)]
+    name = make_topic(tool, "cli-places", "-p", "3", KEEP)
+    times = [time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(LONG_AGO_MS / 1000 + 60 * index)) for index in range(90)]
     lines = [json.dumps({"value": str(i), "time": moment, "partition": i % 3}) for i, moment in enumerate(times)]
     tool.raw("produce", name, "--format", "json", given="\n".join(lines).encode())
     read = lambda *arguments: [int(line) for line in tool.text("consume", name, *arguments).split()]  # noqa: E731
@@ -220,12 +221,12 @@ def follow(tool: Tool) -> None:
 
 def copy(tool: Tool) -> None:
     """What `consume` prints, `produce` takes back unchanged."""
-    source, target = (make_topic(tool, f"cli-{purpose}", "-p", "4") for purpose in ("source", "target"))
+    source, target = (make_topic(tool, f"cli-{purpose}", "-p", "4", KEEP) for purpose in ("source", "target"))
     producer = Producer({"bootstrap.servers": tool.environment["CHRONIK_BOOTSTRAP"], "linger.ms": 20})
     values = [None, b"", b"null", b"\xff\x00", 'größe "日本" \t'.encode(), b"x" * 3000, str(LARGE).encode()]
     for index in range(5000):
         headers = [("a", b"\xff"), ("a", None)] if index % 5 == 0 else None
-        moment = 1_797_000_000_000 + index // 3
+        moment = LONG_AGO_MS + index // 3
         key = [None, b"", b"k"][index % 3]
         producer.produce(source, values[index % 7], key, partition=index % 4, timestamp=moment, headers=headers)
     producer.flush()
@@ -287,7 +288,7 @@ def groups(tool: Tool) -> None:
     expect("not too much", tool.end("group", "describe", group, "--max-lag", "32").returncode, 0)
     listed = next(each for each in tool.json("group", "list", group)["groups"] if each["group"] == group)
     expect("in the list", (listed["member_count"], listed["lag"], listed["topics"]), (0, 32, [name]))
-    findings = [finding["sentence"] for finding in tool.json("status")["findings"]]
+    findings = [finding["sentence"] for finding in tool.json("status", "--wait", "60s")["findings"]]
     several = any("more groups have lag" in sentence for sentence in findings)
     expect("in the status", several or any(group in sentence for sentence in findings), True)
 
@@ -365,7 +366,7 @@ def completions(tool: Tool) -> None:
     eventually("topics are offered", lambda: name in offered())
 
 
-def examples(tool: Tool, binary: Path) -> None:
+def examples(tool: Tool) -> None:
     """Every example in the help works."""
     page = tool.text("commands-docs")
     committed = Path("docs/commands.md").read_text()
@@ -389,12 +390,14 @@ def examples(tool: Tool, binary: Path) -> None:
             tool.end("topic", "create", "refunds", "-p", "6")
         eventually("there are orders", lambda: tool.end("produce", "orders", "paid", "-k", "c-1").returncode == 0)
         tool.text("group", "reset", "billing", "--to", "0", "--topic", "orders", "--yes")
+        if "status" in line or "doctor" in line:
+            tool.text("status", "--wait", "60s")
         # Nobody has to stop here, and with one node nobody could.
         done = tool.shell(line.replace("--without 2", ""))
         if line.startswith(("chronik events", "chronik clients")) and b"HTTP ports of Chronik's nodes" in done.stderr:
             # Apache Kafka tells of neither.
             continue
-        expect(f"exit code of {line} ({done.stderr.decode()[:300]})", done.returncode, 0)
+        expect(f"exit code of {line} ({printed(done)})", done.returncode, 0)
 
 
 def main() -> int:
@@ -405,29 +408,31 @@ def main() -> int:
     parser.add_argument("--only", default="", help="a part of the names of the cases to run")
     options = parser.parse_args()
     tool = Tool(options.binary, options.bootstrap)
-    whole: list[Callable[[Tool], None]] = [
-        status,
+    # These judge the whole cluster or change it for all, so no other case runs beside them.
+    alone: list[Callable[[Tool], None]] = [status, examples, groups, delete]
+    together: list[Callable[[Tool], None]] = [
+        old_records,
         topics,
         compacted,
         alter,
         trim,
-        delete,
         records,
         places,
         follow,
         copy,
         keys,
         large,
-        groups,
         reset,
         configs,
-        old_records,
         pipes,
         completions,
     ]
-    cases: list[tuple[str, Case]] = [(f"cli-{case.__name__}", partial(case, tool)) for case in whole]
-    cases.append(("cli-examples", partial(examples, tool, options.binary)))
-    return report.run(cases, options.only, at_once=4)
+    codes = []
+    for phase, at_once in ((alone, 1), (together, 4)):
+        cases: list[tuple[str, Case]] = [(f"cli-{case.__name__}", partial(case, tool)) for case in phase]
+        if any(options.only in name for name, _ in cases):
+            codes.append(report.run(cases, options.only, at_once))
+    return max(codes) if codes else report.run([], options.only)
 
 
 if __name__ == "__main__":

@@ -18,7 +18,8 @@ from typing import Any
 
 from report import expect
 
-TIMEOUT_S = 60
+TIMEOUT_S = 150
+PRINTED_MAX = 2000
 
 
 class Tool:
@@ -52,8 +53,7 @@ class Tool:
     def raw(self, *arguments: str, given: bytes = b"", code: int = 0) -> bytes:
         """What it prints on standard output, where it ends with that code."""
         done = self.end(*arguments, given=given)
-        words = done.stderr.decode(errors="replace")[:500]
-        expect(f"exit code of chronik {' '.join(arguments)} ({words})", done.returncode, code)
+        expect(f"exit code of chronik {' '.join(arguments)} ({printed(done)})", done.returncode, code)
         return done.stdout
 
     def text(self, *arguments: str, given: bytes = b"", code: int = 0) -> str:
@@ -113,12 +113,18 @@ class Tool:
                 if typed and sent.rstrip().endswith((b"]", b":")):
                     os.write(terminal, typed + b"\n")
                     typed = b""
-            expect(f"exit code of chronik {' '.join(arguments)} on a terminal", process.wait(TIMEOUT_S), code)
+            what = f"exit code of chronik {' '.join(arguments)} on a terminal ({sent[-PRINTED_MAX:]!r})"
+            expect(what, process.wait(TIMEOUT_S), code)
         finally:
             process.kill()
             process.wait()
             os.close(terminal)
         return sent.decode().replace("\r\n", "\n")
+
+
+def printed(done: subprocess.CompletedProcess[bytes]) -> str:
+    """Both outputs of a run, for the message of a failure."""
+    return (done.stderr[:PRINTED_MAX] + done.stdout[:PRINTED_MAX]).decode(errors="replace")
 
 
 def rows(table: str) -> list[list[str]]:

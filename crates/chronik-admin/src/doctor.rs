@@ -10,6 +10,7 @@ use serde::Serialize;
 use crate::checks::{Finding, Level, examine, examine_machines};
 use crate::error::AdminError;
 use crate::groups::{Gathered, gather_groups};
+use crate::layout::Layout;
 use crate::offsets::{Offsets, Place, offsets_at};
 use crate::snapshot::Snapshot;
 
@@ -62,18 +63,21 @@ pub(crate) struct SecondLook {
     pub(crate) ends: Offsets,
     pub(crate) newest: Offsets,
     pub(crate) groups: Gathered,
-    pub(crate) now: TimestampMs,
+    /// When the first look began.
+    pub(crate) began: TimestampMs,
 }
 
 impl SecondLook {
     fn take(
         client: &Client,
         snapshot: &Snapshot,
-        now: TimestampMs,
+        began: TimestampMs,
         deadline: Deadline,
     ) -> Result<Self, AdminError> {
-        let ids = || snapshot.layout.ids();
-        let ends = offsets_at(client, &snapshot.layout, ids(), Place::End, deadline)?;
+        // Topics may have been deleted since the first look.
+        let layout = Layout::of_all(client, deadline)?;
+        let ids = || layout.ids();
+        let ends = offsets_at(client, &layout, ids(), Place::End, deadline)?;
         // Only where something was written meanwhile does the time of the youngest record matter.
         let is_written = |id: &TopicPartition| {
             let end = |ends: &Offsets| ends.get(id).map(|found| found.offset);
@@ -81,9 +85,8 @@ impl SecondLook {
         };
         let written: Vec<TopicPartition> = ids().filter(is_written).collect();
         // Brokers before Kafka 3.0 do not know such a place.
-        let newest =
-            offsets_at(client, &snapshot.layout, written, Place::Newest, deadline).unwrap_or_default();
-        Ok(Self { ends, newest, groups: gather_groups(client, deadline), now })
+        let newest = offsets_at(client, &layout, written, Place::Newest, deadline).unwrap_or_default();
+        Ok(Self { ends, newest, groups: gather_groups(client, deadline), began })
     }
 
     /// Commits of a group, by partition.
@@ -101,10 +104,11 @@ pub fn doctor(
     limit: Duration,
 ) -> Result<Examination, AdminError> {
     let is_wanted = |check: &str| only.is_empty() || only.iter().any(|wanted| wanted == check);
+    let began = now();
     let snapshot = Snapshot::take(client, Deadline::after(limit))?;
     let second = if SLOW.iter().any(|check| is_wanted(check)) {
         Deadline::after(Duration::MAX).pause(BETWEEN_LOOKS);
-        Some(SecondLook::take(client, &snapshot, now(), Deadline::after(limit))?)
+        Some(SecondLook::take(client, &snapshot, began, Deadline::after(limit))?)
     } else {
         None
     };

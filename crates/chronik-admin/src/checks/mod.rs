@@ -109,7 +109,7 @@ pub(crate) fn examine(
     findings.extend(balance::check(snapshot));
     findings.extend(retention::check_room(snapshot));
     if let Some(second) = second {
-        findings.extend(retention::check_age(snapshot, &second.ends, &second.newest, second.now));
+        findings.extend(retention::check_age(snapshot, &second.ends, &second.newest, second.began));
         findings.extend(groups::check_movement(snapshot, second));
     }
     findings

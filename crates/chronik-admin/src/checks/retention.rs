@@ -13,12 +13,13 @@ const CHECK: &str = "retention";
 const DAY_MS: i64 = 86_400_000;
 
 /// Topics that are written to with timestamps older than their retention: what arrives goes at the next look of the cleaner.
-/// `later` are the ends of partitions some seconds after those of the snapshot, and `newest` the youngest records.
+/// `later` are the ends of partitions some seconds after those of the snapshot, and `newest` the youngest records. Ages count up to
+/// `began`, before the snapshot: a record that has outlived a short retention between the looks did not arrive old.
 pub(super) fn check_age(
     snapshot: &Snapshot,
     later: &Offsets,
     newest: &Offsets,
-    now: TimestampMs,
+    began: TimestampMs,
 ) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (name, topic) in &snapshot.layout.topics {
@@ -30,7 +31,7 @@ pub(super) fn check_age(
             let id = TopicPartition::new(Arc::clone(name), partition.index);
             let is_written = snapshot.ends.get(&id)?.offset < later.get(&id)?.offset;
             let newest = newest.get(&id)?.timestamp;
-            (is_written && newest.0 > 0).then(|| now.0.saturating_sub(newest.0))
+            (is_written && newest.0 > 0).then(|| began.0.saturating_sub(newest.0))
         });
         // The youngest counts: a partition may hold a few old ones among others.
         if let Some(age_ms) = ages.min().filter(|age_ms| *age_ms > retention_ms) {
