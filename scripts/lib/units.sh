@@ -61,13 +61,13 @@ execute_unit() {
             fi
             ;;
         scripts)
-            shellcheck --external-sources scripts/test scripts/cluster scripts/lib/*.sh .ci/run
+            shellcheck --external-sources scripts/test scripts/cluster scripts/lib/*.sh tests/docs/stage.sh .ci/run
             "$python/tools/bin/ruff" check --no-cache tests
             "$python/tools/bin/ruff" format --no-cache --check tests
             # The clients' packages are in environments of their own.
             # Several folders have a suite.py, which are one module to mypy.
             local sources
-            for sources in "tests/crash/*.py tests/cluster/*.py tests/chaos/*.py" "tests/transactions/*.py" "tests/foreign/*.py" "tests/stored/*.py" "tests/cli/*.py" "tests/security/*.py tests/cluster/rolling.py" "tests/console/*.py" "tests/monitoring/*.py"; do
+            for sources in "tests/crash/*.py tests/cluster/*.py tests/chaos/*.py" "tests/transactions/*.py" "tests/foreign/*.py" "tests/stored/*.py" "tests/cli/*.py" "tests/docs/*.py" "tests/security/*.py tests/cluster/rolling.py" "tests/console/*.py" "tests/monitoring/*.py"; do
                 # shellcheck disable=SC2086 # These are patterns.
                 "$python/tools/bin/mypy" --cache-dir "$CACHE/mypy" --disable-error-code import-not-found tests/lib $sources
             done
@@ -180,10 +180,14 @@ execute_unit() {
             limited python3 tests/cluster/tools.py --binary "$BINARY" --libs "$KAFKA_LIBS"
             ;;
         cli)
-            against_broker cli "$python/confluent-kafka/bin/python" tests/cli/suite.py '{bootstrap}' --binary "$BINARY"
+            against_broker cli "$python/confluent-kafka/bin/python" tests/cli/suite.py '{bootstrap}' --data '{data}' --binary "$BINARY"
             ;;
         cli-nodes)
             limited "$python/confluent-kafka/bin/python" tests/cli/nodes.py --binary "$BINARY"
+            ;;
+        cli-figures) limited "$python/confluent-kafka/bin/python" tests/cli/figures.py --binary "$BINARY" ;;
+        docs)
+            limited "$python/kafka-python/bin/python" tests/docs/suite.py --binary "$BINARY" --libs "$KAFKA_LIBS" ${is_long:+--long}
             ;;
         foreign-directories)
             limited "$python/confluent-kafka/bin/python" tests/foreign/suite.py --binary "$BINARY" --libs "$KAFKA_LIBS"

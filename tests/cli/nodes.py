@@ -19,9 +19,11 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
+from typing import Any
 
+from namespaces import unshare
 from ports import free_port
-from tool import Tool
+from tool import Tool, printed
 
 import report
 from cluster import Cluster, eventually
@@ -53,6 +55,108 @@ def listener(answer: bytes | None) -> Iterator[int]:
             server.shutdown(socket.SHUT_RDWR)
             for connection in held:
                 connection.close()
+
+
+def own_http_port() -> dict[str, str]:
+    """Settings for an HTTP port that no other test takes: the ten default ones may all be in use."""
+    return {"CHRONIK_HTTP_PORT": str(free_port()), "CHRONIK_HTTP_BIND": "127.0.0.1"}
+
+
+@contextmanager
+def one_node(binary: Path, kind: type[Chronik] = Chronik, **settings: str) -> Iterator[tuple[Chronik, Tool]]:
+    """A node with some settings, and the tool for it."""
+    with tempfile.TemporaryDirectory(prefix="chronik-cli-") as directory:
+        node = kind(binary, Path(directory) / "data")
+        node.settings |= own_http_port() | settings
+        try:
+            node.start()
+            yield node, Tool(binary, node.bootstrap)
+        finally:
+            node.kill()
+
+
+def found(tool: Tool, *checks: str) -> list[tuple[str, str]]:
+    """Check and level of the findings of doctor, once it has reached the HTTP port in time."""
+    examination: dict[str, Any] = {}
+
+    def is_complete() -> bool:
+        examination.update({"skipped": []} | tool.json("doctor", *checks))
+        expect("checks that were skipped", examination["skipped"], [])
+        return True
+
+    eventually("doctor runs its checks", is_complete)
+    return [(finding["check"], finding["level"]) for finding in examination["findings"]]
+
+
+class InMemory(Chronik):
+    """A node whose data directory is a small tmpfs."""
+
+    def command(self) -> list[str]:
+        mounted = 'mkdir "$1" && mount -t tmpfs -o size=256m tmpfs "$1" && exec "$0"'
+        return [*unshare(), "sh", "-c", mounted, str(self.binary), str(self.data_dir)]
+
+
+def data_and_disks(binary: Path) -> None:
+    """Data in memory is named, and so is the topic that fills the disk."""
+    with one_node(binary, InMemory, CHRONIK_BIND="127.0.0.1") as (_, tool):
+        expect("findings", found(tool, "data", "exposed"), [("data", "warning")])
+        tool.text("topic", "create", "clicks", "-p", "1")
+        write = partial(tool.text, "produce", "clicks", given=b"x" * 300_000)
+        eventually("the topic is named", lambda: "clicks grows most" in tool.meanwhile(write, "doctor", "disks"))
+
+
+def exposed(binary: Path) -> None:
+    """An open port is a note, which changes no exit code. Each check has its paragraph."""
+    with one_node(binary) as (_, tool):
+        expect("findings", found(tool, "exposed", "--strict"), [("exposed", "note")])
+        checks = re.findall(r"\w+", tool.text("doctor", "--help").split("Only these checks:")[1].split("Options")[0])
+        manual = Path("docs/troubleshooting.md").read_text()
+        expect(
+            "checks, and those without an anchor",
+            (len(checks), [it for it in checks if f'id="{it}"' not in manual]),
+            (15, []),
+        )
+
+
+def profiles(binary: Path) -> None:
+    """A profile logs in, however its files were saved; doctor says that it lacks the token."""
+    password, token = "größe-of-a-password", "a-token-for-the-metrics"
+    with one_node(binary, CHRONIK_ADMIN_PASSWORD=password, CHRONIK_METRICS_TOKEN=token) as (node, tool):
+        home = Path(tool.directory.name) / "home"
+        config = home / ".config/chronik"
+        config.mkdir(parents=True)
+        tool.environment |= {"HOME": str(home), "XDG_CONFIG_HOME": "", "CHRONIK_COMMAND_CONFIG": "of-another-cluster"}
+        login = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-512\n"
+        login += f"sasl.username=admin\nsasl.password={password}\n"
+        for encoding, addresses, path in [
+            ("utf-16", f'"{node.bootstrap}"', "login"),
+            ("utf-8-sig", f'["{node.bootstrap}"]', "~/.config/chronik/login"),
+            ("latin-1", f'"{node.bootstrap}"', f"{config}/login"),
+        ]:
+            (config / "login").write_text(login, encoding, newline="\r\n")
+            profile = f'[prod]\nbootstrap = {addresses}\nproperties = "{path}"\nproduction = true\n'
+            (config / "profiles.toml").write_text(profile, encoding, newline="\r\n")
+            tool.text("topic", "create", encoding, "--profile", "prod")
+        slip = tool.end("topic", "delete", "utf-16", "--yes", "--profile", "prod", "-b", node.bootstrap)
+        expect(f"-b keeps log-in and guard ({printed(slip)})", b"was not typed" in slip.stderr, True)
+        doctor = ("exposed", "--command-config", f"{config}/login")
+        eventually("the token is asked for", lambda: "CHRONIK_METRICS_TOKEN" in str(tool.json("doctor", *doctor)))
+        tool.environment["CHRONIK_METRICS_TOKEN"] = token
+        expect("a port with a log-in", found(tool, *doctor), [])
+        (config / "profiles.toml").write_text("[prod]\nbootstrap = 9092\n")
+        expect("a mistake", "line 2" in tool.refusal("status", "--profile", "prod", code=2), True)
+
+
+def events_follow_a_restart(binary: Path) -> None:
+    """A node that restarts numbers its events anew, and they are shown all the same."""
+    with one_node(binary) as (node, tool):
+        tool.text("topic", "create", *(f"other-{number}" for number in range(20)), "-p", "1")
+        with tool.streaming("events", "--follow") as event:
+            event()
+            node.kill()
+            node.start()
+            tool.text("topic", "create", "later")
+            eventually("the new topic", lambda: "'later'" in event()["text"])
 
 
 def wrong_addresses(binary: Path) -> None:
@@ -122,6 +226,8 @@ def console_shows(tool: Tool) -> None:
 def three_nodes(binary: Path) -> None:
     """One node after the other: may it stop, is it away, is all well again."""
     with Cluster(binary) as cluster:
+        for each in cluster.nodes:
+            each.settings |= own_http_port()
         cluster.start()
         tool = Tool(binary, cluster.bootstrap)
         tool.text("topic", "create", "orders", "-p", "6", "-r", "3", "min.insync.replicas=2")
@@ -147,6 +253,8 @@ def three_nodes(binary: Path) -> None:
         clients = tool.json("clients", "chronik")["clients"]
         expect("who is connected", {client["client_id"] for client in clients}, {"chronik"})
         console_shows(tool)
+        tool.text("topic", "alter", "notes", "unclean.leader.election.enable=true", "--yes")
+        eventually("doctor warns", lambda: "notes: unclean.leader" in tool.text("doctor", "loss", "--strict", code=10))
         tool.text("topic", "delete", "notes", "--yes")
         expect("it may stop", tool.json("status", "--without", "2", "--wait", "60s")["is_well"], True)
 
@@ -187,6 +295,25 @@ def wrong_node(binary: Path) -> None:
         eventually("doctor names both", is_found)
 
 
+def away_since(binary: Path) -> None:
+    """doctor says since when a node is away."""
+    with Cluster(binary) as cluster:
+        cluster.start()
+        tool = Tool(binary, cluster.bootstrap)
+
+        def is_dated() -> bool:
+            for node in cluster.nodes:
+                if not node.alive():
+                    node.start()
+            nodes = tool.json("status", "--wait", "60s")["nodes"]
+            cluster.nodes[next(it["node"] for it in nodes if not it["is_controller"]) - 1].kill()
+            eventually("it is away", lambda: " is away" in tool.text("status", code=10))
+            return " is away since 20" in tool.text("doctor", "nodes", code=10)
+
+        # A leader that is elected after the kill does not know the time.
+        eventually("the time is told", is_dated)
+
+
 def no_majority(binary: Path) -> None:
     """What one node of three still knows is shown."""
     with Cluster(binary) as cluster:
@@ -211,9 +338,17 @@ def main() -> int:
     )
     parser.add_argument("--only", default="", help="a part of the names of the cases to run")
     options = parser.parse_args()
-    whole: list[Callable[[Path], None]] = [wrong_addresses, advertised, wrong_node, three_nodes, no_majority]
+    whole: list[Callable[[Path], None]] = [
+        three_nodes,
+        data_and_disks,
+        wrong_addresses,
+        advertised,
+        wrong_node,
+        no_majority,
+    ]
+    whole += [away_since, exposed, profiles, events_follow_a_restart]
     cases: list[tuple[str, Case]] = [(f"cli-{case.__name__}", partial(case, options.binary)) for case in whole]
-    return report.run(cases, options.only, at_once=2)
+    return report.run(cases, options.only, at_once=3)
 
 
 if __name__ == "__main__":

@@ -1,13 +1,17 @@
 """The command line against one broker, Chronik or Apache Kafka: what people see, and what scripts read.
 
-suite.py BOOTSTRAP --binary target/debug/chronik-server
+suite.py BOOTSTRAP --data DIRECTORY-OF-THE-BROKER --binary target/debug/chronik-server
 """
 
 from __future__ import annotations
 
 import argparse
 import json
+import os
+import pty
 import re
+import select
+import shutil
 import subprocess
 import sys
 import time
@@ -101,14 +105,14 @@ def topics(tool: Tool) -> None:
 def compacted(tool: Tool) -> None:
     """The count of a compacted topic is an upper bound, and is marked as one."""
     name = make_topic(tool, "cli-compacted", "-p", "1", "cleanup.policy=compact")
-    tool.text("produce", name, "-K", ":", given=b"a:1\na:2\n")
+    tool.text("produce", name, "-K", r"\t", given=b"a\t1\na\t2\n")
     expect("a bound", rows(tool.text("topic", "list", name))[0][4], "≤ 2")
     summary = next(topic for topic in tool.json("topic", "list")["topics"] if topic["topic"] == name)
     expect("in JSON", (summary["record_count"], summary["is_record_count_bound"]), (2, True))
 
 
 def alter(tool: Tool) -> None:
-    name = make_topic(tool, "cli-alter", "-p", "2")
+    name = make_topic(tool, "cli-alter", "partitions=2", "replicas=1")
     change = ["topic", "alter", name, "retention=1d", "partitions=4"]
     partitions = lambda: len(tool.json("topic", "describe", name)["topics"][0]["partitions"])  # noqa: E731
     expect("a rehearsal", tool.json(*change, "--dry-run")["is_applied"], False)
@@ -173,6 +177,7 @@ def records(tool: Tool) -> None:
     expect("letters of kcat", (shape[0], shape[3]), (f"0:0 k {len(value)} trace=7f,gone=NULL", "0:3 k -1 "))
     shown = tool.on_terminal("consume", name, width=200)
     expect("no escape sequence", "\x1b" in shown, False)
+    expect("times for people, with their zone", bool(re.match(r"TIME \(UTC\).*\n.*\d\d:\d\d:\d\d", shown)), True)
     values = [line[-1] for line in rows(shown)]
     expect("on a terminal", values, [value, '"null"', '""', "null"])
     narrow = tool.on_terminal("consume", name, "-n", "4", width=70).splitlines()
@@ -192,6 +197,10 @@ def places(tool: Tool) -> None:
     expect("from a time to another", read("--from", times[10], "--until", times[20]), list(range(10, 20)))
     expect("from an offset of one partition", read("--from", "28", "-p", "1"), [85, 88])
     expect("the last before a time", read("--until", times[50], "-n", "2"), [48, 49])
+    zoned = tool.end("consume", name, "--from", "2023-11-15T00:43+01:00")
+    expect("a zone, repeated as UTC", (zoned.stdout, zoned.stderr), (b"89\n", b"from 2023-11-14T23:43:00.000Z\n"))
+    expect("from a time of one partition", read("--from", times[84], "-p", "1"), [85, 88])
+    expect("from an offset of all", read("--from", "29"), [87, 88, 89])
     expect("after the last", read("--from", "2099-01-01"), [])
     expect("by text", read("--grep", "77"), [77])
     group = topic_name("cli-stand")
@@ -304,6 +313,9 @@ def reset(tool: Tool) -> None:
         described = tool.json("group", "describe", group)
         expect("who reads", [each["partitions"] for each in described["members"]], [[f"{name}-0"]])
         expect("by name", rows("\n".join(tool.text("group", "describe", group).splitlines()[1:]))[0][5], "reader-1")
+        clients = tool.end("clients", "--topic", name, "--format", "json")
+        if b"HTTP ports of Chronik's nodes" not in clients.stderr:
+            expect("its clients", {it["client_id"] for it in json.loads(clients.stdout)["clients"]}, {"reader-1"})
         consumer.commit(asynchronous=False)
     eventually("the member has left", lambda: tool.json("group", "describe", group)["members"] == [])
     changes = tool.json("group", "reset", group, "--to", "15", "--yes")["changes"]
@@ -324,7 +336,10 @@ def configs(tool: Tool) -> None:
     )
     tool.text("config", "unset", setting, "--yes")
     eventually("it is as before", lambda: value() == "15000")
-    words = tool.end("config", "set", "no.such.setting=1", "--topic", make_topic(tool, "cli-configs"), "--yes")
+    name = make_topic(tool, "cli-configs", "retention=1d")
+    tool.text("config", "unset", "retention", "--topic", name, "--yes")
+    eventually("a short name is unset", lambda: " 7d " in tool.text("config", "get", "retention", "--topic", name))
+    words = tool.end("config", "set", "no.such.setting=1", "--topic", name, "--yes")
     expect("an unknown setting", (words.returncode, b"no.such.setting" in words.stderr), (1, True))
 
 
@@ -332,20 +347,88 @@ def old_records(tool: Tool) -> None:
     """Records that vanish soon after they were sent, as their times are old: `doctor` says so."""
     name = make_topic(tool, "cli-old", "-p", "1", "retention=7d")
     record = {"value": "x", "time": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() - 12 * 86400))}
-    doctor = subprocess.Popen(
-        [tool.path, "doctor", "retention", "--format", "json"], stdout=subprocess.PIPE, env=tool.environment
-    )
-    try:
-        while doctor.poll() is None:
-            tool.raw("produce", name, json.dumps(record), "--format", "json")
-        assert doctor.stdout is not None
-        examination = json.load(doctor.stdout)
-    finally:
-        doctor.kill()
-        doctor.wait()
-    findings = [finding["sentence"] for finding in examination["findings"] if name in finding["sentence"]]
     wanted = f"{name}: records arrive 12 days old and go at once, since retention.ms is 7 days"
-    expect("the finding, and that it is an error", (findings, doctor.returncode), ([wanted], 10))
+    write = partial(tool.json, "produce", name, json.dumps(record))
+    eventually(wanted, lambda: wanted in tool.meanwhile(write, "doctor", "retention", code=10))
+
+
+def watch(tool: Tool) -> None:
+    """Lag moves while it is watched, and each list can be."""
+    name, group = make_topic(tool, "cli-watch", "-p", "1"), topic_name("cli-watcher")
+    tool.text("group", "reset", group, "--topic", name, "--to", "start", "--yes")
+    with tool.streaming("group", "describe", group, "--watch") as look:
+        expect("lag at first", look()["lag"], 0)
+        tool.text("produce", name, "x")
+        eventually("the lag moves", lambda: look()["lag"] == 1)
+    with tool.streaming("consume", "--next", group, "--follow") as record:
+        expect("what the group reads next", record()["value"], "x")
+        tool.text("produce", name, "y")
+        expect("and what comes", record()["value"], "y")
+    for command in ("status", "topic list", f"topic describe {name}", "group list", "node describe 1"):
+        with tool.streaming(*command.split(), "--watch") as look:
+            expect(
+                f"fields of {command}",
+                look().keys(),
+                json.loads(tool.shell(f"chronik {command} --format json").stdout).keys(),
+            )
+
+
+def nodes(tool: Tool) -> None:
+    name = make_topic(tool, "cli-nodes", "-p", "2")
+    tool.text("produce", name, "x" * 1000)
+    node = tool.json("node", "describe", "1")
+    expect("the only node", (node["state"], node["may_stop"]), ("ready", False))
+    (share,) = [share for share in node["topics"] if share["topic"] == name]
+    expect("its share", (share["leader_count"], share["in_sync_count"], share["size_bytes"] // 1000), (2, 2, 1))
+    expect("a wrong id", "there is no node 77" in tool.refusal("node", "describe", "77"), True)
+
+
+def stored(tool: Tool, directory: str) -> tuple[str, Path]:
+    """A topic with two batches of one size, and a copy of its segment below a new directory."""
+    name, home = make_topic(tool, "cli-stored", "-p", "1"), Path(tool.directory.name)
+    for value in "ab":
+        tool.text("produce", name, value, "-k", "k", "-H", "h=1")
+    # os.walk passes over directories that vanish meanwhile.
+    source = next(Path(it) for it, _, _ in os.walk(home / "data") if it.endswith(f"/{name}-0"))
+    target = home / directory / source.name
+    target.mkdir(parents=True)
+    return name, Path(shutil.copy(source / f"{0:020}.log", target))
+
+
+def segments(tool: Tool) -> None:
+    """The files hold what consumers get, and damage is found with its place."""
+    name, file = stored(tool, "damaged")
+    expect("records", tool.json_lines("log", "dump", str(file.parents[1])), tool.json_lines("consume", name))
+    expect("verdict", tool.text("log", "verify", str(file)), "No damage in 1 segment, with 2 sound records.\n")
+    whole = file.read_bytes()
+    first = whole[: len(whole) // 2]
+    for damaged in (whole[:-1], whole[:-1] + b"2", first + first, first + b"\xff" * 99, first + b"\0"):
+        file.write_bytes(damaged)
+        (segment,) = tool.json("log", "verify", str(file), code=10)["segments"]
+        expect(f"before {segment['damage']}", (segment["record_count"], segment["sound_bytes"]), (1, len(first)))
+        expect("what can be saved", tool.json("log", "dump", str(file), code=10)["value"], "a")
+    expect("no such file", "cannot read" in tool.refusal("log", "verify", f"{file}.gone", code=2), True)
+
+
+def progress(tool: Tool) -> None:
+    """Long work tells a terminal how far it is."""
+    name = make_topic(tool, "cli-progress", "-p", "1")
+    terminal, end = pty.openpty()
+    command = [str(tool.path), "produce", name]
+    with subprocess.Popen(
+        command, bufsize=0, stdin=subprocess.PIPE, stdout=end, stderr=end, env=tool.environment
+    ) as producer:
+        shown = bytearray()
+
+        def is_shown() -> bool:
+            assert producer.stdin is not None
+            producer.stdin.write(b"x\n")
+            if select.select([terminal], [], [], 0.1)[0]:
+                shown.extend(os.read(terminal, 4096))
+            return bool(re.search(rb"\d+ records?, \d+ a second", shown))
+
+        eventually("a line of progress", is_shown)
+    expect("exit code", producer.returncode, 0)
 
 
 def pipes(tool: Tool) -> None:
@@ -366,13 +449,28 @@ def completions(tool: Tool) -> None:
     eventually("topics are offered", lambda: name in offered())
 
 
+def set_scene(tool: Tool) -> None:
+    """What the examples speak of: topics with a few records, and a group without members."""
+    tool.end("topic", "create", "orders", "clicks", "refunds", "-p", "6")
+    eventually("there are orders", lambda: tool.text("produce", "orders", "paid", "-k", "c-1"))
+    eventually("there are refunds", lambda: tool.text("produce", "refunds", "paid"))
+    tool.text("group", "reset", "billing", "--to", "0", "--topic", "orders", "--yes")
+
+
 def examples(tool: Tool) -> None:
-    """Every example in the help works."""
+    """Every example in the help works, and each command has JSON."""
     page = tool.text("commands-docs")
     committed = Path("docs/commands.md").read_text()
     expect("docs/commands.md is up to date", page == committed, True)
     lines = [line[2:] for block in re.findall(r"```console\n(.*?)```", page, re.S) for line in block.splitlines()]
     expect("there are examples", len(lines) > 30, True)
+    stored(tool, "chronik-data")
+    set_scene(tool)
+    commands = set(re.findall(r"^## `(.*)`", page, re.M)) - {"chronik completions"}
+    for command in sorted(commands):
+        own = [line for line in lines if command in line]
+        if not any("--format json" in line for line in own):
+            lines.append(f"{own[0]} --format json")
     for line in lines:
         if line.startswith("chronik node remove"):
             # It takes a cluster: tests/cluster/elastic.py removes nodes.
@@ -380,16 +478,9 @@ def examples(tool: Tool) -> None:
         if line.startswith("chronik console"):
             # It has no end: tests/cli/nodes.py looks at its pages.
             continue
-        # Each finds what it speaks of: topics with a few records, and a group without members.
-        tool.end("topic", "create", "orders", "-p", "6")
-        tool.end("topic", "create", "clicks", "-p", "3")
         if "create refunds" in line:
             tool.end("topic", "delete", "refunds", "--yes")
             eventually("refunds is gone", lambda: tool.text("topic", "list", "refunds") == "")
-        else:
-            tool.end("topic", "create", "refunds", "-p", "6")
-        eventually("there are orders", lambda: tool.end("produce", "orders", "paid", "-k", "c-1").returncode == 0)
-        tool.text("group", "reset", "billing", "--to", "0", "--topic", "orders", "--yes")
         if "status" in line or "doctor" in line:
             tool.text("status", "--wait", "60s")
         # Nobody has to stop here, and with one node nobody could.
@@ -398,6 +489,11 @@ def examples(tool: Tool) -> None:
             # Apache Kafka tells of neither.
             continue
         expect(f"exit code of {line} ({printed(done)})", done.returncode, 0)
+        if "--format json" in line:
+            documents = [json.loads(each) for each in done.stdout.splitlines()]
+            expect(f"{line} prints JSON", bool(documents), True)
+        if "delete" in line or "create" in line:
+            set_scene(tool)
 
 
 def main() -> int:
@@ -405,13 +501,19 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("bootstrap")
     parser.add_argument("--binary", type=Path, required=True, help="the chronik-server that has the tool")
+    parser.add_argument("--data", type=Path, required=True, help="the broker's data directory")
     parser.add_argument("--only", default="", help="a part of the names of the cases to run")
     options = parser.parse_args()
     tool = Tool(options.binary, options.bootstrap)
+    (Path(tool.directory.name) / "data").symlink_to(options.data.resolve())
     # These judge the whole cluster or change it for all, so no other case runs beside them.
     alone: list[Callable[[Tool], None]] = [status, examples, groups, delete]
     together: list[Callable[[Tool], None]] = [
         old_records,
+        watch,
+        nodes,
+        segments,
+        progress,
         topics,
         compacted,
         alter,

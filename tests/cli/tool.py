@@ -13,6 +13,9 @@ import subprocess
 import tempfile
 import termios
 import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -60,6 +63,14 @@ class Tool:
         """The same as text."""
         return self.raw(*arguments, given=given, code=code).decode()
 
+    def meanwhile(self, repeated: Callable[[], object], *arguments: str, code: int = 0) -> str:
+        """The same, while something else is done again and again."""
+        with ThreadPoolExecutor() as pool:
+            run = pool.submit(self.text, *arguments, code=code)
+            while wait([run], timeout=0.3).not_done:
+                repeated()
+        return run.result()
+
     def json(self, *arguments: str, given: bytes = b"", code: int = 0) -> Any:
         """The one document that it prints."""
         return json.loads(self.raw(*arguments, "--format", "json", given=given, code=code))
@@ -85,10 +96,29 @@ class Tool:
             ["bash", "-o", "pipefail", "-c", line],
             stdin=subprocess.DEVNULL,
             capture_output=True,
+            cwd=self.directory.name,
             env=self.environment,
             timeout=TIMEOUT_S,
             check=False,
         )
+
+    @contextmanager
+    def streaming(self, *arguments: str) -> Iterator[Callable[[], Any]]:
+        """Run a command without an end, with JSON on a terminal; the function gives its next document."""
+        terminal, end = pty.openpty()
+        process = subprocess.Popen([self.path, *arguments, "--format", "json"], stdout=end, env=self.environment)
+        os.close(end)
+        with os.fdopen(terminal, "rb", buffering=0) as lines:
+
+            def document() -> Any:
+                expect(f"chronik {' '.join(arguments)} prints", select.select([lines], [], [], TIMEOUT_S)[0], [lines])
+                return json.loads(lines.readline())
+
+            try:
+                yield document
+            finally:
+                process.kill()
+                process.wait()
 
     def on_terminal(self, *arguments: str, width: int = 80, typed: bytes = b"", code: int = 0) -> str:
         """What a terminal of that width is sent. `typed` is answered to the first question."""

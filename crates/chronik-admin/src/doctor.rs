@@ -1,14 +1,17 @@
 //! `doctor`: all checks at once, seen from where the trouble is.
 
 use std::collections::BTreeMap;
+use std::thread;
 use std::time::Duration;
 
 use chronik_client::{Bootstrap, Client, Deadline};
 use chronik_types::{TimestampMs, TopicPartition};
 use serde::Serialize;
 
-use crate::checks::{Finding, Level, examine, examine_machines};
+use crate::checks::{Finding, Level, examine, examine_changes, examine_machines};
+use crate::disks::{NodeDisks, disks};
 use crate::error::AdminError;
+use crate::events::{Event, events};
 use crate::groups::{Gathered, gather_groups};
 use crate::layout::Layout;
 use crate::offsets::{Offsets, Place, offsets_at};
@@ -21,7 +24,7 @@ const BETWEEN_LOOKS: Duration = Duration::from_millis(5_500);
 const MACHINES_MAX: Duration = Duration::from_secs(2);
 
 /// Every check, by the name that findings have.
-pub const CHECKS: [&str; 13] = [
+pub const CHECKS: [&str; 15] = [
     "reach",
     "advertised",
     "quorum",
@@ -35,13 +38,15 @@ pub const CHECKS: [&str; 13] = [
     "balance",
     "limits",
     "clocks",
+    "data",
+    "exposed",
 ];
 
 /// Checks that ask the HTTP ports of Chronik's nodes.
-const OF_MACHINES: [&str; 2] = ["limits", "clocks"];
+const OF_MACHINES: [&str; 4] = ["limits", "clocks", "data", "exposed"];
 
 /// Checks that need a second look.
-const SLOW: [&str; 2] = ["retention", "groups"];
+const SLOW: [&str; 3] = ["disks", "retention", "groups"];
 
 /// What the checks have found.
 #[derive(Clone, Debug, Serialize)]
@@ -63,6 +68,11 @@ pub(crate) struct SecondLook {
     pub(crate) ends: Offsets,
     pub(crate) newest: Offsets,
     pub(crate) groups: Gathered,
+    pub(crate) disks: BTreeMap<i32, Result<NodeDisks, String>>,
+    /// What Chronik's nodes tell; Kafka has none.
+    pub(crate) events: Vec<Event>,
+    /// The time between the looks.
+    pub(crate) elapsed_ms: u64,
     /// When the first look began.
     pub(crate) began: TimestampMs,
 }
@@ -72,6 +82,7 @@ impl SecondLook {
         client: &Client,
         snapshot: &Snapshot,
         began: TimestampMs,
+        now: TimestampMs,
         deadline: Deadline,
     ) -> Result<Self, AdminError> {
         // Topics may have been deleted since the first look.
@@ -86,7 +97,16 @@ impl SecondLook {
         let written: Vec<TopicPartition> = ids().filter(is_written).collect();
         // Brokers before Kafka 3.0 do not know such a place.
         let newest = offsets_at(client, &layout, written, Place::Newest, deadline).unwrap_or_default();
-        Ok(Self { ends, newest, groups: gather_groups(client, deadline), began })
+        let (groups, disks) = (gather_groups(client, deadline), disks(client, &layout, None, deadline));
+        Ok(Self {
+            ends,
+            newest,
+            groups,
+            disks,
+            events: Vec::new(),
+            elapsed_ms: now.0.abs_diff(began.0),
+            began,
+        })
     }
 
     /// Commits of a group, by partition.
@@ -106,18 +126,28 @@ pub fn doctor(
     let is_wanted = |check: &str| only.is_empty() || only.iter().any(|wanted| wanted == check);
     let began = now();
     let snapshot = Snapshot::take(client, Deadline::after(limit))?;
-    let second = if SLOW.iter().any(|check| is_wanted(check)) {
-        Deadline::after(Duration::MAX).pause(BETWEEN_LOOKS);
-        Some(SecondLook::take(client, &snapshot, began, Deadline::after(limit))?)
-    } else {
-        None
-    };
-    let mut findings = examine(client, bootstrap, &snapshot, second.as_ref(), Deadline::after(limit));
+    // The other checks run during the pause.
+    let pause = Deadline::after(BETWEEN_LOOKS);
+    let ports = Deadline::after(limit.min(MACHINES_MAX));
+    let of_machines: Vec<&str> = OF_MACHINES.into_iter().filter(|check| is_wanted(check)).collect();
     let mut skipped = Vec::new();
-    if OF_MACHINES.iter().any(|check| is_wanted(check)) {
-        let (found, obstacle) = examine_machines(client, &now, Deadline::after(limit.min(MACHINES_MAX)));
-        findings.extend(found);
-        skipped.extend(obstacle.map(|obstacle| format!("{}: {obstacle}", OF_MACHINES.join(", "))));
+    let (mut findings, events) = thread::scope(|scope| {
+        let by_kafka = scope.spawn(|| examine(client, bootstrap, &snapshot, Deadline::after(limit)));
+        let told = scope.spawn(|| is_wanted("groups").then(|| events(client, ports).ok()).flatten());
+        let mut findings = Vec::new();
+        if !of_machines.is_empty() || is_wanted("versions") {
+            let (found, obstacle) = examine_machines(client, &now, ports);
+            findings = found;
+            let obstacle = obstacle.filter(|_| !of_machines.is_empty());
+            skipped.extend(obstacle.map(|obstacle| format!("{}: {obstacle}", of_machines.join(", "))));
+        }
+        findings.splice(..0, joined(by_kafka));
+        (findings, joined(told).unwrap_or_default().events)
+    });
+    if SLOW.iter().any(|check| is_wanted(check)) {
+        Deadline::after(Duration::MAX).pause(pause.remaining().unwrap_or_default());
+        let second = SecondLook::take(client, &snapshot, began, now(), Deadline::after(limit))?;
+        findings.extend(examine_changes(&snapshot, &SecondLook { events, ..second }));
     }
     findings.retain(|finding| is_wanted(finding.check));
     findings.sort_by_key(|finding| finding.level);
@@ -131,4 +161,8 @@ pub fn doctor(
         findings,
         skipped,
     })
+}
+
+fn joined<T>(thread: thread::ScopedJoinHandle<'_, T>) -> T {
+    thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }

@@ -27,7 +27,7 @@ mod topics;
 pub use changes::{
     NewTopic, add_partitions, commit_offsets, create_topics, delete_group, delete_topics, trim,
 };
-pub use checks::{Finding, Level, Subject, check, check_without};
+pub use checks::{Finding, Level, Subject, check, check_without, rebalance_cause};
 pub use clients::{ClientSummary, Clients, Connected, NodeClients, clients};
 pub use configs::{Config, Resource, Source, alter_configs, describe_configs};
 pub use disks::{NodeDisks, copy_bytes, disks};

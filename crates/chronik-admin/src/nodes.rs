@@ -13,8 +13,9 @@ use crate::snapshot::{fenced, quorum};
 
 /// The config of all brokers that names those that are to leave.
 const LEAVING: &str = "cluster.nodes.leaving";
-/// What stays free on the disks that take over a node's logs, in percent.
-const KEPT_FREE_PERCENT: u64 = 10;
+/// What stays free on the disks that take over a node's logs, in percent or in bytes, whichever is less. Below that, brokers stop copying.
+const KEPT_FREE_PERCENT: u64 = 5;
+const KEPT_FREE_BYTES: u64 = 10_000_000_000;
 
 /// A node that belongs to the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -63,9 +64,10 @@ impl QuorumRole {
 
 /// All nodes of the cluster, ascending.
 pub fn member_nodes(client: &Client, deadline: Deadline) -> Result<Vec<MemberNode>, AdminError> {
+    // First: a node that is forgotten between the answers must not appear as a member that stays.
+    let leaving = leaving(client, deadline)?;
     let layout = Layout::of_all(client, deadline)?;
     let quorum = quorum(client, deadline).unwrap_or_default();
-    let leaving = leaving(client, deadline)?;
     let mut addresses: BTreeMap<i32, Option<String>> =
         quorum.voters.keys().chain(&quorum.learners).map(|node| (*node, None)).collect();
     addresses.extend(
@@ -118,9 +120,10 @@ pub fn remove_node(
     let is_rehearsal = is_rehearsal || missing_room.is_some();
     match (alter_configs(client, &Resource::AllNodes, &[change], is_rehearsal, deadline), missing_room) {
         (Ok(()), Some(room)) => Err(AdminError::Wrong(room)),
-        (Err(AdminError::Refused { attempt, reason }), Some(room)) => {
-            Err(AdminError::Refused { attempt, reason: format!("{reason}; {room}") })
-        }
+        (Err(AdminError::Refused { reason, .. }), room) => Err(AdminError::Refused {
+            attempt: format!("cannot remove node {node}"),
+            reason: reason + &room.map(|room| format!("; {room}")).unwrap_or_default(),
+        }),
         (outcome, _) => outcome,
     }
 }
@@ -133,7 +136,7 @@ fn missing_room(client: &Client, node: i32, deadline: Deadline) -> Result<Option
     let others = disks.iter().filter(|(other, _)| **other != node);
     let others = others.filter_map(|(_, disks)| disks.as_ref().ok());
     let free = others.map(|other| {
-        let kept = other.total_bytes? / 100 * KEPT_FREE_PERCENT;
+        let kept = KEPT_FREE_BYTES.min(other.total_bytes? / 100 * KEPT_FREE_PERCENT);
         Some(other.free_bytes?.saturating_sub(kept))
     });
     let free = free.sum::<Option<u64>>().filter(|free| *free < own.log_bytes);

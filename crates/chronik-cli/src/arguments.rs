@@ -7,7 +7,7 @@ use chronik_admin::parse_span;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use crate::commands::{
-    clients, completions, config, console, consume, doctor, events, group, moves, node, produce, status,
+    clients, completions, config, console, consume, doctor, events, group, log, moves, node, produce, status,
     topic,
 };
 
@@ -17,7 +17,6 @@ use crate::commands::{
     name = "chronik",
     version,
     max_term_width = 110,
-    disable_help_subcommand = true,
     after_help = "Exit codes: 0 done, 1 the cluster refused, 2 wrong arguments, 3 no answer in time, 10 not well.\n\n\
                   Examples:\n  chronik status\n  chronik topic list"
 )]
@@ -105,6 +104,8 @@ pub(crate) enum Command {
     Doctor(doctor::Arguments),
     Events(events::Arguments),
     Clients(clients::Arguments),
+    #[command(subcommand)]
+    Log(log::Command),
     Console(console::Arguments),
     Completions(completions::Arguments),
     /// Prints docs/commands.md.

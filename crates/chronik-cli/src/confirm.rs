@@ -38,6 +38,14 @@ struct Answer<'a, R> {
 }
 
 impl Consent {
+    /// Ends a command that has found nothing to change. Programs get their document all the same.
+    pub(crate) fn nothing_to_do(session: &mut Session) -> Result<Exit, CliError> {
+        if session.is_json() {
+            session.output.json(&Answer::<()> { changes: &[], is_applied: false })?;
+        }
+        Ok(Exit::Done)
+    }
+
     /// Shows a plan, asks, and does it.
     pub(crate) fn carry_out<R: Serialize>(
         self,
@@ -77,7 +85,9 @@ impl Consent {
             return Ok(true);
         }
         if !io::stdin().is_terminal() {
-            return Err(CliError::Usage("nobody can be asked here; --yes agrees beforehand".to_owned()));
+            return Err(CliError::Usage(
+                "nothing was changed, as there is no terminal to ask on; --yes agrees beforehand".to_owned(),
+            ));
         }
         Ok(matches!(read("Apply? [y/N] ")?.to_lowercase().as_str(), "y" | "yes"))
     }

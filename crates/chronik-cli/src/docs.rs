@@ -22,7 +22,9 @@ pub(crate) fn markdown() -> String {
 }
 
 fn add(command: &mut Command, path: &str, page: &mut String) {
-    for command in command.get_subcommands_mut().filter(|command| !command.is_hide_set()) {
+    for command in
+        command.get_subcommands_mut().filter(|command| !command.is_hide_set() && command.get_name() != "help")
+    {
         let path = format!("{path} {}", command.get_name());
         if command.has_subcommands() {
             add(command, &path, page);

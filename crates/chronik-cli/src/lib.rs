@@ -13,8 +13,10 @@ mod docs;
 mod error;
 mod output;
 mod profile;
+mod segments;
 mod session;
 mod settings;
+mod text_file;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use chronik_client::{Bootstrap, DEFAULT_PORT, Security, parse_addresses, parse_properties};
 use serde::Deserialize;
 
 use crate::error::CliError;
+use crate::text_file;
 
 /// The variable with the addresses.
 pub(crate) const BOOTSTRAP_VARIABLE: &str = "CHRONIK_BOOTSTRAP";
@@ -29,16 +30,25 @@ pub(crate) struct Target {
     pub(crate) bootstrap: Bootstrap,
     /// Whether a slip would hurt: deleting wants the name typed.
     pub(crate) is_production: bool,
+    /// The file of client settings that the profile names.
+    properties: Option<PathBuf>,
 }
 
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Profile {
-    bootstrap: String,
+    bootstrap: Addresses,
     /// The file that `--command-config` names otherwise.
-    properties: Option<String>,
+    properties: Option<PathBuf>,
     #[serde(default)]
     production: bool,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+#[serde(untagged, expecting = "bootstrap takes addresses in quotes")]
+enum Addresses {
+    Text(String),
+    List(Vec<String>),
 }
 
 impl Target {
@@ -51,11 +61,16 @@ impl Target {
         let variable =
             |name: &str| variables.get(name).map(|value| value.trim()).filter(|value| !value.is_empty());
         let plain = |text: &str, origin: &str| Self::at(text, origin.to_owned(), false);
+        if let Some(name) = profile {
+            // Another node of the same cluster: the log-in and the guard of production stay.
+            let mut target = Self::of_profile(name, "--profile", variables)?;
+            if let Some(text) = bootstrap {
+                target.bootstrap = plain(text, "-b")?.bootstrap;
+            }
+            return Ok(target);
+        }
         if let Some(text) = bootstrap {
             return plain(text, "-b");
-        }
-        if let Some(name) = profile {
-            return Self::of_profile(name, "--profile", variables);
         }
         if let Some(text) = variable(BOOTSTRAP_VARIABLE) {
             return plain(text, BOOTSTRAP_VARIABLE);
@@ -90,14 +105,16 @@ impl Target {
     }
 
     fn of(profile: &Profile, name: &str) -> Result<Self, CliError> {
-        let target = Self::at(&profile.bootstrap, format!("the profile '{name}'"), profile.production)?;
-        match &profile.properties {
-            Some(path) => target.secured(path),
-            None => Ok(target),
-        }
+        let addresses = match &profile.bootstrap {
+            Addresses::Text(text) => text.clone(),
+            Addresses::List(list) => list.join(","),
+        };
+        let target = Self::at(&addresses, format!("the profile '{name}'"), profile.production)?;
+        Ok(Self { properties: profile.properties.clone(), ..target })
     }
 
-    /// The same cluster, with the settings for connections that the command line or the environment names, if one does.
+    /// The same cluster, with the settings for connections that the command line names, or the profile, or the environment. The
+    /// password in the environment may be that of another cluster than the profile's.
     pub(crate) fn with_settings(
         self,
         named: Option<&str>,
@@ -105,8 +122,9 @@ impl Target {
     ) -> Result<Self, CliError> {
         let variable =
             |name: &str| variables.get(name).map(|value| value.trim()).filter(|value| !value.is_empty());
-        let mut target = match named.or(variable(COMMAND_CONFIG_VARIABLE)) {
-            Some(path) => self.secured(path)?,
+        let path = named.map(PathBuf::from).or_else(|| self.properties.clone());
+        let mut target = match path.or_else(|| variable(COMMAND_CONFIG_VARIABLE).map(PathBuf::from)) {
+            Some(path) => self.secured(&path)?,
             None => self,
         };
         if let Some(token) = variable(TOKEN_VARIABLE) {
@@ -117,12 +135,11 @@ impl Target {
     }
 
     /// The same cluster, with connections that are secured as a file of settings says.
-    #[expect(clippy::disallowed_methods, reason = "the settings lie in a file")]
-    fn secured(mut self, path: &str) -> Result<Self, CliError> {
-        let text = std::fs::read_to_string(path)
-            .map_err(|source| CliError::File { path: path.to_owned(), source })?;
-        let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
-        let properties = parse_properties(text)
+    fn secured(mut self, file: &Path) -> Result<Self, CliError> {
+        let path = file.display();
+        let text =
+            text_file::read(file).map_err(|source| CliError::File { path: path.to_string(), source })?;
+        let properties = parse_properties(&text)
             .map_err(|(line, message)| CliError::Usage(format!("{path}, line {line}: {message}")))?;
         let security = Security::of_properties(&properties)
             .map_err(|error| CliError::Usage(format!("{path}: {error}")))?;
@@ -133,12 +150,15 @@ impl Target {
     fn at(text: &str, origin: String, is_production: bool) -> Result<Self, CliError> {
         let addresses = parse_addresses(text, DEFAULT_PORT)
             .map_err(|error| CliError::Usage(format!("{error} (the address is from {origin})")))?;
-        Ok(Self { bootstrap: Bootstrap { addresses, origin, security: Arc::default() }, is_production })
+        Ok(Self {
+            bootstrap: Bootstrap { addresses, origin, security: Arc::default() },
+            is_production,
+            properties: None,
+        })
     }
 }
 
 /// The profiles of the user, and the file that has them or would have.
-#[expect(clippy::disallowed_methods, reason = "the profiles lie in a file")]
 fn read_profiles(
     variables: &BTreeMap<String, String>,
 ) -> Result<(PathBuf, BTreeMap<String, Profile>), CliError> {
@@ -148,17 +168,27 @@ fn read_profiles(
         (_, None) => return Ok((PathBuf::from("profiles.toml"), BTreeMap::new())),
     };
     let path = directory.join("chronik").join("profiles.toml");
-    let text = match std::fs::read_to_string(&path) {
+    let text = match text_file::read(&path) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((path, BTreeMap::new())),
         Err(source) => return Err(CliError::File { path: path.display().to_string(), source }),
     };
-    match toml::from_str(&text) {
-        Ok(profiles) => Ok((path, profiles)),
+    match toml::from_str::<BTreeMap<String, Profile>>(&text) {
+        Ok(mut profiles) => {
+            for file in profiles.values_mut().filter_map(|profile| profile.properties.as_mut()) {
+                *file = match (file.strip_prefix("~"), variables.get("HOME")) {
+                    (Ok(rest), Some(home)) => Path::new(home).join(rest),
+                    (_, _) => directory.join("chronik").join(&file),
+                };
+            }
+            Ok((path, profiles))
+        }
         Err(error) => {
+            let line =
+                error.span().and_then(|span| text.get(..span.start)).unwrap_or_default().split('\n').count();
             let message = error.message().split_whitespace().collect::<Vec<_>>().join(" ");
             Err(CliError::Usage(format!(
-                "{}: {message}; a profile looks like [prod] and below it bootstrap = \"kafka:9092\"",
+                "{}, line {line}: {message}; a profile looks like [prod] and below it bootstrap = \"kafka:9092\"",
                 path.display()
             )))
         }

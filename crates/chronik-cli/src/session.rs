@@ -8,7 +8,7 @@ use chronik_client::{Client, Deadline};
 use crate::ConsoleServer;
 use crate::arguments::Format;
 use crate::error::{CliError, Exit};
-use crate::output::{Output, note};
+use crate::output::Output;
 use crate::profile::Target;
 
 /// Between two looks of `--watch`.
@@ -99,9 +99,12 @@ impl Session {
             return show(self);
         }
         loop {
-            self.output.begin_frame();
+            // Documents follow each other, one a line.
+            if !self.is_json() {
+                self.output.begin_frame();
+            }
             match show(self) {
-                Err(error @ CliError::Silent { .. }) => note(&error.to_string()),
+                Err(error @ CliError::Silent { .. }) => self.output.remark(&error.to_string())?,
                 Err(error) => return Err(error),
                 Ok(_) => {}
             }

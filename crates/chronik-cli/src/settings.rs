@@ -12,6 +12,20 @@ pub(crate) fn split(words: &[String]) -> Result<(Vec<String>, Vec<Change>), Stri
     Ok((names.into_iter().cloned().collect(), changes))
 }
 
+/// Takes `partitions=N` or `replicas=N`, which are no configs, out of some settings.
+pub(crate) fn take_count<N: TryFrom<u32>>(
+    changes: &mut Vec<Change>,
+    name: &str,
+) -> Result<Option<N>, String> {
+    let Some(place) = changes.iter().position(|change| change.0 == name) else { return Ok(None) };
+    let count =
+        changes.remove(place).1.and_then(|count| count.parse::<u32>().ok()).filter(|count| *count > 0);
+    count
+        .and_then(|count| N::try_from(count).ok())
+        .map(Some)
+        .ok_or_else(|| format!("{name}=N takes a number"))
+}
+
 /// Reads `NAME=VALUE`. Times may be `30d`, sizes `10GB`; nothing behind `=` unsets.
 pub(crate) fn parse(text: &str) -> Result<Change, String> {
     let Some((name, value)) = text.split_once('=').map(|(name, value)| (name.trim(), value.trim())) else {
@@ -21,12 +35,11 @@ pub(crate) fn parse(text: &str) -> Result<Change, String> {
         return Err(format!("'{text}' has no name before its '='"));
     }
     if value.is_empty() {
-        return Ok((if name == "retention" { "retention.ms" } else { name }.to_owned(), None));
+        return Ok((full_name(name).to_owned(), None));
     }
     let name = match name {
         "retention" if parse_size(value).is_some() => "retention.bytes",
-        "retention" => "retention.ms",
-        name => name,
+        name => full_name(name),
     };
     let number = match name.rsplit('.').next() {
         Some("ms") => parse_span(value).map(|span| span.as_millis().to_string()),
@@ -34,6 +47,11 @@ pub(crate) fn parse(text: &str) -> Result<Change, String> {
         Some(_) | None => None,
     };
     Ok((name.to_owned(), Some(number.unwrap_or_else(|| value.to_owned()))))
+}
+
+/// Kafka's name of a setting that has a short one.
+pub(crate) fn full_name(name: &str) -> &str {
+    if name == "retention" { "retention.ms" } else { name }
 }
 
 /// A value as people write it: `30d` for what is stored as 2592000000.

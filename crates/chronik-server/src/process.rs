@@ -22,7 +22,7 @@ use crate::health::Step;
 use crate::http::{self, HealthCheck, Site};
 use crate::log_output::write_to;
 use crate::loggers::ProcessLoggers;
-use crate::metrics::Telemetry;
+use crate::metrics::{Host, Telemetry};
 use crate::net::{self, Entrance, Listener, LiveLimits, Service, Socket, SocketOptions};
 use crate::race::{Either, race};
 use crate::signals::{self, Stop};
@@ -352,6 +352,7 @@ fn start_and_wait(
         failed();
     });
     let telemetry = Telemetry::new(clock, threads);
+    telemetry.set_host(Host::new(&data_dir, &sockets, &config.listener_settings()?), runtime.metrics());
     if let Some(token) = config.token_for_metrics() {
         telemetry.set_token(token);
     }

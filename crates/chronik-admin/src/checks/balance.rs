@@ -14,26 +14,36 @@ const CHECK: &str = "balance";
 const TIMES_MIN: u64 = 5;
 /// Smaller partitions do no harm, however they compare.
 const BYTES_MIN: u64 = 100_000_000;
-/// Partitions that a node leads beyond its share before it is told, in percent; and the fewest that count at all.
-const LEADS_PERCENT_MAX: usize = 150;
-const LEADS_MIN: usize = 10;
+/// Partitions that a node leads or holds beyond its share before it is told, in percent; and the fewest that count at all.
+const SHARE_PERCENT_MAX: usize = 150;
+const COUNT_MIN: usize = 10;
 
 pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
     let mut findings: Vec<Finding> =
         snapshot.layout.topics.keys().filter_map(|name| heavy(snapshot, name)).collect();
-    let mut leads: BTreeMap<i32, usize> = snapshot.layout.nodes.iter().map(|node| (node.id, 0)).collect();
-    for leader in snapshot.layout.partitions().filter_map(|(_, partition)| partition.leader) {
-        *leads.entry(leader).or_default() += 1;
-    }
-    let share = leads.values().sum::<usize>() / leads.len().max(1);
-    let busiest = leads.into_iter().max_by_key(|(_, count)| *count);
-    if let Some((node, count)) =
-        busiest.filter(|(_, count)| *count >= LEADS_MIN && *count * 100 > share * LEADS_PERCENT_MAX)
-    {
+    let partitions = || snapshot.layout.partitions().map(|(_, partition)| partition);
+    if let Some((node, count, share)) = busiest(snapshot, partitions().filter_map(|it| it.leader)) {
         let sentence = format!("node {node} leads {count} partitions, where an even share is {share}");
-        findings.push(Finding::warning(CHECK, sentence));
+        findings.push(Finding::warning(CHECK, sentence).advise(format!("chronik node describe {node}")));
+    }
+    if let Some((node, count, share)) =
+        busiest(snapshot, partitions().flat_map(|it| it.replicas.iter().copied()))
+    {
+        let sentence = format!("node {node} holds {count} replicas, where an even share is {share}");
+        findings.push(Finding::warning(CHECK, sentence).advise(format!("chronik node describe {node}")));
     }
     findings
+}
+
+/// The node that is named far more often than its share, with its count and that share.
+fn busiest(snapshot: &Snapshot, named: impl Iterator<Item = i32>) -> Option<(i32, usize, usize)> {
+    let mut counts: BTreeMap<i32, usize> = snapshot.layout.nodes.iter().map(|node| (node.id, 0)).collect();
+    for node in named {
+        *counts.entry(node).or_default() += 1;
+    }
+    let share = counts.values().sum::<usize>() / counts.len().max(1);
+    let (node, count) = counts.into_iter().max_by_key(|(_, count)| *count)?;
+    (count >= COUNT_MIN && count * 100 > share * SHARE_PERCENT_MAX).then_some((node, count, share))
 }
 
 /// A partition that has far more bytes than the others of its topic.

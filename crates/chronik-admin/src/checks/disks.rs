@@ -1,11 +1,17 @@
 //! `disks`: does every log directory work, and is there room?
 
+use std::collections::BTreeMap;
+
 use super::{Finding, Subject};
+use crate::doctor::SecondLook;
 use crate::snapshot::Snapshot;
 
 const CHECK: &str = "disks";
 /// Below this share of free space, in percent, a disk is worth a look.
 const FREE_PERCENT_MIN: u64 = 10;
+const HOUR_S: u64 = 3_600;
+/// How far ahead growth is followed.
+const HOURS_MAX: u64 = 24;
 
 pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -24,6 +30,42 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
         }
     }
     findings
+}
+
+/// Disks that the logs fill within a day. Only the growth of logs counts, as far as retention lets them grow: other programs' files
+/// come and go, and so do the bursts of a replica that catches up.
+pub(super) fn check_growth(snapshot: &Snapshot, second: &SecondLook) -> Vec<Finding> {
+    let findings = second.disks.iter().filter_map(|(node, later)| {
+        let (first, later) = (snapshot.disks.get(node)?.as_ref().ok()?, later.as_ref().ok()?);
+        let growing = later.partitions.iter().filter_map(|(id, size)| {
+            let settings = snapshot.settings.get(&id.topic).filter(|settings| !settings.is_compacted)?;
+            snapshot.layout.partition(id).filter(|partition| partition.in_sync.contains(node))?;
+            let grown = size.checked_sub(first.partitions.get(id).copied().unwrap_or(0))?;
+            let rate = grown.saturating_mul(1_000).checked_div(second.elapsed_ms)?;
+            let by_age = settings.retention_ms.map(|ms| rate.saturating_mul(ms.unsigned_abs() / 1_000));
+            let size_max = by_age.into_iter().chain(settings.retention_bytes).min().unwrap_or(u64::MAX);
+            Some((&*id.topic, rate, size_max.saturating_sub(*size)))
+        });
+        let growing: Vec<(&str, u64, u64)> = growing.collect();
+        let free = later.free_bytes?;
+        (1..=HOURS_MAX).find_map(|hours| {
+            let mut topics: BTreeMap<&str, u128> = BTreeMap::new();
+            for (topic, rate, room) in &growing {
+                *topics.entry(topic).or_default() +=
+                    u128::from(rate.saturating_mul(hours * HOUR_S).min(*room));
+            }
+            let (topic, _) = topics.iter().max_by_key(|(_, bytes)| **bytes)?;
+            (topics.values().sum::<u128>() > u128::from(free)).then(|| {
+                let sentence = format!(
+                    "node {node} is full within {hours} h at the rate of the last seconds; {topic} grows most"
+                );
+                Finding::warning(CHECK, sentence)
+                    .advise("chronik topic list --sort size")
+                    .about(Subject::Node(*node))
+            })
+        })
+    });
+    findings.collect()
 }
 
 impl crate::disks::NodeDisks {

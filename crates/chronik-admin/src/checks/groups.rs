@@ -2,12 +2,18 @@
 
 use super::{Finding, Subject};
 use crate::doctor::SecondLook;
+use crate::events::Event;
+use crate::groups::GatheredGroup;
 use crate::snapshot::Snapshot;
 use crate::text::{grouped, shell_word};
+use crate::time::parse_moment;
 
 const CHECK: &str = "groups";
 /// Groups that are named one by one; of more only the number is told.
 const NAMED_MAX: usize = 3;
+/// So many rebalances within so many minutes are trouble, where the start of its members does not explain them.
+const REBALANCES_MIN: usize = 5;
+const RECENT_MINUTES: i64 = 5;
 
 pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
     let mut left: Vec<(&str, u64)> = snapshot
@@ -44,10 +50,12 @@ pub(super) fn check_movement(snapshot: &Snapshot, second: &SecondLook) -> Vec<Fi
     for group in snapshot.groups.groups.iter().filter(|group| !group.members.is_empty()) {
         let id = &group.id;
         let idle = group.members.iter().filter(|member| member.partitions.is_empty()).count();
-        if group.state == "Stable" && idle > 0 {
+        // The members of a group such as Kafka Connect's never have partitions.
+        if group.state == "Stable" && idle > 0 && idle < group.members.len() {
             let (members, busy) = (group.members.len(), group.members.len() - idle);
             let sentence = format!("{id} has {members} members, and partitions for {busy} of them");
-            findings.push(Finding::warning(CHECK, sentence).about(Subject::Group(id.clone())));
+            let finding = Finding::warning(CHECK, sentence).advise("add partitions, or run fewer consumers");
+            findings.push(finding.about(Subject::Group(id.clone())));
         }
         let Some((first, later)) = group.commits.as_ref().zip(second.commits(id)) else { continue };
         for member in &group.members {
@@ -78,4 +86,41 @@ pub(super) fn check_movement(snapshot: &Snapshot, second: &SecondLook) -> Vec<Fi
         }
     }
     findings
+}
+
+/// The coordinator's reason, where an event is the beginning of a rebalance.
+pub fn rebalance_cause(event: &Event) -> Option<&str> {
+    event.text.strip_prefix("preparing to rebalance: ")
+}
+
+/// Groups that rebalance again and again, or at both looks.
+pub(super) fn check_rebalances(snapshot: &Snapshot, second: &SecondLook) -> Vec<Finding> {
+    let since = second.began.0.saturating_sub(RECENT_MINUTES * 60_000);
+    let is_rebalancing = |group: &GatheredGroup| {
+        matches!(&*group.state, "PreparingRebalance" | "CompletingRebalance" | "Assigning" | "Reconciling")
+    };
+    let findings = snapshot.groups.groups.iter().filter_map(|group| {
+        let id = &group.id;
+        let recent = second.events.iter().filter(|event| {
+            event.about.as_ref() == Some(id)
+                && parse_moment(&event.time, second.began).is_some_and(|time| time.0 >= since)
+        });
+        let causes: Vec<&str> = recent.filter_map(rebalance_cause).collect();
+        let trouble = if causes.len() >= REBALANCES_MIN && causes.len() > 2 * group.members.len() {
+            format!("has rebalanced {} times in {RECENT_MINUTES} minutes", causes.len())
+        } else if is_rebalancing(group)
+            && second.groups.groups.iter().any(|it| it.id == *id && is_rebalancing(it))
+        {
+            format!("is still rebalancing after {} s", second.elapsed_ms / 1_000)
+        } else {
+            return None;
+        };
+        let cause = causes.last().map(|cause| format!("; the last cause: {cause}")).unwrap_or_default();
+        let command = if causes.is_empty() { "group describe" } else { "events" };
+        let finding = Finding::warning(CHECK, format!("{id} {trouble}{cause}"));
+        Some(
+            finding.advise(format!("chronik {command} {}", shell_word(id))).about(Subject::Group(id.clone())),
+        )
+    });
+    findings.collect()
 }

@@ -2,13 +2,19 @@
 
 use std::sync::Arc;
 
+use chronik_client::{Client, Deadline};
+
 use super::{Finding, Subject};
+use crate::configs::{Resource, describe_configs};
+use crate::layout::Layout;
 use crate::snapshot::Snapshot;
 use crate::text::some_of;
 
 const CHECK: &str = "loss";
 /// The most topics for which `doctor` prints the command that mends them, so that its output stays short.
 const ADVISED_MAX: usize = 5;
+/// Replicas with which one node may be away while records still lie on two disks.
+const REPLICAS_WANTED: usize = 3;
 
 pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
     // With one node there is nothing to choose.
@@ -22,22 +28,18 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
         });
         topics.map(|(name, _)| name).collect()
     };
-    let first =
-        |topics: &[&Arc<str>]| Subject::Topic(topics.first().map(ToString::to_string).unwrap_or_default());
     let mut findings = Vec::new();
     let single = topics(|replicas, _| replicas == 1);
     if !single.is_empty() {
         let sentence = format!("{}: there is one copy, which goes with its node", some_of(&single));
-        findings.push(Finding::warning(CHECK, sentence).about(first(&single)));
+        let replicas = snapshot.layout.nodes.len().min(REPLICAS_WANTED);
+        findings.push(finding(sentence, &single, &format!("replicas={replicas}")));
     }
     let loose = topics(|replicas, min| replicas > 1 && min == 1);
     if !loose.is_empty() {
         let sentence =
             format!("{}: min.insync.replicas is 1, so acks=all may mean one copy", some_of(&loose));
-        let names: Vec<&str> = loose.iter().map(|name| &***name).collect();
-        let advice = format!("chronik topic alter {} min.insync.replicas=2", names.join(" "));
-        let finding = Finding::warning(CHECK, sentence).about(first(&loose));
-        findings.push(if names.len() <= ADVISED_MAX { finding.advise(advice) } else { finding });
+        findings.push(finding(sentence, &loose, "min.insync.replicas=2"));
     }
     let tight = topics(|replicas, min| replicas > 1 && min >= replicas);
     if !tight.is_empty() {
@@ -45,7 +47,45 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
             "{}: min.insync.replicas equals the replicas, so one stopped node stops all writes",
             some_of(&tight)
         );
-        findings.push(Finding::warning(CHECK, sentence).about(first(&tight)));
+        let advice = "add a replica, or lower min.insync.replicas";
+        findings.push(Finding::warning(CHECK, sentence).advise(advice).about(first(&tight)));
     }
     findings
+}
+
+/// Commits of groups with fewer replicas than the cluster could give them.
+pub(super) fn check_offsets(snapshot: &Snapshot) -> Option<Finding> {
+    let (name, topic) = snapshot.layout.topics.get_key_value("__consumer_offsets")?;
+    let (replicas, wanted) = (topic.replica_count(), snapshot.layout.nodes.len().min(REPLICAS_WANTED));
+    let sentence =
+        format!("{name} has {replicas} of {wanted} replicas: groups may lose their commits with a node");
+    (replicas < wanted).then(|| finding(sentence, &[name], &format!("replicas={wanted}")))
+}
+
+/// Topics that let a replica lead which lacks records.
+pub(super) fn check_elections(client: &Client, layout: &Layout, deadline: Deadline) -> Option<Finding> {
+    const UNCLEAN: &str = "unclean.leader.election.enable";
+    let replicated =
+        || layout.topics.iter().filter(|(_, topic)| topic.replica_count() > 1).map(|(name, _)| name);
+    let resources: Vec<Resource> = replicated().map(|name| Resource::Topic(name.to_string())).collect();
+    let described = describe_configs(client, &resources, Some(&[UNCLEAN]), deadline).ok()?;
+    let unclean = replicated().zip(described).filter_map(|(name, configs)| {
+        configs.ok()?.pop()?.value?.eq_ignore_ascii_case("true").then_some(name)
+    });
+    let unclean: Vec<&Arc<str>> = unclean.collect();
+    let sentence = format!("{}: {UNCLEAN} lets a replica lead that lacks records", some_of(&unclean));
+    (!unclean.is_empty()).then(|| finding(sentence, &unclean, &format!("{UNCLEAN}=false")))
+}
+
+/// A finding about topics, with the command that gives them a setting.
+fn finding(sentence: String, topics: &[&Arc<str>], setting: &str) -> Finding {
+    let names: Vec<&str> = topics.iter().map(|name| &***name).collect();
+    let names = if names.len() <= ADVISED_MAX { names.join(" ") } else { "TOPIC".to_owned() };
+    Finding::warning(CHECK, sentence)
+        .advise(format!("chronik topic alter {names} {setting}"))
+        .about(first(topics))
+}
+
+fn first(topics: &[&Arc<str>]) -> Subject {
+    Subject::Topic(topics.first().map(ToString::to_string).unwrap_or_default())
 }

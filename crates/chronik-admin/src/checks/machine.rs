@@ -1,17 +1,18 @@
-//! `limits` and `clocks`: has each node files to spare, and the right time? Asked of the HTTP ports of Chronik's nodes.
+//! `limits` and `clocks`: has each node files, memory and threads to spare, and the right time? Asked of the HTTP ports of Chronik's nodes.
 
 use std::collections::BTreeMap;
 
 use chronik_client::HttpAnswer;
 use chronik_types::TimestampMs;
 
+use super::scrape::metric;
 use super::{Finding, Subject};
 use crate::time::parse_moment;
 
 const LIMITS: &str = "limits";
 const CLOCKS: &str = "clocks";
-/// From this share of the files that may be open on, in percent, a node is told.
-const FILES_PERCENT_MAX: f64 = 80.0;
+/// From this share of a limit on, in percent, a node is told.
+const USED_PERCENT_MAX: f64 = 80.0;
 /// A clock that is off by less cannot be told from an answer that took a moment: `Date` has whole seconds.
 const OFF_MS_MIN: i64 = 3_000;
 
@@ -24,14 +25,7 @@ pub(super) fn check(
     let mut findings = Vec::new();
     for (node, answer) in answers {
         let Ok(answer) = answer else { continue };
-        let (open, max) = (metric(&answer.body, "process_open_fds"), metric(&answer.body, "process_max_fds"));
-        if let (Some(open), Some(max)) = (open, max)
-            && open * 100.0 > max * FILES_PERCENT_MAX
-        {
-            let sentence = format!("{open} of the {max} files are open that node {node} may open");
-            let finding = Finding::warning(LIMITS, sentence).advise("ulimit -n 65536, before it starts");
-            findings.push(finding.about(Subject::Node(*node)));
-        }
+        findings.extend(limits(*node, &answer.body));
         if let Some(off_ms) =
             answer.date.as_deref().and_then(date).map(|date| off(date, asked_at, answered_at))
             && off_ms.abs() >= OFF_MS_MIN
@@ -54,9 +48,31 @@ fn off(date: TimestampMs, asked_at: TimestampMs, answered_at: TimestampMs) -> i6
     if date.0 < first { date.0 - first } else { (date.0 - last).max(0) }
 }
 
-/// The value of a metric without labels.
-fn metric(text: &str, name: &str) -> Option<f64> {
-    text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.trim().parse().ok())
+fn limits(node: i32, text: &str) -> impl Iterator<Item = Finding> {
+    let near = |used, max| {
+        metric(text, used).zip(metric(text, max)).filter(|(used, max)| used * 100.0 > max * USED_PERCENT_MAX)
+    };
+    let files = near("process_open_fds", "process_max_fds").map(|(open, max)| {
+        (
+            format!("{open} of the {max} files are open that node {node} may open"),
+            "ulimit -n 65536, before it starts",
+        )
+    });
+    let memory = near("process_resident_memory_bytes", "chronik_memory_limit_bytes").map(|(used, max)| {
+        let sentence =
+            format!("node {node} uses {:.0} of the {:.0} MB of memory that it may", used / 1e6, max / 1e6);
+        (sentence, "raise --memory in Docker, or MemoryMax in systemd")
+    });
+    let threads = near("process_threads", "chronik_threads_limit").map(|(used, max)| {
+        (
+            format!("node {node} has {used} of the {max} threads that it may"),
+            "raise --pids-limit in Docker, or TasksMax in systemd",
+        )
+    });
+    let found = [files, memory, threads].into_iter().flatten();
+    found.map(move |(sentence, advice)| {
+        Finding::warning(LIMITS, sentence).advise(advice).about(Subject::Node(node))
+    })
 }
 
 /// `Tue, 22 Dec 2026 11:59:38 GMT`.
@@ -72,6 +88,21 @@ fn date(text: &str) -> Option<TimestampMs> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn limits_of_the_control_group_are_named() {
+        let used = "process_resident_memory_bytes 90000000\nprocess_threads 30\n";
+        assert_eq!(limits(1, used).count(), 0);
+        let text = format!("{used}chronik_memory_limit_bytes 100000000\nchronik_threads_limit 32\n");
+        let found: Vec<String> = limits(1, &text).map(|finding| finding.sentence).collect();
+        assert_eq!(
+            found,
+            [
+                "node 1 uses 90 of the 100 MB of memory that it may",
+                "node 1 has 30 of the 32 threads that it may"
+            ]
+        );
+    }
 
     #[test]
     fn full_nodes_and_wrong_clocks_are_named() {

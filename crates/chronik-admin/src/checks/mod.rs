@@ -2,7 +2,9 @@
 
 mod advertised;
 mod balance;
+mod data;
 mod disks;
+mod exposed;
 mod groups;
 mod loss;
 mod machine;
@@ -11,6 +13,7 @@ mod partitions;
 mod quorum;
 mod reach;
 mod retention;
+mod scrape;
 mod versions;
 
 use chronik_client::{Bootstrap, Client, Deadline};
@@ -21,6 +24,8 @@ use crate::doctor::SecondLook;
 use crate::ports::ask_ports;
 use crate::snapshot::Snapshot;
 
+pub use groups::rebalance_cause;
+
 /// How bad a finding is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -29,6 +34,8 @@ pub enum Level {
     Error,
     /// Something that is worth a look.
     Warning,
+    /// Something that may well be intended. It never changes an exit code.
+    Note,
 }
 
 /// What a check has found.
@@ -68,6 +75,10 @@ impl Finding {
         Self { level: Level::Warning, ..Self::error(check, sentence) }
     }
 
+    pub(crate) fn note(check: &'static str, sentence: impl Into<String>) -> Self {
+        Self { level: Level::Note, ..Self::error(check, sentence) }
+    }
+
     pub(crate) fn advise(self, advice: impl Into<String>) -> Self {
         Self { advice: Some(advice.into()), ..self }
     }
@@ -94,24 +105,31 @@ pub fn check(snapshot: &Snapshot) -> Vec<Finding> {
     findings
 }
 
-/// The findings of all checks, also of those that look from here or look twice.
+/// The findings of all checks, also of those that look from here.
 pub(crate) fn examine(
     client: &Client,
     bootstrap: &Bootstrap,
     snapshot: &Snapshot,
-    second: Option<&SecondLook>,
     deadline: Deadline,
 ) -> Vec<Finding> {
     let mut findings = check(snapshot);
+    nodes::add_last_heard(client, snapshot, &mut findings, deadline);
+    findings.extend(loss::check_elections(client, &snapshot.layout, deadline));
+    findings.extend(loss::check_offsets(snapshot));
     findings.extend(reach::check(bootstrap, deadline));
     findings.extend(advertised::check(client, &snapshot.layout, deadline));
     findings.extend(versions::check(client, &snapshot.layout, deadline));
     findings.extend(balance::check(snapshot));
     findings.extend(retention::check_room(snapshot));
-    if let Some(second) = second {
-        findings.extend(retention::check_age(snapshot, &second.ends, &second.newest, second.began));
-        findings.extend(groups::check_movement(snapshot, second));
-    }
+    findings
+}
+
+/// The findings of the checks that compare two looks.
+pub(crate) fn examine_changes(snapshot: &Snapshot, second: &SecondLook) -> Vec<Finding> {
+    let mut findings = retention::check_age(snapshot, &second.ends, &second.newest, second.began);
+    findings.extend(disks::check_growth(snapshot, second));
+    findings.extend(groups::check_movement(snapshot, second));
+    findings.extend(groups::check_rebalances(snapshot, second));
     findings
 }
 
@@ -122,8 +140,21 @@ pub(crate) fn examine_machines(
     deadline: Deadline,
 ) -> (Vec<Finding>, Option<String>) {
     let asked_at = now();
-    let answers = ask_ports(client, "/metrics", deadline);
-    let findings = machine::check(&answers, asked_at, now());
+    let mut answers = ask_ports(client, "/metrics", deadline);
+    for (node, answer) in &mut answers {
+        match answer.as_ref().map(|answer| answer.status) {
+            Ok(200) | Err(_) => {}
+            Ok(401) => *answer = Err(format!("node {node} asks for a token: set CHRONIK_METRICS_TOKEN")),
+            Ok(status) => *answer = Err(format!("node {node} answers /metrics with HTTP status {status}")),
+        }
+    }
+    let mut findings = machine::check(&answers, asked_at, now());
+    let scrapes =
+        answers.iter().filter_map(|(node, answer)| Some((*node, answer.as_ref().ok()?.body.as_str())));
+    let scrapes: Vec<(i32, &str)> = scrapes.collect();
+    for check in [data::check, exposed::check, versions::check_builds] {
+        findings.extend(check(&scrapes));
+    }
     (findings, answers.into_values().find_map(Result::err))
 }
 

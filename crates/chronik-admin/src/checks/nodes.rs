@@ -2,9 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use chronik_client::{Client, Deadline};
+use chronik_protocol::messages::DescribeQuorumRequest;
+use chronik_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
+use chronik_types::TimestampMs;
+
 use super::{Finding, Subject};
 use crate::snapshot::Snapshot;
 use crate::text::some_of;
+use crate::time::iso_time;
 
 const CHECK: &str = "nodes";
 
@@ -26,6 +32,27 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
         }
     }
     findings
+}
+
+/// Adds to the finding about a node that is away when the leader of the metadata log heard it last, where that one knows.
+pub(super) fn add_last_heard(
+    client: &Client,
+    snapshot: &Snapshot,
+    findings: &mut [Finding],
+    deadline: Deadline,
+) {
+    let Some(node) = snapshot.away().pop_first() else { return };
+    let is_about_it = |it: &&mut Finding| it.check == CHECK && it.about == Some(Subject::Node(node));
+    let Some(finding) = findings.iter_mut().find(is_about_it) else { return };
+    let partitions = vec![PartitionData { partition_index: 0 }];
+    let topics = vec![TopicData { topic_name: "__cluster_metadata".to_owned(), partitions }];
+    let Ok(answer) = client.any(&DescribeQuorumRequest { topics }, deadline) else { return };
+    let logs = answer.topics.iter().flat_map(|topic| &topic.partitions);
+    let mut replicas = logs.flat_map(|log| log.current_voters.iter().chain(&log.observers));
+    let replica = replicas.find(|replica| replica.replica_id == node && replica.last_fetch_timestamp > 0);
+    if let Some(time) = replica.and_then(|replica| iso_time(TimestampMs(replica.last_fetch_timestamp))) {
+        finding.sentence = format!("{} since {time}", finding.sentence);
+    }
 }
 
 impl Snapshot {

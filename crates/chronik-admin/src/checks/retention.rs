@@ -8,9 +8,9 @@ use super::Finding;
 use crate::disks::copy_bytes;
 use crate::offsets::Offsets;
 use crate::snapshot::Snapshot;
+use crate::text::counted;
 
 const CHECK: &str = "retention";
-const DAY_MS: i64 = 86_400_000;
 
 /// Topics that are written to with timestamps older than their retention: what arrives goes at the next look of the cleaner.
 /// `later` are the ends of partitions some seconds after those of the snapshot, and `newest` the youngest records. Ages count up to
@@ -36,9 +36,9 @@ pub(super) fn check_age(
         // The youngest counts: a partition may hold a few old ones among others.
         if let Some(age_ms) = ages.min().filter(|age_ms| *age_ms > retention_ms) {
             let sentence = format!(
-                "{name}: records arrive {} days old and go at once, since retention.ms is {} days",
-                age_ms / DAY_MS,
-                retention_ms / DAY_MS
+                "{name}: records arrive {} old and go at once, since retention.ms is {}",
+                span(age_ms),
+                span(retention_ms)
             );
             let advice = format!("chronik topic alter {name} message.timestamp.type=LogAppendTime");
             findings.push(Finding::error(CHECK, sentence).advise(advice));
@@ -68,10 +68,17 @@ pub(super) fn check_room(snapshot: &Snapshot) -> Vec<Finding> {
                     growth / 1_000_000_000,
                     free / 1_000_000_000
                 );
-                findings.push(Finding::warning(CHECK, sentence));
+                findings.push(Finding::warning(CHECK, sentence).advise("lower retention.bytes"));
                 break;
             }
         }
     }
     findings
+}
+
+/// A time span in its largest unit, rounded: `12 days`.
+fn span(ms: i64) -> String {
+    let units = [(86_400_000, "day"), (3_600_000, "hour"), (60_000, "minute"), (1_000, "second")];
+    let (unit_ms, unit) = units.into_iter().find(|(unit_ms, _)| ms >= *unit_ms).unwrap_or((1, "millisecond"));
+    counted(ms.saturating_add(unit_ms / 2) / unit_ms, unit)
 }

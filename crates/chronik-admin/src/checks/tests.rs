@@ -3,10 +3,14 @@
 use std::collections::BTreeMap;
 
 use chronik_client::{Address, Node};
+use chronik_types::TopicPartition;
 
-use super::{check, check_without};
+use super::*;
 use crate::disks::NodeDisks;
+use crate::events::Event;
+use crate::groups::{GatheredGroup, Member};
 use crate::layout::{Layout, Partition, Topic};
+use crate::offsets::{Found, Offsets};
 use crate::overview::Overview;
 use crate::snapshot::{Snapshot, TopicSettings};
 
@@ -100,4 +104,156 @@ fn a_node_may_stop_where_the_others_suffice() {
         2,
         &["1 of 3 voters take part, and 2 are needed: nothing can be changed without 2, 3"],
     );
+}
+
+fn said(findings: impl IntoIterator<Item = Finding>) -> Vec<String> {
+    findings.into_iter().map(|finding| finding.sentence).collect()
+}
+
+fn orders(partition: i32) -> TopicPartition {
+    TopicPartition::new("orders", partition)
+}
+
+fn offsets(offset: i64, timestamp: i64) -> Offsets {
+    Offsets::from([(orders(0), Found { offset, timestamp: TimestampMs(timestamp) })])
+}
+
+/// The disk of node 1, with so many MB free and in each partition of `orders`.
+fn disk(free_mb: u64, sizes_mb: &[u64]) -> BTreeMap<i32, Result<NodeDisks, String>> {
+    let partitions = (0..).map(orders).zip(sizes_mb.iter().map(|mb| mb * 1_000_000)).collect();
+    BTreeMap::from([(
+        1,
+        Ok(NodeDisks { free_bytes: Some(free_mb * 1_000_000), partitions, ..NodeDisks::default() }),
+    )])
+}
+
+#[test]
+fn only_logs_that_may_grow_fill_a_disk() {
+    let mut snapshot = Snapshot { disks: disk(90_000, &[100]), ..cluster(&[1], &["orders 1 1/1"]) };
+    let look = |snapshot: &Snapshot, disks| {
+        said(examine_changes(snapshot, &SecondLook { disks, elapsed_ms: 5_000, ..SecondLook::default() }))
+    };
+    let wanted = "node 1 is full within 9 h at the rate of the last seconds; orders grows most";
+    assert_eq!(look(&snapshot, disk(90_000, &[115])), [wanted]);
+    assert_eq!(look(&snapshot, disk(1_000, &[100])), [""; 0], "another program has written");
+    snapshot.settings.get_mut("orders").unwrap().retention_ms = Some(3_600_000);
+    assert_eq!(look(&snapshot, disk(90_000, &[115])), [""; 0], "retention deletes in time");
+}
+
+#[test]
+fn records_are_old_by_their_arrival() {
+    let mut snapshot = Snapshot { ends: offsets(0, 0), ..cluster(&[1], &["orders 1 1/1"]) };
+    snapshot.settings.get_mut("orders").unwrap().retention_ms = Some(1_000);
+    let look = |newest| {
+        let (ends, began) = (offsets(1, 0), TimestampMs(9_000_000));
+        said(examine_changes(
+            &snapshot,
+            &SecondLook { ends, newest, began, elapsed_ms: 5_000, ..SecondLook::default() },
+        ))
+    };
+    assert_eq!(look(offsets(0, 9_000_001)), [""; 0]);
+    assert_eq!(
+        look(offsets(0, 1_800_000)),
+        ["orders: records arrive 2 hours old and go at once, since retention.ms is 1 second"]
+    );
+}
+
+#[test]
+fn retention_bytes_count_for_each_partition() {
+    let mut snapshot = Snapshot { disks: disk(5_000, &[]), ..cluster(&[1], &["orders 1 1/1 1/1"]) };
+    for (limit, count) in [(2_000_000_000, 0), (3_000_000_000, 1)] {
+        snapshot.settings.get_mut("orders").unwrap().retention_bytes = Some(limit);
+        assert_eq!(retention::check_room(&snapshot).len(), count);
+    }
+}
+
+#[test]
+fn uneven_shares_are_named() {
+    let topic = format!("orders 1{}", " 1/1".repeat(12));
+    let snapshot = Snapshot { disks: disk(0, &[20, 180, 20]), ..cluster(&[1, 2, 3], &[&topic]) };
+    let wanted = [
+        "orders-1 has 9 times the bytes of the others: one key?",
+        "node 1 leads 12 partitions, where an even share is 4",
+        "node 1 holds 12 replicas, where an even share is 4",
+    ];
+    assert_eq!(said(balance::check(&snapshot)), wanted);
+}
+
+#[test]
+fn commits_want_as_many_replicas_as_there_can_be() {
+    let look = |here: &[i32]| said(loss::check_offsets(&cluster(here, &["__consumer_offsets 1 1/1"])));
+    assert_eq!(look(&[1]), [""; 0]);
+    assert_eq!(
+        look(&[1, 2, 3]),
+        ["__consumer_offsets has 1 of 3 replicas: groups may lose their commits with a node"]
+    );
+}
+
+#[test]
+fn groups_that_do_not_get_on_are_named() {
+    let look = |state: &str, committed: i64, rebalanced_at: &str| {
+        let member = |partitions| Member {
+            id: "m".into(),
+            client_id: "reader".into(),
+            host: String::new(),
+            instance_id: None,
+            partitions,
+        };
+        let mut snapshot = Snapshot { starts: offsets(20, 0), ends: offsets(30, 0), ..Snapshot::default() };
+        snapshot.groups.groups.push(GatheredGroup {
+            id: "billing".into(),
+            state: state.into(),
+            kind: "classic".into(),
+            coordinator: 1,
+            members: vec![member(vec![orders(0)]), member(Vec::new())],
+            commits: Some(BTreeMap::from([(orders(0), committed)])),
+        });
+        let event = Event {
+            time: format!("1970-01-01T{rebalanced_at}:00.000Z"),
+            node: 1,
+            number: 1,
+            is_warning: false,
+            about: Some("billing".into()),
+            text: "preparing to rebalance: member m joined".into(),
+        };
+        let (groups, events, began) = (snapshot.groups.clone(), vec![event; 5], TimestampMs(3_600_000));
+        said(examine_changes(
+            &snapshot,
+            &SecondLook { groups, events, began, elapsed_ms: 5_000, ..SecondLook::default() },
+        ))
+    };
+    let wanted = [
+        "billing has 2 members, and partitions for 1 of them",
+        "reader of billing holds orders-0, which has more for it, and does not move",
+        "billing: offset 10 of orders-0 was deleted before it was read",
+        "billing has rebalanced 5 times in 5 minutes; the last cause: member m joined",
+    ];
+    assert_eq!(look("Stable", 10, "00:58"), wanted);
+    assert_eq!(look("PreparingRebalance", 30, "00:10"), ["billing is still rebalancing after 5 s"]);
+}
+
+#[test]
+fn what_nodes_tell_of_their_machines_is_judged() {
+    let scrape = |version, file_system, address, login| {
+        format!(
+            "chronik_build_info{{version=\"{version}\"}} 1\nchronik_data_dir_info{{file_system=\"{file_system}\"}} 1\n\
+             chronik_listener_requires_login{{address=\"{address}\"}} {login}\n"
+        )
+    };
+    let texts = [
+        scrape("1.0", "xfs", "[::1]:1", 0),
+        scrape("1.0", "ext4", "[::]:2", 1),
+        scrape("1.1", "overlay", "0.0.0.0:3", 0),
+    ];
+    let scrapes: Vec<(i32, &str)> = (1..).zip(texts.iter().map(String::as_str)).collect();
+    let look = |scrapes| {
+        said([data::check, exposed::check, versions::check_builds].map(|check| check(scrapes)).concat())
+    };
+    assert_eq!(look(&scrapes[..2]), [""; 0]);
+    let wanted = [
+        "the data of node 3 lies in the container's own layer and goes with the container (overlay)",
+        "port 3 of node 3 asks for no log-in: without ACLs, any client that reaches it may delete topics",
+        "the nodes run different releases: 1.0 on 1, 2; 1.1 on 3",
+    ];
+    assert_eq!(look(&scrapes), wanted);
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use chronik_client::{Client, Deadline};
 
 use super::Finding;
+use super::scrape::labelled;
 use crate::layout::Layout;
 use crate::text::some_of;
 
@@ -32,4 +33,20 @@ pub(super) fn check(client: &Client, layout: &Layout, deadline: Deadline) -> Vec
             vec![Finding::warning(CHECK, sentence)]
         }
     }
+}
+
+/// Releases of Chronik that differ, which may speak the same versions of the protocol.
+pub(super) fn check_builds(scrapes: &[(i32, &str)]) -> Vec<Finding> {
+    let mut builds: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
+    for (node, text) in scrapes {
+        for (version, _) in labelled(text, "chronik_build_info") {
+            builds.entry(version).or_default().push(*node);
+        }
+    }
+    if builds.len() < 2 {
+        return Vec::new();
+    }
+    let builds: Vec<String> =
+        builds.iter().map(|(build, nodes)| format!("{build} on {}", some_of(nodes))).collect();
+    vec![Finding::warning(CHECK, format!("the nodes run different releases: {}", builds.join("; ")))]
 }

@@ -1,10 +1,14 @@
 //! `clients`: who is connected.
 
-use chronik_admin::clients;
-use clap::Args;
+use std::net::IpAddr;
 
+use chronik_admin::{Layout, clients, gather_groups};
+use clap::Args;
+use clap_complete::engine::ArgValueCompleter;
+
+use crate::completion::topics;
 use crate::error::{CliError, Exit};
-use crate::output::{Table, ids, note};
+use crate::output::{Table, ids};
 use crate::session::Session;
 
 /// Shows who is connected, with which library, from where and as whom. Nodes that copy records from others have no name. It asks the
@@ -15,8 +19,11 @@ pub(crate) struct Arguments {
     /// Only those in whose name, library, address or user this stands.
     #[arg(value_name = "TEXT")]
     find: Option<String>,
+    /// Only the consumers that a group has given partitions of this topic. Nodes do not note what producers write to.
+    #[arg(long, value_name = "TOPIC", add = ArgValueCompleter::new(topics))]
+    topic: Option<String>,
     /// Show it anew every 2 s.
-    #[arg(long)]
+    #[arg(short, long)]
     watch: bool,
 }
 
@@ -29,6 +36,22 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
                     .iter()
                     .any(|word| word.contains(text.as_str()))
             });
+        }
+        if let Some(topic) = &arguments.topic {
+            let gathered = session.ask(|client, deadline| {
+                Layout::of(client, [topic], deadline).map(|_| gather_groups(client, deadline))
+            })?;
+            let members = gathered.groups.iter().flat_map(|group| &group.members);
+            let readers: Vec<_> =
+                members.filter(|it| it.partitions.iter().any(|id| *id.topic == **topic)).collect();
+            let address =
+                |host: &str| host.trim_start_matches('/').parse().ok().map(|ip: IpAddr| ip.to_canonical());
+            found.clients.retain(|it| {
+                readers.iter().any(|reader| {
+                    reader.client_id == it.client_id && address(&reader.host) == address(&it.host)
+                })
+            });
+            found.missing.extend(gathered.missing);
         }
         if session.is_json() {
             session.output.json(&found)?;
@@ -48,7 +71,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         }
         session.output.table(&table)?;
         for missing in &found.missing {
-            note(missing);
+            session.output.remark(missing)?;
         }
         Ok(Exit::Done)
     })

@@ -10,7 +10,7 @@ use crate::confirm::{Consent, Plan};
 use crate::error::{CliError, Exit};
 use crate::output::{Table, dash};
 use crate::session::Session;
-use crate::settings::{Change, parse, shown};
+use crate::settings::{Change, full_name, parse, shown};
 
 /// Shows and changes settings of nodes, topics and groups while they run.
 #[derive(Debug, Subcommand)]
@@ -115,7 +115,8 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliEr
             change(session, &set.of.resource(), &changes.map_err(CliError::Usage)?, set.consent)
         }
         Command::Unset(unset) => {
-            let changes: Vec<Change> = unset.names.into_iter().map(|name| (name, None)).collect();
+            let changes: Vec<Change> =
+                unset.names.iter().map(|name| (full_name(name).to_owned(), None)).collect();
             change(session, &unset.of.resource(), &changes, unset.consent)
         }
     }
@@ -163,7 +164,7 @@ fn show(session: &mut Session, get: &Get) -> Result<Exit, CliError> {
 }
 
 fn configs(session: &mut Session, resource: &Resource, names: &[String]) -> Result<Vec<Config>, CliError> {
-    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let names: Vec<&str> = names.iter().map(|name| full_name(name)).collect();
     let names = Some(names.as_slice()).filter(|names| !names.is_empty());
     let resources = std::slice::from_ref(resource);
     let described = session.ask(|client, deadline| {

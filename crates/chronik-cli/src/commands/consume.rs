@@ -99,7 +99,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         printer.print(session, records)?;
     } else {
         printer.left = match (&arguments.next, arguments.count) {
-            (Some(_), None) => {
+            (Some(_), None) if !arguments.follow && arguments.grep.is_none() => {
                 return print_next(session, &client, &layout, parts, &mut printer);
             }
             (_, count) => count.unwrap_or(usize::MAX),
@@ -142,7 +142,7 @@ fn ranges(
         let (Some(start), Some(end)) = (starts.get(&id), ends.get(&id)) else {
             return Err(why_missing(client, layout, &id, deadline));
         };
-        let (start, end) = (start.offset, end.offset);
+        let (start, end) = (start.offset, end.offset.max(start.offset));
         let place = |offsets: &Option<BTreeMap<TopicPartition, i64>>, otherwise: i64| {
             offsets
                 .as_ref()

@@ -1,12 +1,13 @@
 //! `doctor`: what is wrong, seen from here, and what helps.
 
-use chronik_admin::{CHECKS, doctor};
+use std::collections::BTreeSet;
+
+use chronik_admin::{CHECKS, Level, doctor};
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 
 use crate::clock::now;
 use crate::error::{CliError, Exit};
-use crate::output::note;
 use crate::session::Session;
 
 /// Looks for trouble, and says what helps. Run it where the trouble is: on the machine or in the container of the client. It
@@ -14,10 +15,11 @@ use crate::session::Session;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  chronik doctor\n  chronik doctor advertised versions --format json")]
 pub(crate) struct Arguments {
-    /// Only these checks: reach, advertised, quorum, nodes, partitions, versions, disks, loss, retention, groups, balance, limits, clocks.
+    /// Only these checks: reach, advertised, quorum, nodes, partitions, versions, disks, loss, retention, groups, balance, limits, clocks,
+    /// data, exposed.
     #[arg(value_name = "CHECK", value_parser = PossibleValuesParser::new(CHECKS), hide_possible_values = true)]
     checks: Vec<String>,
-    /// End with 10 also where something is only worth a look.
+    /// End with 10 also where something is only worth a look (!). Notes (i) never count.
     #[arg(long)]
     strict: bool,
 }
@@ -34,9 +36,17 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         if !examination.passed.is_empty() {
             session.output.line(&format!("ok: {}", examination.passed.join(", ")))?;
         }
+        let checks: BTreeSet<String> =
+            examination.findings.iter().map(|it| format!("#{}", it.check)).collect();
+        if !checks.is_empty() {
+            session
+                .output
+                .remark(&format!("see docs/troubleshooting.md{}", Vec::from_iter(checks).join(", ")))?;
+        }
         for skipped in &examination.skipped {
-            note(&format!("not everywhere: {skipped}"));
+            session.output.remark(&format!("not checked on every node: {skipped}"))?;
         }
     }
-    Ok(Exit::well(if arguments.strict { examination.findings.is_empty() } else { examination.is_well }))
+    let is_clean = examination.findings.iter().all(|finding| finding.level == Level::Note);
+    Ok(Exit::well(if arguments.strict { is_clean } else { examination.is_well }))
 }

@@ -1,8 +1,9 @@
 //! `events`: what has happened, and why.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use chronik_admin::{Event, events};
+use chronik_admin::{Event, Events, events};
 use chronik_client::Deadline;
 use clap::Args;
 
@@ -30,34 +31,52 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
-    let mut shown: Vec<(i32, u64)> = Vec::new();
+    let mut seen = Seen::default();
     let mut is_first = true;
     loop {
-        let mut found = session.ask(events)?;
-        found.events.retain(|event| {
-            let is_wanted =
-                arguments.names.is_empty() || arguments.names.iter().any(|name| event.mentions(name));
-            // Nodes count their events; a node that has started anew begins again.
-            is_wanted && !shown.contains(&(event.node, event.number))
-        });
+        let mut found = match session.ask(events) {
+            Err(error @ CliError::Silent { .. }) if !is_first => {
+                note(&format!("waiting: {error}"));
+                Events::default()
+            }
+            found => found?,
+        };
+        seen.keep_new(&mut found.events);
+        let names = &arguments.names;
+        found.events.retain(|event| names.is_empty() || names.iter().any(|name| event.mentions(name)));
         if is_first {
-            let more = found.events.len().saturating_sub(arguments.count);
-            found.events.drain(..more).for_each(|event| shown.push((event.node, event.number)));
+            found.events.drain(..found.events.len().saturating_sub(arguments.count));
             for missing in &found.missing {
                 note(missing);
             }
-            if found.events.is_empty() && !arguments.follow {
+            if found.events.is_empty() && found.missing.is_empty() && !arguments.follow {
                 note("nothing of that kind has happened since the nodes started");
             }
         }
         print(session, &found.events, is_first)?;
-        shown.extend(found.events.iter().map(|event| (event.node, event.number)));
         if !arguments.follow {
             return Ok(Exit::Done);
         }
         session.output.flush()?;
         is_first = false;
         Deadline::after(Duration::MAX).pause(LOOK_PAUSE);
+    }
+}
+
+/// Number and time of the events in each node's last answer. A node that restarts counts from 1 again.
+#[derive(Default)]
+struct Seen(BTreeMap<i32, BTreeSet<(u64, String)>>);
+
+impl Seen {
+    fn keep_new(&mut self, events: &mut Vec<Event>) {
+        let mut told = Self::default();
+        events.retain(|event| {
+            let key = (event.number, event.time.clone());
+            let is_new = self.0.get(&event.node).is_none_or(|seen| !seen.contains(&key));
+            told.0.entry(event.node).or_default().insert(key);
+            is_new
+        });
+        self.0.append(&mut told.0);
     }
 }
 
@@ -74,7 +93,8 @@ fn print(session: &mut Session, events: &[Event], has_head: bool) -> Result<(), 
     }
     for event in events {
         let sign = if event.is_warning { "! " } else { "" };
-        let about = event.about.as_ref().filter(|about| !event.text.contains(about.as_str()));
+        let text = Event { about: None, ..event.clone() };
+        let about = event.about.as_ref().filter(|about| !text.mentions(about));
         let about = about.map(|about| format!("{about}: ")).unwrap_or_default();
         let time = event.time.replace('T', " ").replace('Z', "");
         table.row([time, event.node.to_string(), format!("{sign}{about}{}", event.text)]);

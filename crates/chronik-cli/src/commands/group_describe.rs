@@ -27,7 +27,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "N")]
     max_lag: Option<u64>,
     /// Show it anew every 2 s.
-    #[arg(long)]
+    #[arg(short, long)]
     watch: bool,
 }
 

@@ -7,7 +7,7 @@ use clap::{Args, ValueEnum};
 use serde::Serialize;
 
 use crate::error::{CliError, Exit};
-use crate::output::{Table, dash, note};
+use crate::output::{Table, dash};
 use crate::session::Session;
 
 /// Lists consumer groups, and how far behind they are.
@@ -21,7 +21,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_enum, default_value = "name", value_name = "name|lag", hide_possible_values = true)]
     sort: Sort,
     /// Show it anew every 2 s.
-    #[arg(long)]
+    #[arg(short, long)]
     watch: bool,
 }
 
@@ -71,7 +71,9 @@ fn print(session: &mut Session, groups: &[GroupSummary], missing: &[String]) -> 
         ]);
     }
     if table.is_empty() {
-        note("there are no such groups; one is there as soon as a consumer joins it or commits");
+        session
+            .output
+            .remark("there are no such groups; one is there as soon as a consumer joins it or commits")?;
     } else {
         session.output.table(&table)?;
     }

@@ -88,7 +88,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     for (id, wanted) in wanted {
         let (start, end) =
             (starts.get(&id).map_or(0, |it| it.offset), ends.get(&id).map_or(0, |it| it.offset));
-        let becomes = wanted.clamp(start, end);
+        let becomes = wanted.min(end).max(start);
         let committed = commits.get(&(&*id.topic, id.partition.0)).copied();
         let number = |offset: i64| grouped(u64::try_from(offset).unwrap_or(0));
         let (topic, partition) = (id.topic.to_string(), id.partition.0.to_string());
@@ -115,9 +115,10 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
 fn effect(committed: Option<i64>, becomes: i64) -> String {
     let Some(committed) = committed else { return "the first commit".to_owned() };
     let records = counted(committed.abs_diff(becomes), "record");
+    let are = if committed.abs_diff(becomes) == 1 { "is" } else { "are" };
     match becomes.cmp(&committed) {
-        Ordering::Less => format!("{records} are read again"),
+        Ordering::Less => format!("{records} {are} read again"),
         Ordering::Equal => "no change".to_owned(),
-        Ordering::Greater => format!("{records} are skipped"),
+        Ordering::Greater => format!("{records} {are} skipped"),
     }
 }

@@ -13,8 +13,10 @@ pub(crate) mod group_describe;
 pub(crate) mod group_list;
 pub(crate) mod group_reset;
 mod lines;
+pub(crate) mod log;
 pub(crate) mod moves;
 pub(crate) mod node;
+pub(crate) mod node_describe;
 pub(crate) mod node_list;
 pub(crate) mod node_remove;
 mod place;
@@ -48,6 +50,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliEr
         Command::Consume(arguments) => consume::run(session, &arguments),
         Command::Doctor(arguments) => doctor::run(session, &arguments),
         Command::Events(arguments) => events::run(session, &arguments),
+        Command::Log(command) => log::run(session, command),
         Command::Move(command) => moves::run(session, command),
         Command::Node(command) => node::run(session, command),
         Command::Produce(arguments) => produce::run(session, &arguments),

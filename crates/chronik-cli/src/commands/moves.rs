@@ -10,7 +10,7 @@ use clap_complete::engine::ArgValueCompleter;
 use crate::completion::topics;
 use crate::confirm::{Consent, Plan};
 use crate::error::{CliError, Exit};
-use crate::output::{Table, bytes, dash, ids, note};
+use crate::output::{Table, bytes, dash, ids};
 use crate::session::Session;
 
 /// Shows partitions that move to other nodes, and has them stay where they were.
@@ -26,7 +26,7 @@ pub(crate) enum Command {
 #[command(after_help = "Examples:\n  chronik move list\n  chronik move list --format json")]
 pub(crate) struct ListArguments {
     /// Show it anew every 2 s.
-    #[arg(long)]
+    #[arg(short, long)]
     watch: bool,
 }
 
@@ -58,7 +58,7 @@ fn list(session: &mut Session) -> Result<Exit, CliError> {
     if session.is_json() {
         session.output.json(&moves)?;
     } else if moves.is_empty() {
-        note("no partition moves");
+        session.output.remark("no partition moves")?;
     } else {
         session.output.table(&table(&moves))?;
     }
@@ -91,8 +91,8 @@ fn cancel(session: &mut Session, arguments: &CancelArguments) -> Result<Exit, Cl
         } else {
             format!("nothing of {}", arguments.topics.join(", "))
         };
-        note(&format!("{what} moves"));
-        return Ok(Exit::Done);
+        session.output.remark(&format!("{what} moves"))?;
+        return Consent::nothing_to_do(session);
     }
     let stay = found.iter().map(|it| (TopicPartition::new(it.topic.as_str(), it.partition), None));
     let stay: BTreeMap<TopicPartition, Option<Vec<i32>>> = stay.collect();

@@ -2,21 +2,23 @@
 
 use clap::Subcommand;
 
-use super::{node_list, node_remove};
+use super::{node_describe, node_list, node_remove};
 use crate::error::{CliError, Exit};
 use crate::session::Session;
 
-/// Lists the nodes of the cluster, and has one leave it.
+/// Lists and describes the nodes of the cluster, and has one leave it.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     #[command(visible_alias = "ls")]
     List(node_list::Arguments),
+    Describe(node_describe::Arguments),
     Remove(node_remove::Arguments),
 }
 
 pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliError> {
     match command {
         Command::List(arguments) => node_list::run(session, &arguments),
+        Command::Describe(arguments) => node_describe::run(session, &arguments),
         Command::Remove(arguments) => node_remove::run(session, &arguments),
     }
 }

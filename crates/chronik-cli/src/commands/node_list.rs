@@ -11,7 +11,7 @@ use crate::session::Session;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  chronik node list\n  chronik node list --format json")]
 pub(crate) struct Arguments {
-    /// Show it again and again.
+    /// Show it anew every 2 s.
     #[arg(short, long)]
     watch: bool,
 }

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use chronik_admin::{member_nodes, remove_node};
+use chronik_admin::{AdminError, counted, member_nodes, remove_node};
 use chronik_client::Deadline;
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 
 use super::node_list::table;
+use crate::clock::now;
 use crate::completion::nodes;
 use crate::confirm::{Consent, Plan};
 use crate::error::{CliError, Exit};
@@ -16,8 +17,8 @@ use crate::session::Session;
 
 /// Between two looks at how far the node has come.
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
-/// In how many looks one after the other a node has to stay before it is taken for kept. A look is made of several answers, and the node
-/// may be forgotten between two of them: it is still in the first then, and its wish to leave not in the second any more.
+/// In how many looks one after the other a node has to stay before it is taken for kept. The answers of a look come from
+/// several nodes, and one of them may not have applied yet that the node is forgotten.
 const KEPT_LOOKS: u32 = 3;
 
 /// Has a node leave the cluster, whether it lives or not: its partitions move to the other nodes, and then it is forgotten. It goes on
@@ -53,7 +54,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
 
 /// Waits until the node has left, and says how far it is. A cluster that is silent for a while is not the end.
 fn wait(session: &mut Session, node: i32) -> Result<(), CliError> {
-    let mut told = None;
+    let (began, mut first_count, mut told) = (now(), None, None);
     let mut kept = KeptLooks::default();
     loop {
         match session.ask(member_nodes) {
@@ -63,10 +64,11 @@ fn wait(session: &mut Session, node: i32) -> Result<(), CliError> {
                     let text = format!(
                         "node {node} was kept after all: cluster.nodes.leaving does not name it any more"
                     );
-                    return Err(CliError::Usage(text));
+                    return Err(CliError::Refused(AdminError::Wrong(text)));
                 }
                 if member.is_leaving && told != Some(member.replica_count) {
-                    note(&format!("node {node} still has {} replicas", member.replica_count));
+                    let first_count = *first_count.get_or_insert(member.replica_count);
+                    note(&progress(node, first_count, member.replica_count, now().0.abs_diff(began.0)));
                     told = Some(member.replica_count);
                 }
             }
@@ -75,6 +77,14 @@ fn wait(session: &mut Session, node: i32) -> Result<(), CliError> {
         }
         Deadline::after(Duration::MAX).pause(LOOK_PAUSE);
     }
+}
+
+/// How far the node is, and how long the rest takes at the pace so far.
+fn progress(node: i32, first_count: usize, count: usize, elapsed_ms: u64) -> String {
+    let moved = first_count.saturating_sub(count) as u64;
+    let left_ms = elapsed_ms.saturating_mul(count as u64).checked_div(moved).filter(|ms| *ms > 0);
+    let left = left_ms.map(|ms| format!(", about {} s left", ms.div_ceil(1_000))).unwrap_or_default();
+    format!("node {node} still has {}{left}", counted(count, "replica"))
 }
 
 /// Counts the looks that find the node without a wish to leave.
@@ -92,6 +102,12 @@ impl KeptLooks {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_time_left_follows_the_pace() {
+        assert_eq!(progress(4, 30, 30, 900), "node 4 still has 30 replicas");
+        assert_eq!(progress(4, 30, 20, 5_000), "node 4 still has 20 replicas, about 10 s left");
+    }
 
     #[test]
     fn a_node_that_is_forgotten_during_a_look_is_not_kept() {

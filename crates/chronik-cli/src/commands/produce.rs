@@ -33,7 +33,7 @@ pub(crate) struct Arguments {
     /// The key of all records.
     #[arg(short, long, value_name = "KEY", conflicts_with = "separator")]
     key: Option<String>,
-    /// Lines are a key, this separator, and a value.
+    /// Lines are a key, this separator, and a value. \t is a tab.
     #[arg(short = 'K', long, value_name = "SEPARATOR", conflicts_with_all = ["value", "file"])]
     separator: Option<String>,
     /// A header of all records; without '=' its value is null.
@@ -86,6 +86,8 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         progress: Progress::new(None, !io::stdin().is_terminal()),
     };
     let result = write(session, arguments, &mut writer);
+    // The line of progress goes before anything else is said.
+    writer.progress = Progress::new(None, false);
     if result.is_err() && !writer.sent.is_empty() {
         note(&format!("{} were written before this:", counted(writer.count(), "record")));
     }
@@ -147,6 +149,7 @@ fn parse_line(arguments: &Arguments, line: Bytes, number: usize) -> Result<NewRe
         let key = arguments.key.clone().map(Bytes::from);
         return Ok(NewRecord { key, value: Some(line), ..NewRecord::default() });
     };
+    let separator = if separator == r"\t" { "\t" } else { separator };
     let place = memchr::memmem::find(&line, separator.as_bytes()).ok_or_else(|| {
         CliError::Usage(format!("line {number} has no '{separator}' between key and value"))
     })?;

@@ -27,7 +27,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "NODE", add = ArgValueCompleter::new(nodes))]
     without: Option<i32>,
     /// Show it anew every 2 s.
-    #[arg(long, conflicts_with = "wait")]
+    #[arg(short, long, conflicts_with = "wait")]
     watch: bool,
 }
 

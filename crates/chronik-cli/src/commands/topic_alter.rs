@@ -12,7 +12,7 @@ use crate::confirm::{Consent, Plan};
 use crate::error::{CliError, Exit};
 use crate::output::{Table, dash, note};
 use crate::session::Session;
-use crate::settings::{shown, split};
+use crate::settings::{shown, split, take_count};
 
 /// Changes settings of topics, and how many partitions and replicas they have. Copies stay where they are as far as that goes; others go
 /// to the nodes that hold least, to racks without one first.
@@ -43,16 +43,8 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     if names.is_empty() || changes.is_empty() {
         return Err(usage("it takes a topic and a change: chronik topic alter orders retention=14d"));
     }
-    let mut number = |wanted: &str| -> Result<Option<i32>, CliError> {
-        let found = changes.iter().position(|(name, _)| name == wanted).map(|place| changes.remove(place).1);
-        let parse = |count: Option<String>| {
-            let count = count.and_then(|count| count.parse::<i32>().ok()).filter(|count| *count > 0);
-            count.ok_or_else(|| CliError::Usage(format!("{wanted}=N takes a number")))
-        };
-        found.map(parse).transpose()
-    };
-    let (partitions, replicas) = (number("partitions")?, number("replicas")?);
-    let replicas = replicas.and_then(|count| usize::try_from(count).ok());
+    let partitions = take_count::<i32>(&mut changes, "partitions").map_err(CliError::Usage)?;
+    let replicas = take_count::<usize>(&mut changes, "replicas").map_err(CliError::Usage)?;
 
     let topics = session.ask(|client, deadline| describe_topics(client, &names, deadline))?;
     let mut plan = Plan {
@@ -106,15 +98,12 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
                 }
                 if !is_rehearsal && !targets.is_empty() {
                     reassign(client, &targets, deadline)?;
+                    note("copies are made in the background: chronik move list --watch");
                 }
             }
             Ok(())
         })
     };
     apply(session, true)?;
-    let exit = arguments.consent.carry_out(session, &plan, |session| apply(session, false))?;
-    if replicas.is_some() {
-        note("copies are made in the background: chronik move list --watch");
-    }
-    Ok(exit)
+    arguments.consent.carry_out(session, &plan, |session| apply(session, false))
 }

@@ -8,7 +8,7 @@ use serde::Serialize;
 use crate::completion::topics;
 use crate::error::{CliError, Exit};
 use crate::session::Session;
-use crate::settings::split;
+use crate::settings::{split, take_count};
 
 /// Creates topics.
 #[derive(Debug, Args)]
@@ -36,11 +36,14 @@ struct Answer<'a> {
 }
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
-    let (names, configs) = split(&arguments.words).map_err(CliError::Usage)?;
+    let (names, mut configs) = split(&arguments.words).map_err(CliError::Usage)?;
     if names.is_empty() {
         return Err(CliError::Usage("there is no name; chronik topic create refunds -p 6".to_owned()));
     }
-    let (partitions, replicas, dry_run) = (arguments.partitions, arguments.replicas, arguments.dry_run);
+    let partitions =
+        arguments.partitions.or(take_count(&mut configs, "partitions").map_err(CliError::Usage)?);
+    let replicas = arguments.replicas.or(take_count(&mut configs, "replicas").map_err(CliError::Usage)?);
+    let dry_run = arguments.dry_run;
     let topics = session.ask(|client, deadline| {
         create_topics(client, &names, partitions, replicas, &configs, dry_run, deadline)
     })?;

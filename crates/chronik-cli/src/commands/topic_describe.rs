@@ -20,6 +20,9 @@ pub(crate) struct Arguments {
     /// The topics.
     #[arg(required = true, value_name = "TOPIC", add = ArgValueCompleter::new(topics))]
     topics: Vec<String>,
+    /// Show it anew every 2 s.
+    #[arg(short, long)]
+    watch: bool,
 }
 
 #[derive(Serialize)]
@@ -28,6 +31,10 @@ struct Answer<'a> {
 }
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
+    session.show(arguments.watch, |session| show(session, arguments))
+}
+
+fn show(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
     let topics = session.ask(|client, deadline| describe_topics(client, &arguments.topics, deadline))?;
     if session.is_json() {
         session.output.json(&Answer { topics: &topics })?;

@@ -8,7 +8,7 @@ use clap::{Args, ValueEnum};
 use serde::Serialize;
 
 use crate::error::{CliError, Exit};
-use crate::output::{Table, bytes, dash, note};
+use crate::output::{Table, bytes, dash};
 use crate::session::Session;
 
 /// Lists topics, how large they are, and who reads them.
@@ -33,7 +33,7 @@ pub(crate) struct Arguments {
     )]
     sort: Sort,
     /// Show it anew every 2 s.
-    #[arg(long)]
+    #[arg(short, long)]
     watch: bool,
 }
 
@@ -74,7 +74,9 @@ fn print(session: &mut Session, topics: &[TopicSummary], missing: &[String]) -> 
     }
     let table = table(topics);
     if table.is_empty() {
-        note("there are no such topics; 'chronik topic list --all' shows those of the cluster itself too");
+        session.output.remark(
+            "there are no such topics; 'chronik topic list --all' shows those of the cluster itself too",
+        )?;
     } else {
         session.output.table(&table)?;
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use chronik_admin::{Place, counted, grouped, offsets_at, trim};
+use chronik_admin::{Place, counted, grouped, offsets_at, trim, why_missing};
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
@@ -52,6 +52,10 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         let starts = offsets_at(client, &layout, ids.clone(), Place::Start, deadline)?;
         let ends = offsets_at(client, &layout, ids.clone(), Place::End, deadline)?;
         let wanted = arguments.before.offsets(client, &layout, &ids, deadline)?;
+        let is_known = |id| starts.contains_key(id) && ends.contains_key(id) && wanted.contains_key(id);
+        if let Some(id) = ids.iter().find(|id| !is_known(*id)) {
+            return Err(why_missing(client, &layout, id, deadline));
+        }
         Ok((layout, starts, ends, wanted))
     })?;
     let mut plan = Plan {
@@ -72,7 +76,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
             id.partition.0.to_string(),
             number(start.offset),
             number(becomes),
-            format!("{gone} go"),
+            format!("deletes {gone}"),
         ]);
         plan.changes.push(Change { partition: id.partition.0, start: start.offset, becomes });
         offsets.insert(id.clone(), becomes);

@@ -85,6 +85,7 @@ impl Output {
             let (sign, color) = match finding.level {
                 Level::Error => ("x", "31"),
                 Level::Warning => ("!", "33"),
+                Level::Note => ("i", "36"),
             };
             let sign =
                 if self.has_color { format!("\u{1b}[{color}m{sign}\u{1b}[0m") } else { sign.to_owned() };
@@ -113,7 +114,9 @@ impl Output {
         Ok(())
     }
 
+    /// Writes what waits. A frame that has stayed empty clears the screen too.
     pub(crate) fn flush(&mut self) -> io::Result<()> {
+        self.raw(b"")?;
         self.stdout.flush()
     }
 }

@@ -140,6 +140,12 @@ fn tell_quorum(into: &mut Exposition<'_>, node: &NodeSources, image: &MetadataIm
     into.gauge("kafka_server_raftmetrics_current_epoch", "As chronik_raft_term.", quorum.term.get())?;
     let commit_index = quorum.commit_index.get();
     into.gauge("kafka_server_raftmetrics_high_watermark", "As chronik_raft_commit_index.", commit_index)?;
+    let own = quorum.replicas.iter().find(|replica| replica.node == node.broker.cluster.node_id());
+    into.gauge(
+        "kafka_server_raftmetrics_log_end_offset",
+        "The last entry of the metadata log on its leader; the last committed one on other nodes.",
+        own.map_or(commit_index, |replica| replica.log_end_index.get()),
+    )?;
     into.gauges(
         "kafka_server_raftmetrics_current_state",
         "1 for what this node is in the quorum.",

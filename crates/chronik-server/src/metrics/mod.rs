@@ -13,8 +13,11 @@ mod bounds;
 mod cluster;
 mod exposition;
 mod groups;
+mod host;
+mod idle;
 mod partitions;
 mod process;
+mod rebalances;
 mod requests;
 mod rights;
 mod rows;
@@ -30,9 +33,11 @@ use chronik_broker::{Broker, DenialCounts};
 use chronik_log::LogManager;
 use chronik_raft::RaftHandle;
 use chronik_security::Secret;
+use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::registry::Registry;
+use tokio::runtime::RuntimeMetrics;
 
 use crate::clock::Clock;
 use crate::health::Health;
@@ -40,11 +45,14 @@ use crate::net::Gauges;
 use crate::tls::LiveTls;
 
 pub use exposition::{OPENMETRICS, PLAIN};
+pub(crate) use host::Host;
 pub use requests::{API_KEYS_MAX, ApiStats, LATENCY_BOUNDS_US, Outcome, RequestStats};
 pub use rows::SeriesLimits;
 
 use bounds::RemoteBounds;
 use exposition::Exposition;
+use idle::Idle;
+use rebalances::Rebalances;
 use rows::Omitted;
 
 /// The parts of a node that are asked at each scrape.
@@ -73,6 +81,8 @@ pub struct Telemetry {
     pub requests: Arc<RequestStats>,
     clock: Clock,
     limits: SeriesLimits,
+    host: OnceLock<(Host, Idle)>,
+    rebalances: Mutex<Rebalances>,
     node: OnceLock<NodeSources>,
     sockets: OnceLock<Gauges>,
     certificates: OnceLock<Vec<Arc<LiveTls>>>,
@@ -98,12 +108,19 @@ impl Telemetry {
             requests: Arc::new(RequestStats::new(network_thread_count)),
             clock,
             limits,
+            host: OnceLock::new(),
+            rebalances: Mutex::default(),
             node: OnceLock::new(),
             sockets: OnceLock::new(),
             certificates: OnceLock::new(),
             token: OnceLock::new(),
             remote_bounds: Arc::default(),
         })
+    }
+
+    /// Learns where the process runs, and of its network threads. Only the first call counts.
+    pub(crate) fn set_host(&self, host: Host, network: RuntimeMetrics) {
+        self.host.get_or_init(|| (host, Idle::new(network, self.clock.monotonic())));
     }
 
     /// Learns of the node. Only the first call counts.
@@ -174,6 +191,11 @@ impl Collector for NodeCollector {
         let telemetry = &*self.0;
         let mut into = Exposition::new(encoder);
         process::tell(&mut into, telemetry)?;
+        if let Some((host, idle)) = telemetry.host.get() {
+            host::tell(&mut into, host)?;
+            idle.tell(&mut into, telemetry.clock.monotonic())?;
+        }
+        telemetry.rebalances.lock().tell(&mut into)?;
         sockets::tell(&mut into, &telemetry.requests, telemetry.sockets.get())?;
         security::tell(
             &mut into,

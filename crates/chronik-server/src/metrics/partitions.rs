@@ -150,7 +150,8 @@ fn tell_logs(
         }
         Ok(())
     })?;
-    into.gauge("chronik_log_count", "Partitions with a log on this node.", logs.len())?;
+    into.gauge("chronik_logs", "Partitions with a log on this node.", logs.len())?;
+    into.gauge("chronik_log_count", "As chronik_logs.", logs.len())?;
     into.gauge(
         "chronik_log_size_bytes",
         "Bytes of all logs on this node.",

@@ -1,5 +1,7 @@
 //! Connections, requests and the memory that they hold.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::fmt;
 
 use chronik_broker::OFFERS;
@@ -10,6 +12,11 @@ use crate::net::Gauges;
 
 /// The name that requests of unknown APIs are told under.
 const UNKNOWN: &str = "Unknown";
+
+/// Libraries of clients that have a series, those with most connections first.
+const LIBRARIES_MAX: usize = 20;
+/// Characters of a library's name, and of its version.
+const LIBRARY_CHARS_MAX: usize = 64;
 
 /// Name, help and value of a family.
 type Family = (&'static str, &'static str, fn(&ApiStats) -> u64);
@@ -23,11 +30,13 @@ pub(super) fn tell(into: &mut Exposition<'_>, stats: &RequestStats, sockets: Opt
         refused,
     )?;
     if let Some(sockets) = sockets {
-        into.gauge(
+        // Two sets of rules for the JMX exporter spell it differently.
+        for name in [
             "kafka_server_socketservermetrics_connection_count",
-            "Clients that are connected.",
-            sockets.connection_count(),
-        )?;
+            "kafka_server_socket_server_metrics_connection_count",
+        ] {
+            into.gauge(name, "Clients that are connected.", sockets.connection_count())?;
+        }
         into.gauge(
             "chronik_request_memory_bytes",
             "Bytes of requests and unsent answers of all connections.",
@@ -44,7 +53,25 @@ pub(super) fn tell(into: &mut Exposition<'_>, stats: &RequestStats, sockets: Opt
             sockets.waiting_count(),
         )?;
     }
+    tell_libraries(into, stats)?;
     tell_requests(into, stats)
+}
+
+fn tell_libraries(into: &mut Exposition<'_>, stats: &RequestStats) -> fmt::Result {
+    let label = |text: &str| text.chars().take(LIBRARY_CHARS_MAX).collect::<String>();
+    let mut counts: BTreeMap<(String, String), u64> = BTreeMap::new();
+    for connection in stats.open() {
+        if let Some(client) = connection.introduction().filter(|client| !client.software.is_empty()) {
+            *counts.entry((label(&client.software), label(&client.version))).or_default() += 1;
+        }
+    }
+    let mut counts: Vec<_> = counts.into_iter().collect();
+    counts.sort_by_key(|(_, count)| Reverse(*count));
+    into.gauges("chronik_clients", "Connections by the library that the client names.", |sample| {
+        counts.iter().take(LIBRARIES_MAX).try_for_each(|((software, version), count)| {
+            sample(&[("software", software), ("version", version)], *count)
+        })
+    })
 }
 
 fn tell_requests(into: &mut Exposition<'_>, stats: &RequestStats) -> fmt::Result {

@@ -1,0 +1,33 @@
+//! `exposed`: may clients of other machines come in without a log-in?
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+use super::Finding;
+use super::scrape::labelled;
+use crate::text::some_of;
+
+const CHECK: &str = "exposed";
+
+pub(super) fn check(scrapes: &[(i32, &str)]) -> Vec<Finding> {
+    let mut open: BTreeMap<u16, BTreeSet<i32>> = BTreeMap::new();
+    for (node, text) in scrapes {
+        for (address, is_required) in labelled(text, "chronik_listener_requires_login") {
+            if let Ok(address) = address.parse::<SocketAddr>()
+                && is_required == "0"
+                && !address.ip().to_canonical().is_loopback()
+            {
+                open.entry(address.port()).or_default().insert(*node);
+            }
+        }
+    }
+    let findings = open.into_iter().map(|(port, nodes)| {
+        let noun = if nodes.len() == 1 { "node" } else { "nodes" };
+        let nodes = some_of(&Vec::from_iter(nodes));
+        let sentence = format!(
+            "port {port} of {noun} {nodes} asks for no log-in: without ACLs, any client that reaches it may delete topics"
+        );
+        Finding::note(CHECK, sentence).advise("set CHRONIK_CLUSTER_SECRET, or CHRONIK_BIND=127.0.0.1 for this machine alone")
+    });
+    findings.collect()
+}

@@ -1,0 +1,102 @@
+//! `log`: what the files of partitions hold, and whether they are sound.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use chronik_admin::{Record, counted};
+use clap::{Args, Subcommand};
+use serde::Serialize;
+
+use crate::clock::now;
+use crate::error::{CliError, Exit};
+use crate::output::{Progress, RecordFormat, RecordPrinter};
+use crate::segments::{self, Segment};
+use crate::session::Session;
+
+/// Reads the files of partitions, of Chronik or of Kafka. It needs no node, and changes nothing.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Prints the records in segment files, also those of aborted transactions. 'produce --format json' takes its JSON.
+    #[command(
+        after_help = "Examples:\n  chronik log dump chronik-data\n  chronik log dump chronik-data --format json"
+    )]
+    Dump(Files),
+    /// Checks the checksum, offsets and records of each batch in segment files. The exit code is 10 where one is damaged; a batch
+    /// that a running node is writing looks cut off.
+    #[command(
+        after_help = "Examples:\n  chronik log verify chronik-data\n  chronik log verify chronik-data --format json"
+    )]
+    Verify(Files),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Files {
+    /// A segment, the directory of a partition, or a data directory.
+    #[arg(value_name = "FILE|DIRECTORY")]
+    path: PathBuf,
+}
+
+#[derive(Serialize)]
+struct Answer<'a> {
+    is_well: bool,
+    segments: &'a [Segment],
+}
+
+pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliError> {
+    match command {
+        Command::Dump(files) => dump(session, &files.path),
+        Command::Verify(files) => verify(session, &files.path),
+    }
+}
+
+fn dump(session: &mut Session, path: &Path) -> Result<Exit, CliError> {
+    let format = if session.is_json() { RecordFormat::Json } else { RecordFormat::Table };
+    let (mut printer, now, mut exit) = (RecordPrinter::new(format, true), now(), Exit::Done);
+    let copy = Bytes::copy_from_slice;
+    for path in segments::find(path)? {
+        let (topic, partition) = segments::partition_of(&path).unwrap_or_default();
+        let topic: Arc<str> = topic.into();
+        let segment = segments::read(&path, |stored| {
+            let (key, value) = (stored.key.map(copy), stored.value.map(copy));
+            let headers = stored.headers.iter().map(|it| (copy(it.key), it.value.map(copy))).collect();
+            let (topic, offset, timestamp) = (Arc::clone(&topic), stored.offset.get(), stored.timestamp);
+            let record = Record { topic, partition, offset, timestamp, key, value, headers };
+            printer.print(&mut session.output, &[record], now)
+        })?;
+        if let Some(damage) = damage(&segment) {
+            session.output.remark(&damage)?;
+            exit = Exit::NotWell;
+        }
+    }
+    Ok(exit)
+}
+
+fn verify(session: &mut Session, path: &Path) -> Result<Exit, CliError> {
+    let mut progress = Progress::new(None, true);
+    let mut segments = Vec::new();
+    for path in segments::find(path)? {
+        segments.push(segments::read(&path, |_| {
+            progress.advance(1);
+            Ok(())
+        })?);
+    }
+    drop(progress);
+    let damages: Vec<String> = segments.iter().filter_map(damage).collect();
+    let is_well = damages.is_empty();
+    if session.is_json() {
+        session.output.json(&Answer { is_well, segments: &segments })?;
+    } else {
+        let verdict =
+            if is_well { "No damage in".to_owned() } else { format!("Damage in {} of", damages.len()) };
+        let records =
+            counted(segments.iter().map(|segment| segment.record_count).sum::<u64>(), "sound record");
+        session.output.line(&format!("{verdict} {}, with {records}.", counted(segments.len(), "segment")))?;
+        damages.iter().try_for_each(|damage| session.output.line(damage))?;
+    }
+    Ok(Exit::well(is_well))
+}
+
+fn damage(segment: &Segment) -> Option<String> {
+    Some(format!("x {} at byte {}: {}", segment.file, segment.sound_bytes, segment.damage.as_ref()?))
+}

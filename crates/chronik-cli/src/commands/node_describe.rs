@@ -1,0 +1,117 @@
+//! `node describe`: what one node holds, and whether it may stop.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use chronik_admin::{AdminError, Finding, NodeState, NodeSummary, Overview, Snapshot};
+use chronik_types::TopicPartition;
+use clap::Args;
+use clap_complete::engine::ArgValueCompleter;
+use serde::Serialize;
+
+use crate::completion::nodes;
+use crate::error::{CliError, Exit};
+use crate::output::{Table, bytes, dash};
+use crate::session::Session;
+
+/// Describes a node: its disk, whether it may stop now, and what it holds of each topic, the largest first.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  chronik node describe 1\n  chronik node describe 1 --format json")]
+pub(crate) struct Arguments {
+    /// The node's id.
+    #[arg(value_name = "NODE", add = ArgValueCompleter::new(nodes))]
+    node: i32,
+    /// Show it anew every 2 s.
+    #[arg(short, long)]
+    watch: bool,
+}
+
+#[derive(Serialize)]
+struct Answer<'a> {
+    #[serde(flatten)]
+    node: &'a NodeSummary,
+    rack: Option<&'a str>,
+    may_stop: bool,
+    /// What would suffer if the node stopped.
+    findings: &'a [Finding],
+    topics: &'a [Share<'a>],
+}
+
+/// What the node holds of one topic.
+#[derive(Serialize)]
+struct Share<'a> {
+    topic: &'a str,
+    leader_count: usize,
+    replica_count: usize,
+    in_sync_count: usize,
+    size_bytes: Option<u64>,
+}
+
+pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
+    session.show(arguments.watch, |session| show(session, arguments.node))
+}
+
+fn show(session: &mut Session, id: i32) -> Result<Exit, CliError> {
+    let snapshot = session.ask(Snapshot::take)?;
+    let without = Overview::without(&snapshot, id);
+    let Some(node) = without.nodes.iter().find(|node| node.node == id) else {
+        let text = format!("there is no node {id}; 'chronik node list' shows all");
+        return Err(CliError::Refused(AdminError::Wrong(text)));
+    };
+    let rack = snapshot.layout.nodes.iter().find(|node| node.id == id).and_then(|node| node.rack.as_deref());
+    let topics = &shares(&snapshot, id);
+    if session.is_json() {
+        session.output.json(&Answer {
+            node,
+            rack,
+            may_stop: without.is_well,
+            findings: &without.findings,
+            topics,
+        })?;
+        return Ok(Exit::Done);
+    }
+    let address = node.address.as_ref().map(|address| format!(" at {address}")).unwrap_or_default();
+    let rack = rack.map(|rack| format!(" in rack {rack}")).unwrap_or_default();
+    let disk = node.log_bytes.zip(node.disk_free_bytes);
+    let disk =
+        disk.map(|(logs, free)| format!(" Its logs take {}, and {} are free.", bytes(logs), bytes(free)));
+    session.output.line(&format!(
+        "Node {id}{address}{rack} is {}.{}",
+        node.state.word(),
+        disk.unwrap_or_default()
+    ))?;
+    if node.state != NodeState::Away {
+        session.output.line(&without.verdict)?;
+        session.output.findings(&without.findings, false)?;
+    }
+    let mut table = Table::new(&["TOPIC", ">LEADS", ">REPLICAS", ">IN SYNC", ">SIZE"]);
+    for share in topics {
+        let [leads, replicas, in_sync] =
+            [share.leader_count, share.replica_count, share.in_sync_count].map(|count| count.to_string());
+        table.row([share.topic.to_owned(), leads, replicas, in_sync, dash(share.size_bytes.map(bytes))]);
+    }
+    if !table.is_empty() {
+        session.output.table(&table)?;
+    }
+    Ok(Exit::Done)
+}
+
+fn shares(snapshot: &Snapshot, node: i32) -> Vec<Share<'_>> {
+    let disks = snapshot.disks.get(&node).and_then(|disks| disks.as_ref().ok());
+    let shares = snapshot.layout.topics.iter().map(|(name, topic)| {
+        let held = || topic.partitions.iter().filter(|partition| partition.replicas.contains(&node));
+        let ids = held().map(|partition| TopicPartition::new(Arc::clone(name), partition.index));
+        Share {
+            topic: name,
+            leader_count: held().filter(|partition| partition.leader == Some(node)).count(),
+            replica_count: held().count(),
+            in_sync_count: held().filter(|partition| partition.in_sync.contains(&node)).count(),
+            size_bytes: disks.map(|disks| {
+                ids.filter_map(|id| disks.partitions.get(&id).copied()).fold(0, u64::saturating_add)
+            }),
+        }
+    });
+    let mut shares: Vec<_> = shares.filter(|share| share.replica_count > 0).collect();
+    shares.sort_by_key(|share| Reverse(share.size_bytes));
+    shares
+}

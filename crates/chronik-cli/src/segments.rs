@@ -1,0 +1,118 @@
+//! Reads the segment files of partitions, of Chronik and of Kafka, without a node.
+#![expect(clippy::disallowed_methods, reason = "the user names the files")]
+
+use std::fs::{self, File};
+use std::io::{self, BufReader, Read as _};
+use std::path::{Path, PathBuf};
+
+use chronik_protocol::records::{
+    BATCH_HEADER_BYTES, BatchHeader, RECORDS_INFLATED_BYTES_MAX, Record, RecordIter,
+};
+use serde::Serialize;
+
+use crate::error::CliError;
+
+/// How deep below the named directory segments are looked for.
+const DEPTH_MAX: usize = 4;
+/// A batch that claims more has a damaged length.
+const BATCH_BYTES_MAX: usize = 1 << 30;
+
+/// What a segment holds, up to its first damage.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Segment {
+    pub(crate) file: String,
+    pub(crate) record_count: u64,
+    pub(crate) sound_bytes: u64,
+    /// What is wrong behind the sound bytes.
+    pub(crate) damage: Option<String>,
+}
+
+/// The file itself, or the segments below a directory in the order of their offsets.
+pub(crate) fn find(path: &Path) -> Result<Vec<PathBuf>, CliError> {
+    if !path.is_dir() {
+        return Ok(vec![path.to_owned()]);
+    }
+    let (mut found, mut directories) = (Vec::new(), vec![(path.to_owned(), 0)]);
+    while let Some((directory, depth)) = directories.pop() {
+        for entry in fs::read_dir(&directory).map_err(unreadable(&directory))? {
+            let path = entry.map_err(unreadable(&directory))?.path();
+            let offset =
+                path.file_name().and_then(|name| name.to_str()?.strip_suffix(".log")?.parse::<u64>().ok());
+            if offset.is_some() && partition_of(&path).is_some() {
+                found.push(path);
+            } else if path.is_dir() && depth < DEPTH_MAX && !path.ends_with("lost+found") {
+                directories.push((path, depth + 1));
+            }
+        }
+    }
+    if found.is_empty() {
+        let path = path.display();
+        return Err(CliError::Usage(format!(
+            "{path} has no segments, such as orders-0/00000000000000000000.log"
+        )));
+    }
+    found.sort();
+    Ok(found)
+}
+
+/// Topic and partition of a segment, by the name of its directory.
+pub(crate) fn partition_of(segment: &Path) -> Option<(String, i32)> {
+    let segment = std::path::absolute(segment).ok()?;
+    let (topic, partition) = segment.parent()?.file_name()?.to_str()?.rsplit_once('-')?;
+    Some((topic.to_owned(), partition.parse().ok()?))
+}
+
+/// Checks each batch of a segment, and hands on its records. Markers of transactions are checked and left out.
+pub(crate) fn read(
+    path: &Path,
+    mut take: impl FnMut(&Record<'_>) -> io::Result<()>,
+) -> Result<Segment, CliError> {
+    let mut reader = BufReader::new(File::open(path).map_err(unreadable(path))?);
+    let mut fill = |batch: &mut Vec<u8>, size: usize| {
+        reader.by_ref().take((size - batch.len()) as u64).read_to_end(batch).map_err(unreadable(path))
+    };
+    let mut segment = Segment { file: path.display().to_string(), ..Segment::default() };
+    let (mut batch, mut last_offset) = (Vec::new(), None);
+    let damage = 'batches: loop {
+        batch.clear();
+        if fill(&mut batch, BATCH_HEADER_BYTES)? == 0 {
+            return Ok(segment);
+        }
+        let header = match BatchHeader::parse(&batch) {
+            Ok(header) => header,
+            Err(error) => break error.to_string(),
+        };
+        if header.size_bytes > BATCH_BYTES_MAX {
+            break format!("a batch claims {} bytes", header.size_bytes);
+        }
+        // The checksum does not cover the base offset.
+        if Some(header.base_offset) <= last_offset {
+            break format!("offsets go back to {}", header.base_offset.get());
+        }
+        fill(&mut batch, header.size_bytes)?;
+        let mut records =
+            match header.check_crc(&batch).and_then(|()| RecordIter::new(&batch, RECORDS_INFLATED_BYTES_MAX))
+            {
+                Ok(records) => records,
+                Err(error) => break error.to_string(),
+            };
+        loop {
+            match records.next_record() {
+                Ok(Some(_)) if header.attributes.is_control() => {}
+                Ok(Some(record)) => {
+                    segment.record_count += 1;
+                    take(&record)?;
+                }
+                Ok(None) => break,
+                Err(error) => break 'batches error.to_string(),
+            }
+        }
+        last_offset = header.last_offset();
+        segment.sound_bytes += header.size_bytes as u64;
+    };
+    Ok(Segment { damage: Some(damage), ..segment })
+}
+
+fn unreadable(path: &Path) -> impl Fn(io::Error) -> CliError {
+    move |source| CliError::File { path: path.display().to_string(), source }
+}
