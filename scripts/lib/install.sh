@@ -70,6 +70,19 @@ install_for() {
             install_apt promtool prometheus
             install_venv console tests/console/requirements.txt
             ;;
+        cli-figures) install_venv_of confluent-kafka ;;
+        docs)
+            install_apt ip iproute2
+            install_apt curl curl
+            install_apt kcat kcat
+            install_apt openssl openssl
+            install_venv_of kafka-python
+            if [ "$PROFILE" = release ]; then
+                install_kafka
+                install_kafkajs
+                install_go_suite
+            fi
+            ;;
         docker)
             install_docker
             install_venv_of kafka-python

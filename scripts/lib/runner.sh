@@ -85,7 +85,7 @@ record_figures() {
 # Run one unit: one line with its outcome and what it took, and the end of its log if it failed.
 run_unit() {
     local name=$1 log="$LOGS/$1.log" started=$SECONDS code=0 skips user system took TIMEFORMAT="%0U %0S"
-    if [ "$BROKER" = kafka ] && [[ $name = crash || $name = stored || $name = chaos || $name = cluster-* || $name = cli-nodes || $name = foreign-directories || $name = metrics || $name = docker ]]; then
+    if [ "$BROKER" = kafka ] && [[ $name = crash || $name = stored || $name = chaos || $name = cluster-* || $name = cli-nodes || $name = docs || $name = foreign-directories || $name = metrics || $name = docker ]]; then
         echo "SKIP $name (it starts and kills Chronik's own nodes)"
         echo "skipped $name" >>"$OUTCOMES"
         return

@@ -13,6 +13,7 @@ import sys
 import tempfile
 import urllib.parse
 import urllib.request
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -24,6 +25,7 @@ from scene import Scene
 
 DOCS = Path(__file__).parents[2] / "docs"
 BOARD, ALERTS = DOCS / "monitoring/grafana.json", DOCS / "monitoring/alerts.yml"
+MANUAL = DOCS / "monitoring.md"
 NAME = re.compile(r"\b(?:kafka|chronik|process)_[a-z0-9_]+")
 # What promtool objects to, and other exporters have too: dashboards know these names.
 KNOWN_COMPLAINTS = (
@@ -31,12 +33,13 @@ KNOWN_COMPLAINTS = (
     "kafka_consumergroup_current_offset_sum",
     "chronik_log_count",
     "kafka_server_socketservermetrics_connection_count",
+    "kafka_server_socket_server_metrics_connection_count",
     "kafka_controller_kafkacontroller_activecontrollercount",
 )
 
 
 class Prometheus:
-    """A server of its own that scrapes some ports every second."""
+    """A server of its own that scrapes some ports every second, and is otherwise set up as the manual says."""
 
     def __init__(self, directory: Path, ports: list[int]) -> None:
         self.port = free_port()
@@ -45,11 +48,10 @@ class Prometheus:
         rules.write_text(re.sub(r"for: \w+", "for: 1s", ALERTS.read_text()))
         targets = ", ".join(f"'127.0.0.1:{port}'" for port in ports)
         config = directory / "prometheus.yml"
-        config.write_text(
-            "global: {scrape_interval: 1s, evaluation_interval: 1s}\n"
-            f"rule_files: ['{rules}']\n"
-            f"scrape_configs: [{{job_name: chronik, static_configs: [{{targets: [{targets}]}}]}}]\n"
-        )
+        (shown,) = re.findall(r"```yaml\n(.*?)```", MANUAL.read_text(), re.S)
+        own, count = re.subn(r"targets: \[.*\]", f"targets: [{targets}]", shown.replace("15s", "1s"))
+        expect("lists of targets in the manual", count, 1)
+        config.write_text(own)
         self.log = (directory / "prometheus.log").open("wb")
         self.process = subprocess.Popen(
             [
@@ -107,8 +109,9 @@ class Suite:
     def every_name_is_served(self) -> None:
         """Board, alerts and manual name nothing that no node tells."""
         served = set(NAME.findall(self.scrape()))
-        for page in (BOARD, ALERTS, DOCS / "troubleshooting.md"):
-            named = set(NAME.findall(page.read_text()))
+        for page in (BOARD, ALERTS, MANUAL, DOCS / "troubleshooting.md"):
+            # The manual also has prefixes, and the name of a program.
+            named = {it for it in NAME.findall(page.read_text()) if not it.endswith("_")} - {"kafka_exporter"}
             expect(f"names of {page.name} that nobody serves", sorted(named - served), [])
 
     def alerts_are_explained(self) -> None:
@@ -145,6 +148,27 @@ class Suite:
         except AssertionError:
             expect("panels without data", sorted(empty), [])
 
+    def variables_have_values(self) -> None:
+        """Each variable of the board has values, and "All" matches everything while it has none."""
+        variables = [it for it in json.loads(BOARD.read_text())["templating"]["list"] if it["type"] == "query"]
+        expect("All", [(it["includeAll"], it["allValue"]) for it in variables], [(True, ".*")] * 3)
+        for variable in variables:
+            ((name, label),) = re.findall(r"label_values\((\w+), (\w+)\)", variable["query"]["query"])
+            eventually(f"values of {label}", partial(self.prometheus.query, f'{name}{{{label}!=""}}'))
+
+    def groups_and_clients_are_told(self) -> None:
+        """Lag of a group without members, one instance for the cluster; rebalances, libraries and idle threads."""
+        for query in (
+            'sum(kafka_consumergroup_lag{consumergroup="billing"}) > 0',
+            'chronik_consumergroup_uncommitted_records{consumergroup="billing"} > 0',
+            'count(kafka_topic_partition_leader{topic="clicks", instance="chronik"}) == 12',
+            'chronik_consumergroup_rebalances_total{cause="joined"} > 0',
+            'chronik_clients{software="confluent-kafka-python"} > 0',
+            "0 < kafka_network_socketserver_networkprocessoravgidle_percent < 1",
+            "kafka_server_raftmetrics_log_end_offset > 0",
+        ):
+            eventually(query, partial(self.prometheus.query, query))
+
     def alerts_fire(self) -> None:
         """None while all is well; and that of a node when it is killed."""
 
@@ -153,7 +177,7 @@ class Suite:
             return {alert["labels"]["alertname"] for alert in alerts if alert["state"] == "firing"}
 
         # The group that has stopped is stuck; the disk of this machine is as it is.
-        expect("alerts", firing() - {"GroupStuck", "DiskLow", "DiskFullInADay", "ProduceSlow"}, set())
+        eventually("no alert fires", lambda: firing() <= {"GroupStuck", "DiskLow", "DiskFullInADay", "ProduceSlow"})
         self.cluster.nodes[2].kill()
         eventually("NodeAway fires", lambda: {"NodeAway", "UnderReplicated"} <= firing())
 
@@ -178,6 +202,8 @@ def main() -> int:
                         ("every name is served", suite.every_name_is_served),
                         ("alerts are explained", suite.alerts_are_explained),
                         ("every panel has data", suite.every_panel_has_data),
+                        ("variables have values", suite.variables_have_values),
+                        ("groups and clients are told", suite.groups_and_clients_are_told),
                         ("alerts fire", suite.alerts_fire),
                     ]
                 )
