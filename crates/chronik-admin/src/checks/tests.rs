@@ -208,14 +208,15 @@ fn groups_that_do_not_get_on_are_named() {
             members: vec![member(vec![orders(0)]), member(Vec::new())],
             commits: Some(BTreeMap::from([(orders(0), committed)])),
         });
-        let event = Event {
-            time: format!("1970-01-01T{rebalanced_at}:00.000Z"),
-            node: 1,
-            number: 1,
-            is_warning: false,
-            about: Some("billing".into()),
-            text: "preparing to rebalance: member m joined".into(),
-        };
+        let told = serde_json::json!({
+            "time": format!("1970-01-01T{rebalanced_at}:00.000Z"),
+            "node": 1,
+            "number": 1,
+            "is_warning": false,
+            "about": "billing",
+            "text": "preparing to rebalance: member m joined",
+        });
+        let event: Event = serde_json::from_value(told).unwrap();
         let (groups, events, began) = (snapshot.groups.clone(), vec![event; 5], TimestampMs(3_600_000));
         said(examine_changes(
             &snapshot,
