@@ -8,7 +8,7 @@
 //! |---|---|---|
 //! | epoch below the known one | any | `INVALID_PRODUCER_EPOCH` |
 //! | same epoch and same sequence range as one of the last five | any | duplicate, but for the next transaction's (ADR 12) |
-//! | same epoch, older than those five, and all of it known to be in the log | any | duplicate, with no offset |
+//! | same epoch, older than those five, and all of it known to be in the log | any | duplicate, with no offset, unless its transaction has ended |
 //! | epoch above the known one | any | sequence must be 0 |
 //! | any | none | any sequence is taken |
 //! | same epoch | last sequence `s` | sequence must be `s + 1`, or 0 after 2147483647 |
@@ -146,6 +146,12 @@ impl ProducerEntry {
             && self.marker_offset.is_some_and(|marker| known.last_offset < marker)
             && self.current_txn_first_offset.is_none_or(|first| known.last_offset < first)
             && known.timestamp != header.max_timestamp.get()
+    }
+
+    /// Whether the open transaction has batches before this one. No producer waits for those of an ended transaction, and one that uses
+    /// their numbers again must not hear of a success.
+    fn has_open_transaction_before(&self, batch: &BatchMetadata) -> bool {
+        self.current_txn_first_offset.is_some_and(|first| first < batch.first_offset())
     }
 
     /// Whether these sequence numbers are in the log, in batches before those that are remembered.
@@ -401,6 +407,7 @@ impl ProducerState {
             if !has_used_numbers
                 && let Some(oldest) = current.batches().first()
                 && current.holds_older(range.0, range.1)
+                && (!header.attributes.is_transactional() || current.has_open_transaction_before(oldest))
             {
                 return Ok(Prepared::OldDuplicate { before: oldest.first_offset() });
             }
@@ -779,7 +786,7 @@ fn check_follows(
 
 #[cfg(test)]
 mod tests {
-    use chronik_protocol::records::{BatchBuilder, BatchOptions};
+    use chronik_protocol::records::{BatchAttributes, BatchBuilder, BatchOptions};
 
     use super::*;
 
@@ -866,6 +873,44 @@ mod tests {
         assert!(matches!(prepare(&state, &next), Ok(Prepared::Update(_))), "{:?}", prepare(&state, &next));
         state.replay(&next, None);
         assert!(is_duplicate(prepare(&state, &batch(3, 200))), "and that one is known now");
+    }
+
+    const ABORT: EndTxnMarker = EndTxnMarker { control_type: ControlType::Abort, coordinator_epoch: 0 };
+
+    /// One record of a transaction.
+    fn transactional(sequence: i32, offset: i64) -> BatchHeader {
+        let attributes = BatchAttributes(BatchAttributes::TRANSACTIONAL);
+        BatchHeader { attributes, base_offset: Offset(offset), ..numbers(sequence, sequence) }
+    }
+
+    /// A producer that uses such numbers again would be told of a success for records that are not stored.
+    #[test]
+    fn forgotten_batches_of_an_ended_transaction_make_no_duplicates() {
+        let mut state = ProducerState::default();
+        for sequence in 0..7 {
+            state.replay(&transactional(sequence, sequence.into()), None);
+        }
+        let again = |state: &ProducerState| {
+            state.prepare(&transactional(1, 9), 9, None, AppendOrigin::Client, LeaderEpoch(0))
+        };
+        assert!(matches!(again(&state), Ok(Prepared::OldDuplicate { .. })), "its transaction is open");
+        for (header, marker) in [(transactional(-1, 7), Some(ABORT)), (transactional(7, 8), None)] {
+            state.replay(&header, marker);
+            assert!(
+                matches!(again(&state), Err(AppendError::OutOfOrderSequence { .. })),
+                "{:?}",
+                again(&state)
+            );
+        }
+    }
+
+    #[test]
+    fn a_producer_expires_after_its_marker_and_never_within_a_transaction() {
+        let mut state = ProducerState::default();
+        state.replay(&transactional(0, 0), None);
+        assert_eq!(state.expire(TimestampMs(5_000), 1_000), 0);
+        state.replay(&BatchHeader { max_timestamp: TimestampMs(5_000), ..transactional(-1, 1) }, Some(ABORT));
+        assert_eq!([5_999, 6_000].map(|now| state.expire(TimestampMs(now), 1_000)), [0, 1]);
     }
 
     /// Checkpoints of earlier versions have four bytes less for each producer.
