@@ -75,8 +75,8 @@ fn topic_error(broker: &Broker, rights: &Rights<'_>, name: &str) -> Option<(Erro
 
 fn partition(broker: &Broker, topic: &str, index: i32) -> PartitionResponse {
     let response = PartitionResponse { partition_index: index, ..Default::default() };
-    let found = broker.partitions.partition_by_name(topic, index);
-    match found.and_then(|found| found.check_leader().map(|()| found)) {
+    // Followers answer too: `kafka-transactions.sh --broker-id` asks one broker about all of its replicas.
+    match broker.partitions.partition_by_name(topic, index) {
         Ok(partition) => PartitionResponse {
             active_producers: partition.log().active_producers().iter().map(producer).collect(),
             ..response

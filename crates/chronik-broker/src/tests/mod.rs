@@ -25,6 +25,7 @@ pub(crate) mod leadership;
 mod log_dirs;
 mod login;
 mod lost_brokers;
+mod markers;
 mod meetings;
 mod offers;
 mod offsets;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use chronik_controller::TRANSACTIONS_TOPIC;
-use chronik_metadata::DeleteTopic;
+use chronik_metadata::{DeleteTopic, SetFeatureLevel, SetFormatVersion};
 use chronik_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use chronik_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use chronik_protocol::messages::txn_offset_commit_request::{
@@ -16,10 +16,11 @@ use chronik_protocol::messages::{
     InitProducerIdResponse, ListTransactionsRequest, ListTransactionsResponse, OffsetFetchRequest,
     OffsetFetchResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };
+use chronik_protocol::records::BatchOptions;
 use chronik_types::{ErrorCode, ProducerId};
 use parking_lot::Mutex;
 
-use super::leadership::apply;
+use super::leadership::{apply, numbered};
 use super::transactions::{batch, outcomes, produce};
 use super::{Fixture, code, connection};
 use crate::clock::Clock as _;
@@ -35,13 +36,17 @@ const NONE: ErrorCode = ErrorCode::None;
 type Producer = (i64, i16);
 
 /// A client that begins as clients do: it looks for its coordinator, and takes over its id.
-fn begin(fixture: &Fixture) -> Producer {
+pub(super) fn begin(fixture: &Fixture) -> Producer {
+    begin_as(fixture, ID)
+}
+
+pub(super) fn begin_as(fixture: &Fixture, name: &str) -> Producer {
     let find =
-        FindCoordinatorRequest { key_type: 1, coordinator_keys: vec![ID.to_owned()], ..Default::default() };
+        FindCoordinatorRequest { key_type: 1, coordinator_keys: vec![name.to_owned()], ..Default::default() };
     let found: FindCoordinatorResponse = fixture.call(6, &find);
     assert_eq!((found.coordinators[0].error_code, found.coordinators[0].node_id), (0, 1), "{found:?}");
     let init = InitProducerIdRequest {
-        transactional_id: Some(ID.to_owned()),
+        transactional_id: Some(name.to_owned()),
         transaction_timeout_ms: TIMEOUT_MS,
         producer_id: ProducerId::NONE.get(),
         producer_epoch: -1,
@@ -52,9 +57,18 @@ fn begin(fixture: &Fixture) -> Producer {
     (given.producer_id, given.producer_epoch)
 }
 
-fn add(fixture: &Fixture, (id, epoch): Producer, partitions: &[i32]) -> Vec<ErrorCode> {
+pub(super) fn add(fixture: &Fixture, producer: Producer, partitions: &[i32]) -> Vec<ErrorCode> {
+    add_as(fixture, ID, producer, partitions)
+}
+
+pub(super) fn add_as(
+    fixture: &Fixture,
+    name: &str,
+    (id, epoch): Producer,
+    partitions: &[i32],
+) -> Vec<ErrorCode> {
     let request = AddPartitionsToTxnRequest {
-        v3_and_below_transactional_id: ID.to_owned(),
+        v3_and_below_transactional_id: name.to_owned(),
         v3_and_below_producer_id: id,
         v3_and_below_producer_epoch: epoch,
         v3_and_below_topics: vec![AddPartitionsToTxnTopic {
@@ -73,8 +87,13 @@ fn end_request((id, epoch): Producer, committed: bool) -> EndTxnRequest {
     EndTxnRequest { transactional_id: ID.to_owned(), producer_id: id, producer_epoch: epoch, committed }
 }
 
-fn end(fixture: &Fixture, producer: Producer, committed: bool) -> ErrorCode {
-    let answer: EndTxnResponse = fixture.call(3, &end_request(producer, committed));
+pub(super) fn end(fixture: &Fixture, producer: Producer, committed: bool) -> ErrorCode {
+    end_as(fixture, ID, producer, committed)
+}
+
+pub(super) fn end_as(fixture: &Fixture, name: &str, producer: Producer, committed: bool) -> ErrorCode {
+    let request = EndTxnRequest { transactional_id: name.to_owned(), ..end_request(producer, committed) };
+    let answer: EndTxnResponse = fixture.call(3, &request);
     code(answer.error_code)
 }
 
@@ -89,8 +108,12 @@ fn ends(fixture: &Fixture, partition: i32) -> (i64, i64) {
     (partition.last_stable_offset().get(), partition.high_watermark().get())
 }
 
-fn state(fixture: &Fixture) -> String {
-    let request = DescribeTransactionsRequest { transactional_ids: vec![ID.to_owned()] };
+pub(super) fn state(fixture: &Fixture) -> String {
+    state_of(fixture, ID)
+}
+
+pub(super) fn state_of(fixture: &Fixture, name: &str) -> String {
+    let request = DescribeTransactionsRequest { transactional_ids: vec![name.to_owned()] };
     let answer: DescribeTransactionsResponse = fixture.call(0, &request);
     assert_eq!(code(answer.transaction_states[0].error_code), NONE);
     answer.transaction_states[0].transaction_state.clone()
@@ -362,4 +385,65 @@ fn producers_may_leave_it_to_partitions_to_join_their_transactions() {
         epoch = ended.producer_epoch;
     }
     assert_eq!((ends(&fixture, 0), ends(&fixture, 1)), ((6, 6), (6, 6)));
+}
+
+#[test]
+fn an_old_epoch_is_refused_as_such_in_a_partition_that_was_never_added() {
+    let fixture = fixture();
+    let (id, epoch) = begin(&fixture);
+    begin(&fixture);
+    for version in [7, 11, 12] {
+        let refused = outcomes(&produce(&fixture, version, &[(0, batch(id, epoch, 0))]), version);
+        assert_eq!(refused, [(ErrorCode::InvalidProducerEpoch, -1)], "version {version}");
+    }
+}
+
+#[test]
+fn a_change_of_the_level_leaves_an_open_transaction_as_it_began() {
+    let fixture = fixture();
+    apply(&fixture, vec![SetFormatVersion::new(3).into()]);
+    let set_level =
+        |level| apply(&fixture, vec![SetFeatureLevel::new("transaction.version".to_owned(), level).into()]);
+    let (id, epoch) = begin(&fixture);
+    let write_adding =
+        |partition| outcomes(&produce(&fixture, 12, &[(partition, batch(id, epoch, 0))]), 12)[0].0;
+    assert_eq!(write_adding(0), NONE);
+    set_level(1);
+    assert_eq!(write_adding(1), NONE);
+    let ended: EndTxnResponse = fixture.call(5, &end_request((id, epoch), true));
+    assert_eq!((code(ended.error_code), ended.producer_epoch), (NONE, epoch + 1));
+    // The producer of the first protocol keeps its epoch over the change back.
+    let producer = (id, epoch + 1);
+    for sequence in 0..2 {
+        assert_eq!(add(&fixture, producer, &[0]), [NONE]);
+        set_level(2);
+        assert_eq!((write(&fixture, producer, 0, sequence), end(&fixture, producer, true)), (NONE, NONE));
+    }
+    assert_eq!((ends(&fixture, 0), ends(&fixture, 1)), ((6, 6), (2, 2)));
+}
+
+#[test]
+fn a_restarted_coordinator_fences_without_waiting_for_a_timeout() {
+    let fixture = fixture();
+    let older = begin(&fixture);
+    add(&fixture, older, &[0]);
+    assert_eq!(write(&fixture, older, 0, 0), NONE);
+    let fixture = fixture.restart();
+    fixture.broker.transactions.load(fixture.clock.now());
+    fixture.pass(1);
+    assert_eq!((begin(&fixture), ends(&fixture, 0)), ((older.0, older.1 + 2), (2, 2)));
+}
+
+/// With the broker's own coordinators as witnesses, and the default `transaction.max.timeout.ms` of 15 minutes.
+#[test]
+fn a_broker_aborts_a_transaction_that_its_coordinators_do_not_know() {
+    let fixture = fixture();
+    begin(&fixture);
+    fixture.broker.start_replica_checks(fixture.clock.now());
+    fixture.append("a", 0, &[1_000_000], BatchOptions { is_transactional: true, ..numbered(0) });
+    let after_minutes = |count| {
+        (0..count).for_each(|_| fixture.pass(60_000));
+        ends(&fixture, 0)
+    };
+    assert_eq!([after_minutes(16), after_minutes(3)], [(0, 1), (2, 2)]);
 }

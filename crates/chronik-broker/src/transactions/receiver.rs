@@ -1,7 +1,7 @@
 //! The end of transactions in the partitions that this broker leads, as `WriteTxnMarkers` asks for it.
 //!
 //! The answer comes once the markers are committed, or soon: a partition without followers must not hold up others. It says
-//! `REQUEST_TIMED_OUT` then of those that are not, and whoever asks again waits for the same commit.
+//! `REQUEST_TIMED_OUT` then of those that are not, and a coordinator that asks again waits for the same commit.
 
 use std::sync::Arc;
 
@@ -21,8 +21,10 @@ use crate::partition::{MarkerDone, TransactionEnd};
 use crate::partitions::Partitions;
 use crate::timers::{Expire, TimerKey};
 
-/// How long an answer waits for markers to be committed, in milliseconds.
+/// How long the answer to a coordinator waits for markers to be committed, in milliseconds.
 const WAIT_MS: u64 = 200;
+/// The same for an operator's abort. Kafka's Admin does not retry `REQUEST_TIMED_OUT`, and waits for 30 seconds.
+const OPERATOR_WAIT_MS: u64 = 25_000;
 /// The transaction version from which on a producer's epoch rises with each transaction (KIP-890).
 pub(super) const RAISES_EPOCH_FROM: i8 = 2;
 
@@ -53,6 +55,8 @@ impl MarkerReceiver {
                 }
             }
         }
+        // Only coordinators name leader epochs.
+        let is_of_coordinator = ends.iter().any(|(.., only_in, _)| only_in.is_some());
         let answer = Answer {
             response: undecided(request),
             // One more until all have been handed out.
@@ -73,7 +77,7 @@ impl MarkerReceiver {
                 Box::new(move |_, code| told.set(Some((place, code)))),
             );
         }
-        gathering.wait_at_most(now, WAIT_MS);
+        gathering.wait_at_most(now, if is_of_coordinator { WAIT_MS } else { OPERATOR_WAIT_MS });
         gathering.set(None);
     }
 
