@@ -8,7 +8,7 @@ use chronik_protocol::messages::txn_offset_commit_request::{
 use chronik_protocol::records::{ControlType, EndTxnMarker};
 use chronik_types::{ErrorCode, Offset, ProducerEpoch, ProducerId};
 
-use crate::common::{Harness, Join, error, replayed};
+use crate::common::{Commit, Harness, Join, error, replayed};
 
 const PRODUCER: Producer = Producer { id: ProducerId(7), epoch: ProducerEpoch(0) };
 const COMMIT: EndTxnMarker = EndTxnMarker { control_type: ControlType::Commit, coordinator_epoch: 3 };
@@ -135,4 +135,26 @@ fn offsets_that_come_late_do_not_take_the_group_back() {
     assert_eq!([send(3, 0), send(4, 0), send(3, 0), send(4, 0)], [false, false, true, false]);
     // Whoever takes over may have an older connection.
     assert_eq!([send(2, 1), send(1, 1)], [false, true]);
+}
+
+#[test]
+fn the_later_of_a_plain_and_a_transactional_commit_wins_live_and_on_replay() {
+    for writers in [[None, Some(PRODUCER)], [Some(PRODUCER), None]] {
+        let mut harness = Harness::new();
+        let mut loading = replayed(&[], &harness.config, 9);
+        for ((at, offset), writer) in [(0, 8), (1, 5)].into_iter().zip(writers) {
+            let code = match writer {
+                Some(_) => commit(&mut harness, offset, -1, ""),
+                None => harness.commit(&Commit { offset, ..Commit::default() }),
+            };
+            assert_eq!(code, ErrorCode::None);
+            loading.replay(Offset(at), writer, harness.log.last().unwrap()).unwrap();
+        }
+        end(&mut harness, COMMIT);
+        assert_eq!(harness.fetched("g", "t0", 0), 5, "live, {writers:?}");
+        loading.replay_marker(Offset(2), PRODUCER, COMMIT);
+        drop(loading.loaded(harness.now));
+        harness.coordinator = loading;
+        assert_eq!(harness.fetched("g", "t0", 0), 5, "on replay, {writers:?}");
+    }
 }

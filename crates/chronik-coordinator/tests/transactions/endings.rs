@@ -185,3 +185,18 @@ fn markers_carry_the_epoch_that_their_client_expects() {
         assert_eq!(markers.transaction_version, transaction_version);
     }
 }
+
+#[test]
+fn a_wall_clock_that_jumps_moves_no_timeout() {
+    for jump_ms in [86_400_000, -86_400_000] {
+        let mut harness = Harness::new();
+        let producer = harness.init(None).unwrap();
+        harness.add(3, producer, 0).unwrap();
+        harness.now.wall.0 += jump_ms;
+        harness.add(3, producer, 1).unwrap();
+        harness.advance(u64::from(TIMEOUT_MS.unsigned_abs()) - 1);
+        assert_eq!(harness.state().0, ONGOING, "{jump_ms}");
+        harness.advance(1);
+        assert_eq!(harness.state().0, COMPLETE_ABORT, "{jump_ms}");
+    }
+}
