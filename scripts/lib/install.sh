@@ -16,7 +16,7 @@ install_for() {
         kafka-python-2.0.2) install_venv "$1" $clients/kafka-python/requirements-2.0.2.txt ;;
         kafka-python | stored | cluster-replication | groups-kafka-python | transactions-kafka-python) install_venv_of kafka-python ;;
         confluent-kafka | cli | cli-nodes | cluster-balance | cluster-growing | cluster-growing-figures | cluster-racks | cluster-rolling | cluster-script | groups-confluent-kafka | transactions-confluent-kafka) install_venv_of confluent-kafka ;;
-        groups-aiokafka) install_venv_of aiokafka ;;
+        groups-aiokafka | transactions-aiokafka) install_venv_of aiokafka ;;
         kafkajs | groups-kafkajs | transactions-kafkajs) install_kafkajs ;;
         go | groups-go | transactions-go) install_go_suite ;;
         rskafka) install_rskafka_suite ;;
@@ -34,7 +34,11 @@ install_for() {
             install_venv_of confluent-kafka
             install_venv_of kafka-python
             ;;
-        transactions-streams) install_streams ;;
+        transactions-streams) install_jars streams ;;
+        transactions-connect | transactions-flink)
+            install_jars "${1#transactions-}"
+            install_venv_of confluent-kafka
+            ;;
         crash | foreign-directories | transactions-failover)
             install_kafka
             install_venv_of confluent-kafka
@@ -143,14 +147,14 @@ install_kafka() (
     touch "$stamp"
 )
 
-# Kafka Streams and its smoke test.
-install_streams() (
-    lock "streams"
-    local pom=tests/clients/java/streams/pom.xml stamp
-    stamp="$CACHE/streams/installed-$(sha256sum $pom | cut -c1-16)"
+# The jars of tests/clients/java/NAME/pom.xml, into .cache/NAME/libs: install_jars NAME
+install_jars() (
+    lock "$1"
+    local pom=tests/clients/java/$1/pom.xml stamp
+    stamp="$CACHE/$1/installed-$(sha256sum "$pom" | cut -c1-16)"
     if [ -e "$stamp" ]; then exit; fi
-    rm -rf "$CACHE/streams"
-    mvn --batch-mode --quiet --define style.color=never --file $pom dependency:copy-dependencies "-DoutputDirectory=$CACHE/streams/libs"
+    rm -rf "${CACHE:?}/$1"
+    mvn --batch-mode --quiet --define style.color=never --file "$pom" dependency:copy-dependencies "-DoutputDirectory=$CACHE/$1/libs"
     touch "$stamp"
 )
 

@@ -246,13 +246,20 @@ execute_unit() {
             against_broker "$1" "$python/confluent-kafka/bin/python" $clients/confluent-kafka/transactions.py '{bootstrap}'
             ;;
         transactions-kafka-python)
-            against_broker "$1" "$python/kafka-python/bin/python" $clients/kafka-python/transactions.py '{bootstrap}'
+            against_broker_with "$1" "$GROUPS_CONFIGS" "$python/kafka-python/bin/python" $clients/kafka-python/transactions.py '{bootstrap}'
             ;;
-        transactions-kafkajs) against_broker "$1" node $clients/kafkajs/suite.js '{bootstrap}' transactions ;;
-        transactions-go) against_broker "$1" "$CACHE/go-suite" '{bootstrap}' transactions ;;
-        transactions-java-tools) against_broker "$1" python3 $clients/java/transactions.py '{bootstrap}' ;;
+        transactions-aiokafka)
+            against_broker_with "$1" "$GROUPS_CONFIGS" "$python/aiokafka/bin/python" $clients/aiokafka/transactions.py '{bootstrap}'
+            ;;
+        transactions-kafkajs) against_broker_with "$1" "$GROUPS_CONFIGS" node $clients/kafkajs/suite.js '{bootstrap}' transactions ;;
+        transactions-go) against_broker_with "$1" "$GROUPS_CONFIGS" "$CACHE/go-suite" '{bootstrap}' transactions ;;
+        transactions-java-tools) against_broker "$1" python3 $clients/java/transactions.py '{bootstrap}' '{data}' ;;
         transactions-streams)
             against_broker "$1" python3 $clients/java/streams_smoke.py '{bootstrap}' "$CACHE/streams/libs"
+            ;;
+        transactions-connect | transactions-flink)
+            local program=${1#transactions-}
+            against_broker "$1" "$python/confluent-kafka/bin/python" "tests/transactions/$program.py" '{bootstrap}' "$CACHE/$program/libs"
             ;;
         transactions-failover)
             local of_kafka=()

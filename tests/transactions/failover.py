@@ -14,7 +14,6 @@ from __future__ import annotations
 import argparse
 import os
 import random
-import subprocess
 import sys
 import threading
 import time
@@ -22,8 +21,9 @@ from collections import Counter
 from functools import partial
 from pathlib import Path
 
-from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
+from readers import expect_once, values_of
 
 import kafka_tools
 import report
@@ -46,22 +46,29 @@ KAFKA_CONFIGS = {
     "transaction.state.log.min.isr": "2",
 }
 COPIER = "org.apache.kafka.tools.TransactionalMessageCopier"
+TRANSACTIONS = "org.apache.kafka.tools.TransactionsCommand"
+# Between two runs of Kafka's copier, so that each finds records for several transactions.
+COPIER_PAUSE_S = 1.0
+# librdkafka's transaction is open while its consumer waits, so that most kills meet one.
+POLLS_PER_TRANSACTION = 4
 PARTITIONS = 2
 # Kafka's copier has the first partition, librdkafka's the second.
 BY_KAFKA, BY_LIBRDKAFKA = range(PARTITIONS)
 TIMEOUT_S = 60.0
 TRANSACTION_TIMEOUT_MS = 20_000
-RECORDS_PER_S = 200
+RECORDS_PER_S = 100
 # How long the last copies may take once all nodes are back, on a machine that does other things too.
 FINISH_S = 240.0
 
 
 class Copies:
-    """Two topics and those who copy from the one to the other."""
+    """A source topic, its copies, and the threads that write them."""
 
     def __init__(self, cluster: Cluster | KafkaCluster, libs: Path) -> None:
         self.cluster, self.libs = cluster, libs
         self.source, self.target = topic_name("source"), topic_name("target")
+        # librdkafka writes each copy here too, in the same transaction.
+        self.twin = topic_name("twin")
         self.is_ending = threading.Event()
         self.errors: list[str] = []
         self.restarts: Counter[str] = Counter()
@@ -69,7 +76,7 @@ class Copies:
         # Clients would tell of each connection to a node that is away.
         self.common = {"bootstrap.servers": cluster.bootstrap, "log_level": 0}
         admin = AdminClient(self.common)
-        topics = [NewTopic(name, PARTITIONS, 3) for name in (self.source, self.target)]
+        topics = [NewTopic(name, PARTITIONS, 3) for name in (self.source, self.target, self.twin)]
         for future in admin.create_topics(topics).values():
             future.result(TIMEOUT_S)
         self.threads = [
@@ -90,7 +97,7 @@ class Copies:
 
     def fill(self) -> None:
         """Numbered records into all partitions, until the end is near."""
-        producer = Producer({**self.common, "enable.idempotence": True})
+        producer = Producer({**self.common, "enable.idempotence": True, "linger.ms": 100})
         while not self.is_ending.is_set():
             for partition in range(PARTITIONS):
                 producer.produce(self.source, f"{partition} {self.sent[partition]}".encode(), partition=partition)
@@ -132,14 +139,13 @@ class Copies:
             "--transaction-timeout": str(TRANSACTION_TIMEOUT_MS),
         }
         words = [word for pair in arguments.items() for word in pair]
-        command = kafka_tools.command(self.libs, COPIER, *words, "--enable-random-aborts", "--use-group-metadata")
-        log_path = self.cluster.directory / "copier.log"
+        words += ["--enable-random-aborts", "--use-group-metadata"]
         while not self.is_done(BY_KAFKA):
-            with log_path.open("ab") as log:
-                ended = subprocess.run(
-                    command, check=False, stdin=subprocess.DEVNULL, stdout=log, stderr=log, timeout=600
-                )
-            self.restarts["copier that has failed" if ended.returncode else "copier that was done"] += 1
+            code, output, errors = kafka_tools.call(self.libs, COPIER, *words)
+            with (self.cluster.directory / "copier.log").open("a") as log:
+                log.write(output + errors)
+            self.restarts["copier that has failed" if code else "copier that was done"] += 1
+            time.sleep(COPIER_PAUSE_S)
 
     def copy_by_librdkafka(self) -> None:
         """Copies until all is done; a producer that has failed for good is replaced."""
@@ -166,14 +172,14 @@ class Copies:
                 (committed,) = consumer.committed([place], timeout=TIMEOUT_S)
                 position = max(committed.offset, 0)
                 consumer.assign([TopicPartition(place.topic, place.partition, position)])
-                found = consumer.consume(100, timeout=1.0)
-                messages = [message for message in found if message.error() is None]
-                if not messages:
-                    return
                 producer.begin_transaction()
-                for message in messages:
-                    producer.produce(self.target, message.value(), partition=place.partition)
-                position = (messages[-1].offset() or 0) + 1
+                copied = sum(self.copy_some(consumer, producer) for _ in range(POLLS_PER_TRANSACTION))
+                if not copied:
+                    producer.abort_transaction(TIMEOUT_S)
+                    if self.is_ending.is_set():
+                        return
+                    continue
+                position += copied
                 places = [TopicPartition(place.topic, place.partition, position)]
                 producer.send_offsets_to_transaction(places, consumer.consumer_group_metadata(), TIMEOUT_S)
                 try:
@@ -187,6 +193,14 @@ class Copies:
                     producer.abort_transaction(TIMEOUT_S)
         finally:
             consumer.close()
+
+    def copy_some(self, consumer: Consumer, producer: Producer) -> int:
+        """Send the records of one poll to both topics; how many they are."""
+        messages = [message for message in consumer.consume(500, timeout=0.25) if message.error() is None]
+        for message in messages:
+            for topic in (self.target, self.twin):
+                producer.produce(topic, message.value(), partition=BY_LIBRDKAFKA)
+        return len(messages)
 
     def start(self) -> None:
         """Begin to fill and to copy."""
@@ -206,6 +220,8 @@ class Copies:
 
         def go_on() -> bool:
             expect("errors", self.errors, [])
+            # Each look makes new connections.
+            time.sleep(0.3)
             return all(before[partition] < self.copied(partition) for partition in range(PARTITIONS))
 
         eventually("copies go on", go_on, FINISH_S)
@@ -218,41 +234,19 @@ class Copies:
             thread.join(max(0.0, deadline - time.monotonic()))
         expect("errors", self.errors, [])
         expect("threads that still copy", [thread for thread in self.threads if thread.is_alive()], [])
-        for partition in range(PARTITIONS):
+        for topic, partition in [(self.target, BY_KAFKA), (self.target, BY_LIBRDKAFKA), (self.twin, BY_LIBRDKAFKA)]:
             wanted = [f"{partition} {number}".encode() for number in range(self.sent[partition])]
-            found = self.read(partition)
-            expect(f"copies in {partition} that are there more than once", [v for v, n in found.items() if n > 1], [])
-            expect(f"copies that are missing in {partition}", [v for v in wanted if v not in found], [])
-            expect(f"copies in {partition} of nothing", sorted(set(found) - set(wanted)), [])
+            expect_once(f"{topic}-{partition}", values_of(self.cluster.bootstrap, topic, partition), wanted)
+        for node in self.cluster.nodes:
+            # A follower may lack the last markers for a moment.
+            eventually(f"nothing hangs on node {node.node_id}", partial(self.nothing_hangs, node.node_id), FINISH_S)
 
-    def read(self, partition: int) -> Counter[bytes]:
-        """How often each value is committed. No transaction may be open, so this comes to the end."""
-        consumer = Consumer(
-            {
-                **self.common,
-                "group.id": topic_name("readers"),
-                "isolation.level": "read_committed",
-                "enable.partition.eof": True,
-            }
-        )
-        place = TopicPartition(self.target, partition, 0)
-        found: Counter[bytes] = Counter()
-        deadline = time.monotonic() + FINISH_S
-        try:
-            _, end = consumer.get_watermark_offsets(place, timeout=TIMEOUT_S)
-            consumer.assign([place])
-            while time.monotonic() < deadline:
-                for message in consumer.consume(500, timeout=1.0):
-                    error = message.error()
-                    if error is None:
-                        found[message.value() or b""] += 1
-                    elif error.code() != KafkaError._PARTITION_EOF:
-                        raise KafkaException(error)
-                    elif (message.offset() or 0) >= end:
-                        return found
-        finally:
-            consumer.close()
-        raise AssertionError(f"{self.target}-{partition} is not read up to {end}: a transaction is open")
+    def nothing_hangs(self, node_id: int) -> bool:
+        """Kafka's tool finds no transaction in a node's replicas that coordinators do not know."""
+        of_node = ["--broker-id", str(node_id), "--max-transaction-timeout", "0"]
+        said = kafka_tools.run(self.libs, TRANSACTIONS, self.cluster.bootstrap, "find-hanging", *of_node)
+        expect("hanging", said.strip().splitlines()[1:], [])
+        return True
 
 
 def all_in_sync(node: Node | KafkaNode, topics: list[str]) -> bool:
@@ -277,7 +271,7 @@ def kills(binary: Path | None, libs: Path, count: int) -> None:
         copies = Copies(cluster, libs)
         copies.start()
         copies.goes_on()
-        topics = [copies.source, copies.target, "__consumer_offsets", "__transaction_state"]
+        topics = [copies.source, copies.target, copies.twin, "__consumer_offsets", "__transaction_state"]
         for number in range(count):
             victim = cluster.nodes[chance.randrange(3)]
             began = time.monotonic()

@@ -17,6 +17,7 @@ func transactionCases() []namedCase {
 		{"franz_transactions", franzTransactions},
 		{"franz_copies_in_a_group", franzCopies},
 		{"sarama_transactions", saramaTransactions},
+		{"sarama_copies_in_a_group", saramaCopies},
 	}
 }
 
@@ -190,4 +191,108 @@ func saramaTransactions(bootstrap string) error {
 		err = fmt.Errorf("got %v, want %v", got, want)
 	}
 	return err
+}
+
+// saramaCopier copies each record of its claim in a transaction. Every third record is first copied in one that is aborted.
+type saramaCopier struct {
+	producer sarama.SyncProducer
+	target   string
+	count    int64
+	outcome  chan error
+}
+
+func (saramaCopier) Setup(sarama.ConsumerGroupSession) error   { return nil }
+func (saramaCopier) Cleanup(sarama.ConsumerGroupSession) error { return nil }
+
+func (c saramaCopier) ConsumeClaim(session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim) error {
+	member := sarama.NewConsumerGroupMetadataFromSession(session, c.target, nil)
+	for message := range claim.Messages() {
+		var err error
+		if message.Offset%3 == 1 {
+			err = c.copy(message, member, c.producer.AbortTxn)
+		}
+		if err == nil {
+			err = c.copy(message, member, c.producer.CommitTxn)
+		}
+		if err != nil || message.Offset == c.count-1 {
+			c.outcome <- err
+			break
+		}
+	}
+	return nil
+}
+
+func (c saramaCopier) copy(message *sarama.ConsumerMessage, member *sarama.ConsumerGroupMetadata, end func() error) error {
+	if err := c.producer.BeginTxn(); err != nil {
+		return err
+	}
+	value := sarama.StringEncoder("copy of " + string(message.Value))
+	if _, _, err := c.producer.SendMessage(&sarama.ProducerMessage{Topic: c.target, Value: value}); err != nil {
+		return err
+	}
+	if err := c.producer.AddMessageToTxnWithGroupMetadata(message, member, nil); err != nil {
+		return err
+	}
+	return end()
+}
+
+// run is a member of the group that is named like the target, until the last record is copied.
+func (c saramaCopier) run(bootstrap, source string) error {
+	config := saramaGroupConfig("range")
+	config.Consumer.IsolationLevel = sarama.ReadCommitted
+	group, err := sarama.NewConsumerGroup([]string{bootstrap}, c.target, config)
+	if err != nil {
+		return err
+	}
+	defer group.Close()
+	ctx, cancel := context.WithTimeout(context.Background(), groupTimeout)
+	defer cancel()
+	for ctx.Err() == nil {
+		// The coordinator of the group may still be loading.
+		err = group.Consume(ctx, []string{source}, c)
+		if len(c.outcome) > 0 {
+			return <-c.outcome
+		}
+	}
+	return errors.Join(ctx.Err(), err)
+}
+
+// saramaCopies has a member of a group copy records with their offsets, in sarama's newest versions.
+func saramaCopies(bootstrap string) error {
+	const count = 10
+	source, err := groupTopic(bootstrap, 1, count)
+	if err != nil {
+		return err
+	}
+	target, err := newTopic(bootstrap, "copies", 1)
+	if err != nil {
+		return err
+	}
+	config := saramaConfig()
+	config.Producer.Idempotent = true
+	config.Producer.Transaction.ID = target
+	producer, err := sarama.NewSyncProducer([]string{bootstrap}, config)
+	if err != nil {
+		return err
+	}
+	copier := saramaCopier{producer, target, count, make(chan error, 1)}
+	if err := errors.Join(copier.run(bootstrap, source), producer.Close()); err != nil {
+		return err
+	}
+	var want []string
+	for number := range count {
+		want = append(want, fmt.Sprint("copy of ", number))
+	}
+	if got, err := committed(bootstrap, target, 0, want[count-1]); err != nil || !slices.Equal(got, want) {
+		return errors.Join(err, fmt.Errorf("got %v, want %v", got, want))
+	}
+	return withFranz(bootstrap, func(ctx context.Context, _ *kgo.Client, admin *kadm.Client) error {
+		// The last marker may be under way.
+		for ; ; time.Sleep(50 * time.Millisecond) {
+			offsets, err := admin.FetchOffsets(ctx, target)
+			if found, _ := offsets.Lookup(source, 0); err != nil || found.At == count {
+				return err
+			}
+		}
+	})
 }

@@ -15,6 +15,7 @@ import time
 from pathlib import Path
 
 import wire
+from kafka_tools import JAVA
 from report import run
 
 SMOKE_TEST = "org.apache.kafka.streams.tests.StreamsSmokeTest"
@@ -48,8 +49,7 @@ class Application:
 
 def smoke(bootstrap: str, libs: Path) -> None:
     """Two applications, one after the other, and the driver."""
-    java = ["java", "-Xmx512m", "-XX:+UseSerialGC", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error"]
-    java += ["-cp", f"{libs}/*"]
+    java = [*JAVA, "-cp", f"{libs}/*"]
     with wire.Connection(bootstrap, 60.0) as connection:
         for topic in TOPICS:
             wire.new_topic(connection, topic, PARTITIONS)

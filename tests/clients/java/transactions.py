@@ -5,11 +5,14 @@ from __future__ import annotations
 import re
 import sys
 import time
+from pathlib import Path
 
 from tools import Tools, has
 
+import kafka_tools
 import report
 import wire
+from cluster import eventually
 from report import Case, expect
 
 # The attribute of a batch that belongs to a transaction.
@@ -74,9 +77,8 @@ def forced(tools: Tools) -> None:
     has("ended", said, rf"\s{topic}\s+\d+\s+\d+\s+(CompleteAbort|Empty)")
 
 
-def aborted(tools: Tools) -> None:
-    """An operator ends what a producer that is gone has left open in a partition, by where it begins."""
-    topic = tools.create("java-aborted")
+def leave_open(tools: Tools, topic: str) -> tuple[int, int]:
+    """One record of an open transaction, and a plain one behind it; the producer id and epoch."""
     producer_id, epoch = open_transaction(tools, topic)
     left = wire.batch(b"left", attributes=TRANSACTIONAL, producer_id=producer_id, producer_epoch=epoch, base_sequence=0)
     with wire.Connection(tools.bootstrap, 30.0) as connection:
@@ -84,6 +86,13 @@ def aborted(tools: Tools) -> None:
         reader.i32(), reader.string(), reader.i32(), reader.i32()
         expect("left open", (reader.i16(), reader.i64()), (0, 0))
         expect("after it", wire.produce(connection, topic, wire.batch(b"after").encode()), (0, 1))
+    return producer_id, epoch
+
+
+def aborted(tools: Tools) -> None:
+    """An operator ends what a producer that is gone has left open in a partition, by where it begins."""
+    topic = tools.create("java-aborted")
+    producer_id, epoch = leave_open(tools, topic)
     of_partition = ["--topic", topic, "--partition", "0"]
     producers = tools.ask("kafka-transactions", "describe-producers", *of_partition)
     has("open", producers, rf"^{producer_id}\s+{epoch}\s+-?\d+\s+0\s+\d+\s+0\s*$")
@@ -102,6 +111,40 @@ def hanging(tools: Tools) -> None:
     expect("hanging", [line for line in said.splitlines() if topic in line], [])
     producers = tools.ask("kafka-transactions", "describe-producers", "--topic", topic, "--partition", "0")
     has("producers", producers, r"^\d+\s+\d+\s+\d+\s+-?\d+\s+\d+\s+None")
+
+
+def state_log(tools: Tools, data: Path) -> None:
+    """Kafka's decoder reads the records of `__transaction_state`."""
+    topic = tools.create("java-state")
+    producer_id, _ = open_transaction(tools, topic)
+
+    def is_decoded() -> bool:
+        files = ",".join(str(path) for path in data.glob("__transaction_state-*/*.log"))
+        _, said, errors = kafka_tools.call(
+            tools.libs, kafka_tools.DUMP_LOG, "--transaction-log-decoder", "--files", files
+        )
+        expect("complaints", re.findall(r"Error at offset.*|.*Exception.*", said + errors), [])
+        has("ongoing", said, rf'"{topic}".*"producerId":{producer_id},.*"transactionStatus":1,.*"topic":"{topic}"')
+        return True
+
+    # A partition gets its files some time after its first records.
+    eventually("the record is in a segment", is_decoded)
+
+
+def orphaned(tools: Tools) -> None:
+    """With `__transaction_state` deleted no coordinator knows an open transaction: the tool finds it, and ends it."""
+    topic = tools.create("java-orphaned")
+    producer_id, _ = leave_open(tools, topic)
+
+    def found() -> list[list[str]]:
+        said = tools.ask("kafka-transactions", "find-hanging", "--topic", topic, "--max-transaction-timeout", "0")
+        return [line.split()[:3] for line in said.splitlines() if topic in line]
+
+    expect("while its coordinator knows it", found(), [])
+    tools.ask("kafka-topics", "--delete", "--topic", "__transaction_state")
+    eventually("it is found", lambda: found() == [[topic, "0", str(producer_id)]])
+    tools.ask("kafka-transactions", "abort", "--topic", topic, "--partition", "0", "--start-offset", "0")
+    expect("after the abort", found(), [])
 
 
 def features(tools: Tools) -> None:
@@ -133,7 +176,7 @@ def broker_id(tools: Tools) -> str:
 
 
 def main() -> int:
-    """Run the cases of the command line: transactions.py BOOTSTRAP [PART-OF-A-NAME]."""
+    """Run the cases of the command line: transactions.py BOOTSTRAP DATA-DIRECTORY [PART-OF-A-NAME]."""
     tools = Tools(sys.argv[1])
     listed: list[tuple[str, Case]] = [
         ("performance", lambda: performance(tools)),
@@ -141,8 +184,11 @@ def main() -> int:
         ("aborted", lambda: aborted(tools)),
         ("hanging", lambda: hanging(tools)),
         ("features", lambda: features(tools)),
+        ("state-log", lambda: state_log(tools, Path(sys.argv[2]))),
+        # The last one: the coordinators forget all ids.
+        ("orphaned", lambda: orphaned(tools)),
     ]
-    return report.run(listed, *sys.argv[2:3])
+    return report.run(listed, *sys.argv[3:4])
 
 
 if __name__ == "__main__":

@@ -1,0 +1,106 @@
+"""Kafka Connect with `exactly.once.source.support`: a distributed worker runs MirrorMaker's source connector.
+
+The worker is killed inside a transaction. Its successor fences the tasks' producers, reads their offsets, and goes on.
+Then the connector gets another number of tasks, for which the worker fences with Admin's `fenceProducers`.
+
+    connect.py BOOTSTRAP DIRECTORY-OF-JARS
+"""
+
+from __future__ import annotations
+
+import http.client
+import json
+import sys
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+from pipeline import Pipeline
+from ports import free_port
+from readers import TIMEOUT_S
+
+import report
+
+WORKER = "org.apache.kafka.connect.cli.ConnectDistributed"
+BYTES = "org.apache.kafka.connect.converters.ByteArrayConverter"
+
+
+class Worker:
+    """One worker, and its REST interface."""
+
+    def __init__(self, pipeline: Pipeline) -> None:
+        self.pipeline, self.port = pipeline, free_port()
+        settings = {
+            "bootstrap.servers": pipeline.bootstrap,
+            "group.id": pipeline.source,
+            "exactly.once.source.support": "enabled",
+            "listeners": f"http://127.0.0.1:{self.port}",
+            "key.converter": BYTES,
+            "value.converter": BYTES,
+            "plugin.discovery": "service_load",
+            "scheduled.rebalance.max.delay.ms": "0",
+            "offset.storage.partitions": "3",
+        }
+        for store in ("config", "offset", "status"):
+            settings[f"{store}.storage.topic"] = f"{pipeline.source}-{store}"
+            settings[f"{store}.storage.replication.factor"] = "1"
+        self.properties = pipeline.directory / "worker.properties"
+        self.properties.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
+
+    def kill_and_start(self) -> None:
+        """Start a process in place of the one that runs."""
+        self.pipeline.kill()
+        self.pipeline.start(WORKER, str(self.properties))
+
+    def ask(self, method: str, path: str, body: dict[str, str] | None = None) -> Any:
+        """The answer about the connector; None while the worker starts or rebalances."""
+        with closing(http.client.HTTPConnection("127.0.0.1", self.port, timeout=TIMEOUT_S)) as connection:
+            try:
+                text = json.dumps(body) if body else None
+                connection.request(method, f"/connectors/mirror/{path}", text, {"Content-Type": "application/json"})
+                answer = connection.getresponse()
+            except ConnectionError:
+                return None
+            if answer.status == http.client.BAD_REQUEST:
+                raise AssertionError(f"{method} {path}: {answer.read()!r}")
+            return json.load(answer) if answer.status < 300 else None
+
+    def mirror(self, task_count: int) -> None:
+        """Create or change the connector, and wait for its tasks."""
+        config = {
+            "connector.class": "org.apache.kafka.connect.mirror.MirrorSourceConnector",
+            "tasks.max": str(task_count),
+            "topics": self.pipeline.source,
+            "source.cluster.alias": "origin",
+            "source.cluster.bootstrap.servers": self.pipeline.bootstrap,
+            "target.cluster.bootstrap.servers": self.pipeline.bootstrap,
+            "consumer.isolation.level": "read_committed",
+            "replication.factor": "1",
+            "offset-syncs.topic.replication.factor": "1",
+            "exactly.once.support": "required",
+            "transaction.boundary": "interval",
+            "transaction.boundary.interval.ms": "3000",
+        }
+        self.pipeline.wait_until("the connector is taken", lambda: self.ask("PUT", "config", config) is not None)
+
+        def tasks_run() -> bool:
+            tasks = (self.ask("GET", "status") or {}).get("tasks", [])
+            return [task["state"] for task in tasks] == ["RUNNING"] * task_count
+
+        self.pipeline.wait_until(f"{task_count} tasks run", tasks_run)
+
+
+def mirror(bootstrap: str, libs: Path) -> None:
+    """Each record is mirrored once, through a kill and a change of tasks."""
+    with Pipeline(bootstrap, libs) as pipeline:
+        worker = Worker(pipeline)
+        worker.kill_and_start()
+        worker.mirror(1)
+        pipeline.survives(worker.kill_and_start)
+        pipeline.feed()
+        worker.mirror(2)
+        pipeline.catch_up()
+
+
+if __name__ == "__main__":
+    sys.exit(report.run([("mirror", lambda: mirror(sys.argv[1], Path(sys.argv[2])))]))
