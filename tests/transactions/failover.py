@@ -17,6 +17,7 @@ import random
 import sys
 import threading
 import time
+import traceback
 from collections import Counter
 from functools import partial
 from pathlib import Path
@@ -155,6 +156,8 @@ class Copies:
                 self.copy_for_a_while(chance)
             except KafkaException as error:
                 self.restarts[f"librdkafka: {error.args[0].name()}"] += 1
+                call = traceback.extract_tb(error.__traceback__)[-1].line
+                print(f"# librdkafka begins anew after {error.args[0].name()} in {call}", flush=True)
 
     def copy_for_a_while(self, chance: random.Random) -> None:
         """Some dozen transactions, of which every fifth is aborted."""

@@ -117,18 +117,10 @@ def state_log(tools: Tools, data: Path) -> None:
     """Kafka's decoder reads the records of `__transaction_state`."""
     topic = tools.create("java-state")
     producer_id, _ = open_transaction(tools, topic)
-
-    def is_decoded() -> bool:
-        files = ",".join(str(path) for path in data.glob("__transaction_state-*/*.log"))
-        _, said, errors = kafka_tools.call(
-            tools.libs, kafka_tools.DUMP_LOG, "--transaction-log-decoder", "--files", files
-        )
-        expect("complaints", re.findall(r"Error at offset.*|.*Exception.*", said + errors), [])
-        has("ongoing", said, rf'"{topic}".*"producerId":{producer_id},.*"transactionStatus":1,.*"topic":"{topic}"')
-        return True
-
-    # A partition gets its files some time after its first records.
-    eventually("the record is in a segment", is_decoded)
+    files = ",".join(str(path) for path in data.glob("__transaction_state-*/*.log"))
+    _, said, errors = kafka_tools.call(tools.libs, kafka_tools.DUMP_LOG, "--transaction-log-decoder", "--files", files)
+    expect("complaints", re.findall(r"Error at offset.*|.*Exception.*", said + errors), [])
+    has("ongoing", said, rf'"{topic}".*"producerId":{producer_id},.*"transactionStatus":1,.*"topic":"{topic}"')
 
 
 def orphaned(tools: Tools) -> None:
