@@ -15,8 +15,10 @@ use chronik_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
 use chronik_protocol::messages::create_partitions_request::CreatePartitionsTopic;
-use chronik_protocol::messages::create_topics_request::CreatableTopic;
-use chronik_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
+use chronik_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
+use chronik_protocol::messages::describe_log_dirs_response::{
+    DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
+};
 use chronik_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, CreatePartitionsRequest,
     CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse, DescribeLogDirsResponse,
@@ -27,7 +29,7 @@ use parking_lot::Mutex;
 use super::Fixture;
 use super::leadership::apply;
 use crate::config::{BrokerConfig, ClusterNode};
-use crate::{Lane, PeerAnswer, PeerClient};
+use crate::{Lane, PeerAnswer, PeerClient, PeerError};
 
 const MINUTE_MS: u64 = 60_000;
 /// How often the controller looks here, as it does when something has changed.
@@ -348,15 +350,27 @@ fn a_node_that_has_joined_gets_its_share_although_all_nodes_restart() {
     }
 }
 
-/// Brokers that say how full their disks are, in percent, and nothing else.
+/// Brokers that say how full their disks are, in percent, and that each partition of the topic `sized` takes 4 % of one.
 struct Disks(Mutex<BTreeMap<NodeId, i64>>);
 
 impl PeerClient for Disks {
     fn call(&self, to: NodeId, lane: Lane, _address: (String, u16), _frame: Bytes, done: PeerAnswer) {
         if lane == Lane::Disks {
-            let (total_bytes, full_percent) = (1_000_000_000, self.0.lock()[&to]);
+            let Some(full_percent) = self.0.lock().get(&to).copied() else {
+                return done(Err(PeerError("no answer".to_owned())));
+            };
+            let total_bytes = 1_000_000_000;
+            let sized = |partition_index| DescribeLogDirsPartition {
+                partition_index,
+                partition_size: total_bytes / 25,
+                ..Default::default()
+            };
+            let topics = vec![DescribeLogDirsTopic {
+                name: "sized".to_owned(),
+                partitions: (0..8).map(sized).collect(),
+            }];
             let usable_bytes = total_bytes / 100 * (100 - full_percent);
-            let dir = DescribeLogDirsResult { total_bytes, usable_bytes, ..Default::default() };
+            let dir = DescribeLogDirsResult { total_bytes, usable_bytes, topics, ..Default::default() };
             let body = DescribeLogDirsResponse { results: vec![dir], ..Default::default() };
             done(Ok(encode_response(0, &body, 4).unwrap().slice(FRAME_LENGTH_BYTES..)));
         }
@@ -389,4 +403,139 @@ fn a_disk_that_is_nearly_full_gets_no_share_until_an_operator_asks_again() {
         live(&fixture, 20 * MINUTE_MS, true);
         assert_eq!(lists(&fixture, "kept")[0].contains(&4), is_replaced, "{full_percent}");
     }
+}
+
+/// Four brokers with the topic `sized`. The disk of broker 4 is this full, and the others have room.
+fn with_fourth_disk(full_percent: i64) -> (Fixture, Arc<Disks>) {
+    let fills = [(2, 30), (3, 30), (4, full_percent)].map(|(id, full)| (NodeId(id), full));
+    let disks = Arc::new(Disks(Mutex::new(fills.into())));
+    let fixture = brokers(4).killed(Arc::clone(&disks) as Arc<dyn PeerClient>);
+    create(&fixture, "sized", 8);
+    (fixture, disks)
+}
+
+fn held_by_fourth(fixture: &Fixture) -> usize {
+    lists(fixture, "sized").iter().filter(|list| list.contains(&4)).count()
+}
+
+#[test]
+fn a_disk_that_stays_full_is_relieved_once_although_reports_are_late() {
+    let (fixture, disks) = with_fourth_disk(85);
+    live(&fixture, 9 * MINUTE_MS, true);
+    assert_eq!(held_by_fourth(&fixture), 6, "retention may make room");
+    live(&fixture, 3 * MINUTE_MS, true);
+    assert_eq!(held_by_fourth(&fixture), 3, "from 85 % to 73 %");
+    live(&fixture, 5 * MINUTE_MS, true);
+    assert_eq!(held_by_fourth(&fixture), 3, "the broker still reports what it had");
+    disks.0.lock().insert(NodeId(4), 73);
+    live(&fixture, 20 * MINUTE_MS, true);
+    assert_eq!(held_by_fourth(&fixture), 3, "no replica comes back to even out counts");
+}
+
+#[test]
+fn a_disk_is_left_alone_up_to_80_percent_after_a_dip_and_without_reports() {
+    let (fixture, disks) = with_fourth_disk(80);
+    for (full_percent, minutes) in [(80, 12), (85, 8), (78, 2), (85, 6)] {
+        disks.0.lock().insert(NodeId(4), full_percent);
+        live(&fixture, minutes * MINUTE_MS, true);
+        assert_eq!(held_by_fourth(&fixture), 6, "{minutes} minutes at {full_percent} %");
+    }
+    disks.0.lock().remove(&NodeId(4));
+    live(&fixture, 12 * MINUTE_MS, true);
+    assert_eq!(held_by_fourth(&fixture), 6, "its last report is old");
+}
+
+#[test]
+fn a_full_disk_waits_while_a_node_is_away() {
+    let (fixture, disks) = with_fourth_disk(85);
+    let obstacle = || fixture.broker.controller.balance_status().obstacle;
+    fence(&fixture, 2);
+    live(&fixture, 12 * MINUTE_MS, true);
+    assert_eq!((held_by_fourth(&fixture), obstacle().as_deref()), (6, Some("node 2 is away")));
+    disks.0.lock().insert(NodeId(4), 60);
+    live(&fixture, 2 * MINUTE_MS, true);
+    assert_eq!(obstacle(), None, "there is nothing to wait for any more");
+}
+
+/// Makes a topic of brokers 1 to 3, each of which leads so many of its partitions.
+fn create_led(fixture: &Fixture, name: &str, counts: [usize; 3]) {
+    let lists = [[1, 2, 3], [2, 3, 1], [3, 1, 2]].into_iter().zip(counts);
+    let lists = lists.flat_map(|(list, count)| vec![list.to_vec(); count]);
+    let assign = |(partition_index, broker_ids)| CreatableReplicaAssignment { partition_index, broker_ids };
+    let topic = CreatableTopic {
+        name: name.to_owned(),
+        num_partitions: -1,
+        replication_factor: -1,
+        assignments: (0..).zip(lists).map(assign).collect(),
+        ..Default::default()
+    };
+    let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
+    let response: CreateTopicsResponse = fixture.call(7, &request);
+    assert_eq!(response.topics[0].error_code, 0, "{response:?}");
+}
+
+fn leads(fixture: &Fixture) -> Vec<usize> {
+    shares(fixture, &[1, 2, 3]).iter().map(|share| share.1).collect()
+}
+
+/// Broker 1 leads the first topic too.
+#[test]
+fn leads_that_differ_by_more_than_3_and_a_tenth_are_evened_out_after_five_minutes() {
+    for (counts, evened) in [([4, 2, 2], [5, 2, 2]), ([4, 3, 1], [3, 3, 3]), ([39, 36, 36], [40, 36, 36])] {
+        let fixture = brokers(3);
+        create_led(&fixture, "uneven", counts);
+        let before = leads(&fixture);
+        live(&fixture, 4 * MINUTE_MS, false);
+        assert_eq!(leads(&fixture), before);
+        live(&fixture, 2 * MINUTE_MS, false);
+        assert_eq!(leads(&fixture), evened);
+    }
+}
+
+#[test]
+fn leaders_that_an_operator_has_chosen_stay_however_uneven() {
+    let fixture = brokers(3);
+    for name in ["a", "b", "c", "d", "e", "f"] {
+        create_led(&fixture, name, [1, 0, 0]);
+        reassign(&fixture, name, Some(&[2, 1, 3]));
+    }
+    live(&fixture, 12 * MINUTE_MS, true);
+    assert_eq!(leads(&fixture), [1, 6, 0]);
+}
+
+#[test]
+fn a_node_that_comes_and_goes_for_an_hour_causes_no_copy() {
+    let fixture = brokers(4);
+    create(&fixture, "kept", 4);
+    let before = lists(&fixture, "kept");
+    for change in [fence, unfence].into_iter().cycle().take(180) {
+        change(&fixture, 3);
+        live(&fixture, 20_000, false);
+        assert_eq!(lists(&fixture, "kept"), before);
+    }
+}
+
+#[test]
+fn two_nodes_that_leave_at_once_are_both_forgotten() {
+    let fixture = brokers(5);
+    create(&fixture, "shared", 10);
+    set(&fixture, NODES_LEAVING_CONFIG, "2,3");
+    live(&fixture, 3 * MINUTE_MS, true);
+    let image = fixture.image();
+    assert_eq!(image.brokers().map(|broker| broker.id.get()).collect::<Vec<_>>(), [1, 4, 5]);
+    assert!(image.leaving().is_empty());
+    assert!(shares(&fixture, &[1, 4, 5]).iter().all(|share| share.0 == 11));
+}
+
+#[test]
+fn another_node_takes_the_place_of_a_new_replica_that_stays_away() {
+    let fixture = brokers(5);
+    create_led(&fixture, "kept", [1, 0, 0]);
+    set(&fixture, NODES_LEAVING_CONFIG, "3");
+    live(&fixture, 5_000, false);
+    let target = lists(&fixture, "kept")[0].iter().copied().find(|node| 3 < *node).unwrap();
+    fence(&fixture, target);
+    live(&fixture, 17 * MINUTE_MS, true);
+    let held: BTreeSet<i32> = lists(&fixture, "kept").concat().into_iter().collect();
+    assert_eq!(held, [1, 2, if target == 4 { 5 } else { 4 }].into());
 }

@@ -19,6 +19,10 @@ pub enum Cause {
     Gone(NodeId),
     /// Some partitions have fewer replicas than they are to have.
     TooFewReplicas,
+    /// This node's disk stays nearly full while another has room.
+    FullDisk(NodeId),
+    /// One node is to lead many more partitions than another.
+    UnevenLeads,
 }
 
 impl fmt::Display for Cause {
@@ -29,6 +33,8 @@ impl fmt::Display for Cause {
             Self::Leaves(node) => write!(f, "node {node} leaves"),
             Self::Gone(node) => write!(f, "node {node} is gone"),
             Self::TooFewReplicas => f.write_str("partitions have too few replicas"),
+            Self::FullDisk(node) => write!(f, "the disk of node {node} is nearly full"),
+            Self::UnevenLeads => f.write_str("leaders are spread unevenly"),
         }
     }
 }

@@ -11,7 +11,7 @@ use super::types::{Disk, Lead, Move, Node, NodeState, Partition, Plan, Unplaced,
 use super::way::Hop;
 
 /// No disk is filled beyond this to even out counts or racks, in percent: it needs room for what is written meanwhile.
-const FILL_PERCENT_MAX: i128 = 80;
+pub(super) const FILL_PERCENT_MAX: i128 = 80;
 /// Where all are fuller than that, replicas still go to a disk that is no fuller than the one they come from, or hardly: the nodes of a
 /// small cluster may share one. In [`FILL_PARTS`].
 const FILL_PARTS_ALIKE: i128 = 10_000;
@@ -209,7 +209,7 @@ impl Layout {
     }
 
     /// What is free with another replica, and the size of the disk.
-    fn disk_with(&self, node: usize, bytes: Option<u64>) -> Option<(i128, i128)> {
+    pub(super) fn disk_with(&self, node: usize, bytes: Option<u64>) -> Option<(i128, i128)> {
         let place = &self.nodes[node];
         let free = i128::from(place.disk?.free_bytes) - place.gained_bytes - i128::from(bytes.unwrap_or(0));
         Some((free, i128::from(place.disk?.size_bytes)))

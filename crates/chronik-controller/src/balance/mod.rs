@@ -20,6 +20,7 @@ mod layout;
 mod leads;
 mod level;
 mod observed;
+mod relief;
 mod repair;
 mod types;
 mod way;
@@ -28,6 +29,7 @@ pub use describe::{Cause, Summary};
 pub use disks::DiskReport;
 pub use joining::{NODES_JOINING_CONFIG, joining, list_joining};
 pub use observed::{Observed, Reports};
+pub use relief::full_disks;
 pub use types::{Disk, Lead, Move, Node, NodeState, Partition, Plan, Reason, Unplaced};
 
 use std::collections::BTreeSet;
@@ -51,6 +53,24 @@ pub fn repair(nodes: &[Node], partitions: &[Partition]) -> Plan {
     let mut layout = Layout::new(nodes, partitions);
     let unplaced = repair::repair(&mut layout, partitions);
     layout.into_plan(partitions, unplaced)
+}
+
+/// What is to move off a node until its disk is less than 75 % full. Partitions of unknown size stay.
+pub fn relieve(nodes: &[Node], partitions: &[Partition], full: NodeId) -> Plan {
+    let mut layout = Layout::new(nodes, partitions);
+    relief::relieve(&mut layout, full);
+    layout.into_plan(partitions, Vec::new())
+}
+
+/// The last step of [`plan`] alone, which copies nothing. The lead of a partition that `is_fixed` counts, and stays.
+pub fn level_leads(nodes: &[Node], partitions: &[Partition], is_fixed: impl Fn(&Partition) -> bool) -> Plan {
+    let mut partitions = partitions.to_vec();
+    for partition in partitions.iter_mut().filter(|partition| is_fixed(partition)) {
+        partition.replicas.truncate(1);
+    }
+    let mut layout = Layout::new(nodes, &partitions);
+    leads::level(&mut layout);
+    layout.into_plan(&partitions, Vec::new())
 }
 
 /// What is to move, and what cannot be placed. Total: nodes that are named twice count once, replicas on nodes that are not

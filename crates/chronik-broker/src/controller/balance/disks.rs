@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use chronik_controller::balance::{DiskReport, Reports};
+use chronik_controller::balance::{Disk, DiskReport, Reports};
 use chronik_metadata::MetadataImage;
 use chronik_types::{MonotonicMs, NodeId};
 use parking_lot::Mutex;
@@ -14,6 +14,8 @@ use super::Controller;
 const ASK_MS: u64 = 30_000;
 /// How long a plan waits for an answer, in milliseconds. Who says nothing has an unknown disk.
 const AWAITED_MS: u64 = 2_000;
+/// An older report is no reason to relieve a disk, in milliseconds. One answer may be missed.
+const RECENT_MS: u64 = 3 * ASK_MS;
 
 /// What is known of disks.
 #[derive(Debug, Default)]
@@ -24,6 +26,8 @@ struct State {
     told: Arc<BTreeMap<NodeId, DiskReport>>,
     /// When each was asked last, and whether it has answered.
     asked: BTreeMap<NodeId, (MonotonicMs, bool)>,
+    /// When each report was asked for.
+    told_at: BTreeMap<NodeId, MonotonicMs>,
     has_news: bool,
 }
 
@@ -39,6 +43,13 @@ impl Disks {
         let unheard = state.asked.iter().filter(|(node, _)| !state.told.contains_key(node));
         let awaited = unheard.filter(|(_, (_, has_answered))| !has_answered);
         awaited.map(|(_, (at, _))| at.plus_ms(AWAITED_MS)).filter(|until| now < *until).max()
+    }
+
+    /// A broker's disk, if the broker has reported it lately.
+    pub(super) fn recent(&self, now: MonotonicMs, node: NodeId) -> Option<Disk> {
+        let state = self.0.lock();
+        let is_recent = now.since_ms(*state.told_at.get(&node)?) <= RECENT_MS;
+        state.told.get(&node).filter(|_| is_recent).map(|report| report.disk)
     }
 
     /// What a plan is to know of disks.
@@ -61,6 +72,11 @@ impl Disks {
     fn due(&self, now: MonotonicMs, image: &MetadataImage) -> (Vec<NodeId>, Option<MonotonicMs>) {
         let mut state = self.0.lock();
         state.asked.retain(|node, _| image.broker(*node).is_some());
+        if state.told.keys().any(|node| image.broker(*node).is_none()) {
+            // Another machine may join under the id of a removed node.
+            Arc::make_mut(&mut state.told).retain(|node, _| image.broker(*node).is_some());
+            state.told_at.retain(|node, _| image.broker(*node).is_some());
+        }
         let mut due = Vec::new();
         for broker in image.active_brokers() {
             let is_due = state.asked.get(&broker.id).is_none_or(|(at, has_answered)| {
@@ -79,9 +95,11 @@ impl Disks {
     fn note(&self, node: NodeId, report: Option<DiskReport>) {
         let mut state = self.0.lock();
         // It may come when another node is the controller.
-        let Some((_, has_answered)) = state.asked.get_mut(&node) else { return };
+        let Some((asked_at, has_answered)) = state.asked.get_mut(&node) else { return };
         *has_answered = true;
+        let asked_at = *asked_at;
         if let Some(report) = report {
+            state.told_at.insert(node, asked_at);
             Arc::make_mut(&mut state.told).insert(node, report);
             state.has_news = true;
         }

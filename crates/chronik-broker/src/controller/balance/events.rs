@@ -36,7 +36,11 @@ pub(super) struct Events {
 fn newcomer(cause: Cause) -> Option<NodeId> {
     match cause {
         Cause::Joined(node) | Cause::Returned(node) => Some(node),
-        Cause::Leaves(_) | Cause::Gone(_) | Cause::TooFewReplicas => None,
+        Cause::Leaves(_)
+        | Cause::Gone(_)
+        | Cause::TooFewReplicas
+        | Cause::FullDisk(_)
+        | Cause::UnevenLeads => None,
     }
 }
 
@@ -119,10 +123,8 @@ impl Events {
 
     /// The nodes that came back when others had got their replicas, or were about to, and have not been there for long.
     pub(super) fn just_returned(&self, now: MonotonicMs) -> impl Iterator<Item = NodeId> {
-        self.uneven.iter().filter(move |(_, due)| now < **due).filter_map(|(cause, _)| match cause {
-            Cause::Returned(node) => Some(*node),
-            Cause::Joined(_) | Cause::Leaves(_) | Cause::Gone(_) | Cause::TooFewReplicas => None,
-        })
+        let settling = self.uneven.iter().filter(move |(_, due)| now < **due);
+        settling.filter_map(|(cause, _)| if let Cause::Returned(node) = cause { Some(*node) } else { None })
     }
 
     /// From now on replicas are to be evened out.

@@ -6,6 +6,8 @@
 //! | a node is to leave the cluster | at once | others get its replicas |
 //! | a node is away | after `cluster.replace.after.ms` | the same; it ends where the node is back before the copy is whole |
 //! | a node has joined, is back, or was replaced | once it has settled | replicas, then leads are evened out |
+//! | a disk is over 80 % full, and another 20 points lower | after 10 minutes ([`Drift`]) | replicas leave it until it is below 75 % |
+//! | leads differ by more than 3 and 10 % | after 5 minutes | lists are reordered, except those of an operator |
 //!
 //! It acts on these events only, so that in between an operator's placement stays as it is. Replicas are evened out while all nodes are
 //! there and nobody else moves partitions: a rolling restart moves nothing, and an operator's plan is not disturbed. What is under way
@@ -15,6 +17,7 @@
 //! No disk is filled for it: brokers say how full theirs are ([`Disks`]).
 
 mod disks;
+mod drift;
 mod events;
 mod work;
 
@@ -24,7 +27,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use chronik_controller::RequestedReassignments;
-use chronik_controller::balance::{Cause, Move, NodeState, Observed, Reports, list_joining};
+use chronik_controller::balance::{
+    Cause, Move, NodeState, Observed, Partition, Reports, level_leads, list_joining, relieve,
+};
 use chronik_metadata::{
     CommandBatch, Delta, MetadataImage, PartitionChange, PartitionImage, ProposeError, SetConfig,
 };
@@ -35,6 +40,7 @@ use super::Controller;
 use crate::cluster::Planned;
 
 use disks::Disks;
+use drift::Drift;
 use events::Events;
 use work::{Work, can_move};
 
@@ -68,6 +74,7 @@ pub(super) struct Balance {
 #[derive(Debug, Default)]
 struct State {
     events: Events,
+    drift: Drift,
     work: Option<Work>,
     /// What the last plan was made from, beside the partitions.
     planned_for: Option<Affairs>,
@@ -184,6 +191,7 @@ impl State {
             self.wait_for(now, cause, obstacle);
             return Some(Vec::new());
         }
+        self.obstacle = None;
         let begun = work.begin(image);
         let is_moving = image.moving().any(|(_, _, state)| !is_moved_by_operator(state) && can_move(state));
         if !begun.is_empty() || is_moving || work.waiting_count() > 0 {
@@ -223,7 +231,9 @@ impl State {
         if let Some(cause) = cause {
             return Some(Work::new(cause, true, repair, reports.disks));
         }
-        let cause = *affairs.causes.first()?;
+        let Some(&cause) = affairs.causes.first() else {
+            return self.plan_for_drift(now, image, &observed, reports);
+        };
         if let Some(obstacle) = Obstacle::of(image, &affairs.states) {
             self.wait_for(now, cause, obstacle);
             return None;
@@ -236,6 +246,47 @@ impl State {
             return None;
         }
         Some(Work::new(cause, false, plan, reports.disks))
+    }
+
+    /// Looks for full disks and uneven leads; whether they call for a plan.
+    fn has_drifted(&mut self, now: MonotonicMs, image: &MetadataImage, disks: &Disks) -> bool {
+        if self.work.is_some() || image.moving().any(|(_, _, state)| can_move(state)) {
+            self.drift.forget_all();
+            return false;
+        }
+        self.drift.look(now, image, |node| disks.recent(now, node))
+    }
+
+    /// What is to be done about a full disk or uneven leads, where no node has come or gone.
+    fn plan_for_drift(
+        &mut self,
+        now: MonotonicMs,
+        image: &MetadataImage,
+        Observed { nodes, partitions }: &Observed,
+        reports: Reports,
+    ) -> Option<Work> {
+        let is_placed_by_operator = |partition: &Partition| {
+            let state = image.topic_by_id(partition.topic).and_then(|topic| topic.partition(partition.index));
+            state.is_some_and(|state| state.wanted.is_some())
+        };
+        for cause in self.drift.due(now) {
+            let plan = if let Cause::FullDisk(node) = cause {
+                relieve(nodes, partitions, node)
+            } else {
+                level_leads(nodes, partitions, is_placed_by_operator)
+            };
+            if plan.moves.is_empty() {
+                self.drift.forget(cause);
+                continue;
+            }
+            if let Some(obstacle) = Obstacle::of(image, &reports.states) {
+                self.wait_for(now, cause, obstacle);
+                return None;
+            }
+            return Some(Work::new(cause, false, plan, reports.disks));
+        }
+        self.obstacle = None;
+        None
     }
 
     fn wait_for(&mut self, now: MonotonicMs, cause: Cause, obstacle: Obstacle) {
@@ -317,10 +368,12 @@ impl Controller {
         }
         if !config.is_enabled {
             state.work = None;
+            state.drift.forget_all();
             return None;
         }
         let next = self.ask_for_disks(now, &image).into_iter().chain(next).min();
-        let has_news = self.balance.has_news.swap(false, Ordering::AcqRel);
+        let has_drifted = state.has_drifted(now, &image, &self.balance.disks);
+        let has_news = self.balance.has_news.swap(false, Ordering::AcqRel) || has_drifted;
         let affairs = Affairs { states: state.events.states(&image), causes: state.events.due(now) };
         let is_other = state.planned_for.as_ref() != Some(&affairs);
         let is_to_remind = reminder.is_some_and(|at| at <= now);
