@@ -11,7 +11,7 @@ use chronik_replication::{FetchPosition, Fetcher, follower};
 use chronik_types::{ErrorCode, MonotonicMs, NodeId, Now};
 
 use super::request::{Answered, Bounds, answer_of, decode, encode};
-use super::throttle::Rates;
+use super::throttle::{Rates, answer_bytes_max};
 use super::{Followers, Key, Lane, Lanes, PeerError, endpoint_of};
 use crate::partition::Applied;
 use crate::timers::{Expire, TimerKey};
@@ -41,6 +41,10 @@ pub(super) struct LaneState {
     pub(super) rates_known_at: Option<MonotonicMs>,
     /// Those of which nothing is asked for until what there is has been synced.
     syncing: BTreeSet<Key>,
+    /// When the last request was sent.
+    pub(super) asked_at: MonotonicMs,
+    /// The shortest time that an answer has taken on this connection, in milliseconds.
+    round_trip_ms: Option<u64>,
     failure_count: u32,
     /// Nothing is sent before.
     not_before: Option<MonotonicMs>,
@@ -69,6 +73,14 @@ impl LaneState {
                 self.fetcher.delay(key, until);
             }
         }
+    }
+
+    /// How large the answer to the request under way may be, where a rate bounds all of its partitions. Producers may wait for any other.
+    fn copied_bytes_max(&self) -> Option<i32> {
+        let bytes_max = self.fetcher.asked().try_fold(0, |most: u64, key| {
+            Some(most.max(answer_bytes_max(self.copies.get(&key)?, self.round_trip_ms.unwrap_or(0))?))
+        });
+        bytes_max?.try_into().ok()
     }
 
     /// What there is of a partition is being synced: nothing is asked for until that is done.
@@ -105,6 +117,7 @@ impl LaneState {
 
     fn failed(&mut self, now: MonotonicMs) {
         self.fetcher.failed();
+        self.round_trip_ms = None;
         let pause_ms = BACKOFF_MS_MIN.checked_shl(self.failure_count.min(8)).unwrap_or(BACKOFF_MS_MAX);
         self.failure_count = self.failure_count.saturating_add(1);
         self.not_before = Some(now.plus_ms(pause_ms.min(BACKOFF_MS_MAX)));
@@ -144,7 +157,7 @@ impl Followers {
         else {
             return;
         };
-        let bounds = Bounds {
+        let mut bounds = Bounds {
             max_wait_ms: if lane == Lane::Main {
                 self.cluster.config.replica_fetch_wait_max_ms
             } else {
@@ -172,6 +185,8 @@ impl Followers {
                 }
                 return;
             };
+            state.asked_at = now.monotonic;
+            bounds.max_bytes = bounds.max_bytes.min(state.copied_bytes_max().unwrap_or(i32::MAX));
             match encode(self.cluster.node_id(), own.epoch, bounds, &plan) {
                 Ok(frame) => frame,
                 Err(error) => {
@@ -242,6 +257,8 @@ impl Followers {
                 let mut state = state.lock();
                 state.fetcher.answered(session_id);
                 state.failure_count = 0;
+                let took_ms = now.monotonic.since_ms(state.asked_at);
+                state.round_trip_ms = Some(state.round_trip_ms.map_or(took_ms, |ms| ms.min(took_ms)));
                 drop(state);
                 if let Some(lasted_ms) = self.unreached.answered(now.monotonic, leader) {
                     tracing::info!("Broker {leader} is reached again after {} s", lasted_ms / 1_000);

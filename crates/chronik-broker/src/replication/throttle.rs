@@ -6,6 +6,9 @@
 //!
 //! At 1 MB/s an answer with 500 kB of a partition that is copied has the next one asked for half a second later, for it and all others
 //! that are copied. What a leader may send is shared out among those that copy from it: with 50 MB/s and two of them each takes 25 MB/s.
+//!
+//! Answers are small, so that the rate holds over milliseconds too: the threads that send and write them also serve producers and replicas
+//! in sync, which wait meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,6 +30,10 @@ const SENT_RATE: &str = "leader.replication.throttled.rate";
 const PAUSE_MS_MAX: u64 = 10_000;
 /// For how long it is taken for known how fast partitions may be copied, and who copies from whom, in milliseconds.
 const RATES_KNOWN_MS: u64 = 1_000;
+/// An answer holds what may be copied in this time, in milliseconds, or in two round trips to a leader that is further away.
+const ANSWER_MS: u64 = 5;
+/// Smaller answers would save producers no time, and cost more requests.
+const ANSWER_BYTES_MIN: u64 = 128 << 10;
 
 /// Whose time copies take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,26 +50,29 @@ pub(super) type Rates = BTreeMap<Account, u64>;
 /// When what was copied so far will have taken its time, by account and rate.
 #[derive(Debug, Default)]
 pub(super) struct Throttle {
-    free_at: Mutex<BTreeMap<(Account, u64), MonotonicMs>>,
+    /// In microseconds: a small answer takes less than a millisecond.
+    free_at_us: Mutex<BTreeMap<(Account, u64), u64>>,
     copiers: Mutex<Option<(MonotonicMs, BTreeMap<NodeId, u64>)>>,
 }
 
 impl Throttle {
-    /// Counts bytes.
-    fn spend(&self, now: MonotonicMs, bytes: u64, rates: &Rates) {
-        let mut accounts = self.free_at.lock();
-        accounts.retain(|_, free_at| now < *free_at);
+    /// Counts bytes from when they were asked for, so that their time on the way is a part of the pause.
+    fn spend(&self, asked_at: MonotonicMs, bytes: u64, rates: &Rates) {
+        let mut accounts = self.free_at_us.lock();
+        accounts.retain(|_, free_at_us| asked_at < MonotonicMs(*free_at_us / 1_000).plus_ms(PAUSE_MS_MAX));
         for (account, rate) in rates {
-            let free_at = accounts.entry((*account, *rate)).or_insert(now);
-            *free_at = free_at.plus_ms(bytes.saturating_mul(1_000) / rate.max(&1));
+            let free_at_us = accounts.entry((*account, *rate)).or_default();
+            let from_us = asked_at.0.saturating_mul(1_000).max(*free_at_us);
+            *free_at_us = from_us.saturating_add(bytes.saturating_mul(1_000_000) / rate.max(&1));
         }
     }
 
     /// Until when nothing is to be asked for, or when to look again; `None` where it may be now.
     fn held_until(&self, now: MonotonicMs, rates: &Rates) -> Option<MonotonicMs> {
-        let accounts = self.free_at.lock();
-        let free_at = rates.iter().filter_map(|(account, rate)| accounts.get(&(*account, *rate))).max()?;
-        (now < *free_at).then(|| (*free_at).min(now.plus_ms(PAUSE_MS_MAX)))
+        let accounts = self.free_at_us.lock();
+        let free_at_us = rates.iter().filter_map(|(account, rate)| accounts.get(&(*account, *rate))).max()?;
+        let free_at = MonotonicMs(free_at_us / 1_000);
+        (now < free_at).then(|| free_at.min(now.plus_ms(PAUSE_MS_MAX)))
     }
 
     /// How many brokers copy partitions from a leader, as far as these move.
@@ -74,6 +84,12 @@ impl Throttle {
         }
         known.as_ref().and_then(|(_, counts)| counts.get(&leader)).copied().unwrap_or(1).max(1)
     }
+}
+
+/// How large an answer may be for a partition that is copied at these rates; `None` where no rate bounds it.
+pub(super) fn answer_bytes_max(rates: &Rates, round_trip_ms: u64) -> Option<u64> {
+    let ms = ANSWER_MS.max(round_trip_ms.saturating_mul(2));
+    Some((rates.values().min()?.saturating_mul(ms) / 1_000).max(ANSWER_BYTES_MIN))
 }
 
 fn copiers(image: &MetadataImage) -> BTreeMap<NodeId, u64> {
@@ -158,7 +174,7 @@ impl Followers {
     ) {
         self.look_up_rates(now, image, state);
         if let Some(rates) = state.copies.get(key) {
-            self.throttle.spend(now, u64::try_from(size_bytes).unwrap_or(u64::MAX), rates);
+            self.throttle.spend(state.asked_at, u64::try_from(size_bytes).unwrap_or(u64::MAX), rates);
         }
     }
 
@@ -225,6 +241,15 @@ mod tests {
         assert_eq!(throttle.held_until(at(0), &slow), Some(at(1_000)));
         assert_eq!(throttle.held_until(at(500), &fast), None);
         assert_eq!(throttle.held_until(at(500), &slow), Some(at(1_000)));
+    }
+
+    #[test]
+    fn answers_that_take_less_than_a_millisecond_add_up() {
+        let (throttle, rates) = (Throttle::default(), received(50_000_000));
+        for _ in 0..100 {
+            throttle.spend(at(0), 40_000, &rates);
+        }
+        assert_eq!(throttle.held_until(at(0), &rates), Some(at(80)));
     }
 
     #[test]

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_metadata::{
-    AssignPartition, ConfigResource, CreateTopic, Reassignment, SetConfig, SetPartitionLeader, SetReplicas,
-    UpdateIsr,
+    AssignPartition, ConfigResource, CreateTopic, DeleteTopic, Reassignment, SetConfig, SetPartitionLeader,
+    SetReplicas, UpdateIsr,
 };
 use chronik_protocol::frame::{FRAME_LENGTH_BYTES, encode_response};
 use chronik_protocol::messages::FetchResponse;
@@ -26,13 +26,14 @@ const PARTITION_COUNT: i32 = 6;
 /// What the session of a lane has, by partition, and who waits for an answer.
 type Session = (BTreeMap<i32, i64>, Option<PeerAnswer>);
 
-/// Leaders that answer when they are told to.
+/// Leaders that answer when they are told to, and the `max_bytes` of the last request in each lane.
 #[derive(Default)]
-struct Leaders(Mutex<BTreeMap<(NodeId, Lane), Session>>);
+struct Leaders(Mutex<BTreeMap<(NodeId, Lane), Session>>, Mutex<BTreeMap<Lane, i32>>);
 
 impl PeerClient for Leaders {
     fn call(&self, to: NodeId, lane: Lane, _address: (String, u16), frame: Bytes, done: PeerAnswer) {
         let request = request_of(&frame);
+        self.1.lock().insert(lane, request.max_bytes);
         let mut lanes = self.0.lock();
         let (session, waiting) = lanes.entry((to, lane)).or_default();
         if request.session_epoch == 0 {
@@ -194,4 +195,53 @@ fn copies_stop_while_there_is_little_room() {
     fixture.disk.set_capacity_bytes(None);
     fixture.pass(5_000);
     assert_eq!(leader.asked(2, Lane::Moves).len(), 4);
+}
+
+#[test]
+fn answers_hold_milliseconds_of_the_rate_until_producers_may_wait_for_the_copy() {
+    let (fixture, leader) = given();
+    let max_bytes = || leader.1.lock()[&Lane::Moves];
+    assert_eq!(max_bytes(), 250_000, "5 ms at 50 MB/s");
+    for (took_ms, wanted) in [(20, 2_000_000), (1, 250_000), (20, 250_000)] {
+        fixture.pass(took_ms);
+        leader.answer(0, &Bytes::new(), 9);
+        assert_eq!(
+            max_bytes(),
+            wanted,
+            "a leader that is far away sends more, and one that is busy does not"
+        );
+    }
+    leader.answer(1, &record(), 1);
+    fixture.broker.partitions.logs.flush_queue().sync_batch();
+    fixture.pass(5);
+    leader.answer(0, &Bytes::new(), 9);
+    assert_eq!(max_bytes(), fixture.broker.cluster.config.replica_fetch_response_max_bytes);
+}
+
+/// No copy is answered here, and more wait for their turn.
+#[test]
+fn a_new_partition_is_fetched_at_once_while_copies_wait() {
+    let (fixture, leader) = given();
+    let (index, replicas) = (PartitionIndex(PARTITION_COUNT), [2, 1].map(NodeId));
+    let commands = vec![
+        AssignPartition::new(MOVED, index, &replicas).into(),
+        SetPartitionLeader::new(MOVED, index, Some(NodeId(2))).into(),
+        UpdateIsr::new(MOVED, index, &replicas, None).into(),
+    ];
+    apply(&fixture, commands);
+    assert_eq!(leader.asked(2, Lane::Newcomers), [(PARTITION_COUNT, 0)]);
+}
+
+#[test]
+fn a_topic_that_is_made_again_during_its_move_leaves_no_log() {
+    let (fixture, leader) = given();
+    let has_log = || fixture.broker.partitions.logs.logs().iter().any(|log| log.topic_id() == MOVED);
+    leader.answer(0, &record(), 9);
+    assert!(has_log());
+    apply(&fixture, vec![DeleteTopic::new(MOVED).into()]);
+    apply(&fixture, vec![CreateTopic::new("moved", TopicId(9), PARTITION_COUNT, 2).into()]);
+    // This answer was on its way.
+    leader.answer(1, &record(), 9);
+    assert!(!has_log());
+    assert_eq!((leader.asked(2, Lane::Moves), fixture.image().moving_count()), (vec![], 0));
 }
