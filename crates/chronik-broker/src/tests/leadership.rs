@@ -567,13 +567,13 @@ fn a_broker_does_not_go_on_in_an_epoch_of_its_earlier_process_before_it_is_regis
     assert_eq!(code(error), ErrorCode::NotLeaderOrFollower);
 }
 
-fn delete(fixture: &Fixture, before: i64) -> Pending {
+pub(super) fn delete(fixture: &Fixture, before: i64) -> Pending {
     let partition = DeleteRecordsPartition { partition_index: 0, offset: before };
     let topic = DeleteRecordsTopic { name: "shared".to_owned(), partitions: vec![partition] };
     fixture.send(2, &DeleteRecordsRequest { topics: vec![topic], timeout_ms: 1_000 })
 }
 
-fn low_watermark(pending: &Pending) -> (i64, ErrorCode) {
+pub(super) fn low_watermark(pending: &Pending) -> (i64, ErrorCode) {
     let answer: DeleteRecordsResponse = response(pending, 2);
     let partition = &answer.topics[0].partitions[0];
     (partition.low_watermark, code(partition.error_code))

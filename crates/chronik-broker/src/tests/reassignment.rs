@@ -21,12 +21,16 @@ use chronik_protocol::messages::{
     ProduceResponse,
 };
 use chronik_protocol::records::BatchOptions;
-use chronik_types::{ErrorCode, NodeId, TopicPartition};
+use chronik_replication::follower::EpochEnd;
+use chronik_types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicPartition};
 use parking_lot::Mutex;
 
-use super::leadership::{INDEX, TOPIC, apply, batch, fetched, produce, three_brokers};
+use super::followers::{answer, follow_first, stamped, take, write};
+use super::leadership::{
+    INDEX, TOPIC, apply, batch, delete, fetched, lead, low_watermark, numbered, produce, three_brokers,
+};
 use super::{Fixture, LOG_DIR, code, response};
-use crate::partition::Confirmation;
+use crate::partition::{Confirmation, LeaderAnswer};
 
 /// Brokers 1, 2 and 3 hold `shared-0`, which broker 1 leads; broker 4 has nothing.
 fn four_brokers() -> Fixture {
@@ -215,7 +219,7 @@ fn give_away(fixture: &Fixture) {
 #[test]
 fn a_log_is_deleted_only_by_news() {
     let fixture = three_brokers();
-    super::leadership::lead(&fixture, 2);
+    lead(&fixture, 2);
     drop(fixture.partition("shared", 0));
     give_away(&fixture);
     assert!(has_log(&fixture), "it may have come back since");
@@ -240,4 +244,69 @@ fn a_replica_is_in_the_directory_where_it_is() {
     assert_eq!(ask(LOG_DIR, "shared"), ErrorCode::None);
     assert_eq!(ask("/elsewhere", "shared"), ErrorCode::LogDirNotFound);
     assert_eq!(ask(LOG_DIR, "other"), ErrorCode::ReplicaNotAvailable);
+}
+
+#[test]
+fn a_log_that_went_and_came_back_in_replayed_entries_is_kept_and_cut_where_it_differs() {
+    let fixture = three_brokers();
+    lead(&fixture, 2);
+    follow_first(&fixture, "kept");
+    let records = stamped(batch(BatchOptions::default()).into(), 1, 1);
+    assert_eq!(take(&fixture, LeaderAnswer { records, ..answer(1, 1, 1) }), (2, 1));
+    give_away(&fixture);
+    reassign(&fixture, &[2, 3, 1]);
+    fixture.broker.partitions.retire_strays();
+    assert_eq!(fixture.partition("shared", 0).log().log_end_offset(), Offset(2));
+    let diverging = Some(EpochEnd { leader_epoch: LeaderEpoch(1), end_offset: Offset(1) });
+    assert_eq!(take(&fixture, LeaderAnswer { diverging, ..answer(held(&fixture).1, 2, 1) }), (1, 1));
+}
+
+#[test]
+fn delete_records_is_answered_while_a_copy_lags() {
+    let fixture = four_brokers();
+    let _written = produce(&fixture, 9);
+    reassign(&fixture, &[1, 2, 4]);
+    for (node, offset) in [(2, 1), (3, 1), (4, 0)] {
+        fetched(&fixture, node, offset, 0);
+    }
+    let deleted = delete(&fixture, 1);
+    for node in [2, 3] {
+        fetched(&fixture, node, 1, 1);
+    }
+    assert_eq!(low_watermark(&deleted), (1, ErrorCode::None));
+}
+
+/// `min.insync.replicas` is 2.
+#[test]
+fn no_produce_fails_on_the_way_from_one_replica_to_three() {
+    let fixture = four_brokers();
+    reassign(&fixture, &[1]);
+    reassign(&fixture, &[1, 2, 4]);
+    for (end, followers) in [(1, &[][..]), (2, &[2]), (3, &[2]), (4, &[2, 4]), (5, &[2, 4])] {
+        let written = produce(&fixture, 9);
+        for node in followers {
+            fetched(&fixture, *node, end, 0);
+        }
+        run(&fixture);
+        let answer: ProduceResponse = response(&written, 9);
+        assert_eq!(answer.responses[0].partition_responses[0].error_code, 0, "with {followers:?}");
+    }
+    assert_eq!((held(&fixture).2, moving(&fixture)), (vec![1, 2, 4], vec![]));
+}
+
+/// A new leader has a producer that it does not know wait for earlier batches (ADR 14).
+#[test]
+fn a_producer_that_was_idle_during_a_move_goes_on_at_once_at_the_new_replica() {
+    let fixture = four_brokers();
+    lead(&fixture, 2);
+    give_away(&fixture);
+    reassign(&fixture, &[1]);
+    let records = stamped(batch(numbered(7)).into(), 0, 1);
+    take(&fixture, LeaderAnswer { records, ..answer(held(&fixture).1, 0, 1) });
+    apply(&fixture, vec![UpdateIsr::new(TOPIC, INDEX, &[1, 2, 3].map(NodeId), None).into()]);
+    lead(&fixture, 1);
+    run(&fixture);
+    assert_eq!(held(&fixture).2, [1]);
+    assert!(write(&fixture, batch(numbered(7)).into()).unwrap().is_duplicate);
+    assert_eq!(write(&fixture, batch(numbered(8)).into()).unwrap().first_offset, Offset(1));
 }

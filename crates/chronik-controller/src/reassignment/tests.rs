@@ -203,6 +203,18 @@ fn a_move_does_not_end_below_the_minimum() {
     assert_eq!(world.told(), (vec![1, 2, 4], vec![2, 4], Some(2)));
 }
 
+/// KAFKA-19975.
+#[test]
+fn a_dead_node_in_both_lists_holds_up_no_move() {
+    let world = World::new();
+    world.in_sync(&[1, 3]);
+    world.apply(vec![FenceBroker::new(NodeId(2), None).into()]);
+    world.reassign(&[1, 2, 4]);
+    world.in_sync(&[1, 3, 4]);
+    assert!(world.end());
+    assert_eq!(world.told(), (vec![1, 2, 4], vec![1, 4], Some(1)));
+}
+
 #[test]
 fn the_next_leader_is_in_service() {
     let world = World::new();
