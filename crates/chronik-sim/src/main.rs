@@ -53,6 +53,9 @@ struct Arguments {
     /// Have some producers of each cluster work in transactions.
     #[arg(long)]
     transactions: bool,
+    /// Kill nodes of each cluster, and have them restart at other addresses.
+    #[arg(long)]
+    new_addresses: bool,
     /// Go on after a violation, and tell the seed of each.
     #[arg(long)]
     keep_going: bool,
@@ -115,6 +118,7 @@ impl Arguments {
                     faults: self.faults.clone(),
                     compacted: self.compacted,
                     transactions: self.transactions,
+                    new_addresses: self.new_addresses,
                     is_traced,
                     ..Default::default()
                 };
@@ -275,12 +279,14 @@ mod progress {
                 told
             } else {
                 format!(
-                    "{told}\nfaults: {}\nmessages: {}; topics deleted: {}; partitions moved: {}; nodes removed: {}; logs \
-                     cleaned: {}",
+                    "{told}\nfaults: {}\nmessages: {}; topics deleted: {}; partitions moved: {}; moves cancelled: {}; new \
+                     addresses: {}; nodes removed: {}; logs cleaned: {}",
                     counts.faults,
                     counts.messages,
                     counts.topics_deleted,
                     counts.partitions_moved,
+                    counts.moves_cancelled,
+                    counts.addresses_changed,
                     counts.nodes_removed,
                     counts.logs_cleaned
                 )

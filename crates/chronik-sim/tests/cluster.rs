@@ -29,7 +29,9 @@ fn every_checker_holds_while_every_kind_of_fault_strikes() {
     }
     assert!(idle_count <= 2, "{idle_count} histories have no acknowledged record");
     let MessageCounts { lost, doubled, late, late_requests } = seen.messages;
-    for count in [lost, doubled, late, late_requests, seen.topics_deleted, seen.nodes_removed] {
+    for count in
+        [lost, doubled, late, late_requests, seen.topics_deleted, seen.nodes_removed, seen.moves_cancelled]
+    {
         assert!(count > 0, "{seen:?}");
     }
     // Kinds that no seed up to here has drawn strike where they are asked for.
@@ -79,7 +81,8 @@ fn bites_where(options: &Options, known: u64, sabotage: Sabotage, faults: &[Faul
     }
     // What ships breaks no rule in the same history. The first ones are lived through as they are anyway.
     let lived_through = if options.transactions { TRANSACTIONAL_SEEDS } else { SEEDS };
-    let is_lived_through = seed < lived_through && faults.is_empty() && !options.compacted;
+    let is_lived_through =
+        seed < lived_through && faults.is_empty() && !options.compacted && !options.new_addresses;
     if !is_lived_through {
         let control = run(seed, Options { sabotage: None, ..options }).finding;
         assert_eq!(control, None, "seed {seed} without {sabotage:?}");
@@ -102,6 +105,19 @@ fn transactions_are_seen_as_a_whole_or_not_at_all() {
         acknowledged += outcome.counts.acknowledged;
     }
     assert!(acknowledged > 500, "{acknowledged}");
+}
+
+#[test]
+fn nodes_that_restart_at_other_addresses_are_followed() {
+    let options = Options { new_addresses: true, ..Options::default() };
+    let mut changed_count = 0;
+    for seed in 0..4 {
+        let outcome = run(seed, options.clone());
+        assert_eq!(outcome.finding, None, "chronik-sim cluster --new-addresses --seeds {seed} --trace");
+        changed_count += outcome.counts.addresses_changed;
+    }
+    assert!(changed_count > 0);
+    bites_where(&options, 0, Sabotage::KeepOldAddresses, &[], Rule::Convergence, "the metadata has it at");
 }
 
 /// Those that take producers of transactions.
@@ -178,7 +194,7 @@ macro_rules! sabotages {
         #[test]
         fn every_rule_is_broken_and_every_sabotage_breaks_one() {
             // What depends on the past breaks no rule of brokers: two histories of a seed differ.
-            let sabotages = [$(Sabotage::$sabotage,)+ Sabotage::DependOnThePast];
+            let sabotages = [$(Sabotage::$sabotage,)+ Sabotage::DependOnThePast, Sabotage::KeepOldAddresses];
             let sabotages: Vec<Sabotage> = sabotages.into_iter().chain(TRANSACTIONAL_SABOTAGES).collect();
             assert_eq!(Sabotage::ALL.into_iter().find(|sabotage| !sabotages.contains(sabotage)), None);
             let rules = [$(Rule::$rule,)+ Rule::Defect, Rule::Transactions];
@@ -189,12 +205,12 @@ macro_rules! sabotages {
 
 sabotages! {
     lost_records_bite at 2: LyingDisk under PowerLoss breaks Acknowledged "was acknowledged, and None is there";
-    forgotten_unclean_ends_bite at 93: ForgetUncleanEnds under PowerLoss | Pause | Shutdown breaks Acknowledged "is there";
+    forgotten_unclean_ends_bite at 161: ForgetUncleanEnds under PowerLoss | Pause | Shutdown breaks Acknowledged "is there";
     acknowledged_refusals_bite at 0: AcknowledgeRefused breaks Acknowledged "is nowhere";
     refusals_told_as_known_bite at 0: CallRefusedKnown breaks Acknowledged "is nowhere";
     deletions_bite at 0: DeleteUnasked breaks Acknowledged "nobody has deleted that much";
     deletions_elsewhere_bite at 0: DeleteElsewhere breaks Acknowledged "nobody has deleted that much";
-    deletions_of_topics_bite at 1: DeleteTopicsUnasked breaks Acknowledged "were asked for, and";
+    deletions_of_topics_bite at 0: DeleteTopicsUnasked breaks Acknowledged "were asked for, and";
     two_values_bite at 161: ForgetUncleanEnds under PowerLoss | Pause | Shutdown breaks OneValue "was Value";
     other_values_for_late_readers_bite at 0: GiveOthersLate breaks OneValue "is read there";
     records_of_other_topics_bite at 9: WriteToAnotherTopic breaks OneValue "which was written to another topic";
@@ -217,6 +233,7 @@ sabotages! {
     a_closed_way_back_bites at 0: SeeClosedWay breaks Images "the way there or back is not open";
     a_return_in_one_epoch_bites at 0: SeeReturnInOneEpoch breaks Images "in which it was dropped";
     copies_that_are_counted_on_bite at 2: SeeEligibleCopy breaks Images "who is still being sent the log";
+    early_ends_of_moves_bite at 2: SeeEarlyFinish breaks Images "below its minimum";
     logs_deleted_by_replay_bite at 5: DeleteByReplay breaks InSync;
     a_leader_out_of_the_isr_bites at 0: SeeLeaderOutOfIsr breaks Images "the leader is not in sync";
     shared_topic_ids_bite at 0: GiveTopicIdsAgain breaks Images "was made with the id";

@@ -22,6 +22,10 @@ pub struct Counts {
     pub topics_deleted: u64,
     /// Partitions that began to move to other nodes, or back.
     pub partitions_moved: u64,
+    /// Moves that were cancelled.
+    pub moves_cancelled: u64,
+    /// Restarts at another address.
+    pub addresses_changed: u64,
     /// Nodes that left their cluster.
     pub nodes_removed: u64,
     /// How often a log was compacted, or that was given up.
@@ -39,6 +43,8 @@ impl AddAssign for Counts {
         self.messages += other.messages;
         self.topics_deleted += other.topics_deleted;
         self.partitions_moved += other.partitions_moved;
+        self.moves_cancelled += other.moves_cancelled;
+        self.addresses_changed += other.addresses_changed;
         self.nodes_removed += other.nodes_removed;
         self.logs_cleaned += other.logs_cleaned;
         self.ends += other.ends;

@@ -65,7 +65,7 @@ pub(super) enum Effect {
     /// A message of the metadata log.
     Raft { life: Life, to: NodeId, message: PeerMessage },
     /// A follower asks its leader.
-    Fetch { life: Life, to: NodeId, lane: Lane, frame: Bytes, done: PeerAnswer },
+    Fetch { life: Life, to: NodeId, host: String, lane: Lane, frame: Bytes, done: PeerAnswer },
     /// A node asks the controller.
     Ask { life: Life, to: NodeId, frame: Bytes, done: Answered },
     /// A log directory has gone offline, and the process ends with it.
@@ -170,8 +170,8 @@ pub(super) struct Links {
 }
 
 impl PeerClient for Links {
-    fn call(&self, to: NodeId, lane: Lane, _address: (String, u16), frame: Bytes, done: PeerAnswer) {
-        self.effects.push(Effect::Fetch { life: self.life, to, lane, frame, done });
+    fn call(&self, to: NodeId, lane: Lane, (host, _port): (String, u16), frame: Bytes, done: PeerAnswer) {
+        self.effects.push(Effect::Fetch { life: self.life, to, host, lane, frame, done });
     }
 }
 

@@ -155,7 +155,7 @@ impl World {
     }
 
     fn not_settled(&self, is_done: impl Fn(&Producer) -> bool) -> Option<String> {
-        if let Some(text) = self.not_begun() {
+        if let Some(text) = self.not_begun().or_else(|| self.old_address()) {
             return Some(text);
         }
         let images: Vec<_> =

@@ -53,6 +53,7 @@ fn quiet() -> Plan {
         node_count: 3,
         founder_count: 3,
         removal: None,
+        changes_addresses: false,
         replication_factor: 3,
         min_insync: 2,
         is_flushed: false,

@@ -20,6 +20,7 @@
     reason = "the files are the broker's own, on a disk of the world"
 )]
 
+mod addresses;
 mod broken_disk;
 mod checkers;
 mod clients;
@@ -65,6 +66,8 @@ pub struct Options {
     pub compacted: bool,
     /// Whether some producers work in transactions.
     pub transactions: bool,
+    /// Whether nodes restart at other addresses.
+    pub new_addresses: bool,
     /// What is broken on purpose.
     pub sabotage: Option<Sabotage>,
     /// The only rule whose breaches are reported; a history goes on beyond those of all others.
@@ -94,11 +97,18 @@ pub fn run(seed: u64, options: Options) -> Outcome {
         // Histories without them stay as they are.
         plan.transactor_count = 1 + usize::try_from(seed % 3).unwrap_or(0);
     }
+    if options.new_addresses {
+        plan.changes_addresses = true;
+        plan.faults.push(Fault::Crash);
+    }
     let mut world = World::new(seed, plan, rng, options.sabotage, options.is_traced);
     world.trace.note(format_args!("{:?}", world.plan));
     world.checkers.only = options.only;
     world.checkers.strict_producer_count = u32::try_from(world.plan.producer_count).unwrap_or(0);
     world.checkers.is_compacted = world.plan.is_compacted;
+    if !world.plan.admin.alters_min_insync {
+        world.checkers.min_insync = world.plan.min_insync.unsigned_abs().into();
+    }
     let logged = options.is_traced.then(LogLines::default);
     world.logged.clone_from(&logged);
     let live = AssertUnwindSafe(|| match logged {

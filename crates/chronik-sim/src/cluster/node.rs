@@ -74,6 +74,8 @@ pub(super) struct Process {
 /// A machine.
 pub(super) struct Node {
     pub(super) id: NodeId,
+    /// Where it is reached now.
+    pub(super) host: String,
     pub(super) disk: SimDisk,
     pub(super) strikes: Arc<Strikes>,
     pub(super) clock: NodeClock,
@@ -130,6 +132,7 @@ impl Node {
         debug_assert!(made.is_ok(), "an empty disk without faults takes a directory");
         Self {
             id: node_id(position),
+            host: first_host(node_id(position)),
             disk,
             strikes: Arc::default(),
             clock,
@@ -226,7 +229,13 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
     };
     let now = node.clock.now();
     let (plan, effects) = (start.plan, start.effects);
-    let config = broker_config(node.id, plan);
+    let mut config = broker_config(node.id, plan);
+    if plan.changes_addresses && start.sabotage != Some(Sabotage::KeepOldAddresses) {
+        config.reached_at.0.clone_from(&node.host);
+        config.replication_address = Some(config.reached_at.clone());
+        config.cluster_nodes.retain(|listed| listed.id != node.id);
+        config.cluster_nodes.push(ClusterNode { host: node.host.clone(), ..listed(node.id) });
+    }
 
     // One that joins knows of nobody.
     let founder_count = if life.node < plan.founder_count { plan.founder_count } else { 0 };
@@ -309,8 +318,16 @@ pub(super) fn voters_max(controller: NodeId) -> usize {
     if controller.get() % 2 == 0 { 3 } else { 5 }
 }
 
+fn first_host(id: NodeId) -> String {
+    format!("node-{id}")
+}
+
+/// A node as the list of peers has it.
+fn listed(id: NodeId) -> ClusterNode {
+    ClusterNode { id, host: first_host(id), kafka_port: 9_092, raft_port: 9_093 }
+}
+
 fn broker_config(id: NodeId, plan: &Plan) -> BrokerConfig {
-    let host = |id: NodeId| format!("node-{id}");
     let mut topic_values = BrokerValues::new();
     let mut give = |name: &str, value: String| topic_values.insert(name.to_owned(), value);
     give("min.insync.replicas", plan.min_insync.to_string());
@@ -326,13 +343,12 @@ fn broker_config(id: NodeId, plan: &Plan) -> BrokerConfig {
     if plan.is_flushed {
         give("log.flush.interval.messages", "1".to_owned());
     }
-    let listed = |id| ClusterNode { id, host: host(id), kafka_port: 9_092, raft_port: 9_093 };
     let cluster_nodes = (0..plan.founder_count).map(node_id).map(listed);
     BrokerConfig {
         node_id: id,
         cluster_nodes: cluster_nodes.collect(),
         cluster_voters_max: voters_max(id),
-        reached_at: (host(id), 9_092),
+        reached_at: (first_host(id), 9_092),
         default_replication_factor: plan.replication_factor,
         auto_create_topics_enable: false,
         replica_lag_time_max_ms: plan.replica_lag_ms,

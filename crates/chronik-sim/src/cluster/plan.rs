@@ -123,6 +123,8 @@ pub(super) struct Plan {
     pub(super) founder_count: usize,
     /// One of them that leaves it then.
     pub(super) removal: Option<Removal>,
+    /// Whether nodes restart at other addresses.
+    pub(super) changes_addresses: bool,
     pub(super) replication_factor: i16,
     pub(super) min_insync: i16,
     /// Whether every record is synced before it counts (`flush.messages=1`).
@@ -232,6 +234,7 @@ impl Plan {
             node_count: all_count,
             founder_count: node_count,
             removal,
+            changes_addresses: false,
             replication_factor,
             min_insync,
             is_flushed,

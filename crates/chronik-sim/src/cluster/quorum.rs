@@ -24,17 +24,17 @@ impl World {
         let (handle, life) = (leader.handle.clone(), leader.life);
         let image = handle.image();
         let joining = self.nodes[self.plan.founder_count..].iter();
-        let waiting = joining.filter(|node| {
+        let mut waiting = joining.filter(|node| {
             let is_new = node.whereabouts == Whereabouts::Outside;
             is_new && node.process.is_some() && image.member(node.id).is_none()
         });
-        let Some(id) = waiting.map(|node| node.id).next().filter(|_| image.members().len() != 0) else {
+        let Some(node) = waiting.next().filter(|_| image.members().len() != 0) else {
             return;
         };
         let member = MemberImage {
-            id,
+            id: node.id,
             disk_id: DiskId::UNKNOWN,
-            host: format!("node-{id}"),
+            host: node.host.clone(),
             kafka_port: 9_092,
             raft_port: 9_093,
         };

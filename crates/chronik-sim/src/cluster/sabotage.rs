@@ -150,8 +150,12 @@ pub enum Sabotage {
     SeeClosedWay,
     /// or one that has a node back in the leader epoch in which it was dropped,
     SeeReturnInOneEpoch,
-    /// or one that counts on a node which has not been sent all of it yet.
+    /// or one that counts on a node which has not been sent all of it yet,
     SeeEligibleCopy,
+    /// or one whose move has ended with the leader alone in sync.
+    SeeEarlyFinish,
+    /// A node that restarts at another address announces its first one.
+    KeepOldAddresses,
     /// Whenever there is news of partitions, a node deletes the logs that it has ever been relieved of, also those that it has again.
     DeleteByReplay,
     /// Entries of the metadata log change on their way.
@@ -191,7 +195,7 @@ static PAST: AtomicU64 = AtomicU64::new(0);
 
 impl Sabotage {
     /// All of them.
-    pub const ALL: [Self; 70] = [
+    pub const ALL: [Self; 72] = [
         Self::LyingDisk,
         Self::IgnoreFailedSyncs,
         Self::ForgetUncleanEnds,
@@ -246,6 +250,8 @@ impl Sabotage {
         Self::SeeClosedWay,
         Self::SeeReturnInOneEpoch,
         Self::SeeEligibleCopy,
+        Self::SeeEarlyFinish,
+        Self::KeepOldAddresses,
         Self::DeleteByReplay,
         Self::ChangeEntries,
         Self::StopControllers,
@@ -369,6 +375,7 @@ impl Sabotage {
                 let state = Arc::make_mut(state);
                 state.elr = state.replicas.iter().copied().filter(|node| state.is_copying(*node)).collect();
             }
+            Self::SeeEarlyFinish if state.moving.is_none() => Arc::make_mut(state).isr = [leader].into(),
             Self::SeeForeignIsr => Arc::make_mut(state).isr = [leader, NO_NODE].into(),
             Self::SeeLeaderOutOfIsr => {
                 let others = state.replicas.iter().copied().filter(|replica| *replica != leader).collect();

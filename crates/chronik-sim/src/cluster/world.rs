@@ -274,11 +274,13 @@ impl World {
         match effect {
             Effect::Due { life, duty, at_ms } => self.schedule_duty(life, duty, at_ms),
             Effect::Raft { life, to, message } => self.send_raft_message(life.node, position(to), &message),
-            Effect::Fetch { life, to, lane, frame, done } => {
+            Effect::Fetch { life, to, host, lane, frame, done } => {
                 let to = position(to);
                 let key = (life.node, to, lane);
                 let known = self.network.follower_streams.get(&key).copied();
-                let stream = known.or_else(|| self.connect(Endpoint::Node(life.node), to, Port::Kafka));
+                let is_there = host == self.nodes[to].host;
+                let dial = || is_there.then(|| self.connect(Endpoint::Node(life.node), to, Port::Kafka))?;
+                let stream = known.or_else(dial);
                 if let Some(stream) = stream {
                     self.network.follower_streams.insert(key, stream);
                 }
@@ -428,6 +430,7 @@ impl World {
         if self.nodes[position].process.is_some() || self.nodes[position].whereabouts.is_over() {
             return;
         }
+        self.readdress(position);
         let (seed, now_ms) = (self.seed, self.now_ms);
         let node = &mut self.nodes[position];
         node.is_off = false;

@@ -29,6 +29,8 @@ impl Checkers {
             );
             self.report(Rule::Images, text);
         }
+        let before =
+            self.partitions.range((topic, index, i32::MIN)..(topic, index, partition_epoch)).next_back();
         let what = if !state.isr.iter().all(|member| state.replicas.contains(member)) {
             Some("somebody is in sync who is no replica")
         } else if state.leader.is_some_and(|leader| !state.isr.contains(&leader) && !state.isr.is_empty()) {
@@ -41,6 +43,8 @@ impl Checkers {
             Some("a node is back in the leader epoch in which it was dropped")
         } else if state.elr.iter().any(|node| state.is_copying(*node)) {
             Some("somebody is counted on who is still being sent the log")
+        } else if before.is_some_and(|(_, before)| ends_too_early(before, state, self.min_insync)) {
+            Some("the end of a move has taken the ISR below its minimum")
         } else {
             None
         };
@@ -58,4 +62,15 @@ impl Checkers {
             self.report(Rule::OneLeader, text);
         }
     }
+}
+
+/// Whether the end of a move, and no other change, lies between two states, and has left too few replicas in sync (KAFKA-15665).
+fn ends_too_early(before: &PartitionImage, after: &PartitionImage, min_insync: usize) -> bool {
+    let has_ended = before.moving.is_some() && after.moving.is_none() && before.target() == after.target();
+    let drops_from_isr = before.isr.iter().any(|node| !after.replicas.contains(node));
+    let drops_leader = before.leader.is_some_and(|leader| !after.replicas.contains(&leader));
+    let command_count = 1 + i32::from(drops_from_isr) + i32::from(drops_leader);
+    has_ended
+        && after.partition_epoch.get() == before.partition_epoch.get() + command_count
+        && after.isr.len() < min_insync.min(after.replicas.len()).min(before.isr.len())
 }

@@ -215,6 +215,8 @@ pub(super) struct Checkers {
     rotten_until_ms: u64,
     /// Whether only the last record of each key is kept.
     pub(super) is_compacted: bool,
+    /// `min.insync.replicas`; 0 in a history that changes it.
+    pub(super) min_insync: usize,
     /// Offsets that readers were not given, up to the one behind the last.
     skipped: BTreeMap<PartitionKey, BTreeSet<(i64, i64)>>,
     /// What was refused out of order, as it was compacted away before its producer was answered.

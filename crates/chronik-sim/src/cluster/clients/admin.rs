@@ -47,7 +47,7 @@ enum Asked {
     Delete(String),
     Records(PartitionKey),
     Alter,
-    Reassign(String),
+    Reassign { name: String, is_cancel: bool },
     Leave(NodeId),
 }
 
@@ -216,7 +216,8 @@ impl Admin {
         while target.len() < count && !nodes.is_empty() {
             target.push(nodes.swap_remove(context.rng.index(nodes.len())));
         }
-        let replicas = (!context.rng.chance(25)).then_some(target);
+        let is_cancel = context.rng.chance(25);
+        let replicas = (!is_cancel).then_some(target);
         context.trace.note(format_args!("{} {name}-{index} is to be held by {replicas:?}", context.now_ms));
         let partition_index = i32::try_from(index).unwrap_or(0);
         let request = AlterPartitionReassignmentsRequest {
@@ -227,7 +228,7 @@ impl Admin {
             timeout_ms: 2_000,
             ..AlterPartitionReassignmentsRequest::default()
         };
-        let token = self.token(Asked::Reassign(name));
+        let token = self.token(Asked::Reassign { name, is_cancel });
         let node = context.any_node();
         context.call_patiently(node, REASSIGN_VERSION, &request, token, PATIENCE_MS);
     }
@@ -342,12 +343,13 @@ impl Admin {
                     context.now_ms, result.error_code
                 ));
             }
-            Asked::Reassign(name) => {
+            Asked::Reassign { name, is_cancel } => {
                 let response = context.read::<AlterPartitionReassignmentsResponse>(answer, REASSIGN_VERSION);
                 let part =
                     response.as_ref().and_then(|response| response.responses.first()?.partitions.first());
                 let error = part.map(|part| part.error_code);
                 context.trace.note(format_args!("{} {name} moves: {error:?}", context.now_ms));
+                context.counts.moves_cancelled += u64::from(is_cancel && error == Some(0));
                 context.counts.partitions_moved += u64::from(error == Some(0));
             }
         }
