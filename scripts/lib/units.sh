@@ -56,6 +56,7 @@ execute_unit() {
             limited "$TARGET/chronik-sim" cluster --seeds "$SIMULATION_SEEDS"
             limited "$TARGET/chronik-sim" cluster --transactions --seeds "$SIMULATION_SEEDS"
             if [ "$PROFILE" = release ]; then
+                limited "$TARGET/chronik-sim" cluster --new-addresses --seeds 0..300
                 limited "$TARGET/chronik-sim" groups --seeds 0..10000
                 limited "$TARGET/chronik-sim" transactions --seeds 0..10000
             fi
@@ -125,7 +126,7 @@ execute_unit() {
             timeout --kill-after=900 $((UNIT_S_MAX + CHAOS_FAULTS * 60 + CHAOS_RECORDS / 1000)) \
                 "$python/kafka-python/bin/python" tests/chaos/run.py \
                 --binary "$BINARY" --venvs "$python" --libs "$KAFKA_LIBS" \
-                --faults "$CHAOS_FAULTS" --records "$CHAOS_RECORDS" --seed "$CHAOS_SEED"
+                --faults "$CHAOS_FAULTS" --records "$CHAOS_RECORDS" --seed "$CHAOS_SEED" ${is_long:+--long}
             ;;
         crash-checker) python3 -m unittest discover -s tests/crash -p 'test_*.py' ;;
         crash)
@@ -172,9 +173,10 @@ execute_unit() {
             ;;
         cluster-growing-figures)
             limited "$python/confluent-kafka/bin/python" tests/cluster/growing.py --binary "$BINARY" --rate 20 --old 2000 --calm 600
+            limited "$python/confluent-kafka/bin/python" tests/cluster/elastic_figures.py --binary "$BINARY"
             ;;
         cluster-elastic)
-            limited python3 tests/cluster/elastic.py --binary "$BINARY"
+            limited python3 tests/cluster/elastic.py --binary "$BINARY" ${is_long:+--long}
             ;;
         cluster-tools)
             limited python3 tests/cluster/tools.py --binary "$BINARY" --libs "$KAFKA_LIBS"

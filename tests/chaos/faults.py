@@ -44,6 +44,8 @@ class World:
     # Who leads partition 0 of it, and who the metadata log, when the fault begins.
     leader: Node
     controller: Node
+    # A node with an empty directory that joins the others when it is started.
+    spare: Node
 
     def others(self, node: Node) -> list[Node]:
         """The other nodes, in any order."""

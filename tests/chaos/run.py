@@ -1,7 +1,7 @@
 """Three nodes, real clients, faults, and a look at every replica's disk afterwards.
 
     run.py --binary target/release/chronik-server --venvs .cache/venv --libs .cache/kafka/libs
-           [--faults 44] [--records 0] [--records-per-second 4000] [--seed N] [--only PART-OF-A-FAULT'S-NAME]
+           [--faults 44] [--records 0] [--records-per-second 4000] [--seed N] [--only PART-OF-A-FAULT'S-NAME] [--long]
     run.py --judge DIRECTORY
 
 Producers of librdkafka, kafka-python and Java (Kafka's VerifiableProducer), all idempotent with acks=all, write all the
@@ -28,15 +28,18 @@ from pathlib import Path
 
 import faults
 import judge
+import members
 from disk import SmallDisk
 from judge import JAVA_TOPIC, PARTITIONS, READER, TOPIC
 from network import Network, Unavailable
+from ports import free_ports
 
 import clients
 
 from cluster import Cluster, Node, create_topics, eventually
 
 KAFKA_PORT, RAFT_PORT = 9092, 9192
+FOUNDERS, SPARE = [1, 2, 3], 4
 SETTINGS = {
     "CHRONIK_MIN_INSYNC_REPLICAS": "2",
     # A replica that is cut off leaves the ISR while the fault lasts.
@@ -73,10 +76,28 @@ class HostCluster(Cluster):
 
     def __init__(self, binary: Path, network: Network, settings: dict[str, str]) -> None:
         super().__init__(binary, settings=settings)
-        peers = ",".join(f"{network.address(node)}:{KAFKA_PORT}:{RAFT_PORT}" for node in network.nodes)
-        self.nodes = [HostNode(binary, self.directory, node, network, peers) for node in network.nodes]
+        peers = ",".join(f"{network.address(node)}:{KAFKA_PORT}:{RAFT_PORT}" for node in FOUNDERS)
+        self.nodes = [HostNode(binary, self.directory, node, network, peers) for node in FOUNDERS]
         for node in self.nodes:
             node.settings |= settings
+
+
+def spare_node(binary: Path, cluster: Cluster, network: Network | None) -> Node:
+    """A fourth node, which is not started."""
+    if network:
+        node: Node = HostNode(binary, cluster.directory, SPARE, network, "")
+        raft_port, contacts = RAFT_PORT, [f"{network.address(founder)}:{RAFT_PORT}" for founder in FOUNDERS]
+    else:
+        kafka_port, raft_port = free_ports(2)
+        node = Node(binary, cluster.directory, SPARE, kafka_port, "")
+        contacts = [f"localhost:{port}" for port in cluster.raft_ports]
+    node.settings = SETTINGS | {
+        "CHRONIK_NODE_ID": str(SPARE),
+        "CHRONIK_CLUSTER_JOIN": ",".join(contacts),
+        "CHRONIK_RAFT_PORT": str(raft_port),
+        "CHRONIK_ADVERTISE": node.host,
+    }
+    return node
 
 
 class Controllers:
@@ -109,6 +130,7 @@ class Run:
         self.directory = cluster.directory
         self.record = judge.Record(options.seed, [node.node_id for node in cluster.nodes])
         self.controllers = Controllers(cluster.nodes)
+        self.spare = spare_node(Path(options.binary).absolute(), cluster, network)
         self.tally = clients.Tally(self.directory)
         self.asked_to_end = threading.Event()
         self.began = time.monotonic()
@@ -118,6 +140,7 @@ class Run:
         sorts = list(faults.PROCESS_FAULTS)
         sorts += faults.NETWORK_FAULTS if self.network else []
         sorts += faults.DISK_FAULTS if self.disk else []
+        sorts += members.MEMBER_FAULTS if self.options.long else []
         return [[kind.__name__ for kind in kinds if self.options.only in kind.__name__] for kinds in sorts]
 
     def start(self) -> dict[str, clients.Client]:
@@ -169,11 +192,18 @@ class Run:
         """One fault, from a whole cluster to a whole cluster."""
         disk = (self.cluster.nodes[-1], self.disk) if self.disk else None
         world = faults.World(
-            self.cluster.nodes, self.network, disk, self.random, TOPIC, self.leader(), self.controllers.leader()
+            self.cluster.nodes,
+            self.network,
+            disk,
+            self.random,
+            TOPIC,
+            self.leader(),
+            self.controllers.leader(),
+            self.spare,
         )
         began = time.monotonic()
         try:
-            getattr(faults, name)(world)
+            getattr(faults if hasattr(faults, name) else members, name)(world)
         finally:
             if self.network:
                 self.network.heal()
@@ -313,6 +343,7 @@ def main() -> int:
     parser.add_argument("--records-per-second", type=int, default=4_000)
     parser.add_argument("--seed", type=int, default=int(time.time()))
     parser.add_argument("--only", default="")
+    parser.add_argument("--long", action="store_true", help="a fourth node joins and is removed, too")
     parser.add_argument("--judge", metavar="DIRECTORY", type=Path)
     options = parser.parse_args()
     if options.judge:
@@ -321,7 +352,7 @@ def main() -> int:
     with contextlib.ExitStack() as stack:
         network: Network | None = None
         try:
-            network = stack.enter_context(Network([1, 2, 3], options.seed))
+            network = stack.enter_context(Network([*FOUNDERS, SPARE] if options.long else FOUNDERS, options.seed))
             cluster: Cluster = HostCluster(binary, network, SETTINGS)
         except Unavailable as error:
             tell_left_out(faults.NETWORK_FAULTS, f"no network namespaces: {error}")

@@ -7,9 +7,11 @@ from __future__ import annotations
 
 import argparse
 import json
+import re
 import shutil
 import subprocess
 import sys
+import time
 import urllib.error
 import urllib.request
 from collections.abc import Callable
@@ -49,6 +51,13 @@ def newcomer(cluster: Cluster, node_id: int, peers: str | None = None) -> Node:
         node.settings |= {"CHRONIK_CLUSTER_ENABLED": "true", "CHRONIK_CLUSTER_PEERS": f"{peers},{own}"}
     cluster.nodes.append(node)
     return node
+
+
+def start_with_http(cluster: Cluster) -> None:
+    """Start all nodes, each with a port for health and metrics."""
+    for node in cluster.nodes:
+        node.settings["CHRONIK_HTTP_PORT"] = str(free_ports(1)[0])
+    cluster.start()
 
 
 def tool(cluster: Cluster, *arguments: str, code: int = 0) -> str:
@@ -204,6 +213,45 @@ def who_cannot_join_is_told_why() -> None:
         expect("and lives", early.alive(), True)
 
 
+def of_two_nodes_that_join_under_one_id_one_ends() -> None:
+    with Cluster(WHAT["binary"]) as cluster:
+        cluster.start()
+        twins = [newcomer(cluster, 4), newcomer(cluster, 4)]
+        twins[1].data_dir, twins[1].log_path = cluster.directory / "twin", cluster.directory / "twin.log"
+        for node in twins:
+            node.settings["CHRONIK_DATA_DIR"] = str(node.data_dir)
+            node.spawn()
+        eventually("one of them ends", lambda: not all(node.alive() for node in twins))
+        refused, admitted = sorted(twins, key=Node.alive)
+        stops_with(refused, "CHRONIK_NODE_ID", f"localhost:{admitted.settings['CHRONIK_RAFT_PORT']}")
+        cluster.nodes.remove(refused)
+        cluster.wait_until_ready()
+        write(cluster, "wide", 4, 4, admitted)
+
+
+def a_majority_is_of_the_voters_however_long_the_list_is() -> None:
+    """A node ends when a peer refuses it and no majority agrees with it. Two of three voters are one."""
+    with Cluster(WHAT["binary"], [1, 2, 3]) as cluster:
+        cluster.start()
+        cluster.stop()
+        one, two, stranger = cluster.nodes
+        # Another cluster has the third address from now on.
+        shutil.rmtree(stranger.data_dir)
+        stranger.settings["CHRONIK_CLUSTER_PEERS"] = cluster.peers.split(",")[2]
+        stranger.start()
+        stranger.stop()
+        unused = "".join(",{}@localhost:{}:{}".format(node_id, *free_ports(2)) for node_id in (4, 5))
+        for node in (one, two):
+            node.settings["CHRONIK_CLUSTER_PEERS"] += unused
+            node.spawn()
+        cluster.wait_until_ready()
+        stranger.spawn()
+        eventually("it refuses both", lambda: all("and 3 do not speak" in node.log() for node in (one, two)))
+        # Twice what a refused node waits for a majority.
+        time.sleep(2)
+        expect("both go on", [one.alive(), two.alive()], [True, True])
+
+
 def all_nodes_come_back_elsewhere() -> None:
     with Cluster(WHAT["binary"]) as cluster:
         cluster.start()
@@ -262,6 +310,32 @@ def a_dead_node_is_removed_and_refused_when_it_returns() -> None:
         is_removed(fourth)
 
 
+def the_controller_and_another_node_leave_at_once() -> None:
+    with Cluster(WHAT["binary"], [1, 2, 3, 4, 5]) as cluster:
+        start_with_http(cluster)
+        write(cluster, "kept", 5, 3, cluster.nodes[0])
+        controller = cluster.leader()
+        leaving = [controller, next(node for node in cluster.nodes if node is not controller)]
+        ids = [str(node.node_id) for node in leaving]
+        tool(cluster, "config", "set", f"cluster.nodes.leaving={','.join(ids)}", "--yes")
+        for node in leaving:
+            is_removed(node)
+            node.kill()
+        cluster.wait_until_ready()
+        for index in range(5):
+            await_same_segments(list(cluster.running()), "kept", index)
+        with next(cluster.running()).connect() as connection:
+            expect("the others decide", create_topics(connection, {"later": (3, 3)})["later"], (0, None))
+
+        def is_named(node: Node) -> bool:
+            url = f"http://127.0.0.1:{node.settings['CHRONIK_HTTP_PORT']}/metrics"
+            with urllib.request.urlopen(url, timeout=30) as answer:
+                named = re.findall(r'(?:peer|node|broker|replica)\w*="(\d+)"', answer.read().decode())
+            return not set(named).isdisjoint(ids)
+
+        eventually("no metric names them", lambda: not any(map(is_named, cluster.running())))
+
+
 def all_that_keeps_a_node_is_told_at_once() -> None:
     with Cluster(WHAT["binary"]) as cluster:
         cluster.start()
@@ -278,11 +352,15 @@ CASES: list[Callable[[], None]] = [
     a_fourth_node_joins_with_the_longer_list,
     a_single_node_becomes_a_cluster,
     who_cannot_join_is_told_why,
+    a_majority_is_of_the_voters_however_long_the_list_is,
+    the_controller_and_another_node_leave_at_once,
     all_nodes_come_back_elsewhere,
     a_living_node_leaves_and_comes_back_as_a_new_one,
     a_dead_node_is_removed_and_refused_when_it_returns,
     all_that_keeps_a_node_is_told_at_once,
 ]
+# A race between two processes: run with --long, or by name.
+LONG_CASES = [of_two_nodes_that_join_under_one_id_one_ends]
 
 
 def main() -> int:
@@ -290,9 +368,11 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--binary", default=str(WHAT["binary"]))
     parser.add_argument("only", nargs="?", default="")
+    parser.add_argument("--long", action="store_true")
     options = parser.parse_args()
     WHAT["binary"] = Path(options.binary).resolve()
-    named = [(case.__name__.replace("_", " "), case) for case in CASES]
+    cases = CASES + LONG_CASES if options.long or options.only else CASES
+    named = [(case.__name__.replace("_", " "), case) for case in cases]
     return report.run(named, options.only.replace("_", " "), CLUSTERS_AT_ONCE)
 
 

@@ -11,13 +11,15 @@ moves any more. Prints how long records took before anything moved, and while pa
 from __future__ import annotations
 
 import argparse
+import contextlib
 import importlib
 import json
+import os
 import sys
 import threading
 import time
 import urllib.request
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -182,6 +184,9 @@ class Phase:
     name: str
     began: float = field(default_factory=time.monotonic)
     ended: float = 0.0
+    # When partitions were seen on their way, and the replicas of each node in the end.
+    moving_at: list[float] = field(default_factory=list)
+    shares: list[int] = field(default_factory=list)
 
 
 def overview(node: Node) -> dict[str, Any]:
@@ -191,10 +196,14 @@ def overview(node: Node) -> dict[str, Any]:
     return told
 
 
-def is_shared(cluster: Cluster, ids: set[int]) -> bool:
+def is_shared(cluster: Cluster, ids: set[int], phase: Phase) -> bool:
     """Whether these nodes have equal shares of everything, or one more, and nothing moves."""
+    # Asking more often would slow down the producer, which runs in this process.
+    time.sleep(0.1)
     told = overview(next(cluster.running()))
-    held = [node["replicas"] for node in told["nodes"]]
+    if told["moving_partitions"]:
+        phase.moving_at.append(time.monotonic())
+    phase.shares = held = [node["replicas"] for node in told["nodes"]]
     is_even = max(held) - min(held) <= 1
     return is_even and told["moving_partitions"] == 0 and {node["id"] for node in told["nodes"]} == ids
 
@@ -203,7 +212,7 @@ def moved(cluster: Cluster, ids: set[int], name: str, change: Callable[[], objec
     """Change who belongs to the cluster, and wait until these nodes share everything."""
     phase = Phase(name)
     change()
-    eventually(f"{sorted(ids)} share everything", lambda: is_shared(cluster, ids), 120 + OPTIONS.old / 5)
+    eventually(f"{sorted(ids)} share everything", lambda: is_shared(cluster, ids, phase), 120 + OPTIONS.old / 5)
     phase.ended = time.monotonic()
     return phase
 
@@ -230,7 +239,7 @@ def grow_and_shrink(cluster: Cluster) -> list[Phase]:
     leaving, dying = cluster.nodes[1], cluster.nodes[4]
 
     def remove(node: Node) -> None:
-        elastic.tool(cluster, "node", "remove", str(node.node_id), "--yes")
+        elastic.tool(cluster, "node", "remove", str(node.node_id), "--yes", "--no-wait")
 
     phases.append(moved(cluster, {1, 3, 4, 5}, "a living node leaves", lambda: remove(leaving)))
     elastic.is_removed(leaving)
@@ -245,15 +254,47 @@ def tell(writer: Writer, before: Phase, phases: list[Phase]) -> None:
     usual_ms = writer.p99_ms(before.began, before.ended)
     print(f"# {writer.sent_count} records; 99 of 100 took {usual_ms:.1f} ms at the most before")
     for phase in phases:
-        during_ms = writer.p99_ms(phase.began, phase.ended)
-        print(f"# {phase.name}: {during_ms:.1f} ms, in {phase.ended - phase.began:.1f} s", flush=True)
+        times = phase.moving_at if len(phase.moving_at) > 1 else [phase.began, phase.ended]
+        during_ms = writer.p99_ms(times[0], times[-1])
+        print(
+            f"# {phase.name}: {during_ms:.1f} ms ({during_ms / usual_ms:.1f} times; goal: 2) "
+            f"in {times[-1] - times[0]:.1f} s of moves; replicas by node: {phase.shares}"
+        )
+    print(f"# no replica has moved in the {OPTIONS.calm:.0f} s after", flush=True)
+
+
+@contextlib.contextmanager
+def load(cluster: Cluster, megabytes_per_s: float) -> Iterator[Writer]:
+    """A producer, a consumer and a group. Afterwards each record has been acknowledged, and read once and in order."""
+    writer = Writer(cluster.bootstrap, TOPIC, megabytes_per_s)
+    follower = Reader(cluster.bootstrap, TOPIC, None)
+    members = [Reader(cluster.bootstrap, TOPIC, "readers") for _ in range(2)]
+    members[1].follow(members[0])
+    workers: list[Worker] = [writer, follower, *members]
+    for worker in workers:
+        worker.thread.start()
+    eventually("the group reads", lambda: members[0].read_count() > 0)
+    yield writer
+    writer.stop()
+    expect("every record is acknowledged", (writer.errors, writer.acknowledged_count), ([], writer.sent_count))
+    eventually("all is read", lambda: follower.read_count() == members[0].read_count() == writer.sent_count)
+    for worker in workers[1:]:
+        worker.stop()
+        expect("each record came once and in order", worker.errors[:5], [])
+
+
+def read_again(cluster: Cluster, writer: Writer) -> None:
+    """All that a producer has written is there, once and in order."""
+    again = Reader(",".join(node.bootstrap for node in cluster.running()), writer.topic, None)
+    again.thread.start()
+    eventually("old records are read", lambda: again.read_count() == writer.sent_count, 90 + OPTIONS.old / 5)
+    again.stop()
+    expect("they are as they were", again.errors[:5], [])
 
 
 def a_cluster_grows_and_shrinks_under_load() -> None:
     with Cluster(elastic.WHAT["binary"], settings=SETTINGS) as cluster:
-        for node in cluster.nodes:
-            node.settings["CHRONIK_HTTP_PORT"] = str(elastic.free_ports(1)[0])
-        cluster.start()
+        elastic.start_with_http(cluster)
         with cluster.nodes[0].connect() as connection:
             made = create_topics(connection, {TOPIC: (PARTITIONS, 3), OLD: (PARTITIONS, 3)})
         expect("the topics are made", [code for code, _ in made.values()], [0, 0])
@@ -263,35 +304,20 @@ def a_cluster_grows_and_shrinks_under_load() -> None:
         old.thread.start()
         old.thread.join(600)
         expect("old records are written", (old.errors, old.acknowledged_count), ([], old.count_max))
-        writer = Writer(cluster.bootstrap, TOPIC, OPTIONS.rate)
-        follower = Reader(cluster.bootstrap, TOPIC, None)
-        members = [Reader(cluster.bootstrap, TOPIC, "readers") for _ in range(2)]
-        members[1].follow(members[0])
-        workers: list[Worker] = [writer, follower, *members]
-        for worker in workers:
-            worker.thread.start()
-        eventually("the group reads", lambda: members[0].read_count() > 0)
-        before = Phase("before")
-        time.sleep(max(2.0, OPTIONS.calm / 20))
-        before.ended = time.monotonic()
-        phases = grow_and_shrink(cluster)
-        eventually("the controller is about nothing", lambda: is_calm(cluster))
-        settled = holders(cluster.nodes[0])
-        time.sleep(OPTIONS.calm)
-        expect("nothing moves any more", holders(cluster.nodes[0]), settled)
-        eventually("nor is anything to", lambda: is_calm(cluster))
-        writer.stop()
-        expect("every record is acknowledged", (writer.errors, writer.acknowledged_count), ([], writer.sent_count))
-        for reader in (follower, members[0]):
-            eventually("all is read", lambda reader=reader: reader.read_count() == writer.sent_count)  # type: ignore[misc]
-        for worker in workers[1:]:
-            worker.stop()
-            expect("each record came once and in order", worker.errors[:5], [])
-        again = Reader(cluster.bootstrap, OLD, None)
-        again.thread.start()
-        eventually("old records are read", lambda: again.read_count() == old.count_max, 90 + OPTIONS.old / 5)
-        again.stop()
-        expect("they are as they were", again.errors[:5], [])
+        if OPTIONS.old > Options.old:
+            # Old records are on the disk: the kernel would write them in the middle of what is measured.
+            os.sync()
+        with load(cluster, OPTIONS.rate) as writer:
+            before = Phase("before")
+            time.sleep(max(2.0, OPTIONS.rate))
+            before.ended = time.monotonic()
+            phases = grow_and_shrink(cluster)
+            eventually("the controller is about nothing", lambda: is_calm(cluster))
+            settled = holders(cluster.nodes[0])
+            time.sleep(OPTIONS.calm)
+            expect("nothing moves any more", holders(cluster.nodes[0]), settled)
+            eventually("nor is anything to", lambda: is_calm(cluster))
+        read_again(cluster, old)
         tell(writer, before, phases)
 
 
@@ -307,9 +333,7 @@ def what_moves_is_told() -> None:
     """An operator moves a partition of 2 MB from node 3 to node 4, at first at 10 kB a second."""
     settings = {"CHRONIK_CLUSTER_MOVE_BYTES_PER_SECOND": "10000"}
     with Cluster(elastic.WHAT["binary"], ids=[1, 2, 3, 4], settings=settings) as cluster:
-        for node in cluster.nodes:
-            node.settings["CHRONIK_HTTP_PORT"] = str(elastic.free_ports(1)[0])
-        cluster.start()
+        elastic.start_with_http(cluster)
         leader = cluster.nodes[0]
         with leader.connect() as connection:
             expect("the topic is made", create_topics(connection, {OLD: (1, 1)})[OLD][0], 0)
