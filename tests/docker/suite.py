@@ -32,6 +32,8 @@ PROJECT = "chronik-test"
 BASE_IMAGE = "chronik-test-base"
 NODE_IMAGE = "chronik-test-node"
 NODES = (1, 2, 3)
+# Started by name only.
+FOURTH = 4
 SKIPPED = 77
 ENGINE_WAIT_S = 45
 HEALTHY_WAIT_S = 60
@@ -145,13 +147,13 @@ def make_base(engine: Engine, archive: Path) -> None:
 
 
 class Cluster:
-    """The three containers, on ports of their own."""
+    """The containers, on ports of their own."""
 
     def __init__(self, engine: Engine, binary: Path) -> None:
         self.engine = engine
         self.binary = binary
-        self.kafka_ports = {node: free_port() for node in NODES}
-        self.http_ports = {node: free_port() for node in NODES}
+        self.kafka_ports = {node: free_port() for node in (*NODES, FOURTH)}
+        self.http_ports = {node: free_port() for node in (*NODES, FOURTH)}
         staged = ROOT / "target" / "image" / "chronik-server"
         engine.environment.update(
             {
@@ -229,14 +231,20 @@ class Suite:
             ("client on the host", self.host_client),
             ("client in a container", self.container_client),
             ("one node dies and comes back", self.one_dies_and_comes_back),
+            ("a fourth node joins and leaves", self.fourth_joins_and_leaves),
             ("again with the same data", self.again_with_the_same_data),
             ("down leaves nothing", self.down_leaves_nothing),
             ("docker compose reads the file", self.second_compose_reads_it),
         ]
 
+    def containers(self) -> set[str]:
+        """The ids of those that run."""
+        return set(self.engine.run("docker", "ps", "-q", "-f", f"label=com.docker.compose.project={PROJECT}").split())
+
     def up(self) -> None:
-        """All nodes come up."""
+        """Three nodes come up."""
         self.engine.compose("up", "-d")
+        expect("containers", len(self.containers()), len(NODES))
         self.cluster.await_healthy(*NODES)
 
     def runs_as_a_user_of_its_own(self) -> None:
@@ -311,6 +319,27 @@ class Suite:
         expect("topics", {"orders", "meanwhile"} <= set(admin.list_topics()), True)
         admin.close()
 
+    def fourth_joins_and_leaves(self) -> None:
+        """The commands at the top of the compose file."""
+        before, name = self.containers(), f"chronik-node-{FOURTH}"
+
+        def shares() -> list[int]:
+            with urllib.request.urlopen(f"http://localhost:{self.cluster.http_ports[1]}/cluster", timeout=10) as answer:
+                return [node["replicas"] for node in json.load(answer)["nodes"]]
+
+        self.engine.compose("up", "-d", name)
+        self.cluster.await_healthy(FOURTH)
+        wanted = [(node, "localhost", port) for node, port in self.cluster.kafka_ports.items()]
+        expect("brokers", broker_addresses(self.cluster.address(FOURTH)), wanted)
+        tool = ("docker", "exec", "chronik-node-1", "chronik", "node")
+        expect("it is listed", name in self.engine.run(*tool, "list"), True)
+        eventually("it has its share", lambda: max(held := shares()) - min(held) <= 1 and len(held) == FOURTH, 180)
+        self.engine.run(*tool, "remove", str(FOURTH), "--yes")
+        self.engine.compose("rm", "-s", "-f", name)
+        self.engine.run("docker", "volume", "rm", f"{PROJECT}_chronik-data-{FOURTH}")
+        eventually("three nodes remain", lambda: len(shares()) == len(NODES))
+        expect("no other container was made anew", self.containers(), before)
+
     def again_with_the_same_data(self) -> None:
         """The volumes keep everything."""
         self.engine.compose("down")
@@ -355,7 +384,7 @@ def main() -> int:
         return run(Suite(cluster, Path(kafka.__file__).parents[1]).cases())
     finally:
         with contextlib.suppress(Exception):
-            engine.compose("down", "-v", check=False)
+            engine.compose("--profile", "grow", "down", "-v", check=False)
         with contextlib.suppress(Exception):
             engine.run("docker", "rmi", "-f", NODE_IMAGE, BASE_IMAGE, check=False)
         cluster.staged.unlink(missing_ok=True)
