@@ -56,7 +56,7 @@ execute_unit() {
             limited "$TARGET/chronik-sim" cluster --seeds "$SIMULATION_SEEDS"
             limited "$TARGET/chronik-sim" cluster --transactions --seeds "$SIMULATION_SEEDS"
             if [ "$PROFILE" = release ]; then
-                limited "$TARGET/chronik-sim" cluster --new-addresses --seeds 0..300
+                limited "$TARGET/chronik-sim" cluster --new-addresses --cancels --seeds 0..300
                 limited "$TARGET/chronik-sim" groups --seeds 0..10000
                 limited "$TARGET/chronik-sim" transactions --seeds 0..10000
             fi

@@ -56,6 +56,9 @@ struct Arguments {
     /// Kill nodes of each cluster, and have them restart at other addresses.
     #[arg(long)]
     new_addresses: bool,
+    /// Move partitions in each cluster, and cancel many of the moves under way.
+    #[arg(long)]
+    cancels: bool,
     /// Go on after a violation, and tell the seed of each.
     #[arg(long)]
     keep_going: bool,
@@ -119,6 +122,7 @@ impl Arguments {
                     compacted: self.compacted,
                     transactions: self.transactions,
                     new_addresses: self.new_addresses,
+                    cancels: self.cancels,
                     is_traced,
                     ..Default::default()
                 };

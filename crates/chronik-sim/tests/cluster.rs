@@ -29,9 +29,7 @@ fn every_checker_holds_while_every_kind_of_fault_strikes() {
     }
     assert!(idle_count <= 2, "{idle_count} histories have no acknowledged record");
     let MessageCounts { lost, doubled, late, late_requests } = seen.messages;
-    for count in
-        [lost, doubled, late, late_requests, seen.topics_deleted, seen.nodes_removed, seen.moves_cancelled]
-    {
+    for count in [lost, doubled, late, late_requests, seen.topics_deleted, seen.nodes_removed] {
         assert!(count > 0, "{seen:?}");
     }
     // Kinds that no seed up to here has drawn strike where they are asked for.
@@ -118,6 +116,19 @@ fn nodes_that_restart_at_other_addresses_are_followed() {
     }
     assert!(changed_count > 0);
     bites_where(&options, 0, Sabotage::KeepOldAddresses, &[], Rule::Convergence, "the metadata has it at");
+}
+
+#[test]
+fn every_checker_holds_while_moves_are_cancelled() {
+    let options = Options { cancels: true, nodes: Some(5), ..Options::default() };
+    let mut cancelled_count = 0;
+    let are_enough = |seed| {
+        let outcome = run(seed, options.clone());
+        assert_eq!(outcome.finding, None, "chronik-sim cluster --cancels --nodes 5 --seeds {seed} --trace");
+        cancelled_count += outcome.counts.moves_cancelled;
+        5 <= cancelled_count
+    };
+    assert!((0..SEEDS).any(are_enough));
 }
 
 /// Those that take producers of transactions.

@@ -84,6 +84,7 @@ fn quiet() -> Plan {
             deletes_records: false,
             alters_min_insync: false,
             reassigns: false,
+            cancels_at_once: false,
         },
         producer_count: 1,
         produce_pause_ms: 50,

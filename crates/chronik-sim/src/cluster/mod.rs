@@ -68,6 +68,8 @@ pub struct Options {
     pub transactions: bool,
     /// Whether nodes restart at other addresses.
     pub new_addresses: bool,
+    /// Whether partitions move in each history, and many moves are cancelled under way.
+    pub cancels: bool,
     /// What is broken on purpose.
     pub sabotage: Option<Sabotage>,
     /// The only rule whose breaches are reported; a history goes on beyond those of all others.
@@ -101,6 +103,8 @@ pub fn run(seed: u64, options: Options) -> Outcome {
         plan.changes_addresses = true;
         plan.faults.push(Fault::Crash);
     }
+    plan.admin.reassigns |= options.cancels;
+    plan.admin.cancels_at_once = options.cancels;
     let mut world = World::new(seed, plan, rng, options.sabotage, options.is_traced);
     world.trace.note(format_args!("{:?}", world.plan));
     world.checkers.only = options.only;

@@ -113,6 +113,8 @@ pub(super) struct AdminPlan {
     pub(super) alters_min_insync: bool,
     /// Partitions move to other nodes, and back.
     pub(super) reassigns: bool,
+    /// Many moves are cancelled as soon as they have begun. A cancel at any other time seldom finds one.
+    pub(super) cancels_at_once: bool,
 }
 
 /// A history before it begins.
@@ -212,6 +214,7 @@ impl Plan {
             // Where one copy is enough, one machine without power is too many.
             alters_min_insync: rng.chance(15) && !faults.iter().any(|fault| fault.loses_records()),
             reassigns: rng.chance(40),
+            cancels_at_once: false,
         };
         // What has rotted in a compacted log may stay, where its replicas were cleaned at different times; and where offsets
         // may be missing, nobody sees that one was read wrongly.

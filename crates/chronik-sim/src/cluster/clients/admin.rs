@@ -47,7 +47,7 @@ enum Asked {
     Delete(String),
     Records(PartitionKey),
     Alter,
-    Reassign { name: String, is_cancel: bool },
+    Reassign { name: String, index: u64, is_cancel: bool },
     Leave(NodeId),
 }
 
@@ -216,8 +216,19 @@ impl Admin {
         while target.len() < count && !nodes.is_empty() {
             target.push(nodes.swap_remove(context.rng.index(nodes.len())));
         }
-        let is_cancel = context.rng.chance(25);
-        let replicas = (!is_cancel).then_some(target);
+        let replicas = (!context.rng.chance(25)).then_some(target);
+        self.ask_for_replicas(context, name, index, replicas);
+    }
+
+    /// Without replicas it is a cancel.
+    fn ask_for_replicas(
+        &mut self,
+        context: &mut Context<'_>,
+        name: String,
+        index: u64,
+        replicas: Option<Vec<i32>>,
+    ) {
+        let is_cancel = replicas.is_none();
         context.trace.note(format_args!("{} {name}-{index} is to be held by {replicas:?}", context.now_ms));
         let partition_index = i32::try_from(index).unwrap_or(0);
         let request = AlterPartitionReassignmentsRequest {
@@ -228,7 +239,7 @@ impl Admin {
             timeout_ms: 2_000,
             ..AlterPartitionReassignmentsRequest::default()
         };
-        let token = self.token(Asked::Reassign { name, is_cancel });
+        let token = self.token(Asked::Reassign { name, index, is_cancel });
         let node = context.any_node();
         context.call_patiently(node, REASSIGN_VERSION, &request, token, PATIENCE_MS);
     }
@@ -343,7 +354,7 @@ impl Admin {
                     context.now_ms, result.error_code
                 ));
             }
-            Asked::Reassign { name, is_cancel } => {
+            Asked::Reassign { name, index, is_cancel } => {
                 let response = context.read::<AlterPartitionReassignmentsResponse>(answer, REASSIGN_VERSION);
                 let part =
                     response.as_ref().and_then(|response| response.responses.first()?.partitions.first());
@@ -351,6 +362,9 @@ impl Admin {
                 context.trace.note(format_args!("{} {name} moves: {error:?}", context.now_ms));
                 context.counts.moves_cancelled += u64::from(is_cancel && error == Some(0));
                 context.counts.partitions_moved += u64::from(error == Some(0));
+                if self.plan.cancels_at_once && !is_cancel && context.rng.chance(70) {
+                    self.ask_for_replicas(context, name, index, None);
+                }
             }
         }
     }
