@@ -79,7 +79,8 @@ fn bites_where(options: &Options, known: u64, sabotage: Sabotage, faults: &[Faul
     }
     // What ships breaks no rule in the same history. The first ones are lived through as they are anyway.
     let lived_through = if options.transactions { TRANSACTIONAL_SEEDS } else { SEEDS };
-    let is_lived_through = seed < lived_through && faults.is_empty() && !options.compacted;
+    let is_lived_through =
+        seed < lived_through && faults.is_empty() && !options.compacted && !options.new_addresses;
     if !is_lived_through {
         let control = run(seed, Options { sabotage: None, ..options }).finding;
         assert_eq!(control, None, "seed {seed} without {sabotage:?}");
@@ -102,6 +103,32 @@ fn transactions_are_seen_as_a_whole_or_not_at_all() {
         acknowledged += outcome.counts.acknowledged;
     }
     assert!(acknowledged > 500, "{acknowledged}");
+}
+
+#[test]
+fn nodes_that_restart_at_other_addresses_are_followed() {
+    let options = Options { new_addresses: true, ..Options::default() };
+    let mut changed_count = 0;
+    for seed in 0..4 {
+        let outcome = run(seed, options.clone());
+        assert_eq!(outcome.finding, None, "chronik-sim cluster --new-addresses --seeds {seed} --trace");
+        changed_count += outcome.counts.addresses_changed;
+    }
+    assert!(changed_count > 0);
+    bites_where(&options, 0, Sabotage::KeepOldAddresses, &[], Rule::Convergence, "the metadata has it at");
+}
+
+#[test]
+fn every_checker_holds_while_moves_are_cancelled() {
+    let options = Options { cancels: true, nodes: Some(5), ..Options::default() };
+    let mut cancelled_count = 0;
+    let are_enough = |seed| {
+        let outcome = run(seed, options.clone());
+        assert_eq!(outcome.finding, None, "chronik-sim cluster --cancels --nodes 5 --seeds {seed} --trace");
+        cancelled_count += outcome.counts.moves_cancelled;
+        5 <= cancelled_count
+    };
+    assert!((0..SEEDS).any(are_enough));
 }
 
 /// Those that take producers of transactions.
@@ -127,19 +154,19 @@ fn torn_transactions_bite() {
     for (known, sabotage, words) in [
         (0, Sabotage::HideAborts, "is read"),
         (0, Sabotage::ReadUndecided, "is read"),
-        (1, Sabotage::TurnMarkers, "was read"),
+        (0, Sabotage::TurnMarkers, "was read"),
         (0, Sabotage::NameOldAborts, "was read"),
         (0, Sabotage::TellOldStableOffsets, "went back"),
-        (6, Sabotage::RepeatMarkers, "was read"),
+        (36, Sabotage::RepeatMarkers, "was read"),
         (2, Sabotage::TakeNewestEpoch, "its producer had been replaced"),
-        (20, Sabotage::AcknowledgeLostCommits, "was committed, and another one was read, or none"),
+        (9, Sabotage::AcknowledgeLostCommits, "was committed, and another one was read, or none"),
         (0, Sabotage::CountAbortedOffsets, "was read"),
         (0, Sabotage::LoseAbortIndexes, "cannot be read"),
     ] {
         bites_where(&options, known, sabotage, &[], Rule::Transactions, words);
     }
     for (known, sabotage) in
-        [(20, Sabotage::LoseMarkers), (8, Sabotage::AdmitRefused), (1, Sabotage::ForgetOpenTransactions)]
+        [(10, Sabotage::LoseMarkers), (8, Sabotage::AdmitRefused), (3, Sabotage::ForgetOpenTransactions)]
     {
         bites_where(&options, known, sabotage, &[], Rule::Convergence, "what is decided in copies");
     }
@@ -178,7 +205,7 @@ macro_rules! sabotages {
         #[test]
         fn every_rule_is_broken_and_every_sabotage_breaks_one() {
             // What depends on the past breaks no rule of brokers: two histories of a seed differ.
-            let sabotages = [$(Sabotage::$sabotage,)+ Sabotage::DependOnThePast];
+            let sabotages = [$(Sabotage::$sabotage,)+ Sabotage::DependOnThePast, Sabotage::KeepOldAddresses];
             let sabotages: Vec<Sabotage> = sabotages.into_iter().chain(TRANSACTIONAL_SABOTAGES).collect();
             assert_eq!(Sabotage::ALL.into_iter().find(|sabotage| !sabotages.contains(sabotage)), None);
             let rules = [$(Rule::$rule,)+ Rule::Defect, Rule::Transactions];
@@ -188,25 +215,25 @@ macro_rules! sabotages {
 }
 
 sabotages! {
-    lost_records_bite at 2: LyingDisk under PowerLoss breaks Acknowledged "was acknowledged, and None is there";
-    forgotten_unclean_ends_bite at 93: ForgetUncleanEnds under PowerLoss | Pause | Shutdown breaks Acknowledged "is there";
+    lost_records_bite at 5: LyingDisk under PowerLoss breaks Acknowledged "was acknowledged, and None is there";
+    forgotten_unclean_ends_bite at 161: ForgetUncleanEnds under PowerLoss | Pause | Shutdown breaks Acknowledged "is there";
     acknowledged_refusals_bite at 0: AcknowledgeRefused breaks Acknowledged "is nowhere";
     refusals_told_as_known_bite at 0: CallRefusedKnown breaks Acknowledged "is nowhere";
     deletions_bite at 0: DeleteUnasked breaks Acknowledged "nobody has deleted that much";
     deletions_elsewhere_bite at 0: DeleteElsewhere breaks Acknowledged "nobody has deleted that much";
-    deletions_of_topics_bite at 1: DeleteTopicsUnasked breaks Acknowledged "were asked for, and";
+    deletions_of_topics_bite at 0: DeleteTopicsUnasked breaks Acknowledged "were asked for, and";
     two_values_bite at 161: ForgetUncleanEnds under PowerLoss | Pause | Shutdown breaks OneValue "was Value";
     other_values_for_late_readers_bite at 0: GiveOthersLate breaks OneValue "is read there";
-    records_of_other_topics_bite at 9: WriteToAnotherTopic breaks OneValue "which was written to another topic";
+    records_of_other_topics_bite at 0: WriteToAnotherTopic breaks OneValue "which was written to another topic";
     doubled_records_bite at 0: ForgetProducers breaks Order "comes after its record";
     records_sent_twice_bite at 20: SendTwice breaks Order "and again at";
-    missing_sequences_bite at 19: AcknowledgeRefused breaks Order "is refused with";
+    missing_sequences_bite at 13: AcknowledgeRefused breaks Order "is refused with";
     shared_producer_ids_bite at 1: GiveIdsAgain breaks Order "was given to two producers";
     skipped_records_bite at 0: SkipRecords breaks Skips "was to come";
     skipped_records_bite_where_bits_flip at 0: SkipRecords under FlipRead breaks Skips "was to come";
     unread_deletions_bite at 0: DeleteUnasked breaks Skips "nobody has deleted that much";
-    records_gone_after_they_were_read_bite at 55: LyingDisk under PowerLoss breaks Skips "what was read is gone";
-    old_watermarks_bite at 1: TellOldWatermarks breaks Watermarks "the high watermark went back";
+    records_gone_after_they_were_read_bite at 79: LyingDisk under PowerLoss breaks Skips "what was read is gone";
+    old_watermarks_bite at 19: TellOldWatermarks breaks Watermarks "the high watermark went back";
     uncommitted_reads_bite at 0: TellOldWatermarks breaks Watermarks "was read";
     old_beginnings_bite at 17: TellOldBeginnings breaks Watermarks "the log's beginning went back";
     acknowledgements_ahead_bite at 0: AcknowledgeAhead breaks InSync;
@@ -217,6 +244,7 @@ sabotages! {
     a_closed_way_back_bites at 0: SeeClosedWay breaks Images "the way there or back is not open";
     a_return_in_one_epoch_bites at 0: SeeReturnInOneEpoch breaks Images "in which it was dropped";
     copies_that_are_counted_on_bite at 2: SeeEligibleCopy breaks Images "who is still being sent the log";
+    early_ends_of_moves_bite at 2: SeeEarlyFinish breaks Images "below its minimum";
     logs_deleted_by_replay_bite at 5: DeleteByReplay breaks InSync;
     a_leader_out_of_the_isr_bites at 0: SeeLeaderOutOfIsr breaks Images "the leader is not in sync";
     shared_topic_ids_bite at 0: GiveTopicIdsAgain breaks Images "was made with the id";
@@ -230,7 +258,7 @@ sabotages! {
     old_epochs_bite at 0: AgeBatches breaks Logs "follows offset";
     torn_logs_bite at 0: TearLogs breaks Logs "ends within a batch";
     lost_first_segments_bite at 0: LoseFirstSegments breaks Logs "follows offset None";
-    ignored_failed_syncs_bite at 39: IgnoreFailedSyncs breaks FailedSync;
+    ignored_failed_syncs_bite at 102: IgnoreFailedSyncs breaks FailedSync;
     forgotten_commits_bite at 1: ForgetCommits breaks Commits;
     partitions_of_two_owners_bite at 1: AssignTwice breaks Groups "belongs to";
     old_generations_bite at 17: TellOldGenerations breaks Groups "is told what it owns";
@@ -238,11 +266,11 @@ sabotages! {
     forgotten_commits_of_members_bite at 2: ForgetGroupCommits breaks Groups "is told";
     forgotten_last_commits_of_members_bite at 2: ForgetLastGroupCommits breaks Groups "is told";
     nodes_that_never_start_bite at 0: StartApart breaks Convergence "does not serve";
-    nodes_that_never_meet_bite at 12: NeverHeal breaks Convergence "in sync at";
-    producers_without_an_answer_bite at 19: AcknowledgeRefused breaks Convergence "waits for answers";
+    nodes_that_never_meet_bite at 6: NeverHeal breaks Convergence "in sync at";
+    producers_without_an_answer_bite at 13: AcknowledgeRefused breaks Convergence "waits for answers";
     partitions_without_an_owner_bite at 2: AssignNever breaks Convergence "have an owner";
     leaders_that_do_not_come_back_bite at 1: StopControllers under Pause | CutNode breaks Convergence "is led by";
-    logs_that_wait_for_room_bite at 2: StopMaintenance under DiskFull | PowerLossAll breaks Convergence "in sync at";
+    logs_that_wait_for_room_bite at 19: StopMaintenance under DiskFull | PowerLossAll breaks Convergence "in sync at";
     rotten_records_bite at 0: StopScrubbers under Rot breaks Convergence "has not repaired its disk";
     ends_that_nobody_hears_of_bite at 0: TellFollowersOldWatermarks breaks Convergence "high watermarks and ends";
     unread_records_bite at 0: HideLastRecords breaks Convergence "is read up to";
@@ -252,7 +280,7 @@ sabotages! {
     nodes_that_do_not_start_bite at 0: RefuseLocks breaks Panic "does not start";
     duties_without_a_pause_bite at 0: NeverWait breaks Panic "goes round in circles";
     refused_producers_bite at 4: TellErrors breaks Errors "producer";
-    refused_fetches_bite at 0: TellErrors breaks Errors "a fetch of";
-    refused_members_bite at 68: TellErrors breaks Errors "of group";
+    refused_fetches_bite at 1: TellErrors breaks Errors "a fetch of";
+    refused_members_bite at 39: TellErrors breaks Errors "of group";
     unasked_answers_bite at 0: AnswerUnasked breaks Errors "was not asked for";
 }
