@@ -315,6 +315,13 @@ impl Session {
         }
     }
 
+    fn wants_write(&self) -> bool {
+        match self {
+            Self::Server(records) => records.wants_write(),
+            Self::Client(records) => records.wants_write(),
+        }
+    }
+
     fn is_handshaking(&self) -> bool {
         match self {
             Self::Server(records) => records.is_handshaking(),
@@ -453,9 +460,10 @@ impl TlsStream {
             let step = match outcome {
                 Ok(step) => step,
                 Err(error) => {
-                    // TLS may have a word for the other side. The session still refers to what is left of the records.
+                    // Only the alert is taken out: one step more would have rustls read records of a session that has failed.
+                    // The session still refers to what is left of them.
                     let mut alerting = Ok(Step::GoesOn);
-                    while matches!(alerting, Ok(Step::GoesOn)) {
+                    while self.session.wants_write() && matches!(alerting, Ok(Step::GoesOn)) {
                         let done;
                         (done, alerting) =
                             self.session.step(rest, &mut self.outgoing, Words::None, &mut take);
