@@ -204,6 +204,8 @@ pub struct ScramServer {
     /// There is such a user. Where not, the log-in goes on as if there were, and fails at the end.
     is_known: bool,
     header: String,
+    client_nonce: String,
+    /// The client's nonce followed by the server's.
     nonce: String,
     /// The client's first message and the server's, as both sign them.
     messages: String,
@@ -221,10 +223,8 @@ impl ScramServer {
         let nonce = format!("{}{server_nonce}", first.nonce);
         let answer = format!("r={nonce},s={},i={}", BASE64.encode(&credential.salt), credential.iterations);
         let messages = format!("{},{answer}", first.bare);
-        (
-            Self { mechanism, credential, is_known, header: first.header.clone(), nonce, messages },
-            answer.into(),
-        )
+        let (header, client_nonce) = (first.header.clone(), first.nonce.clone());
+        (Self { mechanism, credential, is_known, header, client_nonce, nonce, messages }, answer.into())
     }
 
     /// The mechanism of this log-in.
@@ -245,7 +245,11 @@ impl ScramServer {
                 "the last message of SCRAM repeats another header than the first one had",
             ));
         }
-        if fields.next().and_then(|field| field.strip_prefix("r=")) != Some(&self.nonce) {
+        // librdkafka before 2.6.1 puts its own nonce in front once more. Kafka refuses that, but this one form allows no replay
+        // (CVE-2024-56128): it holds the server's fresh nonce, and the proof signs it.
+        let nonce = fields.next().and_then(|field| field.strip_prefix("r="));
+        let before = nonce.and_then(|nonce| nonce.strip_suffix(&self.nonce));
+        if !before.is_some_and(|before| before.is_empty() || before == self.client_nonce) {
             return Err(Failure::new("the last message of SCRAM has another nonce"));
         }
         let signed = format!("{},{unproven}", self.messages);
@@ -311,6 +315,23 @@ mod tests {
         let (stranger, answer) = begin(FIRST, false);
         assert_eq!(answer, begin(FIRST, true).1, "nobody sees who there is");
         assert!(stranger.finish(LAST.as_bytes()).is_err());
+    }
+
+    /// Each message has a right proof, so that the nonce alone decides.
+    #[test]
+    fn the_final_nonce_is_the_whole_one_or_old_librdkafkas() {
+        let (server, _) = begin("n,,n=user,r=own", true);
+        let salted = ScramMechanism::Sha256.salted("pencil", &BASE64.decode(SALT).unwrap(), 4096);
+        let is_taken = |nonce: &str| {
+            let unproven = format!("c=biws,r={}", nonce.replace('S', SERVER_NONCE));
+            let signed = format!("{},{unproven}", server.messages);
+            let proof = BASE64.encode(ScramMechanism::Sha256.client_proof(&salted, signed.as_bytes()));
+            server.finish(format!("{unproven},p={proof}").as_bytes()).is_ok()
+        };
+        assert!(is_taken("ownS") && is_taken("ownownS"));
+        for other in ["", "own", "S", "ownown", "ownold", "ownownold", "xownS", "ownSx", "ownownownS"] {
+            assert!(!is_taken(other), "{other}");
+        }
     }
 
     #[test]
