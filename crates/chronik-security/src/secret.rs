@@ -3,9 +3,12 @@
 use std::fmt;
 use std::sync::Arc;
 
-/// A password, a token or another secret. Neither logs nor errors show it, since it does not print.
+use zeroize::Zeroizing;
+
+/// A password, a token or another secret. Neither logs nor errors show it, since it does not print. Its memory is cleared when the
+/// last clone is dropped.
 #[derive(Clone, Default)]
-pub struct Secret(Arc<str>);
+pub struct Secret(Arc<Zeroizing<String>>);
 
 impl Secret {
     /// The text itself, for whoever checks or sends it.
@@ -16,7 +19,7 @@ impl Secret {
 
 impl From<&str> for Secret {
     fn from(text: &str) -> Self {
-        Self(text.into())
+        Self(Arc::new(Zeroizing::new(text.to_owned())))
     }
 }
 
