@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use chronik_security::{Mechanism, Secret};
+use chronik_security::{JaasEntry, Mechanism, Secret};
 use thiserror::Error;
 
 use crate::tls::Tls;
@@ -112,8 +112,12 @@ impl LogIn {
             value: name.to_owned(),
             form: "SCRAM-SHA-512, SCRAM-SHA-256, PLAIN or OAUTHBEARER",
         })?;
-        let options = get(&["sasl.jaas.config"]).map(jaas_options).unwrap_or_default();
-        let option = |name: &str| options.get(name).cloned();
+        let unreadable = SecurityError::Missing(
+            "sasl.jaas.config cannot be read; it should be like: …LoginModule required username=\"…\" password=\"…\";",
+        );
+        let entry =
+            get(&["sasl.jaas.config"]).map(|text| JaasEntry::parse(text).ok_or(unreadable)).transpose()?;
+        let option = |name: &str| Some(entry.as_ref()?.options.get(name)?.expose().to_owned());
         if mechanism == Mechanism::OAuthBearer {
             let token = option("token").or_else(|| get(&["sasl.oauthbearer.token"]).map(str::to_owned));
             let token = token.ok_or(SecurityError::Missing(
@@ -130,40 +134,6 @@ impl LogIn {
         };
         Ok(Self { mechanism, user, password: password.as_str().into() })
     }
-}
-
-/// The options of `…LoginModule required username="alice" password="al\"ice";`.
-fn jaas_options(text: &str) -> BTreeMap<String, String> {
-    let mut options = BTreeMap::new();
-    let mut rest = text.trim_end().trim_end_matches(';');
-    while let Some((before, after)) = rest.split_once('=') {
-        let name = before.split_whitespace().last().unwrap_or_default();
-        let after = after.trim_start();
-        let (value, end) = after.strip_prefix('"').map_or_else(|| bare(after), quoted);
-        options.insert(name.to_owned(), value);
-        rest = end;
-    }
-    options
-}
-
-/// A value that ends with a space, and what follows.
-fn bare(text: &str) -> (String, &str) {
-    let (value, rest) = text.split_at(text.find(char::is_whitespace).unwrap_or(text.len()));
-    (value.to_owned(), rest)
-}
-
-/// A value that ends with a quotation mark, of which the first is read already.
-fn quoted(text: &str) -> (String, &str) {
-    let mut value = String::new();
-    let mut chars = text.char_indices();
-    while let Some((at, char)) = chars.next() {
-        match char {
-            '\\' => value.extend(chars.next().map(|(_, char)| char)),
-            '"' => return (value, text.get(at + 1..).unwrap_or_default()),
-            char => value.push(char),
-        }
-    }
-    (value, "")
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use std::io;
 use std::path::Path;
 
 use chronik_broker::config::{Authorization, SecurityConfig};
-use chronik_security::{Principal, Secret};
+use chronik_security::{JaasEntry, Principal, Secret};
 
 use super::load::{ConfigError, Written};
 use super::options::{Config, option};
@@ -151,15 +151,15 @@ impl Config {
                     LOGIN_MODULES[0]
                 ))
             };
-            let words = jaas_words(text).ok_or_else(|| refuse("cannot be read"))?;
-            let module = words.first().map(String::as_str).unwrap_or_default();
-            if !LOGIN_MODULES.contains(&module) {
+            let entry = JaasEntry::parse(text).ok_or_else(|| refuse("cannot be read"))?;
+            if !LOGIN_MODULES.contains(&entry.module.as_str()) {
                 return Err(refuse("names a login module that Chronik does not have"));
             }
-            let options = words.iter().filter_map(|word| word.split_once('='));
-            users.extend(options.filter_map(|(name, value)| {
-                Some((name.strip_prefix(JAAS_USER)?.to_owned(), Secret::from(value)))
-            }));
+            users.extend(
+                entry.options.into_iter().filter_map(|(name, password)| {
+                    Some((name.strip_prefix(JAAS_USER)?.to_owned(), password))
+                }),
+            );
         }
         Ok(users)
     }
@@ -247,41 +247,4 @@ impl Config {
 /// Whether this names users of a mechanism.
 pub(super) fn is_jaas(written: &Written) -> bool {
     written.name == "sasl.jaas.config" || written.name.ends_with(".sasl.jaas.config")
-}
-
-/// The words of a JAAS entry, without the quotes around values: `a.Module required user_x="y z";`.
-fn jaas_words(text: &str) -> Option<Vec<String>> {
-    let (mut words, mut word, mut is_quoted) = (Vec::new(), String::new(), false);
-    let mut chars = text.trim().strip_suffix(';')?.chars();
-    while let Some(char) = chars.next() {
-        match char {
-            '"' => is_quoted = !is_quoted,
-            '\\' if is_quoted => word.push(chars.next()?),
-            char if char.is_whitespace() && !is_quoted => {
-                if !word.is_empty() {
-                    words.push(std::mem::take(&mut word));
-                }
-            }
-            char => word.push(char),
-        }
-    }
-    words.extend((!word.is_empty()).then_some(word));
-    (!is_quoted && !words.is_empty()).then_some(words)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_jaas_entry_is_words_with_quotes() {
-        let words = |text: &str| jaas_words(text).map(|words| words.join("|"));
-        assert_eq!(
-            words("a.B required user_x=\"y z\"\n  user_q=\"\\\"\" ;").as_deref(),
-            Some("a.B|required|user_x=y z|user_q=\"")
-        );
-        for wrong in ["", "a.B required", ";", "a.B x=\"y;"] {
-            assert_eq!(words(wrong), None, "{wrong}");
-        }
-    }
 }
