@@ -57,6 +57,11 @@ impl Audit {
     }
 }
 
+/// The beginning of a text that a client has sent, without control characters.
+pub(crate) fn shown(text: &str, chars_max: usize) -> String {
+    text.chars().take(chars_max).map(|char| if char.is_control() { '?' } else { char }).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -2,20 +2,21 @@
 
 use chronik_security::Failure;
 
-/// The token that a client sends.
-pub(super) fn token(message: &[u8]) -> Result<&str, Failure> {
+/// The token that a client sends, and its authorization id if it has one.
+pub(super) fn token(message: &[u8]) -> Result<(&str, Option<&str>), Failure> {
     let unreadable = Failure::new("the message of OAUTHBEARER cannot be read");
     let text = std::str::from_utf8(message).map_err(|_| unreadable)?;
     let (header, pairs) = text.split_once('\u{1}').ok_or(unreadable)?;
     let authorization =
         header.strip_prefix("n,").and_then(|rest| rest.strip_suffix(',')).ok_or(unreadable)?;
-    if !authorization.is_empty() {
-        return Err(Failure::new("the client wants to act as somebody whom its token does not name"));
+    let claimed = authorization.strip_prefix("a=");
+    if claimed.is_none() && !authorization.is_empty() {
+        return Err(unreadable);
     }
     let value = pairs.split('\u{1}').find_map(|pair| pair.strip_prefix("auth=")).ok_or(unreadable)?;
     let (scheme, token) = value.split_once(' ').ok_or(unreadable)?;
     let is_whole = scheme.eq_ignore_ascii_case("bearer") && !token.is_empty();
-    if is_whole { Ok(token) } else { Err(unreadable) }
+    if is_whole { Ok((token, claimed)) } else { Err(unreadable) }
 }
 
 #[cfg(test)]
@@ -26,13 +27,13 @@ mod tests {
     fn a_token_is_found_among_what_comes_with_it() {
         for good in [&b"n,,\x01auth=Bearer a.b.c\x01\x01"[..], b"n,,\x01host=x\x01auth=bearer a.b.c\x01\x01"]
         {
-            assert_eq!(token(good), Ok("a.b.c"));
+            assert_eq!(token(good), Ok(("a.b.c", None)));
         }
         for wrong in [
             &b""[..],
             b"n,,",
             b"n,,\x01\x01",
-            b"n,a=x,\x01auth=Bearer a\x01\x01",
+            b"n,x,\x01auth=Bearer a\x01\x01",
             b"n,,\x01auth=Basic a\x01\x01",
         ] {
             assert!(token(wrong).is_err(), "{wrong:?}");

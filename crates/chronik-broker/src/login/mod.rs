@@ -15,6 +15,7 @@ use chronik_security::{
 use chronik_types::{MonotonicMs, Now, TimestampMs};
 use parking_lot::Mutex;
 
+use crate::audit::shown;
 use crate::cluster::Cluster;
 use crate::connection::{Connection, Session, Step};
 
@@ -66,6 +67,18 @@ struct Attempt {
     now: Now,
 }
 
+impl Attempt {
+    /// The verdict, in the same words for every reason.
+    fn failed(&self) -> Verdict {
+        let is_again = self.connection.with_login(|login| login.session.is_some());
+        let what = if is_again { "re-authentication" } else { "authentication" };
+        Verdict::Out(format!(
+            "Authentication failed during {what} due to invalid credentials with SASL mechanism {}",
+            self.mechanism
+        ))
+    }
+}
+
 impl Logins {
     /// With `seed` goes what ends with the process.
     pub(crate) fn new(cluster: &Arc<Cluster>, seed: &[u8; 32]) -> Self {
@@ -104,10 +117,8 @@ impl Logins {
         match step {
             Step::Handshake => told(Verdict::Out("No mechanism of SASL has been chosen".to_owned())),
             Step::Refused(text) => told(Verdict::Out(text)),
-            Step::Wait(mechanism) => {
-                // The byte that answers a refused token.
-                told(self.refuse(&attempt(mechanism), None, Failure::new("the token was not taken")));
-            }
+            // The byte that answers a refused token, which is counted and logged already.
+            Step::Wait(mechanism) => told(attempt(mechanism).failed()),
             Step::First(mechanism @ Mechanism::Scram(scram)) => {
                 told(self.begin_scram(&attempt(mechanism), scram, message));
             }
@@ -159,9 +170,13 @@ impl Logins {
     }
 
     fn take_token(&self, attempt: &Attempt, message: &[u8]) -> Verdict {
-        let outcome = bearer::token(message).and_then(|token| {
+        let outcome = bearer::token(message).and_then(|(token, claimed)| {
             let check = self.token_check.get().ok_or(Failure::new("nobody is there to check tokens"))?;
-            check(token, attempt.now.wall)
+            let (principal, ends_at) = check(token, attempt.now.wall)?;
+            if claimed.is_some_and(|user| user != principal.name()) {
+                return Err(Failure::new("the client wants to act as another user than its token names"));
+            }
+            Ok((principal, ends_at))
         });
         match outcome {
             Ok((principal, ends_at)) => self.let_in(attempt, principal, Some(ends_at), Vec::new()),
@@ -185,7 +200,7 @@ impl Logins {
             login.session.as_ref().map(|session| (session.mechanism, Arc::clone(&session.principal)))
         });
         if let Some((_, before)) = before.filter(|(_, before)| **before != principal) {
-            self.count(attempt.mechanism, false);
+            self.tell(attempt, Some(principal.name()), Failure::new("the connection is another user's"));
             return Verdict::Out(format!(
                 "Cannot change principals during re-authentication from {}.{}: {}.{}",
                 before.kind(),
@@ -218,17 +233,12 @@ impl Logins {
     /// What a client hears who is not let in. The reason is for the log alone: it would tell who there is.
     fn refuse(&self, attempt: &Attempt, user: Option<&str>, failure: Failure) -> Verdict {
         self.tell(attempt, user, failure);
-        let is_again = attempt.connection.with_login(|login| login.session.is_some());
-        let what = if is_again { "re-authentication" } else { "authentication" };
-        Verdict::Out(format!(
-            "Authentication failed during {what} due to invalid credentials with SASL mechanism {}",
-            attempt.mechanism
-        ))
+        attempt.failed()
     }
 
     fn tell(&self, attempt: &Attempt, user: Option<&str>, failure: Failure) {
         self.count(attempt.mechanism, false);
-        let claimed = user.map(|user| format!(" as '{}'", shown(user))).unwrap_or_default();
+        let claimed = user.map(|user| format!(" as '{}'", shown(user, SHOWN_CHARS))).unwrap_or_default();
         let address = attempt.connection.peer.ip();
         let listener = attempt.connection.listener.as_deref().unwrap_or("PLAINTEXT");
         self.cluster.audit.tell(
@@ -250,10 +260,4 @@ impl Logins {
     pub(crate) fn may_begin(connection: &Connection, now: MonotonicMs) -> bool {
         !connection.access.mechanisms.is_empty() && connection.with_login(|login| login.may_begin(now))
     }
-}
-
-/// A name that a client has sent, as far as it prints.
-fn shown(name: &str) -> String {
-    let printable = |char: char| if char.is_control() { '?' } else { char };
-    name.chars().take(SHOWN_CHARS).map(printable).collect()
 }

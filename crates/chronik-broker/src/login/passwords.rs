@@ -26,8 +26,6 @@ type Checked = Box<dyn FnOnce(Result<(), Failure>) + Send>;
 /// The users of the configuration, and what is known of others.
 pub(crate) struct Passwords {
     configured: BTreeMap<String, Configured>,
-    /// Makes the salts of users that are not there, alike on all nodes: it comes from a password that they share.
-    decoy_key: [u8; 32],
     /// Ends with the process.
     memory_key: [u8; 32],
     remembered: Mutex<BTreeMap<String, [u8; 32]>>,
@@ -36,7 +34,8 @@ pub(crate) struct Passwords {
 
 struct Configured {
     password: Secret,
-    credentials: BTreeMap<ScramMechanism, Arc<ScramCredential>>,
+    /// Made at the first log-in, when the cluster has the id that salts come from.
+    credentials: BTreeMap<ScramMechanism, OnceLock<Arc<ScramCredential>>>,
 }
 
 /// What a log-in by SCRAM is checked with.
@@ -49,21 +48,12 @@ pub(super) struct Found {
 impl Passwords {
     pub(super) fn new(users: &[(String, Secret)], seed: &[u8; 32]) -> Self {
         let memory_key = keyed_hash(seed, &[b"passwords"]);
-        let shared = users.first().map(|(_, password)| keyed_hash(password.expose().as_bytes(), &[b"salts"]));
-        let decoy_key = shared.unwrap_or(memory_key);
         let configured = users.iter().map(|(user, password)| {
-            let credential = |mechanism| {
-                let salt = ScramCredential::of_nobody(mechanism, &decoy_key, user).salt;
-                let credential =
-                    ScramCredential::of_password(mechanism, password.expose(), &salt, ITERATIONS_MIN);
-                (mechanism, Arc::new(credential))
-            };
-            let credentials = ScramMechanism::ALL.into_iter().map(credential).collect();
+            let credentials = ScramMechanism::ALL.map(|mechanism| (mechanism, OnceLock::new())).into();
             (user.clone(), Configured { password: password.clone(), credentials })
         });
         Self {
             configured: configured.collect(),
-            decoy_key,
             memory_key,
             remembered: Mutex::default(),
             worker: OnceLock::new(),
@@ -80,15 +70,28 @@ impl Passwords {
 
     /// The credential of a user, or what looks like one.
     pub(super) fn credential(&self, image: &MetadataImage, user: &str, mechanism: ScramMechanism) -> Found {
-        let configured = self.configured.get(user).map(|user| user.credentials.get(&mechanism));
-        let found = configured.unwrap_or_else(|| image.scram_credential(user, mechanism));
-        match found {
-            Some(credential) => Found { credential: Arc::clone(credential), is_known: true },
-            None => Found {
-                credential: Arc::new(ScramCredential::of_nobody(mechanism, &self.decoy_key, user)),
-                is_known: false,
-            },
-        }
+        let decoy = self.decoy(image, user, mechanism);
+        let found = match self.configured.get(user) {
+            Some(Configured { password, credentials }) => credentials.get(&mechanism).map(|credential| {
+                credential.get_or_init(|| {
+                    Arc::new(ScramCredential::of_password(
+                        mechanism,
+                        password.expose(),
+                        &decoy.salt,
+                        ITERATIONS_MIN,
+                    ))
+                })
+            }),
+            None => image.scram_credential(user, mechanism),
+        };
+        Found { credential: found.map_or(decoy, Arc::clone), is_known: found.is_some() }
+    }
+
+    /// The credential that an unknown user seems to have. Its salt comes from the cluster's id, which is random, equal on all nodes and
+    /// not told before a log-in. Any client is shown salts, so one that came from a password would let it guess that offline.
+    fn decoy(&self, image: &MetadataImage, user: &str, mechanism: ScramMechanism) -> Arc<ScramCredential> {
+        let key = image.cluster_id().map_or(self.memory_key.as_slice(), str::as_bytes);
+        Arc::new(ScramCredential::of_nobody(mechanism, key, user))
     }
 
     /// Checks a password that has come as it is.
@@ -116,7 +119,7 @@ impl Passwords {
         // The answer to somebody who is not there takes as long.
         let nobody = || {
             let mechanism = ScramMechanism::Sha256;
-            (mechanism, Arc::new(ScramCredential::of_nobody(mechanism, &self.decoy_key, &user)))
+            (mechanism, self.decoy(image, &user, mechanism))
         };
         let candidates = if stored.is_empty() { vec![nobody()] } else { stored };
         let told = Arc::new(Mutex::new(Some(checked)));

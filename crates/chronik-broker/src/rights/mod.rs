@@ -15,6 +15,7 @@ use chronik_protocol::api::ApiKey;
 use chronik_security::{Asker, Authorizer, Operation, Principal, Resource, ResourceType};
 use chronik_types::{ErrorCode, MonotonicMs, NodeId};
 
+use crate::audit::shown;
 use crate::cluster::Cluster;
 use crate::config::Authorization;
 use crate::connection::{Connection, ConnectionId};
@@ -200,8 +201,9 @@ impl Rights<'_> {
         }
         let now: MonotonicMs = guard.cluster.clock.now().monotonic;
         let verdict = if passes { "would be denied" } else { "is denied" };
-        let (principal, host) = (shown(&asker.principal().to_string()), asker.host());
-        let (operation, kind, name) = (operation.name(), resource.resource_type.name(), shown(resource.name));
+        let (principal, host) = (shown(&asker.principal().to_string(), SHOWN_CHARS), asker.host());
+        let (operation, kind, name) =
+            (operation.name(), resource.resource_type.name(), shown(resource.name, SHOWN_CHARS));
         let line =
             format!("{principal} at {host} {verdict} {operation} on {kind} '{name}' (asked for {api_key})");
         guard.cluster.audit.tell(now, &line);
@@ -213,10 +215,6 @@ impl Rights<'_> {
         let Some(Checked { guard, api_key, .. }) = &self.0 else { return true };
         guard.mode == Authorization::Rehearsed && !NEVER_REHEARSED.contains(api_key)
     }
-}
-
-fn shown(name: &str) -> String {
-    name.chars().take(SHOWN_CHARS).map(|letter| if letter.is_control() { '?' } else { letter }).collect()
 }
 
 /// What a refusal is called, by what was refused.

@@ -255,3 +255,33 @@ fn requests_behind_a_log_in_wait_for_it() {
     let frame = encode_request(1, None, &MetadataRequest::default(), 12).unwrap();
     assert!(frame.len() > FRAME_LENGTH_BYTES);
 }
+
+#[test]
+fn a_token_may_come_with_the_name_of_its_own_user_only() {
+    let mut fixture = secured(0);
+    let check = |_: &str, now: TimestampMs| Ok((Principal::user("svc"), TimestampMs(now.get() + 5_000)));
+    fixture.broker.set_token_check(Box::new(check));
+    for user in ["svc", "admin"] {
+        connect(&mut fixture);
+        assert_eq!(choose(&fixture, 1, "OAUTHBEARER"), ErrorCode::None);
+        authenticate(&fixture, format!("n,a={user},\x01auth=Bearer good\x01\x01").as_bytes());
+        assert_eq!(is_served(&fixture), user == "svc");
+    }
+    authenticate(&fixture, b"\x01");
+    assert_eq!(fixture.broker.login_counts()[&(Mechanism::OAuthBearer, false)], 1);
+}
+
+#[test]
+fn salts_tell_nothing_of_configured_users_and_their_passwords() {
+    let salt = |configured: &str, password: &str| {
+        let users = vec![(configured.to_owned(), password.into())];
+        let security = SecurityConfig { users, ..SecurityConfig::default() };
+        let mut fixture = Fixture::with_config(BrokerConfig { security, ..BrokerConfig::default() });
+        connect(&mut fixture);
+        assert_eq!(choose(&fixture, 1, SHA_256.name()), ErrorCode::None);
+        let answer = authenticate(&fixture, b"n,,n=admin,r=x").auth_bytes;
+        String::from_utf8_lossy(&answer).split_once(",s=").unwrap().1.to_owned()
+    };
+    assert_eq!(salt("admin", "pencil"), salt("admin", "pen"));
+    assert_eq!(salt("admin", "pencil"), salt("other", "pencil"));
+}
