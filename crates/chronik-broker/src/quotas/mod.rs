@@ -132,7 +132,8 @@ impl Quotas {
             || connection.id == ConnectionId::PASSED_ON
             || self.cluster.config.security.authorization == Authorization::Off
                 && client_id == NODE_CLIENT_ID;
-        if is_node {
+        // A client that has yet to log in is no user: it would share the quota of ANONYMOUS with every stranger.
+        if is_node || connection.is_new() {
             return None;
         }
         let image = self.cluster.metadata.image();

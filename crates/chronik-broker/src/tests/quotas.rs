@@ -8,12 +8,12 @@ use chronik_protocol::messages::alter_client_quotas_request::{EntityData, EntryD
 use chronik_protocol::messages::create_topics_request::CreatableTopic;
 use chronik_protocol::messages::describe_client_quotas_request::ComponentData;
 use chronik_protocol::messages::{
-    AlterClientQuotasRequest, AlterClientQuotasResponse, CreateTopicsRequest, CreateTopicsResponse,
-    DescribeClientQuotasRequest, DescribeClientQuotasResponse, FetchResponse, HeartbeatRequest,
-    HeartbeatResponse, ProduceRequest, ProduceResponse,
+    AlterClientQuotasRequest, AlterClientQuotasResponse, ApiVersionsRequest, ApiVersionsResponse,
+    CreateTopicsRequest, CreateTopicsResponse, DescribeClientQuotasRequest, DescribeClientQuotasResponse,
+    FetchResponse, HeartbeatRequest, HeartbeatResponse, ProduceRequest, ProduceResponse,
 };
 use chronik_protocol::records::BatchOptions;
-use chronik_security::{CONNECTION_RATE, Principal, QuotaEntity, QuotaName};
+use chronik_security::{CONNECTION_RATE, Mechanism, Principal, QuotaEntity, QuotaName};
 use chronik_types::{ErrorCode, MonotonicMs, NodeId};
 
 use super::rights::{be, come, fetch, fetched, produce};
@@ -193,6 +193,16 @@ fn threads_and_addresses_have_quotas_too() {
     let delays: Vec<_> = (0..21).map(|_| fixture.broker.connection_delay_ms(now, here)).collect();
     assert_eq!((delays[19], delays[20]), (None, Some(500)));
     assert_eq!(fixture.broker.connection_delay_ms(now, there), None);
+}
+
+#[test]
+fn a_log_in_is_not_throttled() {
+    let mut fixture = fixture();
+    set(&fixture, &user(None), "request_percentage", 1.0);
+    come(&mut fixture, Access { mechanisms: Mechanism::ALL.into(), ..Access::default() });
+    let _: ApiVersionsResponse = fixture.call(0, &ApiVersionsRequest::default());
+    fixture.broker.spend_time(MonotonicMs(0), &fixture.connection, 60.0);
+    assert_eq!(fixture.connection.muted_until(), MonotonicMs(0));
 }
 
 /// One partition more than a quota costs a client that sends nothing else nothing.
