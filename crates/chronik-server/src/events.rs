@@ -80,7 +80,9 @@ impl<S: Subscriber> Layer<S> for Keeper {
     fn on_event(&self, event: &tracing::Event<'_>, _context: Context<'_, S>) {
         let metadata = event.metadata();
         let target = metadata.target();
-        if *metadata.level() > Level::INFO || !target.starts_with("chronik_") || STEPS.contains(&target) {
+        // Of the audit log, changes of topics and configs are events; log-ins, users and ACLs are not.
+        let is_ours = target.starts_with("chronik_") || target.starts_with("audit::");
+        if *metadata.level() > Level::INFO || !is_ours || STEPS.contains(&target) {
             return;
         }
         let mut fields = Fields::default();

@@ -14,7 +14,6 @@ use chronik_security::{CONNECTION_RATE, QuotaEntity, QuotaKind, QuotaName};
 use chronik_types::ErrorCode;
 
 use super::acl_codes::check_format;
-use super::asker::Asker;
 use super::describe_client_quotas::{CLIENT_ID, IP, USER, parts_of};
 use super::planned_change;
 use crate::api::row::{Api, Needs, Operation, Resource};
@@ -69,15 +68,12 @@ impl Api for AlterClientQuotas {
                 }
             })
             .collect();
-        let asker = Asker::of(&context);
         let (entries, validate_only) = (request.entries, request.validate_only);
         let plan = move |image: &MetadataImage| plan(image, &wanted, validate_only);
-        planned_change::run(broker, context, plan, move |context, outcome| {
+        let audited = |(lines, _): &Outcome| lines.clone();
+        planned_change::run(broker, context, plan, audited, move |context, outcome| {
             let response = match outcome {
-                Ok((lines, results)) => {
-                    for line in lines {
-                        tracing::info!(target: "audit", "{line} for {asker}");
-                    }
+                Ok((_, results)) => {
                     let results = entries.into_iter().zip(results);
                     let entries = results.map(|(entry, result)| answer(entry, result.err().as_ref()));
                     AlterClientQuotasResponse { entries: entries.collect(), ..Default::default() }

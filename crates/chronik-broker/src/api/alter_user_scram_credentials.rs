@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chronik_controller::Refusal;
-use chronik_metadata::{Command, MetadataImage, ProposeError, RemoveScramCredential, SetScramCredential};
+use chronik_metadata::{Command, MetadataImage, RemoveScramCredential, SetScramCredential};
 use chronik_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
@@ -16,22 +16,20 @@ use chronik_protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScra
 use chronik_security::{ITERATIONS_MAX, ITERATIONS_MIN, ScramCredential, ScramMechanism};
 use chronik_types::ErrorCode;
 
-use super::outcomes::Outcomes;
+use super::planned_change;
 use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
 use crate::cluster::Planned;
 use crate::context::RequestContext;
 
-/// How long a client waits for the change, in milliseconds: the request does not say.
-const TIMEOUT_MS: i32 = 30_000;
 /// The first metadata format that has users.
 const USERS_FORMAT: u32 = 4;
 
 /// The row of this API.
 pub(super) struct AlterUserScramCredentials;
 
-/// What becomes of each user that the request names.
-type Results = BTreeMap<String, Result<(), Refusal>>;
+/// What becomes of each user that the request names: the line for the audit log, or why nothing is changed.
+type Results = BTreeMap<String, Result<String, Refusal>>;
 
 impl Api for AlterUserScramCredentials {
     type Request = AlterUserScramCredentialsRequest;
@@ -55,17 +53,14 @@ impl Api for AlterUserScramCredentials {
     }
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: AlterUserScramCredentialsRequest) {
-        let deleted = request.deletions.iter().map(|deletion| &deletion.name);
-        let users: Vec<String> =
-            deleted.chain(request.upsertions.iter().map(|upsertion| &upsertion.name)).cloned().collect();
-        let answer = move |context: RequestContext, mut outcomes: Vec<Option<Results>>| {
-            let late =
-                || Err(Refusal::new(ErrorCode::RequestTimedOut, "The users were not changed in time."));
-            let results = outcomes
-                .pop()
-                .flatten()
-                .unwrap_or_else(|| users.into_iter().map(|user| (user, late())).collect());
-            let result = |(user, outcome): (String, Result<(), Refusal>)| {
+        let (users, logins) = (users_of(&request), Arc::clone(&broker.logins));
+        let plan = move |image: &MetadataImage| plan(image, &request, &|user| logins.is_configured(user));
+        let audited = |results: &Results| results.values().flatten().cloned().collect();
+        planned_change::run(broker, context, plan, audited, move |context, outcome| {
+            let results = outcome.unwrap_or_else(|refusal| {
+                users.into_iter().map(|user| (user, Err(refusal.clone()))).collect()
+            });
+            let result = |(user, outcome): (String, Result<String, Refusal>)| {
                 let refusal = outcome.err();
                 AlterUserScramCredentialsResult {
                     user,
@@ -77,29 +72,7 @@ impl Api for AlterUserScramCredentials {
                 results: results.into_iter().map(result).collect(),
                 ..Default::default()
             });
-        };
-        let outcomes = Outcomes::new(broker, context, 1, Box::new(answer));
-        let told = Arc::clone(&outcomes);
-        let (cluster, logins) = (Arc::clone(&broker.cluster), Arc::clone(&broker.logins));
-        broker.cluster.with_fresh_image(move |image| {
-            let all = users_of(&request);
-            let all_fail = move |error: &ProposeError| {
-                all.into_iter().map(|user| (user, Err(Refusal::from(error)))).collect()
-            };
-            match image {
-                Ok(image) => {
-                    let plan = move |image: &MetadataImage, _is_last| {
-                        plan(image, &request, &|user| logins.is_configured(user))
-                    };
-                    let done = move |outcome: Result<Results, ProposeError>| {
-                        told.set(0, outcome.unwrap_or_else(|error| all_fail(&error)));
-                    };
-                    cluster.propose_planned(None, &image, Box::new(plan), Box::new(done));
-                }
-                Err(error) => told.set(0, all_fail(&error)),
-            }
         });
-        outcomes.wait(TIMEOUT_MS);
     }
 }
 
@@ -122,7 +95,7 @@ fn plan(
     let deletions = request.deletions.iter().map(|deletion| (&deletion.name, Change::Deletion(deletion)));
     let upsertions =
         request.upsertions.iter().map(|upsertion| (&upsertion.name, Change::Upsertion(upsertion)));
-    let mut planned: BTreeMap<&String, Result<Command, Refusal>> = BTreeMap::new();
+    let mut planned: BTreeMap<&String, Result<(Command, String), Refusal>> = BTreeMap::new();
     for (user, change) in deletions.chain(upsertions) {
         let command = if planned.contains_key(user) {
             Err(Refusal::new(
@@ -134,8 +107,8 @@ fn plan(
         };
         planned.insert(user, command);
     }
-    let commands = planned.values().filter_map(|command| command.as_ref().ok()).cloned().collect();
-    let outcome = planned.into_iter().map(|(user, command)| (user.clone(), command.map(drop)));
+    let commands = planned.values().filter_map(|command| Some(command.as_ref().ok()?.0.clone())).collect();
+    let outcome = planned.into_iter().map(|(user, command)| (user.clone(), command.map(|(_, line)| line)));
     Planned { commands, outcome: outcome.collect() }
 }
 
@@ -144,7 +117,7 @@ fn command(
     user: &str,
     change: &Change<'_>,
     is_configured: &dyn Fn(&str) -> bool,
-) -> Result<Command, Refusal> {
+) -> Result<(Command, String), Refusal> {
     if image.format_version() < USERS_FORMAT {
         return Err(Refusal::new(
             ErrorCode::UnsupportedVersion,
@@ -166,12 +139,13 @@ fn command(
     };
     let mechanism = ScramMechanism::from_code(number)
         .ok_or_else(|| Refusal::new(ErrorCode::UnsupportedSaslMechanism, "Unknown SCRAM mechanism"))?;
+    let line = |verb: &str| format!("{verb} the {} password of user '{user}'", mechanism.name());
     match change {
         Change::Deletion(_) if image.scram_credential(user, mechanism).is_none() => Err(Refusal::new(
             ErrorCode::ResourceNotFound,
             "Attempt to delete a user credential that does not exist",
         )),
-        Change::Deletion(_) => Ok(RemoveScramCredential::new(user, mechanism).into()),
+        Change::Deletion(_) => Ok((RemoveScramCredential::new(user, mechanism).into(), line("Removed"))),
         Change::Upsertion(wanted) => {
             let unacceptable = |why: &str| Refusal::new(ErrorCode::UnacceptableCredential, why);
             let iterations = u32::try_from(wanted.iterations).unwrap_or_default();
@@ -188,7 +162,7 @@ fn command(
             }
             let credential =
                 ScramCredential::of_salted(mechanism, &wanted.salted_password, &wanted.salt, iterations);
-            Ok(SetScramCredential::new(user, mechanism, &credential).into())
+            Ok((SetScramCredential::new(user, mechanism, &credential).into(), line("Set")))
         }
     }
 }

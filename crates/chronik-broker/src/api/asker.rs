@@ -22,7 +22,7 @@ pub(super) struct Asker {
 impl Asker {
     pub(super) fn of(context: &RequestContext) -> Self {
         let client_id = context.header.client_id.as_deref().unwrap_or_default();
-        let client_id = client_id.chars().take(CLIENT_ID_CHARS_MAX).collect();
+        let client_id = client_id.chars().take(CLIENT_ID_CHARS_MAX).flat_map(char::escape_debug).collect();
         Self { principal: context.connection.principal(), client_id, address: context.connection.peer }
     }
 }

@@ -1,11 +1,11 @@
 //! What the log says of configs that clients change: which, of what, to what, and who asked for it.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use chronik_metadata::SetConfig;
 
+use super::asker::Asker;
 use crate::broker::Broker;
 use crate::config::{LogLevel, resource_type};
 use crate::context::RequestContext;
@@ -14,8 +14,6 @@ use crate::context::RequestContext;
 const LINES_PER_REQUEST_MAX: usize = 100;
 /// How much of a value is told. Lists of throttled replicas run to thousands of characters.
 const VALUE_CHARS_MAX: usize = 500;
-/// How much of a client's id is told.
-const CLIENT_ID_CHARS_MAX: usize = 100;
 
 /// The lines of one request. What is over their bound is told when the last part of the request is done.
 pub(super) struct ConfigLines {
@@ -26,12 +24,10 @@ pub(super) struct ConfigLines {
 impl ConfigLines {
     /// For the client that sent this request.
     pub(super) fn of(context: &RequestContext) -> Arc<Self> {
-        let client_id = context.header.client_id.as_deref().unwrap_or_default();
-        Arc::new(Self::new(client_id, context.connection.peer))
+        Arc::new(Self::new(Asker::of(context).to_string()))
     }
 
-    fn new(client_id: &str, address: SocketAddr) -> Self {
-        let asked_by = format!("client '{}' at {address}", shown(client_id, CLIENT_ID_CHARS_MAX));
+    fn new(asked_by: String) -> Self {
         Self { asked_by, change_count: AtomicUsize::new(0) }
     }
 
@@ -52,7 +48,7 @@ impl ConfigLines {
 
     fn say(&self, what: &str) {
         if let Some(line) = self.line(what) {
-            tracing::info!("{line}");
+            tracing::info!(target: "audit::configs", "{line}");
         }
     }
 
@@ -72,7 +68,7 @@ impl ConfigLines {
 impl Drop for ConfigLines {
     fn drop(&mut self) {
         if let Some(line) = self.last_line() {
-            tracing::info!("{line}");
+            tracing::info!(target: "audit::configs", "{line}");
         }
     }
 }
@@ -122,11 +118,11 @@ mod tests {
 
     #[test]
     fn thousands_of_changes_are_few_lines() {
-        let lines = ConfigLines::new("admin\n", "10.0.0.1:77".parse().unwrap());
+        let lines = ConfigLines::new("client 'admin' at 10.0.0.1:77".to_owned());
         let told: Vec<String> = (0..5_000).filter_map(|_| lines.line("Config x changed")).collect();
         assert_eq!(told.len(), LINES_PER_REQUEST_MAX);
-        assert_eq!(told[0], r"Config x changed by client 'admin\n' at 10.0.0.1:77");
+        assert_eq!(told[0], "Config x changed by client 'admin' at 10.0.0.1:77");
         let last = lines.last_line().unwrap();
-        assert_eq!(last, r"4900 more configs changed by client 'admin\n' at 10.0.0.1:77");
+        assert_eq!(last, "4900 more configs changed by client 'admin' at 10.0.0.1:77");
     }
 }

@@ -15,7 +15,6 @@ use chronik_security::{
 use chronik_types::ErrorCode;
 
 use super::acl_codes::{NO_AUTHORIZER, Told, check_format};
-use super::asker::Asker;
 use super::planned_change;
 use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
@@ -51,15 +50,13 @@ impl Api for CreateAcls {
             context.reply(&refuse_all(count, &Refusal::new(ErrorCode::PolicyViolation, message)));
             return;
         }
-        let asker = Asker::of(&context);
         let wanted: Vec<Result<Acl, Refusal>> = request.creations.iter().map(wanted).collect();
         let plan = move |image: &MetadataImage| plan(image, &wanted);
-        planned_change::run(broker, context, plan, move |context, outcome| {
+        let audited =
+            |(added, _): &Outcome| added.iter().map(|acl| format!("Added the ACL {}", Told(acl))).collect();
+        planned_change::run(broker, context, plan, audited, move |context, outcome| {
             let response = match outcome {
-                Ok((added, results)) => {
-                    for acl in &added {
-                        tracing::info!(target: "audit", "Added the ACL {} for {asker}", Told(acl));
-                    }
+                Ok((_, results)) => {
                     let results = results.into_iter().map(|result| answer(result.as_ref().err()));
                     CreateAclsResponse { results: results.collect(), ..Default::default() }
                 }

@@ -147,7 +147,7 @@ fn create(
             batch,
             Box::new(move |outcome| {
                 if outcome.is_ok() {
-                    tracing::info!("{grown} for {asker}");
+                    tracing::info!(target: "audit::topics", "{grown} for {asker}");
                 }
                 let outcome = outcome.map(|_| ()).map_err(|error| Refusal::from(&error));
                 outcomes.set(position, outcome);

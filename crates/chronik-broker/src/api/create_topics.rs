@@ -163,7 +163,7 @@ fn create(
             batch,
             Box::new(move |outcome| {
                 if outcome.is_ok() {
-                    tracing::info!("{made} for {asker}");
+                    tracing::info!(target: "audit::topics", "{made} for {asker}");
                 }
                 let outcome = outcome.map(|_| ()).map_err(|error| Refusal::from(&error));
                 outcomes.set(position, outcome);

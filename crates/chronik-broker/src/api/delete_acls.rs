@@ -13,7 +13,6 @@ use chronik_security::{Acl, AclFilter};
 use chronik_types::ErrorCode;
 
 use super::acl_codes::{FilterCodes, NO_AUTHORIZER, Told, check_format};
-use super::asker::Asker;
 use super::planned_change;
 use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
@@ -51,15 +50,15 @@ impl Api for DeleteAcls {
             context.reply(&refuse_all(count, &Refusal::new(ErrorCode::InvalidRequest, message)));
             return;
         }
-        let asker = Asker::of(&context);
         let filters: Vec<Result<AclFilter, Refusal>> = request.filters.into_iter().map(filter).collect();
         let plan = move |image: &MetadataImage| plan(image, &filters);
-        planned_change::run(broker, context, plan, move |context, outcome| {
+        let audited = |outcome: &Outcome| {
+            let removed = outcome.iter().flat_map(|(removed, _)| removed);
+            removed.map(|acl| format!("Removed the ACL {}", Told(acl))).collect()
+        };
+        planned_change::run(broker, context, plan, audited, move |context, outcome| {
             let response = match outcome.and_then(|planned| planned) {
-                Ok((removed, results)) => {
-                    for acl in &removed {
-                        tracing::info!(target: "audit", "Removed the ACL {} for {asker}", Told(acl));
-                    }
+                Ok((_, results)) => {
                     let filter_results = results.into_iter().map(answer).collect();
                     DeleteAclsResponse { filter_results, ..Default::default() }
                 }

@@ -179,7 +179,7 @@ fn delete(
             CommandBatch::new(vec![DeleteTopic::new(topic_id).into()]),
             Box::new(move |outcome| {
                 if outcome.is_ok() {
-                    tracing::info!("Deleted topic '{name}' for {client}");
+                    tracing::info!(target: "audit::topics", "Deleted topic '{name}' for {client}");
                 }
                 let outcome = outcome.map(|_| ()).map_err(|error| Refusal::from(&error));
                 outcomes.set(position, outcome);
