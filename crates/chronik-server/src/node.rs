@@ -68,7 +68,7 @@ impl Service for BrokerService {
         self.broker.connection_delay_ms(now, from)
     }
 
-    fn counts_time(&self) -> bool {
+    fn has_quotas(&self) -> bool {
         self.broker.has_quotas()
     }
 

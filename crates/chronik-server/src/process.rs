@@ -313,6 +313,7 @@ fn start_and_wait(
             mechanisms: settings.mechanisms,
             is_login_optional: settings.is_lenient,
             nodes: Some((config.node_id, proof.clone())),
+            creation_rate: settings.creation_rate.map(|rate| Arc::new(net::CreationRate::new(rate))),
         };
         Ok::<_, TlsError>(Arc::new(entrance))
     });

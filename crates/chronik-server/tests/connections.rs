@@ -9,7 +9,9 @@ use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpStream};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use chronik_server::net::{BindError, FIRST_FRAME_BYTES_MAX, LOBBY_MAX, Limits, SocketOptions, bind};
+use chronik_server::net::{
+    BindError, CreationRate, Entrance, FIRST_FRAME_BYTES_MAX, LOBBY_MAX, Limits, SocketOptions, bind,
+};
 use proptest::prelude::{Rng as _, RngExt as _};
 use proptest::test_runner::{RngAlgorithm, TestRng};
 use toy::{
@@ -456,6 +458,41 @@ fn other_nodes_come_in_from_an_address_whose_clients_have_their_share() {
     let mut other = server.connect();
     other.send(ECHO, 1, b"");
     other.assert_closed();
+}
+
+/// At one connection a second, the last of the clients would wait for longer than the test's patience.
+#[test]
+fn clients_over_the_creation_rate_wait_and_nodes_do_not() {
+    let limits = Limits { creation_rate_max: 1, node_connections_max: 2, ..Limits::default() };
+    let server = Server::start(limits.clone());
+    let mut clients: Vec<Client> = (0..100).map(|_| server.connect()).collect();
+    for client in &mut clients {
+        client.send(ECHO, 1, b"");
+    }
+    eventually("a client beyond the burst has its turn", || 10 < server.toy.handled());
+    let _node = connect_as(&server, NODE);
+    assert!(server.toy.handled() < clients.len());
+    let raised = [("max.connection.creation.rate".to_owned(), "1000".to_owned())];
+    server.listener().live_limits().follow(&limits, &raised.into_iter().collect());
+    for client in &mut clients {
+        assert_eq!(client.receive().0, 1);
+    }
+}
+
+#[test]
+fn clients_that_wait_for_a_listeners_rate_hold_up_neither_later_ones_nor_the_end() {
+    let entrance = Entrance { creation_rate: Some(CreationRate::new(1).into()), ..Entrance::default() };
+    let mut server = Server::start_with("127.0.0.1", Limits::default(), &entrance.into());
+    // These give up.
+    for _ in 0..100 {
+        server.connect().send(ECHO, 1, b"");
+    }
+    server.assert_alive();
+    assert!(server.toy.handled() < 100);
+    let _waiting: Vec<Client> = (0..100).map(|_| server.connect()).collect();
+    eventually("all are accepted", || 100 <= server.listener().connection_count());
+    let listener = server.listener.take().unwrap();
+    assert_eq!(server.runtime.block_on(listener.shut_down(Duration::from_secs(30))), 0);
 }
 
 #[test]

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use bytes::{Buf as _, BufMut as _};
 use chronik_disk::{Disk as _, OpenMode, RealDisk};
 use chronik_security::Mechanism;
-use chronik_server::net::{Entrance, FileSend, Limits, Mechanisms};
+use chronik_server::net::{Entrance, FileSend, Limits, Mechanisms, UNPROVED_REQUESTS_MAX};
 use chronik_server::tls::{ClientAuth, LiveTls, Pem, PrincipalRules, TlsSettings};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
@@ -386,4 +386,16 @@ fn who_does_not_log_in_is_sent_away_in_time_or_for_the_next() {
     clients[0].assert_closed();
     clients[2].send(ECHO, 9, b"still there");
     assert_eq!(clients[2].receive().0, 9);
+}
+
+#[test]
+fn requests_before_a_log_in_are_bounded() {
+    let server = with_login(Limits { proof_ms_max: 600_000, ..Limits::default() });
+    let mut client = server.connect();
+    for _ in 0..UNPROVED_REQUESTS_MAX {
+        client.send(ECHO, 1, b"");
+        client.receive();
+    }
+    client.send(ECHO, 2, b"");
+    client.assert_closed();
 }

@@ -144,6 +144,7 @@ impl Config {
             connections_max: self.max_connections.min(by_files),
             connections_possible_max: by_files,
             connections_per_ip_max: self.max_connections_per_ip,
+            creation_rate_max: self.max_connection_creation_rate,
             frame_bytes_max: self.socket_request_max_bytes,
             // Unlimited is half of what a u64 holds, so that sums stay far from overflowing.
             bytes_in_flight_max: match self.queued_max_request_bytes {

@@ -194,6 +194,9 @@ options! {
         "max.connections" max_connections: usize = "2147483647" in 1..=INT;
         /// How many clients may be connected from one address; more are refused.
         "max.connections.per.ip" max_connections_per_ip: u32 = "2147483647" in 1..=INT;
+        /// How many connections clients may open in a second, and ten times as many at once after a rest; more wait for their turn.
+        /// Other nodes of the cluster do not count. In a file `listener.name.NAME.` before it sets a further rate for one listener.
+        "max.connection.creation.rate" max_connection_creation_rate: u32 = "2147483647" in 0..=INT;
         /// A connection on which nothing happens for this long is closed, in milliseconds. -1 closes none.
         "connections.max.idle.ms" connections_max_idle_ms: i64 = "600000" in -1..=LONG;
         /// How many clients may stand in line to be accepted; the operating system may lower it.
@@ -475,6 +478,7 @@ const CHANGED_AT_ONCE: &[&str] = &[
     "log.cleaner.io.buffer.load.factor",
     "log.cleaner.io.buffer.size",
     "log.cleaner.io.max.bytes.per.second",
+    "max.connection.creation.rate",
     "max.connections",
     "max.connections.per.ip",
 ];

@@ -26,7 +26,9 @@ use crate::tls::{self, ClientAuth, Pem, PrincipalRules, TlsSettings};
 pub(super) const OF_LISTENER: &str = "listener.name.";
 
 /// The settings that there are for one listener too, by how they begin.
-const FOR_ONE_LISTENER: [&str; 2] = ["ssl.", "sasl.enabled.mechanisms"];
+const FOR_ONE_LISTENER: [&str; 3] = ["ssl.", "sasl.enabled.mechanisms", CREATION_RATE];
+/// A listener's value of this setting holds beside the node's, and not in its place.
+const CREATION_RATE: &str = "max.connection.creation.rate";
 
 /// Settings of Kafka's that name code of its user's, which would decide who comes in.
 const CODE: [&str; 3] =
@@ -90,6 +92,8 @@ pub struct ListenerSettings {
     pub mechanisms: Mechanisms,
     /// Clients may come without TLS and without logging in, for the time in which they learn it.
     pub is_lenient: bool,
+    /// How many connections clients may open in a second, if the listener has a rate of its own.
+    pub creation_rate: Option<u32>,
 }
 
 /// Refuses what Chronik could only pass over, and what would protect a Kafka.
@@ -121,14 +125,25 @@ struct View<'a> {
 }
 
 impl View<'_> {
+    /// The text of a setting that has this listener's name before it.
+    fn own_text(&self, name: &str) -> Option<(&str, Written)> {
+        self.config.values.of_listener(&format!("{OF_LISTENER}{}.{name}", self.kafka_name.as_ref()?))
+    }
+
+    fn creation_rate(&self) -> Result<Option<u32>, ConfigError> {
+        let Some((text, written)) = self.own_text(CREATION_RATE) else { return Ok(None) };
+        text.parse().map(Some).map_err(|_| ConfigError::Value {
+            written,
+            value: text.to_owned(),
+            form: "a number of connections a second".to_owned(),
+            detail: None,
+        })
+    }
+
     /// The text of a setting and who wrote it, where somebody has.
     fn text(&self, name: &str) -> Option<(&str, Written)> {
         let values = &self.config.values;
-        let own = self
-            .kafka_name
-            .as_ref()
-            .and_then(|listener| values.of_listener(&format!("{OF_LISTENER}{listener}.{name}")));
-        own.or_else(|| {
+        self.own_text(name).or_else(|| {
             let text = option(name).filter(|_| values.is_set(name)).and_then(|spec| values.text(spec))?;
             Some((text, values.written(name)))
         })
@@ -289,6 +304,7 @@ impl Config {
             rules: (protocol != Some(Protocol::SaslSsl)).then_some(rules),
             mechanisms: if has_login { view.mechanisms()? } else { Mechanisms::default() },
             is_lenient: mode == SecurityMode::Transition,
+            creation_rate: view.creation_rate()?,
         })
     }
 

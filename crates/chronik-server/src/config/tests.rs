@@ -636,6 +636,16 @@ fn kafkas_listeners_speak_what_their_protocol_says() {
 }
 
 #[test]
+fn the_node_and_each_listener_have_a_creation_rate() {
+    let file = "listeners=PLAINTEXT://:9092,OUT://:9094\nlistener.security.protocol.map=OUT:PLAINTEXT\n\
+                max.connection.creation.rate=50\nlistener.name.out.max.connection.creation.rate=7";
+    let given = config(&["--properties=p"], &[], Some(file));
+    let own: Vec<_> = given.listener_settings().unwrap().iter().map(|one| one.creation_rate).collect();
+    assert_eq!((given.limits(None).creation_rate_max, own), (50, vec![None, Some(7)]));
+    stops(&["--properties=p"], &[], Some(&format!("{file}x")), &["listener.name.out.max", "a second"]);
+}
+
+#[test]
 fn tokens_are_taken_only_where_it_is_said_whose_and_for_whom() {
     let url = "sasl.oauthbearer.jwks.endpoint.url=https://idp/keys\n";
     let rules = "sasl.oauthbearer.expected.audience=kafka\nsasl.oauthbearer.expected.issuer=idp\n";

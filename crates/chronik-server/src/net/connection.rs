@@ -29,11 +29,13 @@ use tokio::time::{Instant, Sleep};
 use tokio_util::io::poll_read_buf;
 
 use super::budget::{Admission, Budget, Lease};
+use super::creation_rate;
 use super::entrance::{Entrance, TLS_BEGINNING};
 use super::limits::{
     BYTES_PER_TURN_MAX, FIRST_FRAME_BYTES_MAX, FRAME_BYTES_MIN, Limits, REQUESTS_PER_TURN_MAX,
-    SLOW_SENDER_BYTES_PER_S, UNPROVED_FRAME_BYTES_MAX,
+    SLOW_SENDER_BYTES_PER_S, UNPROVED_FRAME_BYTES_MAX, UNPROVED_REQUESTS_MAX,
 };
+use super::live::LiveLimits;
 use super::lobby::{Guest, Lobby};
 use super::log_gate::LogGate;
 use super::outbox::{Outbox, Taken};
@@ -79,11 +81,14 @@ thread_local! {
 pub(crate) struct Shared {
     pub(crate) service: Arc<dyn Service>,
     pub(crate) limits: Limits,
+    pub(crate) live: Arc<LiveLimits>,
     pub(crate) budget: Arc<Budget>,
     pub(crate) clock: Clock,
     pub(crate) stats: Arc<RequestStats>,
     /// Who has yet to prove who he is.
     pub(crate) unproved: Arc<Lobby>,
+    /// Connections that wait for a rate of new connections.
+    pub(crate) throttled: Arc<Lobby>,
     /// Clients that asked for something without having logged in, although they could have.
     pub(crate) unsecured_count: Arc<AtomicU64>,
     /// Lets through some of the lines about clients that misbehave.
@@ -133,6 +138,10 @@ pub(crate) enum CloseReason {
     Unproved(u64),
     #[error("others came while the client had yet to prove who it is")]
     Displaced,
+    #[error(
+        "the client sent {UNPROVED_REQUESTS_MAX} requests without logging in; set its security.protocol and sasl.mechanism"
+    )]
+    UnprovedRequests,
     #[error("nothing happened on it for {0} ms (connections.max.idle.ms)")]
     Idle(u64),
     #[error("a request did not arrive in full in time")]
@@ -141,6 +150,8 @@ pub(crate) enum CloseReason {
     SlowReader(u64),
     #[error("more connections come from its address than its quota allows (connection_creation_rate)")]
     AddressQuota,
+    #[error("too many new connections wait for their turn (max.connection.creation.rate)")]
+    CreationRate,
     #[error("{0}")]
     Broker(String),
     #[error("a request was dropped unanswered")]
@@ -178,7 +189,11 @@ impl Origin {
 
 /// Runs a connection until it ends.
 pub(crate) async fn run(shared: Arc<Shared>, place: Place, seat: Seat, accepted: Accepted) {
+    let passed = creation_rate::pass(&shared, &accepted).await;
     let Accepted { stream, origin } = accepted;
+    if let Err(reason) = passed {
+        return log_end(&shared, &place, &origin.connection(place.id()), &reason);
+    }
     if origin.entrance.is_open() {
         let connection = Arc::new(origin.connection(place.id()));
         return serve(Task::new(shared, place, seat, Stream::Plain(stream), connection)).await;
@@ -192,7 +207,7 @@ pub(crate) async fn run(shared: Arc<Shared>, place: Place, seat: Seat, accepted:
     };
     match admitted {
         Ok(admitted) => run_admitted(shared, place, seat, origin, admitted, Some((guest, begun_at))).await,
-        Err(reason) => log_end(&shared, &origin.connection(place.id()), &reason),
+        Err(reason) => log_end(&shared, &place, &origin.connection(place.id()), &reason),
     }
 }
 
@@ -219,7 +234,12 @@ pub(crate) async fn run_admitted(
         && let Some((guest, begun_at)) = guest
     {
         let sent_away = Box::pin(guest.sent_away());
-        task.unproved = Some(Unproved { until: begun_at + patience, sent_away, _guest: guest });
+        task.unproved = Some(Unproved {
+            until: begun_at + patience,
+            requests_left: UNPROVED_REQUESTS_MAX,
+            sent_away,
+            _guest: guest,
+        });
     }
     serve(task).await;
 }
@@ -227,12 +247,15 @@ pub(crate) async fn run_admitted(
 async fn serve(mut task: Task) {
     task.shared.stats.opened(&task.connection);
     let reason = poll_fn(|cx| task.poll(cx)).await;
-    log_end(&task.shared, &task.connection, &reason);
+    log_end(&task.shared, &task.place, &task.connection, &reason);
 }
 
-fn log_end(shared: &Shared, connection: &Connection, reason: &CloseReason) {
+fn log_end(shared: &Shared, place: &Place, connection: &Connection, reason: &CloseReason) {
     let (id, peer) = (connection.id, connection.peer);
     match reason {
+        CloseReason::Displaced | CloseReason::CreationRate if place.phase() != Phase::Open => {
+            log_end(shared, place, connection, &CloseReason::ShuttingDown);
+        }
         CloseReason::ClientClosed
         | CloseReason::Receive(_)
         | CloseReason::Send(_)
@@ -250,6 +273,8 @@ fn log_end(shared: &Shared, connection: &Connection, reason: &CloseReason) {
         | CloseReason::SlowSender
         | CloseReason::SlowReader(_)
         | CloseReason::AddressQuota
+        | CloseReason::CreationRate
+        | CloseReason::UnprovedRequests
         | CloseReason::Broker(_)
         | CloseReason::Unanswered => shared.client_faults.log(shared.clock.monotonic(), || {
             tracing::warn!("Closed connection {id} from {peer}: {reason}");
@@ -284,6 +309,7 @@ struct Task {
 struct Unproved {
     /// When his time is over.
     until: Instant,
+    requests_left: usize,
     /// He has to give way to others.
     sent_away: Pin<Box<dyn Future<Output = ()> + Send>>,
     _guest: Guest,
@@ -329,8 +355,6 @@ struct Deadlines {
     sent_at: Instant,
     /// Since when a frame has been arriving while its socket was being read.
     frame_since: Option<Instant>,
-    /// When the connection is closed of a client that may not have one, so that it does not come again at once.
-    refused_until: Option<Instant>,
 }
 
 /// What one turn of a connection on its thread has used up.
@@ -382,7 +406,6 @@ impl Task {
                 active_at: now,
                 sent_at: now,
                 frame_since: None,
-                refused_until: None,
             },
             shared,
         }
@@ -514,7 +537,7 @@ impl Task {
 
     /// Whether this connection may have another request worked on.
     fn has_room(&self) -> bool {
-        if self.deadlines.refused_until.is_some() || self.muted_ms() != 0 {
+        if self.muted_ms() != 0 {
             return false;
         }
         let limits = &self.shared.limits;
@@ -705,13 +728,6 @@ impl Task {
             if self.believes_nodes && self.shared.service.is_from_node(&frame.bytes) == Some(true) {
                 self.seat.pass_to_node();
                 self.place.pass_to_node();
-            } else if let Some(delay_ms) = self
-                .shared
-                .service
-                .connection_delay_ms(self.shared.clock.monotonic(), self.connection.peer.ip())
-            {
-                self.deadlines.refused_until = Some(Instant::now() + Duration::from_millis(delay_ms));
-                return Ok(());
             }
         }
         if self.outbox.open_count() > 0
@@ -747,12 +763,16 @@ impl Task {
     }
 
     fn run(&mut self, PartialFrame { bytes, lease, .. }: PartialFrame) -> Result<(), CloseReason> {
+        if let Some(unproved) = &mut self.unproved {
+            unproved.requests_left =
+                unproved.requests_left.checked_sub(1).ok_or(CloseReason::UnprovedRequests)?;
+        }
         if !self.is_noted_without_login {
             self.note_without_login(api_key_of(&bytes));
         }
         let ticket = self.outbox.open(lease);
         let now = self.shared.clock.now();
-        let began_at = self.shared.service.counts_time().then(Instant::now);
+        let began_at = self.shared.service.has_quotas().then(Instant::now);
         let ran = catch_unwind(AssertUnwindSafe(|| {
             let api_key =
                 if self.connection.expects_token() { SASL_AUTHENTICATE } else { api_key_of(&bytes) };
@@ -770,6 +790,10 @@ impl Task {
         }));
         if let Some(began_at) = began_at {
             self.shared.service.spent(now, &self.connection, began_at.elapsed());
+        }
+        if self.unproved.is_some() && !self.is_unproved() {
+            // Requests that came in one read with the end of the log-in are a client's.
+            self.unproved = None;
         }
         ran.map_err(|panic| CloseReason::HandlerPanicked(panic_text(panic.as_ref())))
     }
@@ -794,9 +818,6 @@ impl Task {
         let now = Instant::now();
         let limits = &self.shared.limits;
         let idle = Duration::from_millis(limits.idle_ms_max);
-        if let Some(until) = self.deadlines.refused_until {
-            return if until <= now { Err(CloseReason::AddressQuota) } else { Ok(until) };
-        }
         if let Some(unproved) = &self.unproved {
             // `poll_proof` has found that it lies ahead.
             return Ok(unproved.until);

@@ -14,6 +14,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::connection::CloseReason;
+use super::creation_rate::CreationRate;
 use crate::tls::replica_door::{self, NODE_BEGINNING};
 use crate::tls::{Certificate, LiveTls, NodeKeys, NodeProof, PrincipalRules, Stream, TlsStream};
 
@@ -40,6 +41,8 @@ pub struct Entrance {
     pub is_login_optional: bool,
     /// This node, and how others prove to it that they are nodes.
     pub nodes: Option<(NodeId, NodeProof)>,
+    /// How fast clients may connect to this listener, beside the rate of the node.
+    pub creation_rate: Option<Arc<CreationRate>>,
 }
 
 /// How clients log in, by what protects the connection.

@@ -46,6 +46,16 @@ pub const UNPROVED_MAX: usize = 4_096;
 /// The longest request of whoever has yet to prove who he is.
 pub const UNPROVED_FRAME_BYTES_MAX: usize = 64 * 1024;
 
+/// Requests of a client before it has logged in. SCRAM takes three, behind one or two `ApiVersions`. An answer is longer than its request,
+/// so without this bound a client that reads none would fill the memory that all connections share.
+pub const UNPROVED_REQUESTS_MAX: usize = 16;
+
+/// Connections that wait for a rate of new connections. One more has the first of them closed.
+pub const THROTTLED_MAX: usize = 4_096;
+
+/// The default of `max.connection.creation.rate`, at which connections are not counted.
+pub const CREATION_RATE_UNLIMITED: u32 = 2_147_483_647;
+
 /// How long a client may take to prove who it is, in milliseconds.
 pub const PROOF_MS_MAX: u64 = 10_000;
 
@@ -69,6 +79,8 @@ pub struct Limits {
     pub node_connections_max: usize,
     /// `max.connections.per.ip`: more are closed at once.
     pub connections_per_ip_max: u32,
+    /// `max.connection.creation.rate`: more in a second wait for their turn (KIP-612).
+    pub creation_rate_max: u32,
     /// `socket.request.max.bytes`: a longer frame closes the connection.
     pub frame_bytes_max: usize,
     /// `queued.max.request.bytes`: requests and unsent answers of all connections; sockets are not read past it.
@@ -101,6 +113,7 @@ impl Default for Limits {
             connections_possible_max: usize::MAX,
             node_connections_max: 0,
             connections_per_ip_max: 2_147_483_647,
+            creation_rate_max: CREATION_RATE_UNLIMITED,
             frame_bytes_max: 100 * 1024 * 1024,
             bytes_in_flight_max: 256 * 1024 * 1024,
             idle_ms_max: 600_000,

@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use super::budget::Budget;
 use super::connection::{self, Accepted, Origin, Shared};
 use super::entrance::Entrance;
-use super::limits::Limits;
+use super::limits::{Limits, THROTTLED_MAX};
 use super::live::LiveLimits;
 use super::lobby::{self, LOBBY_MAX, Lobby, Newcomer};
 use super::log_gate::LogGate;
@@ -253,7 +253,8 @@ pub struct Listener {
     budget: Arc<Budget>,
     unsecured_count: Arc<AtomicU64>,
     live: Arc<LiveLimits>,
-    lobby: Arc<Lobby>,
+    /// All places where connections wait before they are served.
+    lobbies: [Arc<Lobby>; 3],
     accepting: Vec<JoinHandle<()>>,
 }
 
@@ -279,6 +280,8 @@ impl Listener {
             clock,
             stats,
             unproved,
+            throttled: Lobby::new(THROTTLED_MAX),
+            live: Arc::clone(&live),
             unsecured_count: Arc::clone(&unsecured_count),
             client_faults: LogGate::default(),
         });
@@ -292,7 +295,8 @@ impl Listener {
                 tokio::spawn(accept(socket, registry, shared, Arc::clone(&live), Arc::clone(&lobby)))
             })
             .collect();
-        Self { addresses, registry, budget, unsecured_count, live, lobby, accepting }
+        let lobbies = [lobby, Arc::clone(&shared.throttled), Arc::clone(&shared.unproved)];
+        Self { addresses, registry, budget, unsecured_count, live, lobbies, accepting }
     }
 
     /// The limits that can be changed from now on.
@@ -337,8 +341,7 @@ impl Listener {
             // Its socket is closed once the task is gone, and new clients are refused from then on.
             drop(task.await);
         }
-        self.lobby.close();
-        self.registry.enter(Phase::Draining);
+        self.enter(Phase::Draining);
         if tokio::time::timeout(drain, self.registry.emptied()).await.is_ok() {
             return 0;
         }
@@ -347,6 +350,14 @@ impl Listener {
         self.registry.emptied().await;
         cut_off
     }
+
+    /// Tells all connections that the node ends. Those that are not served yet are closed.
+    fn enter(&self, phase: Phase) {
+        self.registry.enter(phase);
+        for lobby in &self.lobbies {
+            lobby.close();
+        }
+    }
 }
 
 impl Drop for Listener {
@@ -354,8 +365,7 @@ impl Drop for Listener {
         for task in &self.accepting {
             task.abort();
         }
-        self.lobby.close();
-        self.registry.enter(Phase::Aborting);
+        self.enter(Phase::Aborting);
     }
 }
 

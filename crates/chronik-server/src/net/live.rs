@@ -7,10 +7,10 @@ use chronik_broker::config::BrokerValues;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::Limits;
+use super::{CreationRate, Limits};
 
-/// `max.connections` and `max.connections.per.ip`. Connections that are there stay when a limit falls below them; there
-/// are new ones when enough of them have ended.
+/// `max.connections`, `max.connections.per.ip` and `max.connection.creation.rate`. Connections that are there stay when a limit falls
+/// below them; there are new ones when enough of them have ended.
 #[derive(Debug)]
 pub struct LiveLimits {
     permits: Arc<Semaphore>,
@@ -19,6 +19,7 @@ pub struct LiveLimits {
     has_peers: bool,
     connections: Mutex<Connections>,
     connections_per_ip_max: AtomicU32,
+    creation_rate: CreationRate,
 }
 
 #[derive(Debug)]
@@ -37,6 +38,7 @@ impl LiveLimits {
             has_peers: 0 < limits.node_connections_max,
             connections: Mutex::new(Connections { max, surplus_count: 0 }),
             connections_per_ip_max: AtomicU32::new(limits.connections_per_ip_max),
+            creation_rate: CreationRate::new(limits.creation_rate_max),
         })
     }
 
@@ -49,6 +51,11 @@ impl LiveLimits {
         self.set_connections_max(max);
         let per_ip_max = set("max.connections.per.ip").unwrap_or(at_start.connections_per_ip_max);
         self.set_connections_per_ip_max(per_ip_max);
+        self.creation_rate.set(set("max.connection.creation.rate").unwrap_or(at_start.creation_rate_max));
+    }
+
+    pub(super) fn creation_rate(&self) -> &CreationRate {
+        &self.creation_rate
     }
 
     /// Changes how many clients may be connected.

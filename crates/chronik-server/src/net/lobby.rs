@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -34,12 +35,14 @@ const LENGTH_BYTES: usize = 4;
 pub(crate) struct Lobby {
     guests_max: usize,
     guests: Mutex<VecDeque<Arc<Notify>>>,
+    /// Written before `guests` is emptied, and read under its lock.
+    is_closed: AtomicBool,
 }
 
 impl Lobby {
     /// One with room for so many.
     pub(crate) fn new(guests_max: usize) -> Arc<Self> {
-        Arc::new(Self { guests_max, guests: Mutex::default() })
+        Arc::new(Self { guests_max, guests: Mutex::default(), is_closed: AtomicBool::new(false) })
     }
 
     /// Lets one more in, and sends away the first where there are too many.
@@ -51,12 +54,16 @@ impl Lobby {
         {
             first.notify_one();
         }
+        if self.is_closed.load(Ordering::Relaxed) {
+            sent_away.notify_one();
+        }
         guests.push_back(Arc::clone(&sent_away));
         Guest { lobby: Arc::clone(self), sent_away }
     }
 
-    /// Sends everybody away.
+    /// Sends all guests away, and those that come later.
     pub(crate) fn close(&self) {
+        self.is_closed.store(true, Ordering::Relaxed);
         for guest in std::mem::take(&mut *self.guests.lock()) {
             guest.notify_one();
         }
@@ -187,7 +194,7 @@ async fn enter(
 }
 
 /// Whether the first request on a connection is another node's; `None` where the connection ends without one. It stays to be read.
-async fn is_node(stream: &TcpStream, service: &dyn Service) -> Option<bool> {
+pub(super) async fn is_node(stream: &TcpStream, service: &dyn Service) -> Option<bool> {
     let mut words = [0; FIRST_WORDS_BYTES];
     let mut seen = 0;
     loop {

@@ -5,6 +5,7 @@
 
 mod budget;
 mod connection;
+mod creation_rate;
 mod entrance;
 mod file_region;
 mod limits;
@@ -19,6 +20,7 @@ mod sender;
 mod service;
 
 pub use budget::{Admission, Budget, Lease, SMALL_FRAME_BYTES_MAX};
+pub use creation_rate::CreationRate;
 pub use entrance::{Entrance, Mechanisms};
 pub use limits::*;
 pub(crate) use listener::canonical;

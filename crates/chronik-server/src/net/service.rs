@@ -35,8 +35,8 @@ pub trait Service: Send + Sync + 'static {
         None
     }
 
-    /// Whether it wants to hear how long requests keep threads busy.
-    fn counts_time(&self) -> bool {
+    /// Whether any quota is set. Without one, neither new connections nor the time of requests are counted.
+    fn has_quotas(&self) -> bool {
         false
     }
 
