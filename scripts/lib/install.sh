@@ -33,6 +33,11 @@ install_for() {
             install_kafka
             install_venv_of confluent-kafka
             install_venv_of kafka-python
+            install_for kafka-python-2.0.2
+            install_venv_of aiokafka
+            install_kafkajs
+            install_go_suite
+            install_rskafka_suite
             ;;
         transactions-streams) install_streams ;;
         crash | foreign-directories | transactions-failover)
@@ -200,5 +205,6 @@ install_go_suite() (
 
 install_rskafka_suite() (
     lock "rskafka-suite"
-    cargo build --quiet --locked --manifest-path tests/clients/rust/Cargo.toml --target-dir "$CACHE/target-rskafka"
+    cargo build --quiet --locked --manifest-path tests/clients/rust/Cargo.toml --target-dir "$CACHE/target-rskafka" \
+        ${is_long:+--features tls}
 )

@@ -198,10 +198,9 @@ execute_unit() {
             limited "$python/console/bin/python" tests/monitoring/suite.py --binary "$BINARY"
             ;;
         security)
-            local long=()
-            [ "$PROFILE" = dev ] || long=(--long)
-            limited "$python/confluent-kafka/bin/python" tests/security/suite.py \
-                --binary "$BINARY" --libs "$KAFKA_LIBS" --venvs "$python" "${long[@]}"
+            limited python3 tests/security/protocols.py --binary "$BINARY" --libs "$KAFKA_LIBS" --cache "$CACHE" ${is_long:+--long}
+            limited "$python/confluent-kafka/bin/python" tests/security/suite.py --binary "$BINARY" ${is_long:+--long}
+            limited python3 tests/security/logins.py --binary "$BINARY" --libs "$KAFKA_LIBS" ${is_long:+--long}
             limited "$python/kafka-python/bin/python" tests/security/tokens.py --binary "$BINARY"
             ;;
         rights)

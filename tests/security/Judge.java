@@ -514,6 +514,28 @@ public final class Judge {
         cases.add(new Case(ApiKeys.UPDATE_FEATURES, 1, () -> new UpdateFeaturesRequestData().setValidateOnly(true)));
         cases.add(new Case(ApiKeys.UNREGISTER_BROKER, 0, () -> new UnregisterBrokerRequestData().setBrokerId(77)));
         cases.add(new Case(ApiKeys.LIST_CONFIG_RESOURCES, 0, ListConfigResourcesRequestData::new));
+        cases.add(new Case(ApiKeys.DESCRIBE_LOG_DIRS, 4, DescribeLogDirsRequestData::new));
+        cases.add(new Case(ApiKeys.ALTER_REPLICA_LOG_DIRS, 2, Judge::alterLogDirs));
+        cases.add(new Case(ApiKeys.WRITE_TXN_MARKERS, 1, Judge::markers));
+        cases.add(new Case(ApiKeys.DESCRIBE_QUORUM, 1, () -> new DescribeQuorumRequestData().setTopics(List.of(
+            new DescribeQuorumRequestData.TopicData().setTopicName("__cluster_metadata")
+                .setPartitions(List.of(new DescribeQuorumRequestData.PartitionData()))))));
         return cases;
+    }
+
+    private static ApiMessage alterLogDirs() {
+        var directory = new AlterReplicaLogDirsRequestData.AlterReplicaLogDir().setPath("/nowhere");
+        directory.topics().add(new AlterReplicaLogDirsRequestData.AlterReplicaLogDirTopic().setName(TOPIC)
+            .setPartitions(List.of(0)));
+        var request = new AlterReplicaLogDirsRequestData();
+        request.dirs().add(directory);
+        return request;
+    }
+
+    private static ApiMessage markers() {
+        var topic = new WriteTxnMarkersRequestData.WritableTxnMarkerTopic().setName("t-missing")
+            .setPartitionIndexes(List.of(0));
+        return new WriteTxnMarkersRequestData().setMarkers(List.of(
+            new WriteTxnMarkersRequestData.WritableTxnMarker().setProducerId(99).setTopics(List.of(topic))));
     }
 }

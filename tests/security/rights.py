@@ -11,13 +11,16 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable
+from contextlib import ExitStack, suppress
+from functools import partial
 from pathlib import Path
 
 from judge import PLAIN, SecuredChronik
 
 import kafka_tools
+import security
 import wire
-from cluster import Cluster
+from cluster import Cluster, create_topics, eventually, metadata
 from daemon import Chronik
 from report import expect, run
 
@@ -129,33 +132,50 @@ class Quotas:
         expect(f"{took_s:.1f} s are at least three", took_s >= 3.0, True)
 
 
-class Replicas:
-    """A cluster whose clients may read next to nothing."""
+def an_address_over_its_rate_is_sent_away(binary: Path) -> None:
+    """Ten seconds of the rate pass at once."""
+    with security.authority() as directory, security.broker(binary, directory, {}) as node, ExitStack() as stack:
+        admin = stack.enter_context(wire.Connection(node.bootstrap))
+        eventually("a quota", lambda: security.set_quota(admin, "ip", node.host, "connection_creation_rate", 1) == 0)
+        served_count = 0
+        for connection in [stack.enter_context(wire.Connection(node.bootstrap)) for _ in range(100)]:
+            with suppress(wire.Closed):
+                connection.ask(wire.API_VERSIONS, 0, b"")
+                served_count += 1
+        expect(f"{served_count} of 100 are served", BURST_S <= served_count < 100, True)
+        security.await_line(node, "connection_creation_rate\\)")
 
-    def __init__(self, binary: Path, libs: Path) -> None:
-        self.binary = binary
-        self.libs = libs
 
-    def replicas_have_no_quota(self) -> None:
-        """Security point 28: followers copy a megabyte at once where a consumer would wait for minutes."""
-        with Cluster(self.binary) as cluster:
-            cluster.start()
+def replicas_stay_in_sync_while_clients_have_used_up_every_limit(binary: Path, secured: bool) -> None:
+    """Security point 28: followers connect and copy a megabyte, where a consumer would wait for minutes for either."""
+    settings = {"CHRONIK_MIN_INSYNC_REPLICAS": "3"}
+    if secured:
+        settings |= {"CHRONIK_CLUSTER_SECRET": security.SECRET, "CHRONIK_ADMIN_PASSWORD": security.PASSWORD}
+        settings |= {"CHRONIK_SASL_ENABLED_MECHANISMS": "PLAIN"}
+    with Cluster(binary, settings=settings) as cluster, ExitStack() as stack:
+        leader, follower, _ = cluster.nodes
+        leader.settings |= {"CHRONIK_MAX_CONNECTIONS": "120", "CHRONIK_MAX_CONNECTION_CREATION_RATE": "1"}
+        security.start_cluster(cluster)
+        admin = stack.enter_context(leader.connect(90))
+        if secured:
+            expect("the log-in", security.log_in(admin, "admin", security.PASSWORD), 0)
+        eventually("a quota", lambda: security.set_quota(admin, "client-id", None, "consumer_byte_rate", 1_000) == 0)
+        expect("the topic", create_topics(admin, {"copied": (3, 3)})["copied"][0], 0)
+        megabyte = wire.batch(bytes(1_000_000)).encode()
 
-            def tool(main: str, *arguments: str) -> str:
-                return kafka_tools.run(self.libs, main, cluster.bootstrap, *arguments)
+        def is_committed_by_all() -> bool:
+            partitions = metadata(admin, ["copied"]).topics["copied"]
+            led = [index for index, one in enumerate(partitions) if one.leader == leader.node_id and len(one.isr) == 3]
+            return bool(led) and wire.produce(admin, "copied", megabyte, partition=led[0])[0] == 0
 
-            entity = ["--entity-type", "clients", "--entity-default"]
-            tool(kafka_tools.CONFIGS, "--alter", *entity, "--add-config", "consumer_byte_rate=1000")
-            topic = ["--topic", "copied"]
-            tool(kafka_tools.TOPICS, "--create", *topic, "--replication-factor", "3", "--partitions", "1")
-            described = tool(kafka_tools.TOPICS, "--describe", *topic)
-            leader = cluster.nodes[int(described.split("Leader: ")[1].split()[0]) - 1]
-            with wire.Connection(leader.bootstrap) as connection:
-                for _ in range(5):
-                    error, _ = wire.produce(connection, "copied", wire.batch(bytes(200_000)).encode())
-                    expect("committed by all in sync", error, 0)
-            in_sync = tool(kafka_tools.TOPICS, "--describe", *topic).split("Isr: ")[1].split()[0]
-            expect("in sync", len(in_sync.split(",")), 3)
+        # First the follower meets the rate, then max.connections too.
+        for lives, client_count in ((2, 110), (3, 50)):
+            follower.stop()
+            for _ in range(client_count):
+                stack.enter_context(leader.connect()).send(wire.API_VERSIONS, 0, b"")
+            follower.spawn()
+            security.await_ready(follower, lives)
+            eventually("all replicas have the record", is_committed_by_all, 60)
 
 
 def main() -> int:
@@ -168,12 +188,14 @@ def main() -> int:
     directory = Path(tempfile.mkdtemp(prefix="chronik-rights-"))
     rights = Rights(options.binary, options.libs, directory)
     quotas = Quotas(options.binary, options.libs, directory)
-    replicas = Replicas(options.binary, options.libs)
+    replicas = partial(replicas_stay_in_sync_while_clients_have_used_up_every_limit, options.binary)
     cases: list[tuple[str, Callable[[], None]]] = [
         ("acls are managed by kafka's tool", rights.acls_are_managed_by_kafkas_tool),
         ("quotas are managed by kafka's tool", quotas.quotas_are_managed_by_kafkas_tool),
         ("whoever ignores the answer is held to the quota", quotas.whoever_ignores_the_answer_is_held_to_the_quota),
-        ("replicas have no quota", replicas.replicas_have_no_quota),
+        ("an address over its rate is sent away", partial(an_address_over_its_rate_is_sent_away, options.binary)),
+        ("replicas have no limits", partial(replicas, secured=False)),
+        ("replicas of a secured cluster have no limits", partial(replicas, secured=True)),
     ]
     try:
         for broker in (rights.broker, quotas.broker):

@@ -1,242 +1,33 @@
-"""Who comes in, and who does not: clients on all four protocols, and clusters that are secured, while they run too.
+"""Clusters that are secured, while they run too, and certificates that are replaced under load.
 
-suite.py --binary target/release/chronik-server --libs KAFKA-JARS --venvs DIRECTORY [NAME]
-
-With --long certificates are replaced under load for a minute, too.
+suite.py --binary target/release/chronik-server [--long] [NAME]
 """
 
 from __future__ import annotations
 
 import argparse
-import importlib
+import ssl
 import subprocess
 import sys
-import tempfile
-import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from ports import free_ports
-
-import kafka_tools
 import report
-from cluster import Cluster, Node, eventually
-from daemon import Chronik
+import security
+import wire
+from cluster import Cluster, Node, eventually, metadata
 from report import expect
+from security import SECRET, await_ready
 
 sys.path.insert(0, str(Path(__file__).parent.parent / "cluster"))
 from rolling import Producer, read_all
 
-WHAT = {name: Path() for name in ("binary", "libs", "venvs")}
-LONG = threading.Event()
-SECRET = "a secret of the tests that is long enough for a cluster"
-PASSWORD = "correct-horse-battery-staple"
+OPTIONS = argparse.Namespace()
 SETTINGS = {"CHRONIK_MIN_INSYNC_REPLICAS": "2", "CHRONIK_OFFSETS_TOPIC_NUM_PARTITIONS": "3"}
-READY = "is ready for Kafka clients"
-PROTOCOLS = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]
-JAAS = "org.apache.kafka.common.security.{} required"
 PARTITIONS = 3
-NEW_KEY = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
-
-
-def openssl(directory: Path, arguments: str) -> None:
-    """Run the openssl command in a directory."""
-    subprocess.run(["openssl", *arguments.split()], cwd=directory, check=True, capture_output=True)
-
-
-def authority(directory: Path) -> None:
-    """Make an authority: ca.pem and ca.key."""
-    openssl(
-        directory,
-        f"req -x509 {NEW_KEY} -days 9 -keyout ca.key -out ca.pem -subj /CN=ca",
-    )
-
-
-def certificate(directory: Path, name: str) -> None:
-    """Make a certificate for localhost: NAME.pem and NAME.key."""
-    (directory / "names").write_text("subjectAltName=DNS:localhost,IP:127.0.0.1\nbasicConstraints=CA:FALSE\n")
-    openssl(
-        directory,
-        f"req -new {NEW_KEY} -keyout {name}.key -out {name}.csr -subj /CN={name}",
-    )
-    openssl(
-        directory,
-        f"x509 -req -in {name}.csr -CA ca.pem -CAkey ca.key -CAcreateserial -days 8 -extfile names -out {name}.pem",
-    )
-
-
-@contextmanager
-def broker(directory: Path, settings: dict[str, str], port: int | None = None) -> Iterator[Chronik]:
-    """A node without others, whatever its listeners speak."""
-    node = Chronik(WHAT["binary"], directory / "data", port)
-    node.settings |= settings
-    node.spawn()
-    try:
-        await_ready(node)
-        yield node
-        expect("it ends in good order", node.stop(), 0)
-    finally:
-        node.kill()
-
-
-def await_ready(node: Chronik, lives: int = 1) -> None:
-    """Wait until a node has said so often that it is ready: not all speak without TLS or a log-in."""
-
-    def is_ready() -> bool:
-        if not node.alive():
-            raise RuntimeError(f"the node has ended\n{node.log_tail()}")
-        return node.log_path.read_text(errors="replace").count(READY) >= lives
-
-    eventually("the node is ready", is_ready)
-
-
-# Clients: each sends one record and reads it back, or raises.
-
-
-def librdkafka(protocol: str, address: str, user: str, password: str, ca: Path) -> dict[str, Any]:
-    """The settings of a client of librdkafka."""
-    settings = {
-        "log_level": "0",
-        "bootstrap.servers": address,
-        "security.protocol": protocol,
-        "ssl.ca.location": str(ca),
-    }
-    if protocol.startswith("SASL"):
-        settings |= {"sasl.mechanism": "SCRAM-SHA-256", "sasl.username": user, "sasl.password": password}
-    return settings
-
-
-def with_confluent_kafka(protocol: str, address: str, password: str, ca: Path) -> None:
-    kafka: Any = importlib.import_module("confluent_kafka")
-    settings = librdkafka(protocol, address, "alice", password, ca)
-    producer = kafka.Producer({**settings, "message.timeout.ms": 6_000})
-    outcomes: list[Any] = []
-    producer.produce("confluent", protocol.encode(), on_delivery=lambda error, _: outcomes.append(error))
-    producer.flush(10)
-    if not outcomes or outcomes[0] is not None:
-        raise ConnectionError(outcomes[0].name() if outcomes else "no outcome")
-    consumer = kafka.Consumer({**settings, "group.id": f"confluent-{protocol}", "auto.offset.reset": "earliest"})
-    consumer.subscribe(["confluent"])
-    seen = set()
-    deadline = time.monotonic() + 60
-    while protocol.encode() not in seen and time.monotonic() < deadline:
-        if (message := consumer.poll(0.5)) is not None and message.error() is None:
-            seen.add(message.value())
-    consumer.close()
-    expect("the record is read back", protocol.encode() in seen, True)
-
-
-def with_kafka_python(protocol: str, address: str, password: str, ca: Path) -> None:
-    program = """
-import sys
-from kafka import KafkaConsumer, KafkaProducer, TopicPartition
-protocol, address, password, ca = sys.argv[1:]
-settings = dict(bootstrap_servers=address, security_protocol=protocol)
-if "SSL" in protocol:
-    settings |= dict(ssl_cafile=ca)
-if "SASL" in protocol:
-    settings |= dict(sasl_mechanism="PLAIN", sasl_plain_username="alice", sasl_plain_password=password)
-producer = KafkaProducer(**settings, max_block_ms=6000)
-sent = producer.send("kafka-python", protocol.encode()).get(30)
-consumer = KafkaConsumer(**settings, auto_offset_reset="earliest", consumer_timeout_ms=60000)
-consumer.assign([TopicPartition("kafka-python", sent.partition)])
-assert any(record.offset == sent.offset and record.value == protocol.encode() for record in consumer)
-"""
-    python = str(WHAT["venvs"] / "kafka-python" / "bin" / "python")
-    finish([python, "-c", program, protocol, address, password, str(ca)])
-
-
-def with_kcat(protocol: str, address: str, password: str, ca: Path) -> None:
-    settings = librdkafka(protocol, address, "alice", password, ca)
-    if protocol.startswith("SASL"):
-        # Old librdkafka repeats its nonce in SCRAM, which Kafka refuses too.
-        settings["sasl.mechanism"] = "PLAIN"
-    options = [part for name, value in settings.items() for part in ("-X", f"{name}={value}")]
-    finish(["kcat", "-P", "-t", "kcat", *options, "-X", "message.timeout.ms=6000"], f"{protocol}\n")
-    read = finish(["kcat", "-C", "-t", "kcat", "-e", "-q", *options])
-    expect("kcat reads the record back", protocol in read.split(), True)
-
-
-def with_kafkas_tools(protocol: str, address: str, password: str, ca: Path) -> None:
-    lines = [f"security.protocol={protocol}", "default.api.timeout.ms=9000", "request.timeout.ms=6000"]
-    if "SSL" in protocol:
-        lines += ["ssl.truststore.type=PEM", f"ssl.truststore.location={ca}"]
-    if "SASL" in protocol:
-        module = JAAS.format("scram.ScramLoginModule")
-        lines += ["sasl.mechanism=SCRAM-SHA-512", f'sasl.jaas.config={module} username="alice" password="{password}";']
-    with tempfile.NamedTemporaryFile("w", suffix=".properties") as file:
-        file.write("\n".join(lines))
-        file.flush()
-        topic = f"java-{protocol}"
-        for words in (["--create", "--topic", topic], ["--list"]):
-            said = kafka_tools.run(WHAT["libs"], kafka_tools.TOPICS, address, "--command-config", file.name, *words)
-            expect("the topic is there", topic in said, True)
-
-
-def finish(command: list[str], given: str = "") -> str:
-    """Run a program; what it says."""
-    done = subprocess.run(command, input=given, capture_output=True, text=True, timeout=120, check=False)
-    if done.returncode != 0:
-        raise ConnectionError(f"{Path(command[0]).name} ended with {done.returncode}: {done.stderr[-300:]}")
-    return done.stdout
-
-
-CLIENTS: list[Callable[[str, str, str, Path], None]] = [
-    with_confluent_kafka,
-    with_kafka_python,
-    with_kcat,
-    with_kafkas_tools,
-]
-
-
-def clients_come_in_by_every_protocol_and_nobody_with_a_wrong_password() -> None:
-    with tempfile.TemporaryDirectory(prefix="chronik-security-") as name:
-        directory = Path(name)
-        authority(directory)
-        certificate(directory, "server")
-        ports = dict(zip(PROTOCOLS, free_ports(4), strict=True))
-        listeners = ",".join(f"{protocol}://localhost:{port}" for protocol, port in ports.items())
-        users = f'{JAAS.format("plain.PlainLoginModule")} user_alice="{PASSWORD}";'
-        properties = directory / "server.properties"
-        properties.write_text(
-            f"listeners={listeners}\nadvertised.listeners={listeners}\nssl.keystore.type=PEM\n"
-            f"ssl.keystore.location={directory}/store.pem\nlistener.name.sasl_ssl.plain.sasl.jaas.config={users}\n"
-            "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512\nnum.partitions=3\n"
-        )
-        (directory / "store.pem").write_text(
-            (directory / "server.key").read_text() + (directory / "server.pem").read_text()
-        )
-        with broker(directory, {"CHRONIK_PROPERTIES": str(properties)}, ports["PLAINTEXT"]) as node:
-            for protocol, port in ports.items():
-                for client in CLIENTS:
-                    client(protocol, f"localhost:{port}", PASSWORD, directory / "ca.pem")
-                    # Each takes seconds to give up.
-                    if protocol == "SASL_SSL" or (LONG.is_set() and protocol == "SASL_PLAINTEXT"):
-                        refused(client, protocol, f"localhost:{port}", "wrong", directory / "ca.pem")
-            # Each on a port of another protocol: the log names what the client lacks.
-            refused(with_confluent_kafka, "PLAINTEXT", f"localhost:{ports['SSL']}", "", directory / "ca.pem")
-            refused(with_confluent_kafka, "SSL", f"localhost:{ports['PLAINTEXT']}", "", directory / "ca.pem")
-            log = node.log_path.read_text()
-            for protocol in ("SSL", "PLAINTEXT"):
-                expect(f"the log names {protocol}", f"set security.protocol={protocol} in" in log, True)
-            expect("no password is in the log", PASSWORD in log, False)
-            for path in node.data_dir.rglob("*"):
-                if path.is_file():
-                    expect(f"no password is in {path.name}", PASSWORD.encode() in path.read_bytes(), False)
-
-
-def refused(
-    client: Callable[[str, str, str, Path], None], protocol: str, address: str, password: str, ca: Path
-) -> None:
-    """Check that a client does not come in."""
-    try:
-        client(protocol, address, password, ca)
-    except (ConnectionError, AssertionError):
-        return
-    raise AssertionError(f"{client.__name__} came in by {protocol} with {password!r}")
 
 
 def admin(binary: Path, settings: dict[str, str]) -> dict[str, Any]:
@@ -254,20 +45,27 @@ def admin(binary: Path, settings: dict[str, str]) -> dict[str, Any]:
     }
 
 
-def make_topic(bootstrap: str, settings: dict[str, Any], topic: str) -> None:
-    """Create a topic with three replicas."""
-    kafka: Any = importlib.import_module("confluent_kafka.admin")
-    client = kafka.AdminClient({"bootstrap.servers": bootstrap, **settings})
-    client.create_topics([kafka.NewTopic(topic, PARTITIONS, 3)])[topic].result(60)
+@contextmanager
+def three_nodes(settings: dict[str, str]) -> Iterator[Cluster]:
+    """A cluster that runs, and whose logs are printed where its case fails."""
+    with Cluster(OPTIONS.binary, settings=SETTINGS | settings) as cluster:
+        try:
+            security.start_cluster(cluster)
+            yield cluster
+        except Exception:
+            for node in cluster.nodes:
+                print(f"# the log of node {node.node_id}\n{node.log_tail(300)}", flush=True)
+            raise
 
 
 def producer(bootstrap: str, settings: dict[str, Any], topic: str) -> Producer:
-    """A producer that runs."""
+    """A producer that has created its topic and written to each partition."""
     made = Producer(bootstrap, topic, True)
     made.settings |= settings
     made.partitions = PARTITIONS
+    made.rest_s = 0.002
     made.thread.start()
-    eventually("records are acknowledged", lambda: made.acknowledged)
+    eventually("records are acknowledged", lambda: len({index for index, _ in made.acknowledged.copy()}) == PARTITIONS)
     return made
 
 
@@ -277,25 +75,29 @@ def finished(made: Producer, bootstrap: str, settings: dict[str, Any]) -> None:
     made.thread.join(90)
     expect("no error reaches the producer", made.errors, [])
     expect("every record is acknowledged", len(made.acknowledged), made.sent_count)
-    found = read_all(bootstrap, made.topic, PARTITIONS, settings)
-    expect("every acknowledged record is where it was", made.missing_from(found), {})
+
+    def is_read_back() -> bool:
+        return not made.missing_from(read_all(bootstrap, made.topic, PARTITIONS, settings))
+
+    # A preferred leader may take over just now. Its high watermark, where a consumer sees the end, lags for a moment.
+    eventually("every acknowledged record is where it was", is_read_back)
     print(f"# {len(made.acknowledged)} records, slowest {max(made.took_s()) * 1000:.0f} ms", flush=True)
 
 
-def start_secured(cluster: Cluster) -> None:
-    """Start all nodes of a cluster that answers nobody who has not logged in."""
-    for node in cluster.nodes:
-        node.spawn()
-    for node in cluster.nodes:
-        await_ready(node)
-
-
 def restart(node: Node, settings: dict[str, str], lives: int) -> None:
-    """Restart a node in good order with other settings."""
-    node.stop()
+    """Restart a node with the secret, and wait until its replicas are in sync, as an operator does before the next."""
+    expect("the exit code", node.stop(), 0)
     node.settings |= settings
     node.spawn()
     await_ready(node, lives)
+    password = admin(OPTIONS.binary, {"CHRONIK_CLUSTER_SECRET": SECRET})["sasl.password"]
+
+    def is_in_sync() -> bool:
+        with node.connect() as connection:
+            expect("the log-in", security.log_in(connection, "admin", password), 0)
+            return all(len(one.isr) == 3 for topic in metadata(connection).topics.values() for one in topic)
+
+    eventually(f"node {node.node_id} is in sync", is_in_sync)
 
 
 def refuses_to_start(node: Node, words: str) -> None:
@@ -307,11 +109,10 @@ def refuses_to_start(node: Node, words: str) -> None:
 
 def one_secret_secures_a_cluster_that_loses_its_leader() -> None:
     secret = {"CHRONIK_CLUSTER_SECRET": SECRET}
-    with Cluster(WHAT["binary"], settings=SETTINGS | secret) as cluster:
-        start_secured(cluster)
-        settings = admin(WHAT["binary"], secret)
-        make_topic(cluster.bootstrap, settings, "secured")
+    with three_nodes(secret) as cluster:
+        settings = admin(OPTIONS.binary, secret)
         running = producer(cluster.bootstrap, settings, "secured")
+        eventually("the metadata notes it", lambda: any("secured from now on" in node.log() for node in cluster.nodes))
         leader = cluster.leader()
         leader.kill()
         count = len(running.acknowledged)
@@ -339,87 +140,66 @@ def one_secret_secures_a_cluster_that_loses_its_leader() -> None:
 
 def two_rolling_restarts_secure_a_cluster_that_runs() -> None:
     secret = {"CHRONIK_CLUSTER_SECRET": SECRET}
-    with Cluster(WHAT["binary"], settings=SETTINGS) as cluster:
-        cluster.start()
-        make_topic(cluster.bootstrap, {}, "open")
-        make_topic(cluster.bootstrap, {}, "secured")
+    with three_nodes({"CHRONIK_SASL_ENABLED_MECHANISMS": "SCRAM-SHA-512,PLAIN"}) as cluster:
         before = producer(cluster.bootstrap, {}, "open")
         for node in cluster.nodes:
             restart(node, secret | {"CHRONIK_SECURITY": "transition"}, 2)
-        settings = admin(WHAT["binary"], secret)
+        settings = admin(OPTIONS.binary, secret)
         # Applications learn to log in while those that have not go on.
         after = producer(cluster.bootstrap, settings, "secured")
         finished(before, cluster.bootstrap, settings)
         for node in cluster.nodes:
             restart(node, {"CHRONIK_SECURITY": ""}, 3)
         finished(after, cluster.bootstrap, settings)
-        refused(with_confluent_kafka, "PLAINTEXT", cluster.bootstrap, "", Path("/dev/null"))
+        for node in cluster.nodes:
+            try:
+                node.metadata()
+            except wire.Closed:
+                continue
+            raise AssertionError(f"node {node.node_id} serves a client that has not logged in")
 
 
-def certificates_are_replaced_under_load() -> None:
-    with tempfile.TemporaryDirectory(prefix="chronik-security-") as name:
-        directory = Path(name)
-        authority(directory)
-        certificate(directory, "server")
-        settings = {
-            "CHRONIK_TLS_CERT": str(directory / "server.pem"),
-            "CHRONIK_TLS_KEY": str(directory / "server.key"),
-            "CHRONIK_ADVERTISE": "localhost",
-        }
-        with broker(directory, settings) as node:
-            address = f"localhost:{node.port}"
-            client = librdkafka("SSL", address, "", "", directory / "ca.pem")
-            running = Producer(address, "renewed", True)
-            running.settings |= client
-            running.partitions = 1
-            running.thread.start()
-            errors: list[str] = []
-            stopping = threading.Event()
+def certificates_are_replaced_every_second_under_load() -> None:
+    with (
+        security.authority("server") as directory,
+        security.broker(OPTIONS.binary, directory, security.tls_settings(directory)) as node,
+    ):
+        settings = {"security.protocol": "SSL", "ssl.ca.location": str(directory / "ca.pem")}
+        running = producer(node.bootstrap, settings, "renewed")
+        shown, expiries = set[str](), set[float]()
 
-            def connect() -> None:
-                while not stopping.is_set():
-                    try:
-                        with_confluent_kafka("SSL", address, "", directory / "ca.pem")
-                    except (ConnectionError, AssertionError) as error:
-                        errors.append(str(error))
+        def replace() -> bool:
+            security.certificate(directory, "next")
+            # Not together: the node may find the one without the other.
+            for part in ("pem", "key"):
+                (directory / f"next.{part}").rename(directory / f"server.{part}")
+                # A handshake that fails is the end of the case.
+                shown.add(ssl.get_server_certificate((node.host, node.port), ca_certs=settings["ssl.ca.location"]))
+            expiries.add(
+                security.metric(node, 'chronik_tls_certificate_expiry_timestamp_seconds{listener="PLAINTEXT"}')
+            )
+            return min(len(shown), len(expiries)) > (6 if OPTIONS.long else 1)
 
-            connecting = threading.Thread(target=connect, daemon=True)
-            connecting.start()
-            end = time.monotonic() + 60
-            while time.monotonic() < end:
-                certificate(directory, "next")
-                # Not together: a reader may find the one without the other.
-                (directory / "next.pem").rename(directory / "server.pem")
-                (directory / "next.key").rename(directory / "server.key")
-                time.sleep(1)
-            stopping.set()
-            connecting.join(60)
-            running.stopping.set()
-            running.thread.join(60)
-            expect("no client is refused", errors, [])
-            expect("no error reaches the producer", running.errors, [])
-            expect("other certificates were shown", "shows the certificate" in node.log_path.read_text(), True)
+        deadline = time.monotonic() + 300
+        while not replace():
+            expect("new certificates are shown in time", time.monotonic() < deadline, True)
+            time.sleep(1)
+        finished(running, node.bootstrap, settings)
 
 
 def main() -> int:
     """Run the cases whose name contains a word."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    for name in WHAT:
-        parser.add_argument(f"--{name}", required=True)
-    parser.add_argument("--long", action="store_true", help="also what takes a minute")
+    parser.add_argument("--binary", type=Path, required=True)
+    parser.add_argument("--long", action="store_true", help="replace certificates for a minute")
     parser.add_argument("name", nargs="?", default="")
-    options = parser.parse_args()
-    WHAT.update({name: Path(getattr(options, name)) for name in WHAT})
-    kafka_tools.start(WHAT["libs"])
+    parser.parse_args(namespace=OPTIONS)
     cases = [
-        clients_come_in_by_every_protocol_and_nobody_with_a_wrong_password,
         one_secret_secures_a_cluster_that_loses_its_leader,
         two_rolling_restarts_secure_a_cluster_that_runs,
+        certificates_are_replaced_every_second_under_load,
     ]
-    if options.long:
-        LONG.set()
-        cases.append(certificates_are_replaced_under_load)
-    return report.run([(case.__name__.replace("_", " "), case) for case in cases], options.name, 2)
+    return report.run([(case.__name__.replace("_", " "), case) for case in cases], OPTIONS.name, 3)
 
 
 if __name__ == "__main__":

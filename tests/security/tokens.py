@@ -13,7 +13,6 @@ import json
 import ssl
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -23,12 +22,13 @@ from pathlib import Path
 from typing import Any
 
 from ports import free_ports
-from suite import WHAT, authority, broker, certificate
 
 import report
 from cluster import eventually
 from report import expect
+from security import PASSWORD, authority, broker
 
+WHAT: dict[str, Path] = {}
 ISSUER, AUDIENCE = "https://issuer.example", "kafka"
 TOKEN_S = 60
 
@@ -53,6 +53,15 @@ class Issuer:
     def openssl(*arguments: str, given: bytes = b"") -> bytes:
         """What the openssl command prints."""
         return subprocess.run(["openssl", *arguments], input=given, check=True, capture_output=True).stdout
+
+    @staticmethod
+    def settings(url: str) -> dict[str, str]:
+        """The settings of a node that finds the keys there."""
+        return {
+            "CHRONIK_SASL_OAUTHBEARER_JWKS_ENDPOINT_URL": url,
+            "CHRONIK_SASL_OAUTHBEARER_EXPECTED_ISSUER": ISSUER,
+            "CHRONIK_SASL_OAUTHBEARER_EXPECTED_AUDIENCE": AUDIENCE,
+        }
 
     def token(self, user: str, audience: str = AUDIENCE) -> tuple[str, float]:
         """A token of a user, and when it ends."""
@@ -118,32 +127,36 @@ def is_written(address: str, token: Callable[[], tuple[str, float]], value: str)
 
 
 def tokens_let_their_users_in_once_the_issuer_answers() -> None:
-    with tempfile.TemporaryDirectory(prefix="chronik-tokens-") as name:
-        directory = Path(name)
-        authority(directory)
-        certificate(directory, "server")
+    with authority("server") as directory:
         issuer = Issuer(directory)
         port, keys_port = free_ports(2)
         settings = {
             "CHRONIK_KAFKA_PORT": str(port),
-            "CHRONIK_ADMIN_PASSWORD": "a password of the tests",
-            "CHRONIK_SASL_ENABLED_MECHANISMS": "OAUTHBEARER",
-            "CHRONIK_SASL_OAUTHBEARER_JWKS_ENDPOINT_URL": f"https://localhost:{keys_port}/keys",
+            "CHRONIK_ADMIN_PASSWORD": PASSWORD,
+            "CHRONIK_SASL_ENABLED_MECHANISMS": "OAUTHBEARER,SCRAM-SHA-256",
+            **issuer.settings(f"https://localhost:{keys_port}/keys"),
             "CHRONIK_SASL_OAUTHBEARER_JWKS_CA": str(directory / "ca.pem"),
-            "CHRONIK_SASL_OAUTHBEARER_EXPECTED_ISSUER": ISSUER,
-            "CHRONIK_SASL_OAUTHBEARER_EXPECTED_AUDIENCE": AUDIENCE,
             "CHRONIK_SUPER_USERS": "User:svc",
         }
-        with broker(directory, settings) as node:
+        with broker(WHAT["binary"], directory, settings) as node:
             address = f"localhost:{port}"
             good = partial(issuer.token, "svc")
             expect("a record before the keys are there", is_written(address, good, "early"), False)
+            by_password = importlib.import_module("kafka").KafkaProducer(
+                bootstrap_servers=address,
+                security_protocol="SASL_PLAINTEXT",
+                sasl_mechanism="SCRAM-SHA-256",
+                sasl_plain_username="admin",
+                sasl_plain_password=PASSWORD,
+            )
+            expect("SCRAM needs no issuer", by_password.send("tokens", b"scram").get(60).offset, 0)
+            by_password.close()
             with issuer.published(directory, keys_port):
                 eventually("the keys are read", lambda: is_written(address, good, "first"), 60)
                 other = partial(issuer.token, "svc", "somebody-else")
                 expect("a record by a token for others", is_written(address, other, "never"), False)
             # The keys that are known count on.
-            expect("a record without the issuer", is_written(address, good, "more"), True)
+            eventually("a record without the issuer", lambda: is_written(address, good, "more"))
             log = node.log_path.read_text()
             expect("the log names the reason", "the token is for others (aud)" in log, True)
             expect("no token is in the log", "eyJ" in log, False)

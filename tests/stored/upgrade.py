@@ -5,6 +5,9 @@ upgrade.py --old chronik-84b297c --binary target/release/chronik-server
 Without `--old` it is skipped. Two nodes are of the released build and one is of today's. Topics are made and written
 while each of the builds leads the metadata log, and each of them is killed while it does. Then the others are upgraded
 too. Every record that was acknowledged is read back from the cluster in each of these states.
+
+In a second upgrade the nodes get the cluster's secret too. ACLs, which the released build would drop, are refused until
+the last node is new.
 """
 
 from __future__ import annotations
@@ -18,11 +21,13 @@ from client import Client, Record, encode
 import report
 from cluster import Cluster, Node, create_topics, eventually
 from report import expect
+from security import PASSWORD, SECRET, create_acl, log_in
 
 SETTINGS = {"CHRONIK_MIN_INSYNC_REPLICAS": "2", "CHRONIK_OFFSETS_TOPIC_NUM_PARTITIONS": "3"}
 PARTITIONS = 6
 # That one node loses so many in a row is no accident.
 ELECTIONS_MAX = 30
+UNSUPPORTED_VERSION = 35
 OPTIONS: dict[str, Path] = {}
 
 
@@ -79,10 +84,15 @@ class World:
         raise AssertionError(f"no node of {build} leads the metadata log after {ELECTIONS_MAX} elections")
 
 
-def builds_work_together_in_a_rolling_upgrade() -> None:
+def builds() -> tuple[Path, Path]:
+    """The released build and today's."""
     if "old" not in OPTIONS:
         raise report.Skip("there is no released build to upgrade from: CHRONIK_OLD_BINARY names none")
-    old, new = OPTIONS["old"], OPTIONS["new"]
+    return OPTIONS["old"], OPTIONS["new"]
+
+
+def builds_work_together_in_a_rolling_upgrade() -> None:
+    old, new = builds()
     with Cluster(old, settings=SETTINGS) as cluster:
         world = World(cluster)
         cluster.start()
@@ -111,8 +121,43 @@ def builds_work_together_in_a_rolling_upgrade() -> None:
         world.check("when all nodes are upgraded")
 
 
+def acls_are_refused_until_the_last_node_is_new() -> None:
+    old, new = builds()
+    secured = {"CHRONIK_CLUSTER_SECRET": SECRET, "CHRONIK_SECURITY": "transition", "CHRONIK_ADMIN_PASSWORD": PASSWORD}
+
+    def answers() -> set[int]:
+        codes = set()
+        for node in cluster.running():
+            if node.binary == new:
+                with node.connect() as connection:
+                    expect("the log-in", log_in(connection, "admin", PASSWORD), 0)
+                    codes.add(create_acl(connection, "alice", "before"))
+        return codes
+
+    with Cluster(old, settings=SETTINGS) as cluster:
+        world = World(cluster)
+        cluster.start()
+        world.create("before")
+        for node in cluster.nodes:
+            expect("the exit code", node.stop(), 0)
+            is_last = node is cluster.nodes[-1]
+            if is_last:
+                expect("while the last old node is away", answers(), {UNSUPPORTED_VERSION})
+            node.binary = new
+            node.settings |= secured | {"CHRONIK_SASL_ENABLED_MECHANISMS": "PLAIN"}
+            world.whole()
+            if not is_last:
+                # Only a controller of today's build could raise the format.
+                world.make_controller(new)
+                expect(f"when node {node.node_id} is upgraded", answers(), {UNSUPPORTED_VERSION})
+            world.write()
+            expect("nodes that run", len(list(cluster.running())), 3)
+        eventually("all nodes take ACLs", lambda: answers() == {0})
+        world.check("when all nodes are upgraded")
+
+
 def main() -> int:
-    """Run the case."""
+    """Run the cases."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--binary", default="target/release/chronik-server")
     parser.add_argument("--old", default="", help="the chronik-server of a release")
@@ -120,8 +165,8 @@ def main() -> int:
     OPTIONS["new"] = Path(options.binary).resolve()
     if options.old:
         OPTIONS["old"] = Path(options.old).resolve(strict=True)
-    case = builds_work_together_in_a_rolling_upgrade
-    return report.run([(case.__name__.replace("_", " "), case)])
+    cases = [builds_work_together_in_a_rolling_upgrade, acls_are_refused_until_the_last_node_is_new]
+    return report.run([(case.__name__.replace("_", " "), case) for case in cases])
 
 
 if __name__ == "__main__":

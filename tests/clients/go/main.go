@@ -95,6 +95,13 @@ func main() {
 		}
 		return
 	}
+	if os.Args[1] == "secured" && len(os.Args) == 3 {
+		if err := runSecured(os.Args[2]); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		return
+	}
 	only := strings.Join(os.Args[2:], " ")
 	cases := append(franzCases(), saramaCases()...)
 	if slices.Contains(os.Args[2:], "groups") {

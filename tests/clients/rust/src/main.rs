@@ -2,6 +2,8 @@
 //!
 //! Its records keep headers in a map, so doubled header keys are left to the other suites.
 
+mod secured;
+
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::process::ExitCode;
@@ -172,6 +174,11 @@ async fn main() -> ExitCode {
         println!("usage: rskafka-suite HOST:PORT");
         return ExitCode::from(2);
     };
+    if bootstrap == "secured" {
+        let Err(error) = secured::run().await else { return ExitCode::SUCCESS };
+        eprintln!("{error}");
+        return ExitCode::FAILURE;
+    }
     let client = match ClientBuilder::new(vec![bootstrap]).build().await {
         Ok(client) => client,
         Err(error) => {

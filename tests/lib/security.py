@@ -1,0 +1,154 @@
+"""Certificates, secured nodes, and a log-in on a raw connection."""
+
+from __future__ import annotations
+
+import re
+import struct
+import subprocess
+import tempfile
+import urllib.request
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from ports import free_port
+
+import wire
+from cluster import Cluster, eventually
+from daemon import Chronik
+from report import expect
+
+SECRET = "a secret of the tests that is long enough for a cluster"
+PASSWORD = "correct-horse-battery-staple"
+METRICS_TOKEN = "a-token-that-reads-the-metrics-of-tests"
+READY = "is ready for Kafka clients"
+JAAS = "org.apache.kafka.common.security.{} required"
+NEW_KEY = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
+SASL_HANDSHAKE, CREATE_ACLS, SASL_AUTHENTICATE, ALTER_CLIENT_QUOTAS = 17, 30, 36, 49
+
+
+def openssl(directory: Path, arguments: str) -> None:
+    """Run the openssl command in a directory."""
+    subprocess.run(["openssl", *arguments.split()], cwd=directory, check=True, capture_output=True)
+
+
+def certificate(directory: Path, name: str) -> None:
+    """Make a certificate for localhost: NAME.pem, NAME.key, and both in NAME.store."""
+    (directory / "names").write_text("subjectAltName=DNS:localhost,IP:127.0.0.1\nbasicConstraints=CA:FALSE\n")
+    openssl(directory, f"req -new {NEW_KEY} -keyout {name}.key -out {name}.csr -subj /CN={name}")
+    signer = "-CA ca.pem -CAkey ca.key -CAcreateserial"
+    openssl(directory, f"x509 -req -in {name}.csr {signer} -days 8 -extfile names -out {name}.pem")
+    both = "".join((directory / f"{name}.{part}").read_text() for part in ("key", "pem"))
+    (directory / f"{name}.store").write_text(both)
+
+
+@contextmanager
+def authority(*names: str) -> Iterator[Path]:
+    """A temporary directory with a new authority, ca.pem, and certificates of these names."""
+    with tempfile.TemporaryDirectory(prefix="chronik-security-") as path:
+        directory = Path(path)
+        openssl(directory, f"req -x509 {NEW_KEY} -days 9 -keyout ca.key -out ca.pem -subj /CN=ca")
+        for name in names:
+            certificate(directory, name)
+        yield directory
+
+
+def tls_settings(directory: Path) -> dict[str, str]:
+    """The settings of a node that shows the certificate `server`."""
+    return {"CHRONIK_TLS_CERT": str(directory / "server.pem"), "CHRONIK_TLS_KEY": str(directory / "server.key")}
+
+
+@contextmanager
+def broker(binary: Path, directory: Path, settings: dict[str, str], port: int | None = None) -> Iterator[Chronik]:
+    """A node without others, whatever its listeners speak."""
+    node = Chronik(binary, directory / "data", port)
+    node.settings |= {"CHRONIK_HTTP_PORT": str(free_port()), "CHRONIK_METRICS_TOKEN": METRICS_TOKEN, **settings}
+    node.spawn()
+    try:
+        await_ready(node)
+        yield node
+        expect("it ends in good order", node.stop(), 0)
+        expect("a panic", "panicked" in node.log_path.read_text(errors="replace"), False)
+    except Exception:
+        print(node.log_tail(), flush=True)
+        raise
+    finally:
+        node.kill()
+
+
+def await_ready(node: Chronik, lives: int = 1) -> None:
+    """Wait until a node has said so often that it is ready: not all speak without TLS or a log-in."""
+
+    def is_ready() -> bool:
+        if not node.alive():
+            raise RuntimeError(f"the node has ended\n{node.log_tail()}")
+        return node.log_path.read_text(errors="replace").count(READY) >= lives
+
+    eventually("the node is ready", is_ready)
+
+
+def start_cluster(cluster: Cluster) -> None:
+    """Start all nodes of a cluster whose clients have to log in."""
+    for node in cluster.nodes:
+        node.spawn()
+    for node in cluster.nodes:
+        await_ready(node)
+
+
+def await_line(node: Chronik, pattern: str) -> None:
+    """Wait for a line of the log, which a thread of its own writes."""
+    eventually(f"the log has {pattern!r}", lambda: re.search(pattern, node.log_path.read_text(errors="replace")))
+
+
+def page(node: Chronik, path: str) -> str:
+    """A page of the HTTP port of a node that `broker` has started."""
+    url = f"http://127.0.0.1:{node.settings['CHRONIK_HTTP_PORT']}{path}"
+    request = urllib.request.Request(url, headers={"Authorization": f"Bearer {METRICS_TOKEN}"})
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=60) as answer:
+        return str(answer.read().decode())
+
+
+def metric(node: Chronik, sample: str) -> float:
+    """The value of a sample with its labels; 0 where it is missing."""
+    found = re.search(f"^{re.escape(sample)} (.*)", page(node, "/metrics"), re.MULTILINE)
+    return float(found[1]) if found else 0
+
+
+def log_ins(node: Chronik, mechanism: str, result: str) -> float:
+    """How many log-ins have ended with `success`, or with `failure`."""
+    return metric(node, f'chronik_authentication_total{{mechanism="{mechanism}",result="{result}"}}')
+
+
+def sized(data: bytes) -> bytes:
+    """Bytes behind their length."""
+    return wire.i32(len(data)) + data
+
+
+def log_in(connection: wire.Connection, user: str, password: str) -> int:
+    """Log in by PLAIN; the error code."""
+    code = connection.ask(SASL_HANDSHAKE, 1, wire.string("PLAIN")).i16()
+    return code or connection.ask(SASL_AUTHENTICATE, 1, sized(f"\0{user}\0{password}".encode())).i16()
+
+
+def create_acl(connection: wire.Connection, user: str, topic: str) -> int:
+    """Allow a user everything on a topic, by CreateAcls v1; the error code."""
+    of_topic, literal, everything, allow = wire.i8(2), wire.i8(3), wire.i8(2), wire.i8(3)
+    acl = of_topic + wire.string(topic) + literal + wire.string(f"User:{user}") + wire.string("*") + everything + allow
+    reader = connection.ask(CREATE_ACLS, 1, wire.array(acl))
+    reader.i32(), reader.i32()
+    return reader.i16()
+
+
+def set_quota(connection: wire.Connection, kind: str, name: str | None, key: str, value: float) -> int:
+    """AlterClientQuotas v0, where no name stands for the default; the error code."""
+    entity = wire.array(wire.string(kind) + wire.string(name))
+    change = wire.array(wire.string(key) + struct.pack(">d", value) + wire.i8(0))
+    reader = connection.ask(ALTER_CLIENT_QUOTAS, 0, wire.array(entity + change) + wire.i8(0))
+    reader.i32(), reader.i32()
+    return reader.i16()
+
+
+def java_log_in(mechanism: str, user: str, password: str) -> str:
+    """The lines with which a Java client logs in."""
+    module = JAAS.format("plain.PlainLoginModule" if mechanism == "PLAIN" else "scram.ScramLoginModule")
+    return f'sasl.mechanism={mechanism}\nsasl.jaas.config={module} username="{user}" password="{password}";\n'
