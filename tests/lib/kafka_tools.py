@@ -29,8 +29,6 @@ METADATA_QUORUM = "org.apache.kafka.tools.MetadataQuorumCommand"
 DUMP_LOG = "org.apache.kafka.tools.DumpLogSegments"
 VERIFIABLE_PRODUCER = "org.apache.kafka.tools.VerifiableProducer"
 VERIFIABLE_CONSUMER = "org.apache.kafka.tools.VerifiableConsumer"
-# What a cluster answers that has an older metadata format than its nodes know.
-TOO_EARLY = "Not all nodes of the cluster can store this yet"
 # They call System.exit, and say the last things in shutdown hooks of the JVM.
 OWN_PROCESS = {VERIFIABLE_PRODUCER, VERIFIABLE_CONSUMER}
 
@@ -112,16 +110,8 @@ def _text(answer: BinaryIO) -> str:
 
 
 def run(libs: Path, main: str, bootstrap: str, *arguments: str, code: int = 0) -> str:
-    """Run one tool against a cluster, which must end with this exit code; what it says, errors too.
-
-    A cluster that has just started may take some seconds to agree on the newest metadata format, and says so.
-    """
-    deadline = time.monotonic() + TIMEOUT_S
-    while True:
-        ended, output, errors = call(libs, main, "--bootstrap-server", bootstrap, *arguments)
-        if TOO_EARLY not in output + errors or code != 0 or time.monotonic() > deadline:
-            break
-        time.sleep(0.5)
+    """Run one tool against a cluster, which must end with this exit code; what it says, errors too."""
+    ended, output, errors = call(libs, main, "--bootstrap-server", bootstrap, *arguments)
     if ended != code:
         raise AssertionError(f"{main} {arguments} at {bootstrap} ended with {ended}: {(output + errors)[-1000:]}")
     return output + errors

@@ -23,8 +23,8 @@ const RAISE_AGAIN_MS: u64 = 5_000;
 #[derive(Default)]
 pub(super) struct Formats {
     known: BTreeMap<NodeId, (BrokerEpoch, u32)>,
-    /// Whom this node has told its own, and when.
-    told: Option<(u64, MonotonicMs)>,
+    /// In which term and for which registration this node has told the leader its own, and when.
+    told: Option<((Term, BrokerEpoch), MonotonicMs)>,
     /// When this node has proposed to raise the format, in which term.
     proposed: Option<(Term, MonotonicMs)>,
 }
@@ -61,7 +61,12 @@ impl RaftNode {
                 .formats
                 .proposed
                 .is_some_and(|(then, at)| then == term && now.since_ms(at) < RAISE_AGAIN_MS);
-            if let Some(common) = self.formats.common(&self.image, self.config.node_id, own)
+            // A single node serves as soon as its broker is registered, so its format has to come first.
+            let is_alone = self.is_only_voter()
+                && self.conf_state.learners.is_empty()
+                && self.image.brokers().next().is_none();
+            let common = self.formats.common(&self.image, self.config.node_id, own);
+            if let Some(common) = common.or(is_alone.then_some(own))
                 && !is_asked
             {
                 self.formats.proposed = Some((term, now));
@@ -80,15 +85,16 @@ impl RaftNode {
             }
             return;
         }
-        let is_told =
-            self.formats.told.is_some_and(|(to, at)| to == leader && now.since_ms(at) < TELL_AGAIN_MS);
         let Some(broker) = self.own_registration() else { return };
         let broker_epoch = broker.epoch.get();
+        let occasion = (self.term(), broker.epoch);
+        let is_told =
+            self.formats.told.is_some_and(|(then, at)| then == occasion && now.since_ms(at) < TELL_AGAIN_MS);
         if leader == 0 || leader == raft_id(self.config.node_id) || is_told {
             return;
         }
         if self.send_frame(leader, Body::KnownFormat { broker_epoch, format_version: own }) {
-            self.formats.told = Some((leader, now));
+            self.formats.told = Some((occasion, now));
         }
     }
 }

@@ -203,6 +203,28 @@ fn a_snapshot_of_a_newer_node_is_refused_by_name_and_nothing_is_lost() {
     assert!(cluster.has(2, 1));
 }
 
+#[test]
+fn a_node_without_others_has_the_newest_format_before_its_broker_registers() {
+    let mut cluster = Cluster::with_config(|config| {
+        *config = RaftConfig::new(config.node_id, vec![config.node_id], config.incarnation);
+    });
+    cluster.pass_ms(1_000);
+    assert_eq!(cluster.node(0).image.format_version(), FORMAT_VERSION_MAX);
+}
+
+#[test]
+fn a_broker_that_registers_again_tells_its_format_again() {
+    let mut cluster = Cluster::with_config(|config| config.format_version_max = 1).elect_first();
+    cluster.register(0, 10, true);
+    cluster.node_mut(1).config.format_version_max = 2;
+    cluster.register(1, 11, true);
+    cluster.pass_ms(500);
+    cluster.register(1, 12, true);
+    cluster.node_mut(0).config.format_version_max = 2;
+    cluster.pass_ms(500);
+    assert_eq!(cluster.node(0).image.format_version(), 2);
+}
+
 /// Nodes that say they know a format which this build does not know: it shows when the leader writes it.
 #[test]
 fn the_format_is_raised_when_all_registered_nodes_know_it() {
