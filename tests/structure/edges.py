@@ -18,8 +18,8 @@ CRATES = [
     ["types", "disk", "protocol-gen"],
     ["protocol", "security", "replication"],
     ["metadata"],
-    ["log", "raft", "controller", "coordinator", "client", "bench"],
-    ["broker", "admin"],
+    ["log", "raft", "controller", "coordinator", "client"],
+    ["broker", "admin", "bench"],
     ["node", "cli", "console"],
     ["server", "sim"],
 ]

@@ -4,6 +4,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
+use chronik_client::Security;
 use clap::ValueEnum;
 use tempfile::TempDir;
 
@@ -11,9 +12,12 @@ use crate::client::{Connection, Layout};
 use crate::load::{self, Moved, Target, Volume};
 use crate::process::Running;
 use crate::replicated;
+use crate::secured::{self, Certificate};
 use crate::stats::Figures;
 use crate::systems::{Node, System};
 
+pub(crate) const TOPIC: &str = "bench";
+const WARM_UP_TOPIC: &str = "bench-warm-up";
 /// How long a broker is left alone before its idle memory is read.
 const SETTLE: Duration = Duration::from_secs(2);
 /// Partitions of the topic that throughput is measured on.
@@ -26,6 +30,9 @@ const SMALL: (usize, usize) = (100, 16 << 10);
 /// Records of 1 KiB in batches of 256 KiB.
 const LARGE: (usize, usize) = (1 << 10, 256 << 10);
 
+/// 10,000 requests with a batch of 1 KiB each: what a request costs counts more than its bytes.
+const TURN: Volume = Volume::new(100, 1 << 10, 10 << 20);
+
 /// One thing to compare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Case {
@@ -35,6 +42,12 @@ pub(crate) enum Case {
     Small,
     /// The same with records of 1 KiB in batches of 256 KiB.
     Large,
+    /// As small, with TLS, a log-in by SCRAM and an authorizer.
+    SecuredSmall,
+    /// As large, with the same.
+    SecuredLarge,
+    /// Processor time of small requests with 1,000 ACLs, against one ACL.
+    Acls,
     /// Many idle partitions: their memory, and the start after kill -9.
     Idle,
     /// Three nodes, three replicas, two of which must be in sync: as small.
@@ -47,7 +60,7 @@ pub(crate) enum Case {
     Failover,
     /// A node of three comes back while a fixed rate goes on, and has missed all of --megabytes.
     CatchUp,
-    /// Transactions per second on three nodes: of one producer, and of a hundred at once.
+    /// Transactions on three nodes: how many a second, and how soon a consumer reads what is committed.
     Transactions,
 }
 
@@ -66,7 +79,7 @@ pub(crate) struct Options {
     pub(crate) partitions: i32,
     /// Records a second where latency is measured.
     pub(crate) rate: u32,
-    /// How long a system of three nodes is loaded before anything counts.
+    /// How long a system is loaded before anything counts.
     pub(crate) warm_up: Duration,
     /// How long latency is measured.
     pub(crate) duration: Duration,
@@ -82,8 +95,15 @@ impl Options {
 pub(crate) fn run(case: Case, system: &System, options: Options) -> Result<Figures> {
     match case {
         Case::Start => start(system),
-        Case::Small => throughput(system, options.sized(SMALL), options),
-        Case::Large => throughput(system, options.sized(LARGE), options),
+        Case::Small => throughput(system, Access::Open, options.sized(SMALL), options),
+        Case::Large => throughput(system, Access::Open, options.sized(LARGE), options),
+        Case::SecuredSmall => {
+            throughput(system, Access::Secured { acl_count: 1 }, options.sized(SMALL), options)
+        }
+        Case::SecuredLarge => {
+            throughput(system, Access::Secured { acl_count: 1 }, options.sized(LARGE), options)
+        }
+        Case::Acls => acls(system, options),
         Case::Idle => idle(system, options),
         Case::ReplicatedSmall => replicated::throughput(system, options.sized(SMALL), options),
         Case::ReplicatedLarge => replicated::throughput(system, options.sized(LARGE), options),
@@ -98,25 +118,68 @@ pub(crate) fn run(case: Case, system: &System, options: Options) -> Result<Figur
 struct Alone {
     running: Running,
     start_ms: f64,
+    /// How the load logs in.
+    user: Option<Security>,
     node: Vec<Node>,
     /// What it wrote goes when this is dropped, after the broker.
     _directory: TempDir,
 }
 
+/// What a broker asks of its clients.
+#[derive(Clone, Copy)]
+enum Access {
+    Open,
+    /// TLS, a log-in by SCRAM, and an authorizer that has so many ACLs.
+    Secured {
+        acl_count: usize,
+    },
+}
+
 impl Alone {
-    fn start(system: &System) -> Result<Self> {
+    fn start(system: &System, access: Access) -> Result<Self> {
         let directory = TempDir::with_prefix("chronik-bench-")?;
-        let node = Node::several(1, directory.path())?;
+        let mut node = Node::several(1, directory.path())?;
+        if let Access::Secured { .. } = access {
+            node.first_mut().context("one node")?.certificate = Some(Certificate::make(directory.path())?);
+        }
         let only = node.first().context("one node")?;
+        let client = |user| only.certificate.as_ref().map(|certificate| certificate.client(user)).transpose();
+        let (admin, user) = (client(secured::ADMIN)?, client(secured::USER)?);
         system.prepare(only, &node)?;
         let mut running = system.spawn(only, &node)?;
-        let start_ms = running.answers()?;
-        Ok(Self { running, start_ms, node, _directory: directory })
+        let start_ms = running.answers(admin.as_ref())?;
+        if let Access::Secured { acl_count } = access {
+            secured::admit_user(&mut Connection::open_with(running.port, admin.as_ref())?, TOPIC, acl_count)?;
+            running.answers(user.as_ref())?;
+        }
+        Ok(Self { running, start_ms, user, node, _directory: directory })
+    }
+
+    /// Makes a topic, and gives the connections of its load.
+    fn create_topic(&self, topic: &str, volume: &Volume) -> Result<Vec<Target>> {
+        let (port, user) = (self.running.port, self.user.as_ref());
+        Connection::open_with(port, user)?.create_topic(topic, &Layout::alone(PARTITIONS))?;
+        let targets = Target::shared(port, user, PARTITIONS, CONNECTIONS);
+        load::warm_up(&targets, topic, volume)?;
+        Ok(targets)
+    }
+
+    /// A JVM needs a run-up before it shows what it can do: a fifth of the volume is produced, and for the rest of the time
+    /// small batches, which take little room, and reads take turns.
+    fn warm_up(&self, volume: Volume, options: Options) -> Result<()> {
+        let began = Instant::now();
+        let targets = self.create_topic(WARM_UP_TOPIC, &volume)?;
+        load::produce(&targets, WARM_UP_TOPIC, Volume { total_bytes: volume.total_bytes / 5, ..volume })?;
+        while began.elapsed() < options.warm_up {
+            load::produce(&targets, WARM_UP_TOPIC, TURN)?;
+            load::consume(&targets, WARM_UP_TOPIC)?;
+        }
+        load::write_back()
     }
 }
 
 fn start(system: &System) -> Result<Figures> {
-    let Alone { running, start_ms, .. } = &Alone::start(system)?;
+    let Alone { running, start_ms, .. } = &Alone::start(system, Access::Open)?;
     let mut figures = Figures::default();
     figures.note("start_ms", *start_ms);
     sleep(SETTLE);
@@ -130,20 +193,19 @@ fn start(system: &System) -> Result<Figures> {
 
 fn throughput(
     system: &System,
+    access: Access,
     (record_bytes, batch_bytes): (usize, usize),
     options: Options,
 ) -> Result<Figures> {
-    let Alone { running, .. } = &Alone::start(system)?;
+    let broker = Alone::start(system, access)?;
+    let running = &broker.running;
     let volume = Volume::new(record_bytes, batch_bytes, options.megabytes * 1_000_000);
-    let targets = Target::shared(running.port, PARTITIONS, CONNECTIONS);
-    Connection::open(running.port)?.create_topic("bench", &Layout::alone(PARTITIONS))?;
-    load::warm_up(&targets, "bench", &volume)?;
-    // A JVM needs a run-up before it shows what it can do.
-    load::produce(&targets, "bench", Volume { total_bytes: volume.total_bytes / 5, ..volume })?;
+    let targets = broker.create_topic(TOPIC, &volume)?;
+    broker.warm_up(volume, options)?;
     let before = running.cpu_seconds()?;
-    let produced = load::produce(&targets, "bench", volume)?;
+    let produced = load::produce(&targets, TOPIC, volume)?;
     let between = running.cpu_seconds()?;
-    let consumed = load::consume(&targets, "bench")?;
+    let consumed = load::consume(&targets, TOPIC)?;
     let mut figures = Figures::default();
     note_moved(&mut figures, Direction::Produce, produced, between - before);
     note_moved(&mut figures, Direction::Consume, consumed, running.cpu_seconds()? - between);
@@ -151,8 +213,30 @@ fn throughput(
     Ok(figures)
 }
 
+/// Two brokers take the same load in short turns, so that the machine's drift falls on both alike.
+fn acls(system: &System, options: Options) -> Result<Figures> {
+    let ready = |acl_count| -> Result<_> {
+        let broker = Alone::start(system, Access::Secured { acl_count })?;
+        let targets = broker.create_topic(TOPIC, &TURN)?;
+        broker.warm_up(TURN, options)?;
+        Ok((broker, targets))
+    };
+    let ((one, to_one), (many, to_many)) = (ready(1)?, ready(1_000)?);
+    let before = (one.running.cpu_seconds()?, many.running.cpu_seconds()?);
+    let began = Instant::now();
+    while began.elapsed() < options.duration {
+        for targets in [&to_one, &to_many, &to_many, &to_one] {
+            load::produce(targets, TOPIC, TURN)?;
+        }
+    }
+    let ratio = (many.running.cpu_seconds()? - before.1) / (one.running.cpu_seconds()? - before.0);
+    let mut figures = Figures::default();
+    figures.note("cpu_percent_of_one_acl", ratio * 100.0);
+    Ok(figures)
+}
+
 fn idle(system: &System, options: Options) -> Result<Figures> {
-    let Alone { running, node, _directory, .. } = Alone::start(system)?;
+    let Alone { running, node, _directory, .. } = Alone::start(system, Access::Open)?;
     let mut figures = Figures::default();
     let mut connection = Connection::open(running.port)?;
     let before = running.resident_mb()?;
@@ -163,7 +247,7 @@ fn idle(system: &System, options: Options) -> Result<Figures> {
     figures.note("partitions_mb", running.resident_mb()? - before);
     running.kill()?;
     let mut again = system.spawn(node.first().context("one node")?, &node)?;
-    figures.note("restart_ms", again.answers()?);
+    figures.note("restart_ms", again.answers(None)?);
     sleep(SETTLE);
     figures.note("restarted_mb", again.resident_mb()?);
     Ok(figures)

@@ -1,12 +1,12 @@
 //! A client that does no more than a benchmark needs: one blocking connection, requests as bytes.
 
 use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use bytes::BytesMut;
+use chronik_client::Security;
 use chronik_protocol::frame;
 use chronik_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
@@ -17,8 +17,8 @@ use chronik_protocol::messages::{
     ListOffsetsResponse, Message, MetadataRequest, MetadataResponse,
 };
 
-/// How long an answer may take before the run is given up.
-const ANSWER_MAX: Duration = Duration::from_mins(2);
+use crate::stream::{self, Stream};
+
 /// Asks ListOffsets for the end.
 const LATEST_TIMESTAMP: i64 = -1;
 /// How often something that takes a moment is asked for again, and how long between two tries.
@@ -27,20 +27,26 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 /// One connection to a broker on this machine.
 pub(crate) struct Connection {
-    stream: TcpStream,
+    stream: Box<dyn Stream>,
 }
 
 impl Connection {
     pub(crate) fn open(port: u16) -> Result<Self> {
-        let stream = TcpStream::connect(("127.0.0.1", port))?;
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(ANSWER_MAX))?;
-        Ok(Self { stream })
+        Self::open_with(port, None)
     }
 
-    /// The same connection once more, for another thread: one sends, one receives.
-    pub(crate) fn another_end(&self) -> Result<Self> {
-        Ok(Self { stream: self.stream.try_clone()? })
+    /// A connection with TLS and a log-in, where the broker is secured.
+    pub(crate) fn open_with(port: u16, security: Option<&Security>) -> Result<Self> {
+        Ok(match security {
+            None => Self { stream: Box::new(stream::plain(port)?) },
+            Some(security) => Self { stream: Box::new(stream::secured(port, security)?) },
+        })
+    }
+
+    /// One connection twice, for two threads: one sends, one receives.
+    pub(crate) fn open_shared(port: u16) -> Result<[Self; 2]> {
+        let socket = stream::plain(port)?;
+        Ok([socket.try_clone()?, socket].map(|socket| Self { stream: Box::new(socket) }))
     }
 
     /// Sends a whole frame.

@@ -29,7 +29,7 @@ pub(crate) struct Rate {
 
 /// Milliseconds of many records.
 #[derive(Default)]
-pub(crate) struct Latencies(Vec<f64>);
+pub(crate) struct Latencies(pub(crate) Vec<f64>);
 
 impl Latencies {
     /// The value that a share of all is not above; 0 of nothing.
@@ -45,7 +45,7 @@ impl Latencies {
     }
 
     /// Notes the middle, the tail and the worst under four names.
-    pub(crate) fn note(&mut self, figures: &mut Figures, names: [&'static str; 4]) {
+    pub(crate) fn note(&mut self, figures: &mut Figures, names: [&str; 4]) {
         self.0.sort_by(f64::total_cmp);
         for (name, share) in names.into_iter().zip([0.5, 0.99, 0.999, 1.0]) {
             figures.note(name, self.percentile(share));
@@ -80,9 +80,8 @@ pub(crate) fn run(
         let consumer = Consumer::at_the_end(target.port, topic, &partitions)?;
         let over = std::sync::Arc::clone(&is_over);
         consumers.push(thread::spawn(move || consumer.follow(began, &over)));
-        let connection = Connection::open(target.port)?;
+        let [connection, other_end] = Connection::open_shared(target.port)?;
         let (sent, waiting) = channel();
-        let other_end = connection.another_end()?;
         acknowledgements.push(thread::spawn(move || acknowledged(other_end, &waiting, began)));
         places.push((connection, sent, partitions));
     }

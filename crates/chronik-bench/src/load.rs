@@ -1,10 +1,12 @@
 //! The load: batches that are built once and sent again and again, and fetches that follow them.
 
+use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, bail};
 use bytes::{Bytes, BytesMut};
+use chronik_client::Security;
 use chronik_protocol::frame;
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use chronik_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -30,15 +32,28 @@ pub(crate) struct Target {
     pub(crate) port: u16,
     /// The partitions that each of its produce requests has a batch for. The requests take turns.
     pub(crate) requests: Vec<Vec<i32>>,
+    /// How the connection logs in, where the broker is secured.
+    pub(crate) security: Option<Security>,
 }
 
 impl Target {
     /// `connection_count` connections to one broker that share its partitions, each request for one of them.
-    pub(crate) fn shared(port: u16, partition_count: i32, connection_count: i32) -> Vec<Self> {
+    pub(crate) fn shared(
+        port: u16,
+        security: Option<&Security>,
+        partition_count: i32,
+        connection_count: i32,
+    ) -> Vec<Self> {
         let requests = |number| {
             (0..partition_count).filter(|at| at % connection_count == number).map(|at| vec![at]).collect()
         };
-        (0..connection_count).map(|number| Self { port, requests: requests(number) }).collect()
+        (0..connection_count)
+            .map(|number| Self { port, requests: requests(number), security: security.cloned() })
+            .collect()
+    }
+
+    fn connect(&self) -> Result<Connection> {
+        Connection::open_with(self.port, self.security.as_ref())
     }
 
     fn partitions(&self) -> impl Iterator<Item = i32> {
@@ -58,7 +73,7 @@ pub(crate) struct Volume {
 
 impl Volume {
     /// All of it, however long that takes.
-    pub(crate) fn new(record_bytes: usize, batch_bytes: usize, total_bytes: u64) -> Self {
+    pub(crate) const fn new(record_bytes: usize, batch_bytes: usize, total_bytes: u64) -> Self {
         Self { record_bytes, batch_bytes, total_bytes, time_max: Duration::MAX }
     }
 }
@@ -74,6 +89,12 @@ pub(crate) struct Moved {
 /// What brokers and clients take for the time of day.
 pub(crate) fn wall_clock() -> Result<TimestampMs> {
     Ok(TimestampMs(i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis())?))
+}
+
+/// Waits until the kernel has written all that was produced.
+pub(crate) fn write_back() -> Result<()> {
+    Command::new("sync").status().context("cannot run sync")?;
+    Ok(())
 }
 
 fn batch(volume: &Volume) -> Result<(Bytes, u64)> {
@@ -112,7 +133,7 @@ pub(crate) fn produce_frame(topic: &str, batches: &[(i32, Bytes)]) -> Result<Byt
 /// Produces one batch to each partition of a target, once.
 pub(crate) fn produce_once(target: &Target, topic: &str, volume: &Volume) -> Result<()> {
     let (records, _) = batch(volume)?;
-    let mut connection = Connection::open(target.port)?;
+    let mut connection = target.connect()?;
     for partition in target.partitions() {
         connection.send(&produce_frame(topic, &[(partition, records.clone())])?)?;
         check_produced(&mut connection, &mut BytesMut::new())?;
@@ -126,7 +147,7 @@ pub(crate) fn warm_up(targets: &[Target], topic: &str, volume: &Volume) -> Resul
     let (records, _) = batch(volume)?;
     let mut buffer = BytesMut::new();
     for target in targets {
-        let mut connection = Connection::open(target.port)?;
+        let mut connection = target.connect()?;
         for partition in target.partitions() {
             let frame = produce_frame(topic, &[(partition, records.clone())])?;
             let mut tries = 0;
@@ -157,8 +178,8 @@ pub(crate) fn produce(targets: &[Target], topic: &str, volume: Volume) -> Result
             let batches: Vec<_> = partitions.iter().map(|partition| (*partition, records.clone())).collect();
             frames.push((produce_frame(topic, &batches)?, batches.len() as u64));
         }
-        let (port, time_max) = (target.port, volume.time_max);
-        threads.push(thread::spawn(move || produce_on_one(port, &frames, batches_each, began, time_max)));
+        let (target, time_max) = (target.clone(), volume.time_max);
+        threads.push(thread::spawn(move || produce_on_one(&target, &frames, batches_each, began, time_max)));
     }
     let mut batches = 0;
     for thread in threads {
@@ -173,13 +194,13 @@ pub(crate) fn produce(targets: &[Target], topic: &str, volume: Volume) -> Result
 
 /// Gives how many batches were acknowledged.
 fn produce_on_one(
-    port: u16,
+    target: &Target,
     frames: &[(Bytes, u64)],
     batches_max: u64,
     began: Instant,
     time_max: Duration,
 ) -> Result<u64> {
-    let mut connection = Connection::open(port)?;
+    let mut connection = target.connect()?;
     let mut buffer = BytesMut::new();
     let mut in_flight = 0;
     let mut batches = 0;
@@ -222,8 +243,8 @@ pub(crate) fn consume(targets: &[Target], topic: &str) -> Result<Moved> {
         .iter()
         .map(|target| {
             let positions = target.partitions().map(|partition| (partition, 0)).collect();
-            let (port, topic) = (target.port, topic.to_owned());
-            thread::spawn(move || consume_on_one(port, &topic, positions))
+            let (target, topic) = (target.clone(), topic.to_owned());
+            thread::spawn(move || consume_on_one(&target, &topic, positions))
         })
         .collect();
     let mut moved = Moved::default();
@@ -251,6 +272,19 @@ pub(crate) fn fetch(
     positions: &[(i32, i64)],
     buffer: &mut BytesMut,
 ) -> Result<Vec<Found>> {
+    connection.send(&fetch_frame(topic, positions, Isolation::ReadUncommitted)?)?;
+    fetched(connection, buffer)
+}
+
+/// Whether a consumer reads records of transactions that are still open.
+#[derive(Clone, Copy)]
+pub(crate) enum Isolation {
+    ReadUncommitted = 0,
+    ReadCommitted = 1,
+}
+
+/// The request of [`fetch`].
+pub(crate) fn fetch_frame(topic: &str, positions: &[(i32, i64)], isolation: Isolation) -> Result<Bytes> {
     let partitions = positions
         .iter()
         .map(|(partition, offset)| FetchPartition {
@@ -264,11 +298,16 @@ pub(crate) fn fetch(
         max_wait_ms: 500,
         min_bytes: 1,
         max_bytes: 50 << 20,
+        isolation_level: isolation as i8,
         session_epoch: -1,
         topics: vec![FetchTopic { topic: topic.to_owned(), partitions, ..Default::default() }],
         ..Default::default()
     };
-    connection.send(&frame::encode_request(1, Some("chronik-bench"), &request, VERSION)?)?;
+    Ok(frame::encode_request(1, Some("chronik-bench"), &request, VERSION)?)
+}
+
+/// Reads the answer to a [`fetch_frame`].
+pub(crate) fn fetched(connection: &mut Connection, buffer: &mut BytesMut) -> Result<Vec<Found>> {
     connection.receive(buffer)?;
     let (_, answer) = frame::decode_response::<FetchResponse>(&buffer.split().freeze(), VERSION)?;
     let partitions = answer.responses.into_iter().flat_map(|topic| topic.partitions);
@@ -299,8 +338,8 @@ pub(crate) fn walk(records: &[u8], mut each: impl FnMut(&[u8]) -> Result<()>) ->
     Ok(next_offset)
 }
 
-fn consume_on_one(port: u16, topic: &str, mut open: Vec<(i32, i64)>) -> Result<Moved> {
-    let mut connection = Connection::open(port)?;
+fn consume_on_one(target: &Target, topic: &str, mut open: Vec<(i32, i64)>) -> Result<Moved> {
+    let mut connection = target.connect()?;
     let mut moved = Moved::default();
     let mut buffer = BytesMut::new();
     while !open.is_empty() {
@@ -310,9 +349,13 @@ fn consume_on_one(port: u16, topic: &str, mut open: Vec<(i32, i64)>) -> Result<M
                 bail!("a fetch was answered for a partition that it did not ask for");
             };
             let before = *offset;
-            *offset = walk(records, |_| Ok(()))?.unwrap_or(before);
+            // A batch that is cut off comes again with the next fetch.
+            let count = |batch: &[u8]| {
+                moved.bytes += batch.len() as u64;
+                Ok(())
+            };
+            *offset = walk(records, count)?.unwrap_or(before);
             moved.records += u64::try_from(*offset - before).unwrap_or(0);
-            moved.bytes += records.len() as u64;
         }
         open.retain(|(partition, offset)| {
             !found.iter().any(|found| found.partition == *partition && found.high_watermark <= *offset)

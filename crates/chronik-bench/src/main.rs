@@ -17,7 +17,9 @@ mod latency;
 mod load;
 mod process;
 mod replicated;
+mod secured;
 mod stats;
+mod stream;
 mod systems;
 mod transactions;
 
@@ -67,7 +69,7 @@ struct Arguments {
     /// Records a second where latency is measured.
     #[arg(long, default_value_t = 500)]
     rate: u32,
-    /// Seconds for which three nodes are loaded before anything counts.
+    /// Seconds for which brokers are loaded before anything counts.
     #[arg(long, default_value_t = 20)]
     warm_up_seconds: u64,
     /// Seconds for which latency is measured, and after which throughput on three nodes has been measured for long

@@ -6,6 +6,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
+use chronik_client::Security;
 
 /// How long a broker may take to answer its first request.
 const START_MAX: Duration = Duration::from_mins(2);
@@ -36,9 +37,9 @@ impl Running {
     }
 
     /// Waits until it answers, and gives the milliseconds from the start of the process until its first answer.
-    pub(crate) fn answers(&mut self) -> Result<f64> {
+    pub(crate) fn answers(&mut self, security: Option<&Security>) -> Result<f64> {
         loop {
-            if crate::client::Connection::open(self.port)
+            if crate::client::Connection::open_with(self.port, security)
                 .and_then(|mut connection| connection.api_versions())
                 .is_ok()
             {

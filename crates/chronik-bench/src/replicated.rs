@@ -1,23 +1,23 @@
 //! The cases with three nodes: three replicas of everything, two of which must be in sync, and `acks=all`.
 
-use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 use tempfile::TempDir;
 
-use crate::cases::{Direction, Options, PARTITIONS, note_moved};
+use crate::cases::{Direction, Options, PARTITIONS, TOPIC, note_moved};
 use crate::client::{Connection, Layout, PartitionState};
 use crate::latency::{self, Rate};
-use crate::load::{self, Target, Volume};
+use crate::load::{self, Target, Volume, write_back};
 use crate::process::Running;
 use crate::stats::Figures;
 use crate::systems::{Node, System};
-use crate::transactions;
+use crate::transactions::{self, Protocol};
 
 const NODES: i32 = 3;
-const TOPIC: &str = "bench";
+/// Partitions that a wide transaction writes to.
+const TRANSACTION_PARTITIONS: usize = 10;
 /// Producers, each with a connection to every leader.
 const PRODUCERS: usize = 2;
 /// A warm-up ends when so much has been produced, however much of its time is left.
@@ -52,7 +52,7 @@ impl<'a> Cluster<'a> {
             nodes.iter().map(|node| Ok(Some(system.spawn(node, &nodes)?))).collect();
         let mut cluster = Self { system, nodes, running: running?, _directory: directory };
         for node in cluster.running.iter_mut().flatten() {
-            node.answers()?;
+            node.answers(None)?;
         }
         Ok(cluster)
     }
@@ -91,8 +91,9 @@ impl<'a> Cluster<'a> {
     /// Makes the topic and gives the connections of one producer: one to each leader, whose requests have a batch for
     /// each partition that it leads.
     fn create_topic(&self, assignments: Vec<Vec<i32>>) -> Result<Vec<Target>> {
-        let layout =
-            Layout { partition_count: PARTITIONS, replication_factor: 3, min_in_sync: Some(2), assignments };
+        let partition_count =
+            if assignments.is_empty() { PARTITIONS } else { assignments.len().try_into()? };
+        let layout = Layout { partition_count, replication_factor: 3, min_in_sync: Some(2), assignments };
         self.connect()?.create_topic(TOPIC, &layout)?;
         wait_for(self, |partitions| partitions.iter().all(|partition| partition.in_sync.len() == 3))?;
         let targets = self.targets()?;
@@ -106,7 +107,7 @@ impl<'a> Cluster<'a> {
             let port = partition.leader_port.context("a leader")?;
             match targets.iter_mut().find(|target| target.port == port) {
                 Some(target) => target.requests.iter_mut().for_each(|request| request.push(partition.index)),
-                None => targets.push(Target { port, requests: vec![vec![partition.index]] }),
+                None => targets.push(Target { port, requests: vec![vec![partition.index]], security: None }),
             }
         }
         Ok(targets)
@@ -136,11 +137,6 @@ fn warm_up(targets: &[Target], volume: Volume, options: Options) -> Result<()> {
     let run_up = Volume { total_bytes: WARM_UP_BYTES_MAX, time_max: options.warm_up, ..volume };
     load::produce(targets, TOPIC, run_up)?;
     write_back()
-}
-
-fn write_back() -> Result<()> {
-    Command::new("sync").status().context("cannot run sync")?;
-    Ok(())
 }
 
 pub(crate) fn throughput(
@@ -181,23 +177,31 @@ pub(crate) fn end_to_end(system: &System, options: Options) -> Result<Figures> {
     Ok(figures)
 }
 
-/// How many transactions are committed, each with a record in one partition or in all.
+/// Transactions of both protocols, each with a record in one partition or in ten.
 pub(crate) fn transactions(system: &System, options: Options) -> Result<Figures> {
     let cluster = Cluster::start(system)?;
-    cluster.create_topic(Vec::new())?;
+    let round_robin = [vec![1, 2, 3], vec![2, 3, 1], vec![3, 1, 2]].into_iter().cycle();
+    cluster.create_topic(round_robin.take(TRANSACTION_PARTITIONS).collect())?;
     let all = cluster.connect()?.partitions(TOPIC)?;
     let first = all.get(..1).context("a partition")?;
-    let port = cluster.nodes.first().context("a node")?.port;
-    transactions::per_second(port, TOPIC, &all, 20, options.warm_up)?;
+    let protocols = [("tv1", Protocol::One), ("tv2", Protocol::Two)];
+    for (_, protocol) in protocols {
+        transactions::per_second(protocol, &all, 20, options.warm_up * 2 / 5)?;
+        transactions::commit_to_consumer(protocol, first, options.warm_up / 10)?;
+    }
+    let duration = options.duration / 4;
     let mut figures = Figures::default();
-    for (name, partitions, producer_count) in [
-        ("transactions_s", first, 1),
-        ("wide_transactions_s", &all[..], 1),
-        ("transactions_of_100_s", first, 100),
-        ("wide_transactions_of_100_s", &all[..], 100),
-    ] {
-        let duration = options.duration / 4;
-        figures.note(name, transactions::per_second(port, TOPIC, partitions, producer_count, duration)?);
+    for (name, protocol) in protocols {
+        for (producer_count, partitions) in [(1, first), (1, &all), (100, first), (100, &all)] {
+            figures.note(
+                &format!("{name}_{producer_count}_producers_{}_partitions_s", partitions.len()),
+                transactions::per_second(protocol, partitions, producer_count, duration)?,
+            );
+        }
+        let names =
+            ["p50", "p99", "p999", "worst"].map(|share| format!("{name}_commit_to_consumer_{share}_ms"));
+        transactions::commit_to_consumer(protocol, first, duration)?
+            .note(&mut figures, names.each_ref().map(String::as_str));
     }
     Ok(figures)
 }
@@ -238,7 +242,7 @@ fn first_leader(connection: &mut Connection) -> Result<Option<u16>> {
 
 /// Whether a broker acknowledges a record for the first partition. One that does not lead it yet refuses.
 fn takes_a_record(port: u16) -> bool {
-    let target = Target { port, requests: vec![vec![0]] };
+    let target = Target { port, requests: vec![vec![0]], security: None };
     load::produce_once(&target, TOPIC, &Volume::new(LATENCY_RECORD_BYTES, LATENCY_RECORD_BYTES, 0)).is_ok()
 }
 

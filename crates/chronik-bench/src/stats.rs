@@ -7,11 +7,11 @@ use crate::systems::System;
 
 /// What one run of a case noted, by name; the names carry their units.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Figures(BTreeMap<&'static str, f64>);
+pub(crate) struct Figures(BTreeMap<String, f64>);
 
 impl Figures {
-    pub(crate) fn note(&mut self, name: &'static str, value: f64) {
-        self.0.insert(name, value);
+    pub(crate) fn note(&mut self, name: &str, value: f64) {
+        self.0.insert(name.to_owned(), value);
     }
 }
 
@@ -19,15 +19,11 @@ impl Figures {
 /// median to the second's.
 pub(crate) fn print(case: Case, systems: &[System], results: &[Vec<Figures>]) {
     println!("\n{case:?}");
-    let names: Vec<&'static str> = results
-        .iter()
-        .flatten()
-        .next()
-        .map(|figures| figures.0.keys().copied().collect())
-        .unwrap_or_default();
+    let names: Vec<&String> =
+        results.iter().flatten().next().map(|figures| figures.0.keys().collect()).unwrap_or_default();
     for name in names {
         let mut medians = Vec::new();
-        let mut row = format!("  {name:20}");
+        let mut row = format!("  {name:34}");
         for (system, runs) in systems.iter().zip(results) {
             let mut values: Vec<f64> =
                 runs.iter().filter_map(|figures| figures.0.get(name).copied()).collect();

@@ -9,6 +9,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context as _, Result, bail};
 
 use crate::process::Running;
+use crate::secured::{ADMIN, Certificate, PASSWORD};
 
 /// The identity that Kafka's directories are formatted with.
 const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qk";
@@ -36,6 +37,8 @@ pub(crate) struct Node {
     /// Where it speaks to its peers, or to itself, of metadata.
     metadata_port: u16,
     directory: PathBuf,
+    /// With a certificate, clients need TLS, a log-in by SCRAM and ACLs.
+    pub(crate) certificate: Option<Certificate>,
 }
 
 impl Node {
@@ -46,7 +49,7 @@ impl Node {
         let nodes = (1..=count).map(|id| {
             let directory = directory.join(id.to_string());
             fs::create_dir_all(&directory)?;
-            Ok(Self { id, port: free_port()?, metadata_port: free_port()?, directory })
+            Ok(Self { id, port: free_port()?, metadata_port: free_port()?, directory, certificate: None })
         });
         nodes.collect()
     }
@@ -64,11 +67,13 @@ impl System {
     /// Prepares an empty directory, where the system wants that.
     pub(crate) fn prepare(&self, node: &Node, cluster: &[Node]) -> Result<()> {
         let Kind::Kafka { libs, .. } = &self.kind else { return Ok(()) };
+        let admin = format!("--add-scram=SCRAM-SHA-256=[name={ADMIN},password={PASSWORD}]");
         let formatted = Command::new("java")
             .arg("-cp")
             .arg(libs.join("*"))
             .args(["kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c"])
             .arg(write_properties(node, cluster)?)
+            .args(node.certificate.is_some().then_some(admin))
             .stdin(Stdio::null())
             .output()
             .context("cannot run Kafka's StorageTool")?;
@@ -94,6 +99,12 @@ impl System {
                     .env("CHRONIK_KAFKA_PORT", node.port.to_string())
                     .env("CHRONIK_DATA_DIR", node.directory.join("data"))
                     .env("CHRONIK_LOG", "warn");
+                if let Some(certificate) = &node.certificate {
+                    command
+                        .env("CHRONIK_ADMIN_PASSWORD", PASSWORD)
+                        .env("CHRONIK_TLS_CERT", &certificate.chain)
+                        .env("CHRONIK_TLS_KEY", &certificate.key);
+                }
                 if cluster.len() > 1 {
                     let peers = cluster
                         .iter()
@@ -127,18 +138,36 @@ impl System {
     }
 }
 
+/// What gives Kafka the same TLS, SCRAM and authorizer. The cipher is the one that Chronik prefers.
+fn security_properties(certificate: &Certificate) -> String {
+    format!(
+        "listener.security.protocol.map=SASL_SSL:SASL_SSL,CONTROLLER:PLAINTEXT\ninter.broker.listener.name=SASL_SSL\n\
+         ssl.keystore.type=PEM\nssl.keystore.location={store}\nssl.truststore.type=PEM\nssl.truststore.location={chain}\n\
+         ssl.cipher.suites=TLS_AES_128_GCM_SHA256\n\
+         sasl.enabled.mechanisms=SCRAM-SHA-256\nsasl.mechanism.inter.broker.protocol=SCRAM-SHA-256\n\
+         listener.name.sasl_ssl.scram-sha-256.sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule \
+         required username=\"{ADMIN}\" password=\"{PASSWORD}\";\n\
+         authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
+         super.users=User:{ADMIN};User:ANONYMOUS\n",
+        store = certificate.store.display(),
+        chain = certificate.chain.display()
+    )
+}
+
 /// Writes the settings of a Kafka node, which is broker and controller.
 fn write_properties(node: &Node, cluster: &[Node]) -> Result<PathBuf> {
     let voters: Vec<String> =
         cluster.iter().map(|peer| format!("{}@127.0.0.1:{}", peer.id, peer.metadata_port)).collect();
-    let Node { id, port, metadata_port, directory } = node;
+    let Node { id, port, metadata_port, directory, certificate } = node;
+    let protocol = if certificate.is_some() { "SASL_SSL" } else { "PLAINTEXT" };
     let count = cluster.len();
     let text = format!(
         "process.roles=broker,controller\nnode.id={id}\ncontroller.quorum.voters={voters}\n\
-         listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{metadata_port}\n\
-         advertised.listeners=PLAINTEXT://127.0.0.1:{port}\ncontroller.listener.names=CONTROLLER\n\
+         listeners={protocol}://127.0.0.1:{port},CONTROLLER://127.0.0.1:{metadata_port}\n\
+         advertised.listeners={protocol}://127.0.0.1:{port}\ncontroller.listener.names=CONTROLLER\n\
          log.dirs={data}\noffsets.topic.replication.factor={count}\n\
-         transaction.state.log.replication.factor={count}\ngroup.initial.rebalance.delay.ms=0\n",
+         transaction.state.log.replication.factor={count}\ngroup.initial.rebalance.delay.ms=0\n{security}",
+        security = certificate.as_ref().map(security_properties).unwrap_or_default(),
         voters = voters.join(","),
         data = directory.join("data").display()
     );

@@ -54,6 +54,11 @@ impl Connection {
         Ok(connection)
     }
 
+    /// The TLS session and its socket, for a caller that goes on with frames of its own; `None` without TLS.
+    pub fn into_tls(self) -> Option<(rustls::ClientConnection, std::net::TcpStream)> {
+        if let Stream::Encrypted(stream) = self.stream { Some(stream.into_parts()) } else { None }
+    }
+
     /// Where the node is.
     pub const fn address(&self) -> &Address {
         &self.address
