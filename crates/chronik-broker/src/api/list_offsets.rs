@@ -8,13 +8,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chronik_log::{OffsetQuery, TimestampAndOffset};
+use chronik_metadata::{MetadataImage, TopicImage};
 use chronik_protocol::messages::list_offsets_request::ListOffsetsPartition;
 use chronik_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
 use chronik_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use chronik_security::Resource as Secured;
-use chronik_types::{ErrorCode, LeaderEpoch, Offset, TimestampMs};
+use chronik_types::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicPartition};
 
 use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
@@ -91,23 +92,26 @@ impl Api for ListOffsets {
             replica_id: request.replica_id,
             read_committed: request.isolation_level == READ_COMMITTED,
         };
-        let mut counts = BTreeMap::<(&str, i32), usize>::new();
+        let mut counts = BTreeMap::<&str, BTreeMap<i32, usize>>::new();
         for topic in &request.topics {
+            let counts = counts.entry(&topic.name).or_default();
             for partition in &topic.partitions {
-                *counts.entry((&topic.name, partition.partition_index)).or_default() += 1;
+                *counts.entry(partition.partition_index).or_default() += 1;
             }
         }
         let mut topics = Vec::with_capacity(request.topics.len());
         let rights = broker.guard.rights(&context);
         for topic in &request.topics {
             let is_allowed = rights.may(Operation::Describe, Secured::topic(&topic.name));
+            let image = broker.cluster.metadata.image();
+            let (counts, known) = (counts.entry(&topic.name).or_default(), image.topic(&topic.name));
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for partition in &topic.partitions {
                 // A partition that is named more than once gets one answer, which says so.
-                let found = match counts.remove(&(topic.name.as_str(), partition.partition_index)) {
+                let found = match counts.remove(&partition.partition_index) {
                     None => continue,
                     Some(_) if !is_allowed => Err(ErrorCode::TopicAuthorizationFailed),
-                    Some(1) => find(broker, asker, &topic.name, partition, version),
+                    Some(1) => find(broker, &image, asker, known, partition, version),
                     Some(_) => Err(ErrorCode::InvalidRequest),
                 };
                 partitions.push(response(partition.partition_index, found, version));
@@ -139,13 +143,19 @@ fn response(
 
 fn find(
     broker: &Broker,
+    image: &MetadataImage,
     asker: Asker,
-    topic: &str,
+    topic: Option<&Arc<TopicImage>>,
     wanted: &ListOffsetsPartition,
     version: i16,
 ) -> Result<Option<TimestampAndOffset>, ErrorCode> {
     let place = Place::of(wanted.timestamp, version).ok_or(ErrorCode::UnsupportedVersion)?;
-    let partition = broker.partitions.partition_by_name(topic, wanted.partition_index)?;
+    let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    if let Some(leader_epoch) = epoch_without_log(broker, image, topic, wanted) {
+        let start = TimestampAndOffset { timestamp: TimestampMs::NONE, offset: Offset::ZERO, leader_epoch };
+        return Ok(matches!(place, Place::Latest | Place::Earliest | Place::EarliestLocal).then_some(start));
+    }
+    let partition = broker.partitions.partition_of(topic, PartitionIndex(wanted.partition_index))?;
     partition.check_leader_epoch(wanted.current_leader_epoch)?;
     if asker.replica_id != DEBUGGING {
         partition.check_leader()?;
@@ -163,6 +173,29 @@ fn find(
         });
     }
     Ok(found)
+}
+
+/// The leader epoch of a partition that this broker leads as its only replica, and that has no log yet. Such a partition is empty, and
+/// stays closed (ADR 3): a monitor that asks about 10,000 of them would make 10,000 directories. `None` for every other partition, and
+/// where the answer may be an error.
+fn epoch_without_log(
+    broker: &Broker,
+    image: &MetadataImage,
+    topic: &TopicImage,
+    wanted: &ListOffsetsPartition,
+) -> Option<LeaderEpoch> {
+    let (index, node) = (PartitionIndex(wanted.partition_index), broker.cluster.node_id());
+    let state = topic.partition(index).filter(|state| state.replicas.len() == 1)?;
+    let name = TopicPartition { topic: Arc::clone(&topic.name), partition: index };
+    let logs = &broker.partitions.logs;
+    let is_led = state.leader == Some(node)
+        && !state.is_recovering
+        && image.broker(node).is_some_and(|own| own.incarnation == broker.cluster.incarnation)
+        && [LeaderEpoch::NONE, state.leader_epoch].contains(&LeaderEpoch(wanted.current_leader_epoch));
+    let has_no_log = || !logs.is_failed(&name) && logs.get(&name).is_none() && logs.offline_dirs().is_empty();
+    // A log is deleted after the image has changed: with an older image, a partition that has just moved away would look empty.
+    let is_current = || std::ptr::eq(image, Arc::as_ptr(&broker.cluster.metadata.image()));
+    (is_led && has_no_log() && is_current()).then_some(state.leader_epoch)
 }
 
 fn look(partition: &Partition, asker: Asker, place: Place) -> Result<Option<TimestampAndOffset>, ErrorCode> {

@@ -96,6 +96,18 @@ fn places_in_the_log_are_found_in_every_version_that_knows_them() {
 }
 
 #[test]
+fn a_partition_without_a_log_answers_as_an_empty_one_and_stays_closed() {
+    let fixture = Fixture::new();
+    fixture.create_topic("a", 1, &[]);
+    elect(&fixture, "a");
+    let answers = || (EARLIEST_PENDING_UPLOAD..=1).map(|place| one(&fixture, 11, place)).collect::<Vec<_>>();
+    let closed = answers();
+    assert!(fixture.broker.partitions.logs.get(&chronik_types::TopicPartition::new("a", 0)).is_none());
+    fixture.partition("a", 0);
+    assert_eq!(closed, answers());
+}
+
+#[test]
 fn records_are_found_by_time() {
     let fixture = fixture();
     assert_eq!(one(&fixture, 11, 0), (ErrorCode::None, 1_000_100, 0, 1));
