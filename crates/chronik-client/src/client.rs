@@ -251,7 +251,9 @@ impl Client {
         for _ in 0..asked.len().min(NODES_AT_ONCE_MAX) {
             let (client, waiting, sender) = (self.clone(), Arc::clone(&waiting), sender.clone());
             let work = move || {
-                while let Some((id, request)) = locked(&waiting).pop_first() {
+                // The lock is released before the node is asked, or a silent node would hold up the others.
+                let next = || locked(&waiting).pop_first();
+                while let Some((id, request)) = next() {
                     if sender.send((id, client.node(id, &request, deadline))).is_err() {
                         break;
                     }

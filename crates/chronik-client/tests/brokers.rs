@@ -13,7 +13,9 @@ use chronik_protocol::api::ApiKey;
 use chronik_protocol::frame::{RequestHeader, encode_response};
 use chronik_protocol::messages::api_versions_response::ApiVersion;
 use chronik_protocol::messages::metadata_response::MetadataResponseBroker;
-use chronik_protocol::messages::{ApiVersionsResponse, ListOffsetsRequest, MetadataResponse};
+use chronik_protocol::messages::{
+    ApiVersionsResponse, ListOffsetsRequest, ListOffsetsResponse, MetadataResponse,
+};
 use chronik_protocol::wire::Reader;
 
 const LIMIT: Duration = Duration::from_secs(10);
@@ -101,6 +103,35 @@ fn the_first_address_that_answers_is_enough() {
     };
     let client = Client::connect(&bootstrap, Deadline::after(LIMIT)).unwrap();
     assert_eq!(*client.entry(), alive);
+}
+
+#[test]
+fn nodes_are_asked_at_once() {
+    // Each question is answered when the other has come too.
+    let both = Arc::new(std::sync::Barrier::new(2));
+    let address = broker(move |header, port| {
+        if header.api_key == ApiKey::ListOffsets {
+            both.wait();
+            return encode_response(header.correlation_id, &ListOffsetsResponse::default(), 4).ok();
+        }
+        if header.api_key != ApiKey::Metadata {
+            return old_broker(header, port);
+        }
+        let node = |node_id| MetadataResponseBroker {
+            node_id,
+            host: "127.0.0.1".to_owned(),
+            port: port.into(),
+            rack: None,
+        };
+        let answer = MetadataResponse { brokers: vec![node(1), node(2)], ..MetadataResponse::default() };
+        encode_response(header.correlation_id, &answer, 7).ok()
+    });
+    let bootstrap =
+        Bootstrap { addresses: vec![address], origin: "the test".to_owned(), security: Arc::default() };
+    let deadline = Deadline::after(LIMIT * 3).with_stragglers(LIMIT * 3);
+    let client = Client::connect(&bootstrap, deadline).unwrap();
+    let answers = client.each([1, 2].map(|node| (node, ListOffsetsRequest::default())).into(), deadline);
+    assert!(answers.values().all(Result::is_ok), "{answers:?}");
 }
 
 #[test]
