@@ -59,10 +59,11 @@ pub struct NodeClients {
 /// Asks all nodes who is connected.
 pub fn clients(client: &Client, deadline: Deadline) -> Result<Clients, AdminError> {
     let (told, missing) = gather::<NodeClients>(client, "/api/v1/clients?own=1", "clients", deadline)?;
-    Ok(Clients { clients: summarize(told.into_iter().flat_map(|node| node.connections)), missing })
+    Ok(Clients { clients: summarize_clients(told.into_iter().flat_map(|node| node.connections)), missing })
 }
 
-fn summarize(connections: impl Iterator<Item = Connected>) -> Vec<ClientSummary> {
+/// Joins the connections that are alike.
+pub fn summarize_clients(connections: impl Iterator<Item = Connected>) -> Vec<ClientSummary> {
     let mut alike: BTreeMap<[String; 4], (usize, BTreeSet<i32>)> = BTreeMap::new();
     for Connected { node, client_id, software, host, user } in connections {
         let (count, nodes) = alike.entry([client_id, software, host, user]).or_default();
@@ -92,7 +93,7 @@ mod tests {
             user: "User:ANONYMOUS".to_owned(),
         };
         let connections = [connection(1, "a"), connection(3, "b"), connection(2, "b"), connection(3, "b")];
-        let clients = summarize(connections.into_iter());
+        let clients = summarize_clients(connections.into_iter());
         let told: Vec<_> = clients
             .iter()
             .map(|client| (client.client_id.as_str(), client.connection_count, client.nodes.as_slice()))

@@ -63,6 +63,7 @@ fn read(
     directories: Vec<chronik_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult>,
 ) -> NodeDisks {
     let mut disks = NodeDisks::default();
+    let mut partitions = Vec::new();
     for directory in directories {
         if error_of(directory.error_code).is_some() {
             disks.failed.push(format!("{}: {}", directory.log_dir, reason(directory.error_code, None)));
@@ -82,12 +83,12 @@ fn read(
                 disks.log_bytes = disks.log_bytes.saturating_add(bytes);
                 if !partition.is_future_key {
                     let id = TopicPartition::new(std::sync::Arc::clone(&name), partition.partition_index);
-                    disks.partitions.insert(id, bytes);
+                    partitions.push((id, bytes));
                 }
             }
         }
     }
-    disks
+    NodeDisks { partitions: partitions.into_iter().collect(), ..disks }
 }
 
 /// The size of one copy of a partition: the leader's, or the largest where the leader does not tell.

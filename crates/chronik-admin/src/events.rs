@@ -19,6 +19,9 @@ pub struct Event {
     pub is_warning: bool,
     /// The group or topic that it is about, where it is about one alone.
     pub about: Option<String>,
+    /// Whether `about` names a group, and not a topic.
+    #[serde(default)]
+    pub is_about_group: bool,
     /// The event and its cause, in words.
     pub text: String,
 }
@@ -48,7 +51,13 @@ impl Event {
 
 /// Asks all nodes for their newest events.
 pub fn events(client: &Client, deadline: Deadline) -> Result<Events, AdminError> {
-    let (told, missing) = gather::<Events>(client, "/api/v1/events?own=1", "events", deadline)?;
+    events_by_query(client, "", deadline)
+}
+
+/// The same, narrowed down by the nodes: `query` is such as `&about=orders&limit=300`.
+pub fn events_by_query(client: &Client, query: &str, deadline: Deadline) -> Result<Events, AdminError> {
+    let (told, missing) =
+        gather::<Events>(client, &format!("/api/v1/events?own=1{query}"), "events", deadline)?;
     let mut events: Vec<Event> = told.into_iter().flat_map(|node| node.events).collect();
     events.sort();
     Ok(Events { events, missing })
@@ -66,6 +75,7 @@ mod tests {
             number: 1,
             is_warning: false,
             about: about.map(ToOwned::to_owned),
+            is_about_group: false,
             text: text.to_owned(),
         };
         assert!(event(Some("billing"), "x").mentions("billing"));

@@ -10,6 +10,7 @@ use chronik_protocol::messages::{MetadataRequest, MetadataResponse};
 use chronik_types::{ErrorCode, TopicPartition};
 
 use crate::error::{AdminError, error_of};
+use crate::pulse::Operations;
 
 /// The cluster as its metadata describe it.
 #[derive(Clone, Debug, Default)]
@@ -51,6 +52,25 @@ impl Layout {
     pub fn of_all(client: &Client, deadline: Deadline) -> Result<Self, AdminError> {
         let request = MetadataRequest { topics: None, ..MetadataRequest::default() };
         Ok(Self::read(client.metadata(&request, deadline)?, client))
+    }
+
+    /// The same, with the topics whose configs the user may read.
+    pub(crate) fn with_readable_configs(
+        client: &Client,
+        deadline: Deadline,
+    ) -> Result<(Self, Vec<Arc<str>>), AdminError> {
+        let request = MetadataRequest {
+            topics: None,
+            include_topic_authorized_operations: true,
+            ..MetadataRequest::default()
+        };
+        let answer = client.metadata(&request, deadline)?;
+        let readable = answer
+            .topics
+            .iter()
+            .filter(|topic| Operations::of(topic.topic_authorized_operations).may_describe_configs());
+        let readable = readable.filter_map(|topic| topic.name.as_deref().map(Arc::from)).collect();
+        Ok((Self::read(answer, client), readable))
     }
 
     /// Asks about some topics, each of which must exist.

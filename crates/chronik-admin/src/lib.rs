@@ -18,6 +18,8 @@ mod nodes;
 mod offsets;
 mod overview;
 mod ports;
+mod progress;
+mod pulse;
 mod records;
 mod snapshot;
 mod text;
@@ -28,12 +30,12 @@ pub use changes::{
     NewTopic, add_partitions, commit_offsets, create_topics, delete_group, delete_topics, trim,
 };
 pub use checks::{Finding, Level, Subject, check, check_without};
-pub use clients::{ClientSummary, Clients, Connected, NodeClients, clients};
+pub use clients::{ClientSummary, Clients, Connected, NodeClients, clients, summarize_clients};
 pub use configs::{Config, Resource, Source, alter_configs, describe_configs};
 pub use disks::{NodeDisks, copy_bytes, disks};
 pub use doctor::{CHECKS, Examination, doctor};
 pub use error::{AdminError, reason};
-pub use events::{Event, Events, events};
+pub use events::{Event, Events, events, events_by_query};
 pub use groups::{
     Gathered, GatheredGroup, GroupDetail, GroupPartition, GroupSummary, Member, describe_group,
     gather_groups, members_refusal,
@@ -43,6 +45,8 @@ pub use moves::{Move, list_moves, moves, reassign, spread};
 pub use nodes::{MemberNode, QuorumRole, member_nodes, remove_node};
 pub use offsets::{Found, Offsets, Place, offsets_at, why_missing};
 pub use overview::{NodeState, NodeSummary, Overview};
+pub use progress::{Progress, Selection};
+pub use pulse::{Operations, cluster_operations};
 pub use records::{
     BATCH_BYTES_MAX, NewRecord, Producer, Range, Reader, Record, RecordHeader, Sent, last_records,
 };

@@ -12,8 +12,7 @@ use chronik_types::{TimestampMs, TopicPartition};
 use crate::error::{AdminError, error_of};
 use crate::layout::Layout;
 
-/// How often a partition is asked for again whose leader has just changed, and how long between two tries.
-const TRIES_MAX: u32 = 10;
+/// Between two questions about a partition whose leader has just changed. It is waited for as long as a silent node is.
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// A place in a partition.
@@ -65,10 +64,11 @@ pub fn offsets_at(
     place: Place,
     deadline: Deadline,
 ) -> Result<Offsets, AdminError> {
-    let mut found = Offsets::new();
+    let tries_max = (deadline.straggler_max().as_millis() / PAUSE.as_millis()).max(1);
+    let mut found = Vec::new();
     let mut wanted: Vec<TopicPartition> = partitions.into_iter().collect();
     let mut newer = None;
-    for tries in 1..=TRIES_MAX {
+    for tries in 1..=tries_max {
         let requests = requests(newer.as_ref().unwrap_or(layout), &wanted, place);
         let mut moved = Vec::new();
         for answer in client.each(requests, deadline).into_values().flatten() {
@@ -79,7 +79,7 @@ pub fn offsets_at(
                     match error_of(partition.error_code) {
                         None => {
                             let timestamp = TimestampMs(partition.timestamp);
-                            found.insert(id, Found { offset: partition.offset, timestamp });
+                            found.push((id, Found { offset: partition.offset, timestamp }));
                         }
                         Some(error) if error.is_retriable() => moved.push(id),
                         Some(_) => {
@@ -90,14 +90,36 @@ pub fn offsets_at(
                 }
             }
         }
-        if moved.is_empty() || tries == TRIES_MAX || !deadline.pause(PAUSE) {
+        if moved.is_empty() || tries == tries_max || !deadline.pause(PAUSE) {
             break;
         }
         let topics: BTreeSet<&str> = moved.iter().map(|id| &*id.topic).collect();
         newer = Some(Layout::of(client, topics, deadline)?);
         wanted = moved;
     }
-    Ok(found)
+    // The answers are sorted runs, of which a map is built faster than by insertions.
+    Ok(found.into_iter().collect())
+}
+
+/// What a map by partition has of one topic, in the order of the partitions.
+fn within<'a, T>(
+    map: &'a BTreeMap<TopicPartition, T>,
+    topic: &Arc<str>,
+) -> impl Iterator<Item = (i32, &'a T)> + use<'a, T> {
+    let id = |index| TopicPartition::new(Arc::clone(topic), index);
+    map.range(id(0)..=id(i32::MAX)).map(|(id, value)| (id.partition.0, value))
+}
+
+/// Looks up partitions of one topic, which have to be asked for in ascending order. The map is searched once for all of them.
+pub(crate) fn in_order<'a, T>(
+    map: &'a BTreeMap<TopicPartition, T>,
+    topic: &Arc<str>,
+) -> impl FnMut(i32) -> Option<&'a T> + use<'a, T> {
+    let mut entries = within(map, topic).peekable();
+    move |wanted| {
+        while entries.next_if(|(index, _)| *index < wanted).is_some() {}
+        entries.next_if(|(index, _)| *index == wanted).map(|(_, value)| value)
+    }
 }
 
 /// Why a partition is missing in [`offsets_at`].

@@ -95,8 +95,11 @@ impl Overview {
     /// Whether a node may stop now.
     pub fn without(snapshot: &Snapshot, node: i32) -> Self {
         let findings = check_without(snapshot, node);
-        let is_well = findings.is_empty();
-        let verdict = if is_well {
+        let is_known = snapshot.operations.may_describe();
+        let is_well = findings.is_empty() && is_known;
+        let verdict = if findings.is_empty() && !is_known {
+            format!("Whether node {node} may stop is told to users with DESCRIBE on the cluster.")
+        } else if is_well {
             format!("Node {node} may stop now: all partitions can be read and written without it.")
         } else {
             format!("Node {node} must not stop now. Without it:")
@@ -147,7 +150,8 @@ fn nodes(snapshot: &Snapshot) -> Vec<NodeSummary> {
         .chain(away)
         .map(|(id, address)| {
             let disks = snapshot.disks.get(&id);
-            let told = disks.and_then(|disks| disks.as_ref().ok());
+            let told =
+                disks.and_then(|disks| disks.as_ref().ok()).filter(|_| snapshot.operations.may_describe());
             NodeSummary {
                 node: id,
                 address,

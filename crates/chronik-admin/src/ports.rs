@@ -9,7 +9,7 @@ use chronik_protocol::messages::DescribeConfigsRequest;
 use chronik_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use serde::de::DeserializeOwned;
 
-use crate::error::AdminError;
+use crate::error::{AdminError, error_of, reason};
 
 /// The config that names the port, also where the node has chosen it itself.
 const HTTP_PORT: &str = "http.port";
@@ -29,6 +29,11 @@ fn ports(client: &Client, deadline: Deadline) -> BTreeMap<i32, Result<Address, S
     let questions = nodes.keys().map(|id| (*id, question(*id))).collect();
     let answers = client.each(questions, deadline).into_iter().map(|(id, answer)| {
         let described = answer.map_err(|error| error.to_string()).and_then(|answer| {
+            if let Some(refused) = answer.results.iter().find(|result| error_of(result.error_code).is_some())
+            {
+                let why = reason(refused.error_code, refused.error_message.as_deref());
+                return Err(format!("node {id} does not tell where its HTTP port is: {why}"));
+            }
             let configs = answer.results.into_iter().flat_map(|result| result.configs);
             let port = configs
                 .filter(|config| config.name == HTTP_PORT)
@@ -59,8 +64,7 @@ pub(crate) fn ask_ports(
         };
         let (sender, path, client) = (sender.clone(), path.to_owned(), client.clone());
         let ask = move || {
-            let token = client.security().http_token();
-            let answer = http_get(&address, &path, token, deadline).map_err(|error| {
+            let answer = http_get(&address, &path, client.security(), deadline).map_err(|error| {
                 format!("the HTTP port of node {id} is told to its own machine alone, or is closed: {error}")
             });
             // Nobody may be waiting any more.
@@ -94,6 +98,9 @@ pub(crate) fn gather<T: DeserializeOwned>(
     for (node, answer) in answers {
         match answer.map(|answer| (answer.status, serde_json::from_str(&answer.body))) {
             Ok((200, Ok(answer))) => told.push(answer),
+            Ok((401, _)) => missing.push(format!(
+                "node {node} tells its {what} for CHRONIK_METRICS_TOKEN, or for a password over TLS"
+            )),
             Ok((403, _)) => {
                 missing
                     .push(format!("node {node} shows no {what} here: its console is off (CHRONIK_CONSOLE)"));

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chronik_client::{Address, Client, Deadline};
+use chronik_protocol::messages::DescribeQuorumRequest;
 use chronik_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
-use chronik_protocol::messages::{DescribeClusterRequest, DescribeQuorumRequest};
+use chronik_types::ErrorCode;
 
 use crate::configs::{Resource, describe_configs};
 use crate::disks::{NodeDisks, disks};
@@ -13,6 +14,7 @@ use crate::error::{AdminError, error_of};
 use crate::groups::{Gathered, gather_groups};
 use crate::layout::Layout;
 use crate::offsets::{Offsets, Place, offsets_at};
+use crate::pulse::{Described, Operations, describe_cluster, probe};
 
 /// A voter of the metadata log from which the leader has heard nothing for so long, in milliseconds, is away. Voters ask or
 /// answer several times a second.
@@ -41,6 +43,8 @@ pub struct Snapshot {
     pub starts: Offsets,
     /// Where they end.
     pub ends: Offsets,
+    /// What the user may do with the cluster. Without `DESCRIBE` the quorum is unknown, and `disks` only tell which nodes answer.
+    pub operations: Operations,
 }
 
 /// The settings of a topic that checks look at.
@@ -59,16 +63,32 @@ pub struct TopicSettings {
 impl Snapshot {
     /// Asks for everything. It fails only where no node tells which topics there are.
     pub fn take(client: &Client, deadline: Deadline) -> Result<Self, AdminError> {
-        let mut layout = Layout::of_all(client, deadline)?;
-        let fenced = fenced(client, deadline);
+        // What the ACLs would refuse is not asked: each refusal is a line in the audit log.
+        let Described { fenced, operations } = describe_cluster(client, deadline);
+        let operations = operations.unwrap_or_default();
+        let (mut layout, readable) = if operations.may_describe_configs() {
+            let layout = Layout::of_all(client, deadline)?;
+            let names = layout.topics.keys().cloned().collect();
+            (layout, names)
+        } else {
+            Layout::with_readable_configs(client, deadline)?
+        };
         // Clients are told for some seconds more of a node that has ended.
         layout.nodes.retain(|node| !fenced.contains_key(&node.id));
-        let quorum = quorum(client, deadline);
-        let disks = disks(client, &layout, None, deadline);
+        let disks = if operations.may_describe() {
+            disks(client, &layout, None, deadline)
+        } else {
+            let answers = probe(client, layout.nodes.iter().map(|node| node.id), deadline);
+            answers.map(|(node, answer)| (node, answer.map(|()| NodeDisks::default()))).collect()
+        };
+        // The question is passed on to the controller, and would wait for a silent one.
+        let is_silent = layout.controller.and_then(|node| disks.get(&node)).is_some_and(Result::is_err);
+        let patience = if is_silent { deadline.at_most(deadline.straggler_max()) } else { deadline };
+        let quorum = operations.may_describe().then(|| quorum(client, patience)).flatten();
         let groups = gather_groups(client, deadline);
         Ok(Self {
             fenced,
-            settings: topic_settings(client, &layout, deadline),
+            settings: topic_settings(client, &readable, deadline),
             starts: offsets_at(client, &layout, layout.ids(), Place::Start, deadline)?,
             ends: offsets_at(client, &layout, layout.ids(), Place::End, deadline)?,
             layout,
@@ -77,7 +97,15 @@ impl Snapshot {
             voters: quorum.map(|quorum| quorum.voters).unwrap_or_default(),
             disks,
             groups,
+            operations,
         })
+    }
+
+    /// Asks whether the same nodes are fenced, and the same ones answer. It costs the same in a cluster of any size.
+    pub fn has_same_nodes(&self, client: &Client, deadline: Deadline) -> bool {
+        fenced(client, deadline) == self.fenced
+            && probe(client, self.disks.keys().copied(), deadline)
+                .all(|(node, answer)| self.disks.get(&node).map(Result::is_ok) == Some(answer.is_ok()))
     }
 
     /// The same cluster as it would be if a node stopped: its partitions are led by who is in sync, if anybody is.
@@ -107,25 +135,7 @@ impl Snapshot {
 
 /// The registered nodes that are out of service. Only Kafka 4.0 and later tell.
 pub(crate) fn fenced(client: &Client, deadline: Deadline) -> BTreeMap<i32, Address> {
-    const ENDPOINT_BROKERS: i8 = 1;
-    const WITH_FENCED_VERSION: i16 = 2;
-    let request = DescribeClusterRequest {
-        endpoint_type: ENDPOINT_BROKERS,
-        include_fenced_brokers: true,
-        ..DescribeClusterRequest::default()
-    };
-    let knows = |node: i32| client.version_at::<DescribeClusterRequest>(node, deadline).ok().flatten();
-    let asked = client.nodes().into_iter().find(|node| knows(node.id) >= Some(WITH_FENCED_VERSION));
-    let Some(answer) = asked.and_then(|node| client.node(node.id, &request, deadline).ok()) else {
-        return BTreeMap::new();
-    };
-    let fenced = answer.brokers.into_iter().filter(|broker| broker.is_fenced);
-    fenced
-        .map(|broker| {
-            let port = u16::try_from(broker.port).unwrap_or(0);
-            (broker.broker_id, Address { host: broker.host, port })
-        })
-        .collect()
+    describe_cluster(client, deadline).fenced
 }
 
 /// How the metadata log stands.
@@ -147,6 +157,9 @@ pub(crate) fn quorum(client: &Client, deadline: Deadline) -> Option<Quorum> {
         }],
     };
     let answer = client.any(&request, deadline).ok()?;
+    if error_of(answer.error_code) == Some(ErrorCode::ClusterAuthorizationFailed) {
+        return None;
+    }
     let partition = answer.topics.into_iter().flat_map(|topic| topic.partitions).next();
     let partition = partition.filter(|partition| error_of(partition.error_code).is_none());
     let Some(partition) = partition.filter(|partition| partition.leader_id >= 0) else {
@@ -167,12 +180,16 @@ pub(crate) fn quorum(client: &Client, deadline: Deadline) -> Option<Quorum> {
     Some(Quorum { leader: Some(leader), voters: voters.collect(), learners })
 }
 
-/// The settings of all topics; none where nobody tells.
-fn topic_settings(client: &Client, layout: &Layout, deadline: Deadline) -> BTreeMap<Arc<str>, TopicSettings> {
+/// The settings of some topics; none where nobody tells.
+fn topic_settings(
+    client: &Client,
+    readable: &[Arc<str>],
+    deadline: Deadline,
+) -> BTreeMap<Arc<str>, TopicSettings> {
     let names = ["min.insync.replicas", "cleanup.policy", "retention.ms", "retention.bytes"];
-    let topics: Vec<Resource> = layout.topics.keys().map(|name| Resource::Topic(name.to_string())).collect();
+    let topics: Vec<Resource> = readable.iter().map(|name| Resource::Topic(name.to_string())).collect();
     let described = describe_configs(client, &topics, Some(&names), deadline).unwrap_or_default();
-    let settings = layout.topics.keys().zip(described).filter_map(|(name, configs)| {
+    let settings = readable.iter().zip(described).filter_map(|(name, configs)| {
         let configs = configs.ok()?;
         let value = |name: &str| configs.iter().find(|config| config.name == name)?.value.as_deref();
         let min_in_sync = value("min.insync.replicas")?.parse().ok()?;

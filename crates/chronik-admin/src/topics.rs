@@ -11,7 +11,7 @@ use crate::configs::{Config, Resource, Source, describe_configs};
 use crate::disks::{copy_bytes, disks};
 use crate::error::AdminError;
 use crate::layout::{Layout, Partition, Topic};
-use crate::offsets::{Offsets, Place, offsets_at};
+use crate::offsets::{Place, in_order, offsets_at};
 use crate::snapshot::Snapshot;
 
 /// A topic in a list.
@@ -48,8 +48,9 @@ pub fn summarize_topics(snapshot: &Snapshot) -> Vec<TopicSummary> {
         }
     }
     let summarize = |(name, topic): (&Arc<str>, &Topic)| {
-        let ids = || {
-            topic.partitions.iter().map(|partition| TopicPartition::new(Arc::clone(name), partition.index))
+        let (mut starts, mut ends) = (in_order(&snapshot.starts, name), in_order(&snapshot.ends, name));
+        let record_count = |partition: &Partition| {
+            u64::try_from(ends(partition.index)?.offset.saturating_sub(starts(partition.index)?.offset)).ok()
         };
         let size = |partition: &Partition| {
             let id = TopicPartition::new(Arc::clone(name), partition.index);
@@ -62,18 +63,13 @@ pub fn summarize_topics(snapshot: &Snapshot) -> Vec<TopicSummary> {
             replica_count: topic.replica_count(),
             behind_count: topic.partitions.iter().filter(|partition| partition.is_behind()).count(),
             offline_count: topic.partitions.iter().filter(|partition| partition.leader.is_none()).count(),
-            record_count: ids().map(|id| record_count(&id, &snapshot.starts, &snapshot.ends)).sum(),
+            record_count: topic.partitions.iter().map(record_count).sum(),
             is_record_count_bound: snapshot.settings.get(name).is_some_and(|settings| settings.is_compacted),
             size_bytes: topic.partitions.iter().map(size).sum(),
             groups: readers.get(name).into_iter().flatten().map(|group| (*group).to_owned()).collect(),
         }
     };
     snapshot.layout.topics.iter().map(summarize).collect()
-}
-
-fn record_count(id: &TopicPartition, starts: &Offsets, ends: &Offsets) -> Option<u64> {
-    let (start, end) = (starts.get(id)?.offset, ends.get(id)?.offset);
-    u64::try_from(end.saturating_sub(start)).ok()
 }
 
 /// A topic, partition by partition.

@@ -57,6 +57,8 @@ pub struct Access {
     pub certified: Option<Principal>,
     /// The node of the cluster that has proved to be there. It may ask as a replica, and for nothing else.
     pub node: Option<NodeId>,
+    /// The address of the browser for which the console of a node asks. It stands for the client's.
+    pub visitor_address: Option<std::net::IpAddr>,
     /// Whether what travels is encrypted.
     pub is_encrypted: bool,
 }
@@ -136,7 +138,8 @@ impl Connection {
             || access.certified.is_some()
             || access.node.is_some();
         let open_until = AtomicU64::new(if is_open { FOR_EVER } else { 0 });
-        Self { access, open_until, ..self }
+        let peer = SocketAddr::new(access.visitor_address.unwrap_or(self.peer.ip()), self.peer.port());
+        Self { peer, access, open_until, ..self }
     }
 
     /// Who has proved to be there; `User:ANONYMOUS` until somebody has.

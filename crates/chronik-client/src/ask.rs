@@ -60,7 +60,6 @@ asks! {
     DeleteGroupsRequest => DeleteGroupsResponse, change = true;
     DeleteRecordsRequest => DeleteRecordsResponse, long = true;
     DeleteTopicsRequest => DeleteTopicsResponse, at most 5, change = true;
-    DescribeClusterRequest => DescribeClusterResponse;
     DescribeConfigsRequest => DescribeConfigsResponse;
     DescribeGroupsRequest => DescribeGroupsResponse;
     DescribeLogDirsRequest => DescribeLogDirsResponse;
@@ -79,6 +78,16 @@ asks! {
     ProduceRequest => ProduceResponse, at most 12, long = true;
     SaslAuthenticateRequest => SaslAuthenticateResponse;
     SaslHandshakeRequest => SaslHandshakeResponse;
+}
+
+impl Ask for DescribeClusterRequest {
+    type Answer = DescribeClusterResponse;
+    const VERSION_MAX: i16 = Self::LATEST_STABLE_VERSION;
+
+    /// Fenced brokers are told from version 2 on.
+    fn fit(self, version: i16) -> Self {
+        Self { include_fenced_brokers: self.include_fenced_brokers && version >= 2, ..self }
+    }
 }
 
 impl Ask for OffsetFetchRequest {

@@ -12,7 +12,6 @@ use chronik_types::ErrorCode;
 use crate::address::Address;
 use crate::ask::Ask;
 use crate::deadline::Deadline;
-use crate::dial::dial;
 use crate::error::ClientError;
 use crate::log_in::log_in;
 use crate::security::Security;
@@ -37,12 +36,7 @@ pub struct Connection {
 impl Connection {
     /// Connects, asks which versions the node speaks, and logs in where it has to.
     pub fn open(address: &Address, security: &Security, deadline: Deadline) -> Result<Self, ClientError> {
-        let socket = dial(address, deadline)?;
-        let stream = match &security.tls {
-            Some(tls) => Stream::encrypted(socket, address, tls)
-                .map_err(|source| ClientError::Connect { address: address.clone(), source })?,
-            None => Stream::Plain(socket),
-        };
+        let stream = Stream::open(address, security, deadline)?;
         let mut connection =
             Self { stream, address: address.clone(), versions: BTreeMap::new(), correlation_id: 0 };
         let answer = connection.api_versions(deadline)?;

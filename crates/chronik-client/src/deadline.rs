@@ -38,7 +38,7 @@ impl Deadline {
     }
 
     /// How long a node may be silent when the others have answered.
-    pub(crate) const fn straggler_max(&self) -> Duration {
+    pub const fn straggler_max(&self) -> Duration {
         self.straggler_max
     }
 

@@ -2,12 +2,14 @@
 
 use std::io::{self, Read as _, Write as _};
 
-use chronik_security::Secret;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 
 use crate::address::Address;
 use crate::deadline::Deadline;
-use crate::dial::dial;
 use crate::error::ClientError;
+use crate::security::{LogIn, Security};
+use crate::stream::Stream;
 
 /// The longest answer that is read. The longest are metrics, of some 10 MB.
 const ANSWER_BYTES_MAX: u64 = 64 * 1024 * 1024;
@@ -23,15 +25,37 @@ pub struct HttpAnswer {
     pub body: String,
 }
 
-/// Asks for a path. Secured nodes want to see a token.
+/// Asks for a path, over TLS where the client speaks it. Secured nodes are shown the token; where they want more, user and password,
+/// over TLS or loopback only.
 pub fn http_get(
     address: &Address,
     path: &str,
-    token: Option<&Secret>,
+    security: &Security,
+    deadline: Deadline,
+) -> Result<HttpAnswer, ClientError> {
+    const UNAUTHORIZED: u16 = 401;
+    let open = || Stream::open(address, security, deadline);
+    let token = security.http_token().map(|token| format!("Bearer {}", token.expose()));
+    let answer = exchange(open()?, address, path, token, deadline)?;
+    if answer.status == UNAUTHORIZED
+        && let Some(LogIn { user, password, .. }) =
+            security.log_in.as_ref().filter(|log_in| !log_in.user.is_empty())
+        && let Some(stream) = Some(open()?).filter(Stream::is_private)
+    {
+        let basic = format!("Basic {}", STANDARD.encode(format!("{user}:{}", password.expose())));
+        return exchange(stream, address, path, Some(basic), deadline);
+    }
+    Ok(answer)
+}
+
+fn exchange(
+    mut stream: Stream,
+    address: &Address,
+    path: &str,
+    authorization: Option<String>,
     deadline: Deadline,
 ) -> Result<HttpAnswer, ClientError> {
     const REQUEST: &str = "HTTP GET";
-    let stream = dial(address, deadline)?;
     let broken = |source: io::Error| {
         let address = address.clone();
         if matches!(source.kind(), io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock) {
@@ -40,21 +64,20 @@ pub fn http_get(
             ClientError::Broken { address, request: REQUEST, source }
         }
     };
-    let authorization =
-        token.map(|token| format!("Authorization: Bearer {}\r\n", token.expose())).unwrap_or_default();
-    let ask = || {
+    let authorization = authorization.map(|shown| format!("Authorization: {shown}\r\n")).unwrap_or_default();
+    let mut ask = || {
         let left = deadline.remaining().ok_or(io::ErrorKind::TimedOut)?;
-        stream.set_write_timeout(Some(left))?;
-        write!(
-            &stream,
-            "GET {path} HTTP/1.1\r\nHost: {address}\r\n{authorization}Connection: close\r\n\r\n"
-        )?;
+        stream.set_timeout(left)?;
+        let request =
+            format!("GET {path} HTTP/1.1\r\nHost: {address}\r\n{authorization}Connection: close\r\n\r\n");
+        stream.write_all(request.as_bytes())?;
+        stream.flush()?;
         let mut answer = Vec::new();
         loop {
             let left = deadline.remaining().ok_or(io::ErrorKind::TimedOut)?;
-            stream.set_read_timeout(Some(left))?;
+            stream.set_timeout(left)?;
             let mut part = Vec::with_capacity(64 * 1024);
-            if (&stream).take(64 * 1024).read_to_end(&mut part)? == 0 {
+            if (&mut stream).take(64 * 1024).read_to_end(&mut part)? == 0 {
                 return Ok(answer);
             }
             answer.append(&mut part);

@@ -19,6 +19,7 @@ mod properties;
 mod security;
 mod stream;
 mod tls;
+mod visitor;
 
 pub use address::{Address, AddressError, DEFAULT_PORT, parse_addresses};
 pub use ask::Ask;
@@ -32,3 +33,4 @@ pub use https::{FetchError, https_get};
 pub use partitioner::{murmur2, partition_of_key};
 pub use properties::parse_properties;
 pub use security::{Security, SecurityError};
+pub use visitor::Visitor;

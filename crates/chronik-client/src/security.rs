@@ -4,11 +4,13 @@
 //! other.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use chronik_security::{Mechanism, Secret};
 use thiserror::Error;
 
 use crate::tls::Tls;
+use crate::visitor::Visitor;
 
 /// How connections are secured. The default is as open as Kafka's.
 #[derive(Clone, Debug, Default)]
@@ -19,6 +21,8 @@ pub struct Security {
     pub(crate) log_in: Option<LogIn>,
     /// What the HTTP ports of secured nodes want to see.
     http_token: Option<Secret>,
+    /// For whom a console asks; `tls` has the keys of the nodes then.
+    pub(crate) visitor: Option<Visitor>,
 }
 
 /// A user who logs in.
@@ -86,7 +90,13 @@ impl Security {
             tls: is_encrypted.then(|| Tls::of_settings(&get, checks_names)).transpose()?,
             log_in: is_proved.then(|| LogIn::of_settings(&get)).transpose()?,
             http_token: None,
+            visitor: None,
         })
+    }
+
+    /// How the console of a node asks for a visitor. `node_keys` prove that it belongs to the cluster.
+    pub fn of_visitor(node_keys: Arc<rustls::ClientConfig>, visitor: Visitor) -> Self {
+        Self { tls: Some(Tls { config: node_keys }), visitor: Some(visitor), ..Self::default() }
     }
 
     /// The same, with the token that the HTTP ports of secured nodes want to see.

@@ -9,7 +9,12 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, StreamOwned};
 
 use crate::address::Address;
+use crate::deadline::{CONNECT_MAX, Deadline};
+use crate::dial::dial;
+use crate::error::ClientError;
+use crate::security::Security;
 use crate::tls::Tls;
+use crate::visitor::Visitor;
 
 /// A connection as its user reads and writes it.
 #[derive(Debug)]
@@ -19,6 +24,41 @@ pub(crate) enum Stream {
 }
 
 impl Stream {
+    /// Connects as the settings say.
+    pub(crate) fn open(
+        address: &Address,
+        security: &Security,
+        deadline: Deadline,
+    ) -> Result<Self, ClientError> {
+        let socket = dial(address, deadline)?;
+        let Some(tls) = &security.tls else { return Ok(Self::Plain(socket)) };
+        let mut stream = Self::encrypted(socket, address, tls)
+            .map_err(|source| ClientError::Connect { address: address.clone(), source })?;
+        if let Some(visitor) = &security.visitor {
+            stream.introduce(visitor, deadline.at_most(CONNECT_MAX)).map_err(|source| {
+                ClientError::Broken {
+                    address: address.clone(),
+                    request: "the proof of the cluster's secret",
+                    source,
+                }
+            })?;
+        }
+        Ok(stream)
+    }
+
+    fn introduce(&mut self, visitor: &Visitor, deadline: Deadline) -> io::Result<()> {
+        self.set_timeout(deadline.remaining().ok_or(io::ErrorKind::TimedOut)?)?;
+        self.socket().write_all(&[Visitor::BEGINNING])?;
+        self.write_all(&visitor.introduction().ok_or(io::ErrorKind::InvalidInput)?)?;
+        self.flush()
+    }
+
+    /// Whether the network cannot read along: the connection is encrypted, or stays on this machine.
+    pub(crate) fn is_private(&self) -> bool {
+        matches!(self, Self::Encrypted(_))
+            || self.socket().peer_addr().is_ok_and(|peer| peer.ip().is_loopback())
+    }
+
     /// Speaks TLS from the first byte on; the handshake comes with the first request.
     pub(crate) fn encrypted(socket: TcpStream, address: &Address, tls: &Tls) -> io::Result<Self> {
         let invalid = |error: String| io::Error::new(io::ErrorKind::InvalidInput, error);

@@ -19,7 +19,7 @@ pub struct Answer {
 
 impl Answer {
     /// Something as JSON.
-    pub(crate) fn json(value: &impl Serialize) -> Self {
+    pub fn json(value: &impl Serialize) -> Self {
         match serde_json::to_vec(value) {
             Ok(body) => Self::of(200, "application/json", body),
             Err(error) => Self::refusal(500, &format!("The answer cannot be written as JSON: {error}.")),

@@ -1,4 +1,4 @@
-//! Changes, for who has come by the link with the key. Each is one that the command line makes too, by the same functions.
+//! Changes, for a visitor with the key or with a log-in. Each is one that the command line makes too, by the same functions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -230,8 +230,14 @@ impl Change {
             return Err(refusal);
         }
         let topics = detail.partitions.iter().map(|partition| partition.topic.to_string());
+        // A topic that is named need not have a commit yet.
         let mut topics: Vec<String> =
-            topics.filter(|topic| wanted.topic.as_ref().is_none_or(|wanted| wanted == topic)).collect();
+            wanted.topic.clone().map_or_else(|| topics.collect(), |topic| vec![topic]);
+        if topics.is_empty() {
+            return Err(AdminError::Wrong(format!(
+                "{group} has no commits; name the topic that it is to read"
+            )));
+        }
         topics.dedup();
         let layout = Layout::of(&self.client, &topics, self.deadline)?;
         let places = self.places(&layout, &wanted.to)?;

@@ -3,32 +3,35 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_admin::{Move, Overview, Snapshot, list_moves};
-use chronik_client::{Client, Deadline};
+use chronik_admin::{Move, Overview, Progress, Snapshot, list_moves};
+use chronik_client::{Bootstrap, Client, Deadline, Security};
 use parking_lot::{Condvar, Mutex};
 
 use crate::history::History;
 use crate::picture::Picture;
+use crate::schedule::{Ages, Interest, Look, ROUND};
 use crate::{Entry, Surroundings};
 
-/// Between two pictures of a small cluster.
-const PAUSE: Duration = Duration::from_secs(2);
-/// The same where the cluster has not answered: each attempt may stand in the logs of its nodes.
+/// Between two rounds where the cluster has not answered: each attempt may stand in the logs of its nodes.
 const PAUSE_AFTER_TROUBLE: Duration = Duration::from_secs(5);
-/// What each partition adds to that: with 10,000 of them there are 7 s.
-const PAUSE_PER_PARTITION: Duration = Duration::from_micros(500);
 /// How long the cluster may take for one picture.
 const PICTURE_MAX: Duration = Duration::from_secs(8);
 /// How long a node may be silent when the others have answered: their part is to be on the page within 2 s.
 const STRAGGLER_MAX: Duration = Duration::from_millis(700);
 /// How long pictures are taken after somebody has asked for one.
 const LINGER: Duration = Duration::from_secs(10);
+/// Pages that are kept up to date for that time; the newest count.
+const ASKED_MAX: usize = 32;
 
-/// Requests for records that are answered at once: each may hold some 50 MB.
-const READERS_MAX: usize = 4;
+/// The newest picture, or why there is none; `None` after a round that has brought nothing for a page.
+pub(crate) type News<'a> = Option<Result<&'a Picture, &'a str>>;
 
-/// Hears of each picture, or why there is none, and says whether it still listens.
-type Watcher = Box<dyn Fn(Result<&Picture, &str>) -> bool + Send>;
+/// An open page.
+pub(crate) struct Watcher {
+    pub(crate) interest: Interest,
+    /// Hears of each round, and says whether the page still listens.
+    pub(crate) hear: Box<dyn Fn(News<'_>) -> bool + Send>,
+}
 
 /// One for a console. Its thread runs only while somebody looks.
 pub(crate) struct Collector {
@@ -37,19 +40,8 @@ pub(crate) struct Collector {
     state: Mutex<State>,
     /// A picture has been taken, or has failed.
     taken: Condvar,
-    reader_count: Mutex<usize>,
-    /// Somebody has read his records.
-    read: Condvar,
-}
-
-/// The right to read records, until it is dropped.
-pub(crate) struct Reading<'a>(&'a Collector);
-
-impl Drop for Reading<'_> {
-    fn drop(&mut self) {
-        *self.0.reader_count.lock() -= 1;
-        self.0.read.notify_one();
-    }
+    /// The console has changed something.
+    changed: Condvar,
 }
 
 /// Has the next who looks start a thread anew where this one has failed.
@@ -71,7 +63,12 @@ struct State {
     client: Option<Client>,
     history: History,
     watchers: Vec<Watcher>,
-    wanted_until: Option<Deadline>,
+    /// What single requests have asked for, and until when that counts.
+    asked: Vec<(Interest, Deadline)>,
+    /// The version of the node's metadata before the last whole look.
+    metadata_version: Option<u64>,
+    /// Whether the console has changed something since.
+    has_changed: bool,
     is_running: bool,
     /// Whether the thread that runs has looked once, so that what is there is of now.
     is_fresh: bool,
@@ -84,8 +81,7 @@ impl Collector {
             surroundings,
             state: Mutex::default(),
             taken: Condvar::new(),
-            reader_count: Mutex::new(0),
-            read: Condvar::new(),
+            changed: Condvar::new(),
         })
     }
 
@@ -93,20 +89,29 @@ impl Collector {
         &*self.surroundings
     }
 
-    /// Waits until records may be read; `None` where others take too long.
-    pub(crate) fn read(&self) -> Option<Reading<'_>> {
-        let mut count = self.reader_count.lock();
-        self.read.wait_while_for(&mut count, |count| *count >= READERS_MAX, PICTURE_MAX);
-        (*count < READERS_MAX).then(|| {
-            *count += 1;
-            Reading(self)
-        })
+    /// The node that the console belongs to.
+    pub(crate) fn node(&self) -> Option<i32> {
+        self.entry.node
     }
 
-    /// The newest picture. Whoever comes first waits for it.
-    pub(crate) fn picture(self: &Arc<Self>) -> Result<Arc<Picture>, String> {
+    /// Another collector over the same cluster, which connects in another way.
+    pub(crate) fn with_security(&self, security: Security) -> Arc<Self> {
+        let bootstrap = Bootstrap { security: Arc::new(security), ..self.entry.bootstrap.clone() };
+        Self::new(Entry { bootstrap, node: self.entry.node }, Arc::clone(&self.surroundings))
+    }
+
+    /// Has open pages show at once what the console has changed.
+    pub(crate) fn note_change(&self) {
+        self.state.lock().has_changed = true;
+        self.changed.notify_one();
+    }
+
+    /// The newest picture. The first request waits for it.
+    pub(crate) fn picture(self: &Arc<Self>, interest: Interest) -> Result<Arc<Picture>, String> {
         let mut state = self.state.lock();
-        state.wanted_until = Some(Deadline::after(LINGER));
+        state.asked.retain(|(other, _)| *other != interest);
+        state.asked.insert(0, (interest, Deadline::after(LINGER)));
+        state.asked.truncate(ASKED_MAX);
         self.run(&mut state);
         if !state.is_fresh {
             self.taken.wait_while_for(&mut state, |state| !state.is_fresh, PICTURE_MAX);
@@ -120,8 +125,8 @@ impl Collector {
 
     /// Tells a watcher of the newest picture and of all that come.
     pub(crate) fn watch(self: &Arc<Self>, watcher: Watcher) {
-        let picture = self.picture();
-        if watcher(picture.as_deref().map_err(String::as_str)) {
+        let picture = self.picture(Interest::Nodes);
+        if (watcher.hear)(Some(picture.as_deref().map_err(String::as_str))) {
             let mut state = self.state.lock();
             state.watchers.push(watcher);
             self.run(&mut state);
@@ -150,7 +155,7 @@ impl Collector {
     fn silence(&self, error: &dyn std::fmt::Display) -> String {
         // Whoever runs a console apart has given it an address and how to log in there.
         let help = if self.entry.node.is_some() {
-            " (where it asks for TLS or a log-in, CHRONIK_CONSOLE_CLIENT_CONFIG says how)"
+            " (where it asks for a certificate, CHRONIK_CONSOLE_CLIENT_CONFIG says how)"
         } else {
             ""
         };
@@ -172,39 +177,102 @@ impl Collector {
 
     fn take_pictures(self: Arc<Self>) {
         let _running = Running(&self);
+        let mut ages = Ages::default();
         loop {
-            let looked = self.look();
-            let partition_count = looked.as_ref().map_or(0, |(snapshot, _)| snapshot.ends.len());
-            let (picture, trouble, watchers) = {
-                let mut state = self.state.lock();
-                self.note(&mut state, looked);
-                (state.picture.clone(), state.trouble.clone(), std::mem::take(&mut state.watchers))
-            };
+            let look = self.round(&mut ages);
             self.taken.notify_all();
-            // Their frames are made without the lock, as those of large clusters take a moment.
-            let hears = |watcher: &Watcher| match &picture {
-                Some(picture) => watcher(Ok(picture)),
-                None => watcher(Err(trouble.as_deref().unwrap_or_default())),
-            };
-            let listening: Vec<Watcher> = watchers.into_iter().filter(hears).collect();
-            self.state.lock().watchers.extend(listening);
-
-            let pause = if trouble.is_some() { PAUSE_AFTER_TROUBLE } else { PAUSE };
-            let pause = pause + PAUSE_PER_PARTITION * u32::try_from(partition_count).unwrap_or(u32::MAX);
-            Deadline::after(Duration::MAX).pause(pause);
+            self.tell(&look);
             let mut state = self.state.lock();
-            let is_wanted = state.wanted_until.is_some_and(|until| until.remaining().is_some());
-            if state.watchers.is_empty() && !is_wanted {
-                (state.is_running, state.is_fresh) = (false, false);
-                // Connections that nobody uses are of no use to the nodes either.
-                state.client = None;
+            let pause = if state.trouble.is_some() { PAUSE_AFTER_TROUBLE } else { ROUND };
+            self.changed.wait_while_for(&mut state, |state| !state.has_changed, pause);
+            state.asked.retain(|(_, until)| until.remaining().is_some());
+            if state.watchers.is_empty() && state.asked.is_empty() {
+                // The connections and the picture go; the plots stay.
+                *state = State { history: std::mem::take(&mut state.history), ..State::default() };
                 return;
             }
         }
     }
 
-    fn look(&self) -> Result<(Snapshot, Vec<Move>), String> {
+    /// Tells the open pages of a round. Their frames are made without the lock, as those of large clusters take a moment.
+    fn tell(&self, look: &Look) {
+        let (picture, trouble, mut watchers) = {
+            let mut state = self.state.lock();
+            (state.picture.clone(), state.trouble.clone(), std::mem::take(&mut state.watchers))
+        };
+        let newest = picture.as_deref().ok_or(trouble.as_deref().unwrap_or_default());
+        watchers.retain(|watcher| {
+            let is_news = match look {
+                Look::Whole => true,
+                Look::Lists => watcher.interest != Interest::Nodes,
+                Look::Selected(_) => matches!(watcher.interest, Interest::Topic(_) | Interest::Group(_)),
+                Look::Nodes => false,
+            };
+            (watcher.hear)(is_news.then_some(newest))
+        });
+        self.state.lock().watchers.extend(watchers);
+    }
+
+    /// Asks what is due, puts it into the state, and says what that was.
+    fn round(&self, ages: &mut Ages) -> Look {
         let deadline = Deadline::after(PICTURE_MAX).with_stragglers(STRAGGLER_MAX);
+        if let Some(look) = self.look_in_part(ages, deadline) {
+            return look;
+        }
+        *ages = Ages::default();
+        self.state.lock().has_changed = false;
+        let metadata_version = self.surroundings.metadata_version();
+        let looked = self.look_whole(deadline);
+        let mut state = self.state.lock();
+        (state.is_fresh, state.metadata_version) = (true, metadata_version);
+        match looked {
+            Ok((snapshot, moves)) => self.note(&mut state, Arc::new(snapshot), Arc::new(moves)),
+            // The last picture stays, and says so.
+            Err(trouble) => {
+                if let Some(picture) = &mut state.picture {
+                    Arc::make_mut(picture).trouble = Some(trouble.clone());
+                }
+                state.trouble = Some(trouble);
+            }
+        }
+        Look::Whole
+    }
+
+    /// Brings the last picture up to date; `None` where a whole look is needed.
+    fn look_in_part(&self, ages: &mut Ages, deadline: Deadline) -> Option<Look> {
+        let state = Some(self.state.lock())
+            .filter(|state| state.is_fresh && state.trouble.is_none() && !state.has_changed)?;
+        let (last, client) = (state.picture.clone()?, state.client.clone()?);
+        let watched = state.watchers.iter().map(|watcher| &watcher.interest);
+        let interests: Vec<Interest> =
+            watched.chain(state.asked.iter().map(|(asked, _)| asked)).cloned().collect();
+        let is_current = state.metadata_version.is_some()
+            && state.metadata_version == self.surroundings.metadata_version();
+        drop(state);
+        // Copies grow, and a quorum recovers, without a change of the metadata.
+        let is_at_rest = is_current && last.moves.is_empty() && last.overview.is_well;
+        let look = ages.next_look(&last.snapshot, &interests, !is_at_rest);
+        let progress = match &look {
+            Look::Whole => return None,
+            _ if !last.snapshot.has_same_nodes(&client, deadline) => return None,
+            Look::Nodes => return Some(look),
+            Look::Lists => Progress::of_all(&client, &last.snapshot, deadline).ok()?,
+            Look::Selected(selection) => Progress::of(&client, &last.snapshot, selection, deadline).ok()?,
+        };
+        // A snapshot that no request holds is changed in place.
+        drop(last);
+        let mut state = self.state.lock();
+        let picture = Arc::make_mut(state.picture.as_mut()?);
+        progress.apply(Arc::make_mut(&mut picture.snapshot));
+        picture.at = self.surroundings.now();
+        if matches!(look, Look::Lists) {
+            let (snapshot, moves) = (Arc::clone(&picture.snapshot), Arc::clone(&picture.moves));
+            self.note(&mut state, snapshot, moves);
+        }
+        Some(look)
+    }
+
+    fn look_whole(&self, deadline: Deadline) -> Result<(Snapshot, Vec<Move>), String> {
         let known = self.state.lock().client.clone();
         let client = known.map_or_else(|| self.connect(deadline), Ok)?;
         let snapshot = Snapshot::take(&client, deadline).map_err(|error| {
@@ -212,34 +280,27 @@ impl Collector {
             self.state.lock().client = None;
             self.silence(&error)
         })?;
-        // Brokers before Kafka 2.4 do not know the question.
-        let moves = list_moves(&client, &snapshot.layout, &snapshot.disks, deadline).unwrap_or_default();
+        // The answer needs a controller. Brokers before Kafka 2.4 do not know the question.
+        let is_told = snapshot.operations.may_describe() && !snapshot.is_leaderless;
+        let ask =
+            || list_moves(&client, &snapshot.layout, &snapshot.disks, deadline.at_most(STRAGGLER_MAX)).ok();
+        let moves = is_told.then(ask).flatten().unwrap_or_default();
         Ok((snapshot, moves))
     }
 
-    /// Puts a look into the state. Where it has failed, the last picture stays, and says so.
-    fn note(&self, state: &mut State, looked: Result<(Snapshot, Vec<Move>), String>) {
-        state.is_fresh = true;
-        let (snapshot, moves) = match looked {
-            Ok(looked) => looked,
-            Err(trouble) => {
-                if let Some(picture) = &mut state.picture {
-                    Arc::make_mut(picture).trouble = Some(trouble.clone());
-                }
-                state.trouble = Some(trouble);
-                return;
-            }
-        };
+    /// Makes the picture of a snapshot.
+    fn note(&self, state: &mut State, snapshot: Arc<Snapshot>, moves: Arc<Vec<Move>>) {
         let at = self.surroundings.now();
-        let rates = state.history.add(at.get(), &snapshot, self.surroundings.produce_p99_ms());
+        let latency = self.surroundings.produce_p99_ms().filter(|_| snapshot.operations.may_describe());
+        let rates = state.history.add(at.get(), &snapshot, latency);
         state.trouble = None;
         state.picture = Some(Arc::new(Picture {
             at,
             trouble: None,
             node: self.entry.node,
             overview: Arc::new(Overview::of(&snapshot)),
-            snapshot: Arc::new(snapshot),
-            moves: Arc::new(moves),
+            snapshot,
+            moves,
             rates: Arc::new(rates),
             plots: Arc::new(state.history.plots()),
         }));

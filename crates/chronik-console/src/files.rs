@@ -25,6 +25,7 @@ files! {
     "browse.js": "text/javascript",
     "format.js": "text/javascript",
     "forms.js": "text/javascript",
+    "login.js": "text/javascript",
     "pages.js": "text/javascript",
     "parts.js": "text/javascript",
     "plot.js": "text/javascript",

@@ -1,6 +1,6 @@
 //! Who may ask: only pages of the console itself, and programs.
 //!
-//! A console on the loopback address has no log-in, and every web page that its user opens can send requests there. Such a page
+//! A console on the loopback address may have no log-in, and every web page that its user opens can send requests there. Such a page
 //! must not read what the console shows. Browsers say who asks, and a page cannot change that; a page whose own name is made to
 //! point to 127.0.0.1 (DNS rebinding) is known by that name, which stands in `Host`.
 
@@ -15,6 +15,8 @@ pub struct Origin<'a> {
     pub origin: Option<&'a str>,
     /// `Sec-Fetch-Site`: how the page and the console belong together.
     pub fetch_site: Option<&'a str>,
+    /// Whether the request came over TLS. The browser has checked the name against the certificate then.
+    pub is_encrypted: bool,
 }
 
 /// Tells the console's own pages from others.
@@ -33,7 +35,8 @@ impl Guard {
     pub fn refusal(&self, from: Origin<'_>) -> Option<String> {
         let host = from.host.unwrap_or_default();
         let name = without_port(host).to_ascii_lowercase();
-        let is_known = name.is_empty()
+        let is_known = from.is_encrypted
+            || name.is_empty()
             || name == "localhost"
             || name.ends_with(".localhost")
             || name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
@@ -43,10 +46,13 @@ impl Guard {
                 "This port does not answer to the name '{name}'. Use an address, or name it in CHRONIK_HTTP_HOSTS."
             ));
         }
-        let is_foreign = from.fetch_site.is_some_and(|site| !matches!(site, "same-origin" | "none"))
-            || from.origin.is_some_and(|origin| {
+        // The browser's own verdict comes first: a proxy may have changed `Host`.
+        let is_foreign = match from.fetch_site {
+            Some(site) => !matches!(site, "same-origin" | "none"),
+            None => from.origin.is_some_and(|origin| {
                 origin.split_once("://").is_none_or(|(_, page)| !page.eq_ignore_ascii_case(host))
-            });
+            }),
+        };
         is_foreign.then(|| "Pages of other origins may not read this.".to_owned())
     }
 }
@@ -66,7 +72,7 @@ mod tests {
     fn only_own_pages_and_programs_are_answered() {
         let guard = Guard::new(["Kafka.example".to_owned()]);
         let check = |host: &str, origin: Option<&str>, fetch_site: Option<&str>, is_answered: bool| {
-            let refusal = guard.refusal(Origin { host: Some(host), origin, fetch_site });
+            let refusal = guard.refusal(Origin { host: Some(host), origin, fetch_site, is_encrypted: false });
             assert_eq!(refusal.is_none(), is_answered, "{host} {origin:?} {fetch_site:?}: {refusal:?}");
         };
         for host in
@@ -85,6 +91,7 @@ mod tests {
         }
         check("localhost:9644", Some("http://localhost:9644"), None, true);
         check("localhost:9644", Some("http://localhost:3000"), None, false);
+        check("127.0.0.1:9644", Some("https://proxy.example"), Some("same-origin"), true);
         check("localhost:9644", Some("null"), None, false);
     }
 }

@@ -42,11 +42,14 @@ pub(crate) struct History {
 impl History {
     /// Adds a look, and gives the records per second of each topic.
     pub(crate) fn add(&mut self, at: i64, snapshot: &Snapshot, produce_p99_ms: Option<f64>) -> Values {
-        let mut ends: BTreeMap<Arc<str>, i64> = BTreeMap::new();
+        let mut sums: Vec<(Arc<str>, i64)> = Vec::new();
         for (id, end) in &snapshot.ends {
-            let sum = ends.entry(Arc::clone(&id.topic)).or_default();
-            *sum = sum.saturating_add(end.offset);
+            match sums.last_mut() {
+                Some((topic, sum)) if *topic == id.topic => *sum = sum.saturating_add(end.offset),
+                _ => sums.push((Arc::clone(&id.topic), end.offset)),
+            }
         }
+        let ends: BTreeMap<Arc<str>, i64> = sums.into_iter().collect();
         while self.ends.len() > 1 && self.ends.get(1).is_some_and(|(then, _)| at - then >= RATE_MS) {
             self.ends.pop_front();
         }
@@ -58,9 +61,9 @@ impl History {
             let lag = group.lag(&snapshot.layout, &snapshot.starts, &snapshot.ends)?;
             Some((Arc::from(group.id.as_str()), float(lag)))
         });
-        let disks = snapshot.disks.iter().filter_map(|(node, disks)| {
-            Some((Arc::from(format!("node {node}")), float(disks.as_ref().ok()?.log_bytes)))
-        });
+        let disks = snapshot.disks.iter().filter(|_| snapshot.operations.may_describe()).filter_map(
+            |(node, disks)| Some((Arc::from(format!("node {node}")), float(disks.as_ref().ok()?.log_bytes))),
+        );
         let own = rates
             .iter()
             .filter(|(name, _)| snapshot.layout.topics.get(*name).is_some_and(|topic| !topic.is_internal));

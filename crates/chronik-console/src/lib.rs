@@ -7,10 +7,8 @@
 mod answer;
 mod browse;
 mod changes;
-mod clients;
 mod collector;
 mod cursor;
-mod events;
 mod files;
 mod filter;
 mod guard;
@@ -18,21 +16,30 @@ mod history;
 mod pages;
 mod picture;
 mod query;
+mod readers;
 mod records;
+mod reports;
+mod schedule;
 mod shown;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_admin::{Connected, Event};
-use chronik_client::Bootstrap;
+use chronik_client::{Bootstrap, Security};
 use chronik_types::TimestampMs;
 
 pub use answer::Answer;
 pub use guard::{Guard, Origin};
 
-use collector::Collector;
+use collector::{Collector, News, Watcher};
 use query::Query;
+use readers::Readers;
+use reports::Reports;
+use schedule::Interest;
+
+/// A comment in a stream of events. Browsers pass over it, and a stream whose page is closed ends by it.
+const NO_NEWS: &[u8] = b":\n\n";
 
 /// The process around a console.
 pub trait Surroundings: Send + Sync {
@@ -41,6 +48,11 @@ pub trait Surroundings: Send + Sync {
 
     /// Why the cluster cannot be asked yet, in a sentence; `None` where it can.
     fn obstacle(&self) -> Option<String> {
+        None
+    }
+
+    /// A number that changes with the metadata of the node; `None` where there is no node.
+    fn metadata_version(&self) -> Option<u64> {
         None
     }
 
@@ -76,7 +88,7 @@ pub enum Access {
     Metadata,
     /// Everything.
     Read,
-    /// Everything, and who has the key may change it.
+    /// Everything, and a visitor with the key or with a log-in may change it.
     Write,
 }
 
@@ -96,6 +108,9 @@ pub type Sink = Box<dyn Fn(Bytes) -> bool + Send>;
 pub struct Console {
     collector: Arc<Collector>,
     access: Access,
+    readers: Arc<Readers>,
+    /// The principal of the visitor whose console this is, and the collector of the console that it was made from.
+    visitor: Option<(String, Arc<Collector>)>,
 }
 
 impl std::fmt::Debug for Console {
@@ -110,7 +125,37 @@ impl Console {
 
     /// Over the cluster of `entry`. Nothing is asked before somebody looks.
     pub fn new(entry: Entry, access: Access, surroundings: Arc<dyn Surroundings>) -> Self {
-        Self { collector: Collector::new(entry, surroundings), access }
+        Self {
+            collector: Collector::new(entry, surroundings),
+            access,
+            readers: Arc::default(),
+            visitor: None,
+        }
+    }
+
+    /// The console of a visitor who has logged in, with a picture and plots of its own. It connects by `security`, so the brokers decide
+    /// what it shows and changes. Events and clients are gathered by this console, and cut down to the visitor's rights.
+    #[must_use]
+    pub fn for_visitor(&self, principal: String, security: Security) -> Self {
+        Self {
+            collector: self.collector.with_security(security),
+            access: self.access,
+            readers: Arc::clone(&self.readers),
+            visitor: Some((principal, Arc::clone(&self.collector))),
+        }
+    }
+
+    /// Whether a request asks for the events or the clients of this node alone, as other nodes and the command line do.
+    pub fn is_report(request: Request<'_>) -> bool {
+        matches!(request.path.strip_prefix(Self::API), Some("events" | "clients"))
+            && Query::parse(request.query).get("own").is_some()
+    }
+
+    fn reports(&self) -> Reports<'_> {
+        match &self.visitor {
+            Some((principal, node)) => Reports { node, visitor: Some((principal, &self.collector)) },
+            None => Reports { node: &self.collector, visitor: None },
+        }
     }
 
     /// Text of a query, in which `%2F` stands for `/`.
@@ -124,19 +169,25 @@ impl Console {
         let query = Query::parse(request.query);
         let segments: Vec<String> = path.split('/').map(query::decode).collect();
         let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
+        let unavailable = |reason: String| Answer::refusal(503, &reason);
         match segments.as_slice() {
             ["topics", topic, "records", rest @ ..] => match self.access {
-                Access::Read | Access::Write => records::answer(&self.collector, topic, rest, &query),
+                Access::Read | Access::Write => match self.readers.enter() {
+                    Some(_reading) => records::answer(&self.collector, topic, rest, &query),
+                    None => {
+                        Answer::refusal(503, "Too many read records here at once; try again in a moment.")
+                    }
+                },
                 Access::Metadata => {
                     Answer::refusal(403, "This console shows no records: CHRONIK_CONSOLE is 'metadata'.")
                 }
             },
-            ["clients"] => clients::answer(&self.collector, &query),
-            ["events"] => events::answer(&self.collector, &query),
+            ["clients"] => self.reports().clients(&query).unwrap_or_else(unavailable),
+            ["events"] => self.reports().events(&query).unwrap_or_else(unavailable),
             ["topics", topic, "configs"] => pages::topic_configs(&self.collector, topic),
-            segments => match self.collector.picture() {
+            segments => match self.collector.picture(Interest::of(segments)) {
                 Ok(picture) => pages::answer(&picture, segments, &query),
-                Err(reason) => Answer::refusal(503, &reason),
+                Err(reason) => unavailable(reason),
             },
         }
     }
@@ -151,7 +202,11 @@ impl Console {
         let path = path.strip_prefix(Self::API).unwrap_or_default();
         let segments: Vec<String> = path.split('/').map(query::decode).collect();
         let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
-        changes::answer(&self.collector, &segments, body)
+        let answer = changes::answer(&self.collector, &segments, body);
+        if answer.status == 200 {
+            self.collector.note_change();
+        }
+        answer
     }
 
     /// Tells `sink` what a page needs, now and after each new picture, for as long as it listens. `want` is the path of the
@@ -160,13 +215,16 @@ impl Console {
         let (path, query) = want.split_once('?').unwrap_or((want, ""));
         let segments: Vec<String> = path.split('/').map(query::decode).collect();
         let query = Query::parse(query);
-        self.collector.watch(Box::new(move |picture| {
+        let interest = Interest::of(&segments.iter().map(String::as_str).collect::<Vec<_>>());
+        let hear = move |news: News<'_>| {
+            let Some(picture) = news else { return sink(Bytes::from_static(NO_NEWS)) };
             let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
             let answer = match picture {
                 Ok(picture) => pages::answer(picture, &segments, &query),
                 Err(reason) => Answer::refusal(503, reason),
             };
             sink(answer.as_event())
-        }));
+        };
+        self.collector.watch(Watcher { interest, hear: Box::new(hear) });
     }
 }

@@ -18,6 +18,8 @@ use crate::query::Query;
 
 /// Rows of one list. Who looks for others narrows it down by their names.
 const ROWS_MAX: usize = 200;
+/// Groups in the row of a topic. The page of the topic has all.
+const LISTED_READERS_MAX: usize = 6;
 /// How long the configs of a topic may take.
 const CONFIGS_MAX: std::time::Duration = std::time::Duration::from_secs(5);
 
@@ -30,6 +32,8 @@ pub(crate) fn answer(picture: &Picture, segments: &[&str], query: &Query) -> Ans
         ["groups"] => Some(groups(picture, query)),
         ["groups", id] => group(picture, id),
         ["nodes"] => Some(nodes(picture)),
+        // For pages that get their data by requests of their own.
+        ["pulse"] => Some(json!({})),
         _ => None,
     };
     match (data, segments) {
@@ -89,7 +93,12 @@ fn topics(picture: &Picture, query: &Query) -> Value {
         let mut row = json!(topic);
         if let Some(row) = row.as_object_mut() {
             row.insert("rate".to_owned(), json!(rate(&topic.topic)));
-            row.insert("groups".to_owned(), json!(readers(picture, &topic.topic)));
+            let groups = topic.groups.iter().filter_map(|id| picture.snapshot.groups.get(id));
+            row.insert("group_count".to_owned(), json!(topic.groups.len()));
+            row.insert(
+                "groups".to_owned(),
+                json!(readers(picture, &topic.topic, groups.take(LISTED_READERS_MAX))),
+            );
         }
         row
     });
@@ -97,9 +106,12 @@ fn topics(picture: &Picture, query: &Query) -> Value {
 }
 
 /// The groups that read a topic, with what they have not read of it.
-fn readers(picture: &Picture, topic: &Arc<str>) -> Vec<Value> {
+fn readers<'a>(
+    picture: &Picture,
+    topic: &Arc<str>,
+    groups: impl Iterator<Item = &'a GatheredGroup>,
+) -> Vec<Value> {
     let snapshot = &picture.snapshot;
-    let reads = |group: &&GatheredGroup| group.topics().contains(topic);
     let row = |group: &GatheredGroup| {
         json!({
             "group": group.id,
@@ -108,7 +120,7 @@ fn readers(picture: &Picture, topic: &Arc<str>) -> Vec<Value> {
             "lag": group.lag_in(topic, &snapshot.layout, &snapshot.starts, &snapshot.ends),
         })
     };
-    snapshot.groups.groups.iter().filter(reads).map(row).collect()
+    groups.map(row).collect()
 }
 
 fn topic(picture: &Picture, name: &str) -> Option<Value> {
@@ -132,7 +144,7 @@ fn topic(picture: &Picture, name: &str) -> Option<Value> {
         "is_compacted": snapshot.settings.get(name).is_some_and(|settings| settings.is_compacted),
         "rate": picture.rates.get(name),
         "partitions": partitions.collect::<Vec<_>>(),
-        "groups": readers(picture, name),
+        "groups": readers(picture, name, snapshot.groups.readers_of(name)),
     }))
 }
 
@@ -168,7 +180,7 @@ fn groups(picture: &Picture, query: &Query) -> Value {
 
 fn group(picture: &Picture, id: &str) -> Option<Value> {
     let snapshot = &picture.snapshot;
-    let group = snapshot.groups.groups.iter().find(|group| group.id == id)?;
+    let group = snapshot.groups.get(id)?;
     let topics = group.topics().into_iter().filter_map(|name| {
         let (name, topic) = snapshot.layout.topics.get_key_value(name)?;
         Some((Arc::clone(name), topic.clone()))
@@ -223,6 +235,7 @@ fn nodes(picture: &Picture) -> Value {
         row
     };
     json!({
+        "may_describe": snapshot.operations.may_describe(),
         "cluster_id": snapshot.layout.cluster_id,
         "nodes": picture.overview.nodes.iter().map(row).collect::<Vec<_>>(),
         "moves": picture.moves.iter().take(ROWS_MAX).collect::<Vec<_>>(),

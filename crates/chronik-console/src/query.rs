@@ -27,6 +27,14 @@ impl Query {
     }
 }
 
+/// Text as a query may hold it.
+pub(crate) fn encode(text: &str) -> String {
+    let escape = |byte: u8| {
+        if byte.is_ascii_alphanumeric() { char::from(byte).to_string() } else { format!("%{byte:02X}") }
+    };
+    text.bytes().map(escape).collect()
+}
+
 /// Text in which `%2F` stands for `/`.
 pub(crate) fn decode(text: &str) -> String {
     let bytes = text.as_bytes();
@@ -59,6 +67,7 @@ mod tests {
         assert_eq!(query.get("x"), Some("%zz%2"), "what is no escape stays");
         assert_eq!(query.number::<i32>("x"), Err("'%zz%2' is no x.".to_owned()));
         assert_eq!(decode("gr%C3%B6%C3%9Fe%2Fa+b"), "größe/a+b");
+        assert_eq!(encode("a&ö\r\n"), "a%26%C3%B6%0D%0A");
         assert_eq!(decode("%+1"), "%+1");
     }
 }

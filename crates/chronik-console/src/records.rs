@@ -15,6 +15,7 @@ use crate::collector::Collector;
 use crate::cursor::{self, Cursor};
 use crate::filter::Filter;
 use crate::query::Query;
+use crate::schedule::Interest;
 use crate::shown::{OPENED_BYTES_MAX, ShownRecord};
 
 /// How long the leaders of a topic may take to say where its partitions end.
@@ -29,9 +30,6 @@ const LIMIT_MAX: usize = 500;
 
 /// `records`, `records/PARTITION/OFFSET` or `records/PARTITION/OFFSET/value`.
 pub(crate) fn answer(collector: &Arc<Collector>, topic: &str, rest: &[&str], query: &Query) -> Answer {
-    let Some(_reading) = collector.read() else {
-        return silent("Too many read records here at once; try again in a moment.");
-    };
     let answered = match rest {
         [] => page(collector, topic, query),
         [partition, offset, part @ ..] => one(collector, topic, partition, offset, part),
@@ -156,7 +154,8 @@ fn begin(
         return Ok(starts.clone());
     }
     if let Some(group) = from.strip_prefix("group:") {
-        let picture = collector.picture().map_err(|reason| silent(&reason))?;
+        let picture =
+            collector.picture(Interest::Group(group.to_owned())).map_err(|reason| silent(&reason))?;
         let groups = &picture.snapshot.groups.groups;
         let commits = groups.iter().find(|other| other.id == group).and_then(|group| group.commits.as_ref());
         let commits = commits.ok_or_else(|| wrong(format!("Where {group} stands is not known.")))?;

@@ -5,6 +5,7 @@ import { changeZone, time, zone } from "./format.js";
 import { find } from "./pages.js";
 import { leave, reload } from "./browse.js";
 import { dialog, forget, outcome } from "./forms.js";
+import { account, login } from "./login.js";
 
 const PAGES = { "": "Overview", topics: "Topics", groups: "Groups", nodes: "Nodes", events: "Events" };
 const KEYS = { o: "", t: "topics", g: "groups", n: "nodes", e: "events" };
@@ -16,6 +17,8 @@ let current = { segments: [], rest: [], query: new URLSearchParams() };
 let data = null, error = null, lostAt = null, source = null, wanted = null, lostTimer = null;
 /** Answers that are read once for a page, by their paths. */
 let answers = new Map();
+/** Who the visitor is, once the node has said so. */
+let session = null;
 
 function address() {
   const [path, query] = location.hash.replace(/^#/, "").split("?");
@@ -39,14 +42,33 @@ async function ask(path, body) {
     throw new Error("This node does not answer.");
   }
   const answer = await response.json().catch(() => ({ error: `The answer ${response.status} cannot be read.` }));
+  if (response.status === 401 && session?.user) askSession();
   if (answer.error) throw new Error(answer.error);
   return answer;
 }
 
+/** Asks who the visitor is, and says whether the pages are open. */
+async function askSession() {
+  const before = session;
+  try {
+    session = await ask("session");
+  } catch (problem) {
+    if (!data) error = problem.message;
+    session ??= {};
+  }
+  app.mayChange = Boolean(session.may_change);
+  // Nothing that one user has seen stays in the page for the next.
+  if (before?.user && before.user !== session.user) location.reload();
+  else if (!before || before.needs_login !== session.needs_login) route();
+  else draw();
+  return !session.needs_login;
+}
+
 const app = {
   ask,
+  askSession,
   draw,
-  /** Whether this visitor has come by the link with the key. */
+  /** Whether this visitor may ask for changes. */
   mayChange: false,
   /** Has everything read again that is on the page. */
   refresh() {
@@ -72,8 +94,13 @@ const app = {
     // The first answer is on its way.
     if (Object.keys(known).length === 0) return known;
     known.timer ??= setTimeout(() => {
+      if (document.hidden) {
+        // The next drawing asks again.
+        known.timer = null;
+        return;
+      }
       const mine = answers;
-      ask(path).catch((problem) => ({ ...known, error: problem.message })).then((answer) => {
+      ask(path).catch((problem) => ({ ...known, timer: null, error: problem.message })).then((answer) => {
         if (mine !== answers || !mine.has(path)) return;
         mine.set(path, answer);
         draw();
@@ -112,6 +139,8 @@ function listen(want) {
   };
   stream.onerror = () => {
     if (stream !== source) return;
+    // A stream ends with its session.
+    askSession();
     lostTimer ??= setTimeout(() => {
       lostAt ??= new Date().toISOString();
       draw();
@@ -124,7 +153,7 @@ function listen(want) {
 function route(isNew = true) {
   const { segments, query } = address();
   const [page, rest] = find(segments);
-  const want = page?.want(rest, query);
+  const want = session && !session.needs_login ? page?.want(rest, query) : undefined;
   current = { segments, query, page, rest };
   if (isNew) {
     answers = new Map();
@@ -135,7 +164,7 @@ function route(isNew = true) {
     if (want?.split("?")[0] !== wanted?.split("?")[0]) [data, error] = [null, null];
     listen(want);
   }
-  document.title = `${page ? page.title(rest) : "No such page"} · Chronik`;
+  document.title = `${session?.needs_login ? "Log in" : page ? page.title(rest) : "No such page"} · Chronik`;
   draw();
 }
 
@@ -146,6 +175,7 @@ function status() {
 }
 
 function content(page, rest, query) {
+  if (session.needs_login) return login(app, session);
   if (!page) return html`<h1>There is no such page</h1><p class="sub"><a href="#/">Overview</a></p>`;
   const trouble = error ?? data?.trouble;
   const notice = trouble ? html`<p class="panel notice" role="alert">${trouble}${data ? ` What is shown is of ${time(data.at)} ${zone()}.` : ""}</p>` : nothing;
@@ -153,14 +183,15 @@ function content(page, rest, query) {
 }
 
 function draw() {
+  if (!session) return;
   const { segments, query, page, rest } = current;
   render(html`<a class="skip" href=${location.hash || "#/"} @click=${(event) => {
       event.preventDefault();
       document.querySelector("main").focus();
     }}>Skip to content</a>
     <header><a class="brand" href="#/">Chronik</a>
-      <nav aria-label="Pages">${Object.entries(PAGES).map(([key, text]) => html`<a href="#/${key}" aria-current=${key === (segments[0] ?? "") ? "page" : nothing}>${text}</a>`)}</nav>
-      <div class="right">${status()}
+      ${session.needs_login ? nothing : html`<nav aria-label="Pages">${Object.entries(PAGES).map(([key, text]) => html`<a href="#/${key}" aria-current=${key === (segments[0] ?? "") ? "page" : nothing}>${text}</a>`)}</nav>`}
+      <div class="right">${status()}${account(app, session)}
         <button class="icon" aria-label="Light or dark" @click=${() => theme(document.documentElement.dataset.theme === "dark" ? "light" : "dark", true)}>◐</button>
         <button class="icon" aria-label="Keys" @click=${help}>?</button></div></header>
     <main tabindex="-1" class=${lostAt || error ? "stale" : ""}>${content(page, rest, query)}</main>
@@ -217,11 +248,7 @@ addEventListener("keydown", (event) => {
 
 addEventListener("hashchange", () => {
   route();
-ask("session").then((session) => {
-  app.mayChange = session.may_change;
-  draw();
-}, () => {});
-  document.querySelector("main").focus({ preventScroll: true });
+  document.querySelector("main")?.focus({ preventScroll: true });
   scrollTo(0, 0);
 });
 document.addEventListener("visibilitychange", () => listen(wanted));
@@ -229,8 +256,4 @@ addEventListener("resize", draw);
 const dark = matchMedia("(prefers-color-scheme: dark)");
 dark.addEventListener("change", () => chosenTheme() ?? theme(dark.matches ? "dark" : "light"));
 theme(chosenTheme() ?? (dark.matches ? "dark" : "light"));
-route();
-ask("session").then((session) => {
-  app.mayChange = session.may_change;
-  draw();
-}, () => {});
+askSession();

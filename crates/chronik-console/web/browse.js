@@ -3,7 +3,7 @@
 import { html, nothing } from "./vendor/lit-html.js";
 import { command, link, word } from "./parts.js";
 import { button } from "./forms.js";
-import { count, counted, dump, hexOf, laidOut, size, time, zone } from "./format.js";
+import { count, counted, dump, hexOf, laidOut, size, time, typedTime, zone } from "./format.js";
 
 /** Rows that a page holds at most while it follows. */
 const ROWS_MAX = 500;
@@ -155,13 +155,13 @@ function tools(app, topic, data, query) {
   };
   const from = query.get("from") ?? "";
   const given = kindOf(from) === kind ? from.replace(/^group:/, "") : "";
-  const [hint, label] = { offset: ["5193", "Offset"], time: ["2h, 21:30 or 2026-12-21T21:30", "Time, UTC"] }[kind] ?? [];
+  const [hint, label] = { offset: ["5193", "Offset"], time: [`2h, or 21:30 ${zone()}`, `Time, ${zone()}`] }[kind] ?? [];
   return html`<div class="tools">
     <select aria-label="Partition" @change=${change("partition")}>
       <option value="" ?selected=${!query.get("partition")}>all partitions</option>
       ${data.partitions.map(({ partition }) => html`<option value=${partition} ?selected=${query.get("partition") === String(partition)}>partition ${partition}</option>`)}</select>
     <select aria-label="Where to begin" @change=${start}>${STARTS.map(([value, text]) => html`<option value=${value} ?selected=${value === kind}>${text}</option>`)}</select>
-    ${hint ? html`<input type="text" aria-label=${label} placeholder=${hint} .value=${given} @change=${change("from")}>` : nothing}
+    ${hint ? html`<input type="text" aria-label=${label} placeholder=${hint} .value=${given} @change=${(event) => app.change("from", typedTime(event.target.value.trim()))}>` : nothing}
     ${kind === "group" ? html`<select aria-label="Group" @change=${(event) => app.change("from", `group:${event.target.value}`)}>
       <option value="" ?selected=${!given}>choose a group</option>
       ${data.groups.map(({ group }) => html`<option value=${group} ?selected=${group === given}>${group}</option>`)}</select>` : nothing}

@@ -54,6 +54,15 @@ export function time(iso, withDate = false) {
   return withDate || date !== parts(new Date())[0] ? `${date} ${clock}` : clock;
 }
 
+/** A typed time of the zone that is shown, as UTC: the server, and an address that is sent on, know no other. */
+export function typedTime(text) {
+  const [, date, clock] = /^(\d{4}-\d\d-\d\d)?[T ]?(\d\d?:\d\d(?::\d\d(?:\.\d+)?)?)?$/.exec(text.trim()) ?? [];
+  if (!isLocal || !(date || clock)) return text;
+  const at = new Date(`${date ?? parts(new Date())[0]}T${(clock ?? "00:00").replace(/^\d:/, "0$&")}`);
+  if (!date && at > Date.now()) at.setDate(at.getDate() - 1);
+  return Number.isNaN(at.getTime()) ? text : at.toISOString();
+}
+
 function parts(at) {
   if (!isLocal) return [at.toISOString().slice(0, 10), at.toISOString().slice(11, 23)];
   return [

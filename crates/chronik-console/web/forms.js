@@ -1,6 +1,7 @@
 // Changes: a button opens a form, the form says what will happen, and the answer of the cluster stays on the page.
 
 import { html, nothing } from "./vendor/lit-html.js";
+import { typedTime, zone } from "./format.js";
 
 /** The form that is open, and what the last one has done. */
 let open = null, done = null;
@@ -24,8 +25,9 @@ export const forget = () => {
 async function send(app) {
   const form = open;
   const values = { ...form.values };
-  for (const { name, type, value } of form.fields) {
+  for (const { name, type, value, isTime } of form.fields) {
     values[name] ??= value ?? (type === "checkbox" ? false : null);
+    if (isTime) values[name] = typedTime(values[name] ?? "");
     if (type === "number" && typeof values[name] === "string") values[name] = values[name] === "" ? null : Number(values[name]);
   }
   [form.isSending, form.error] = [true, null];
@@ -50,7 +52,7 @@ const control = (app, form, field) => {
   };
   const value = form.values[field.name] ?? field.value ?? "";
   if (field.type === "checkbox") return html`<label class="check"><input type="checkbox" .checked=${Boolean(value)} @change=${change}> ${field.label}</label>`;
-  return html`<label>${field.label}${field.type === "textarea"
+  return html`<label>${field.label}${field.isTime ? `, ${zone()}` : ""}${field.type === "textarea"
     ? html`<textarea rows="6" spellcheck="false" .value=${value} @input=${change}></textarea>`
     : html`<input type=${field.type ?? "text"} autocomplete="off" spellcheck="false" ?required=${field.isRequired} placeholder=${field.hint ?? ""} .value=${String(value)} @input=${change}>`}</label>`;
 };

@@ -52,14 +52,14 @@ const overview = {
         { title: "Records in", unit: "per second, by topic", lines: lines.records_in, show: rate },
         { title: "Consumer lag", unit: "records, by group", lines: lines.lag, show: count },
         ...(lines.produce_p99_ms ? [{ title: "Produce latency", unit: `p99, node ${data.node}`, lines: [{ name: "p99", values: lines.produce_p99_ms }], show: span, isLog: true }] : []),
-        { title: "Log size", unit: "by node", lines: lines.log_bytes, show: size },
+        ...(lines.log_bytes.length ? [{ title: "Log size", unit: "by node", lines: lines.log_bytes, show: size }] : []),
       ])}
       <h2>Nodes</h2>${table(NODE_HEADS, nodeRows(of.nodes, data.node), "", "Nodes")}${command("chronik status")}`;
   },
 };
 
 const readers = (groups) => groups.length
-  ? groups.slice(0, 6).map(({ group, lag }) => html`<span><a href=${link("groups", group)}>${group}</a> <span class=${lag > 1000 ? "warn" : "muted"}>${count(lag)}</span></span> `)
+  ? groups.map(({ group, lag }) => html`<span><a href=${link("groups", group)}>${group}</a> <span class=${lag > 1000 ? "warn" : "muted"}>${count(lag)}</span></span> `)
   : html`<span class="muted">no group</span>`;
 
 const topics = {
@@ -69,7 +69,7 @@ const topics = {
     const rows = data.topics.map((topic) => row([
       [html`<a href=${link("topics", topic.topic)}>${topic.topic}</a>${topic.is_record_count_bound ? html`<span class="tag">compacted</span>` : nothing}${topic.offline_count ? failed("") : topic.behind_count ? warned("") : nothing}`, "wrap"],
       [(topic.is_record_count_bound ? "≤ " : "") + count(topic.record_count), "n"], [size(topic.size_bytes), "n"], [rate(topic.rate), "n wide"],
-      [topic.partition_count, "n wide"], [topic.replica_count, "n wide"], [readers(topic.groups), "readers"],
+      [topic.partition_count, "n wide"], [topic.replica_count, "n wide"], [html`${readers(topic.groups)}${topic.group_count > topic.groups.length ? html`<a href=${link("topics", topic.topic, "groups")}>all ${count(topic.group_count)}</a>` : nothing}`, "readers"],
     ]));
     return html`<h1>Topics</h1><p class="sub">What is stored, and who reads it with how much to go.</p>
       <div class="tools">${finder(query, "Find a topic", app.change)}
@@ -93,7 +93,7 @@ const topic = {
   draw(data, app, [name, tab = "messages"], query) {
     const sum = (field) => data.partitions.reduce((all, partition) => all + (field(partition) ?? 0), 0);
     const records = sum(({ start, end }) => end - start);
-    return html`<h1>${name}</h1><p class="sub">${data.is_compacted ? "≤ " : ""}${counted(records, "record")}, ${size(sum(({ size_bytes: bytes }) => bytes))},
+    return html`<h1>${name}</h1><p class="sub">${data.is_compacted ? "≤ " : ""}${counted(records, "record")}, ${data.partitions.some(({ size_bytes: bytes }) => bytes !== null) ? `${size(sum(({ size_bytes: bytes }) => bytes))},` : ""}
       ${counted(data.partitions.length, "partition")}, ${rate(data.rate)} per second</p>
       <div class="tabs" role="navigation" aria-label="Parts of the topic">${Object.entries(TABS).map(([key, text]) => html`<a href=${link("topics", name, key)} aria-current=${key === tab ? "page" : nothing}>${text}</a>`)}</div>
       ${(TOPIC_TABS[tab] ?? TOPIC_TABS.messages)(data, app, name, query)}`;
@@ -118,7 +118,7 @@ const TOPIC_TABS = {
     })} ${button(app, "Replicas…", {
       title: `Replicas of ${name}`, path: `${path(name)}/replicas`, verb: "Change", text: "Copies are made in the background.",
       fields: [{ name: "count", label: "Copies of each partition", type: "number", value: data.partitions[0]?.replicas.length ?? 1, isRequired: true }],
-    })} ${button(app, "Trim…", { ...deletion(`old records of ${name}`, name, `${path(name)}/trim`, null, [{ name: "before", label: "Older than", hint: "2d, 2026-12-21, or end for all", isRequired: true }]), verb: "Delete records" })}
+    })} ${button(app, "Trim…", { ...deletion(`old records of ${name}`, name, `${path(name)}/trim`, null, [{ name: "before", label: "Older than", isTime: true, hint: "2d, 2026-12-21, or end for all", isRequired: true }]), verb: "Delete records" })}
     ${button(app, "Delete…", { ...deletion(name, name, `${path(name)}/delete`, () => (location.hash = "#/topics")), verb: "Delete topic" })}</p>
     ${command(`chronik topic describe ${word(name)}`)}`,
   groups: (data) => html`${table([["Group"], ["State"], ["Members", "n"], ["Lag", "n"]],
@@ -191,7 +191,7 @@ const group = {
       ${table([["Topic"], ["Partition", "n"], ["Lag"], ["Committed", "n"], ["End", "n wide"], ["Member", "wide"]], rows, "It has committed nothing and reads nothing.", "Partitions")}
       <p class="actions">${button(app, "Reset…", {
         title: `Where ${id} goes on`, path: `groups/${encodeURIComponent(id)}/reset`, verb: "Reset", text: "Its members must have stopped. Records between are read again, or skipped.",
-        fields: [{ name: "to", label: "To", hint: "start, end, 2h, 21:30 or 2026-12-21T21:30", isRequired: true }, { name: "topic", label: "Topic", hint: "all that it reads" }],
+        fields: [{ name: "to", label: "To", isTime: true, hint: "start, end, 2h, 21:30 or 2026-12-21T21:30", isRequired: true }, { name: "topic", label: "Topic", hint: "all that it reads" }],
         body: ({ to, topic: only }) => ({ to, topic: only || null }),
       })} ${button(app, "Delete…", { ...deletion(id, id, `groups/${encodeURIComponent(id)}/delete`, () => (location.hash = "#/groups")), verb: "Delete group" })}</p></div>
       <div><h2>Members</h2>${table([["Client"], ["Host"], ["Partitions", "n"]], members, "Nobody is here.", "Members")}
@@ -218,7 +218,7 @@ const nodes = {
     ]));
     return html`<h1>Nodes</h1><p class="sub">What each node does, how much room it has, and whether it may be restarted.</p>
       ${table(NODE_HEADS, nodeRows(data.nodes, data.node), "", "Nodes")}
-      <h2>Restarts</h2><ul class="todo panel">${stops}</ul>
+      <h2>Restarts</h2>${data.may_describe ? html`<ul class="todo panel">${stops}</ul>` : html`<p class="panel empty">Disks, moves and restarts need DESCRIBE on the cluster.</p>`}
       ${moves.length ? html`<h2>${counted(data.move_count, "partition")} on the way</h2>${table([["Topic"], ["Partition", "n"], ["To node"], ["From node", "wide"], ["Left to copy", "n"]], moves, "", "Moves")}
         <p class="actions">${button(app, "Leave all where they were…", { title: "Partitions stay", path: "moves/cancel", verb: "Cancel the moves", text: "What was copied is removed.", fields: [] })}</p>` : nothing}
       <h2>Clients</h2>${connected(app)}
@@ -250,7 +250,7 @@ function happened(app, about) {
 
 const events = {
   title: () => "Events",
-  want: () => "nodes",
+  want: () => "pulse",
   draw: (_, app, __, query) => html`<h1>Events</h1><p class="sub">Changes of leaders, replicas, groups, nodes and settings, with their causes. The newest first.</p>
     <div class="tools"><input type="search" placeholder="A topic, a group or a node   /" aria-label="About" .value=${query.get("about") ?? ""} @change=${(event) => app.change("about", event.target.value.trim())}></div>
     ${happened(app, query.get("about"))}${command(`chronik events${query.get("about") ? ` ${word(query.get("about"))}` : ""}`)}`,

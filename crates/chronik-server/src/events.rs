@@ -88,6 +88,7 @@ impl<S: Subscriber> Layer<S> for Keeper {
         if STEPS_BEGIN.iter().any(|begin| fields.message.starts_with(begin)) {
             return;
         }
+        let is_about_group = fields.is_about_group;
         let (mut text, about) = fields.into_text();
         text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
         self.events.add(Event {
@@ -96,6 +97,7 @@ impl<S: Subscriber> Layer<S> for Keeper {
             number: 0,
             is_warning: *metadata.level() <= Level::WARN,
             about,
+            is_about_group,
             text,
         });
     }
@@ -106,6 +108,7 @@ struct Fields {
     message: String,
     /// The group or topic.
     about: Option<String>,
+    is_about_group: bool,
     /// Why it has happened, where the line tells.
     reason: Option<String>,
     /// Everything else.
@@ -116,7 +119,9 @@ impl Fields {
     fn put(&mut self, field: &Field, value: &str) {
         match field.name() {
             "message" => value.clone_into(&mut self.message),
-            "group" | "topic" => self.about = Some(value.to_owned()),
+            name @ ("group" | "topic") => {
+                (self.about, self.is_about_group) = (Some(value.to_owned()), name == "group");
+            }
             "reason" => self.reason = Some(value.trim_end_matches(NO_REASON).to_owned()),
             name => self.others.push(format!("{} {value}", name.replace('_', " "))),
         }

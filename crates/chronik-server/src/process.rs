@@ -303,6 +303,7 @@ fn start_and_wait(
     let listener_settings = config.listener_settings()?;
     let mut certificates = Vec::new();
     let proof = config.node_proof()?;
+    let console_keys = http::console_keys(&config, &proof);
     let mut entrances = listener_settings.into_iter().map(|settings| {
         let tls = settings.tls.map(|tls| LiveTls::open(settings.shown, tls)).transpose()?;
         certificates.extend(tls.clone());
@@ -313,6 +314,7 @@ fn start_and_wait(
             mechanisms: settings.mechanisms,
             is_login_optional: settings.is_lenient,
             nodes: Some((config.node_id, proof.clone())),
+            console_keys: console_keys.clone(),
         };
         Ok::<_, TlsError>(Arc::new(entrance))
     });
@@ -365,7 +367,7 @@ fn start_and_wait(
         Some(http) => {
             let listening: Vec<String> = http.addresses().iter().map(ToString::to_string).collect();
             let is_loopback = http.addresses().iter().all(|address| address.ip().is_loopback());
-            let site = Site::of_node(&config, is_loopback, &addresses, &telemetry)?;
+            let site = Site::of_node(&config, is_loopback, &sockets, &telemetry)?;
             let key = site.key.as_ref().map(|key| format!("/{}", key.query())).unwrap_or_default();
             console_url = http.url().filter(|_| site.console.is_some()).map(|url| url + &key);
             let worker = http.serve(site, Arc::clone(&on_panic))?;

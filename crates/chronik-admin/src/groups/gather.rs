@@ -15,7 +15,7 @@ use chronik_types::TopicPartition;
 use super::Member;
 use crate::error::{error_of, reason};
 use crate::layout::Layout;
-use crate::offsets::Offsets;
+use crate::offsets::{Offsets, in_order};
 
 /// From this version on one `OffsetFetch` is about many groups.
 const MANY_GROUPS_VERSION: i16 = 8;
@@ -50,6 +50,22 @@ pub struct Gathered {
     pub missing: Vec<String>,
 }
 
+impl Gathered {
+    /// The group of this id.
+    pub fn get(&self, id: &str) -> Option<&GatheredGroup> {
+        self.groups.get(self.place(id)?)
+    }
+
+    /// The groups that read a topic.
+    pub fn readers_of(&self, topic: &Arc<str>) -> impl Iterator<Item = &GatheredGroup> {
+        self.groups.iter().filter(move |group| group.topics().contains(topic))
+    }
+
+    pub(crate) fn place(&self, id: &str) -> Option<usize> {
+        self.groups.binary_search_by(|group| group.id.as_str().cmp(id)).ok()
+    }
+}
+
 /// Asks every node for the groups that it coordinates, their members and their commits.
 pub fn gather_groups(client: &Client, deadline: Deadline) -> Gathered {
     let mut gathered = list_groups(client, deadline);
@@ -79,7 +95,7 @@ pub(super) fn list_groups(client: &Client, deadline: Deadline) -> Gathered {
 }
 
 /// Adds members and commits to groups whose coordinators are known.
-pub(super) fn add_details(client: &Client, groups: &mut [GatheredGroup], deadline: Deadline) {
+pub(crate) fn add_details(client: &Client, groups: &mut [GatheredGroup], deadline: Deadline) {
     add_members(client, groups, deadline);
     add_commits(client, groups, deadline);
 }
@@ -213,7 +229,9 @@ impl GatheredGroup {
     pub fn topics(&self) -> BTreeSet<&Arc<str>> {
         let committed = self.commits.iter().flat_map(BTreeMap::keys);
         let assigned = self.members.iter().flat_map(|member| &member.partitions);
-        committed.chain(assigned).map(|id| &id.topic).collect()
+        let mut topics: Vec<_> = committed.chain(assigned).map(|id| &id.topic).collect();
+        topics.dedup_by(|one, other| Arc::ptr_eq(one, other));
+        topics.into_iter().collect()
     }
 
     /// Records that it has not read, over all partitions of its topics: also of those without a commit.
@@ -225,12 +243,12 @@ impl GatheredGroup {
 
     /// The same for one topic.
     pub fn lag_in(&self, topic: &Arc<str>, layout: &Layout, starts: &Offsets, ends: &Offsets) -> Option<u64> {
-        let commits = self.commits.as_ref()?;
+        let mut commits = in_order(self.commits.as_ref()?, topic);
+        let (mut starts, mut ends) = (in_order(starts, topic), in_order(ends, topic));
         let mut sum = 0_u64;
         for partition in layout.topics.get(topic).map_or(&[][..], |topic| &topic.partitions) {
-            let id = TopicPartition::new(Arc::clone(topic), partition.index);
-            let (start, end) = (starts.get(&id)?.offset, ends.get(&id)?.offset);
-            sum = sum.saturating_add(lag_of(commits.get(&id).copied(), start, end));
+            let (start, end) = (starts(partition.index)?.offset, ends(partition.index)?.offset);
+            sum = sum.saturating_add(lag_of(commits(partition.index).copied(), start, end));
         }
         Some(sum)
     }

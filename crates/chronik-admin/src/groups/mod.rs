@@ -7,6 +7,7 @@ mod members;
 use serde::Serialize;
 
 pub use detail::{GroupDetail, GroupPartition, describe_group, members_refusal};
+pub(crate) use gather::add_details;
 pub use gather::{Gathered, GatheredGroup, gather_groups};
 pub use members::Member;
 

@@ -168,19 +168,19 @@ options! {
         /// 9644 of this machine's own address 127.0.0.1, or the next that is free up to 9653; 0 has the system choose one, which the
         /// log then shows.
         "http.port" http_port: Option<u16> = "" in 0..=65_535, shown "9644 on 127.0.0.1 alone";
-        /// The address or host name that the HTTP port listens on. It knows no passwords; where strangers reach `bind`,
+        /// The address or host name that the HTTP port listens on. Where strangers reach `bind` and the cluster is not secured,
         /// set this to an address that they do not.
         "http.bind" http_bind: Option<Host> = "", shown "`bind`";
         /// Names by which browsers reach the HTTP port, separated by commas, beside addresses, `localhost` and what `advertise` says.
-        /// The console answers to no other name, or a web page could read it through the browser of who may see it.
+        /// Without TLS the console answers to no other name, or a web page could read it through the browser of who may see it.
         "http.hosts" http_hosts: Option<String> = "";
         /// What the console on the HTTP port shows: `read` is everything, `metadata` leaves out keys, values and headers of records,
-        /// and with `off` there is none. With `write` topics and groups can be changed too, by who has come by the link with a key that the
-        /// start message shows. There is no other log-in. Unset, it is `read` where the port listens on the loopback address alone,
-        /// and `off` elsewhere.
-        "console" console: Option<ConsoleAccess> = "", shown "`read` on the loopback address, else `off`";
-        /// A file with settings of Kafka's clients, such as `security.protocol` and `sasl.jaas.config`: by these the console connects to the
-        /// cluster's nodes, where they ask for TLS or a log-in. It shows what that user may see.
+        /// and with `off` there is none. With `write` topics and groups can be changed too: as the ACLs allow where visitors log in,
+        /// and elsewhere by the link with a key that the start message shows. Unset, it is `read` where the cluster has a log-in or the
+        /// port listens on the loopback address alone, and passwords are taken over TLS or loopback only. Set, they are taken in clear text too.
+        "console" console: Option<ConsoleAccess> = "", shown "`read` with a log-in or on the loopback address, else `off`";
+        /// A file with settings of Kafka's clients, such as `security.protocol` and `ssl.keystore.location`, by which the console connects
+        /// for visitors who do not log in: where the cluster knows its clients by certificates alone, and for programs that show `metrics.token`.
         "console.client.config" console_client_config: Option<PathBuf> = "";
         /// The threads that serve connections.
         "num.network.threads" num_network_threads: Option<usize> = "" in 1..=1024, shown "the number of cores";

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_console::{Answer, Console, Origin, Request};
-use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use hyper::header::{
     CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST, HeaderName, HeaderValue,
@@ -15,37 +14,32 @@ use tokio::sync::mpsc;
 
 use super::body::AnswerBody;
 use super::site::Site;
+use super::transport::Caller;
 
 /// Where a page hears of changes: `live?want=overview`.
 const LIVE: &str = "live";
 /// Events that wait for a slow browser. It misses those that come meanwhile.
-const EVENTS_MAX: usize = 1;
-/// Bytes of a change: a record may have as many.
-const CHANGE_BYTES_MAX: usize = 1024 * 1024;
+const EVENTS_MAX: usize = 2;
 /// Nothing but what this port serves; no page of others shows it in a frame.
 const POLICY: &str =
     "default-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; object-src 'none'";
 
 /// What a request says of who sends it.
-pub(super) fn origin(request: &hyper::Request<Incoming>) -> Origin<'_> {
+pub(super) fn origin(request: &hyper::Request<Incoming>, caller: Caller) -> Origin<'_> {
     let header = |name: HeaderName| request.headers().get(name).map(|value| value.to_str().unwrap_or("?"));
     Origin {
         host: header(HOST).or_else(|| request.uri().authority().map(hyper::http::uri::Authority::as_str)),
         origin: header(ORIGIN),
         fetch_site: header(HeaderName::from_static("sec-fetch-site")),
+        is_encrypted: caller.is_encrypted,
     }
-}
-
-/// Whether the one who asks may change something: a page of the console, with the key.
-fn may_change(site: &Site, request: &hyper::Request<Incoming>, port: u16) -> bool {
-    site.key.as_ref().is_some_and(|key| key.is_in_cookies(request.headers(), port))
 }
 
 /// Who has come by the link with the key gets it as a cookie, and the page without it in the address.
 pub(super) fn enter(
     site: &Site,
     request: &hyper::Request<Incoming>,
-    port: u16,
+    caller: Caller,
 ) -> Option<Response<AnswerBody>> {
     let key = site.key.as_ref().filter(|_| request.uri().path() == "/")?;
     if !key.is_in_query(request.uri().query()?) {
@@ -55,61 +49,28 @@ pub(super) fn enter(
     *response.status_mut() = StatusCode::SEE_OTHER;
     put_headers(&mut response, "text/plain");
     response.headers_mut().insert(LOCATION, HeaderValue::from_static("./"));
-    response.headers_mut().insert(SET_COOKIE, HeaderValue::from_str(&key.cookie(port)).ok()?);
+    response.headers_mut().insert(SET_COOKIE, HeaderValue::from_str(&key.cookie(caller)).ok()?);
     Some(response)
 }
 
-/// What this visitor may do.
-pub(super) fn session(
-    site: &Site,
-    request: &hyper::Request<Incoming>,
-    port: u16,
-) -> Option<Response<AnswerBody>> {
-    let is_asked = request.uri().path().strip_prefix(Console::API) == Some("session");
-    is_asked.then(|| {
-        let answer = serde_json::json!({ "may_change": may_change(site, request, port) });
-        let mut response = Response::new(AnswerBody::from(Bytes::from(answer.to_string())));
-        put_headers(&mut response, "application/json");
-        response
-    })
-}
-
-/// Makes a change for who may. Other pages could send a form, but neither JSON nor the cookie.
+/// Makes a change on a thread that may wait, and logs it.
 pub(super) async fn change(
-    site: &Site,
-    request: hyper::Request<Incoming>,
-    port: u16,
+    console: Arc<Console>,
+    who: String,
+    path: String,
+    body: Bytes,
 ) -> Response<AnswerBody> {
-    let refuse = |status: u16, reason: &str| respond(Answer::refusal(status, reason));
-    let Some(console) = site.console.as_ref().filter(|console| console.takes_changes()) else {
-        return refuse(405, "Nothing can be changed here: CHRONIK_CONSOLE=write allows it.");
-    };
-    let is_json = request.headers().get(CONTENT_TYPE).is_some_and(|kind| kind == "application/json");
-    if !is_json || request.headers().get(ORIGIN).is_none() {
-        return refuse(403, "Changes are taken from the pages of the console.");
-    }
-    if !may_change(site, &request, port) {
-        return refuse(
-            403,
-            "To change something, open the console by the link that the node's start message shows.",
-        );
-    }
-    let (console, path) = (Arc::clone(console), request.uri().path().to_owned());
-    let Ok(body) = Limited::new(request.into_body(), CHANGE_BYTES_MAX).collect().await else {
-        return refuse(413, "The change is too long.");
-    };
-    let body = body.to_bytes();
     let changing = move || {
         let answer = console.change(&path, &body);
         let outcome = String::from_utf8_lossy(&answer.body);
-        tracing::info!("Somebody has asked the console for {path}: {outcome}");
+        tracing::info!("{who} has asked the console for {path}: {outcome}");
         answer
     };
     match tokio::task::spawn_blocking(changing).await {
         Ok(answer) => respond(answer),
         Err(error) => {
             tracing::error!("The console could not make a change: {error}");
-            refuse(500, "The console has failed at this; the node's log says why.")
+            respond(Answer::refusal(500, "The console has failed at this; the node's log says why."))
         }
     }
 }
@@ -140,13 +101,18 @@ pub(super) fn wanted(request: &hyper::Request<Incoming>) -> Option<String> {
     is_live.then(|| Console::decode(want))
 }
 
-/// A stream of events.
-pub(super) fn watch(console: &Arc<Console>, want: String) -> Response<AnswerBody> {
+/// A stream of events, which ends when `is_allowed` says no.
+pub(super) fn watch(
+    console: Arc<Console>,
+    want: String,
+    is_allowed: impl Fn() -> bool + Send + 'static,
+) -> Response<AnswerBody> {
     let (sender, events) = mpsc::channel(EVENTS_MAX);
-    let console = Arc::clone(console);
     // The first event may take a moment.
     tokio::task::spawn_blocking(move || {
-        let sink = move |event| !matches!(sender.try_send(event), Err(mpsc::error::TrySendError::Closed(_)));
+        let sink = move |event| {
+            is_allowed() && !matches!(sender.try_send(event), Err(mpsc::error::TrySendError::Closed(_)))
+        };
         console.watch(&want, Box::new(sink));
     });
     let mut response = Response::new(AnswerBody::Events(events));
@@ -158,7 +124,7 @@ pub(super) fn watch(console: &Arc<Console>, want: String) -> Response<AnswerBody
     response
 }
 
-fn respond(answer: Answer) -> Response<AnswerBody> {
+pub(super) fn respond(answer: Answer) -> Response<AnswerBody> {
     let mut response = Response::new(AnswerBody::from(answer.body));
     *response.status_mut() = StatusCode::from_u16(answer.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     put_headers(&mut response, answer.content_type);

@@ -1,18 +1,21 @@
-//! The key to the console's changes: a secret in the link that the start message shows.
+//! Secrets that browsers hold: the key in the link that the start message shows, and the key of a session.
 //!
-//! Who opens the link gets a cookie that no script reads and that the browser sends with the console's own pages alone.
+//! Both are kept in a cookie that no script reads and that the browser sends with the console's own pages alone.
 
 use std::fmt::Write as _;
 
+use chronik_security::Secret;
 use hyper::HeaderMap;
 use hyper::header::COOKIE;
+
+use super::transport::Caller;
 
 /// Bytes of the secret.
 const KEY_BYTES: usize = 16;
 /// The name of the cookie begins so. The port follows, as browsers give the cookies of a machine to all of its ports.
 const COOKIE_NAME: &str = "chronik-console";
 
-/// A secret of 128 bits, drawn anew at each start.
+/// A secret of 128 bits.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Key(String);
 
@@ -23,7 +26,7 @@ impl std::fmt::Debug for Key {
 }
 
 impl Key {
-    /// A new one; `None` where the system has no random bytes, and then nobody may change anything.
+    /// A new one; `None` where the system has no random bytes.
     pub(super) fn draw() -> Option<Self> {
         let mut bytes = [0; KEY_BYTES];
         getrandom::fill(&mut bytes).ok()?;
@@ -44,14 +47,20 @@ impl Key {
         query.strip_prefix("key=").is_some_and(|given| self.is(given))
     }
 
-    /// The cookie for who has come by the link.
-    pub(super) fn cookie(&self, port: u16) -> String {
-        format!("{COOKIE_NAME}-{port}={}; HttpOnly; SameSite=Strict", self.0)
+    /// The key as a secret to make other keys from.
+    pub(super) fn secret(&self) -> Secret {
+        self.0.as_str().into()
+    }
+
+    /// The cookie that holds it. One that is set over TLS is sent over TLS only.
+    pub(super) fn cookie(&self, caller: Caller) -> String {
+        let secure = if caller.is_encrypted { "; Secure" } else { "" };
+        format!("{}{}; HttpOnly; SameSite=Strict{secure}", cookie_name(caller), self.0)
     }
 
     /// Whether a request has that cookie.
-    pub(super) fn is_in_cookies(&self, headers: &HeaderMap, port: u16) -> bool {
-        let name = format!("{COOKIE_NAME}-{port}=");
+    pub(super) fn is_in_cookies(&self, headers: &HeaderMap, caller: Caller) -> bool {
+        let name = cookie_name(caller);
         let cookies = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
         let mut cookies = cookies.flat_map(|cookies| cookies.split(';'));
         cookies.any(|cookie| cookie.trim().strip_prefix(&name).is_some_and(|given| self.is(given)))
@@ -62,6 +71,11 @@ impl Key {
         let differences = self.0.bytes().zip(given.bytes()).map(|(own, given)| own ^ given);
         given.len() == self.0.len() && differences.fold(0, |all, difference| all | difference) == 0
     }
+}
+
+/// With its `=`. A browser lets no plain page replace a cookie of TLS, so the two have different names.
+fn cookie_name(caller: Caller) -> String {
+    format!("{COOKIE_NAME}-{}{}=", caller.port, if caller.is_encrypted { "-tls" } else { "" })
 }
 
 #[cfg(test)]
@@ -76,14 +90,15 @@ mod tests {
         for wrong in ["", "key=", "key", &other.query()[1..], &key.query()[1..20]] {
             assert!(!key.is_in_query(wrong), "{wrong}");
         }
+        let at = |port| Caller { address: [127, 0, 0, 1].into(), port, is_encrypted: false, is_node: false };
         let with = |cookie: &str| {
             let mut headers = HeaderMap::new();
             headers.insert(COOKIE, cookie.parse().unwrap());
-            key.is_in_cookies(&headers, 9644)
+            key.is_in_cookies(&headers, at(9644))
         };
-        let cookie = key.cookie(9644);
+        let cookie = key.cookie(at(9644));
         let cookie = cookie.split(';').next().unwrap();
         assert!(with(cookie) && with(&format!("a=b; {cookie}")));
-        assert!(!with(&key.cookie(9645)) && !with(&other.cookie(9644)) && !with("a=b"));
+        assert!(!with(&key.cookie(at(9645))) && !with(&other.cookie(at(9644))) && !with("a=b"));
     }
 }

@@ -5,14 +5,17 @@
 //! connections, header bytes and the time of the whole exchange. A page of the console that stays open has a connection of
 //! another kind, over which it hears of changes.
 
+mod api;
 mod body;
 mod client;
 mod cluster;
 mod console;
 mod key;
+mod login;
 mod routes;
 mod site;
 mod strangers;
+mod transport;
 
 use std::convert::Infallible;
 use std::io;
@@ -34,6 +37,7 @@ use crate::threads::{OnPanic, Worker};
 pub use client::{CheckError, HealthCheck, Url};
 pub use key::Key;
 pub use site::{Site, serve_console};
+pub use transport::console_keys;
 
 /// Connections that are served at once; more wait to be accepted.
 pub const CONNECTIONS_MAX: usize = 64;
@@ -41,7 +45,7 @@ pub const CONNECTIONS_MAX: usize = 64;
 pub const HEADER_BYTES_MAX: usize = 16 * 1024;
 /// Headers of a request.
 pub const HEADERS_MAX: usize = 64;
-/// How long the headers of a request may take to arrive.
+/// How long the headers of a request may take to arrive, and before them the first byte with its handshake.
 pub const HEADER_MS_MAX: u64 = 5_000;
 /// How long a request may take, from its connection to the last byte of the answer.
 pub const EXCHANGE_MS_MAX: u64 = 30_000;
@@ -108,6 +112,9 @@ impl HttpPort {
             runtime.block_on(async move {
                 let streams = Arc::new(Semaphore::new(STREAMS_MAX));
                 let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+                if let Some((tls, telemetry)) = site.transports.tls.clone().zip(site.telemetry.as_ref()) {
+                    tokio::spawn(tls.follow(*telemetry.clock()));
+                }
                 for socket in sockets {
                     tokio::spawn(accept(
                         socket,
@@ -155,12 +162,17 @@ struct Permits {
 
 async fn exchange(stream: TcpStream, peer: SocketAddr, site: Arc<Site>, permits: Permits) {
     let permits = Arc::new(permits);
-    let port = stream.local_addr().map_or(0, |address| address.port());
+    let accepting =
+        tokio::time::timeout(Duration::from_millis(HEADER_MS_MAX), site.transports.accept(stream, peer));
+    let (stream, caller) = match accepting.await.unwrap_or_else(|late| Err(late.into())) {
+        Ok(accepted) => accepted,
+        Err(error) => return tracing::debug!("A connection from {peer} to the HTTP port failed: {error}"),
+    };
     let held = Arc::clone(&permits);
     let service = service_fn(move |request| {
         let (site, permits) = (Arc::clone(&site), Arc::clone(&held));
         async move {
-            let (answer, is_stream) = routes::answer(&site, request, port).await;
+            let (answer, is_stream) = routes::answer(&site, request, caller).await;
             if is_stream {
                 let Ok(permit) = Arc::clone(&permits.streams).try_acquire_owned() else {
                     return Ok::<_, Infallible>(routes::too_many_streams());

@@ -10,10 +10,12 @@ use hyper::header::{ACCEPT, ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderMap};
 use hyper::{Method, Request, Response, StatusCode};
 use serde_json::{Value, json};
 
+use super::api;
 use super::body::AnswerBody;
 use super::console;
 use super::site::Site;
 use super::strangers;
+use super::transport::Caller;
 use crate::health::Step;
 use crate::metrics::{OPENMETRICS, PLAIN, Telemetry};
 
@@ -27,22 +29,33 @@ const JSON: &str = "application/json";
 pub(super) const TEXT: &str = "text/plain; charset=utf-8";
 
 const LIST: &str = "/cluster\n/health/live\n/health/ready\n/metrics\n";
-const NO_CONSOLE: &str = "There is no console here. It has no log-in, so it is off where others may reach this port; \
+const NO_CONSOLE: &str = "There is no console here. Without a log-in it is off where others may reach this port; \
                           CHRONIK_CONSOLE=read turns it on.\n";
 
 pub(super) type Answer = Response<AnswerBody>;
 
-/// The answer, and whether it is a stream that stays open. `port` is where the request came in.
-pub(super) async fn answer(site: &Site, request: Request<Incoming>, port: u16) -> (Answer, bool) {
+/// The answer, and whether it is a stream that stays open.
+pub(super) async fn answer(site: &Site, request: Request<Incoming>, caller: Caller) -> (Answer, bool) {
+    let path = request.uri().path();
+    let is_of_console = path.starts_with(Console::API);
+    let is_of_node = LIST.lines().any(|known| known == path);
+    // Where visitors log in, the console sees to its own paths.
     if let Some(telemetry) = &site.telemetry
+        && (is_of_node || site.logins.is_none())
+        && !caller.is_node
         && !strangers::is_trusted(telemetry, request.headers())
     {
         return (for_stranger(telemetry, &request).await, false);
     }
-    if *request.method() == Method::POST && request.uri().path().starts_with(Console::API) {
-        return match site.guard.refusal(console::origin(&request)) {
-            Some(refusal) => (respond_json(StatusCode::FORBIDDEN, &json!({ "error": refusal })), false),
-            None => (console::change(site, request, port).await, false),
+    // The files of the pages are no secret, nor is whether a node lives.
+    let is_guarded = is_of_console || site.is_guarded_whole && matches!(path, "/metrics" | "/cluster");
+    if is_guarded && let Some(refusal) = site.guard.refusal(console::origin(&request, caller)) {
+        return (respond_json(StatusCode::FORBIDDEN, &json!({ "error": refusal })), false);
+    }
+    if is_of_console && matches!(*request.method(), Method::GET | Method::HEAD | Method::POST) {
+        return match &site.console {
+            Some(shared) => api::answer(site, shared, request, caller).await,
+            None => (respond_json(StatusCode::FORBIDDEN, &json!({ "error": NO_CONSOLE.trim() })), false),
         };
     }
     let request = &request;
@@ -52,16 +65,7 @@ pub(super) async fn answer(site: &Site, request: Request<Incoming>, port: u16) -
         refused.headers_mut().insert(ALLOW, hyper::header::HeaderValue::from_static("GET, HEAD"));
         return (refused, false);
     }
-    let path = request.uri().path();
-    let is_of_console = path.starts_with(Console::API);
-    // The files of the pages are no secret, nor is whether a node lives.
-    let is_guarded = is_of_console || site.is_guarded_whole && matches!(path, "/metrics" | "/cluster");
-    if is_guarded && let Some(refusal) = site.guard.refusal(console::origin(request)) {
-        return (respond_json(StatusCode::FORBIDDEN, &json!({ "error": refusal })), false);
-    }
-    if let Some(answer) =
-        console::enter(site, request, port).or_else(|| console::session(site, request, port))
-    {
+    if let Some(answer) = console::enter(site, request, caller) {
         return (answer, false);
     }
     if let Some(telemetry) = &site.telemetry
@@ -77,14 +81,8 @@ pub(super) async fn answer(site: &Site, request: Request<Incoming>, port: u16) -
     match &site.console {
         // Programs are told what there is, as they always were.
         _ if path == "/" && !accepts_pages => (respond(StatusCode::OK, TEXT, LIST.to_owned()), false),
-        Some(console) => match console::wanted(request) {
-            Some(want) => (console::watch(console, want), true),
-            None => (console::answer(console, request).await, false),
-        },
+        Some(console) => (console::answer(console, request).await, false),
         None if path == "/" => (respond(StatusCode::OK, TEXT, format!("{LIST}\n{NO_CONSOLE}")), false),
-        None if is_of_console => {
-            (respond_json(StatusCode::FORBIDDEN, &json!({ "error": NO_CONSOLE.trim() })), false)
-        }
         None => (
             respond(
                 StatusCode::NOT_FOUND,

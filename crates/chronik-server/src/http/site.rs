@@ -1,33 +1,42 @@
 //! What a port serves, and to whom.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
 use std::sync::Arc;
 
 use chronik_admin::{Connected, Event};
 use chronik_broker::{Connection, Introduction};
-use chronik_client::{Address, Bootstrap, Security, parse_properties};
+use chronik_client::{Address, Bootstrap, Security, Visitor, parse_properties};
 use chronik_console::{Access, Console, Entry, Guard, Surroundings};
+use chronik_metadata::MetadataLog as _;
+use chronik_security::{Principal, Secret};
 use chronik_types::TimestampMs;
 use parking_lot::Mutex;
 
 use super::key::Key;
+use super::login::{Logins, security_of};
+use super::transport::Transports;
 use crate::clock::Clock;
 use crate::config::{Config, ConsoleAccess};
 use crate::health::Step;
 use crate::logging;
 use crate::metrics::{ApiStats, LATENCY_BOUNDS_US, Telemetry};
+use crate::net::Socket;
 use crate::system;
 use crate::threads::OnPanic;
+use crate::tls::{ClientAuth, LiveTls, TlsSettings};
 
 /// Produce, by its number in the protocol.
 const PRODUCE: i16 = 0;
+/// The super user of every cluster with a secret. The console asks as this user where the HTTP ports of the nodes are.
+const ADMIN: &str = "admin";
 
 /// What a port serves.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Site {
     /// What is told of the process; `None` where it runs no node.
     pub telemetry: Option<Arc<Telemetry>>,
-    /// The console, where there is one.
+    /// The console of callers that have not logged in, where there is a console.
     pub console: Option<Arc<Console>>,
     /// What somebody must have who changes something; `None` where nobody can.
     pub key: Option<Key>,
@@ -35,33 +44,70 @@ pub struct Site {
     pub guard: Guard,
     /// Whether it keeps them out of the rest too. A port that somebody has set may be scraped by any name.
     pub is_guarded_whole: bool,
+    /// The log-in, where the cluster has one.
+    pub(super) logins: Option<Arc<Logins>>,
+    /// Whether `console` connects as the operator has said. Where visitors log in, the token opens it then.
+    pub(super) has_client_config: bool,
+    pub(super) transports: Transports,
 }
 
 impl Site {
     /// What a node serves whose HTTP port is on the loopback address alone, or is not.
-    /// `kafka` are the addresses that clients connect to.
+    /// `kafka` are the sockets that clients connect to.
     pub fn of_node(
         config: &Config,
         is_loopback: bool,
-        kafka: &[SocketAddr],
+        kafka: &[Socket],
         telemetry: &Arc<Telemetry>,
     ) -> Result<Self, String> {
-        let entry = Entry {
-            bootstrap: Bootstrap {
-                addresses: own_addresses(kafka),
-                origin: "this node".to_owned(),
-                security: security(config)?,
-            },
-            node: Some(config.node_id.0),
-        };
+        let with_login = kafka.iter().find(|socket| !socket.entrance.mechanisms.encrypted.is_empty());
+        // The nodes of a cluster reach each other by the first listener.
+        let door =
+            with_login.filter(|_| !config.has_others()).or(kafka.first()).ok_or("there is no listener")?;
+        let keys = door.entrance.console_keys.clone();
+        let listening = kafka.iter().filter(|socket| socket.name == door.name);
+        let addresses = own_addresses(
+            &listening.filter_map(|socket| socket.socket.local_addr().ok()).collect::<Vec<_>>(),
+        );
         let access = match config.console {
             Some(ConsoleAccess::Off) => None,
             Some(ConsoleAccess::Metadata) => Some(Access::Metadata),
             Some(ConsoleAccess::Read) => Some(Access::Read),
             Some(ConsoleAccess::Write) => Some(Access::Write),
-            None => is_loopback.then_some(Access::Read),
+            None => (is_loopback || with_login.is_some()).then_some(Access::Read),
         };
-        let surroundings = Arc::new(NodeSurroundings::new(config.node_id.0, telemetry));
+        let console = |security: Security| {
+            let bootstrap = Bootstrap {
+                addresses: addresses.clone(),
+                origin: "this node".to_owned(),
+                security: Arc::new(security),
+            };
+            let surroundings = Arc::new(NodeSurroundings::new(config.node_id.0, telemetry));
+            Some(Console::new(Entry { bootstrap, node: Some(config.node_id.0) }, access?, surroundings))
+        };
+        let local = |principal| {
+            security_of(keys.as_ref(), Visitor { principal, address: Ipv4Addr::LOCALHOST.into() })
+        };
+        let listeners = config.listener_settings().map_err(|error| error.to_string())?;
+        let tls = listeners.into_iter().find_map(|listener| listener.tls);
+        let takes_anonymous =
+            with_login.is_none() && tls.as_ref().is_some_and(|tls| tls.client_auth != ClientAuth::Required);
+        let shared = match &config.console_client_config {
+            Some(path) => read_security(path)?,
+            // The console need not know the authority of the certificate.
+            None if door.entrance.tls.is_some() && takes_anonymous => local(Principal::anonymous()),
+            None => Security::default(),
+        };
+        let with_token = |security: Security| security.with_http_token(telemetry.token().map(Secret::expose));
+        let root = with_login.and_then(|_| console(with_token(local(Principal::user(ADMIN)))));
+        let logins =
+            root.map(|root| Arc::new(Logins::new(telemetry, root, keys.clone(), config.console.is_some())));
+        // Browsers and scrapers are asked for no certificate.
+        let tls = tls.map(|tls| TlsSettings { client_ca: None, client_auth: ClientAuth::None, ..tls });
+        let tls = tls
+            .map(|tls| LiveTls::open("HTTP".to_owned(), tls))
+            .transpose()
+            .map_err(|error| error.to_string())?;
         let named = config.http_hosts.iter().flat_map(|names| names.split(','));
         // Other nodes, and tools, know it by these.
         let known =
@@ -69,10 +115,13 @@ impl Site {
         let named = named.map(|name| name.trim().to_owned()).chain(known.cloned());
         Ok(Self {
             telemetry: Some(Arc::clone(telemetry)),
-            console: access.map(|access| Arc::new(Console::new(entry, access, surroundings))),
-            key: (access == Some(Access::Write)).then(Key::draw).flatten(),
+            console: console(with_token(shared)).map(Arc::new),
+            key: (access == Some(Access::Write) && logins.is_none()).then(Key::draw).flatten(),
             guard: Guard::new(named),
             is_guarded_whole: config.http_port.is_none(),
+            logins,
+            has_client_config: config.console_client_config.is_some(),
+            transports: Transports { tls, console_keys: keys },
         })
     }
 }
@@ -87,13 +136,7 @@ pub fn serve_console(bootstrap: Bootstrap, port: Option<u16>, told: &dyn Fn(&str
     told(&opened.url().unwrap_or_default());
     let surroundings = Arc::new(NoNode(Clock::start()));
     let console = Console::new(Entry { bootstrap, node: None }, Access::Read, surroundings);
-    let site = Site {
-        telemetry: None,
-        console: Some(Arc::new(console)),
-        key: None,
-        guard: Guard::default(),
-        is_guarded_whole: true,
-    };
+    let site = Site { console: Some(Arc::new(console)), is_guarded_whole: true, ..Site::default() };
     let (failed, end) = std::sync::mpsc::channel();
     // Nobody may be waiting any more.
     let on_panic: OnPanic = Arc::new(move |_, text| drop(failed.send(text.to_owned())));
@@ -103,7 +146,7 @@ pub fn serve_console(bootstrap: Bootstrap, port: Option<u16>, told: &dyn Fn(&str
 }
 
 /// A console that runs apart.
-struct NoNode(Clock);
+pub(super) struct NoNode(pub(super) Clock);
 
 impl Surroundings for NoNode {
     fn now(&self) -> TimestampMs {
@@ -111,15 +154,14 @@ impl Surroundings for NoNode {
     }
 }
 
-/// How the console proves to the cluster who it is.
-fn security(config: &Config) -> Result<Arc<Security>, String> {
-    let Some(path) = &config.console_client_config else { return Ok(Arc::default()) };
+/// Reads the file that `console.client.config` names.
+fn read_security(path: &Path) -> Result<Security, String> {
     let wrong = |reason: String| format!("console.client.config names {}: {reason}", path.display());
     let bytes = system::read_file(path).map_err(|error| wrong(error.to_string()))?;
     let text = String::from_utf8(bytes).map_err(|_| wrong("it is no text".to_owned()))?;
     let properties =
         parse_properties(&text).map_err(|(line, reason)| wrong(format!("line {line}: {reason}")))?;
-    Security::of_properties(&properties).map(Arc::new).map_err(|error| wrong(error.to_string()))
+    Security::of_properties(&properties).map_err(|error| wrong(error.to_string()))
 }
 
 /// Where a node reaches its own port for clients. One that listens everywhere may have IPv4 alone, or IPv6.
@@ -166,6 +208,10 @@ impl Surroundings for NodeSurroundings {
         let readiness = self.telemetry.health.readiness(self.telemetry.node());
         let reason = readiness.body.get("message").and_then(|message| message.as_str());
         Some(format!("This node does not serve clients: {}.", reason.unwrap_or("it starts")))
+    }
+
+    fn metadata_version(&self) -> Option<u64> {
+        self.telemetry.node().map(|node| node.metadata.image().applied_index().0)
     }
 
     fn events(&self) -> Option<Vec<Event>> {

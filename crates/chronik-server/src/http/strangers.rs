@@ -1,10 +1,11 @@
 //! What strangers are told where there is a token: a verdict on the node's health, since images and orchestrators ask for that, and
-//! nothing else.
+//! the page of the log-in.
 //!
 //! Programs show the token as `Authorization: Bearer TOKEN`. Browsers ask for it themselves, as a password for any name.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use chronik_security::PlainLogin;
 use hyper::StatusCode;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
 use ring::digest::{SHA256, digest};
@@ -23,12 +24,21 @@ pub(super) fn is_trusted(telemetry: &Telemetry, headers: &HeaderMap) -> bool {
 }
 
 fn shown_token(header: &HeaderValue) -> Option<String> {
+    let password = || shown_login(header).map(|login| login.password.expose().to_owned());
+    by_scheme(header, "bearer").map(str::to_owned).or_else(password)
+}
+
+/// User and password of `Authorization: Basic`.
+pub(super) fn shown_login(header: &HeaderValue) -> Option<PlainLogin> {
+    let decoded = String::from_utf8(STANDARD.decode(by_scheme(header, "basic")?).ok()?).ok()?;
+    decoded
+        .split_once(':')
+        .map(|(user, password)| PlainLogin { user: user.to_owned(), password: password.into() })
+}
+
+fn by_scheme<'a>(header: &'a HeaderValue, wanted: &str) -> Option<&'a str> {
     let (scheme, shown) = header.to_str().ok()?.trim().split_once(' ')?;
-    if scheme.eq_ignore_ascii_case("bearer") {
-        return Some(shown.trim().to_owned());
-    }
-    let decoded = STANDARD.decode(shown.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
-    String::from_utf8(decoded).ok()?.split_once(':').map(|(_, password)| password.to_owned())
+    scheme.eq_ignore_ascii_case(wanted).then(|| shown.trim())
 }
 
 /// The verdict of an answer on the node's health.

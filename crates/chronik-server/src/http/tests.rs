@@ -3,8 +3,6 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use chronik_console::Guard;
-
 use super::*;
 use crate::clock::Clock;
 use crate::health::Step;
@@ -21,13 +19,7 @@ fn server() -> Server {
     let port = open("127.0.0.1", 0).expect("a port of its own");
     let address = port.addresses()[0];
     let on_panic: OnPanic = Arc::new(|name, text| panic!("{name}: {text}"));
-    let site = Site {
-        telemetry: Some(Arc::clone(&telemetry)),
-        console: None,
-        key: None,
-        guard: Guard::default(),
-        is_guarded_whole: false,
-    };
+    let site = Site { telemetry: Some(Arc::clone(&telemetry)), ..Site::default() };
     let worker = port.serve(site, on_panic).expect("a thread");
     Server { telemetry, address, _worker: worker }
 }

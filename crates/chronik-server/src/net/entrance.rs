@@ -15,7 +15,9 @@ use tokio::time::timeout;
 
 use super::connection::CloseReason;
 use crate::tls::replica_door::{self, NODE_BEGINNING};
-use crate::tls::{Certificate, LiveTls, NodeKeys, NodeProof, PrincipalRules, Stream, TlsStream};
+use crate::tls::{
+    Certificate, LiveTls, NodeKeys, NodeProof, PrincipalRules, Stream, TlsStream, visitor_door,
+};
 
 /// How long a node may take to say its first word, in milliseconds.
 pub(super) const FIRST_WORDS_MS_MAX: u64 = 1_000;
@@ -40,6 +42,8 @@ pub struct Entrance {
     pub is_login_optional: bool,
     /// This node, and how others prove to it that they are nodes.
     pub nodes: Option<(NodeId, NodeProof)>,
+    /// How consoles prove that they may ask for their visitors.
+    pub console_keys: Option<NodeKeys>,
 }
 
 /// How clients log in, by what protects the connection.
@@ -107,6 +111,11 @@ impl Entrance {
             let admitted = replica_door::admit(stream, keys, own_id).await;
             let (stream, node) = admitted.map_err(CloseReason::of_handshake)?;
             return Ok((stream, Access { node: Some(node), is_encrypted: true, ..Access::default() }));
+        }
+        if first == [visitor_door::BEGINNING]
+            && let Some(keys) = &self.console_keys
+        {
+            return visitor_door::admit(stream, keys).await.map_err(CloseReason::of_handshake);
         }
         let is_login_optional = self.is_login_optional;
         match (&self.tls, first == [TLS_HANDSHAKE]) {

@@ -7,6 +7,7 @@ mod nodes;
 mod principal_rules;
 pub(crate) mod replica_door;
 mod stream;
+pub(crate) mod visitor_door;
 
 use std::sync::Arc;
 

@@ -108,6 +108,11 @@ impl NodeKeys {
         Ok(Self { client: Arc::new(client), server: Arc::new(server) })
     }
 
+    /// The end that dials, for the console's client.
+    pub(crate) fn client_config(&self) -> Arc<ClientConfig> {
+        Arc::clone(&self.client)
+    }
+
     /// Proves itself to a node that has been dialled, and has the node do the same.
     pub(crate) async fn connect(&self, socket: TcpStream) -> io::Result<Stream> {
         let name = ServerName::try_from(NAME).map_err(io::Error::other)?;

@@ -1,0 +1,188 @@
+//! What the collector asks, and how often. A question's pause grows with its size, so that its share of a processor does not.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_admin::{GatheredGroup, Selection, Snapshot};
+
+/// Between two rounds. Each asks at least which nodes answer.
+pub(crate) const ROUND: Duration = Duration::from_secs(2);
+/// What a partition or a commit adds to the pause between two whole looks: 60 s with 10,000 of each.
+const WHOLE_PAUSE_PER_ENTRY: Duration = Duration::from_millis(3);
+/// The same between two questions for offsets: 10 s.
+const PROGRESS_PAUSE_PER_ENTRY: Duration = Duration::from_micros(500);
+/// The longest pause, whatever it costs.
+const PAUSE_MAX: Duration = Duration::from_mins(5);
+
+/// What a page shows that moves.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Interest {
+    /// No offsets.
+    Nodes,
+    /// The offsets of all topics and groups.
+    Lists,
+    Topic(String),
+    Group(String),
+}
+
+impl Interest {
+    /// Of the page with this path.
+    pub(crate) fn of(segments: &[&str]) -> Self {
+        match segments {
+            ["overview" | "topics" | "groups"] => Self::Lists,
+            ["topics", name] => Self::Topic((*name).to_owned()),
+            ["groups", id] => Self::Group((*id).to_owned()),
+            _ => Self::Nodes,
+        }
+    }
+}
+
+/// What a round asks.
+#[derive(Debug)]
+pub(crate) enum Look {
+    /// Everything.
+    Whole,
+    /// The offsets of all topics and groups.
+    Lists,
+    /// The offsets of some.
+    Selected(Selection),
+    /// Only which nodes answer.
+    Nodes,
+}
+
+/// How long ago each kind of look was.
+#[derive(Debug, Default)]
+pub(crate) struct Ages {
+    whole: Duration,
+    lists: Duration,
+    selected: Duration,
+}
+
+impl Ages {
+    /// What the next round asks. `is_outdated` where the metadata may have changed since the snapshot was taken.
+    pub(crate) fn next_look(
+        &mut self,
+        snapshot: &Snapshot,
+        interests: &[Interest],
+        is_outdated: bool,
+    ) -> Look {
+        *self =
+            Self { whole: self.whole + ROUND, lists: self.lists + ROUND, selected: self.selected + ROUND };
+        let all = entry_count(snapshot, snapshot.layout.topics.keys(), snapshot.groups.groups.iter());
+        if is_due(self.whole, if is_outdated { PROGRESS_PAUSE_PER_ENTRY } else { WHOLE_PAUSE_PER_ENTRY }, all)
+        {
+            *self = Self::default();
+            return Look::Whole;
+        }
+        let needs_lists = |interest: &Interest| match interest {
+            Interest::Lists => true,
+            // It may be new.
+            Interest::Group(id) => snapshot.groups.get(id).is_none(),
+            Interest::Nodes | Interest::Topic(_) => false,
+        };
+        if interests.iter().any(needs_lists) && is_due(self.lists, PROGRESS_PAUSE_PER_ENTRY, all) {
+            *self = Self { whole: self.whole, ..Self::default() };
+            return Look::Lists;
+        }
+        let selection = select(snapshot, interests);
+        let groups = selection.groups.iter().filter_map(|id| snapshot.groups.get(id));
+        let selected = entry_count(snapshot, selection.topics.iter(), groups);
+        if selected > 0 && is_due(self.selected, PROGRESS_PAUSE_PER_ENTRY, selected) {
+            self.selected = Duration::ZERO;
+            return Look::Selected(selection);
+        }
+        Look::Nodes
+    }
+}
+
+/// Whether this is the last round within the pause.
+fn is_due(age: Duration, pause_per_entry: Duration, entry_count: usize) -> bool {
+    pause_per_entry.saturating_mul(u32::try_from(entry_count).unwrap_or(u32::MAX)).min(PAUSE_MAX)
+        < age + ROUND
+}
+
+/// Partitions and commits; a group without commits counts as one.
+fn entry_count<'a>(
+    snapshot: &Snapshot,
+    topics: impl Iterator<Item = &'a Arc<str>>,
+    groups: impl Iterator<Item = &'a GatheredGroup>,
+) -> usize {
+    let partitions =
+        topics.filter_map(|name| snapshot.layout.topics.get(name)).map(|topic| topic.partitions.len());
+    partitions
+        .chain(groups.map(|group| group.commits.as_ref().map_or(1, |commits| commits.len().max(1))))
+        .sum()
+}
+
+/// The topics whose pages are open with the groups that read them, and the groups whose pages are open with their topics.
+fn select(snapshot: &Snapshot, interests: &[Interest]) -> Selection {
+    let mut selection = Selection::default();
+    for interest in interests {
+        match interest {
+            Interest::Topic(name) => {
+                let name = Arc::from(name.as_str());
+                selection.groups.extend(snapshot.groups.readers_of(&name).map(|group| group.id.clone()));
+                selection.topics.insert(name);
+            }
+            Interest::Group(id) => {
+                selection
+                    .topics
+                    .extend(snapshot.groups.get(id).into_iter().flat_map(GatheredGroup::topics).cloned());
+                selection.groups.insert(id.clone());
+            }
+            Interest::Nodes | Interest::Lists => {}
+        }
+    }
+    selection
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_admin::{Partition, Topic};
+    use chronik_types::TopicPartition;
+
+    use super::*;
+
+    /// So many topics of ten partitions, each read by the group of its name.
+    fn cluster(topic_count: usize) -> Snapshot {
+        let mut snapshot = Snapshot::default();
+        for name in (0..topic_count).map(|number| format!("{number:03}")) {
+            let topic = Topic { partitions: vec![Partition::default(); 10], ..Topic::default() };
+            snapshot.layout.topics.insert(name.as_str().into(), topic);
+            snapshot.groups.groups.push(GatheredGroup {
+                commits: Some((0..10).map(|index| (TopicPartition::new(name.as_str(), index), 0)).collect()),
+                id: name,
+                state: String::new(),
+                kind: String::new(),
+                coordinator: 1,
+                members: Vec::new(),
+            });
+        }
+        snapshot
+    }
+
+    #[test]
+    fn a_large_cluster_is_asked_for_what_open_pages_show() {
+        let minute = |topic_count, interest: Interest, is_outdated| -> String {
+            let (snapshot, mut ages, interests) = (cluster(topic_count), Ages::default(), [interest]);
+            let letter = |_| match ages.next_look(&snapshot, &interests, is_outdated) {
+                Look::Whole => 'W',
+                Look::Lists => 'L',
+                Look::Selected(_) => 's',
+                Look::Nodes => '.',
+            };
+            (0..30).map(letter).collect()
+        };
+        assert_eq!(minute(50, Interest::Nodes, false), "W".repeat(30));
+        assert_eq!(minute(1_000, Interest::Nodes, false), ".".repeat(29) + "W");
+        assert_eq!(minute(1_000, Interest::Nodes, true), "....W".repeat(6));
+        assert_eq!(minute(1_000, Interest::Lists, false), "....L".repeat(5) + "....W");
+        assert_eq!(minute(1_000, Interest::Group("007".to_owned()), false), "s".repeat(29) + "W");
+    }
+
+    #[test]
+    fn a_topics_page_asks_only_for_the_groups_that_read_it() {
+        let selection = select(&cluster(1_000), &[Interest::Topic("007".to_owned())]);
+        assert_eq!((selection.topics, selection.groups), (["007".into()].into(), ["007".to_owned()].into()));
+    }
+}

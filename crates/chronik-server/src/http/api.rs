@@ -1,0 +1,164 @@
+//! Who asks below `/api/v1/`, and which console answers.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use chronik_console::{Answer, Console};
+use chronik_security::PlainLogin;
+use http_body_util::{BodyExt as _, Limited};
+use hyper::body::Incoming;
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, ORIGIN, SET_COOKIE};
+use hyper::{Method, Request};
+use serde_json::{Value, json};
+
+use super::console::{self, respond};
+use super::login::{Logins, Session};
+use super::routes::Answer as Response;
+use super::site::Site;
+use super::strangers;
+use super::transport::Caller;
+
+/// Bytes of a change: a record may have as many.
+const CHANGE_BYTES_MAX: usize = 1024 * 1024;
+/// Bytes of a log-in.
+const LOGIN_BYTES_MAX: usize = 8 * 1024;
+
+/// The answer, and whether it is a stream that stays open. `shared` is the console of callers without a session.
+pub(super) async fn answer(
+    site: &Site,
+    shared: &Arc<Console>,
+    request: Request<Incoming>,
+    caller: Caller,
+) -> (Response, bool) {
+    route(site, shared, request, caller).await.unwrap_or_else(|refusal| (respond(refusal), false))
+}
+
+async fn route(
+    site: &Site,
+    shared: &Arc<Console>,
+    request: Request<Incoming>,
+    caller: Caller,
+) -> Result<(Response, bool), Answer> {
+    let path = request.uri().path().to_owned();
+    let (name, is_post) =
+        (path.strip_prefix(Console::API).unwrap_or_default(), request.method() == Method::POST);
+    let json = |value: Value| Ok((respond(Answer::json(&value)), false));
+    let mut session = None;
+    if let Some(logins) = &site.logins {
+        if is_post && name == "login" {
+            return Ok((log_in(logins, request, caller).await?, false));
+        }
+        session = logins.session(request.headers(), caller);
+        if is_post && name == "logout" {
+            body(request, LOGIN_BYTES_MAX).await?;
+            if let Some(session) = session {
+                logins.log_out(&session.key);
+            }
+            return json(json!({ "done": "You are logged out." }));
+        }
+        if session.is_none() && name == "session" {
+            return json(
+                json!({ "needs_login": true, "obstacle": logins.obstacle(caller), "may_change": false }),
+            );
+        }
+        if session.is_none() {
+            session = admit_program(site, logins, &request, caller).await?;
+        }
+    }
+    let console = Arc::clone(session.as_ref().map_or(shared, |session| &session.view));
+    let principal = session.as_ref().map(|session| &session.visitor.principal);
+    let has_key = site.key.as_ref().is_some_and(|key| key.is_in_cookies(request.headers(), caller));
+    let may_change = console.takes_changes() && (has_key || session.is_some());
+    if is_post {
+        if !console.takes_changes() {
+            return Err(Answer::refusal(
+                405,
+                "Nothing can be changed here: CHRONIK_CONSOLE=write allows it.",
+            ));
+        }
+        if !may_change {
+            let how = if site.logins.is_some() {
+                "log in"
+            } else {
+                "open the console by the link that the node's start message shows"
+            };
+            return Err(Answer::refusal(403, &format!("To change something, {how}.")));
+        }
+        let who = format!(
+            "{} at {}",
+            principal.map_or_else(|| "A visitor".to_owned(), ToString::to_string),
+            caller.address
+        );
+        let body = body(request, CHANGE_BYTES_MAX).await?;
+        return Ok((console::change(console, who, path, body).await, false));
+    }
+    if name == "session" {
+        return json(
+            json!({ "may_change": may_change, "user": principal.map(chronik_security::Principal::name) }),
+        );
+    }
+    let Some(want) = console::wanted(&request) else {
+        return Ok((console::answer(&console, &request).await, false));
+    };
+    let login = site.logins.clone().zip(session.map(|session| session.key.clone()));
+    let is_allowed = move || login.as_ref().is_none_or(|(logins, key)| logins.holds(key));
+    Ok((console::watch(console, want, is_allowed), true))
+}
+
+/// Lets in a caller without a cookie: by user and password, or without a session by the token or as a node.
+async fn admit_program(
+    site: &Site,
+    logins: &Arc<Logins>,
+    request: &Request<Incoming>,
+    caller: Caller,
+) -> Result<Option<Arc<Session>>, Answer> {
+    let refusal = || Answer::refusal(401, "Log in with a user and a password of this cluster.");
+    let with_token = site.telemetry.as_ref().filter(|telemetry| telemetry.token().is_some());
+    if caller.is_node
+        || with_token.is_some_and(|telemetry| strangers::is_trusted(telemetry, request.headers()))
+    {
+        let asked = chronik_console::Request {
+            path: request.uri().path(),
+            query: request.uri().query().unwrap_or_default(),
+        };
+        return if site.has_client_config || Console::is_report(asked) { Ok(None) } else { Err(refusal()) };
+    }
+    let login = request.headers().get(AUTHORIZATION).and_then(strangers::shown_login).ok_or_else(refusal)?;
+    logins.log_in(caller, login, false).await.map(Some)
+}
+
+async fn log_in(
+    logins: &Arc<Logins>,
+    request: Request<Incoming>,
+    caller: Caller,
+) -> Result<Response, Answer> {
+    // The parser's error could quote the password.
+    let form: Value = serde_json::from_slice(&body(request, LOGIN_BYTES_MAX).await?).unwrap_or_default();
+    let field = |name: &str| {
+        form.get(name)
+            .and_then(Value::as_str)
+            .ok_or_else(|| Answer::refusal(400, "A log-in has a user and a password."))
+    };
+    let login = PlainLogin { user: field("user")?.to_owned(), password: field("password")?.into() };
+    let session = logins.log_in(caller, login, true).await?;
+    let mut response = respond(Answer::json(&json!({ "done": "You are logged in." })));
+    response
+        .headers_mut()
+        .extend(HeaderValue::from_str(&session.key.cookie(caller)).ok().map(|cookie| (SET_COOKIE, cookie)));
+    Ok(response)
+}
+
+/// What a page of the console has sent. Foreign pages could send a form, but no JSON.
+async fn body(request: Request<Incoming>, bytes_max: usize) -> Result<Bytes, Answer> {
+    let is_json = request.headers().get(CONTENT_TYPE).is_some_and(|kind| kind == "application/json");
+    if !is_json || request.headers().get(ORIGIN).is_none() {
+        return Err(Answer::refusal(
+            403,
+            "This is taken from the pages of the console: as JSON, with an Origin.",
+        ));
+    }
+    let body = Limited::new(request.into_body(), bytes_max).collect().await;
+    Ok(body
+        .map_err(|_| Answer::refusal(413, &format!("The request has more than {bytes_max} bytes.")))?
+        .to_bytes())
+}

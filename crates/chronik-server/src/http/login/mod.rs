@@ -1,0 +1,200 @@
+//! The console's log-in, where the cluster has one (ADR 24).
+
+mod failures;
+mod password;
+mod sessions;
+
+use std::sync::Arc;
+
+use chronik_client::{Security, Visitor};
+use chronik_console::{Answer, Console};
+use chronik_metadata::MetadataLog as _;
+use chronik_security::{PlainLogin, Principal, ScramMechanism};
+use hyper::HeaderMap;
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+use super::key::Key;
+use super::transport::Caller;
+use crate::health::Step;
+use crate::metrics::Telemetry;
+use crate::tls::NodeKeys;
+use failures::Failures;
+use sessions::{Credentials, Sessions};
+
+/// Passwords that are checked at once. A wrong one takes `connection.failed.authentication.delay.ms`: by default 40 a second.
+const CHECKS_MAX: usize = 4;
+/// Bytes of a user's name.
+const USER_BYTES_MAX: usize = 1_024;
+
+/// A visitor's log-in, with that visitor's console.
+pub(super) type Session = sessions::Session<Arc<Console>>;
+
+/// Who has logged in, and who has failed to.
+#[derive(Debug)]
+pub(super) struct Logins {
+    telemetry: Arc<Telemetry>,
+    /// Asks with the rights of the node. No request is answered by it; the consoles of visitors are made from it.
+    root: Console,
+    keys: Option<NodeKeys>,
+    takes_clear_text: bool,
+    checks: Arc<Semaphore>,
+    failures: Mutex<Failures>,
+    sessions: Mutex<Sessions<Arc<Console>>>,
+}
+
+/// How a console connects for a visitor. A cluster without keys has no ACLs, and its first listener is open.
+pub(super) fn security_of(keys: Option<&NodeKeys>, visitor: Visitor) -> Security {
+    keys.map(|keys| Security::of_visitor(keys.client_config(), visitor)).unwrap_or_default()
+}
+
+impl Logins {
+    pub(super) fn new(
+        telemetry: &Arc<Telemetry>,
+        root: Console,
+        keys: Option<NodeKeys>,
+        takes_clear_text: bool,
+    ) -> Self {
+        Self {
+            telemetry: Arc::clone(telemetry),
+            root,
+            keys,
+            takes_clear_text,
+            checks: Arc::new(Semaphore::new(CHECKS_MAX)),
+            failures: Mutex::default(),
+            sessions: Mutex::new(Sessions::new()),
+        }
+    }
+
+    /// Why no password is taken over this connection, if so.
+    pub(super) fn obstacle(&self, caller: Caller) -> Option<&'static str> {
+        (!caller.is_encrypted && !caller.address.is_loopback() && !self.takes_clear_text).then_some(
+            "A password would cross the network in clear text. Use https:// where the node has a certificate \
+             (CHRONIK_TLS_CERT), or a tunnel by ssh. In a network that you trust, set CHRONIK_CONSOLE=read on the node.",
+        )
+    }
+
+    /// Checks a password. With `is_new` a session begins; a program that sends its password with each request goes on with one.
+    pub(super) async fn log_in(
+        self: &Arc<Self>,
+        caller: Caller,
+        login: PlainLogin,
+        is_new: bool,
+    ) -> Result<Arc<Session>, Answer> {
+        if let Some(obstacle) = self.obstacle(caller) {
+            return Err(Answer::refusal(403, obstacle));
+        }
+        if USER_BYTES_MAX < login.user.len() {
+            return Err(Answer::refusal(400, "The name of the user is too long."));
+        }
+        let failed = || Answer::refusal(500, "The log-in could not be checked; try again.");
+        let permit = Arc::clone(&self.checks).acquire_owned().await.map_err(|_| failed())?;
+        let logins = Arc::clone(self);
+        // In a task of its own, so that a caller that hangs up escapes neither the delay nor the count.
+        let checking = tokio::spawn(async move {
+            let _permit = permit;
+            logins.check(caller, login).await
+        });
+        let (visitor, credentials) = checking.await.map_err(|_| failed())??;
+        let view = match self.find(|session| session.visitor == visitor) {
+            Some(session) if !is_new => return Ok(session),
+            Some(session) => Arc::clone(&session.view),
+            None => {
+                let security = security_of(self.keys.as_ref(), visitor.clone());
+                Arc::new(self.root.for_visitor(visitor.principal.to_string(), security))
+            }
+        };
+        let (key, began_at) = (Key::draw().ok_or_else(failed)?, self.telemetry.clock().monotonic());
+        let session = Arc::new(Session { key, visitor, view, credentials, began_at });
+        self.sessions.lock().add(&session);
+        Ok(session)
+    }
+
+    async fn check(&self, caller: Caller, login: PlainLogin) -> Result<(Visitor, Credentials), Answer> {
+        // A node that starts may have old passwords.
+        let node = self.telemetry.node().filter(|_| self.telemetry.health.step() == Step::Serving);
+        let node = node.ok_or_else(|| {
+            Answer::refusal(503, "This node does not serve clients now; try again, or at another node.")
+        })?;
+        let clock = self.telemetry.clock();
+        let claimed = Visitor { principal: Principal::user(login.user.as_str()), address: caller.address };
+        if let Some(wait_ms) = self.failures.lock().wait_ms(&claimed, clock.monotonic()) {
+            let reason = format!("Too many log-ins have failed. Try again in {} s.", wait_ms.div_ceil(1_000));
+            return Err(Answer::refusal(429, &reason));
+        }
+        let credentials = self.credentials(&claimed);
+        let proved = password::check(&node.broker, clock, &login, caller.address).await;
+        let is_right = proved.as_ref() == Some(&claimed.principal);
+        self.failures.lock().note(claimed.clone(), is_right, clock.monotonic());
+        if is_right {
+            Ok((claimed, credentials))
+        } else {
+            Err(Answer::refusal(401, "The user or the password is wrong."))
+        }
+    }
+
+    /// The session that a request's cookie names. It holds at the address of the log-in, since ACLs may name hosts.
+    pub(super) fn session(&self, headers: &HeaderMap, caller: Caller) -> Option<Arc<Session>> {
+        self.find(|session| {
+            session.visitor.address == caller.address && session.key.is_in_cookies(headers, caller)
+        })
+    }
+
+    /// Whether a session still holds.
+    pub(super) fn holds(&self, key: &Key) -> bool {
+        self.find(|session| session.key == *key).is_some()
+    }
+
+    /// Ends a session.
+    pub(super) fn log_out(&self, key: &Key) {
+        self.sessions.lock().take(|session| session.key == *key);
+    }
+
+    /// A session, unless its user has been deleted or has another password.
+    fn find(&self, is_it: impl Fn(&Session) -> bool) -> Option<Arc<Session>> {
+        let session = self.sessions.lock().find(self.telemetry.clock().monotonic(), is_it)?;
+        if session.credentials != self.credentials(&session.visitor) {
+            self.log_out(&session.key);
+            return None;
+        }
+        Some(session)
+    }
+
+    fn credentials(&self, visitor: &Visitor) -> Credentials {
+        let image = self.telemetry.node().map(|node| node.metadata.image());
+        ScramMechanism::ALL
+            .map(|mechanism| image.as_ref()?.scram_credential(visitor.principal.name(), mechanism).cloned())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_client::Bootstrap;
+    use chronik_console::{Access, Entry};
+
+    use super::*;
+    use crate::clock::Clock;
+    use crate::http::site::NoNode;
+
+    #[test]
+    fn passwords_are_taken_over_tls_or_loopback_unless_the_operator_allows_more() {
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let status = |address: &str, is_encrypted, takes_clear_text| {
+            let bootstrap =
+                Bootstrap { addresses: Vec::new(), origin: String::new(), security: Arc::default() };
+            let root =
+                Console::new(Entry { bootstrap, node: None }, Access::Read, Arc::new(NoNode(Clock::start())));
+            let logins =
+                Arc::new(Logins::new(&Telemetry::new(Clock::start(), 1), root, None, takes_clear_text));
+            let caller =
+                Caller { address: address.parse().unwrap(), port: 9644, is_encrypted, is_node: false };
+            let login = PlainLogin { user: "alice".to_owned(), password: "hers".into() };
+            runtime.block_on(logins.log_in(caller, login, true)).unwrap_err().status
+        };
+        assert_eq!(status("192.0.2.7", false, false), 403);
+        // These are taken, and find no broker here.
+        let taken =
+            [status("::1", false, false), status("192.0.2.7", true, false), status("192.0.2.7", false, true)];
+        assert_eq!(taken, [503; 3]);
+    }
+}

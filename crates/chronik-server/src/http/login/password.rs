@@ -1,0 +1,49 @@
+//! Has the broker check a visitor's password, as that of a client that logs in by PLAIN. So the same users count, and a failure is
+//! delayed, counted and written to the audit log like any other.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use chronik_broker::{Access, Broker, Connection, ConnectionId};
+use chronik_protocol::frame::{FRAME_LENGTH_BYTES, encode_request};
+use chronik_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
+use chronik_security::{Mechanism, PlainLogin, Principal};
+use tokio::sync::oneshot;
+
+use crate::clock::Clock;
+
+/// What stands for the listener in the audit log.
+const LISTENER: &str = "the console";
+/// No client has this number.
+const CONNECTION: ConnectionId = ConnectionId(u64::MAX - 1);
+
+/// The principal that has logged in; `None` where the user or the password is wrong.
+pub(super) async fn check(
+    broker: &Arc<Broker>,
+    clock: &Clock,
+    login: &PlainLogin,
+    from: IpAddr,
+) -> Option<Principal> {
+    let peer = SocketAddr::new(from, 0);
+    let access = Access { mechanisms: [Mechanism::Plain].into(), is_encrypted: true, ..Access::default() };
+    let connection = Arc::new(
+        Connection::new(CONNECTION, peer, peer).by_listener(Some(LISTENER.into())).with_access(access),
+    );
+    let mechanism = Mechanism::Plain.name().to_owned();
+    let auth_bytes = format!("\0{}\0{}", login.user, login.password.expose()).into_bytes().into();
+    let frames = [
+        encode_request(0, None, &SaslHandshakeRequest { mechanism }, 1).ok()?,
+        encode_request(1, None, &SaslAuthenticateRequest { auth_bytes }, 1).ok()?,
+    ];
+    for frame in frames {
+        let (sender, answer) = oneshot::channel();
+        let request = BytesMut::from(frame.get(FRAME_LENGTH_BYTES..)?);
+        // The connection tells the outcome.
+        broker.handle(clock.now(), &connection, request, Box::new(move |reply| drop(sender.send(reply))));
+        drop(answer.await);
+    }
+    let principal = connection.is_open(clock.monotonic()).then(|| Principal::clone(&connection.principal()));
+    broker.connection_closed(&connection);
+    principal
+}

@@ -1,0 +1,60 @@
+//! What a connection to the port speaks. Its first byte tells: TLS, the console of another node, or plain HTTP.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use tokio::net::TcpStream;
+
+use super::key::Key;
+use crate::config::Config;
+use crate::tls::{LiveTls, NodeKeys, NodeProof, Stream, TlsStream, visitor_door};
+
+/// The first byte of TLS.
+const TLS_HANDSHAKE: u8 = 0x16;
+
+/// What the port speaks beside plain HTTP.
+#[derive(Debug, Default)]
+pub(super) struct Transports {
+    /// The certificate for browsers and scrapers.
+    pub(super) tls: Option<Arc<LiveTls>>,
+    /// How the consoles of the cluster prove what they are.
+    pub(super) console_keys: Option<NodeKeys>,
+}
+
+/// The other end of a connection.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Caller {
+    pub(super) address: IpAddr,
+    /// The port that it has reached.
+    pub(super) port: u16,
+    pub(super) is_encrypted: bool,
+    /// Whether it has proved to be a node of the cluster.
+    pub(super) is_node: bool,
+}
+
+impl Transports {
+    /// Waits for the first byte, and makes the handshake that it begins.
+    pub(super) async fn accept(&self, socket: TcpStream, peer: SocketAddr) -> io::Result<(Stream, Caller)> {
+        let port = socket.local_addr()?.port();
+        socket.set_nodelay(true)?;
+        let mut first = [0];
+        socket.peek(&mut first).await?;
+        let (stream, is_node) = match (first, &self.tls, &self.console_keys) {
+            ([TLS_HANDSHAKE], Some(tls), _) => {
+                (Stream::Tls(Box::new(TlsStream::accept(socket, tls.config()).await?)), false)
+            }
+            ([visitor_door::BEGINNING], _, Some(keys)) => (visitor_door::admit(socket, keys).await?.0, true),
+            _ => (Stream::Plain(socket), false),
+        };
+        let is_encrypted = matches!(stream, Stream::Tls(_));
+        Ok((stream, Caller { address: peer.ip().to_canonical(), port, is_encrypted, is_node }))
+    }
+}
+
+/// The keys by which a console proves to listeners that it may ask for its visitors: those of the nodes. A node without others and
+/// without a secret draws keys that end with the process.
+pub fn console_keys(config: &Config, proof: &NodeProof) -> Option<NodeKeys> {
+    let drawn = || NodeKeys::new(&[Key::draw().filter(|_| !config.has_others())?.secret()]).ok();
+    proof.keys().cloned().or_else(drawn)
+}
