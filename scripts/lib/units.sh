@@ -191,6 +191,9 @@ execute_unit() {
         metrics)
             limited "$python/metrics/bin/python" tests/metrics/suite.py --binary "$BINARY"
             ;;
+        console-figures)
+            limited python3 tests/console/figures.py --binary "$BINARY"
+            ;;
         console)
             limited "$python/console/bin/python" tests/console/suite.py --binary "$BINARY" ${is_long:+--long}
             ;;

@@ -14,6 +14,8 @@ import itertools
 import json
 import os
 import re
+import signal
+import subprocess
 import sys
 import tempfile
 import threading
@@ -23,15 +25,18 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+import secured
+from confluent_kafka import Producer
+from driver import PHONE, ZONE, Console, check_accessibility, request
 from playwright.sync_api import Browser, Page, sync_playwright
 from ports import free_port, free_ports
 
+import wire
 from cluster import Cluster, eventually
 from daemon import Chronik
 from report import Case, expect, run
 from scene import LARGE_NUMBER, LARGE_VALUE_BYTES, Scene
 
-AXE = Path(__file__).parent / "node_modules/axe-core/axe.min.js"
 PAGES = {
     "overview": "",
     "topics": "topics",
@@ -45,49 +50,6 @@ PAGES = {
     "events": "events",
     "nothing": "nothing",
 }
-DESKTOP, PHONE = (1240, 860), (390, 800)
-# The longest that anything may take; what it took is printed.
-PATIENCE_MS = 30_000
-
-
-class Console:
-    """The pages of one node in a browser."""
-
-    def __init__(self, browser: Browser, url: str) -> None:
-        self.browser = browser
-        self.url = url
-        self.errors: list[str] = []
-
-    @contextlib.contextmanager
-    def page(self, path: str = "", theme: str = "light", size: tuple[int, int] = DESKTOP) -> Iterator[Page]:
-        """A page that has its data; what its scripts complain of fails the case."""
-        width, height = size
-        self.errors.clear()
-        context = self.browser.new_context(color_scheme=theme, viewport={"width": width, "height": height})
-        context.set_default_timeout(PATIENCE_MS)
-        page = context.new_page()
-        page.on("pageerror", lambda error: self.errors.append(f"{path}: {error}"))
-        page.on("console", lambda said: self.errors.append(f"{path}: {said.text}") if said.type == "error" else None)
-        try:
-            self.open(page, path)
-            yield page
-        finally:
-            context.close()
-        expect("errors of scripts", self.errors, [])
-
-    def open(self, page: Page, path: str) -> None:
-        """Go to another page."""
-        page.goto(f"{self.url}#/{path}")
-        page.locator("main h1").first.wait_for()
-
-
-def request(port: int, path: str, method: str = "GET", **headers: str) -> tuple[int, http.client.HTTPMessage, str]:
-    """Status, headers and body; headers are given as `sec_fetch_site`."""
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=30)
-    named = {name.replace("_", "-"): value for name, value in headers.items()}
-    connection.request(method, path, headers=named)
-    answer = connection.getresponse()
-    return answer.status, answer.headers, answer.read().decode(errors="replace")
 
 
 def column(page: Page, number: int) -> list[str]:
@@ -109,7 +71,11 @@ class Suite:
         self.is_long: bool = options.long
 
     def cases(self) -> list[tuple[str, Case]]:
-        """All cases, in order: the last one ends a node."""
+        """All cases, in order: the last ones end nodes."""
+        long: list[tuple[str, Case]] = [
+            ("large records are cut and downloaded", self.large_records_are_cut_and_downloaded),
+            ("a node that hangs keeps back nothing", self.a_node_that_hangs_keeps_back_nothing),
+        ]
         return [
             ("only own pages are answered", self.only_own_pages_are_answered),
             ("every page is accessible, in light and dark", self.every_page_is_accessible),
@@ -123,7 +89,15 @@ class Suite:
             ("names stay text", self.names_stay_text),
             ("it is used by keyboard", self.it_is_used_by_keyboard),
             ("it works below a proxy's path", self.it_works_below_a_path),
+            ("lists name readers and bounds", self.lists_name_readers_and_bounds),
+            ("lag moves on an open page", self.lag_moves_on_an_open_page),
+            ("typed and shown times have one zone", self.typed_and_shown_times_have_one_zone),
+            ("a filter runs no code", self.a_filter_runs_no_code),
+            ("a group with members is not reset", self.a_group_with_members_is_not_reset),
+            ("a reset needs no commit", self.a_reset_needs_no_commit),
+            *(long if self.is_long else []),
             ("a node that dies is named", self.a_node_that_dies_is_named),
+            ("the pages stay without a majority", self.the_pages_stay_without_a_majority),
         ]
 
     def ask(self, path: str) -> Any:
@@ -153,16 +127,6 @@ class Suite:
         expect("a change", request(self.port, overview, "POST")[0], 405)
         expect("a file outside", request(self.port, "/../Cargo.toml")[0], 404)
 
-    def check_accessibility(self, page: Page, what: str) -> None:
-        """WCAG 2 A and AA, as far as a program can tell."""
-        page.evaluate(AXE.read_text())
-        found = page.evaluate(
-            "axe.run(document, {runOnly: ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa']})"
-            ".then((found) => found.violations.map((rule) => `${rule.id}: ${rule.nodes.map((node) => node.html + ' ' +"
-            " node.failureSummary).slice(0, 2)}`))"
-        )
-        expect(f"accessibility of {what}", found, [])
-
     def every_page_is_accessible(self) -> None:
         """All pages, also with a record that is opened."""
         for half, theme in enumerate(("light", "dark")):
@@ -176,7 +140,7 @@ class Suite:
                         page.get_by_text("Show as").wait_for()
                     if name == "settings":
                         page.get_by_text("retention.ms", exact=True).first.wait_for()
-                    self.check_accessibility(page, f"{name} in {theme}")
+                    check_accessibility(page, f"{name} in {theme}")
                     self.picture(page, f"{name}-{theme}")
 
     def every_page_fits_a_phone(self) -> None:
@@ -283,6 +247,16 @@ class Suite:
         offsets = [record["offset"] for record in records]
         expect("records", (len(records), offsets == sorted(offsets)), (20, True))
         expect("values", {json.loads(record["value"])["state"] for record in records}, {"paid"})
+        node = self.cluster.nodes[0]
+        for words in ("topic create copy -p 6", "produce copy --format json"):
+            command = [str(node.binary), *words.split(), "-b", node.bootstrap]
+            subprocess.run(command, input=body, text=True, check=True, capture_output=True)
+        copied = request(self.port, "/api/v1/topics/copy/records?from=start&save=1")[2]
+
+        def contents(lines: str) -> list[tuple[str, str, str]]:
+            return sorted((one["time"], one["key"], one["value"]) for one in map(json.loads, lines.splitlines()))
+
+        expect("the copy", contents(copied), contents(body))
 
     def a_committed_offset_leads_to_its_record(self) -> None:
         """One click from where a group stands to the record there."""
@@ -375,6 +349,114 @@ class Suite:
         finally:
             server.shutdown()
 
+    def lists_name_readers_and_bounds(self) -> None:
+        """A topic has the groups that read it and no others, also one without members; a compacted one has a bound."""
+        with self.console.page("topics") as page:
+            page.locator("tr", has_text="orders").get_by_text(re.compile(r"billing [1-9][\d,]+")).wait_for()
+            eventually("one bound", lambda: page.get_by_text("≤").all_inner_texts() == ["≤ 300"])
+        eventually("readers", lambda: [one["group"] for one in self.ask("topics/clicks")["groups"]] == ["search"])
+
+    def lag_moves_on_an_open_page(self) -> None:
+        """Without a reload, and for a group without members."""
+        with self.console.page("groups/billing") as page:
+            sentence = page.get_by_text("records wait")
+            first = sentence.inner_text()
+            eventually("another lag", lambda: sentence.inner_text() != first)
+
+    def typed_and_shown_times_have_one_zone(self) -> None:
+        """Nothing is read before a time is given; it means the zone that the column names."""
+        with self.cluster.nodes[0].connect() as connection:
+            expect("topic", wire.create_topic(connection, "hours", configs={"retention.ms": "-1"}), 0)
+        new_year_s = 1_577_836_800
+        for hour in range(24):
+            self.scene.send("hours", None, f"hour {hour}", timestamp=(new_year_s + 3_600 * hour) * 1_000)
+        self.scene.producer.flush()
+        with self.console.page("topics/hours") as page:
+            page.get_by_text("hour 23").wait_for()
+            asked: list[str] = []
+            page.on("request", lambda sent: asked.append(sent.url))
+            page.keyboard.press("z")
+            page.get_by_role("columnheader", name=ZONE).wait_for()
+            page.get_by_label("Where to begin").select_option("time")
+            page.get_by_label(f"Time, {ZONE}").fill("2020-01-01T12:00")
+            page.keyboard.press("Enter")
+            eventually("the first record", lambda: column(page, 5)[:1] == ["hour 3"])
+            expect("its time", column(page, 1)[0], "2020-01-01 12:00:00.000")
+            expect("what was read", {"from=2020-01-01T03" in url for url in asked if "/records" in url}, {True})
+
+    def large_records_are_cut_and_downloaded(self) -> None:
+        """Records of 5 MB make a small page, which says where the rest is."""
+        count, value = 30, "x" * 5_000_000
+        with self.cluster.nodes[0].connect() as connection:
+            expect("topic", wire.create_topic(connection, "large", configs={"max.message.bytes": "6000000"}), 0)
+        producer = Producer({"bootstrap.servers": self.cluster.bootstrap, "message.max.bytes": 6_000_000})
+        for _ in range(count):
+            producer.produce("large", value)
+            producer.flush()
+        with self.console.page("topics/large") as page:
+            page.locator("tr.row button").first.click()
+            page.get_by_text("This is the beginning. The whole value has 5.0 MB").wait_for()
+        expect("a small list", len(json.dumps(self.ask("topics/large/records"))) < count * 5_000, True)
+        for offset in range(count):
+            expect("download", request(self.port, f"/api/v1/topics/large/records/0/{offset}/value")[2] == value, True)
+
+    def a_filter_runs_no_code(self) -> None:
+        """What would be true as a script is text that no record has."""
+        for text, count in [("$.order = 10", 1), ("$.order = 5+5", 0), ("1==1", 0), ("eval(1)", 0)]:
+            found = self.ask(f"topics/payments/records?filter={urllib.parse.quote(text)}")
+            expect(text, len(found["records"]), count)
+
+    @contextlib.contextmanager
+    def reset_form(self, group: str) -> Iterator[Page]:
+        """The form that resets a group to the start, at the node that takes changes."""
+        ((url, key),) = re.findall(r"(http://localhost:\d+/)(\?key=\w+)", self.cluster.nodes[1].log())
+        console = Console(self.console.browser, url + key)
+        with console.page(f"groups/{group}") as page:
+            page.get_by_role("button", name="Reset…").click()
+            page.get_by_label("To, UTC").fill("start")
+            yield page
+            # The browser tells of refused requests itself.
+            console.errors.clear()
+
+    def a_group_with_members_is_not_reset(self) -> None:
+        """The refusal names them."""
+        eventually("a member", lambda: self.ask("groups/search")["members"])
+        with self.reset_form("search") as page:
+            page.keyboard.press("Enter")
+            page.get_by_role("alert").get_by_text("must stop first: search-1").wait_for()
+            expect("claims of success", page.get_by_text("goes on at").count(), 0)
+
+    def a_reset_needs_no_commit(self) -> None:
+        """A group is put at the start of a topic that it has never read."""
+        with self.reset_form("billing") as page:
+            page.get_by_label("Topic", exact=True).fill("payments")
+            page.keyboard.press("Enter")
+            page.get_by_text("billing goes on at start in 3 partitions").wait_for()
+            page.get_by_role("link", name="payments").first.wait_for()
+
+    def a_node_that_hangs_keeps_back_nothing(self) -> None:
+        """It takes connections and answers none; the node behind it in the list is shown all the same."""
+        node = self.cluster.nodes[1]
+        with self.console.page() as page:
+            node.fall_asleep()
+            began = time.monotonic()
+            try:
+                page.get_by_role("heading", name="2 of 3 nodes are ready: node 2 is").wait_for()
+                print(f"# a node that hangs was named after {time.monotonic() - began:.1f} s", flush=True)
+            finally:
+                os.kill(node.pid(), signal.SIGCONT)
+        self.cluster.wait_until_ready()
+
+    def the_pages_stay_without_a_majority(self) -> None:
+        """The last node shows all nodes, and the topics as it knows them."""
+        for node in self.cluster.nodes[1:]:
+            node.kill()
+        with self.console.page() as page:
+            page.get_by_role("heading", name="1 of 3 nodes").wait_for()
+            page.get_by_text("until a majority of the voters is back").wait_for()
+            self.console.open(page, "topics")
+            page.get_by_role("link", name="payments").wait_for()
+
     def a_node_that_dies_is_named(self) -> None:
         """An open page says so by itself, and shows the rest."""
         with self.console.page() as page:
@@ -422,6 +504,21 @@ def start_message(binary: Path) -> None:
                     expect("records", request(everywhere, "/api/v1/topics/x/records")[0], 403)
             finally:
                 node.stop()
+
+
+def an_unreachable_address_is_named(binary: Path, browser: Browser) -> None:
+    """A console apart from its cluster, whose node advertises a port at which nothing listens."""
+    port, closed = free_ports(2)
+    with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as stack:
+        node = Chronik(binary, Path(directory) / "node")
+        node.settings["CHRONIK_ADVERTISE"] = f"127.0.0.1:{closed}"
+        node.start()
+        stack.callback(node.kill)
+        command = [str(binary), "console", "-b", node.bootstrap, "--port", str(port)]
+        stack.callback(stack.enter_context(subprocess.Popen(command, stderr=subprocess.DEVNULL)).kill)
+        eventually("the console", lambda: request(port, "/")[0] == 200)
+        with Console(browser, f"http://127.0.0.1:{port}/").page() as page:
+            page.get_by_label("Findings").get_by_text(f"cannot be reached at 127.0.0.1:{closed}").first.wait_for()
 
 
 def changes_need_the_key(binary: Path, browser: Browser) -> None:
@@ -488,7 +585,7 @@ def main() -> int:
     """Run the cases over one cluster."""
     parser = argparse.ArgumentParser()
     parser.add_argument("--binary", type=Path, required=True)
-    parser.add_argument("--long", action="store_true", help="look at each page in light and in dark")
+    parser.add_argument("--long", action="store_true", help="look at each page in light and in dark, and more cases")
     parser.add_argument("--pictures", type=Path, help="where to keep what the pages look like")
     parser.add_argument("--only", default="")
     arguments = parser.parse_args()
@@ -504,15 +601,23 @@ def main() -> int:
         ports = free_ports(3)
         for node, port in zip(cluster.nodes, ports, strict=True):
             node.settings |= {"CHRONIK_HTTP_PORT": str(port), "CHRONIK_HTTP_BIND": "127.0.0.1"}
+        cluster.nodes[1].settings["CHRONIK_CONSOLE"] = "write"
         cluster.start()
         browser = playwright.chromium.launch(
             executable_path=os.environ.get("CHROMIUM", "/usr/bin/chromium"),
             args=["--no-sandbox", "--disable-dev-shm-usage"],
         )
-        with Scene(cluster.bootstrap) as scene:
+        with Scene(cluster.bootstrap) as scene, contextlib.ExitStack() as stack:
             suite = Suite(cluster, scene, ports[0], browser, arguments)
             written = ("changes need the key", functools.partial(changes_need_the_key, binary, browser))
-            return run([*([] if arguments.only else alone), written, *suite.cases()], arguments.only)
+            apart = ("an unreachable address is named", lambda: an_unreachable_address_is_named(binary, browser))
+            logins = secured.Suite(binary, browser, stack, arguments.pictures).cases()
+            code = run([*([] if arguments.only else alone), written, apart, *logins, *suite.cases()], arguments.only)
+            # Without a majority the clients of the scene would wait for their timeouts.
+            for node in cluster.nodes:
+                if not node.alive():
+                    node.spawn()
+            return code
 
 
 if __name__ == "__main__":
