@@ -6,7 +6,8 @@
 # chronik-node-1:9092, chronik-node-2:9092 and chronik-node-3:9092. Each is told the addresses that it can reach: the
 # published ports lead to a listener of their own, EXTERNAL, with addresses of its own. For clients on other machines
 # set CHRONIK_HOST to this machine's name. Health and metrics are at http://localhost:9644, 9645 and 9646, and with
-# CHRONIK_CONSOLE=read the console, which has no log-in. KAFKA_PORT_1 to 4 and HTTP_PORT_1 to 4 publish other ports.
+# CHRONIK_CONSOLE=read the console, which asks for a log-in where a secret is set.
+# KAFKA_PORT_1 to 4 and HTTP_PORT_1 to 4 publish other ports.
 #
 # A fourth node joins, gets its share of the partitions, and leaves again:
 #
