@@ -26,7 +26,7 @@ pub struct HttpAnswer {
 }
 
 /// Asks for a path, over TLS where the client speaks it. Secured nodes are shown the token; where they want more, user and password,
-/// over TLS or loopback only.
+/// over TLS only: a port of the loopback address may be another local user's.
 pub fn http_get(
     address: &Address,
     path: &str,
@@ -40,7 +40,7 @@ pub fn http_get(
     if answer.status == UNAUTHORIZED
         && let Some(LogIn { user, password, .. }) =
             security.log_in.as_ref().filter(|log_in| !log_in.user.is_empty())
-        && let Some(stream) = Some(open()?).filter(Stream::is_private)
+        && let Some(stream) = Some(open()?).filter(Stream::is_encrypted)
     {
         let basic = format!("Basic {}", STANDARD.encode(format!("{user}:{}", password.expose())));
         return exchange(stream, address, path, Some(basic), deadline);

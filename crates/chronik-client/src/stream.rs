@@ -53,10 +53,9 @@ impl Stream {
         self.flush()
     }
 
-    /// Whether the network cannot read along: the connection is encrypted, or stays on this machine.
-    pub(crate) fn is_private(&self) -> bool {
+    /// Whether the connection has TLS.
+    pub(crate) fn is_encrypted(&self) -> bool {
         matches!(self, Self::Encrypted(_))
-            || self.socket().peer_addr().is_ok_and(|peer| peer.ip().is_loopback())
     }
 
     /// Speaks TLS from the first byte on; the handshake comes with the first request.
