@@ -87,8 +87,8 @@ impl Passwords {
         Found { credential: found.map_or(decoy, Arc::clone), is_known: found.is_some() }
     }
 
-    /// The credential that an unknown user seems to have. Its salt comes from the cluster's id, which is random, equal on all nodes and
-    /// not told before a log-in. Any client is shown salts, so one that came from a password would let it guess that offline.
+    /// The credential that an unknown user seems to have. Its salt comes from the cluster's id, which is random and equal on all
+    /// nodes. Any client is shown salts, so one that came from a password would let it guess that offline.
     fn decoy(&self, image: &MetadataImage, user: &str, mechanism: ScramMechanism) -> Arc<ScramCredential> {
         let key = image.cluster_id().map_or(self.memory_key.as_slice(), str::as_bytes);
         Arc::new(ScramCredential::of_nobody(mechanism, key, user))

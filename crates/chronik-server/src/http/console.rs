@@ -63,7 +63,12 @@ pub(super) async fn change(
     let changing = move || {
         let answer = console.change(&path, &body);
         let outcome = String::from_utf8_lossy(&answer.body);
-        tracing::info!("{who} has asked the console for {path}: {outcome}");
+        // Lines at INFO become events, which a visitor without rights must not displace.
+        if answer.status == 200 {
+            tracing::info!("{who} has asked the console for {path}: {outcome}");
+        } else {
+            tracing::debug!("The console has refused {path} to {who}: {outcome}");
+        }
         answer
     };
     match tokio::task::spawn_blocking(changing).await {

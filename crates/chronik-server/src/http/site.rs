@@ -9,7 +9,7 @@ use chronik_broker::{Connection, Introduction};
 use chronik_client::{Address, Bootstrap, Security, Visitor, parse_properties};
 use chronik_console::{Access, Console, Entry, Guard, Surroundings};
 use chronik_metadata::MetadataLog as _;
-use chronik_security::{Principal, Secret};
+use chronik_security::{Mechanism, Principal, Secret};
 use chronik_types::TimestampMs;
 use parking_lot::Mutex;
 
@@ -69,12 +69,20 @@ impl Site {
         let addresses = own_addresses(
             &listening.filter_map(|socket| socket.socket.local_addr().ok()).collect::<Vec<_>>(),
         );
+        let listeners = config.listener_settings().map_err(|error| error.to_string())?;
+        let takes_passwords = listeners.iter().any(|listener| {
+            is_password_enough(
+                &listener.mechanisms.encrypted,
+                listener.tls.as_ref().map(|tls| tls.client_auth),
+            )
+        });
+        let is_on_by_default = if with_login.is_some() { takes_passwords } else { is_loopback };
         let access = match config.console {
             Some(ConsoleAccess::Off) => None,
             Some(ConsoleAccess::Metadata) => Some(Access::Metadata),
             Some(ConsoleAccess::Read) => Some(Access::Read),
             Some(ConsoleAccess::Write) => Some(Access::Write),
-            None => (is_loopback || with_login.is_some()).then_some(Access::Read),
+            None => is_on_by_default.then_some(Access::Read),
         };
         let console = |security: Security| {
             let bootstrap = Bootstrap {
@@ -88,7 +96,6 @@ impl Site {
         let local = |principal| {
             security_of(keys.as_ref(), Visitor { principal, address: Ipv4Addr::LOCALHOST.into() })
         };
-        let listeners = config.listener_settings().map_err(|error| error.to_string())?;
         let tls = listeners.into_iter().find_map(|listener| listener.tls);
         let takes_anonymous =
             with_login.is_none() && tls.as_ref().is_some_and(|tls| tls.client_auth != ClientAuth::Required);
@@ -124,6 +131,12 @@ impl Site {
             transports: Transports { tls, console_keys: keys },
         })
     }
+}
+
+/// Whether a listener lets a client in by a password alone. Where none does, the console's log-in would be a way around them.
+fn is_password_enough(mechanisms: &[Mechanism], client_auth: Option<ClientAuth>) -> bool {
+    client_auth != Some(ClientAuth::Required)
+        && mechanisms.iter().any(|mechanism| *mechanism != Mechanism::OAuthBearer)
 }
 
 /// Serves the console alone, over any cluster, until the process ends: at a port of 127.0.0.1, or at the first that is free. `told`
@@ -280,5 +293,13 @@ mod tests {
         classes[LATENCY_BOUNDS_US.len()] = 100;
         let latency = percentile_99_ms(&classes).unwrap() * 1e3;
         assert!((latency - bound(LATENCY_BOUNDS_US.len() - 1)).abs() < 1e-6, "{latency}");
+    }
+
+    #[test]
+    fn a_password_replaces_neither_a_certificate_nor_a_token() {
+        assert!(is_password_enough(&[Mechanism::Plain], None));
+        assert!(is_password_enough(&[Mechanism::OAuthBearer, Mechanism::Plain], Some(ClientAuth::Requested)));
+        assert!(!is_password_enough(&[Mechanism::Plain], Some(ClientAuth::Required)));
+        assert!(!is_password_enough(&[Mechanism::OAuthBearer], None));
     }
 }
