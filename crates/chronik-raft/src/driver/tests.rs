@@ -23,6 +23,11 @@ fn config_with_snapshots() -> RaftConfig {
     RaftConfig { snapshot_entries_max: 3, ..config() }
 }
 
+/// For tests that count entries and syncs: the node writes no entry that raises the format.
+fn of_first_format(config: RaftConfig) -> RaftConfig {
+    RaftConfig { format_version_max: 1, ..config }
+}
+
 fn disk() -> SimDisk {
     let disk = SimDisk::new();
     disk.create_dir_all(Path::new("/data")).unwrap();
@@ -78,7 +83,7 @@ fn wal_path(disk: &SimDisk) -> PathBuf {
 fn a_lone_node_leads_at_once_with_three_syncs() {
     let disk = disk();
     let before = disk.sync_count();
-    let mut driver = open(&disk, config()).unwrap();
+    let mut driver = open(&disk, of_first_format(config())).unwrap();
     let handle = driver.handle();
     // The directory's name, the log, and the log's name.
     assert_eq!(disk.sync_count() - before, 3);
@@ -101,7 +106,7 @@ fn a_lone_node_leads_at_once_with_three_syncs() {
 
 #[test]
 fn a_restart_gives_the_same_image() {
-    for config in [config(), config_with_snapshots()] {
+    for config in [config(), config_with_snapshots()].map(of_first_format) {
         let disk = disk();
         let mut driver = open(&disk, config.clone()).unwrap();
         for number in 0..20 {
