@@ -3,9 +3,7 @@
 use std::path::Path;
 
 use chronik_disk::SimDisk;
-use chronik_metadata::{
-    AdmitNode, Command, CommandBatch, ForgetNode, MemberImage, SetClusterId, SetFormatVersion,
-};
+use chronik_metadata::{AdmitNode, Command, CommandBatch, ForgetNode, MemberImage, SetClusterId};
 use chronik_raft::{NoPeers, RaftConfig, RaftDriver};
 use chronik_types::MonotonicMs;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -192,7 +190,7 @@ async fn node_with_members() -> Fixture {
         at += 1;
         driver.poll(MonotonicMs(at)).unwrap();
     };
-    propose(vec![SetClusterId::new("c").into(), SetFormatVersion::new(3).into()]);
+    propose(vec![SetClusterId::new("c").into()]);
     let members =
         [(1, 1), (2, 2), (3, 0), (4, 44)].map(|(id, disk_id)| AdmitNode::new(&member(id, disk_id)).into());
     propose(members.into());
