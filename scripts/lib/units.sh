@@ -48,7 +48,7 @@ execute_unit() {
                 CHRONIK_EVERY_CASE=1 CHRONIK_SIMULATION_SEEDS=2000 CHRONIK_SIM_SEEDS=3000 limited cargo test --workspace --locked
             else
                 # There are no examples in the documentation, and looking for them parses each crate once more.
-                limited cargo test --workspace --locked --tests
+                limited cargo test --workspace --locked --tests --no-fail-fast
             fi
             ;;
         simulation)
