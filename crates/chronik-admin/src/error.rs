@@ -42,7 +42,7 @@ impl AdminError {
         Self::Wrong(format!("there is no topic {name}; 'chronik topic list' shows all"))
     }
 
-    /// Whether nobody answered.
+    /// Whether no node answered.
     pub fn is_silence(&self) -> bool {
         match self {
             Self::Client(error) => error.is_silence(),

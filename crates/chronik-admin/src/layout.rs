@@ -41,7 +41,7 @@ pub struct Partition {
     pub index: i32,
     /// Who leads it; `None` while it is offline.
     pub leader: Option<i32>,
-    /// Who has a copy, the preferred leader first.
+    /// The brokers that have a replica, the preferred leader first.
     pub replicas: Vec<i32>,
     /// Whose copy is complete.
     pub in_sync: Vec<i32>,

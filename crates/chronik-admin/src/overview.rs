@@ -36,7 +36,7 @@ pub struct NodeSummary {
     pub is_controller: bool,
     /// Partitions that it leads.
     pub leader_count: usize,
-    /// Partitions of which it has a copy.
+    /// Replicas on this node.
     pub replica_count: usize,
     /// Bytes of its logs.
     pub log_bytes: Option<u64>,

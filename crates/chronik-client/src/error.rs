@@ -153,7 +153,7 @@ impl ClientError {
         }
     }
 
-    /// Whether nobody answered, as opposed to an answer that says no.
+    /// Whether no node answered, as opposed to an answer that says no.
     pub fn is_silence(&self) -> bool {
         match self {
             Self::NoAddress

@@ -151,7 +151,7 @@ impl Producer {
         Ok(sent)
     }
 
-    /// Sends one batch to each partition. What has to be sent again comes back, split where it was too large.
+    /// Sends one batch to each partition. A batch to be sent again comes back, split where it was too large.
     fn send_round(
         &mut self,
         round: BTreeMap<i32, Vec<NewRecord>>,
