@@ -11,13 +11,15 @@ from kafka.record import MemoryRecords
 from kafka.record.default_records import DefaultRecordBatchBuilder
 
 import wire
-from cluster import metadata
+from cluster import eventually, metadata
 
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 EARLIEST, LATEST = -2, -1
 NO_ERROR = 0
-# A node hears of a new leader a moment after another: LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER.
-MOVING = (5, 6)
+COORDINATOR_LOAD_IN_PROGRESS, OFFSET_NOT_AVAILABLE = 14, 78
+# What Kafka's clients retry, because a node hears of a topic, a leader or an ISR a moment after another:
+# UNKNOWN_TOPIC_OR_PARTITION, LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER, NOT_ENOUGH_REPLICAS.
+RETRIABLE = (3, 5, 6, 19, OFFSET_NOT_AVAILABLE)
 LEADER_TIMEOUT_S = 60.0
 
 Headers = list[tuple[str, bytes | None]]
@@ -63,8 +65,12 @@ class Client:
         return self
 
     def __exit__(self, *_: object) -> None:
+        self._disconnect()
+
+    def _disconnect(self) -> None:
         for connection in self.connections.values():
             connection.socket.close()
+        self.connections.clear()
 
     def any(self) -> wire.Connection:
         """A connection to the first node."""
@@ -92,11 +98,18 @@ class Client:
         """The answer of a partition's leader, whose first part is the error code; again while the leader changes."""
         deadline = time.monotonic() + LEADER_TIMEOUT_S
         while True:
-            code, answer = call(self.leader(topic, index))
-            if code == NO_ERROR:
-                return answer
-            if code not in MOVING or time.monotonic() > deadline:
-                raise AssertionError(f"{what} of {topic}-{index}: error {code}")
+            try:
+                code, answer = call(self.leader(topic, index))
+            except (ConnectionRefusedError, wire.Closed):
+                # Metadata names a dead leader until it is fenced, and a node without a majority sends its clients away.
+                if time.monotonic() > deadline:
+                    raise
+                self._disconnect()
+            else:
+                if code == NO_ERROR:
+                    return answer
+                if code not in RETRIABLE or time.monotonic() > deadline:
+                    raise AssertionError(f"{what} of {topic}-{index}: error {code}")
             time.sleep(0.02)
 
     def produce(self, topic: str, index: int, batch: bytes) -> int:
@@ -122,7 +135,10 @@ class Client:
         while offset < self.offset_at(topic, index, LATEST):
 
             def fetch(leader: wire.Connection, offset: int = offset) -> tuple[int, bytes]:
-                code, _, data = wire.fetch(leader, topic, index, offset)
+                code, high_watermark, data = wire.fetch(leader, topic, index, offset)
+                if code == NO_ERROR and high_watermark <= offset:
+                    # The high watermark of a leader that was elected since ListOffsets lags for a moment (KIP-207).
+                    return OFFSET_NOT_AVAILABLE, data
                 return code, data
 
             records = MemoryRecords(self.ask(f"fetch at {offset}", topic, index, fetch))
@@ -136,8 +152,16 @@ class Client:
 
     def init_producer_id(self) -> Producer:
         """InitProducerId v0: a new idempotent producer."""
-        reader = self.any().ask(wire.INIT_PRODUCER_ID, 0, wire.string(None) + wire.i32(60_000))
-        reader.i32()
-        if (code := reader.i16()) != NO_ERROR:
+        code, producer = NO_ERROR, Producer()
+
+        def is_answered() -> bool:
+            nonlocal code, producer
+            reader = self.any().ask(wire.INIT_PRODUCER_ID, 0, wire.string(None) + wire.i32(60_000))
+            reader.i32()
+            code, producer = reader.i16(), Producer(reader.i64(), reader.i16(), 0)
+            return code != COORDINATOR_LOAD_IN_PROGRESS
+
+        eventually("the node has a block of producer ids", is_answered)
+        if code != NO_ERROR:
             raise AssertionError(f"InitProducerId: error {code}")
-        return Producer(reader.i64(), reader.i16(), 0)
+        return producer
