@@ -11,7 +11,9 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
+from typing import TypeVar
 
 from ports import free_ports
 
@@ -21,6 +23,8 @@ from daemon import STOP_TIMEOUT_S, Chronik, answers
 # Cases with clusters of their own that run side by side: most of the time they wait.
 CLUSTERS_AT_ONCE = 4
 FORBIDDEN = ("Failed to elect leader", "Failed to propose", "panicked")
+
+Answer = TypeVar("Answer")
 
 
 def eventually(what: str, check: Callable[[], object], timeout_s: float = 90.0) -> None:
@@ -37,6 +41,34 @@ def eventually(what: str, check: Callable[[], object], timeout_s: float = 90.0) 
         if time.monotonic() > deadline:
             raise AssertionError(f"{what}: not within {timeout_s:.0f} s, last {last!r}")
         time.sleep(0.02)
+
+
+def retried(call: Callable[[], Answer], is_retriable: Callable[[Exception], bool], timeout_s: float = 90.0) -> Answer:
+    """What `call` gives, asked again after retriable errors. Any other error ends it at once."""
+    deadline = time.monotonic() + timeout_s
+    while True:
+        try:
+            return call()
+        except Exception as error:
+            if not is_retriable(error) or time.monotonic() > deadline:
+                raise
+        time.sleep(0.02)
+
+
+def catch_up(addresses: list[str]) -> None:
+    """Wait until these nodes have applied all metadata that any node has answered for.
+
+    Metadata and most descriptions tell a node's image as it is. DescribeClientQuotas waits for the newest.
+    """
+
+    def is_answered(address: str) -> bool:
+        with wire.Connection(address) as connection:
+            reader = connection.ask(wire.DESCRIBE_CLIENT_QUOTAS, 0, wire.array() + wire.i8(0))
+        reader.i32()
+        return reader.i16() == 0
+
+    for address in addresses:
+        eventually(f"{address} has the newest metadata", partial(is_answered, address))
 
 
 @dataclass
@@ -336,6 +368,10 @@ class Cluster:
                 return node.in_service() == ids
 
             eventually(f"node {node.node_id} sees {ids}", sees_all)
+
+    def catch_up(self) -> None:
+        """Wait until all nodes that run know of every change that was answered: clients ask any of them."""
+        catch_up([node.bootstrap for node in self.running()])
 
     @property
     def bootstrap(self) -> str:
