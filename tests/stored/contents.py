@@ -14,8 +14,10 @@ from typing import Any
 from client import CODECS, EARLIEST, LATEST, Client
 from kafka import TopicPartition
 from kafka.admin import ConfigResource, ConfigResourceType, KafkaAdminClient
+from kafka.errors import CoordinatorLoadInProgressError, CoordinatorNotAvailableError, NotCoordinatorError
 
 import wire
+from cluster import retried
 
 # How the names of internal topics begin. Nobody produces to them, and what the records of `__consumer_offsets` mean
 # stands in the lines of the groups.
@@ -23,13 +25,17 @@ INTERNAL = "__"
 # The first topic of every cluster.
 META = "__meta"
 DIFFERENCES_TOLD_MAX = 10
-DESCRIBE_CLIENT_QUOTAS = 48
 
 Contents = dict[str, Any]
 
 
 def read(bootstrap: str) -> Contents:
     """Everything, in an order that is always the same."""
+    # kafka-python's admin client does not retry while a coordinator loads, or while a leader moves.
+    return retried(lambda: _read(bootstrap), lambda error: getattr(error, "retriable", False))
+
+
+def _read(bootstrap: str) -> Contents:
     admin = KafkaAdminClient(bootstrap_servers=bootstrap.split(","))
     try:
         with Client(bootstrap) as client:
@@ -45,7 +51,7 @@ def read(bootstrap: str) -> Contents:
             for topic in sorted(topics, key=lambda topic: str(topic["name"])):
                 found |= _topic(admin, client, topic)
             for group in sorted(group["group_id"] for group in admin.list_groups()):
-                found[f"group {group}"] = admin.describe_groups([group])[group]["group_state"]
+                found[f"group {group}"] = _group_state(admin, group)
                 for place, committed in sorted(admin.list_group_offsets(group)[group].items()):
                     found[f"group {group} in {place.topic}-{place.partition}"] = {
                         "offset": committed.offset,
@@ -53,11 +59,20 @@ def read(bootstrap: str) -> Contents:
                         "metadata": committed.metadata,
                     }
             # The first releases do not know them.
-            if DESCRIBE_CLIENT_QUOTAS in wire.advertised_keys(bootstrap.split(",", maxsplit=1)[0]):
+            if wire.DESCRIBE_CLIENT_QUOTAS in wire.advertised_keys(bootstrap.split(",", maxsplit=1)[0]):
                 found |= _users(admin) | _quotas(client)
             return found
     finally:
         admin.close()
+
+
+def _group_state(admin: Any, group: str) -> str:
+    """The state by DescribeGroups, whose error kafka-python gives as text."""
+    described = admin.describe_groups([group])[group]
+    for retriable in (CoordinatorLoadInProgressError, CoordinatorNotAvailableError, NotCoordinatorError):
+        if retriable.__name__ in (described["error"] or ""):
+            raise retriable(group)
+    return str(described["group_state"])
 
 
 def _users(admin: Any) -> Contents:
@@ -70,7 +85,7 @@ def _users(admin: Any) -> Contents:
 
 def _quotas(client: Client) -> Contents:
     """What clients may do, by whom it is for."""
-    reader = client.any().ask(DESCRIBE_CLIENT_QUOTAS, 0, wire.array() + wire.i8(0))
+    reader = client.any().ask(wire.DESCRIBE_CLIENT_QUOTAS, 0, wire.array() + wire.i8(0))
     reader.i32(), reader.i16(), reader.string()
     found: Contents = {}
     for _ in range(max(reader.i32(), 0)):

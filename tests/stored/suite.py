@@ -21,7 +21,7 @@ from kafka import OffsetAndMetadata, TopicPartition
 from kafka.admin import KafkaAdminClient, NewTopic
 
 import report
-from cluster import Cluster, eventually
+from cluster import Cluster, catch_up, eventually
 from daemon import Chronik
 from report import expect
 
@@ -71,6 +71,7 @@ def write_more(bootstrap: str, stored: Contents, replicas: int) -> Contents:
         expect("the first record of a new topic", client.produce("new", 0, encode([Record(None, b"1", 0)])), 0)
     admin.alter_group_offsets("simple", {TopicPartition("codecs", 0): OffsetAndMetadata(9, "new", -1)})
     admin.close()
+    catch_up(bootstrap.split(","))
     return read(bootstrap)
 
 
