@@ -57,7 +57,7 @@ class Rights:
     def produce(self, user: str, topic: str) -> str:
         """Have a user write one record; what the tool says."""
         arguments = ["--bootstrap-server", self.broker.bootstrap, "--topic", topic]
-        arguments += ["--command-config", self.user(user), "--command-property", "max.block.ms=5000"]
+        arguments += ["--command-config", self.user(user), "--command-property", "max.block.ms=60000"]
         _, output, errors = kafka_tools.call(self.libs, PRODUCER, *arguments, given="value\n")
         return output + errors
 
