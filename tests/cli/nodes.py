@@ -215,9 +215,15 @@ def console_shows(tool: Tool) -> None:
     try:
         assert console.stderr is not None
         expect("where it is", f"http://localhost:{port}" in console.stderr.readline().decode(), True)
-        with urllib.request.urlopen(f"http://localhost:{port}/api/v1/overview", timeout=30) as answer:
-            overview = json.load(answer)["overview"]
-        expect("nodes", [node["state"] for node in overview["nodes"]], ["ready"] * 3)
+
+        def are_ready() -> bool:
+            with urllib.request.urlopen(f"http://localhost:{port}/api/v1/overview", timeout=30) as answer:
+                overview = json.load(answer)["overview"]
+            expect("nodes", [node["state"] for node in overview["nodes"]], ["ready"] * 3)
+            return True
+
+        # A node that answers late is shown as silent.
+        eventually("the console shows all nodes", are_ready)
     finally:
         console.terminate()
         console.wait()
@@ -232,6 +238,7 @@ def three_nodes(binary: Path) -> None:
         tool = Tool(binary, cluster.bootstrap)
         tool.text("topic", "create", "orders", "-p", "6", "-r", "3", "min.insync.replicas=2")
         tool.text("topic", "create", "notes", "-p", "3", "-r", "1")
+        cluster.catch_up()
         tool.text("produce", "orders", given=b"x\n" * 600)
         tool.text("group", "reset", "billing", "--topic", "orders", "--to", "start", "--yes")
         overview = tool.json("status", "--wait", "60s")
@@ -247,8 +254,14 @@ def three_nodes(binary: Path) -> None:
         eventually("each partition has another copy", lambda: replicas() == [2] * 3)
         eventually("nothing moves any more", lambda: tool.json("move", "list") == [])
         expect("nothing to cancel", tool.text("move", "cancel", "--all"), "")
-        told = [event["text"] for event in tool.json_lines("events", "orders", "-n", "1000")]
-        expect("what happened", sum(text.startswith("Created topic 'orders'") for text in told), 1)
+
+        def is_told_once() -> bool:
+            told = [event["text"] for event in tool.json_lines("events", "orders", "-n", "1000")]
+            expect("what happened", sum(text.startswith("Created topic 'orders'") for text in told), 1)
+            return True
+
+        # The events of a node whose HTTP port answers late are left out.
+        eventually("the topic's creation is told", is_told_once)
         expect("to nothing", tool.text("events", "nobody"), "")
         clients = tool.json("clients", "chronik")["clients"]
         expect("who is connected", {client["client_id"] for client in clients}, {"chronik"})
@@ -256,6 +269,7 @@ def three_nodes(binary: Path) -> None:
         tool.text("topic", "alter", "notes", "unclean.leader.election.enable=true", "--yes")
         eventually("doctor warns", lambda: "notes: unclean.leader" in tool.text("doctor", "loss", "--strict", code=10))
         tool.text("topic", "delete", "notes", "--yes")
+        cluster.catch_up()
         expect("it may stop", tool.json("status", "--without", "2", "--wait", "60s")["is_well"], True)
 
         node = cluster.nodes[1]
