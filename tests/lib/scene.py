@@ -6,8 +6,10 @@ import json
 import threading
 from types import TracebackType
 
-from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
+
+from cluster import catch_up, retried
 
 # Beyond what a float holds exactly.
 LARGE_NUMBER = 1152921504606846977
@@ -18,6 +20,19 @@ TOPICS = {
     "payments": (3, 3, {"cleanup.policy": "compact"}),
     "kinds": (1, 3, {}),
 }
+# While leaders and coordinators are found librdkafka gives up ListOffsets at once, and OffsetCommit after a few tries.
+RETRIABLE = {
+    KafkaError.LEADER_NOT_AVAILABLE,
+    KafkaError.NOT_LEADER_FOR_PARTITION,
+    KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
+    KafkaError.COORDINATOR_NOT_AVAILABLE,
+    KafkaError.NOT_COORDINATOR,
+}
+
+
+def is_retriable(error: Exception) -> bool:
+    """Whether an application asks again after this error."""
+    return isinstance(error, KafkaException) and error.args[0].code() in RETRIABLE
 
 
 def order(number: int) -> tuple[str, str]:
@@ -45,6 +60,7 @@ class Scene:
         )
         for outcome in made.values():
             outcome.result()
+        catch_up(self.bootstrap.split(","))
         for number in range(3_000):
             self.send("orders", *order(number))
             self.send("clicks", f"u-{number % 50}", f'{{"page": "/item/{number % 300}", "ms": {number % 90}}}')
@@ -71,10 +87,14 @@ class Scene:
     def leave_behind(self, group: str) -> None:
         """A group that has read the first half of the orders, and nothing since."""
         consumer = Consumer({"bootstrap.servers": self.bootstrap, "group.id": group, "enable.auto.commit": False})
-        ends = {part: consumer.get_watermark_offsets(TopicPartition("orders", part))[1] for part in range(5)}
-        consumer.commit(
-            offsets=[TopicPartition("orders", part, end // 2) for part, end in ends.items()], asynchronous=False
-        )
+
+        def commit() -> None:
+            ends = {part: consumer.get_watermark_offsets(TopicPartition("orders", part))[1] for part in range(5)}
+            consumer.commit(
+                offsets=[TopicPartition("orders", part, end // 2) for part, end in ends.items()], asynchronous=False
+            )
+
+        retried(commit, is_retriable)
         consumer.close()
 
     def write(self) -> None:

@@ -108,11 +108,17 @@ class Suite:
 
     def every_name_is_served(self) -> None:
         """Board, alerts and manual name nothing that no node tells."""
-        served = set(NAME.findall(self.scrape()))
-        for page in (BOARD, ALERTS, MANUAL, DOCS / "troubleshooting.md"):
-            # The manual also has prefixes, and the name of a program.
-            named = {it for it in NAME.findall(page.read_text()) if not it.endswith("_")} - {"kafka_exporter"}
-            expect(f"names of {page.name} that nobody serves", sorted(named - served), [])
+
+        def are_served() -> bool:
+            served = set(NAME.findall(self.scrape()))
+            for page in (BOARD, ALERTS, MANUAL, DOCS / "troubleshooting.md"):
+                # The manual also has prefixes, and the name of a program.
+                named = {it for it in NAME.findall(page.read_text()) if not it.endswith("_")} - {"kafka_exporter"}
+                expect(f"names of {page.name} that nobody serves", sorted(named - served), [])
+            return True
+
+        # The scene's consumer may not have joined its group yet.
+        eventually("all names are served", are_served)
 
     def alerts_are_explained(self) -> None:
         """Prometheus takes the rules, and each leads to a paragraph."""
