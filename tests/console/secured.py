@@ -14,12 +14,12 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from confluent_kafka import Consumer, Producer, admin
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, admin
 from driver import PHONE, Console, check_accessibility
 from playwright.sync_api import Browser, Page
 from ports import free_port, free_ports
 
-from cluster import Cluster, eventually
+from cluster import Cluster, eventually, retried
 from daemon import Chronik
 from report import Case, expect
 
@@ -79,6 +79,11 @@ class Visitor:
 def await_ready(node: Chronik) -> None:
     """Wait for the start message: the node answers no client without TLS."""
     eventually("the start message", lambda: "Console  http" in node.log_path.read_text())
+
+
+def lacks_format(error: Exception) -> bool:
+    """Whether users and ACLs are still refused: a new cluster's metadata format is raised after its nodes are ready."""
+    return isinstance(error, KafkaException) and error.args[0].code() == KafkaError.UNSUPPORTED_VERSION
 
 
 def fill_in(page: Page, user: str, password: str = PASSWORD) -> None:
@@ -147,7 +152,7 @@ class Suite:
             await_ready(node)
         settings = self.settings(cluster.bootstrap) | {"log_level": "0"}
         self.admin = admin.AdminClient(settings | {"client.id": "vault"})
-        self.set_password("alice", PASSWORD)
+        retried(lambda: self.set_password("alice", PASSWORD), lacks_format)
         for kind in ("TOPIC", "GROUP"):
             self.allow("alice", kind, "shop-", "ALL")
         producer = Producer(settings)

@@ -251,6 +251,7 @@ class Suite:
         for words in ("topic create copy -p 6", "produce copy --format json"):
             command = [str(node.binary), *words.split(), "-b", node.bootstrap]
             subprocess.run(command, input=body, text=True, check=True, capture_output=True)
+            self.cluster.catch_up()
         copied = request(self.port, "/api/v1/topics/copy/records?from=start&save=1")[2]
 
         def contents(lines: str) -> list[tuple[str, str, str]]:
@@ -486,11 +487,20 @@ def start_message(binary: Path) -> None:
         def status(port: str | int) -> int:
             return request(int(port), "/api/v1/overview")[0]
 
-        port, node = told()
-        try:
-            expect("by default", port and status(port), 200)
-        finally:
-            node.stop()
+        by_default = list[int]()
+
+        def has_a_default_port() -> bool:
+            port, node = told()
+            try:
+                if port:
+                    by_default.append(status(port))
+            finally:
+                node.stop()
+            return bool(port)
+
+        # Other nodes on the same host may have all ten default ports for a while.
+        eventually("a console by default", has_a_default_port, 600)
+        expect("by default", by_default, [200])
         everywhere = free_port()
         for access, wanted in [(None, 403), ("read", 200), ("metadata", 200), ("off", 403)]:
             settings = {"CHRONIK_HTTP_PORT": str(everywhere)} | ({"CHRONIK_CONSOLE": access} if access else {})
