@@ -24,7 +24,7 @@ TIMEOUT_MS = 60_000
 NONE, UNKNOWN_TOPIC, INVALID_REQUEST, INVALID_PRODUCER_EPOCH = 0, 3, 42, 47
 INVALID_TXN_STATE, INVALID_MAPPING, INVALID_TIMEOUT, CONCURRENT = 48, 49, 50, 51
 NOT_ATTEMPTED, UNSTABLE_OFFSETS, FENCED, ABORTABLE = 55, 88, 90, 120
-ILLEGAL_GENERATION, INVALID_GROUP = 22, 24
+NOT_ENOUGH_REPLICAS, ILLEGAL_GENERATION, INVALID_GROUP = 19, 22, 24
 # A coordinator that loads, is elsewhere or is busy with the transaction before is asked again.
 PASSING = (14, 15, 16, CONCURRENT)
 
@@ -108,9 +108,14 @@ class Producer:
         part = wire.i32(0) + wire.uvarint(len(record) + 1) + record + wire.NO_TAGS
         place = name_of(topic) + wire.compact_array(part) + wire.NO_TAGS
         head = name_of(self.name) + wire.i16(-1) + wire.i32(10_000)
-        reader = self.connection.ask(wire.PRODUCE, version, head + wire.compact_array(place) + wire.NO_TAGS)
-        reader.uvarint(), reader.compact_bytes(), reader.uvarint(), reader.i32()
-        return reader.i16()
+        deadline = time.monotonic() + 60
+        while True:
+            reader = self.connection.ask(wire.PRODUCE, version, head + wire.compact_array(place) + wire.NO_TAGS)
+            reader.uvarint(), reader.compact_bytes(), reader.uvarint(), reader.i32()
+            code = reader.i16()
+            # NOT_ENOUGH_REPLICAS is how Produce tells of a coordinator that loads or is busy (KIP-890).
+            if code not in (*PASSING, NOT_ENOUGH_REPLICAS) or time.monotonic() > deadline:
+                return code
 
     def commit_offset(
         self, group: str, topic: str, offset: int, version: int = 3, generation: int = -1, member: str = ""
