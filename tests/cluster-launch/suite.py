@@ -14,6 +14,7 @@ import time
 import urllib.request
 from collections import Counter
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parent.parent / "cluster"))
@@ -76,6 +77,15 @@ class Launcher:
         if code != 0:
             raise AssertionError(f"{arguments} ended with {code}: {said}")
         return said
+
+    def await_status(self, count: int) -> None:
+        """Wait until `status` tells of so many nodes, all ready: none is during an election."""
+        eventually(f"{count} nodes are ready", lambda: self.ok("status").count(": ready") == count)
+
+    def knows_all_brokers(self, node: int) -> bool:
+        """Whether a node's metrics count all registrations: it hears of the last a moment after that broker."""
+        with urllib.request.urlopen(f"http://127.0.0.1:{self.http + node - 1}/metrics", timeout=30) as told:
+            return "\nchronik_brokers_registered 3\n" in told.read().decode()
 
     def pid(self, node: int) -> int:
         """The process of a node."""
@@ -188,8 +198,13 @@ def roll_under_load(launcher: Launcher) -> None:
     expect("never two at once", max(watch.missing), 1)
     expect("no error reaches the application", producer.errors, [])
     expect("every record is acknowledged", len(producer.acknowledged), producer.sent_count)
-    missing = producer.missing_from(read_all(launcher.bootstraps[0], TOPIC, PARTITIONS))
-    expect("every acknowledged record is where it was", missing, {})
+
+    def is_read_back() -> bool:
+        expect("missing", producer.missing_from(read_all(launcher.bootstraps[0], TOPIC, PARTITIONS)), {})
+        return True
+
+    # A preferred leader may take over just now. Its high watermark, where a consumer sees the end, lags for a moment.
+    eventually("every acknowledged record is where it was", is_read_back)
 
 
 def fill(bootstrap: str) -> None:
@@ -205,13 +220,13 @@ def grow_and_shrink(launcher: Launcher) -> None:
     """A fourth node joins, runs like the others, and leaves nothing behind."""
     said = launcher.ok("add")
     expect("told", f"node 4 is ready: localhost:{launcher.kafka + 3}" in said, True)
-    expect("status", launcher.ok("status").count(": ready"), 4)
+    launcher.await_status(4)
     launcher.ok("stop", "4")
     expect("back", "node 4 is ready" in launcher.ok("start", "4"), True)
     pid = launcher.pid(4)
     expect("told", "node 4 has left the cluster" in launcher.ok("remove", "4"), True)
     expect("gone", (alive(pid), (launcher.directory / "node-4").exists()), (False, False))
-    expect("status", launcher.ok("status").count(": ready"), 3)
+    launcher.await_status(3)
 
 
 def cases(launcher: Launcher) -> list[tuple[str, Callable[[], None]]]:
@@ -222,15 +237,13 @@ def cases(launcher: Launcher) -> list[tuple[str, Callable[[], None]]]:
         for node in NODES:
             expect(f"node {node} is told", f"node {node} is ready: localhost:{launcher.kafka + node - 1}" in said, True)
             expect(f"node {node} answers", answers("127.0.0.1", launcher.kafka + node - 1), True)
-            with urllib.request.urlopen(f"http://127.0.0.1:{launcher.http + node - 1}/metrics", timeout=10) as told:
-                text = told.read().decode()
-            expect(f"brokers by node {node}", "\nchronik_brokers_registered 3\n" in text, True)
+            eventually(f"brokers by node {node}", partial(launcher.knows_all_brokers, node))
 
     def up_again_changes_nothing() -> None:
         before = [launcher.pid(node) for node in NODES]
         expect("told", launcher.ok("up").count("runs already"), 3)
         expect("processes", [launcher.pid(node) for node in NODES], before)
-        expect("status", launcher.ok("status").count(": ready"), 3)
+        launcher.await_status(3)
 
     def kill_and_start() -> None:
         pid = launcher.pid(2)
@@ -240,7 +253,7 @@ def cases(launcher: Launcher) -> list[tuple[str, Callable[[], None]]]:
         expect("status", (code, "node 2: does not run" in said), (1, True))
         expect("killed twice", launcher.call("kill", "2")[0], 1)
         expect("back", "node 2 is ready" in launcher.ok("start", "2"), True)
-        expect("log", "has been unfenced" in launcher.ok("logs", "2"), True)
+        eventually("the log tells it", lambda: "has been unfenced" in launcher.ok("logs", "2"))
         expect("tail", len(launcher.ok("logs", "2", "-n", "1").splitlines()), 1)
 
     def a_number_that_is_somebody_elses_is_left_alone() -> None:

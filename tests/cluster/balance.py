@@ -54,10 +54,16 @@ def finish(cluster: Cluster, producer: Producer) -> None:
     producer.stopping.set()
     producer.thread.join(90)
     expect("no error reaches the producer", producer.errors, [])
-    # By value: where a record was sent twice because of a lost answer, the producer does not learn its offset.
-    found = Counter(read_all(cluster.bootstrap, TOPIC, PARTITIONS).values())
-    wrong = [number for number in producer.acknowledged.values() if found[f"{number}".encode()] != 1]
-    expect("all that was acknowledged is there once", wrong[:5], [])
+
+    def is_read_back() -> bool:
+        # By value: where a record was sent twice because of a lost answer, the producer does not learn its offset.
+        found = Counter(read_all(cluster.bootstrap, TOPIC, PARTITIONS).values())
+        wrong = [number for number in producer.acknowledged.values() if found[f"{number}".encode()] != 1]
+        expect("missing or doubled", wrong[:5], [])
+        return True
+
+    # A preferred leader may take over just now. Its high watermark, where a consumer sees the end, lags for a moment.
+    eventually("all that was acknowledged is there once", is_read_back)
 
 
 def a_topic_that_was_made_before_the_last_node_came_gets_its_third_replica() -> None:
