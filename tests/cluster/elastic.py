@@ -19,10 +19,11 @@ from pathlib import Path
 from typing import Any
 
 from ports import free_ports
+from quorum import last_told
 
 import report
 import wire
-from cluster import CLUSTERS_AT_ONCE, Cluster, Node, await_same_segments, create_topics, eventually
+from cluster import CLUSTERS_AT_ONCE, Cluster, Node, await_same_segments, catch_up, create_topics, eventually
 from report import expect
 
 WHAT: dict[str, Path] = {"binary": Path("target/release/chronik-server")}
@@ -80,6 +81,13 @@ def members(cluster: Cluster) -> dict[int, Any]:
     return {node["node"]: node for node in json.loads(tool(cluster, "node", "list", "--format", "json"))}
 
 
+def await_founders(cluster: Cluster) -> None:
+    """Wait until a new cluster's metadata has its members, which its controller writes once the format is raised."""
+    remove = ("node", "remove", "9", "--yes")
+    eventually("there are members", lambda: "node 9 does not belong to the cluster" in tool(cluster, *remove, code=1))
+    cluster.catch_up()
+
+
 def roles(cluster: Cluster) -> dict[int, str]:
     """What each node does for the metadata log."""
     return {node: about["role"] for node, about in members(cluster).items()}
@@ -115,8 +123,11 @@ def write(cluster: Cluster, topic: str, partitions: int, factor: int, through: N
     by_id = {node.node_id: node for node in cluster.nodes}
     for index, partition in enumerate(through.metadata([topic]).topics[topic]):
 
-        def is_written(leader: Node = by_id[partition.leader], index: int = index) -> bool:
-            # The leader may hear of the topic a moment after the node that was asked to make it.
+        def is_written(index: int = index) -> bool:
+            # The leader may hear of the topic a moment after the node that was asked to make it, and may be replaced.
+            leader = by_id.get(through.metadata([topic]).topics[topic][index].leader)
+            if leader is None:
+                return False
             with leader.connect() as connection:
                 return wire.produce(connection, topic, wire.batch(b"value").encode(), partition=index, acks=-1)[0] == 0
 
@@ -190,7 +201,11 @@ def a_single_node_becomes_a_cluster() -> None:
             cluster.wait_until_ready()
         write(cluster, "wide", 3, 3, cluster.nodes[2])
         eventually("all three vote", lambda: voter_count(cluster) == 3)
+        # The voters have to know it themselves before they can elect.
+        eventually("both know it", lambda: all(sorted(last_told(node)[0]) == [1, 2, 3] for node in cluster.nodes[1:]))
         cluster.nodes[0].kill()
+        # Until it is fenced the dead node is given replicas.
+        cluster.wait_until_ready()
         write(cluster, "two", 2, 2, cluster.nodes[1])
 
 
@@ -255,6 +270,7 @@ def a_majority_is_of_the_voters_however_long_the_list_is() -> None:
 def all_nodes_come_back_elsewhere() -> None:
     with Cluster(WHAT["binary"]) as cluster:
         cluster.start()
+        await_founders(cluster)
         write(cluster, "kept", 3, 3, cluster.nodes[0])
         cluster.stop()
         ports = free_ports(6)
@@ -281,6 +297,7 @@ def a_living_node_leaves_and_comes_back_as_a_new_one() -> None:
         cluster.wait_until_ready()
         write(cluster, "kept", 4, 3, cluster.nodes[0])
         tool(cluster, "node", "remove", "4", "--yes")
+        catch_up([node.bootstrap for node in cluster.nodes[:3]])
         expect("members", sorted(members(cluster)), [1, 2, 3])
         is_removed(fourth)
         # Its disk is refused at each start, also where nobody is told of that before.
@@ -313,6 +330,7 @@ def a_dead_node_is_removed_and_refused_when_it_returns() -> None:
 def the_controller_and_another_node_leave_at_once() -> None:
     with Cluster(WHAT["binary"], [1, 2, 3, 4, 5]) as cluster:
         start_with_http(cluster)
+        await_founders(cluster)
         write(cluster, "kept", 5, 3, cluster.nodes[0])
         controller = cluster.leader()
         leaving = [controller, next(node for node in cluster.nodes if node is not controller)]
@@ -339,6 +357,7 @@ def the_controller_and_another_node_leave_at_once() -> None:
 def all_that_keeps_a_node_is_told_at_once() -> None:
     with Cluster(WHAT["binary"]) as cluster:
         cluster.start()
+        await_founders(cluster)
         write(cluster, "wide", 1, 3, cluster.nodes[0])
         text = tool(cluster, "node", "remove", "3", "--yes", code=1)
         expect(text, "2 nodes would remain" in text and "wide-0" in text, True)
