@@ -110,14 +110,14 @@ def a_consumer_reads_in_its_rack_and_loses_nothing_with_the_replica_there() -> N
         reader.thread.start()
         reader.await_more()
 
+        # The leader serves the consumer itself while the follower is out of the ISR.
+        eventually("the replica in the rack has given records", lambda: given_bytes(near) > 0)
         killed_at = time.monotonic()
-        before = given_bytes(near)
         near.kill()
         reader.await_more()
         pause_s = reader.longest_pause_s(killed_at)
         print(f"# the replica is lost: a pause of {pause_s * 1000:.0f} ms", flush=True)
         expect("the consumer goes on at once", pause_s < READ_S, True)
-        expect("the replica in the rack has given records", before > 0, True)
 
         near.spawn()
         near.wait_until_ready()

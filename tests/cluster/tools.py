@@ -70,6 +70,7 @@ def what_is_missing_is_told_on_every_node() -> None:
             expect("a topic is made", create_topics(connection, {TOPIC: (PARTITIONS, 3)})[TOPIC][0], 0)
 
         def check(what: str, expected: dict[str, list[int]]) -> None:
+            cluster.catch_up()
             for node in cluster.running():
                 found = {which: described(node, which) for which in FILTERS}
                 expect(
@@ -123,6 +124,8 @@ def partitions_without_enough_or_any_are_told_on_every_node() -> None:
         for node in (one, two):
             eventually(f"node {node.node_id} sees no leader", led_by(node, "alone", [1, 2, -1]))
             eventually(f"node {node.node_id} sees leaders", led_by(node, "paired", [1, 2, 1]))
+        # Kafka's tools ask any node, not only the one that they are given.
+        for node in (one, two):
             for topic, expected in (
                 # Kafka's tool counts what has no leader as below its minimum.
                 ("alone", {"unavailable": [2], "under-min-isr": [2], "at-min-isr": [0, 1, 2]}),
@@ -149,6 +152,7 @@ def an_operator_takes_a_leader_that_lacks_records() -> None:
         for node in (one, three):
             for index in (1, 4):
                 eventually("it waits for node 2", leaderless(node, "risky", index))
+        for node in (one, three):
             expect(f"unavailable, at node {node.node_id}", described(node, "unavailable", "risky"), [1, 4])
         asked = ["--topic", "risky", "--partition", "1"]
         said = tool(one, LEADER_ELECTION, "--election-type", "preferred", *asked, code=1)
@@ -161,6 +165,7 @@ def an_operator_takes_a_leader_that_lacks_records() -> None:
             for index in (1, 4):
                 # The tool is answered when the node that it asked knows; the other one may be a moment behind.
                 eventually(f"node 3 leads, at node {node.node_id}", led_at(node, "risky", index, 3))
+        for node in (one, three):
             expect("and all are served", described(node, "unavailable", "risky"), [])
         for index in (1, 4):
             is_told_as_unclean([one, three], "risky", index, 3)
@@ -280,6 +285,7 @@ def an_operator_elects_leaders() -> None:
         cluster.start()
         with cluster.nodes[0].connect() as connection:
             expect("a topic is made", create_topics(connection, {TOPIC: (PARTITIONS, 3)})[TOPIC][0], 0)
+        cluster.catch_up()
         last = cluster.nodes[2]
         expect("preferred", leaders(last), [1, 2, 3])
         said = tool(last, LEADER_ELECTION, "--election-type", "preferred", "--topic", TOPIC, "--partition", "0")
@@ -296,6 +302,7 @@ def an_operator_elects_leaders() -> None:
             partitions = [{"topic": TOPIC, "partition": index} for index in range(PARTITIONS)]
             path.write_text(json.dumps({"partitions": partitions}))
             tool(node, LEADER_ELECTION, "--election-type", "preferred", "--path-to-json-file", str(path))
+            cluster.catch_up()
             expect("its partitions are its own again", leaders(node), [1, 2, 3])
         tool(cluster.nodes[0], LEADER_ELECTION, "--election-type", "preferred", "--all-topic-partitions")
         said = tool(last, LEADER_ELECTION, "--election-type", "unclean", "--topic", TOPIC, "--partition", "1")
@@ -376,13 +383,14 @@ def partitions_move_to_other_nodes_and_back() -> None:
                 holders = [node for node in cluster.nodes if node.node_id in nodes]
                 others = [node for node in cluster.nodes if node.node_id not in nodes]
                 await_same_segments(holders, topic, index)
-                expect(
-                    "the others have nothing",
-                    [(node.data_dir / f"{topic}-{index}").exists() for node in others],
-                    [False],
-                )
-                leader = cluster.nodes[leaders(one, topic)[index] - 1]
-                eventually("all records are there", lambda: high_watermark(leader, topic, index) == 5)  # noqa: B023
+                (gone,) = [node.data_dir / f"{topic}-{index}" for node in others]
+                eventually("the other has nothing", lambda: not gone.exists())  # noqa: B023
+
+                def has_all(index: int = index) -> bool:
+                    # The new preferred replica may be elected at any time.
+                    return high_watermark(cluster.nodes[leaders(one, topic)[index] - 1], topic, index) == 5
+
+                eventually("all records are there", has_all)
 
         proposed = tool(
             two, REASSIGN, "--generate", "--topics-to-move-json-file", str(topics), "--broker-list", "1,2,3"
@@ -401,11 +409,13 @@ def partitions_move_to_other_nodes_and_back() -> None:
                 expect("written", wire.produce(connection, topic, wire.batch(bytes(500_000)).encode())[0], 0)
         plan.write_text(assignment(topic, [[1, 3]]))
         tool(one, REASSIGN, "--execute", "--throttle", "1000", "--reassignment-json-file", str(plan))
+        cluster.catch_up()
         said = tool(two, REASSIGN, "--list")
         expect(f"told: {said}", "moved-0: replicas: 1,3,2. adding: 3. removing: 2." in said, True)
         expect("nothing is missing", described(two, "under-replicated", topic), [])
         said = ask(two, "--cancel", plan)
         expect(f"told: {said}", "Successfully cancelled partition reassignment for: moved-0" in said, True)
+        cluster.catch_up()
         expect("none is left", "No partition reassignments found." in tool(one, REASSIGN, "--list"), True)
         expect("as before", replicas(one, topic), before)
 
