@@ -20,6 +20,7 @@ use chronik_types::{DiskId, NodeId};
 
 use super::Shared;
 use super::handshake::{About, Hello, Refusal, RefusalKind, Stream};
+use super::members::place_of;
 use super::outgoing::probe;
 use crate::config::{Peer, Peers, is_loopback};
 
@@ -155,8 +156,8 @@ pub(super) fn taken(shared: &Shared, node: NodeId, place: &Peer) -> String {
 
 /// Where a member lives with another disk than this one, if it does.
 pub(super) async fn is_elsewhere(shared: &Shared, member: &MemberImage, disk_id: DiskId) -> Option<Peer> {
-    let link = shared.links.get(member.id)?;
-    let place = link.place();
+    // The links follow the metadata a moment later: a member that has just been admitted has none yet.
+    let place = shared.links.get(member.id).map_or_else(|| place_of(member), |link| link.place());
     let found = probe(shared, &place).await.ok()?;
     (found != disk_id && [DiskId::UNKNOWN, found].contains(&member.disk_id)).then_some(place)
 }

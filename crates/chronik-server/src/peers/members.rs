@@ -58,6 +58,16 @@ async fn remember(path: PathBuf, members: String) {
     }
 }
 
+/// Where the metadata says that a member is.
+pub(super) fn place_of(member: &MemberImage) -> Peer {
+    Peer {
+        id: member.id,
+        host: member.host.clone(),
+        kafka_port: member.kafka_port,
+        raft_port: member.raft_port,
+    }
+}
+
 impl Shared {
     /// The cluster that this node belongs to.
     pub(super) fn cluster_id(&self) -> Option<String> {
@@ -77,13 +87,7 @@ impl Shared {
 
     /// The members by the metadata, ascending.
     pub(super) fn members(&self) -> Vec<Peer> {
-        let peer = |member: &Arc<MemberImage>| Peer {
-            id: member.id,
-            host: member.host.clone(),
-            kafka_port: member.kafka_port,
-            raft_port: member.raft_port,
-        };
-        self.raft.image().members().map(peer).collect()
+        self.raft.image().members().map(|member| place_of(member)).collect()
     }
 
     /// The list of peers in its one form; empty where there is none.

@@ -242,6 +242,17 @@ fn members_are_known_by_their_disks() {
     });
 }
 
+/// The fixture stands for the member too: it answers probes as node 1 with disk 1, and has no link to that id.
+#[test]
+fn a_member_without_a_link_is_looked_for_at_its_address_in_the_metadata() {
+    run(async {
+        let node = node_with_members().await;
+        let living = MemberImage { host: "127.0.0.1".to_owned(), raft_port: node.port, ..member(1, 1) };
+        let found = meeting::is_elsewhere(&node.network.shared, &living, DiskId(9)).await;
+        assert_eq!(found.map(|place| place.raft_port), Some(node.port));
+    });
+}
+
 #[test]
 fn a_loopback_address_counts_only_where_it_leads_to_the_same_machine() {
     for (host, expected) in [("localhost", true), ("127.0.0.2", true), ("::1", true), ("10.0.0.1", false)] {
