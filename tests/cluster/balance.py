@@ -108,6 +108,7 @@ def others_take_the_place_of_a_node_that_stays_away() -> None:
         lost.spawn()
         lost.wait_until_ready()
         eventually("it keeps nothing that is not its own", lambda: held(lost) == assigned(lost))
+        expect("nor does it set anything aside", list(lost.data_dir.glob("*-stray")), [])
         finish(cluster, producer)
 
 

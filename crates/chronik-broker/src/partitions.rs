@@ -3,7 +3,7 @@
 //! The metadata image says what exists. A partition's log is opened when someone first asks for it, so that
 //! thousands of idle partitions cost nothing but their place in the image.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -28,6 +28,8 @@ pub struct Partitions {
     pub(crate) first_batches: FirstBatches,
     /// The image has been as new as the cluster's: a topic that it does not have is no topic any more.
     knows_strays: AtomicBool,
+    /// The partitions that this broker has seen go to other nodes before that.
+    given_away: Mutex<BTreeSet<(TopicId, PartitionIndex)>>,
     services: Arc<PartitionServices>,
     open: RwLock<HashMap<(TopicId, PartitionIndex), Arc<Partition>>>,
     /// Held while a partition is opened or retired, so that none is opened for a topic that has just gone.
@@ -50,6 +52,7 @@ impl Partitions {
             deleted_topics: DeletedTopics::default(),
             first_batches: FirstBatches::default(),
             knows_strays: AtomicBool::new(false),
+            given_away: Mutex::default(),
             services,
             open: RwLock::default(),
             changing: Mutex::new(()),
@@ -162,6 +165,8 @@ impl Partitions {
         if self.knows_strays.load(Ordering::Acquire) {
             let name = TopicPartition { topic: Arc::clone(&change.topic), partition: change.partition };
             self.delete_log(now, change.topic_id, &name);
+        } else {
+            self.given_away.lock().insert((change.topic_id, change.partition));
         }
     }
 
@@ -203,11 +208,20 @@ fn take_up(partition: &Arc<Partition>, now: Now, state: &PartitionImage, standin
 }
 
 impl Partitions {
-    /// Sets aside the logs that belong to an earlier topic of a name that the image has, or to a partition that its topic has no
-    /// more, or that was given to other nodes while this one was away. Of other logs the image knows nothing: they may be from before this node lost its metadata, or somebody has put
-    /// them there. They are left where they are, and nothing of them goes. Called once at start, before the first request.
+    /// Looks at the logs that the image does not give this broker. Called once at start, before the first request.
+    ///
+    /// | the log is of | it is |
+    /// |---|---|
+    /// | a partition that this broker has seen go to other nodes while it caught up with the metadata | deleted |
+    /// | a partition of other nodes otherwise, as after a forced recovery, whose metadata may be older than the log | set aside |
+    /// | an earlier topic of a name that the image has, or a partition that its topic does not have | set aside |
+    /// | no topic that the image has: this node may have lost its metadata, or an operator has put it there | left alone |
     pub fn retire_strays(&self) {
-        self.knows_strays.store(true, Ordering::Release);
+        let given_away = {
+            let _changing = self.changing.lock();
+            self.knows_strays.store(true, Ordering::Release);
+            std::mem::take(&mut *self.given_away.lock())
+        };
         let now = self.cluster.clock.now();
         for log in self.logs.logs() {
             let name = log.topic_partition();
@@ -223,6 +237,10 @@ impl Partitions {
             let owner = named.filter(|topic| is_same(topic.id));
             let state = owner.and_then(|topic| topic.partition(name.partition));
             if state.is_some_and(|state| state.replicas.contains(&self.cluster.node_id())) {
+                continue;
+            }
+            if let Some(topic) = owner.filter(|topic| given_away.contains(&(topic.id, name.partition))) {
+                self.delete_log(now, topic.id, name);
                 continue;
             }
             if named.is_none() {

@@ -41,21 +41,31 @@ impl Api for ListPartitionReassignments {
     }
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: ListPartitionReassignmentsRequest) {
-        let image = broker.cluster.metadata.image();
-        let mut by_topic = BTreeMap::<Arc<str>, Vec<OngoingPartitionReassignment>>::new();
-        for (topic, index, state) in wanted(&image, request.topics.as_deref()) {
-            by_topic.entry(Arc::clone(&topic.name)).or_default().extend(ongoing(index, state));
-        }
-        by_topic.retain(|_, partitions| !partitions.is_empty());
-        let topics = by_topic
-            .into_iter()
-            .map(|(name, partitions)| OngoingTopicReassignment { name: name.to_string(), partitions });
-        context.reply(&ListPartitionReassignmentsResponse {
-            error_message: None,
-            topics: topics.collect(),
-            ..Default::default()
+        let known = broker.cluster.metadata.image();
+        // Kafka answers from the controller, so `--list` shows what `--execute` has just begun through another node. Without a quorum
+        // the client hears what is known here.
+        broker.cluster.with_fresh_image(move |image| {
+            context.reply(&ListPartitionReassignmentsResponse {
+                error_message: None,
+                topics: by_topic(&image.unwrap_or(known), request.topics.as_deref()),
+                ..Default::default()
+            });
         });
     }
+}
+
+fn by_topic(
+    image: &MetadataImage,
+    named: Option<&[ListPartitionReassignmentsTopics]>,
+) -> Vec<OngoingTopicReassignment> {
+    let mut by_topic = BTreeMap::<Arc<str>, Vec<OngoingPartitionReassignment>>::new();
+    for (topic, index, state) in wanted(image, named) {
+        by_topic.entry(Arc::clone(&topic.name)).or_default().extend(ongoing(index, state));
+    }
+    by_topic.retain(|_, partitions| !partitions.is_empty());
+    let topic =
+        |(name, partitions): (Arc<str>, _)| OngoingTopicReassignment { name: name.to_string(), partitions };
+    by_topic.into_iter().map(topic).collect()
 }
 
 /// All that move, or those of them that are named.

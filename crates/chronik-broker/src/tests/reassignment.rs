@@ -31,6 +31,7 @@ use super::leadership::{
 };
 use super::{Fixture, LOG_DIR, code, response};
 use crate::partition::{Confirmation, LeaderAnswer};
+use crate::partitions::Partitions;
 
 /// Brokers 1, 2 and 3 hold `shared-0`, which broker 1 leads; broker 4 has nothing.
 fn four_brokers() -> Fixture {
@@ -91,6 +92,16 @@ fn run(fixture: &Fixture) {
 fn has_log(fixture: &Fixture) -> bool {
     let name = TopicPartition { topic: "shared".into(), partition: INDEX };
     fixture.broker.partitions.logs.get(&name).is_some()
+}
+
+#[test]
+fn the_list_has_a_move_that_another_node_has_just_answered() {
+    let fixture = four_brokers();
+    fixture.metadata.hold_barriers();
+    let _altered = fixture.send(1, &request(&[("shared", 0, Some(&[4, 1, 2]))]));
+    let listed = fixture.send(0, &ListPartitionReassignmentsRequest::default());
+    assert_eq!(fixture.metadata.release_barriers(), 2);
+    assert_eq!(response::<ListPartitionReassignmentsResponse>(&listed, 0).topics.len(), 1);
 }
 
 #[test]
@@ -225,8 +236,23 @@ fn a_log_is_deleted_only_by_news() {
     assert!(has_log(&fixture), "it may have come back since");
     fixture.broker.partitions.retire_strays();
     assert!(!has_log(&fixture));
-    let entries = fixture.disk.read_dir(Path::new(LOG_DIR)).unwrap();
-    assert!(entries.iter().any(|entry| entry.name.ends_with("-stray")), "it is set aside, as on Kafka");
+    assert!(!has_stray(&fixture), "its room is free again");
+}
+
+/// After a forced recovery the image may be from before the move that has brought the log.
+#[test]
+fn a_log_that_the_metadata_has_never_given_this_broker_is_set_aside() {
+    let fixture = three_brokers();
+    lead(&fixture, 2);
+    drop(fixture.partition("shared", 0));
+    give_away(&fixture);
+    let logs = Arc::clone(&fixture.broker.partitions.logs);
+    Partitions::new(Arc::clone(&fixture.broker.cluster), logs).retire_strays();
+    assert!(!has_log(&fixture) && has_stray(&fixture));
+}
+
+fn has_stray(fixture: &Fixture) -> bool {
+    fixture.disk.read_dir(Path::new(LOG_DIR)).unwrap().iter().any(|entry| entry.name.ends_with("-stray"))
 }
 
 #[test]
