@@ -79,16 +79,7 @@ impl Layout {
         names: impl IntoIterator<Item = impl Into<String>>,
         deadline: Deadline,
     ) -> Result<Self, AdminError> {
-        let topics = names
-            .into_iter()
-            .map(|name| MetadataRequestTopic { name: Some(name.into()), ..MetadataRequestTopic::default() });
-        // A question must not create what it asks about.
-        let request = MetadataRequest {
-            topics: Some(topics.collect()),
-            allow_auto_topic_creation: false,
-            ..MetadataRequest::default()
-        };
-        let answer = client.metadata(&request, deadline)?;
+        let answer = ask_about(client, names, deadline)?;
         for topic in &answer.topics {
             let name = topic.name.as_deref().unwrap_or_default();
             match error_of(topic.error_code) {
@@ -104,6 +95,15 @@ impl Layout {
             }
         }
         Ok(Self::read(answer, client))
+    }
+
+    /// Asks again about topics of an earlier layout. Those that were deleted since have no partitions.
+    pub(crate) fn of_remaining(
+        client: &Client,
+        names: impl IntoIterator<Item = impl Into<String>>,
+        deadline: Deadline,
+    ) -> Result<Self, AdminError> {
+        Ok(Self::read(ask_about(client, names, deadline)?, client))
     }
 
     fn read(answer: MetadataResponse, client: &Client) -> Self {
@@ -171,4 +171,21 @@ impl Partition {
     pub fn is_behind(&self) -> bool {
         self.in_sync.len() < self.replicas.len()
     }
+}
+
+fn ask_about(
+    client: &Client,
+    names: impl IntoIterator<Item = impl Into<String>>,
+    deadline: Deadline,
+) -> Result<MetadataResponse, AdminError> {
+    let topics = names
+        .into_iter()
+        .map(|name| MetadataRequestTopic { name: Some(name.into()), ..MetadataRequestTopic::default() });
+    // A question must not create what it asks about.
+    let request = MetadataRequest {
+        topics: Some(topics.collect()),
+        allow_auto_topic_creation: false,
+        ..MetadataRequest::default()
+    };
+    Ok(client.metadata(&request, deadline)?)
 }

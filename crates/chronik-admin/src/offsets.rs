@@ -94,7 +94,7 @@ pub fn offsets_at(
             break;
         }
         let topics: BTreeSet<&str> = moved.iter().map(|id| &*id.topic).collect();
-        newer = Some(Layout::of(client, topics, deadline)?);
+        newer = Some(Layout::of_remaining(client, topics, deadline)?);
         wanted = moved;
     }
     // The answers are sorted runs, of which a map is built faster than by insertions.
