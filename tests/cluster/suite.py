@@ -48,7 +48,7 @@ from report import expect
 BINARY = Path("target/release/chronik-server")
 LIBS = ""
 NOT_LEADER, TOPIC_EXISTS, INVALID_FACTOR, UNKNOWN_TOPIC = 6, 36, 38, 3
-INCREMENTAL_ALTER_CONFIGS, DESCRIBE_CONFIGS = 44, 32
+INCREMENTAL_ALTER_CONFIGS, DESCRIBE_CONFIGS, DELETE_RECORDS = 44, 32, 21
 
 # The table of nine partitions on three nodes.
 ROUND_ROBIN = [[[1, 2, 3], [2, 3, 1], [3, 1, 2]][index % 3] for index in range(9)]
@@ -284,6 +284,20 @@ def the_log_says_who_changed_a_topic() -> None:
         ]:
             for node in cluster.nodes:
                 wrote(node, f" INFO {words} {client}", 1 if node is asked else 0)
+
+
+def the_log_says_who_deleted_records() -> None:
+    with Cluster(BINARY, [1]) as cluster:
+        cluster.start()
+        (node,) = cluster.nodes
+        with node.connect() as connection:
+            wire.new_topic(connection, "told")
+            expect("produce", wire.produce(connection, "told", wire.batch(b"a", b"b").encode(), acks=-1)[0], 0)
+            before_1 = wire.array(wire.string("told") + wire.array(wire.i32(0) + wire.i64(1)))
+            connection.ask(DELETE_RECORDS, 0, before_1 + wire.i32(60_000))
+        wrote(
+            node, " INFO told-0 starts at offset 1 now, no longer at 0: records were deleted for client 'raw-suite'", 1
+        )
 
 
 def any_legal_id_and_address_will_do() -> None:
@@ -1109,6 +1123,7 @@ CASES: list[Callable[[], None]] = [
     any_node_takes_any_request,
     small_topics_have_leaders_on_all_nodes,
     the_log_says_who_changed_a_topic,
+    the_log_says_who_deleted_records,
     any_legal_id_and_address_will_do,
     one_two_or_five_nodes_are_a_cluster_too,
     racks_and_advertised_addresses_count,

@@ -15,6 +15,7 @@ use chronik_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use chronik_security::Resource as Secured;
 use chronik_types::{ErrorCode, Offset};
 
+use crate::api::asker::Asker;
 use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
@@ -53,6 +54,7 @@ impl Api for DeleteRecords {
         let allowed: BTreeSet<String> =
             request.topics.iter().filter(|topic| may_delete(topic)).map(|topic| topic.name.clone()).collect();
         let topics = request.topics;
+        let asker: Arc<str> = Asker::of(&context).to_string().into();
         let outcomes = Outcomes::new(
             broker,
             context,
@@ -81,7 +83,7 @@ impl Api for DeleteRecords {
         for (position, (topic, index, before)) in wanted.into_iter().enumerate() {
             let told = Arc::clone(&outcomes);
             let begun = if allowed.contains(&topic) {
-                delete(broker, &topic, index, before, move |outcome| told.set(position, outcome))
+                delete(broker, (&topic, index), before, &asker, move |outcome| told.set(position, outcome))
             } else {
                 Err(ErrorCode::TopicAuthorizationFailed)
             };
@@ -96,9 +98,9 @@ impl Api for DeleteRecords {
 /// Moves the start of one partition's log; `done` hears the low watermark once all live replicas have followed.
 fn delete(
     broker: &Arc<Broker>,
-    topic: &str,
-    index: i32,
+    (topic, index): (&str, i32),
     before: i64,
+    asker: &Arc<str>,
     done: impl FnOnce(Outcome) + Send + 'static,
 ) -> Result<(), ErrorCode> {
     let partition = match broker.partitions.partition_by_name(topic, index) {
@@ -120,6 +122,6 @@ fn delete(
     if before < Offset::ZERO || high_watermark < before {
         return Err(ErrorCode::OffsetOutOfRange);
     }
-    partition.trim(before, Box::new(done));
+    partition.trim(before, Arc::clone(asker), Box::new(done));
     Ok(())
 }

@@ -333,17 +333,18 @@ impl Partition {
         replicas.leader().map(|leader| leader.low_watermark(own))
     }
 
-    /// Deletes everything below an offset here, and calls `done` once no live replica holds any of it.
-    pub(crate) fn trim(self: &Arc<Self>, before: Offset, done: TrimmedDone) {
+    /// Deletes everything below an offset here, and calls `done` once no live replica holds any of it. The log
+    /// names `asker`.
+    pub(crate) fn trim(self: &Arc<Self>, before: Offset, asker: Arc<str>, done: TrimmedDone) {
         let partition = Arc::clone(self);
-        self.once_identified(move |now| partition.trim_now(now, before, done));
+        self.once_identified(move |now| partition.trim_now(now, before, &asker, done));
     }
 
-    fn trim_now(self: &Arc<Self>, now: Now, before: Offset, done: TrimmedDone) {
+    fn trim_now(self: &Arc<Self>, now: Now, before: Offset, asker: &str, done: TrimmedDone) {
         let start = self.log.log_start_offset();
         match self.log.delete_records(before) {
             Ok(new_start) if start < new_start => tracing::info!(
-                "{}-{} starts at offset {new_start} now, no longer at {start}: a client has deleted records",
+                "{}-{} starts at offset {new_start} now, no longer at {start}: records were deleted for {asker}",
                 self.topic,
                 self.index,
             ),
