@@ -27,7 +27,7 @@ pub(super) trait Api {
     /// What Kafka's ACLs ask for first; `None` where anybody may ask. What is wanted of the cluster is looked at before the request is
     /// run, and its handler looks at everything else.
     const NEEDS: Option<Needs> = None;
-    /// Which quota of Kafka its requests count for.
+    /// Which quota of Kafka its requests count for. Only the handler knows the amount, so it charges bytes and mutations itself.
     const QUOTA: Quota = Quota::Request;
 
     /// A request that is answered whatever the broker holds.

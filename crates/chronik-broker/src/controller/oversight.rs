@@ -81,7 +81,7 @@ impl State {
         });
         for broker in image.active_brokers() {
             if let Entry::Vacant(entry) = self.in_service.entry(broker.id) {
-                // One that was there before this process looked, or is new, is in nobody's bad books.
+                // No client is in reconnect backoff for a broker that this process sees for the first time: it may lead at once.
                 let has_returned = !self.known.insert(broker.id);
                 let away_ms = self.away.remove(&broker.id).map_or(0, |since| now.since_ms(since));
                 entry.insert((broker.epoch, has_returned.then(|| Return::after(away_ms, now))));

@@ -57,7 +57,7 @@ pub(super) enum FailedProposal {
     Refused,
     /// No leader of the metadata log has taken it, which says nothing of one before it.
     NotTaken,
-    /// Nothing.
+    /// The outcome is unknown: the change of the ISR may still be applied later.
     Unknown,
 }
 
