@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use chronik_broker::{Broker, BrokerConfig, LastLife, PeerClient, Recovered, SharedClock, Surroundings};
 use chronik_log::{LogError, LogManager};
-use chronik_metadata::MetadataLog;
+use chronik_metadata::{MetadataImage, MetadataLog};
 use chronik_raft::RaftHandle;
 use chronik_types::{LogIndex, MonotonicMs, Now, Term};
 use thiserror::Error;
@@ -57,6 +57,11 @@ pub enum ShutDownError {
 }
 
 impl Node {
+    /// The metadata, as far as this node has applied it.
+    pub fn image(&self) -> Arc<MetadataImage> {
+        self.metadata.image()
+    }
+
     /// Puts a node together. Its duties are called from now on when they are due.
     pub fn start(parts: NodeParts) -> Self {
         let NodeParts { config, recovered, raft, metadata, replayed_to, peers, clock, seed, wake } = parts;

@@ -15,7 +15,7 @@ use chronik_broker::{
 };
 use chronik_disk::{Disk, RealDisk};
 use chronik_log::{Cleaner, CleanerOptions, ManagerOptions};
-use chronik_metadata::{MetadataLog as _, ProposeError};
+use chronik_metadata::{FORMAT_VERSION_MAX, MetadataImage, MetadataLog as _, ProposeError};
 use chronik_node::{
     Duty, Entry, METADATA_DIR, Node, NodeParts, OpenMetadata, OpenMetadataError, open_metadata,
 };
@@ -42,6 +42,8 @@ const READY_CHECK_MS: u64 = 20;
 /// After this time of waiting a node says what it waits for, in milliseconds. A cluster whose nodes start together is
 /// ready before.
 const WAITING_SAID_MS: u64 = 3_000;
+/// How long a new node waits for [`is_founded`], in milliseconds. A cluster with nodes of an older build does not get there.
+const FOUNDING_MS_MAX: u64 = 3_000;
 /// The longest answer of a leader that a follower takes, in bytes: a batch may be as large as a request, and comes whole
 /// however little was asked for.
 const REPLICA_RESPONSE_BYTES_MAX: usize = 256 << 20;
@@ -406,6 +408,7 @@ async fn removed(network: Option<Arc<PeerNetwork>>) -> String {
 
 async fn enter_service(node: &Node, clock: Clock, network: Option<&PeerNetwork>) -> Result<(), ProposeError> {
     let started = clock.monotonic();
+    let is_new = network.is_some() && node.image().cluster_id().is_none();
     let mut entry = Entry::default();
     let mut has_said = false;
     let mut has_said_full = false;
@@ -426,7 +429,16 @@ async fn enter_service(node: &Node, clock: Clock, network: Option<&PeerNetwork>)
         }
         sleep(Duration::from_millis(READY_CHECK_MS)).await;
     }
+    let deadline = clock.monotonic().plus_ms(FOUNDING_MS_MAX);
+    while is_new && !is_founded(&node.image()) && clock.monotonic() < deadline {
+        sleep(Duration::from_millis(READY_CHECK_MS)).await;
+    }
     Ok(())
+}
+
+/// Whether a new cluster takes users, ACLs and changes of its members. It has its first topic a few entries before that.
+fn is_founded(image: &MetadataImage) -> bool {
+    image.format_version() == FORMAT_VERSION_MAX && image.members().len() != 0
 }
 
 /// Hands over what this node leads. A single node has nobody to hand over to.
