@@ -8,6 +8,8 @@
 //! reported once, and the caller must never take a later success for the earlier data (LOG-3).
 
 mod layer;
+#[cfg(target_os = "linux")]
+mod page_cache;
 mod real;
 mod room;
 mod sim;

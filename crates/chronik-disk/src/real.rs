@@ -17,6 +17,8 @@ use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::io::Errno;
 use rustix::process::{Flock, FlockType, fcntl_getlk};
 
+#[cfg(target_os = "linux")]
+use crate::page_cache;
 use crate::{DirEntry, Disk, DiskFile, DiskLock, DiskSpace, FileSystem, OpenMode};
 
 /// How many slices one `pwritev` takes; Linux's own limit (`IOV_MAX`).
@@ -338,9 +340,7 @@ impl DiskFile for RealFile {
     fn forget(&self, offset_bytes: u64, len_bytes: u64) {
         // To the system a length of 0 is all the rest of the file.
         let Some(len_bytes) = NonZeroU64::new(len_bytes) else { return };
-        // What cannot be forgotten stays.
-        rustix::fs::fadvise(&self.0, offset_bytes, Some(len_bytes), rustix::fs::Advice::DontNeed)
-            .unwrap_or_default();
+        page_cache::forget(&self.0, offset_bytes, len_bytes);
     }
 
     fn raw_fd(&self) -> Option<i32> {
@@ -363,8 +363,8 @@ mod tests {
         let file = RealDisk.open(&dir.path().join("file"), OpenMode::CreateNew).unwrap();
         file.write_all_at(&vec![7; 2 * PART], 0).unwrap();
         file.sync_data().unwrap();
-        file.forget(0, PART as u64);
         file.forget(0, 0);
+        file.forget(0, PART as u64);
         if syncs_as_a_whole(&File::open(dir.path()).unwrap()) {
             let found = File::open(dir.path().join("file")).unwrap();
             let in_memory = |position: usize| {
@@ -377,6 +377,7 @@ mod tests {
                 );
                 read.is_ok()
             };
+            page_cache::settle();
             assert_eq!([in_memory(PART / 2), in_memory(PART + PART / 2)], [false, true]);
         }
         let mut read = vec![0; 2 * PART];
