@@ -3,7 +3,8 @@
 figures.py --binary target/release/chronik-server
 
 Each group has commits in ten partitions. The console's share of a core is the time of its own threads, and the time in
-which the three brokers answer its requests. Replication goes on beside it, so the nodes' whole share is printed too.
+which the three brokers answer its requests; the controller's own DescribeLogDirs, twice a minute, is among them.
+Replication goes on beside it, so the nodes' whole share is printed too.
 Figures beyond their goals are marked, and fail nothing.
 """
 
@@ -42,7 +43,7 @@ PAGES = [
     "clients",
 ]
 # The first is as long as the console takes from one whole look to the next.
-LOOKING_S, IDLE_S = 60, 5
+LOOKING_S, IDLE_S = 120, 5
 
 
 def commit(connection: wire.Connection, number: int) -> bool:

@@ -7,10 +7,12 @@ use chronik_admin::{GatheredGroup, Selection, Snapshot};
 
 /// Between two rounds. Each asks at least which nodes answer.
 pub(crate) const ROUND: Duration = Duration::from_secs(2);
-/// What a partition or a commit adds to the pause between two whole looks: 60 s with 10,000 of each.
-const WHOLE_PAUSE_PER_ENTRY: Duration = Duration::from_millis(3);
-/// The same between two questions for offsets: 10 s.
-const PROGRESS_PAUSE_PER_ENTRY: Duration = Duration::from_micros(500);
+/// What a partition or a commit adds to the pause between two whole looks: 120 s with 10,000 of each.
+const WHOLE_PAUSE_PER_ENTRY: Duration = Duration::from_millis(6);
+/// The same where the metadata have changed: 10 s.
+const OUTDATED_PAUSE_PER_ENTRY: Duration = Duration::from_micros(500);
+/// The same between two questions for offsets: 20 s.
+const PROGRESS_PAUSE_PER_ENTRY: Duration = Duration::from_millis(1);
 /// The longest pause, whatever it costs.
 const PAUSE_MAX: Duration = Duration::from_mins(5);
 
@@ -69,7 +71,7 @@ impl Ages {
         *self =
             Self { whole: self.whole + ROUND, lists: self.lists + ROUND, selected: self.selected + ROUND };
         let all = entry_count(snapshot, snapshot.layout.topics.keys(), snapshot.groups.groups.iter());
-        if is_due(self.whole, if is_outdated { PROGRESS_PAUSE_PER_ENTRY } else { WHOLE_PAUSE_PER_ENTRY }, all)
+        if is_due(self.whole, if is_outdated { OUTDATED_PAUSE_PER_ENTRY } else { WHOLE_PAUSE_PER_ENTRY }, all)
         {
             *self = Self::default();
             return Look::Whole;
@@ -163,7 +165,7 @@ mod tests {
 
     #[test]
     fn a_large_cluster_is_asked_for_what_open_pages_show() {
-        let minute = |topic_count, interest: Interest, is_outdated| -> String {
+        let looks = |topic_count, interest: Interest, is_outdated| -> String {
             let (snapshot, mut ages, interests) = (cluster(topic_count), Ages::default(), [interest]);
             let letter = |_| match ages.next_look(&snapshot, &interests, is_outdated) {
                 Look::Whole => 'W',
@@ -171,13 +173,13 @@ mod tests {
                 Look::Selected(_) => 's',
                 Look::Nodes => '.',
             };
-            (0..30).map(letter).collect()
+            (0..60).map(letter).collect()
         };
-        assert_eq!(minute(50, Interest::Nodes, false), "W".repeat(30));
-        assert_eq!(minute(1_000, Interest::Nodes, false), ".".repeat(29) + "W");
-        assert_eq!(minute(1_000, Interest::Nodes, true), "....W".repeat(6));
-        assert_eq!(minute(1_000, Interest::Lists, false), "....L".repeat(5) + "....W");
-        assert_eq!(minute(1_000, Interest::Group("007".to_owned()), false), "s".repeat(29) + "W");
+        assert_eq!(looks(30, Interest::Nodes, false), "W".repeat(60));
+        assert_eq!(looks(1_000, Interest::Nodes, false), ".".repeat(59) + "W");
+        assert_eq!(looks(1_000, Interest::Nodes, true), "....W".repeat(12));
+        assert_eq!(looks(1_000, Interest::Lists, false), ".........L".repeat(5) + ".........W");
+        assert_eq!(looks(1_000, Interest::Group("007".to_owned()), false), "s".repeat(59) + "W");
     }
 
     #[test]
