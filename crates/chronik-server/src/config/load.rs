@@ -287,7 +287,15 @@ impl Values {
         self.listeners.check()
     }
 
+    /// The value of a setting. It is called once for each of them: inlined, it takes 0.4 MB of the binary.
+    #[inline(never)]
     pub(super) fn parse<T: Value>(&self, name: &'static str) -> Result<T, ConfigError> {
+        let found = self.find(name)?;
+        T::parse(found.text, found.spec.range).map_err(|detail| found.refusal(detail))
+    }
+
+    #[inline(never)]
+    fn find(&self, name: &'static str) -> Result<Found<'_>, ConfigError> {
         let Some(spec) = option(name) else {
             return Err(ConfigError::Arguments(format!("{name} is not in the table of settings")));
         };
@@ -297,14 +305,27 @@ impl Values {
             Some((text, written)) => (text.as_str(), Some(written)),
             None => (self.default_of(spec), None),
         };
-        T::parse(text, spec.range).map_err(|detail| ConfigError::Value {
-            written: written
-                .cloned()
-                .unwrap_or_else(|| Written { name: name.to_owned(), origin: Origin::Default }),
-            value: if spec.is_secret() { "***".to_owned() } else { text.to_owned() },
-            form: spec.form(),
+        Ok(Found { spec, text, written })
+    }
+}
+
+/// The text of a setting, and where it was written unless it is the default.
+struct Found<'a> {
+    spec: &'static OptionSpec,
+    text: &'a str,
+    written: Option<&'a Written>,
+}
+
+impl Found<'_> {
+    #[cold]
+    fn refusal(&self, detail: Option<String>) -> ConfigError {
+        let by_default = || Written { name: self.spec.name.to_owned(), origin: Origin::Default };
+        ConfigError::Value {
+            written: self.written.cloned().unwrap_or_else(by_default),
+            value: if self.spec.is_secret() { "***".to_owned() } else { self.text.to_owned() },
+            form: self.spec.form(),
             detail,
-        })
+        }
     }
 }
 
