@@ -37,6 +37,13 @@ groups:
         annotations:
           summary: "{{ $value }} partitions have a replica that lacks records"
           runbook: docs/troubleshooting.md#replicas-behind
+      - alert: LeaderUnreached
+        expr: chronik_unreached_leaders > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot fetch records from {{ $value }} other nodes"
+          runbook: docs/troubleshooting.md#replicas-behind
       - alert: RecordsLost
         expr: max by (job) (increase(kafka_controller_controllerstats_uncleanleaderelections_total[10m])) > 0
         labels: {severity: critical}
