@@ -65,7 +65,7 @@ install_for() {
             install_venv_of confluent-kafka
             install_network
             ;;
-        cluster-groups)
+        cluster-groups | groups-figures)
             install_venv_of confluent-kafka
             install_venv_of kafka-python
             ;;

@@ -222,12 +222,13 @@ execute_unit() {
             limited "$python/confluent-kafka/bin/python" tests/cluster-launch/suite.py --binary "$BINARY"
             ;;
         docker)
-            limited "$python/kafka-python/bin/python" tests/docker/suite.py \
+            PYTHONPATH=$PYTHONPATH:tests/docs limited "$python/kafka-python/bin/python" tests/docker/suite.py \
                 --binary "$BINARY" --cache "$CACHE/docker"
             ;;
         failover-figures)
             limited "$python/confluent-kafka/bin/python" tests/cluster/failover.py --binary "$BINARY" --rounds 10
             ;;
+        groups-figures) limited "$python/confluent-kafka/bin/python" tests/groups/standstill.py --binary "$BINARY" ;;
         cluster-figures)
             limited python3 tests/cluster/figures.py --binary "$BINARY"
             ;;

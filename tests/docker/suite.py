@@ -9,6 +9,7 @@ import argparse
 import contextlib
 import json
 import os
+import shlex
 import shutil
 import subprocess
 import sys
@@ -21,9 +22,11 @@ from pathlib import Path
 import kafka
 from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer
 from kafka.admin import NewTopic
+from pages import blocks
 from ports import free_port
 
-from cluster import eventually
+import wire
+from cluster import eventually, metadata
 from report import expect, run
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -199,9 +202,10 @@ class Cluster:
             return answer.read().decode()
 
 
-# Clients are told of a broker that has ended for half a second more (ADR 16), and kafka-python's admin may choose it
-# and give up.
-STILL_NAMED_S = 3.0
+def named_brokers(bootstrap: str) -> list[int]:
+    """The brokers that a node's Metadata names."""
+    with wire.Connection(bootstrap) as connection:
+        return sorted(metadata(connection, []).brokers)
 
 
 def broker_addresses(bootstrap: str) -> list[tuple[int, str, int]]:
@@ -234,6 +238,8 @@ class Suite:
             ("a fourth node joins and leaves", self.fourth_joins_and_leaves),
             ("again with the same data", self.again_with_the_same_data),
             ("down leaves nothing", self.down_leaves_nothing),
+            ("the manual's single container", self.single_container),
+            ("the manual's secret secures all nodes", self.secret_secures_all_nodes),
             ("docker compose reads the file", self.second_compose_reads_it),
         ]
 
@@ -309,7 +315,10 @@ class Suite:
             if time.monotonic() > deadline:
                 raise AssertionError("node 1 does not tell that a broker is out of service")
             time.sleep(0.2)
-        time.sleep(STILL_NAMED_S)
+        # Metadata names a broker that has ended for a while (ADR 16); kafka-python's admin gives up on it.
+        eventually(
+            "node 2 is not named", lambda: [named_brokers(self.cluster.address(it)) for it in (1, 3)] == [[1, 3]] * 2
+        )
         admin = KafkaAdminClient(bootstrap_servers=[self.cluster.address(1), self.cluster.address(3)])
         admin.create_topics([NewTopic("meanwhile", 2, 2)])
         admin.close()
@@ -354,6 +363,51 @@ class Suite:
         for kind, *listing in (("containers", "ps", "-a"), ("volumes", "volume", "ls"), ("networks", "network", "ls")):
             left = self.engine.run("docker", *listing, "-q", "--filter", f"label=com.docker.compose.project={PROJECT}")
             expect(kind, left.split(), [])
+
+    def run_block(self, page: str, key: str, directory: Path, replacements: dict[str, str]) -> None:
+        """Run a block of the manual in a directory, with this suite's names and ports in place of the reader's."""
+        (text,) = [block.text for block in blocks(page) if block.key == key]
+        for old, new in replacements.items():
+            assert old in text, f"{page} has no {old!r} in its block with {key!r}"
+            text = text.replace(old, new)
+        self.engine.run("bash", "-euo", "pipefail", "-c", f"cd {shlex.quote(str(directory))}\n{text}")
+
+    def single_container(self) -> None:
+        """A client on the host writes to the container of Getting started."""
+        port, staged = free_port(), self.cluster.staged.relative_to(ROOT)
+        prebuilt = f"--build-arg BASE={BASE_IMAGE} --build-arg BUILD_BASE={BASE_IMAGE} --build-arg BINARY={staged}"
+        replacements = {
+            "-t chronik .": f"-t {NODE_IMAGE} {prebuilt} .",
+            "--name chronik": f"--name {PROJECT}",
+            "127.0.0.1:9092:": f"127.0.0.1:{port}:",
+            "-v chronik:": f"-v {PROJECT}:",
+            "localhost:9092 chronik": f"localhost:{port} {NODE_IMAGE}",
+        }
+        try:
+            self.run_block("docs/getting-started.md", "docker run", ROOT, replacements)
+            self.engine.run("docker", "exec", PROJECT, "bash", "-c", "until chronik-server health; do sleep 0.1; done")
+            producer = KafkaProducer(bootstrap_servers=f"localhost:{port}", acks="all")
+            expect("the first record's offset", producer.send("greetings", b"hello").get(60).offset, 0)
+            producer.close()
+        finally:
+            self.engine.run("docker", "rm", "-f", PROJECT, check=False)
+            self.engine.run("docker", "volume", "rm", PROJECT, check=False)
+
+    def secret_secures_all_nodes(self) -> None:
+        """With the .env of Security, admin gets in and a client without a log-in does not."""
+        with tempfile.TemporaryDirectory(prefix="chronik-compose-") as directory:
+            shutil.copy(COMPOSE_FILE, directory)
+            replacements = {"docker-compose -f": f"docker-compose -p {PROJECT} -f"}
+            self.run_block("docs/security.md", "docker-compose", Path(directory), replacements)
+        self.cluster.await_healthy(*NODES)
+        log_in = "chronik-server client-properties >/tmp/admin; chronik node list --command-config /tmp/admin"
+        listed = self.engine.run("docker", "exec", "chronik-node-1", "bash", "-c", log_in)
+        expect("nodes that admin sees", [node for node in NODES if f"chronik-node-{node}" in listed], list(NODES))
+        for node in NODES:
+            with wire.Connection(self.cluster.address(node)) as stranger, contextlib.suppress(OSError, wire.Closed):
+                metadata(stranger)
+                raise AssertionError(f"node {node} answers a client that has not logged in")
+        self.engine.compose("down", "-v")
 
     def second_compose_reads_it(self) -> None:
         """The file is in the newer tool's form too."""
