@@ -26,6 +26,7 @@ from pathlib import Path
 from typing import Any
 
 import secured
+import write_mode
 from confluent_kafka import Producer
 from driver import PHONE, ZONE, Console, check_accessibility, request
 from playwright.sync_api import Browser, Page, sync_playwright
@@ -95,6 +96,7 @@ class Suite:
             ("a filter runs no code", self.a_filter_runs_no_code),
             ("a group with members is not reset", self.a_group_with_members_is_not_reset),
             ("a reset needs no commit", self.a_reset_needs_no_commit),
+            ("a group's page says why it rebalanced", self.a_rebalance_has_its_cause),
             *(long if self.is_long else []),
             ("a node that dies is named", self.a_node_that_dies_is_named),
             ("the pages stay without a majority", self.the_pages_stay_without_a_majority),
@@ -427,6 +429,11 @@ class Suite:
             page.get_by_role("alert").get_by_text("must stop first: search-1").wait_for()
             expect("claims of success", page.get_by_text("goes on at").count(), 0)
 
+    def a_rebalance_has_its_cause(self) -> None:
+        """The coordinator's reason reaches the page, in the words that `doctor` looks for."""
+        with self.console.page("groups/search") as page:
+            page.get_by_text(re.compile(r"preparing to rebalance: member search-1\S* joined")).first.wait_for()
+
     def a_reset_needs_no_commit(self) -> None:
         """A group is put at the start of a topic that it has never read."""
         with self.reset_form("billing") as page:
@@ -621,8 +628,14 @@ def main() -> int:
             suite = Suite(cluster, scene, ports[0], browser, arguments)
             written = ("changes need the key", functools.partial(changes_need_the_key, binary, browser))
             apart = ("an unreachable address is named", lambda: an_unreachable_address_is_named(binary, browser))
+            changed = (
+                "changes take effect",
+                lambda: write_mode.changes_take_effect(binary),
+            )
             logins = secured.Suite(binary, browser, stack, arguments.pictures).cases()
-            code = run([*([] if arguments.only else alone), written, apart, *logins, *suite.cases()], arguments.only)
+            code = run(
+                [*([] if arguments.only else alone), written, changed, apart, *logins, *suite.cases()], arguments.only
+            )
             # Without a majority the clients of the scene would wait for their timeouts.
             for node in cluster.nodes:
                 if not node.alive():
