@@ -69,8 +69,7 @@ def one_of_two_nodes_is_lost_for_good_and_the_other_goes_on() -> None:
         survivor.wait_until_ready()
         with survivor.connect() as connection:
             expect("another topic is made", create_topics(connection, {"new": (3, 1)})["new"][0], 0)
-        topics = survivor.metadata(["kept", "new"]).topics
-        expect("the survivor has both", sorted(topics), ["kept", "new"])
+        expect("the survivor has both", {"kept", "new"} - set(survivor.metadata().topics), set())
         # The same word again changes nothing.
         survivor.stop()
         survivor.spawn()
@@ -81,7 +80,7 @@ def one_of_two_nodes_is_lost_for_good_and_the_other_goes_on() -> None:
         lost.spawn()
         cluster.wait_until_ready()
         eventually("both vote", lambda: last_told(survivor) == ([1, 2], []))
-        expect("the new node knows both topics", sorted(lost.metadata(["kept", "new"]).topics), ["kept", "new"])
+        expect("the new node knows both topics", {"kept", "new"} - set(lost.metadata().topics), set())
 
 
 def main() -> int:
