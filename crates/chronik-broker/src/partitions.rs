@@ -165,7 +165,7 @@ impl Partitions {
         if self.knows_strays.load(Ordering::Acquire) {
             let name = TopicPartition { topic: Arc::clone(&change.topic), partition: change.partition };
             self.delete_log(now, change.topic_id, &name);
-        } else {
+        } else if !self.cluster.config.recovers_quorum {
             self.given_away.lock().insert((change.topic_id, change.partition));
         }
     }
@@ -213,7 +213,7 @@ impl Partitions {
     /// | the log is of | it is |
     /// |---|---|
     /// | a partition that this broker has seen go to other nodes while it caught up with the metadata | deleted |
-    /// | a partition of other nodes otherwise, as after a forced recovery, whose metadata may be older than the log | set aside |
+    /// | a partition of other nodes otherwise, as in or after a forced recovery, whose metadata may be wrong about it | set aside |
     /// | an earlier topic of a name that the image has, or a partition that its topic does not have | set aside |
     /// | no topic that the image has: this node may have lost its metadata, or an operator has put it there | left alone |
     pub fn retire_strays(&self) {

@@ -16,6 +16,10 @@ use chronik_types::{ErrorCode, NodeId, PartitionIndex};
 use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
+use crate::waiting::Waiting;
+
+/// How long the newest metadata is waited for, in milliseconds. Then the client hears what this node knows: the console gives it 700.
+const BARRIER_MS_MAX: u64 = 400;
 
 /// The row of this API.
 pub(super) struct ListPartitionReassignments;
@@ -41,16 +45,20 @@ impl Api for ListPartitionReassignments {
     }
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: ListPartitionReassignmentsRequest) {
-        let known = broker.cluster.metadata.image();
-        // Kafka answers from the controller, so `--list` shows what `--execute` has just begun through another node. Without a quorum
-        // the client hears what is known here.
-        broker.cluster.with_fresh_image(move |image| {
+        // Kafka answers from the controller, so `--list` shows what `--execute` has just begun through another node.
+        let deadline = context.now.monotonic.plus_ms(BARRIER_MS_MAX);
+        let (cluster, connection) = (Arc::clone(&broker.cluster), Arc::clone(&context.connection));
+        let answer = move |context: RequestContext, _| {
             context.reply(&ListPartitionReassignmentsResponse {
                 error_message: None,
-                topics: by_topic(&image.unwrap_or(known), request.topics.as_deref()),
+                topics: by_topic(&cluster.metadata.image(), request.topics.as_deref()),
                 ..Default::default()
             });
-        });
+        };
+        let waiting = Waiting::new(&broker.cluster, &connection, |_| context, answer);
+        waiting.park(deadline);
+        let clock = Arc::clone(&broker.cluster.clock);
+        broker.cluster.with_fresh_image(move |_| waiting.end(clock.now()));
     }
 }
 

@@ -40,11 +40,14 @@ pub struct ClusterNode {
 
 /// What the broker needs to know of its configuration.
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "settings, each of its own")]
 pub struct BrokerConfig {
     /// This node's id.
     pub node_id: NodeId,
     /// The disk of this node's metadata log, as far as that is known.
     pub disk_id: DiskId,
+    /// This process was started to go on without a lost majority. It applies entries that may never have been committed.
+    pub recovers_quorum: bool,
     /// The nodes that this one knows of when it starts, itself included, ascending; empty for a single node.
     pub cluster_nodes: Vec<ClusterNode>,
     /// `cluster.voters.max`: how many nodes vote on metadata at the most.
@@ -118,6 +121,7 @@ impl Default for BrokerConfig {
         Self {
             node_id: NodeId(1),
             disk_id: DiskId::UNKNOWN,
+            recovers_quorum: false,
             cluster_nodes: Vec::new(),
             cluster_voters_max: 5,
             advertised: None,

@@ -28,8 +28,10 @@ use parking_lot::Mutex;
 use super::followers::{answer, follow_first, stamped, take, write};
 use super::leadership::{
     INDEX, TOPIC, apply, batch, delete, fetched, lead, low_watermark, numbered, produce, three_brokers,
+    three_brokers_with,
 };
 use super::{Fixture, LOG_DIR, code, response};
+use crate::config::BrokerConfig;
 use crate::partition::{Confirmation, LeaderAnswer};
 use crate::partitions::Partitions;
 
@@ -101,6 +103,16 @@ fn the_list_has_a_move_that_another_node_has_just_answered() {
     let _altered = fixture.send(1, &request(&[("shared", 0, Some(&[4, 1, 2]))]));
     let listed = fixture.send(0, &ListPartitionReassignmentsRequest::default());
     assert_eq!(fixture.metadata.release_barriers(), 2);
+    assert_eq!(response::<ListPartitionReassignmentsResponse>(&listed, 0).topics.len(), 1);
+}
+
+#[test]
+fn without_a_quorum_the_list_is_what_this_node_knows() {
+    let fixture = four_brokers();
+    reassign(&fixture, &[4, 1, 2]);
+    fixture.metadata.hold_barriers();
+    let listed = fixture.send(0, &ListPartitionReassignmentsRequest::default());
+    fixture.pass(400);
     assert_eq!(response::<ListPartitionReassignmentsResponse>(&listed, 0).topics.len(), 1);
 }
 
@@ -248,6 +260,17 @@ fn a_log_that_the_metadata_has_never_given_this_broker_is_set_aside() {
     give_away(&fixture);
     let logs = Arc::clone(&fixture.broker.partitions.logs);
     Partitions::new(Arc::clone(&fixture.broker.cluster), logs).retire_strays();
+    assert!(!has_log(&fixture) && has_stray(&fixture));
+}
+
+/// A forced recovery applies the end of a move that was never committed, and the new replicas may be the nodes that are lost.
+#[test]
+fn a_log_that_goes_in_a_forced_recovery_is_set_aside() {
+    let fixture = three_brokers_with(BrokerConfig { recovers_quorum: true, ..BrokerConfig::default() });
+    lead(&fixture, 2);
+    drop(fixture.partition("shared", 0));
+    give_away(&fixture);
+    fixture.broker.partitions.retire_strays();
     assert!(!has_log(&fixture) && has_stray(&fixture));
 }
 

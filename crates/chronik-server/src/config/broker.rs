@@ -45,6 +45,7 @@ impl Config {
                 .collect(),
             // It is read when the data directory is opened.
             disk_id: DiskId::UNKNOWN,
+            recovers_quorum: self.quorum_recover.is_some(),
             cluster_nodes: self.cluster_nodes(),
             cluster_voters_max: self.cluster_voters_max,
             advertised: self
