@@ -42,8 +42,9 @@ const READY_CHECK_MS: u64 = 20;
 /// After this time of waiting a node says what it waits for, in milliseconds. A cluster whose nodes start together is
 /// ready before.
 const WAITING_SAID_MS: u64 = 3_000;
-/// How long a new node waits for [`is_founded`], in milliseconds. A cluster with nodes of an older build does not get there.
-const FOUNDING_MS_MAX: u64 = 3_000;
+/// How long a new node waits for [`is_founded`], in milliseconds. It takes a few round trips; a cluster with nodes of an older
+/// build does not get there, and must not miss the node for long.
+const FOUNDING_MS_MAX: u64 = 1_000;
 /// The longest answer of a leader that a follower takes, in bytes: a batch may be as large as a request, and comes whole
 /// however little was asked for.
 const REPLICA_RESPONSE_BYTES_MAX: usize = 256 << 20;
