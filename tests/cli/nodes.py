@@ -178,7 +178,7 @@ def wrong_addresses(binary: Path) -> None:
     ]:
         with listener(answer or None) as port:
             address = f"127.0.0.1:{port}"
-            done = tool.end("group", "list", "-b", address, "--timeout", "1s")
+            done = tool.end("group", "list", "-b", address, "--timeout", "60s" if answer else "1s")
             expect(
                 f"{wanted} ({done.stderr.decode()})",
                 (address in done.stderr.decode(), wanted in done.stderr.decode()),

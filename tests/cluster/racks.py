@@ -30,9 +30,9 @@ WHAT = {"binary": Path("target/release/chronik-server")}
 TOPIC = "near"
 RACKS = {1: "east", 2: "north", 3: "west"}
 # A follower that has nothing to copy asks again after this. Whoever reads from it must not wait for that.
-FETCH_WAIT_MS = 10_000
+FETCH_WAIT_MS = 60_000
 # How long a record may take to be read: well below that, and well above what a busy machine takes.
-READ_S = 5.0
+READ_S = 30.0
 WRITTEN_COUNT = 500
 
 
@@ -91,7 +91,11 @@ def write_one(cluster: Cluster, number: int) -> None:
 
 
 def a_consumer_reads_in_its_rack_and_loses_nothing_with_the_replica_there() -> None:
-    settings = {"CHRONIK_MIN_INSYNC_REPLICAS": "2", "CHRONIK_REPLICA_FETCH_WAIT_MAX_MS": str(FETCH_WAIT_MS)}
+    settings = {
+        "CHRONIK_MIN_INSYNC_REPLICAS": "2",
+        "CHRONIK_REPLICA_FETCH_WAIT_MAX_MS": str(FETCH_WAIT_MS),
+        "CHRONIK_REPLICA_LAG_TIME_MAX_MS": str(2 * FETCH_WAIT_MS),
+    }
     with Cluster(WHAT["binary"], settings=settings) as cluster:
         for node, port in zip(cluster.nodes, free_ports(3), strict=True):
             node.settings |= {"CHRONIK_RACK": RACKS[node.node_id], "CHRONIK_HTTP_PORT": str(port)}

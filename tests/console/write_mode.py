@@ -85,7 +85,9 @@ def changes_take_effect(binary: Path) -> None:
         visitor.change(f"topics/{TOPIC}/partitions", {"count": 3}, lambda: len(partitions()) == 3)
 
         def has_group() -> bool:
-            return GROUP in json.dumps(visitor.ask("groups")[1])
+            status, groups = visitor.ask("groups")
+            expect(f"status of the groups ({groups})", status, 200)
+            return GROUP in json.dumps(groups)
 
         reset = [
             str(binary),
