@@ -364,7 +364,6 @@ mod tests {
         file.write_all_at(&vec![7; 2 * PART], 0).unwrap();
         file.sync_data().unwrap();
         file.forget(0, 0);
-        file.forget(0, PART as u64);
         if syncs_as_a_whole(&File::open(dir.path()).unwrap()) {
             let found = File::open(dir.path().join("file")).unwrap();
             let in_memory = |position: usize| {
@@ -377,8 +376,13 @@ mod tests {
                 );
                 read.is_ok()
             };
-            page_cache::settle();
-            assert_eq!([in_memory(PART / 2), in_memory(PART + PART / 2)], [false, true]);
+            // A read that may not wait still starts the disk, which can be done before this thread runs again.
+            let is_forgotten = (0..100).any(|_| {
+                file.forget(0, PART as u64);
+                page_cache::settle();
+                !in_memory(PART / 2)
+            });
+            assert_eq!([is_forgotten, in_memory(PART + PART / 2)], [true, true]);
         }
         let mut read = vec![0; 2 * PART];
         assert_eq!(file.read_at(&mut read, 0).unwrap(), 2 * PART);
