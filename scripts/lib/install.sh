@@ -72,6 +72,7 @@ install_for() {
         metrics) install_venv metrics tests/metrics/requirements.txt ;;
         console)
             install_apt chromium chromium
+            install_apt ip iproute2
             install_venv console tests/console/requirements.txt
             install_node_packages tests/console
             ;;

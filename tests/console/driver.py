@@ -42,6 +42,9 @@ class Console:
         try:
             self.open(page, path)
             yield page
+        except Exception as error:
+            error.add_note(f"errors of scripts: {self.errors}")
+            raise
         finally:
             context.close()
         expect("errors of scripts", self.errors, [])

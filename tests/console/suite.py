@@ -29,6 +29,7 @@ import secured
 import write_mode
 from confluent_kafka import Producer
 from driver import PHONE, ZONE, Console, check_accessibility, request
+from namespaces import restart_on_own_loopback
 from playwright.sync_api import Browser, Page, sync_playwright
 from ports import free_port, free_ports
 
@@ -606,6 +607,8 @@ def main() -> int:
     parser.add_argument("--pictures", type=Path, help="where to keep what the pages look like")
     parser.add_argument("--only", default="")
     arguments = parser.parse_args()
+    # Chromium ends its requests with ERR_NETWORK_CHANGED when another suite makes a bridge or starts a container.
+    restart_on_own_loopback()
     binary = arguments.binary.resolve()
     if arguments.pictures:
         arguments.pictures.mkdir(parents=True, exist_ok=True)
