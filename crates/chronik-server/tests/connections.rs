@@ -213,7 +213,7 @@ fn random_bytes_harm_nobody() {
     }
     server.assert_alive();
     eventually("all connections ended", || server.listener().connection_count() == 0);
-    assert_eq!(server.listener().bytes_in_flight(), 0);
+    eventually("all memory given back", || server.listener().bytes_in_flight() == 0);
 }
 
 #[test]
