@@ -299,7 +299,8 @@ def a_cluster_grows_and_shrinks_under_load() -> None:
             made = create_topics(connection, {TOPIC: (PARTITIONS, 3), OLD: (PARTITIONS, 3)})
         expect("the topics are made", [code for code, _ in made.values()], [0, 0])
         retention = f"retention.bytes={RETENTION_BYTES}"
-        elastic.tool(cluster, "config", "set", retention, "segment.bytes=50000000", "--topic", TOPIC, "--yes")
+        # All replicas roll and sync together, every 3 s at 20 MB/s: the time before the moves has several rolls too.
+        elastic.tool(cluster, "config", "set", retention, "segment.bytes=10000000", "--topic", TOPIC, "--yes")
         old = Writer(cluster.bootstrap, OLD, 200, OPTIONS.old * MEGABYTE // RECORD_BYTES)
         old.thread.start()
         old.thread.join(600)
