@@ -93,7 +93,7 @@ pub struct Connection {
     parked: Mutex<BTreeMap<u64, Arc<dyn Parked>>>,
 }
 
-/// A request that waits for something. Its connection holds it, so that it goes when the client does.
+/// A `Waiting` of any type of request. Its connection holds it, so that it goes when the client does.
 pub(crate) trait Parked: Send + Sync {
     /// The client is gone: forget the request and all that it holds.
     fn cancel(&self);

@@ -11,6 +11,22 @@ use chronik_types::Now;
 use crate::connection::Connection;
 use crate::reply::{Reply, Responder, Response};
 
+/// What a client's quota counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Quota {
+    /// The time that requests take.
+    Request,
+    /// That, and the bytes of the request.
+    Produce,
+    /// That, and the bytes of records in the answer.
+    Fetch,
+    /// That, and the partitions made and deleted (KIP-599).
+    Mutation {
+        /// The first version whose clients know that they have changed too much.
+        told_from: i16,
+    },
+}
+
 /// What a handler knows of its request beside the body, and how it answers.
 ///
 /// A context is answered once, by value; one that is dropped closes the connection, so that a client never waits
@@ -19,6 +35,8 @@ pub(crate) struct RequestContext {
     pub(crate) now: Now,
     pub(crate) connection: Arc<Connection>,
     pub(crate) header: RequestHeader,
+    /// What the row of its API says.
+    pub(crate) quota: Quota,
     responder: Responder,
 }
 
@@ -27,9 +45,10 @@ impl RequestContext {
         now: Now,
         connection: Arc<Connection>,
         header: RequestHeader,
+        quota: Quota,
         responder: Responder,
     ) -> Self {
-        Self { now, connection, header, responder }
+        Self { now, connection, header, quota, responder }
     }
 
     /// The version of the request.

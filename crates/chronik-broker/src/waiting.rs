@@ -1,10 +1,10 @@
 //! A request that waits: until what it waits for is there, until its time is up, or until its connection ends. Whichever comes
 //! first ends the wait, once.
 //!
-//! A fetch waits so for records, and a request to the controller for what it has proposed. What coordinators hold back waits in
-//! their shards, and a produce for the confirmations of its partitions, which come whether the client is still there or not.
+//! Every request waits so: a fetch for records, a produce for replicas, a request to the controller for what it has proposed, one
+//! to a coordinator for the commit of its records. What a request has begun goes on when its client is gone.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use chronik_types::{MonotonicMs, Now};
 use parking_lot::Mutex;
@@ -19,8 +19,10 @@ type Finish<T> = Box<dyn Fn(T, Now) + Send + Sync>;
 /// A request that waits, with all that its answer needs.
 pub(crate) struct Waiting<T: Send + 'static> {
     id: u64,
-    cluster: Arc<Cluster>,
-    connection: Arc<Connection>,
+    /// Weak, since the cluster's timers hold what waits.
+    cluster: Weak<Cluster>,
+    /// `None` for a request of this broker itself, and for a produce: its records are appended though the client is gone.
+    connection: Option<Arc<Connection>>,
     timer: OnceLock<TimerKey>,
     /// `None` once the request is answered, or its client gone.
     request: Mutex<Option<T>>,
@@ -32,15 +34,15 @@ impl<T: Send + 'static> Waiting<T> {
     /// names this wait among all others of the broker.
     pub(crate) fn new(
         cluster: &Arc<Cluster>,
-        connection: &Arc<Connection>,
+        connection: Option<&Arc<Connection>>,
         request: impl FnOnce(u64) -> T,
         finish: impl Fn(T, Now) + Send + Sync + 'static,
     ) -> Arc<Self> {
         let id = cluster.next_parked_id();
         Arc::new(Self {
             id,
-            cluster: Arc::clone(cluster),
-            connection: Arc::clone(connection),
+            cluster: Arc::downgrade(cluster),
+            connection: connection.cloned(),
             timer: OnceLock::new(),
             request: Mutex::new(Some(request(id))),
             finish: Box::new(finish),
@@ -49,13 +51,21 @@ impl<T: Send + 'static> Waiting<T> {
 
     /// Has the connection hold the request, until this deadline at the latest. Called once.
     pub(crate) fn park(self: &Arc<Self>, deadline: MonotonicMs) {
-        self.connection.park(self.id, Arc::clone(self) as Arc<dyn Parked>);
-        let key = self.cluster.timers.arm(deadline, Arc::clone(self) as Arc<dyn Expire>);
-        let armed = self.timer.set(key);
-        debug_assert!(armed.is_ok(), "a request is parked once");
-        if self.connection.is_closed() {
-            // The client went between the look and the parking.
-            self.cancel();
+        if let Some(cluster) = self.cluster.upgrade() {
+            let armed = self.timer.set(cluster.timers.arm(deadline, Arc::clone(self) as Arc<dyn Expire>));
+            debug_assert!(armed.is_ok(), "a request is parked once");
+        }
+        self.park_without_deadline();
+    }
+
+    /// Has the connection hold the request, where what it waits for keeps the time itself. Called once.
+    pub(crate) fn park_without_deadline(self: &Arc<Self>) {
+        if let Some(connection) = &self.connection {
+            connection.park(self.id, Arc::clone(self) as Arc<dyn Parked>);
+            if connection.is_closed() {
+                // The client went between the look and the parking.
+                self.cancel();
+            }
         }
         if self.is_over() {
             // Whoever ended it may have come while it was being parked.
@@ -87,10 +97,14 @@ impl<T: Send + 'static> Waiting<T> {
     }
 
     fn forget(&self) {
-        if let Some(key) = self.timer.get() {
-            self.cluster.timers.disarm(*key);
+        if let Some(key) = self.timer.get()
+            && let Some(cluster) = self.cluster.upgrade()
+        {
+            cluster.timers.disarm(*key);
         }
-        self.connection.unpark(self.id);
+        if let Some(connection) = &self.connection {
+            connection.unpark(self.id);
+        }
     }
 }
 

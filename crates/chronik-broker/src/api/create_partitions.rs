@@ -25,9 +25,6 @@ use crate::rights::refusal;
 use super::asker::Asker;
 use super::outcomes::{Deadline, Outcomes};
 
-/// The first version whose clients know that they have changed too much.
-const QUOTA_TOLD_FROM: i16 = 3;
-
 /// What is answered for one topic: its error, or what becomes of a proposal where there is one.
 struct Answer {
     name: String,
@@ -43,7 +40,7 @@ impl Api for CreatePartitions {
 
     const VERSIONS: (i16, i16) = (0, 3);
     const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Alter, resource: Resource::Topic });
-    const QUOTA: Quota = Quota::Mutation;
+    const QUOTA: Quota = Quota::Mutation { told_from: 3 };
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: CreatePartitionsRequest) {
         let deadline = Deadline::of(&context, request.timeout_ms);
@@ -106,7 +103,7 @@ fn create(
         })
         .collect();
     let rights = broker.guard.rights(&context);
-    let mutations = broker.quotas.mutations(&context, QUOTA_TOLD_FROM);
+    let mutations = broker.quotas.mutations(&context);
     let mut batches = Vec::new();
     let mut placer = Placer::new(image);
     let mut remaining_count = PARTITIONS_PER_REQUEST_MAX;

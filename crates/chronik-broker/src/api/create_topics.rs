@@ -27,9 +27,6 @@ use super::outcomes::{Deadline, Outcomes};
 /// The first version whose answer tells partitions, replicas and configs.
 const DETAILS_FROM: i16 = 5;
 
-/// The first version whose clients know that they have changed too much.
-const QUOTA_TOLD_FROM: i16 = 6;
-
 /// The name of the metadata log where Kafka shows it as a topic.
 const METADATA_LOG_TOPIC: &str = "__cluster_metadata";
 
@@ -49,7 +46,7 @@ impl Api for CreateTopics {
 
     const VERSIONS: (i16, i16) = (2, 7);
     const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Create, resource: Resource::Topic });
-    const QUOTA: Quota = Quota::Mutation;
+    const QUOTA: Quota = Quota::Mutation { told_from: 6 };
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: CreateTopicsRequest) {
         let deadline = Deadline::of(&context, request.timeout_ms);
@@ -99,7 +96,7 @@ fn create(
     let mut batches = Vec::new();
     let mut placer = Placer::new(image);
     let rights = broker.guard.rights(&context);
-    let mutations = broker.quotas.mutations(&context, QUOTA_TOLD_FROM);
+    let mutations = broker.quotas.mutations(&context);
     let may_create_all = rights.has(Operation::Create, Secured::CLUSTER);
     for topic in request.topics.iter().filter(|topic| !duplicates.contains(topic.name.as_str())) {
         let resource = Secured::topic(&topic.name);

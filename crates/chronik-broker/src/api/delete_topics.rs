@@ -24,8 +24,6 @@ use super::outcomes::{Deadline, Outcomes};
 
 /// The first version that names each topic or identifies it.
 const TOPIC_IDS_FROM: i16 = 6;
-/// The first version whose clients know that they have changed too much.
-const QUOTA_TOLD_FROM: i16 = 5;
 /// The first version whose clients know `TOPIC_DELETION_DISABLED`.
 const DISABLED_KNOWN_FROM: i16 = 3;
 
@@ -64,7 +62,7 @@ impl Api for DeleteTopics {
 
     const VERSIONS: (i16, i16) = (1, 6);
     const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Delete, resource: Resource::Topic });
-    const QUOTA: Quota = Quota::Mutation;
+    const QUOTA: Quota = Quota::Mutation { told_from: 5 };
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: DeleteTopicsRequest) {
         let version = context.version();
@@ -147,7 +145,7 @@ fn delete(
     let deletes_all = rights.has(Operation::Delete, Secured::CLUSTER);
     let (mut targets, mut responses) = resolve(image, asked, &Permit { rights: &rights, deletes_all });
     drop(rights);
-    let mutations = broker.quotas.mutations(&context, QUOTA_TOLD_FROM);
+    let mutations = broker.quotas.mutations(&context);
     targets.retain(|target| {
         let count = image.topic_by_id(target.topic_id).map_or(0, |topic| topic.partitions().count());
         let refusal = mutations.take(count).err();

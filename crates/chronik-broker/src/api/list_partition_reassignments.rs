@@ -16,10 +16,11 @@ use chronik_types::{ErrorCode, NodeId, PartitionIndex};
 use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
-use crate::waiting::Waiting;
+
+use super::outcomes::Outcomes;
 
 /// How long the newest metadata is waited for, in milliseconds. Then the client hears what this node knows: the console gives it 700.
-const BARRIER_MS_MAX: u64 = 400;
+const BARRIER_MS_MAX: i32 = 400;
 
 /// The row of this API.
 pub(super) struct ListPartitionReassignments;
@@ -46,8 +47,7 @@ impl Api for ListPartitionReassignments {
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: ListPartitionReassignmentsRequest) {
         // Kafka answers from the controller, so `--list` shows what `--execute` has just begun through another node.
-        let deadline = context.now.monotonic.plus_ms(BARRIER_MS_MAX);
-        let (cluster, connection) = (Arc::clone(&broker.cluster), Arc::clone(&context.connection));
+        let cluster = Arc::clone(&broker.cluster);
         let answer = move |context: RequestContext, _| {
             context.reply(&ListPartitionReassignmentsResponse {
                 error_message: None,
@@ -55,10 +55,9 @@ impl Api for ListPartitionReassignments {
                 ..Default::default()
             });
         };
-        let waiting = Waiting::new(&broker.cluster, &connection, |_| context, answer);
-        waiting.park(deadline);
-        let clock = Arc::clone(&broker.cluster.clock);
-        broker.cluster.with_fresh_image(move |_| waiting.end(clock.now()));
+        let barrier = Outcomes::new(broker, context, 1, Box::new(answer));
+        barrier.wait(BARRIER_MS_MAX);
+        broker.cluster.with_fresh_image(move |_| barrier.set(0, ()));
     }
 }
 

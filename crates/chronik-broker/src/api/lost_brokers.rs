@@ -26,6 +26,6 @@ pub(super) fn once_fenced<T: Send + 'static>(
             again(&broker, context, request);
         }
     };
-    Waiting::new(&broker.cluster, &connection, |_| (context, request), answer).park(deadline);
+    Waiting::new(&broker.cluster, Some(&connection), |_| (context, request), answer).park(deadline);
     None
 }

@@ -226,8 +226,7 @@ pub(crate) fn dispatch(
     }
     // Only the body holds the frame from here on, so that Produce can stamp batches where they lie.
     drop(frame);
-    let context = RequestContext::new(now, Arc::clone(connection), header, responder);
-    // What it costs is paid by whoever has asked last.
-    broker.quotas.look_up(&context);
+    let context = RequestContext::new(now, Arc::clone(connection), header, row.offer.quota, responder);
+    broker.quotas.charge_request(&context, body.len());
     (row.run)(broker, context, body);
 }

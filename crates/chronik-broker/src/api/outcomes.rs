@@ -1,7 +1,7 @@
-//! A request that waits for several proposals to the metadata log, each with an outcome of its own.
+//! A request that waits for several outcomes: of proposals to the metadata log, or of appends to partitions.
 //!
 //! The request is answered once: when the last outcome is there, or when the time that the client gave is up, with
-//! what is there by then. Proposals that are under way go on; their outcomes reach nobody any more.
+//! what is there by then. What is under way goes on; its outcomes reach nobody any more.
 
 use std::sync::Arc;
 
@@ -9,6 +9,7 @@ use chronik_types::{MonotonicMs, Now};
 
 use crate::broker::Broker;
 use crate::cluster::Cluster;
+use crate::connection::Connection;
 use crate::context::RequestContext;
 use crate::waiting::Waiting;
 
@@ -53,11 +54,32 @@ impl<T: Send + 'static> Outcomes<T> {
         count: usize,
         finish: Finish<T>,
     ) -> Arc<Self> {
-        let (connection, came_at) = (Arc::clone(&context.connection), context.now);
+        let connection = Arc::clone(&context.connection);
+        Self::held_by(Some(&connection), broker, context, count, finish)
+    }
+
+    /// The same for a request that goes on when its client is gone, and counts as under way until it is answered.
+    pub(super) fn outliving_client(
+        broker: &Arc<Broker>,
+        context: RequestContext,
+        count: usize,
+        finish: Finish<T>,
+    ) -> Arc<Self> {
+        Self::held_by(None, broker, context, count, finish)
+    }
+
+    fn held_by(
+        connection: Option<&Arc<Connection>>,
+        broker: &Arc<Broker>,
+        context: RequestContext,
+        count: usize,
+        finish: Finish<T>,
+    ) -> Arc<Self> {
+        let came_at = context.now;
         let outcomes = std::iter::repeat_with(|| None).take(count).collect();
         let asked = Asked { context, outcomes, missing_count: count, finish };
         let answer = |asked: Asked<T>, _now| (asked.finish)(asked.context, asked.outcomes);
-        let waiting = Waiting::new(&broker.cluster, &connection, |_| asked, answer);
+        let waiting = Waiting::new(&broker.cluster, connection, |_| asked, answer);
         Arc::new(Self { waiting, cluster: Arc::clone(&broker.cluster), came_at })
     }
 
@@ -77,14 +99,21 @@ impl<T: Send + 'static> Outcomes<T> {
     }
 
     /// Waits for what is still missing, for at most `timeout_ms` from when the request came. Called once, after
-    /// everything has been proposed. A timeout of 0 or less waits for nothing.
+    /// everything has been begun. A timeout of 0 or less waits for nothing.
     pub(super) fn wait(&self, timeout_ms: i32) {
-        match self.waiting.look(|asked| asked.missing_count) {
-            None => {}
-            Some(missing_count) if 0 < missing_count && 0 < timeout_ms => {
-                self.waiting.park(self.came_at.monotonic.plus_ms(u64::from(timeout_ms.unsigned_abs())));
-            }
-            Some(_) => self.waiting.end(self.came_at),
+        match u64::try_from(timeout_ms) {
+            Ok(0) | Err(_) => self.waiting.end(self.came_at),
+            Ok(timeout_ms) => self.wait_until(Some(self.came_at.monotonic.plus_ms(timeout_ms))),
+        }
+    }
+
+    /// The same until a deadline, or without one for as long as it takes.
+    pub(super) fn wait_until(&self, deadline: Option<MonotonicMs>) {
+        match (self.waiting.look(|asked| asked.missing_count), deadline) {
+            (None, _) => {}
+            (Some(0), _) => self.waiting.end(self.came_at),
+            (Some(_), Some(deadline)) => self.waiting.park(deadline),
+            (Some(_), None) => self.waiting.park_without_deadline(),
         }
     }
 }

@@ -22,9 +22,8 @@ use chronik_protocol::produce::{
     ProduceTopicResponse, RecordError, TopicRef,
 };
 use chronik_protocol::records::{BatchHeader, parse_client_batch};
-use chronik_security::{QuotaKind, Resource as Secured};
+use chronik_security::Resource as Secured;
 use chronik_types::{ErrorCode, NodeId, Now, Offset, PartitionIndex, validate_topic_name};
-use parking_lot::Mutex;
 
 use crate::api::row::{Api, Needs, Operation, Quota, Resource};
 use crate::broker::Broker;
@@ -34,47 +33,38 @@ use crate::first_batches::Sequence;
 use crate::partition::{Confirmation, Partition};
 use crate::reply::Response;
 use crate::rights::TopicRights;
-use crate::timers::{Expire, TimerKey};
 use crate::transactions::admission::{Asker, NotAdmitted, TransactionalBatch};
 
 use super::leader_hints::LeaderHints;
 use super::metadata::may_create_topic;
+use super::outcomes::Outcomes;
 
 /// The most faulty records of one batch that are described in words. Of the others the answer gives the index, and the
 /// client says of them what holds for the batch.
 const DESCRIBED_RECORDS_MAX: usize = 20;
 /// The client id under which Kafka's own tools may write to internal topics.
 const ADMIN_CLIENT_ID: &str = "__admin_client";
-
 /// All replicas in sync.
 const ACKS_ALL: i16 = -1;
+/// The first version that names topics by their ids.
+const TOPIC_IDS_FROM: i16 = 13;
 
-/// A request whose batches are on their way into the logs. The last one to arrive answers.
-struct Progress {
-    broker: Arc<Broker>,
-    state: Mutex<ProgressState>,
-}
-
-struct ProgressState {
-    /// Partitions without an outcome yet, and one more until all have been handed out.
-    remaining: usize,
-    /// Where the outcomes that are still missing go.
-    undecided: BTreeSet<(usize, usize)>,
-    topics: Vec<ProduceTopicResponse>,
-    context: Option<RequestContext>,
-    /// Ends the wait for replicas.
-    timer: Option<TimerKey>,
-    acks: i16,
-}
-
-/// One batch that passed the checks made here, and where its outcome goes.
+/// One batch that passed the checks made here.
 struct Accepted {
-    topic_at: usize,
-    partition_at: usize,
     partition: Arc<Partition>,
     records: BytesMut,
     /// Of an idempotent producer's batch.
     sequence: Option<Sequence>,
+}
+
+/// An accepted batch on its way into the log, and where its outcome goes.
+struct UnderWay {
+    broker: Arc<Broker>,
+    outcomes: Arc<Outcomes<ProducePartitionResponse>>,
+    position: usize,
+    partition: Arc<Partition>,
+    sequence: Option<Sequence>,
+    version: i16,
 }
 
 /// The row of this API.
@@ -106,7 +96,6 @@ impl Api for Produce {
                 return;
             }
         };
-        broker.quotas.spend(&context, QuotaKind::Produce, frame_bytes);
         let image = broker.cluster.metadata.image();
         let timeout_ms = u64::try_from(request.timeout_ms).unwrap_or(0);
         let acks = request.acks;
@@ -129,7 +118,8 @@ impl Api for Produce {
             refuse_all(broker, context, requested_topics, acks, code);
             return;
         }
-        let mut accepted = Vec::new();
+        // The batches that go on, and the place of each in the answer.
+        let (mut accepted, mut places) = (Vec::new(), Vec::new());
         let mut missing = BTreeSet::new();
         let mut topics = Vec::with_capacity(requested_topics.len());
         for (topic_at, topic) in requested_topics.into_iter().enumerate() {
@@ -149,8 +139,11 @@ impl Api for Produce {
                     in_order(broker, context.now, &request, sequence, &checked.0).map(|()| checked)
                 }) {
                     Ok((partition, records)) => {
-                        accepted.push(Accepted { topic_at, partition_at, partition, records, sequence });
-                        partitions.push(ProducePartitionResponse::error(wanted.index, ErrorCode::None));
+                        accepted.push(Accepted { partition, records, sequence });
+                        places.push((topic_at, partition_at));
+                        // Where no outcome comes in time, the records are in the leader's log and may yet be committed.
+                        partitions
+                            .push(ProducePartitionResponse::error(wanted.index, ErrorCode::RequestTimedOut));
                     }
                     Err((code, message)) => {
                         if code.is_retriable() {
@@ -191,65 +184,38 @@ impl Api for Produce {
             broker.controller.auto_create_topics(missing, AskedBy::Produce, Box::new(|_| ()));
         }
         let now = context.now;
-        let progress = Arc::new(Progress {
-            broker: Arc::clone(broker),
-            state: Mutex::new(ProgressState {
-                remaining: accepted.len() + 1,
-                undecided: accepted.iter().map(|batch| (batch.topic_at, batch.partition_at)).collect(),
-                topics,
-                context: Some(context),
-                timer: None,
-                acks,
-            }),
-        });
+        let answering = Arc::clone(broker);
+        let finish = move |context, outcomes: Vec<Option<ProducePartitionResponse>>| {
+            for ((topic_at, partition_at), outcome) in places.into_iter().zip(outcomes) {
+                let place = topics.get_mut(topic_at).and_then(|topic| topic.partitions.get_mut(partition_at));
+                if let (Some(place), Some(outcome)) = (place, outcome) {
+                    *place = outcome;
+                }
+            }
+            answer(&answering, context, topics, acks);
+        };
+        let outcomes = Outcomes::outliving_client(broker, context, accepted.len(), Box::new(finish));
         let confirmation = if acks == ACKS_ALL { Confirmation::Committed } else { Confirmation::Appended };
         let mut transactional = Vec::new();
-        for Accepted { topic_at, partition_at, partition, records, sequence } in accepted {
-            let header = transaction.as_ref().and_then(|_| transactional_header(&records));
-            let refused = header.map(|_| Arc::clone(&progress));
-            let progress = Arc::clone(&progress);
-            let appended_to = Arc::clone(&partition);
-            let log = Arc::clone(partition.log());
-            let done = move |now: Now, result: Result<Appended, AppendError>| {
-                let may_come_again = result.as_ref().is_err_and(|error| error.error_code().is_retriable());
-                if may_come_again {
-                    progress.note_refused(now, (topic_at, partition_at), sequence);
-                }
-                // The minimum is looked at again now: with fewer in sync the records may yet be committed, or not.
-                let is_lonely = confirmation == Confirmation::Committed
-                    && result.is_ok()
-                    && appended_to.has_enough_in_sync() == Some(false);
-                progress.settle(|state| {
-                    state.undecided.remove(&(topic_at, partition_at));
-                    if let Some(slot) = state.slot(topic_at, partition_at) {
-                        fill(slot, log.log_start_offset(), result);
-                        if is_lonely {
-                            *slot = ProducePartitionResponse::error(
-                                slot.index,
-                                ErrorCode::NotEnoughReplicasAfterAppend,
-                            );
-                        }
-                    }
-                });
-            };
-            let (Some(header), Some(refused)) = (header, refused) else {
-                partition.append_with(now, records, AppendOrigin::Client, confirmation, Box::new(done));
+        for (position, Accepted { partition, records, sequence }) in accepted.into_iter().enumerate() {
+            let (broker, outcomes) = (Arc::clone(broker), Arc::clone(&outcomes));
+            let batch = UnderWay { broker, outcomes, position, partition, sequence, version };
+            let Some(header) = transaction.as_ref().and_then(|_| transactional_header(&records)) else {
+                batch.append(now, records, AppendOrigin::Client, confirmation);
                 continue;
             };
-            let appended_to = Arc::clone(&partition);
+            let partition = Arc::clone(&batch.partition);
             let append = move |now: Now, decided: Result<AppendOrigin, NotAdmitted>| match decided {
-                Ok(origin) => appended_to.append_with(now, records, origin, confirmation, Box::new(done)),
-                Err(why) => refused.refuse(now, (topic_at, partition_at), sequence, why),
+                Ok(origin) => batch.append(now, records, origin, confirmation),
+                Err(why) => batch.refuse(now, why),
             };
             transactional.push(TransactionalBatch { partition, header, append: Box::new(append) });
         }
         if let Some(transactional_id) = transaction {
             broker.admissions.admit(now, Asker::Produce(version), &transactional_id, transactional);
         }
-        progress.settle(|_| ());
-        if acks == ACKS_ALL {
-            progress.wait_at_most(now, timeout_ms);
-        }
+        // Replicas are waited for no longer than the client waits; the leader's own log for as long as it takes.
+        outcomes.wait_until((acks == ACKS_ALL).then(|| now.monotonic.plus_ms(timeout_ms)));
     }
 }
 
@@ -470,40 +436,54 @@ fn fill(
     }
 }
 
-impl Progress {
-    /// The log has refused a batch for what passes. Those of its producer that come meanwhile wait for it (ADR 14).
-    fn note_refused(&self, now: Now, (topic_at, partition_at): (usize, usize), sequence: Option<Sequence>) {
-        let state = self.state.lock();
-        let Some(topic) = state.topics.get(topic_at) else { return };
-        let Some(partition) = topic.partitions.get(partition_at) else { return };
-        let (topic, index) = (topic.topic.clone(), partition.index);
-        drop(state);
-        self.broker.partitions.first_batches.refused(now.monotonic, &topic, index, sequence);
-    }
-}
-
-impl Progress {
-    /// The coordinator of the transaction has refused a batch.
-    fn refuse(&self, now: Now, at: (usize, usize), sequence: Option<Sequence>, why: NotAdmitted) {
-        let NotAdmitted { code, told } = why;
-        if code.is_retriable() {
-            self.note_refused(now, at, sequence);
-        }
-        self.settle(|state| {
-            state.undecided.remove(&at);
-            if let Some(slot) = state.slot(at.0, at.1) {
-                *slot = ProducePartitionResponse::error(slot.index, code);
-                slot.error_message = Some(format!(
-                    "the transaction's coordinator was asked whether this partition belongs to it, and answered {told}"
-                ));
+impl UnderWay {
+    fn append(self, now: Now, records: BytesMut, origin: AppendOrigin, confirmation: Confirmation) {
+        let partition = Arc::clone(&self.partition);
+        let done = move |now: Now, result: Result<Appended, AppendError>| {
+            if let Err(error) = &result {
+                self.note_refused(now, error.error_code());
             }
-        });
+            let mut outcome = ProducePartitionResponse::error(self.partition.index, ErrorCode::None);
+            // The minimum is looked at again now: with fewer in sync the records may yet be committed, or not.
+            if confirmation == Confirmation::Committed
+                && result.is_ok()
+                && self.partition.has_enough_in_sync() == Some(false)
+            {
+                outcome.error_code = ErrorCode::NotEnoughReplicasAfterAppend;
+            } else {
+                fill(&mut outcome, self.partition.log().log_start_offset(), result);
+            }
+            self.outcomes.set(self.position, outcome);
+        };
+        partition.append_with(now, records, origin, confirmation, Box::new(done));
     }
-}
 
-impl ProgressState {
-    fn slot(&mut self, topic_at: usize, partition_at: usize) -> Option<&mut ProducePartitionResponse> {
-        self.topics.get_mut(topic_at)?.partitions.get_mut(partition_at)
+    /// The coordinator of the transaction has refused the batch.
+    fn refuse(self, now: Now, NotAdmitted { code, told }: NotAdmitted) {
+        self.note_refused(now, code);
+        let mut outcome = ProducePartitionResponse::error(self.partition.index, code);
+        outcome.error_message = Some(format!(
+            "the transaction's coordinator was asked whether this partition belongs to it, and answered {told}"
+        ));
+        self.outcomes.set(self.position, outcome);
+    }
+
+    /// Where the batch is refused for what passes, those of its producer that come meanwhile wait for it (ADR 14).
+    fn note_refused(&self, now: Now, code: ErrorCode) {
+        if !code.is_retriable() {
+            return;
+        }
+        let topic = if self.version < TOPIC_IDS_FROM {
+            TopicRef::Name(self.partition.topic.to_string())
+        } else {
+            TopicRef::Id(self.partition.topic_id)
+        };
+        self.broker.partitions.first_batches.refused(
+            now.monotonic,
+            &topic,
+            self.partition.index,
+            self.sequence,
+        );
     }
 }
 
@@ -526,61 +506,6 @@ fn record_errors(refused: &RefusedRecords) -> Vec<RecordError> {
         message: (count < DESCRIBED_RECORDS_MAX).then(|| refused.describe(fault)),
     });
     errors.collect()
-}
-
-impl Progress {
-    /// Notes one outcome; the last one answers.
-    fn settle(&self, note: impl FnOnce(&mut ProgressState)) {
-        let (context, topics, acks, timer) = {
-            let mut state = self.state.lock();
-            note(&mut state);
-            state.remaining -= 1;
-            if state.remaining > 0 {
-                return;
-            }
-            // Where the time was up before, the answer has left already.
-            let Some(context) = state.context.take() else { return };
-            (context, std::mem::take(&mut state.topics), state.acks, state.timer.take())
-        };
-        if let Some(timer) = timer {
-            self.broker.cluster.timers.disarm(timer);
-        }
-        answer(&self.broker, context, topics, acks);
-    }
-
-    /// Waits for replicas no longer than the client does.
-    fn wait_at_most(self: &Arc<Self>, now: Now, timeout_ms: u64) {
-        if self.state.lock().context.is_none() {
-            return;
-        }
-        let deadline = now.monotonic.plus_ms(timeout_ms);
-        let timer = self.broker.cluster.timers.arm(deadline, Arc::clone(self) as Arc<dyn Expire>);
-        let is_over = {
-            let mut state = self.state.lock();
-            state.timer = Some(timer);
-            state.context.is_none()
-        };
-        if is_over {
-            self.broker.cluster.timers.disarm(timer);
-        }
-    }
-}
-
-impl Expire for Progress {
-    /// The records are in the leader's log and may yet be committed; the client hears that nobody knows.
-    fn expire(self: Arc<Self>, _now: Now) {
-        let (context, topics, acks) = {
-            let mut state = self.state.lock();
-            let Some(context) = state.context.take() else { return };
-            for (topic_at, partition_at) in std::mem::take(&mut state.undecided) {
-                if let Some(slot) = state.slot(topic_at, partition_at) {
-                    *slot = ProducePartitionResponse::error(slot.index, ErrorCode::RequestTimedOut);
-                }
-            }
-            (context, std::mem::take(&mut state.topics), state.acks)
-        };
-        answer(&self.broker, context, topics, acks);
-    }
 }
 
 /// Names the leaders that this broker is not (KIP-951). It looks only now, when the answer leaves: the image is the one

@@ -10,6 +10,7 @@ use chronik_security::ResourceType;
 use chronik_types::ErrorCode;
 
 use crate::broker::Broker;
+pub use crate::context::Quota;
 use crate::context::RequestContext;
 use crate::rights::refusal;
 
@@ -27,7 +28,8 @@ pub(super) trait Api {
     /// What Kafka's ACLs ask for first; `None` where anybody may ask. What is wanted of the cluster is looked at before the request is
     /// run, and its handler looks at everything else.
     const NEEDS: Option<Needs> = None;
-    /// Which quota of Kafka its requests count for. Only the handler knows the amount, so it charges bytes and mutations itself.
+    /// Which quota of Kafka its requests count for. The bytes of a request are charged before it is run; of an answer and of changes
+    /// the handler tells the amount.
     const QUOTA: Quota = Quota::Request;
 
     /// A request that is answered whatever the broker holds.
@@ -144,17 +146,4 @@ pub enum Resource {
     TransactionalId,
     /// Whatever the request names: a topic, a broker or a group.
     Resource,
-}
-
-/// What a client's quota counts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Quota {
-    /// The time that requests take.
-    Request,
-    /// That, and the bytes written.
-    Produce,
-    /// That, and the bytes read.
-    Fetch,
-    /// That, and the partitions made and deleted (KIP-599).
-    Mutation,
 }

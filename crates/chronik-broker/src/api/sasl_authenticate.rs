@@ -61,7 +61,7 @@ impl Api for SaslAuthenticate {
                     let finish = |(context, response): (RequestContext, SaslAuthenticateResponse), _now| {
                         context.reply_and_close(&response, NOT_LET_IN.to_owned());
                     };
-                    Waiting::new(&cluster, &connection, |_| (context, response), finish)
+                    Waiting::new(&cluster, Some(&connection), |_| (context, response), finish)
                         .park(now.monotonic.plus_ms(delay_ms));
                     return;
                 }
@@ -96,7 +96,8 @@ pub(super) fn take_bare(
             Verdict::Out(_) => {
                 let delay_ms = cluster.config.security.failed_login_delay_ms;
                 let finish = |responder: Responder, _now| responder(Reply::Close(NOT_LET_IN.to_owned()));
-                Waiting::new(&cluster, &client, |_| responder, finish).park(now.monotonic.plus_ms(delay_ms));
+                Waiting::new(&cluster, Some(&client), |_| responder, finish)
+                    .park(now.monotonic.plus_ms(delay_ms));
                 return;
             }
         };

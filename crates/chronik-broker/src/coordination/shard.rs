@@ -13,10 +13,11 @@ use chronik_log::{AppendError, AppendOrigin, Appended, PendingBatch};
 use chronik_types::{ErrorCode, LeaderEpoch, MonotonicMs, Now, PartitionIndex, TopicId};
 use parking_lot::Mutex;
 
-use crate::connection::{Connection, Parked};
+use crate::connection::Connection;
 use crate::partition::Partition;
 use crate::partitions::Partitions;
 use crate::timers::{Expire, TimerKey};
+use crate::waiting::Waiting;
 
 use super::loader::Loader;
 use super::writes::{Writes, encode, is_certain};
@@ -32,8 +33,8 @@ pub(crate) struct Shard<C: Coordinator> {
     state: Mutex<State<C>>,
     /// Outcomes of writes that the coordinator has not been told. Bounded by its own bound on pending writes.
     decided: Mutex<Vec<Decided>>,
-    /// Requests that wait for an answer. Bounded by how many a connection may have under way.
-    waiting: Mutex<BTreeMap<RequestId, Waiting<C::Response>>>,
+    /// The requests that the coordinator holds; it completes each of them, also one whose client is gone.
+    waiting: Mutex<BTreeMap<RequestId, Held<C::Response>>>,
 }
 
 /// A partition, and the leader epoch of a shard of it.
@@ -75,16 +76,12 @@ struct Decided {
     outcome: Result<Appended, AppendError>,
 }
 
-/// A request that waits for its answer.
-struct Waiting<R> {
-    /// `None` for a request of this broker itself.
-    connection: Option<Arc<Connection>>,
-    answer: Answer<R>,
-}
+/// A request that waits for the coordinator, and its response once that is there.
+type Held<R> = Arc<Waiting<(Answer<R>, Option<R>)>>;
 
 /// What a coordinator has left to be done once the shard's lock is free.
 struct Leftovers<C: Coordinator> {
-    answers: Vec<(Waiting<C::Response>, C::Response)>,
+    answers: Vec<(Held<C::Response>, C::Response)>,
     errands: Vec<C::Errand>,
 }
 
@@ -234,15 +231,18 @@ impl<C: Coordinator> Shard<C> {
         answer: Answer<C::Response>,
         run: impl FnOnce(&mut C) -> Effects<C::Response>,
     ) {
-        self.waiting.lock().insert(id, Waiting { connection: connection.cloned(), answer });
-        if let Some(connection) = connection {
-            connection.park(id.0, Arc::new(ParkedRequest { shard: Arc::downgrade(self), id }));
-        }
+        // Without partitions the broker is gone, and its connections with it.
+        let Some(partitions) = self.partitions() else { return };
+        let finish = |(answer, response): (Answer<C::Response>, Option<C::Response>), _| {
+            if let Some(response) = response {
+                answer(response);
+            }
+        };
+        let waiting = Waiting::new(&partitions.cluster, connection, |_| (answer, None), finish);
+        self.waiting.lock().insert(id, Arc::clone(&waiting));
         self.run(now, origin, |state| run(&mut state.coordinator));
-        if let Some(connection) = connection.filter(|connection| connection.is_closed()) {
-            // The connection may have been closed just before the request was parked, and then nothing else drops it.
-            self.cancel(id);
-            connection.unpark(id.0);
+        if !waiting.is_over() {
+            waiting.park_without_deadline();
         }
     }
 
@@ -376,13 +376,7 @@ impl<C: Coordinator> Shard<C> {
         }
         let mut waiting = self.waiting.lock();
         for Completion { request_id, response } in completions {
-            // A request whose connection is closed does not wait any more, and its answer is dropped.
-            if let Some(found) = waiting.remove(&request_id) {
-                if let Some(connection) = &found.connection {
-                    connection.unpark(request_id.0);
-                }
-                leftovers.answers.push((found, response));
-            }
+            leftovers.answers.extend(waiting.remove(&request_id).map(|found| (found, response)));
         }
     }
 
@@ -395,7 +389,8 @@ impl<C: Coordinator> Shard<C> {
     /// Sends the answers, and has the errands run.
     fn finish(self: &Arc<Self>, now: Now, Leftovers { answers, errands }: Leftovers<C>) {
         for (waiting, response) in answers {
-            (waiting.answer)(response);
+            waiting.look(|(_, place)| *place = Some(response));
+            waiting.end(now);
         }
         if !errands.is_empty()
             && let Some(loader) = self.loader.upgrade()
@@ -512,11 +507,6 @@ impl<C: Coordinator> Shard<C> {
         let key = partitions.cluster.timers.arm(deadline, Arc::clone(self) as Arc<dyn Expire>);
         state.timer = Some((deadline, key));
     }
-
-    fn cancel(&self, id: RequestId) {
-        let waiting = self.waiting.lock().remove(&id);
-        drop(waiting);
-    }
 }
 
 impl<C: Coordinator> Expire for Shard<C> {
@@ -533,19 +523,5 @@ impl<C: Coordinator> Expire for Shard<C> {
             }
             if state.phase == Phase::Loaded { state.coordinator.poll(now) } else { Effects::default() }
         });
-    }
-}
-
-/// A request that waits for a coordinator.
-struct ParkedRequest<C: Coordinator> {
-    shard: Weak<Shard<C>>,
-    id: RequestId,
-}
-
-impl<C: Coordinator> Parked for ParkedRequest<C> {
-    fn cancel(&self) {
-        if let Some(shard) = self.shard.upgrade() {
-            shard.cancel(self.id);
-        }
     }
 }

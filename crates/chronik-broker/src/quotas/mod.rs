@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use crate::cluster::Cluster;
 use crate::config::Authorization;
 use crate::connection::{ClientQuotas, Connection, ConnectionId, SpentQuota};
-use crate::context::RequestContext;
+use crate::context::{Quota, RequestContext};
 use crate::replication::CLIENT_ID as NODE_CLIENT_ID;
 
 /// How many meters there are, at most, of those who have spent something. Whoever comes beyond that shares one.
@@ -60,24 +60,20 @@ impl Quotas {
         self.are_set.load(Ordering::Relaxed)
     }
 
-    /// Has the connection know the quotas of whoever asks.
-    pub(crate) fn look_up(&self, context: &RequestContext) {
-        let _: Option<Arc<ClientQuotas>> = self.of(context);
-    }
-
-    /// Has the client pay for what it has sent; it is not read from for as long as it has to wait.
-    pub(crate) fn spend(&self, context: &RequestContext, kind: QuotaKind, amount: usize) {
-        let Some(quotas) = self.of(context) else { return };
-        let Some(SpentQuota { rate, meter }) = quotas.of(kind) else { return };
+    /// Has the client pay for the bytes of a request, where its API counts them; it is not read from for as long as it has to wait.
+    /// From here on the connection knows the quotas of whoever asks, who pays for the request's time too.
+    pub(crate) fn charge_request(&self, context: &RequestContext, amount: usize) {
+        let Some(quotas) = self.of(context).filter(|_| context.quota == Quota::Produce) else { return };
+        let Some(SpentQuota { rate, meter }) = quotas.of(QuotaKind::Produce) else { return };
         let now = context.now.monotonic;
         let throttle_ms = meter.spend(now.0, number(amount), *rate, BURST_MS);
         mute(&context.connection, now, throttle_ms);
     }
 
     /// Has the client pay for an answer, unless it has to wait for that: it gets an empty one then.
-    pub(crate) fn affords(&self, context: &RequestContext, kind: QuotaKind, amount: u64) -> bool {
-        let Some(quotas) = self.of(context) else { return true };
-        let Some(SpentQuota { rate, meter }) = quotas.of(kind) else { return true };
+    pub(crate) fn affords(&self, context: &RequestContext, amount: u64) -> bool {
+        let Some(quotas) = self.of(context).filter(|_| context.quota == Quota::Fetch) else { return true };
+        let Some(SpentQuota { rate, meter }) = quotas.of(QuotaKind::Fetch) else { return true };
         let now = context.now.monotonic;
         let amount = number(usize::try_from(amount).unwrap_or(usize::MAX));
         match meter.spend_if_free(now.0, amount, *rate, BURST_MS) {
@@ -90,9 +86,9 @@ impl Quotas {
     }
 
     /// The most that one answer may take, so that it can be afforded after a rest.
-    pub(crate) fn amount_max(&self, context: &RequestContext, kind: QuotaKind) -> i32 {
-        let quotas = self.of(context);
-        let rate = quotas.as_ref().and_then(|quotas| quotas.of(kind)).map(|quota| quota.rate);
+    pub(crate) fn amount_max(&self, context: &RequestContext) -> i32 {
+        let quotas = self.of(context).filter(|_| context.quota == Quota::Fetch);
+        let rate = quotas.as_ref().and_then(|quotas| quotas.of(QuotaKind::Fetch)).map(|quota| quota.rate);
         rate.map_or(i32::MAX, |rate| whole(rate * (number_of_ms(BURST_MS) / 1_000.0)).max(1))
     }
 

@@ -9,7 +9,7 @@ use chronik_types::{ErrorCode, MonotonicMs};
 
 use super::{Quotas, mute, number};
 use crate::connection::{ClientQuotas, Connection, SpentQuota};
-use crate::context::RequestContext;
+use crate::context::{Quota, RequestContext};
 
 /// What one request may still change.
 pub(crate) struct Mutations {
@@ -20,14 +20,13 @@ pub(crate) struct Mutations {
 }
 
 impl Quotas {
-    /// The quota of a request whose client knows of it from `told_from` on.
-    pub(crate) fn mutations(&self, context: &RequestContext, told_from: i16) -> Mutations {
-        Mutations {
-            quotas: self.of(context),
-            connection: Arc::clone(&context.connection),
-            now: context.now.monotonic,
-            is_told: told_from <= context.version(),
-        }
+    /// What a request may change; anything, where its API does not count changes.
+    pub(crate) fn mutations(&self, context: &RequestContext) -> Mutations {
+        let (quotas, is_told) = match context.quota {
+            Quota::Mutation { told_from } => (self.of(context), told_from <= context.version()),
+            Quota::Request | Quota::Produce | Quota::Fetch => (None, false),
+        };
+        Mutations { quotas, connection: Arc::clone(&context.connection), now: context.now.monotonic, is_told }
     }
 }
 

@@ -77,7 +77,7 @@ fn each_api_says_what_kafka_asks_for_and_what_it_counts() {
     let always =
         [ApiKey::SaslHandshake, ApiKey::ApiVersions, ApiKey::SaslAuthenticate, ApiKey::DescribeCluster];
     assert_eq!(open, always, "nobody has to have a right for these");
-    let mutations = OFFERS.into_iter().filter(|offer| offer.quota == Quota::Mutation);
+    let mutations = OFFERS.into_iter().filter(|offer| matches!(offer.quota, Quota::Mutation { .. }));
     let mutations: Vec<ApiKey> = mutations.map(|offer| offer.api_key).collect();
     assert_eq!(mutations, [ApiKey::CreateTopics, ApiKey::DeleteTopics, ApiKey::CreatePartitions]);
 }

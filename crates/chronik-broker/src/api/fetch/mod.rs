@@ -15,7 +15,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_protocol::messages::{FetchRequest, FetchResponse};
-use chronik_security::QuotaKind;
 use chronik_types::{BrokerEpoch, ErrorCode, LogIndex, MonotonicMs, NodeId, TopicId};
 
 use crate::api::row::{Api, Needs, Operation, Quota, Resource};
@@ -121,7 +120,7 @@ impl Api for Fetch {
         drop(body);
         let version = context.version();
         let max_bytes = request.max_bytes.min(broker.cluster.config.fetch_max_bytes);
-        let max_bytes = max_bytes.min(broker.quotas.amount_max(&context, QuotaKind::Fetch));
+        let max_bytes = max_bytes.min(broker.quotas.amount_max(&context));
         let replica = replica_of(&request);
         let limits = FetchLimits {
             max_wait_ms: request.max_wait_ms,

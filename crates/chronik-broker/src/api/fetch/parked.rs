@@ -98,7 +98,7 @@ pub(super) fn park(broker: &Arc<Broker>, context: RequestContext, plan: FetchPla
     };
     let answering = Arc::clone(broker);
     let waiting =
-        Waiting::new(&broker.cluster, &connection, unanswered, move |unanswered: Unanswered, now| {
+        Waiting::new(&broker.cluster, Some(&connection), unanswered, move |unanswered: Unanswered, now| {
             let Unanswered { mut context, mut plan, watches } = unanswered;
             drop(watches);
             context.now = now;

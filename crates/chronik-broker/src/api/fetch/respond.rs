@@ -8,7 +8,6 @@ use chronik_protocol::fetch::{
     AbortedTransaction, EpochEndOffset, FetchPartitionResponse, FetchResponse, FetchTopicResponse, Payload,
     Segment, TopicRef,
 };
-use chronik_security::QuotaKind;
 use chronik_types::{ErrorCode, NodeId, Offset, PartitionIndex};
 
 use crate::api::leader_hints::LeaderHints;
@@ -57,7 +56,7 @@ pub(super) fn error(context: RequestContext, error: ErrorCode) {
 
 /// Answers with what was read; in a session, only with what is new.
 pub(super) fn fetched(broker: &Broker, context: RequestContext, plan: &FetchPlan, reading: Reading) {
-    if plan.limits.replica.is_none() && !broker.quotas.affords(&context, QuotaKind::Fetch, reading.bytes) {
+    if plan.limits.replica.is_none() && !broker.quotas.affords(&context, reading.bytes) {
         // It comes again for this once it has waited. A session goes on, and none begins.
         let session_id = match &plan.session {
             FetchContext::Incremental(session) => session.lock().id(),
