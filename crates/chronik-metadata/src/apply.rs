@@ -9,11 +9,11 @@ use std::sync::Arc;
 use chronik_types::{BrokerEpoch, LogIndex, ProducerId, Term, TopicId};
 use prost::Message;
 
-use crate::command::{CommandBatch, FORMAT_VERSION_MAX, RequestId};
+use crate::command::{CommandBatch, RequestId};
 use crate::delta::{Delta, Touched};
 use crate::error::{ApplyError, CommandError};
 use crate::image::MetadataImage;
-use crate::records::{CommandKind, Record as _, TopicImage};
+use crate::records::{CommandKind, FORMAT_VERSION_MAX, Record as _, TopicImage};
 use crate::requests::Known;
 
 /// What applying a batch gives.

@@ -7,10 +7,6 @@ use prost::Message;
 
 use crate::records::Command;
 
-/// The newest format of batches that this build reads. What it writes follows the image: a cluster has the newest format that
-/// all of its registered nodes know.
-pub const FORMAT_VERSION_MAX: u32 = 4;
-
 /// The most commands in one batch: a topic of 30,000 partitions takes three each and one more.
 pub const COMMANDS_PER_BATCH_MAX: usize = 100_000;
 

@@ -26,7 +26,7 @@ mod requests;
 mod snapshot;
 
 pub use apply::{Application, BatchOutcome, CommandOutput};
-pub use command::{COMMANDS_PER_BATCH_MAX, CommandBatch, FORMAT_VERSION_MAX, RequestId};
+pub use command::{COMMANDS_PER_BATCH_MAX, CommandBatch, RequestId};
 pub use delta::{Delta, PartitionChange};
 pub use error::{ApplyError, CommandError};
 pub use image::MetadataImage;

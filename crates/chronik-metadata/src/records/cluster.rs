@@ -5,9 +5,8 @@ use std::sync::Arc;
 use prost::Message;
 
 use super::reassignment::WISHES_FORMAT;
-use super::{Record, Section};
+use super::{FORMAT_VERSION_MAX, Record, Section};
 use crate::apply::{CommandOutput, Draft};
-use crate::command::FORMAT_VERSION_MAX;
 use crate::error::CommandError;
 use crate::image::MetadataImage;
 use crate::snapshot::SnapshotError;

@@ -1,6 +1,6 @@
 //! The kinds of metadata records, a file each: the commands, what they keep in the image, and its part of a snapshot.
 //!
-//! A new kind is a file and its rows in the two tables below, under a new format: [`crate::FORMAT_VERSION_MAX`] goes up by one.
+//! A new kind is a file and its rows in the two tables below, under a new format, which [`FORMAT_VERSION_MAX`] follows.
 //! Nodes write it when all registered ones know it, so that a rolling upgrade stops none of them.
 
 mod acl;
@@ -62,6 +62,10 @@ pub(crate) trait Section: Sized {
 
 macro_rules! records {
     ($(format $format:literal { $($number:tt $name:ident,)* })*) => {
+        /// The newest format of batches that this build reads. What it writes follows the image: a cluster has the newest format
+        /// that all of its registered nodes know.
+        pub const FORMAT_VERSION_MAX: u32 = *[$($format),*].last().expect("there is a format");
+
         /// One command.
         #[derive(Clone, PartialEq, Message)]
         pub struct Command {
