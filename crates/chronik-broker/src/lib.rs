@@ -4,6 +4,10 @@
 //! socket, no file and no clock: requests, disks and the time are handed in, and answers leave through the
 //! responder that came with the request.
 
+// The files of `chronik-node`, which the tests compile with them, know this crate by its name.
+#[cfg(test)]
+extern crate self as chronik_broker;
+
 mod api;
 mod assembly;
 mod audit;

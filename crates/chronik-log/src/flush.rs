@@ -95,14 +95,19 @@ impl FlushQueue {
         self.requests.lock().is_empty() && self.nameless.lock().is_empty()
     }
 
-    /// Takes all that is queued and syncs each file of it once, then runs what waited.
-    pub fn sync_batch(&self) -> SyncedBatch {
+    /// Makes it durable whose they are, of all logs that wait for that, then runs what waited.
+    pub fn identify_queued(&self) {
         let nameless = std::mem::take(&mut *self.nameless.lock());
         let logs: Vec<Arc<Log>> = nameless.iter().map(|(log, _)| Arc::clone(log)).collect();
         identify_all(&logs);
         for (log, done) in nameless {
             done(log.identify());
         }
+    }
+
+    /// Takes all that is queued and syncs each file of it once, then runs what waited.
+    pub fn sync_batch(&self) -> SyncedBatch {
+        self.identify_queued();
         let requests = std::mem::take(&mut *self.requests.lock());
         // In the order in which they have asked: what a simulation does must not depend on where its logs lie in memory.
         let mut positions: BTreeMap<*const Log, usize> = BTreeMap::new();

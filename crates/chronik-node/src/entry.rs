@@ -13,7 +13,7 @@ use chronik_metadata::ProposeError;
 use chronik_types::Now;
 use parking_lot::Mutex;
 
-use crate::node::Node;
+use super::node::Node;
 
 /// How far a node has come on its way into service.
 #[derive(Default)]

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use chronik_metadata::{MetadataLog as _, ProposeError};
+use chronik_metadata::ProposeError;
 use chronik_types::{MonotonicMs, NodeId, Now};
 use parking_lot::Mutex;
 
-use crate::node::Node;
+use super::node::Node;
 
 /// How long handing over may take, in milliseconds. It takes one entry of the metadata log; where that has no majority
 /// there is nobody to hand over to.

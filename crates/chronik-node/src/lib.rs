@@ -1,7 +1,8 @@
 //! One node of a cluster, from its disk to its last word.
 //!
-//! The server and the simulation run the same node: they hand it a disk, a clock and the ways to other nodes, and call its
-//! duties when those are due. So what is simulated is what ships. Nothing here waits, starts a thread or opens a socket.
+//! The server, the simulation and the broker's tests run the same node: they hand it a disk, a clock and the ways to other nodes,
+//! and call its duties when those are due. So what is simulated is what ships. Nothing here waits, starts a thread or opens a
+//! socket. The broker's tests compile these files as a module of theirs, so no path here begins with `crate`.
 //!
 //! 1. [`open_metadata`]: the metadata log comes first, because it says which topics there are and what their settings are.
 //! 2. [`chronik_broker::Recovery`]: the logs are recovered, by as many threads as there are.
@@ -18,5 +19,5 @@ mod node;
 pub use duty::{Duty, Wake};
 pub use entry::Entry;
 pub use exit::Exit;
-pub use metadata::{METADATA_DIR, METADATA_LOCK, OpenMetadata, OpenMetadataError, open_metadata};
+pub use metadata::{METADATA_DIR, METADATA_LOCK, OpenMetadata, OpenMetadataError, Quorum, open_metadata};
 pub use node::{Node, NodeParts, ShutDownError};

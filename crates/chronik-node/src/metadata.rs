@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use chronik_disk::{Disk, DiskLock};
-use chronik_metadata::MetadataLog as _;
+use chronik_metadata::{LivenessListener, MetadataLog};
 use chronik_raft::{RaftConfig, RaftDriver, RaftError, RaftHandle, Transport};
-use chronik_types::{LogIndex, MonotonicMs, Term};
+use chronik_types::{LogIndex, MonotonicMs, NodeId, Term};
 use thiserror::Error;
 
 /// The directory of the metadata log within the data directory. No partition's directory can have this name: theirs
@@ -15,6 +15,25 @@ use thiserror::Error;
 pub const METADATA_DIR: &str = "raft";
 /// The file that one process holds locked while it uses the data directory, beside the lock of the logs.
 pub const METADATA_LOCK: &str = ".lock";
+
+/// The metadata log, with what only the node asks of it and not its broker.
+pub trait Quorum: MetadataLog {
+    /// Sets who is told, where this node leads, of what it hears of brokers and the image does not say.
+    fn set_liveness_listener(&self, listener: LivenessListener);
+
+    /// Hands the lead to another node.
+    fn transfer_leadership(&self, to: NodeId);
+}
+
+impl Quorum for RaftHandle {
+    fn set_liveness_listener(&self, listener: LivenessListener) {
+        Self::set_liveness_listener(self, listener);
+    }
+
+    fn transfer_leadership(&self, to: NodeId) {
+        Self::transfer_leadership(self, to);
+    }
+}
 
 /// Why the metadata log was not opened.
 #[derive(Debug, Error)]

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use chronik_broker::{Broker, BrokerConfig, LastLife, PeerClient, Recovered, SharedClock, Surroundings};
 use chronik_log::{LogError, LogManager};
 use chronik_metadata::{MetadataImage, MetadataLog};
-use chronik_raft::RaftHandle;
 use chronik_types::{LogIndex, MonotonicMs, Now, Term};
 use thiserror::Error;
 
-use crate::duty::{Duty, Wake};
+use super::duty::{Duty, Wake};
+use super::metadata::Quorum;
 
 /// What a node is made of.
 pub struct NodeParts {
@@ -18,7 +18,7 @@ pub struct NodeParts {
     /// Its logs.
     pub recovered: Recovered,
     /// Its metadata log,
-    pub raft: RaftHandle,
+    pub raft: Arc<dyn Quorum>,
     /// as the broker is to see it,
     pub metadata: Arc<dyn MetadataLog>,
     /// and the last entry that it had when the process started.
@@ -39,9 +39,9 @@ pub struct Node {
     pub broker: Arc<Broker>,
     /// Its logs.
     pub logs: Arc<LogManager>,
-    pub(crate) raft: RaftHandle,
-    pub(crate) metadata: Arc<dyn MetadataLog>,
-    pub(crate) clock: SharedClock,
+    pub(super) raft: Arc<dyn Quorum>,
+    pub(super) metadata: Arc<dyn MetadataLog>,
+    pub(super) clock: SharedClock,
     last_life: LastLife,
 }
 

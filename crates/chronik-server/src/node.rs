@@ -152,7 +152,7 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
     let node = Arc::new(Node::start(NodeParts {
         config: broker_config,
         recovered,
-        raft: raft.clone(),
+        raft: Arc::new(raft.clone()),
         metadata: Arc::new(raft.clone()),
         replayed_to,
         peers: match &cluster {

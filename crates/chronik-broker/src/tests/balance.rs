@@ -23,7 +23,7 @@ use chronik_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, CreatePartitionsRequest,
     CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse, DescribeLogDirsResponse,
 };
-use chronik_types::{DiskId, NodeId, Term};
+use chronik_types::{DiskId, NodeId};
 use parking_lot::Mutex;
 
 use super::Fixture;
@@ -133,11 +133,11 @@ fn set(fixture: &Fixture, name: &str, value: &str) {
 }
 
 fn fence(fixture: &Fixture, id: i32) {
-    fixture.broker.controller.liveness_changed(Term(1), &[LivenessChange::Gone { node: NodeId(id) }]);
+    fixture.metadata.hear(LivenessChange::Gone { node: NodeId(id) });
 }
 
 fn unfence(fixture: &Fixture, id: i32) {
-    fixture.broker.controller.liveness_changed(Term(1), &[LivenessChange::Returned { node: NodeId(id) }]);
+    fixture.metadata.hear(LivenessChange::Returned { node: NodeId(id) });
 }
 
 /// What an operator asks for; `None` cancels.

@@ -38,7 +38,6 @@ fn leading() -> Fixture {
     fetched(&fixture, 3, 1, 0);
     assert_eq!(produced(&pending, 9).0, ErrorCode::None);
     *fixture.metadata.contact_until.lock() = MonotonicMs(CONTACT_MS);
-    fixture.broker.start_replica_checks(fixture.clock.now());
     fixture.pass(CONTACT_MS);
     fixture
 }

@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use super::Fixture;
 use super::fetchers::request_of;
 use super::leadership::{apply, batch, three_brokers};
+use super::node::Duty;
 use crate::{Lane, PeerAnswer, PeerClient};
 
 const MOVED: TopicId = TopicId(8);
@@ -85,7 +86,7 @@ impl Leaders {
 fn given() -> (Fixture, Arc<Leaders>) {
     let leader = Arc::new(Leaders::default());
     let fixture = three_brokers().killed(Arc::clone(&leader) as Arc<dyn PeerClient>);
-    fixture.broker.partitions.logs.flush_queue().set_waker(Box::new(|| ()));
+    fixture.hold_syncs();
     let (others, all): (Arc<[NodeId]>, Arc<[NodeId]>) =
         ([2, 3].map(NodeId).into(), [2, 3, 1].map(NodeId).into());
     let mut commands = vec![CreateTopic::new("moved", MOVED, PARTITION_COUNT, 2).into()];
@@ -117,7 +118,7 @@ fn partitions_are_copied_four_at_a_time_and_are_on_the_disk_before_they_count() 
     fixture.pass(1_000);
     let unsynced = [(0, 0), (2, 0), (3, 0)];
     assert_eq!(leader.asked(2, Lane::Moves), unsynced, "who asks from offset 1 has the record");
-    fixture.broker.partitions.logs.flush_queue().sync_batch();
+    fixture.run(Duty::Sync);
     leader.answer(0, &Bytes::new(), 9);
     fixture.pass(5);
     assert_eq!(leader.asked(2, Lane::Moves), [(0, 0), (1, 1), (2, 0), (3, 0)]);
@@ -134,7 +135,7 @@ fn another_leader_is_asked_for_nothing_either_until_a_copy_is_on_the_disk() {
     apply(&fixture, vec![next.into()]);
     fixture.pass(1_000);
     assert_eq!(leader.asked(3, Lane::Moves), []);
-    fixture.broker.partitions.logs.flush_queue().sync_batch();
+    fixture.run(Duty::Sync);
     fixture.pass(5);
     assert_eq!(leader.asked(3, Lane::Moves), [(1, 1)]);
 }
@@ -179,7 +180,7 @@ fn who_has_had_everything_is_held_up_by_no_rate() {
     apply(&fixture, vec![a_byte_per_second.into()]);
     fixture.pass(1_000);
     leader.answer(1, &record(), 1);
-    fixture.broker.partitions.logs.flush_queue().sync_batch();
+    fixture.run(Duty::Sync);
     fixture.pass(5);
     assert_eq!(leader.asked(2, Lane::Moves), [(1, 1)]);
 }
@@ -212,7 +213,7 @@ fn answers_hold_milliseconds_of_the_rate_until_producers_may_wait_for_the_copy()
         );
     }
     leader.answer(1, &record(), 1);
-    fixture.broker.partitions.logs.flush_queue().sync_batch();
+    fixture.run(Duty::Sync);
     fixture.pass(5);
     leader.answer(0, &Bytes::new(), 9);
     assert_eq!(max_bytes(), fixture.broker.cluster.config.replica_fetch_response_max_bytes);

@@ -16,8 +16,8 @@ use chronik_types::{NodeId, PartitionIndex};
 use parking_lot::Mutex;
 
 use super::leadership::{TOPIC, apply, create_shared, fetched, lead, three_brokers};
+use super::node::Duty;
 use super::{Fixture, LOG_DIR};
-use crate::clock::Clock as _;
 use crate::{Lane, PeerAnswer, PeerClient};
 
 /// The way to leaders that never answer.
@@ -90,11 +90,9 @@ fn follower_of_empty(is_full: bool) -> (Fixture, Arc<Silent>) {
     fixture.partition("shared", 0);
     lead(&fixture, 2);
     fixture.pass(60_000);
-    fixture.broker.partitions.logs.maintain(fixture.clock.now());
-    let Fixture { broker, metadata, clock, disk, .. } = fixture;
-    let config = broker.cluster.config.clone();
-    drop(broker);
-    disk.crash(Crash::Process);
+    fixture.run(Duty::Maintenance);
+    let remains = fixture.crash(Crash::Process);
+    let disk = &remains.disk;
     if is_full {
         disk.remove_file(&Path::new(LOG_DIR).join("shared-0/partition.metadata")).unwrap();
         disk.set_capacity_bytes(Some(disk.used_bytes()));
@@ -103,16 +101,14 @@ fn follower_of_empty(is_full: bool) -> (Fixture, Arc<Silent>) {
     }
     let peers = Arc::new(Silent::default());
     let reached = Arc::clone(&peers) as Arc<dyn PeerClient>;
-    let broker = Fixture::begin_with(config, &metadata, &clock, &disk, None, reached);
-    assert_eq!(broker.partitions.logs.failed().len(), 1);
-    let fixture = Fixture::enter(broker, metadata, clock, disk);
-    fixture.broker.start_replica_checks(fixture.clock.now());
-    (fixture, peers)
+    let fixture = remains.begin_with(None, reached);
+    assert_eq!(fixture.broker.partitions.logs.failed().len(), 1);
+    (fixture.entered(), peers)
 }
 
 fn pass_seconds(fixture: &Fixture, count: u64) {
     for _ in 0..count {
-        fixture.broker.partitions.logs.maintain(fixture.clock.now());
+        fixture.run(Duty::Maintenance);
         fixture.pass(1_000);
     }
 }

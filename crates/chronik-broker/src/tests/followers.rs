@@ -19,6 +19,7 @@ use chronik_types::{
 use parking_lot::Mutex;
 
 use super::leadership::{TOPIC, apply, create_shared, fetched, lead, lead_topic, produce, three_brokers};
+use super::node::Duty;
 use super::{Fixture, LOG_DIR, code, response};
 use crate::clock::Clock as _;
 use crate::partition::{Applied, Confirmation, LeaderAnswer, Partition};
@@ -274,11 +275,9 @@ pub(super) fn restart_with_hole(fixture: Fixture, offset: i64) -> Fixture {
 
 /// The same, with what the file says.
 fn restart_with_holes(fixture: Fixture, file: &str) -> Fixture {
-    fixture.broker.partitions.logs.shutdown(fixture.clock.now()).unwrap();
-    let Fixture { broker, metadata, clock, disk, .. } = fixture;
-    let path = Path::new(LOG_DIR).join("shared-0/hole");
-    disk.replace_file(&path, file.as_bytes()).unwrap();
-    Fixture::start(broker.cluster.config.clone(), metadata, clock, disk)
+    let remains = fixture.shut_down();
+    remains.disk.replace_file(&Path::new(LOG_DIR).join("shared-0/hole"), file.as_bytes()).unwrap();
+    remains.start()
 }
 
 /// Where the log ends, where it lacks records, and where it goes on, by offset and epoch.
@@ -626,12 +625,8 @@ fn kip_516_directories_of_another_topic_are_set_aside_and_those_of_none_stay() {
         fixture.create_topic(topic, 1, &[]);
         fixture.append(topic, 0, &[1_000_000], BatchOptions::default());
     }
-    let now = fixture.clock.now();
-    fixture.broker.partitions.logs.shutdown(now).unwrap();
     // The node comes back into a cluster that knows one of the two, and that by another id.
-    let metadata = Arc::new(super::HeldMetadata::new());
-    let Fixture { broker, clock, disk, .. } = fixture;
-    let fixture = Fixture::start(broker.cluster.config.clone(), metadata, clock, disk);
+    let fixture = fixture.shut_down().in_new_cluster().begin(None).registered();
     fixture.create_topic("again", 1, &[]);
     let served = |topic: &str| {
         fixture.broker.partitions.partition_by_name(topic, 0).map(|found| found.high_watermark())
@@ -660,13 +655,9 @@ fn a_log_that_was_left_alone_does_not_go_with_a_topic_of_its_name() {
     let fixture = Fixture::new();
     fixture.create_topic("gone", 1, &[]);
     fixture.append("gone", 0, &[1_000_000], BatchOptions::default());
-    let Fixture { broker, clock, disk, .. } = fixture;
-    let config = broker.cluster.config.clone();
-    drop(broker);
-    disk.crash(Crash::Process);
-    disk.remove_file(&Path::new(LOG_DIR).join("gone-0/partition.metadata")).unwrap();
-    let fixture = Fixture::start(config, Arc::new(super::HeldMetadata::new()), clock, disk);
-    fixture.broker.partitions.retire_strays();
+    let remains = fixture.crash(Crash::Process);
+    remains.disk.remove_file(&Path::new(LOG_DIR).join("gone-0/partition.metadata")).unwrap();
+    let fixture = remains.in_new_cluster().start();
     fixture.create_topic("gone", 1, &[]);
     apply(&fixture, vec![DeleteTopic::new(fixture.image().topic("gone").unwrap().id).into()]);
     let entries = fixture.disk.read_dir(Path::new(LOG_DIR)).unwrap();
@@ -681,20 +672,16 @@ fn kip_516_a_directory_that_no_topic_owns_is_set_aside_also_when_a_full_disk_has
     fixture.create_topic("gone", 1, &[]);
     fixture.create_topic("again", 1, &[]);
     fixture.append("again", 0, &[1_000_000], BatchOptions::default());
-    let Fixture { broker, clock, disk, .. } = fixture;
-    let name = broker.partitions.partition_by_name("again", 0).unwrap().log().topic_partition().clone();
-    let config = broker.cluster.config.clone();
-    drop(broker);
-    disk.crash(Crash::Process);
+    let name = fixture.partition("again", 0).log().topic_partition().clone();
+    let remains = fixture.crash(Crash::Process);
+    let disk = &remains.disk;
     disk.remove_file(&Path::new(LOG_DIR).join("again-0/leader-epoch-checkpoint")).unwrap();
     disk.reserve_nothing();
     disk.set_capacity_bytes(Some(disk.used_bytes()));
-    let metadata = Arc::new(super::HeldMetadata::new());
-    let fixture = Fixture::start(config, metadata, clock, disk);
+    let fixture = remains.in_new_cluster().start();
     assert!(fixture.broker.partitions.logs.get(&name).is_none());
-    fixture.broker.partitions.retire_strays();
     fixture.disk.set_capacity_bytes(None);
-    fixture.broker.partitions.logs.maintain(fixture.clock.now());
+    fixture.run(Duty::Maintenance);
     assert!(fixture.broker.partitions.logs.get(&name).is_some());
     fixture.create_topic("again", 1, &[]);
     let partition = fixture.broker.partitions.partition_by_name("again", 0).unwrap();
@@ -731,10 +718,7 @@ fn kip_516_a_log_that_is_opened_while_strays_are_set_aside_is_none_of_them() {
             fixture.create_topic(topic, 1, &[]);
             fixture.append(topic, 0, &[1_000_000], BatchOptions::default());
         }
-        fixture.broker.partitions.logs.shutdown(fixture.clock.now()).unwrap();
-        let metadata = Arc::new(super::HeldMetadata::new());
-        let Fixture { broker, clock, disk, .. } = fixture;
-        let fixture = Fixture::start(broker.cluster.config.clone(), metadata, clock, disk);
+        let fixture = fixture.shut_down().in_new_cluster().begin(None).registered();
         for topic in strays.iter().map(String::as_str).chain(["made-again"]) {
             fixture.create_topic(topic, 1, &[]);
         }

@@ -36,13 +36,6 @@ fn set_leader(fixture: &Fixture, leader: Option<NodeId>) {
     fixture.metadata.propose(batch, Box::new(|outcome| assert!(outcome.is_ok(), "{outcome:?}")));
 }
 
-/// The same broker after an orderly end, with its groups still to be loaded.
-fn loading(fixture: Fixture) -> Fixture {
-    let fixture = fixture.restart();
-    fixture.broker.groups.load(fixture.clock.now());
-    fixture
-}
-
 /// Lets the loader have its turns: one for every sixteen logs that it opens.
 fn load_all(fixture: &Fixture) {
     for _ in 0..10 {
@@ -56,7 +49,7 @@ fn nobody_waits_for_a_load() {
     let fixture = coordinating();
     let joined = one_member(&fixture);
     assert_eq!(commit(&fixture, "g", Some(&joined), 7), ErrorCode::None);
-    let fixture = loading(fixture);
+    let fixture = fixture.restart();
     let busy = ErrorCode::CoordinatorLoadInProgress;
     assert_eq!(committed_or_error(&fixture, "g"), Err(busy));
     assert_eq!(commit(&fixture, "g", Some(&joined), 8), busy);
@@ -80,7 +73,7 @@ fn a_large_log_is_loaded_in_turns() {
         let noted = super::groups::commit_noted(&fixture, "g", None, offset, &note);
         assert_eq!(noted, ErrorCode::None);
     }
-    let fixture = loading(fixture);
+    let fixture = fixture.restart();
     let mut turns = 0;
     while committed_or_error(&fixture, "g").is_err() {
         fixture.pass(1);
@@ -235,7 +228,7 @@ fn a_record_that_cannot_be_read_takes_no_other_with_it() {
         Box::new(|_, appended| assert!(appended.is_ok())),
     );
     assert_eq!(commit(&fixture, "h7", None, 1), ErrorCode::None);
-    let fixture = loading(fixture);
+    let fixture = fixture.restart();
     load_all(&fixture);
     assert_eq!(committed(&fixture, &["g"]), [7]);
 }
@@ -250,7 +243,7 @@ fn a_bit_that_flips_on_its_way_from_the_disk_changes_no_offset() {
             for offset in 0..20 {
                 assert_eq!(commit(&fixture, "g", None, offset), ErrorCode::None);
             }
-            let fixture = loading(fixture);
+            let fixture = fixture.restart();
             let flip = DiskFault::FlipBit { position_bytes, bit };
             fixture.disk.inject(FaultRule::once(Operation::Read, ".log", flip));
             load_all(&fixture);
@@ -273,9 +266,9 @@ fn a_commit_that_has_rotted_is_not_passed_over() {
         }
         let path =
             Path::new(LOG_DIR).join(format!("{OFFSETS_TOPIC}-{}/00000000000000000000.log", home().get()));
-        let fixture = fixture.restart();
+        let fixture = fixture.shut_down().begin(None);
         fixture.disk.rot(&path, position_bytes, 3).unwrap();
-        fixture.broker.groups.load(fixture.clock.now());
+        let fixture = fixture.entered();
         for _ in 0..5 {
             load_all(&fixture);
             fixture.pass(100);
@@ -295,7 +288,7 @@ fn a_commit_that_has_rotted_is_not_passed_over() {
 fn a_topic_that_goes_during_a_load_takes_its_offsets() {
     let fixture = coordinating();
     assert_eq!(commit(&fixture, "g", None, 7), ErrorCode::None);
-    let fixture = loading(fixture);
+    let fixture = fixture.restart();
     assert_eq!(committed_or_error(&fixture, "g"), Err(ErrorCode::CoordinatorLoadInProgress));
     let request = chronik_protocol::messages::DeleteTopicsRequest {
         topic_names: vec!["t".to_owned()],
@@ -346,7 +339,7 @@ fn a_static_member_that_was_replaced_is_fenced_after_a_load_too() {
     let synced: chronik_protocol::messages::SyncGroupResponse = response(&synced, 5);
     assert_eq!(synced.assignment, Bytes::from_static(b"all"));
     let again: JoinGroupResponse = fixture.call(9, &join("", Some("one")));
-    let fixture = loading(fixture);
+    let fixture = fixture.restart();
     load_all(&fixture);
     let beat = |member: &JoinGroupResponse| {
         let request = HeartbeatRequest {
@@ -380,7 +373,7 @@ fn what_later_commits_replace_goes_when_the_topic_is_compacted() {
     assert!(3 << 20 < before, "{before} bytes");
     fixture.clean_logs();
     assert!(log.size_bytes() < before / 2, "{} of {before} bytes are left", log.size_bytes());
-    let fixture = loading(fixture);
+    let fixture = fixture.restart();
     load_all(&fixture);
     assert_eq!(committed(&fixture, &["g"]), [799], "and what counts is still there");
 }

@@ -194,7 +194,6 @@ pub(super) fn one_member(fixture: &Fixture) -> JoinGroupResponse {
 /// The same broker after an orderly end, its groups loaded.
 fn restarted(fixture: Fixture) -> Fixture {
     let fixture = fixture.restart();
-    fixture.broker.groups.load(fixture.clock.now());
     // One turn of the loader for every sixteen logs that it opens.
     for _ in 0..10 {
         fixture.pass(1);

@@ -1,4 +1,4 @@
-//! Requests as bytes, through the one way in, against a whole broker: metadata in memory, logs on a disk in memory,
+//! Requests as bytes, through the one way in, against a whole node: metadata in memory, logs on a disk in memory,
 //! a clock that stands still until it is moved.
 
 mod balance;
@@ -27,6 +27,15 @@ mod login;
 mod lost_brokers;
 mod markers;
 mod meetings;
+// A dependency on `chronik-node` would bring a second copy of this crate, whose insides no test here could see.
+#[path = "../../../chronik-node/src/lib.rs"]
+#[allow(
+    dead_code,
+    unreachable_pub,
+    unused_imports,
+    reason = "a crate's public items, of which the tests use some"
+)]
+mod node;
 mod offers;
 mod offsets;
 mod placement;
@@ -53,13 +62,15 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::{Bytes, BytesMut};
+use chronik_disk::Crash;
 use chronik_log::{AppendOrigin, Cleaner, CleanerOptions, ManagerOptions};
 use chronik_metadata::{
-    BarrierDone, CommandBatch, Endpoint, FenceBroker, InMemoryMetadata, LivenessChange, MetadataImage,
-    MetadataListener, MetadataLog, ProposalDone, ProposeError, QuorumChange, QuorumChangeDone, QuorumState,
-    RegisterBroker, UnfenceBroker,
+    BarrierDone, CommandBatch, Endpoint, FenceBroker, InMemoryMetadata, LivenessChange, LivenessListener,
+    MetadataImage, MetadataListener, MetadataLog, ProposalDone, ProposeError, QuorumChange, QuorumChangeDone,
+    QuorumState, RegisterBroker, UnfenceBroker,
 };
 use chronik_protocol::frame::{FRAME_LENGTH_BYTES, decode_response, encode_request};
 use chronik_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -68,7 +79,7 @@ use chronik_protocol::records::{BatchBuilder, BatchOptions};
 use chronik_types::{ErrorCode, LogIndex, MonotonicMs, NodeId, Now, Offset, Term, TimestampMs};
 use parking_lot::Mutex;
 
-use crate::assembly::{Recovery, Surroundings};
+use crate::assembly::Recovery;
 use crate::broker::Broker;
 use crate::clock::Clock;
 use crate::config::BrokerConfig;
@@ -78,6 +89,7 @@ use crate::reply::{Reply, ResponsePart};
 use crate::{PeerClient, PreviousLife};
 
 use disk::TestDisk;
+use node::{Duty, Entry, Node, NodeParts, Quorum};
 
 /// The broker under test.
 const NODE: NodeId = NodeId(1);
@@ -109,6 +121,8 @@ struct HeldMetadata {
     quorum: Mutex<Option<QuorumState>>,
     /// What was proposed.
     quorum_changes: Mutex<Vec<QuorumChange>>,
+    /// That of the node that was started last.
+    liveness_listener: Mutex<Option<LivenessListener>>,
 }
 
 impl HeldMetadata {
@@ -121,7 +135,13 @@ impl HeldMetadata {
             contact_until: Mutex::new(MonotonicMs(u64::MAX)),
             quorum: Mutex::new(None),
             quorum_changes: Mutex::default(),
+            liveness_listener: Mutex::default(),
         }
+    }
+
+    /// The leader of the first term has heard this of a broker.
+    fn hear(&self, change: LivenessChange) {
+        self.liveness_listener.lock().as_ref().expect("a node listens")(Term(1), &[change]);
     }
 
     fn hold(&self) {
@@ -217,9 +237,87 @@ impl MetadataLog for HeldMetadata {
     }
 }
 
-/// A broker and a client of it.
+impl Quorum for HeldMetadata {
+    fn set_liveness_listener(&self, listener: LivenessListener) {
+        *self.liveness_listener.lock() = Some(listener);
+    }
+
+    fn transfer_leadership(&self, to: NodeId) {
+        self.quorum_changes.lock().push(QuorumChange::TransferLeadership(to));
+    }
+}
+
+/// What outlives a process.
+struct Remains {
+    config: BrokerConfig,
+    metadata: Arc<HeldMetadata>,
+    clock: Arc<ManualClock>,
+    disk: TestDisk,
+}
+
+impl Remains {
+    /// The same disk in a cluster that knows nothing.
+    fn in_new_cluster(self) -> Self {
+        Self { metadata: Arc::new(HeldMetadata::new()), ..self }
+    }
+
+    /// The next process, as far into service as it comes.
+    fn start(self) -> Fixture {
+        self.begin(None).entered()
+    }
+
+    /// The next process, which has not registered yet.
+    fn begin(self, previous_life: Option<PreviousLife>) -> Fixture {
+        self.begin_with(previous_life, Arc::new(crate::NoPeerClient))
+    }
+
+    /// One that reaches others by `peers`.
+    fn begin_with(self, previous_life: Option<PreviousLife>, peers: Arc<dyn PeerClient>) -> Fixture {
+        let Self { config, metadata, clock, disk } = self;
+        let recovery = Recovery::begin(
+            Arc::new(disk.clone()),
+            PathBuf::from(LOG_DIR),
+            ManagerOptions::default(),
+            &config,
+            metadata.image(),
+            clock.now(),
+        );
+        let mut recovered = recovery.unwrap().finish(clock.now(), Box::new(|| ()));
+        // Another process has another incarnation.
+        let seed = if previous_life.is_some() { [8; 32] } else { [7; 32] };
+        recovered.previous_life = previous_life;
+        let are_syncs_held = Arc::new(AtomicBool::new(false));
+        let (logs, is_held) = (Arc::downgrade(&recovered.logs), Arc::clone(&are_syncs_held));
+        // Duties run when a test says so. Only the first record of a log does not wait for that.
+        let wake = move |duty, _| {
+            if duty == Duty::Sync
+                && !is_held.load(Ordering::Relaxed)
+                && let Some(logs) = logs.upgrade()
+            {
+                logs.flush_queue().identify_queued();
+            }
+        };
+        let node = Node::start(NodeParts {
+            config,
+            recovered,
+            raft: Arc::clone(&metadata) as Arc<dyn Quorum>,
+            metadata: Arc::clone(&metadata) as Arc<dyn MetadataLog>,
+            replayed_to: (LogIndex(0), Term(0)),
+            peers,
+            clock: Arc::clone(&clock) as Arc<dyn Clock>,
+            seed,
+            wake: Arc::new(wake),
+        });
+        let broker = Arc::clone(&node.broker);
+        Fixture { broker, node, are_syncs_held, metadata, clock, connection: connection(1), disk }
+    }
+}
+
+/// A node and a client of it.
 pub(crate) struct Fixture {
     pub(crate) broker: Arc<Broker>,
+    node: Node,
+    are_syncs_held: Arc<AtomicBool>,
     metadata: Arc<HeldMetadata>,
     clock: Arc<ManualClock>,
     connection: Arc<Connection>,
@@ -236,93 +334,69 @@ impl Fixture {
 
     fn with_config(config: BrokerConfig) -> Self {
         let metadata = Arc::new(HeldMetadata::new());
-        Self::start(config, metadata, Arc::default(), TestDisk::default())
+        Remains { config, metadata, clock: Arc::default(), disk: TestDisk::default() }.start()
     }
 
     /// The same node after an orderly end: another broker on the same disk and metadata.
     fn restart(self) -> Self {
-        let Self { broker, metadata, clock, disk, .. } = self;
-        broker.stop_waiting(clock.now());
-        broker.partitions.logs.shutdown(clock.now()).unwrap();
-        Self::start(broker.cluster.config.clone(), metadata, clock, disk)
+        self.shut_down().start()
     }
 
     /// The process is killed, and the next one reaches the others in this way.
     fn killed(self, peers: Arc<dyn PeerClient>) -> Self {
+        self.crash(Crash::Process).begin_with(None, peers).entered()
+    }
+
+    /// The process ends in good order.
+    fn shut_down(self) -> Remains {
+        self.broker.stop_waiting(self.clock.now());
+        self.node.shut_down(self.clock.now()).unwrap();
+        self.remains()
+    }
+
+    /// The process ends without a word, alone or with its machine.
+    fn crash(self, crash: Crash) -> Remains {
+        let remains = self.remains();
+        remains.disk.crash(crash);
+        remains
+    }
+
+    fn remains(self) -> Remains {
         let Self { broker, metadata, clock, disk, .. } = self;
-        let config = broker.cluster.config.clone();
-        drop(broker);
-        disk.crash(chronik_disk::Crash::Process);
-        let broker = Self::begin_with(config, &metadata, &clock, &disk, None, peers);
-        Self::enter(broker, metadata, clock, disk)
+        Remains { config: broker.cluster.config.clone(), metadata, clock, disk }
     }
 
-    fn start(
-        config: BrokerConfig,
-        metadata: Arc<HeldMetadata>,
-        clock: Arc<ManualClock>,
-        disk: TestDisk,
-    ) -> Self {
-        let broker = Self::begin(config, &metadata, &clock, &disk, None);
-        Self::enter(broker, metadata, clock, disk)
-    }
-
-    /// Registers the broker and brings it into service.
-    fn enter(
-        broker: Arc<Broker>,
-        metadata: Arc<HeldMetadata>,
-        clock: Arc<ManualClock>,
-        disk: TestDisk,
-    ) -> Self {
-        broker.controller.register(Box::new(|outcome| assert!(outcome.is_ok(), "{outcome:?}")));
+    /// Takes the node into service. One of a cluster stays a step before that, since nobody has assigned `__meta`.
+    fn entered(self) -> Self {
+        let mut entry = Entry::default();
+        self.node.enter_service(&mut entry, self.clock.now()).unwrap();
         // A single node is in service once it is registered; in a cluster the controller has to hear of it.
-        broker.controller.liveness_changed(Term(1), &[LivenessChange::Returned { node: NODE }]);
-        let fixture = Self { broker, metadata, clock, connection: connection(1), disk };
-        assert!(fixture.image().broker(NODE).is_some_and(|broker| !broker.fenced));
-        fixture
+        self.metadata.hear(LivenessChange::Returned { node: NODE });
+        let is_serving = self.node.enter_service(&mut entry, self.clock.now()).unwrap();
+        assert!(self.broker.cluster.is_in_service());
+        assert_eq!(is_serving, self.broker.cluster.is_initialized());
+        self
     }
 
-    /// A broker that has not registered yet.
-    fn begin(
-        config: BrokerConfig,
-        metadata: &Arc<HeldMetadata>,
-        clock: &Arc<ManualClock>,
-        disk: &TestDisk,
-        previous_life: Option<PreviousLife>,
-    ) -> Arc<Broker> {
-        Self::begin_with(config, metadata, clock, disk, previous_life, Arc::new(crate::NoPeerClient))
+    /// Registers the broker, and leaves the node's other steps into service to the test.
+    fn registered(self) -> Self {
+        self.broker.controller.register(Box::new(|outcome| assert!(outcome.is_ok(), "{outcome:?}")));
+        self
     }
 
-    /// One that reaches others by `peers`.
-    fn begin_with(
-        config: BrokerConfig,
-        metadata: &Arc<HeldMetadata>,
-        clock: &Arc<ManualClock>,
-        disk: &TestDisk,
-        previous_life: Option<PreviousLife>,
-        peers: Arc<dyn PeerClient>,
-    ) -> Arc<Broker> {
-        let recovery = Recovery::begin(
-            Arc::new(disk.clone()),
-            PathBuf::from(LOG_DIR),
-            ManagerOptions::default(),
-            &config,
-            metadata.image(),
-            clock.now(),
-        );
-        let mut recovered = recovery.unwrap().finish(clock.now(), Box::new(|| ()));
-        // Another process has another incarnation.
-        let seed = if previous_life.is_some() { [8; 32] } else { [7; 32] };
-        recovered.previous_life = previous_life;
-        let surroundings = Surroundings {
-            metadata: Arc::clone(metadata) as Arc<dyn MetadataLog>,
-            replayed_to: (LogIndex(0), Term(0)),
-            image_changed: Box::new(|| ()),
-            peers,
-            clock: Arc::clone(clock) as Arc<dyn Clock>,
-            seed,
-        };
-        recovered.into_broker(config, surroundings)
+    /// From now on nothing is synced until the test runs [`Duty::Sync`], not even before the first record of a log.
+    fn hold_syncs(&self) {
+        self.are_syncs_held.store(true, Ordering::Relaxed);
+    }
+
+    /// Gives a duty of the node a turn.
+    fn run(&self, duty: Duty) -> Option<MonotonicMs> {
+        self.node.run(duty, self.clock.now())
+    }
+
+    /// How many deadlines are armed.
+    fn timer_count(&self) -> usize {
+        self.broker.cluster.timers.armed_count()
     }
 
     fn image(&self) -> Arc<MetadataImage> {
@@ -371,7 +445,7 @@ impl Fixture {
     /// Moves the clock and lets what is due happen.
     fn pass(&self, ms: u64) {
         *self.clock.0.lock() += ms;
-        self.broker.run_timers(self.clock.now());
+        self.run(Duty::Timers);
     }
 
     /// Cleans what is committed of compacted logs.

@@ -12,6 +12,7 @@ use chronik_protocol::messages::{
 use chronik_protocol::records::BatchOptions;
 use chronik_types::{ErrorCode, PartitionIndex, ProducerEpoch, ProducerId};
 
+use super::node::Duty;
 use super::{Fixture, code};
 
 const LATEST: i64 = -1;
@@ -229,16 +230,11 @@ fn kip_320_a_single_node_that_has_lost_records_tells_who_has_read_them() {
     fixture.create_topic("a", 1, &[]);
     fixture.append("a", 0, &[1_000_000], BatchOptions::default());
     fixture.partition("a", 0).log().sync().unwrap();
-    fixture.broker.partitions.logs.maintain(fixture.broker.cluster.clock.now());
+    fixture.run(Duty::Maintenance);
     fixture.append("a", 0, &[1_000_001], BatchOptions::default());
     fixture.append("a", 0, &[1_000_002], BatchOptions::default());
     let read_in = fixture.partition("a", 0).leader_epoch();
-    let Fixture { broker, metadata, clock, disk, .. } = fixture;
-    let config = broker.cluster.config.clone();
-    drop(broker);
-    disk.crash(Crash::PowerLoss { seed: 1 });
-    let broker = Fixture::begin(config, &metadata, &clock, &disk, None);
-    let fixture = Fixture::enter(broker, metadata, clock, disk);
+    let fixture = fixture.crash(Crash::PowerLoss { seed: 1 }).start();
     let lost_from = fixture.partition("a", 0).log().log_end_offset().get();
     assert!(lost_from < 3, "nothing was lost");
     for timestamp in [2_000_000, 2_000_001, 2_000_002] {

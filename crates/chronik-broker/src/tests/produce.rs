@@ -16,6 +16,7 @@ use chronik_protocol::records::{
 };
 use chronik_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
+use super::node::Duty;
 use super::{Fixture, code, response};
 use crate::reply::Reply;
 
@@ -365,7 +366,7 @@ fn the_high_watermark_waits_for_every_sync_below_it() {
     assert!(second.lock().is_none(), "the second record of two waits for its sync");
     assert!(third.lock().is_none(), "what lies behind it is not committed before it");
     assert_eq!((high_watermark(), fixture.partition("a", 0).log().log_end_offset().get()), (1, 3));
-    fixture.broker.partitions.logs.flush_queue().sync_batch();
+    fixture.run(Duty::Sync);
     for (pending, base_offset) in [(second, 1), (third, 2)] {
         let answer = answered(&pending);
         let found = &answer.responses[0].partition_responses[0];
@@ -383,7 +384,7 @@ fn a_failed_sync_fails_what_lies_behind_it_too() {
     send();
     let waiting = [send(), send()];
     fixture.disk.inject(FaultRule::always(Operation::Sync, ".log", Fault::Io));
-    fixture.broker.partitions.logs.flush_queue().sync_batch();
+    fixture.run(Duty::Sync);
     for pending in &waiting {
         let answer: ProduceResponse = response(pending, 8);
         let found = &answer.responses[0].partition_responses[0];

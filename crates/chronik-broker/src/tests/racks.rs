@@ -19,7 +19,6 @@ use chronik_types::{ErrorCode, LeaderEpoch, MonotonicMs, NodeId, Offset, TopicId
 use super::followers::{answer, batch, only, restart_with_hole, stamped, take, update_isr, write};
 use super::leadership::{INDEX, TOPIC, apply, create_shared, fetched, lead};
 use super::{Fixture, Pending, code, response};
-use crate::clock::Clock as _;
 use crate::config::{BrokerConfig, ClusterNode};
 use crate::partition::LeaderAnswer;
 use crate::{Answered, ControllerLink};
@@ -350,7 +349,6 @@ fn whoever_waits_at_a_follower_that_leaves_the_isr_goes_back_to_the_leader() {
 fn whoever_waits_at_a_follower_that_loses_contact_goes_back_to_the_leader() {
     let fixture = following();
     *fixture.metadata.contact_until.lock() = MonotonicMs(500);
-    fixture.broker.start_replica_checks(fixture.clock.now());
     fixture.pass(500);
     let waiting = fixture.send(VERSION, &request("a", 2, 10_000));
     assert!(waiting.lock().is_none());

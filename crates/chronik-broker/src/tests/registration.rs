@@ -5,16 +5,15 @@ use std::path::Path;
 use chronik_controller::OFFSETS_TOPIC;
 use chronik_disk::{Crash, Disk};
 use chronik_metadata::{
-    AssignPartition, CreateTopic, Delta, MetadataImage, MetadataLog as _, RegisterBroker, SetPartitionLeader,
-    UpdateIsr,
+    AssignPartition, CreateTopic, Delta, MetadataImage, RegisterBroker, SetPartitionLeader, UpdateIsr,
 };
 use chronik_types::{BrokerEpoch, NodeId, PartitionIndex, TopicId};
 
 use super::disk::TestDisk;
 use super::leadership::{INDEX, TOPIC, apply, lead, three_brokers};
-use super::{Fixture, LOG_DIR, NODE};
+use super::node::Duty;
+use super::{LOG_DIR, NODE, Remains};
 use crate::PreviousLife;
-use crate::clock::Clock as _;
 
 /// KIP-966, replication point 6. A full disk loses nothing, and may hide what is lost.
 #[test]
@@ -25,12 +24,10 @@ fn kip_966_a_broker_tells_what_its_logs_hold_once_it_has_room_to_look_at_them() 
         super::followers::follow_first(&fixture, "a");
         fixture.partition("shared", 0).log().sync().unwrap();
         fixture.pass(60_000);
-        fixture.broker.partitions.logs.maintain(fixture.broker.cluster.clock.now());
+        fixture.run(Duty::Maintenance);
         let epoch = fixture.broker.cluster.registered_epoch().unwrap();
-        let Fixture { broker, metadata, clock, disk, .. } = fixture;
-        let config = broker.cluster.config.clone();
-        drop(broker);
-        disk.crash(Crash::Process);
+        let remains = fixture.crash(Crash::Process);
+        let disk = remains.disk.clone();
         let dir = Path::new(LOG_DIR).join("shared-0");
         disk.remove_file(&dir.join("partition.metadata")).unwrap();
         if is_damaged {
@@ -38,13 +35,13 @@ fn kip_966_a_broker_tells_what_its_logs_hold_once_it_has_room_to_look_at_them() 
         }
         disk.set_capacity_bytes(Some(disk.used_bytes()));
         let previous_life = PreviousLife { epoch, incarnations: Vec::new() };
-        let broker = Fixture::begin(config, &metadata, &clock, &disk, Some(previous_life));
+        let fixture = remains.begin(Some(previous_life));
+        let broker = &fixture.broker;
         assert!(broker.controller.waits_for_room() && !broker.controller.may_register());
         disk.set_capacity_bytes(None);
-        broker.partitions.logs.maintain(broker.cluster.clock.now());
+        fixture.run(Duty::Maintenance);
         assert!(!broker.controller.waits_for_room() && broker.controller.may_register());
-        broker.controller.register(Box::new(|outcome| assert!(outcome.is_ok(), "{outcome:?}")));
-        let image = broker.cluster.metadata.image();
+        let image = fixture.registered().image();
         let state = image.topic_by_id(TOPIC).and_then(|topic| topic.partition(PartitionIndex(0))).unwrap();
         assert_eq!(state.isr.contains(&NODE), !is_damaged, "{:?}", state.isr);
         assert!(state.isr.contains(&NodeId(2)));
@@ -87,17 +84,14 @@ fn kip_966_a_broker_with_an_empty_disk_says_so_though_it_has_led_groups() {
             UpdateIsr::new(TOPIC, INDEX, &[NODE], None).into(),
         ],
     );
-    let Fixture { broker, metadata, clock, .. } = fixture;
-    let config = broker.cluster.config.clone();
-    drop(broker);
+    let remains = Remains { disk: TestDisk::default(), ..fixture.remains() };
     // Nothing is known of the last registration; it only makes this another process.
     let unknown = PreviousLife { epoch: BrokerEpoch(-1), incarnations: Vec::new() };
-    let broker = Fixture::begin(config, &metadata, &clock, &TestDisk::default(), Some(unknown));
-    let image = metadata.image();
-    broker.metadata_changed(&image, &Delta::between(&MetadataImage::default(), &image));
-    broker.run_timers(clock.now());
-    broker.controller.register(Box::new(|outcome| assert!(outcome.is_ok(), "{outcome:?}")));
-    let image = metadata.image();
+    let fixture = remains.begin(Some(unknown));
+    let image = fixture.image();
+    fixture.broker.metadata_changed(&image, &Delta::between(&MetadataImage::default(), &image));
+    fixture.run(Duty::Timers);
+    let image = fixture.registered().image();
     let state = image.topic_by_id(TOPIC).and_then(|topic| topic.partition(INDEX)).unwrap();
     assert_eq!(*state.isr, [], "it would lead, and the others would throw away what they have");
 }

@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use super::fetchers::request_of;
 use super::followers::{answer, batch, stamped, take};
 use super::leadership::{TOPIC, lead, three_brokers};
+use super::node::Duty;
 use super::{Fixture, LOG_DIR, code, response};
 use crate::clock::Clock as _;
 use crate::partition::LeaderAnswer;
@@ -88,7 +89,7 @@ fn what_is_committed_is_read_from_any_replica_by_who_says_so() {
 fn a_rotten_batch_is_written_over_with_another_replicas() {
     let fixture = follower();
     fixture.pass(60_000);
-    fixture.broker.partitions.logs.maintain(fixture.clock.now());
+    fixture.run(Duty::Maintenance);
     let asked = Arc::new(Asked::default());
     let fixture = fixture.killed(Arc::clone(&asked) as Arc<dyn PeerClient>);
     let path = Path::new(LOG_DIR).join("shared-0/00000000000000000000.log");
@@ -138,7 +139,7 @@ fn every_replica_is_asked_about_every_damaged_place() {
         log.set_high_watermark(Offset(2));
     }
     fixture.pass(60_000);
-    fixture.broker.partitions.logs.maintain(fixture.clock.now());
+    fixture.run(Duty::Maintenance);
     let asked = Arc::new(Asked::default());
     let fixture = fixture.killed(Arc::clone(&asked) as Arc<dyn PeerClient>);
     let [first, second] = records();

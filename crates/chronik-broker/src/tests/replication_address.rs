@@ -13,7 +13,6 @@ use parking_lot::Mutex;
 
 use super::leadership::{apply, lead, three_brokers_with};
 use super::{Fixture, NODE};
-use crate::clock::Clock;
 use crate::config::BrokerConfig;
 use crate::{Lane, PeerAnswer, PeerClient, PeerError};
 
@@ -83,7 +82,6 @@ fn no_client_is_told_the_address_for_nodes() {
 #[test]
 fn a_leader_that_stays_out_of_reach_is_counted_until_another_leads() {
     let (fixture, peers) = mixed_cluster();
-    fixture.broker.start_replica_checks(fixture.clock.now());
     lead(&fixture, 2);
     let pass = |seconds: u32| {
         for _ in 0..seconds {

@@ -11,20 +11,20 @@ use chronik_protocol::messages::{
 };
 
 use super::groups::{commit_request, find};
+use super::node::Duty;
 use super::produce::{keyed, request};
 use super::{Fixture, Pending, response};
 
 /// A broker whose syncing thread does nothing until it is told to.
 fn with_syncing_thread() -> Fixture {
     let fixture = Fixture::new();
-    fixture.broker.partitions.logs.flush_queue().set_waker(Box::new(|| ()));
+    fixture.hold_syncs();
     fixture
 }
 
 /// Lets the syncing thread do what it was asked for.
 fn sync(fixture: &Fixture) {
-    thread::scope(|scope| scope.spawn(|| fixture.broker.partitions.logs.flush_queue().sync_batch()).join())
-        .unwrap();
+    thread::scope(|scope| scope.spawn(|| fixture.run(Duty::Sync)).join()).unwrap();
 }
 
 fn produce(fixture: &Fixture, topic: &str, index: i32) -> Pending {
@@ -102,7 +102,7 @@ fn deleting_the_records_of_a_killed_process_waits_for_no_sync_either() {
     fixture.create_topic("a", 1, &[]);
     base_offset(&produce(&fixture, "a", 0));
     let fixture = fixture.killed(std::sync::Arc::new(crate::NoPeerClient));
-    fixture.broker.partitions.logs.flush_queue().set_waker(Box::new(|| ()));
+    fixture.hold_syncs();
     fixture.partition("a", 0);
     fixture.disk.take_own_syncs();
     let trimmed = trim(&fixture, "a");

@@ -23,7 +23,6 @@ use parking_lot::Mutex;
 use super::leadership::{apply, numbered};
 use super::transactions::{batch, outcomes, produce};
 use super::{Fixture, code, connection};
-use crate::clock::Clock as _;
 use crate::connection::{ConnectionId, Connections};
 use crate::reply::Reply;
 
@@ -185,7 +184,6 @@ fn a_transaction_goes_on_with_the_next_process() {
     add(&fixture, producer, &[0, 1]);
     assert_eq!(write(&fixture, producer, 0, 0), NONE);
     let fixture = fixture.restart();
-    fixture.broker.transactions.load(fixture.clock.now());
     fixture.pass(1);
     assert_eq!(write(&fixture, producer, 0, 1), NONE);
     assert_eq!(write(&fixture, producer, 1, 0), NONE);
@@ -327,7 +325,6 @@ fn offsets_are_committed_with_their_transaction() {
         assert_eq!(commit_offset(&fixture, producer, 11), ErrorCode::InvalidTxnState, "it comes late");
     }
     let fixture = fixture.restart();
-    fixture.broker.groups.load(fixture.clock.now());
     fixture.pass(1);
     assert_eq!(committed(&fixture), Ok(7));
 }
@@ -429,7 +426,6 @@ fn a_restarted_coordinator_fences_without_waiting_for_a_timeout() {
     add(&fixture, older, &[0]);
     assert_eq!(write(&fixture, older, 0, 0), NONE);
     let fixture = fixture.restart();
-    fixture.broker.transactions.load(fixture.clock.now());
     fixture.pass(1);
     assert_eq!((begin(&fixture), ends(&fixture, 0)), ((older.0, older.1 + 2), (2, 2)));
 }
@@ -439,7 +435,6 @@ fn a_restarted_coordinator_fences_without_waiting_for_a_timeout() {
 fn a_broker_aborts_a_transaction_that_its_coordinators_do_not_know() {
     let fixture = fixture();
     begin(&fixture);
-    fixture.broker.start_replica_checks(fixture.clock.now());
     fixture.append("a", 0, &[1_000_000], BatchOptions { is_transactional: true, ..numbered(0) });
     let after_minutes = |count| {
         (0..count).for_each(|_| fixture.pass(60_000));

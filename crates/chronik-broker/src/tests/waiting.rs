@@ -28,6 +28,7 @@ fn request(names: &[&str], timeout_ms: i32) -> CreateTopicsRequest {
 #[test]
 fn the_answer_waits_until_all_proposals_are_applied() {
     let fixture = Fixture::new();
+    let idle_count = fixture.timer_count();
     fixture.metadata.hold();
     let pending = fixture.send(7, &request(&["a", "b"], 1_000));
     fixture.pass(999);
@@ -35,7 +36,7 @@ fn the_answer_waits_until_all_proposals_are_applied() {
     assert_eq!(fixture.metadata.release(), 2, "each topic is a proposal of its own");
     let answered: CreateTopicsResponse = response(&pending, 7);
     assert!(answered.topics.iter().all(|result| result.error_code == 0 && result.topic_id != TopicId::ZERO));
-    assert_eq!(fixture.broker.cluster.timers.armed_count(), 0);
+    assert_eq!(fixture.timer_count(), idle_count);
     fixture.pass(10);
     assert!(pending.lock().is_none(), "answered once");
 }
@@ -135,17 +136,18 @@ fn one_of_two_that_make_the_same_topic_is_refused() {
 #[test]
 fn a_client_that_goes_takes_its_wait_along() {
     let fixture = Fixture::new();
+    let idle_count = fixture.timer_count();
     fixture.metadata.hold();
     let pending = fixture.send(7, &request(&["a"], 1_000));
     let pending_count = Arc::strong_count(&pending);
-    assert_eq!(fixture.broker.cluster.timers.armed_count(), 1);
+    assert_eq!(fixture.timer_count(), idle_count + 1);
     fixture.broker.connection_closed(&fixture.connection);
-    assert_eq!(fixture.broker.cluster.timers.armed_count(), 0);
+    assert_eq!(fixture.timer_count(), idle_count);
     assert_eq!(Arc::strong_count(&pending), pending_count - 1, "the responder is dropped");
     fixture.metadata.release();
     assert!(pending.lock().is_none());
     // A request that arrives after the end waits for nothing.
     fixture.metadata.hold();
     fixture.send(7, &request(&["b"], 1_000));
-    assert_eq!(fixture.broker.cluster.timers.armed_count(), 0);
+    assert_eq!(fixture.timer_count(), idle_count);
 }

@@ -270,7 +270,7 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
     let running = Arc::new(chronik_node::Node::start(NodeParts {
         config,
         recovered,
-        raft: handle.clone(),
+        raft: Arc::new(handle.clone()),
         metadata: Arc::new(Metadata { handle: handle.clone(), life, effects: effects.clone() }),
         replayed_to,
         peers: links.clone(),
