@@ -13,6 +13,7 @@ import re
 import signal
 import sys
 import time
+import urllib.request
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any
@@ -36,6 +37,7 @@ SETTINGS = {"CHRONIK_MIN_INSYNC_REPLICAS": "2"}
 LAG_MS_MAX = 8_000
 # Links are cut here, not spoiled: nothing is drawn at random.
 SEED = 1
+HTTP_PORT = 9644
 # How long an ISR may take to change, on a machine that does other things too.
 CHANGE_S = 90.0
 COMMITTED_COUNT = 10
@@ -68,11 +70,25 @@ def await_isr(nodes: list[Node], topic: str, index: int, wanted: list[int]) -> N
 # --- lag alone
 
 
+def await_unreached(node: Node, count: int) -> None:
+    """Wait until the metric of the alert LeaderUnreached has this value."""
+
+    def is_so() -> bool:
+        direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        with direct.open(f"http://{node.host}:{HTTP_PORT}/metrics", timeout=30) as answer:
+            found = re.findall(r"^chronik_unreached_leaders (\d+)", answer.read().decode(), re.MULTILINE)
+        expect(f"unreached leaders of node {node.node_id}", found, [str(count)])
+        return True
+
+    eventually("the metric changes", is_so, CHANGE_S)
+
+
 def a_follower_that_only_lags_leaves_the_isr_and_comes_back() -> None:
-    """Its fetches do not reach the leader, and all that nodes say to each other does: it lives, and is not fenced."""
+    """Its fetches do not reach the leader, and all else that nodes say does: it lives, is not fenced, and warns."""
     # It knows the hosts, and is a program of its own.
     chaos: Any = importlib.import_module("run")
     topic, settings = "lagging", SETTINGS | {"CHRONIK_REPLICA_LAG_TIME_MAX_MS": str(LAG_MS_MAX)}
+    settings |= {"CHRONIK_HTTP_BIND": "0.0.0.0", "CHRONIK_HTTP_PORT": str(HTTP_PORT)}
     with contextlib.ExitStack() as stack:
         try:
             network = stack.enter_context(Network([1, 2, 3], SEED))
@@ -97,8 +113,13 @@ def a_follower_that_only_lags_leaves_the_isr_and_comes_back() -> None:
                 expect(f"in sync elsewhere, by node {node.node_id}", isr_of(node, topic, elsewhere), [1, 2, 3])
             copies = [len(node.segments(topic, index)) for node in (slow, leader)]
             expect("it lacks records", copies[0] < copies[1], True)
+            await_unreached(slow, 1)
+            warning = rf" WARN Records of broker {leader.node_id} have not been replicated to this node for \d+ s: "
+            warning += rf".*{leader.host}:{chaos.KAFKA_PORT}.*CHRONIK_CLUSTER_PEERS"
+            eventually("it warns, with the address", lambda: re.search(warning, slow.log()))
             network.heal()
             replication.all_in_sync(cluster, topic)
+            await_unreached(slow, 0)
             load.check()
         said = "".join(node.log_since(position) for node, position in positions.items())
         for what in ("fallen behind", "caught up"):

@@ -300,6 +300,19 @@ def the_log_says_who_deleted_records() -> None:
         )
 
 
+def the_log_says_what_retention_deleted() -> None:
+    with Cluster(BINARY, [1], settings={"CHRONIK_LOG_RETENTION_CHECK_INTERVAL_MS": "200"}) as cluster:
+        cluster.start()
+        (node,) = cluster.nodes
+        batch = wire.batch(b"a", b"b").encode()
+        for topic, name, value, why in [("old", "ms", "1", "are older than"), ("large", "bytes", "0", "exceed")]:
+            with node.connect() as connection:
+                expect("create", wire.create_topic(connection, topic, configs={f"retention.{name}": value}), 0)
+                expect("produce", wire.produce(connection, topic, batch, acks=-1), (0, 0))
+            deleted = f" INFO Deleted 1 segments ({len(batch)} bytes) of {topic}-0, which starts at offset 2 now"
+            wrote(node, f"{deleted}: 1 {why} retention.{name}={value}", 1)
+
+
 def any_legal_id_and_address_will_do() -> None:
     ids = [0, 7, 2_147_483_647]
     with Cluster(BINARY, ids, {"CHRONIK_BIND": "127.0.0.1"}, host="127.0.0.1") as cluster:
@@ -1124,6 +1137,7 @@ CASES: list[Callable[[], None]] = [
     small_topics_have_leaders_on_all_nodes,
     the_log_says_who_changed_a_topic,
     the_log_says_who_deleted_records,
+    the_log_says_what_retention_deleted,
     any_legal_id_and_address_will_do,
     one_two_or_five_nodes_are_a_cluster_too,
     racks_and_advertised_addresses_count,
