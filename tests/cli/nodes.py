@@ -8,15 +8,17 @@ from __future__ import annotations
 import argparse
 import json
 import re
+import shlex
 import signal
 import socket
+import socketserver
 import subprocess
 import sys
 import tempfile
 import threading
 import urllib.request
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -29,6 +31,9 @@ import report
 from cluster import Cluster, eventually
 from daemon import Chronik
 from report import Case, expect
+
+# How a request for ApiVersions begins, and the row of Produce in its answer: key 0, from version 0, up to a last byte.
+API_VERSIONS, PRODUCE_UP_TO = bytes([0, 18]), bytes(5)
 
 
 @contextmanager
@@ -309,6 +314,69 @@ def wrong_node(binary: Path) -> None:
         eventually("doctor names both", is_found)
 
 
+class AtSecondAddress(Chronik):
+    """A node that listens at 127.0.0.2 alone."""
+
+    def start(self) -> None:
+        self.host = "127.0.0.2"
+        self.settings |= {"CHRONIK_BIND": self.host, "CHRONIK_ADVERTISE": self.host}
+        super().start()
+
+
+def reach(binary: Path) -> None:
+    """One of the given addresses works, and doctor names what is wrong with the other."""
+    with one_node(binary, AtSecondAddress) as (node, tool):
+        closed = f"127.0.0.1:{free_port()}"
+        findings = tool.json("doctor", "reach", "-b", f"{node.bootstrap},{closed}", code=10)["findings"]
+        expect("findings", [it["sentence"] for it in findings], [f"nobody listens at {closed}"])
+        (Path(tool.directory.name) / "hosts").write_text("127.0.0.1 broker\n127.0.0.2 broker\n")
+        doctor = f"mount --bind hosts /etc/hosts && chronik doctor reach -b broker:{node.port}"
+        told = tool.shell(shlex.join([*unshare(), "sh", "-c", doctor])).stdout.decode()
+        for words in ["broker is 127.0.0.1 first, and nobody listens there", "use 127.0.0.2 instead of broker"]:
+            expect(f"{words!r} in {told!r}", words in told, True)
+
+
+@contextmanager
+def older_node(node_port: int) -> Iterator[int]:
+    """A port before a node, by which it seems to lack the newest version of Produce."""
+
+    class Relay(socketserver.StreamRequestHandler):
+        def handle(self) -> None:
+            with suppress(OSError), socket.create_connection(("127.0.0.1", node_port)) as node:
+                answers = node.makefile("rb")
+                while length := self.rfile.read(4):
+                    request = self.rfile.read(int.from_bytes(length))
+                    node.sendall(length + request)
+                    length = answers.read(4)
+                    answer = answers.read(int.from_bytes(length))
+                    if request.startswith(API_VERSIONS):
+                        answer = answer.replace(PRODUCE_UP_TO + bytes([13]), PRODUCE_UP_TO + bytes([12]), 1)
+                    self.wfile.write(length + answer)
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Relay) as server:
+        server.daemon_threads = True
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        try:
+            yield server.server_address[1]
+        finally:
+            server.shutdown()
+
+
+def versions(binary: Path) -> None:
+    """An upgrade that has left a node out is found."""
+    with Cluster(binary) as cluster, older_node(cluster.nodes[1].port) as port:
+        cluster.nodes[1].settings["CHRONIK_ADVERTISE"] = f"127.0.0.1:{port}"
+        cluster.start()
+        tool = Tool(binary, cluster.nodes[0].bootstrap)
+
+        def is_found() -> bool:
+            findings = [finding["sentence"] for finding in tool.json("doctor", "versions")["findings"]]
+            expect("findings", findings, ["node 2 is older: the upgrade is not finished"])
+            return True
+
+        eventually("doctor names it", is_found)
+
+
 def away_since(binary: Path) -> None:
     """doctor says since when a node is away."""
     with Cluster(binary) as cluster:
@@ -360,7 +428,7 @@ def main() -> int:
         wrong_node,
         no_majority,
     ]
-    whole += [away_since, exposed, profiles, events_follow_a_restart]
+    whole += [versions, away_since, reach, exposed, profiles, events_follow_a_restart]
     cases: list[tuple[str, Case]] = [(f"cli-{case.__name__}", partial(case, options.binary)) for case in whole]
     return report.run(cases, options.only, at_once=3)
 

@@ -132,11 +132,9 @@ class Suite:
 
     def every_page_is_accessible(self) -> None:
         """All pages, also with a record that is opened."""
-        for half, theme in enumerate(("light", "dark")):
-            # In short each page is looked at in one of them.
-            pages = list(PAGES.items()) if self.is_long else list(PAGES.items())[half::2]
+        for theme in ("light", "dark"):
             with self.console.page(theme=theme) as page:
-                for name, path in pages:
+                for name, path in PAGES.items():
                     self.console.open(page, path)
                     if name == "messages":
                         page.locator("tbody tr button").first.click()
@@ -603,7 +601,7 @@ def main() -> int:
     """Run the cases over one cluster."""
     parser = argparse.ArgumentParser()
     parser.add_argument("--binary", type=Path, required=True)
-    parser.add_argument("--long", action="store_true", help="look at each page in light and in dark, and more cases")
+    parser.add_argument("--long", action="store_true", help="more cases")
     parser.add_argument("--pictures", type=Path, help="where to keep what the pages look like")
     parser.add_argument("--only", default="")
     arguments = parser.parse_args()
