@@ -91,6 +91,9 @@ install_for() {
                 install_kafka
                 install_kafkajs
                 install_go_suite
+                install_apt ssh openssh-client
+                install_apt dropbear dropbear-bin
+                install_nginx
             fi
             ;;
         docker)
@@ -128,6 +131,17 @@ install_apt() (
     # The index of a fresh machine is empty or old.
     as_root apt-get update -q
     as_root env DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends "$2"
+)
+
+# Debian's nginx, unpacked into .cache/nginx: an installed one would listen at port 80.
+install_nginx() (
+    lock "apt"
+    if [ -e "$CACHE/nginx/usr/sbin/nginx" ]; then exit; fi
+    mkdir -p "$CACHE/nginx"
+    cd "$CACHE/nginx" || return
+    as_root apt-get update -q
+    apt-get download -q nginx
+    dpkg-deb --extract nginx_*.deb .
 )
 
 # Make .cache/venv/NAME with the packages of a requirements file: install_venv NAME FILE

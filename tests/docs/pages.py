@@ -16,7 +16,7 @@ SHELL = {"", "sh", "bash", "console"}
 NO_COMMANDS = {"text", "toml", "yaml", "json", "properties", "ini", "nginx"}
 # Fenced, or indented behind an empty line.
 BLOCK = re.compile(r"^ *```(\w*)\n((?s:.*?))^ *```$|(?<=\n\n)((?:    .*\n)+)", re.M)
-# These would reach beyond the directory and the network of the test.
+# These would reach beyond the directory and the network of the test, unless `before` has prepared for them.
 BEYOND = re.compile(r"\b(?:docker|ssh|sudo|systemctl|kubectl|cargo|pip|npm|scripts/test)\b|~/| /(?:usr|etc|var)/")
 
 
@@ -25,7 +25,6 @@ class Rule:
     """An entry of blocks.toml, which explains the fields."""
 
     unit: str = ""
-    reason: str = ""
     file: str = ""
     before: str = ""
     after: str = ""
@@ -46,11 +45,11 @@ class Block:
 
     def is_left_out(self) -> bool:
         """Whether the suite has nothing to do with it."""
-        return bool(self.rule.unit or self.rule.reason) or (self.language in NO_COMMANDS and not self.rule.file)
+        return bool(self.rule.unit) or (self.language in NO_COMMANDS and not self.rule.file)
 
     def lacks_rule(self) -> bool:
-        """Whether it cannot be run, and nothing says why."""
-        can_run = self.language in SHELL and not BEYOND.search(self.text)
+        """Whether it cannot be run, and no other unit stands in."""
+        can_run = self.language in SHELL and (self.rule.before or not BEYOND.search(self.text))
         return not (can_run or self.rule.file or self.is_left_out())
 
     def is_long(self) -> bool:

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# What the commands of a page find, and the functions that blocks.toml may call. The suite gives ROOT, BINARY and KAFKA_LIBS, and runs
-# this in an empty directory with a network, mounts and processes of its own: the manual's ports are free, and no other host is reached.
+# What the commands of a page find, and the functions that blocks.toml may call. The suite gives ROOT, BINARY, CARGO and KAFKA_LIBS, and
+# runs this in an empty directory with a network, mounts and processes of its own: the manual's ports are free, and no other host is reached.
 set -euo pipefail
 ip link set lo up
 # A disk that is never nearly full.
@@ -66,4 +66,59 @@ three_nodes() {
     stop
     scripts/cluster up
     chronik status --wait 2m
+}
+
+# Run a command line of the real Cargo in the checkout, and wait until the node that it builds and starts serves.
+from_checkout() {
+    background "export PATH='$(dirname "$CARGO")':\$PATH CHRONIK_DATA_DIR='$PWD/chronik-data'; cd '$ROOT'; exec $1"
+    until grep -q Running background.log; do
+        kill -0 $!
+        sleep 1
+    done
+    ready
+}
+
+# A host of this name with a network of its own, a node on its loopback address, and an SSH server that lets this shell in.
+other_host() {
+    mkdir -p -m 700 home home/.ssh
+    # Client and server find the home directory there, whatever HOME says.
+    echo "root:x:0:0::$PWD/home:/bin/sh" >passwd
+    mount --bind passwd /etc/passwd
+    ssh-keygen -q -t ed25519 -N "" -f home/.ssh/id_ed25519
+    cp home/.ssh/id_ed25519.pub home/.ssh/authorized_keys
+    # The command stands for somebody who stays logged in.
+    printf '%s\n' "Host $1" "HostName 10.0.0.2" "StrictHostKeyChecking no" "RemoteCommand sleep 600" >home/.ssh/config
+    dropbearkey -t ed25519 -f host-key
+    mount -t tmpfs tmpfs /run
+    ip netns add "$1"
+    ip link add here type veth peer name there netns "$1"
+    ip address add 10.0.0.1/24 dev here
+    ip link set here up
+    ip -n "$1" address add 10.0.0.2/24 dev there
+    ip -n "$1" link set there up
+    ip -n "$1" link set lo up
+    background "exec ip netns exec $1 chronik-server"
+    background "exec ip netns exec $1 dropbear -F -E -s -r host-key"
+    await ssh -o RemoteCommand=none "$1" true
+}
+
+# An nginx at port 8080 with the settings of this file.
+nginx_with() {
+    cat >nginx.conf <<END
+daemon off; master_process off; pid nginx.pid; events {}
+http {
+    access_log off;
+    client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .; uwsgi_temp_path .; scgi_temp_path .;
+    server { listen 127.0.0.1:8080; include $1; }
+}
+END
+    background "exec '$ROOT/.cache/nginx/usr/sbin/nginx' -e stderr -p '$PWD' -c nginx.conf"
+}
+
+# The console is at this address: its page, and its stream of news, which never ends.
+console_at() {
+    await curl -fs -H "Accept: text/html" "$1/"
+    grep -i "<title>" awaited.log
+    background "exec curl -fsN -o news '$1/api/v1/live?want=overview'"
+    await grep -q '"nodes"' news
 }

@@ -11,6 +11,7 @@ import pty
 import re
 import select
 import shlex
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -114,12 +115,12 @@ def commands_in_sentences(environment: dict[str, str]) -> None:
 
 
 def blocks_are_accounted_for() -> None:
-    """A block that cannot be run has a unit or a reason, and blocks.toml has no entry too many."""
+    """A block that cannot be run has a unit or a file, and blocks.toml has no entry too many."""
     units = subprocess.run([ROOT / "scripts/test", "--list"], capture_output=True, text=True, check=True).stdout.split()
     wrong = [f"there is no page {page}" for page in RULES if page not in PAGES]
     for page in PAGES:
         found = blocks(page)
-        wrong += [f"{it.place} needs a unit, a reason or a file: {it.text[:50]!r}" for it in found if it.lacks_rule()]
+        wrong += [f"{it.place} needs a unit or a file: {it.text[:50]!r}" for it in found if it.lacks_rule()]
         wrong += [f"{it.place}: there is no unit {it.rule.unit}" for it in found if it.rule.unit not in ["", *units]]
         wrong += [f"{page} has no block with {key!r}" for key in RULES.get(page, {}).keys() - {it.key for it in found}]
     assert not wrong, "\n".join(["tests/docs/blocks.toml:", *wrong])
@@ -158,6 +159,7 @@ def main() -> int:
     environment = {name: value for name, value in os.environ.items() if not foreign.search(name)} | {
         "ROOT": str(ROOT),
         "BINARY": str(options.binary.resolve()),
+        "CARGO": shutil.which("cargo") or "cargo",
         "KAFKA_LIBS": str(options.libs.resolve()),
         "PATH": f"{Path(sys.executable).absolute().parent}:{os.environ['PATH']}:/usr/sbin",
     }
