@@ -88,7 +88,7 @@ use row::Row;
 
 /// What clients are told that this broker can do, in the order of the keys. An API stands here when its handler
 /// works in every version named.
-pub(crate) const APIS: [Row; 53] = [
+pub(crate) const APIS: &[Row] = &[
     Row::of::<produce::Produce>(),
     Row::of::<fetch::Fetch>(),
     Row::of::<list_offsets::ListOffsets>(),
@@ -156,8 +156,7 @@ pub const OFFERS: [Offer; APIS.len()] = {
 };
 
 fn row(api_key: ApiKey) -> Option<&'static Row> {
-    const ROWS: &[Row] = &APIS;
-    ROWS.iter().find(|row| row.offer.api_key == api_key)
+    APIS.iter().find(|row| row.offer.api_key == api_key)
 }
 
 /// What may be asked for before somebody has logged in.

@@ -15,7 +15,7 @@ const PRODUCE_FROM: i16 = 3;
 #[test]
 fn every_offered_version_is_answered() {
     let fixture = Fixture::new();
-    for row in &APIS {
+    for row in APIS {
         // The first versions of Produce are no more than an offer (KAFKA-18659).
         let from = if row.offer.api_key == ApiKey::Produce { PRODUCE_FROM } else { row.offer.min_version };
         for version in from..=row.offer.max_version {
