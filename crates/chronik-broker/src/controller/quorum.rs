@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use chronik_controller::{LIVING_MS, MemberWish, NodeHealth, QuorumView, holds_replicas, next_change};
-use chronik_metadata::{MetadataImage, QuorumState};
+use chronik_metadata::{MetadataImage, QuorumChange, QuorumState};
 use chronik_types::{BrokerEpoch, MonotonicMs, NodeId, Now, Term};
 use parking_lot::Mutex;
 
@@ -73,10 +73,6 @@ impl Controller {
         let now = now.monotonic;
         let mut seen = self.quorum_keeper.0.lock();
         let settled_at = seen.note(now, quorum.term, &image).plus_ms(LIVING_MS);
-        if now < settled_at {
-            // Until then whoever lives has been heard of.
-            return Some(settled_at);
-        }
         let health = seen.health(now, &quorum);
         drop(seen);
         let leaving = image.leaving();
@@ -90,10 +86,14 @@ impl Controller {
         let members = image.members().map(|member| (member.id, wish(member.id))).collect();
         let view =
             QuorumView { leader: self.cluster.node_id(), voters: &quorum.voters, learners: &quorum.learners };
-        let Some(change) = next_change(&members, self.cluster.config.cluster_voters_max, view, &health)
-        else {
-            return Some(now.plus_ms(LOOK_MS));
-        };
+        let change = next_change(&members, self.cluster.config.cluster_voters_max, view, &health);
+        // By `settled_at` whoever lives has been heard of. A node that joins need not wait for that: it gets no vote.
+        let is_join =
+            matches!(change, Some(QuorumChange::AddLearner(node)) if !quorum.voters.contains(&node));
+        if now < settled_at && !is_join {
+            return Some(settled_at);
+        }
+        let Some(change) = change else { return Some(now.plus_ms(LOOK_MS)) };
         tracing::debug!(?change, "The metadata quorum is to change");
         let told = move |outcome: Result<(), _>| {
             if let Err(error) = outcome {

@@ -95,6 +95,14 @@ fn a_learner_takes_the_place_of_a_voter_that_is_out_for_a_minute() {
     assert_eq!(quorum.pass(4), [AddVoter(NodeId(4)), AddLearner(NodeId(3))]);
 }
 
+#[test]
+fn a_new_controller_takes_in_a_learner_at_once_and_changes_votes_later() {
+    assert_eq!(Quorum::new(4, &[1, 2, 3], &[]).pass(1), [AddLearner(NodeId(4))]);
+    let one_too_many = Quorum::new(4, &[1, 2, 3, 4], &[]);
+    assert_eq!(one_too_many.pass(1), []);
+    assert_eq!(one_too_many.pass(30), [AddLearner(NodeId(4))]);
+}
+
 /// Whoever has just been elected has heard of nobody yet.
 #[test]
 fn silence_counts_from_when_a_controller_has_begun_to_lead() {
