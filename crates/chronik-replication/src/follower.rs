@@ -7,8 +7,8 @@ use chronik_types::{ErrorCode, LeaderEpoch, Offset};
 pub const BACKOFF_MS: u64 = 100;
 
 /// How long it waits for a leader that does not know its epoch: the metadata log tells all nodes of a new leader at about
-/// the same time, and producers wait until its followers have come.
-pub const NEWS_BACKOFF_MS: u64 = 10;
+/// the same time, mostly within a millisecond, and producers wait until its followers have come.
+pub const NEWS_BACKOFF_MS: u64 = 2;
 
 /// How long it leaves one alone whose log could not be read or written, here or there.
 pub const STORAGE_BACKOFF_MS: u64 = 1_000;
