@@ -6,10 +6,15 @@ use crate::{FileRegion, Log};
 
 /// So much before a region is forgotten. What was sent last may still be on its way out of the very same memory.
 const FORGOTTEN_BYTES: u64 = 16 << 20;
+/// The system is asked once for so much that is read: each time it goes through all of that, and interrupts the other cores.
+const FORGET_EVERY_BYTES: u64 = 2 << 20;
 
 impl FileRegion {
     /// Lets the system forget what lies before this region in its file, and was read before it.
     pub fn forget_before(&self) {
+        if self.position % FORGET_EVERY_BYTES + self.len_bytes < FORGET_EVERY_BYTES {
+            return;
+        }
         let from = self.position.saturating_sub(FORGOTTEN_BYTES);
         self.file.forget(from, self.position - from);
     }
