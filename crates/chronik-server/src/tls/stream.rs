@@ -11,6 +11,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use bytes::{Buf as _, BytesMut};
 use rustls::client::{ClientConnectionData, UnbufferedClientConnection};
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::{ServerConnectionData, UnbufferedServerConnection};
@@ -114,7 +115,7 @@ pub(crate) struct TlsStream {
     socket: TcpStream,
     session: Session,
     /// Records that have come and are not decrypted: the beginning of one, or more than there was room for.
-    undecrypted: Vec<u8>,
+    undecrypted: BytesMut,
     /// Whether there may be a whole record among them.
     may_have_record: bool,
     /// What has been decrypted and not yet read.
@@ -351,7 +352,7 @@ impl TlsStream {
         let mut stream = Self {
             socket,
             session,
-            undecrypted: Vec::new(),
+            undecrypted: BytesMut::new(),
             // A client speaks first.
             may_have_record: true,
             plain: Vec::new(),
@@ -429,22 +430,35 @@ impl TlsStream {
         shared: &mut [u8],
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if self.may_have_record {
+            // Records that are left over are decrypted where they lie: to read eight one at a time would copy 28 otherwise.
+            let mut kept = std::mem::take(&mut self.undecrypted);
+            let rest_bytes = self.decrypt(&mut kept, buffer)?.len();
+            if rest_bytes != 0 {
+                kept.advance(kept.len() - rest_bytes);
+                self.undecrypted = kept;
+            }
+            return Poll::Ready(Ok(()));
+        }
         let mut incoming = ReadBuf::new(shared);
         incoming.put_slice(&self.undecrypted);
-        if !self.may_have_record {
-            let kept = incoming.filled().len();
-            if incoming.remaining() == 0 {
-                let text = "a handshake comes in more pieces than there is room for";
-                return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, text)));
-            }
-            ready!(Pin::new(&mut self.socket).poll_read(cx, &mut incoming))?;
-            if incoming.filled().len() == kept {
-                // Requests have a length, so that nobody gains by cutting a connection off.
-                self.has_ended = true;
-                return Poll::Ready(Ok(()));
-            }
+        if incoming.remaining() == 0 {
+            let text = "a handshake comes in more pieces than there is room for";
+            return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, text)));
         }
-        self.undecrypted = Vec::new();
+        ready!(Pin::new(&mut self.socket).poll_read(cx, &mut incoming))?;
+        if incoming.filled().len() == self.undecrypted.len() {
+            // Requests have a length, so that nobody gains by cutting a connection off.
+            self.has_ended = true;
+            return Poll::Ready(Ok(()));
+        }
+        self.undecrypted = BytesMut::new();
+        self.undecrypted = BytesMut::from(self.decrypt(incoming.filled_mut(), buffer)?);
+        Poll::Ready(Ok(()))
+    }
+
+    /// Decrypts records until `buffer` is full, and gives what is left of them.
+    fn decrypt<'r>(&mut self, mut rest: &'r mut [u8], buffer: &mut ReadBuf<'_>) -> io::Result<&'r [u8]> {
         let plain = &mut self.plain;
         let is_full = Cell::new(false);
         let mut take = |bytes: &[u8]| {
@@ -453,7 +467,6 @@ impl TlsStream {
             plain.extend_from_slice(later);
             is_full.set(buffer.remaining() == 0);
         };
-        let mut rest = incoming.filled_mut();
         loop {
             let (done, outcome) = self.session.step(rest, &mut self.outgoing, Words::None, &mut take);
             rest = std::mem::take(&mut rest).get_mut(done..).unwrap_or_default();
@@ -471,7 +484,7 @@ impl TlsStream {
                     }
                     // And nothing more is to be asked of it.
                     (self.has_ended, self.has_said_goodbye) = (true, true);
-                    return Poll::Ready(Err(error));
+                    return Err(error);
                 }
             };
             self.may_have_record = match step {
@@ -483,10 +496,8 @@ impl TlsStream {
                     false
                 }
             };
-            break;
+            return Ok(rest);
         }
-        self.undecrypted = rest.to_vec();
-        Poll::Ready(Ok(()))
     }
 
     fn poll_write(&mut self, cx: &mut Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
@@ -537,7 +548,7 @@ impl TlsStream {
                 Err(error) => break Err(error),
             }
         };
-        undecrypted.drain(..done.min(undecrypted.len()));
+        undecrypted.advance(done.min(undecrypted.len()));
         self.undecrypted = undecrypted;
         if outcome.is_err() {
             (self.has_ended, self.has_said_goodbye) = (true, true);
