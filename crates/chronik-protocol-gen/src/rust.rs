@@ -10,6 +10,10 @@ use crate::types::{
     primitive_method, rust_type,
 };
 
+/// A release build compiles a codec with the crate that uses it, at that crate's level. Most codecs are used in one direction or
+/// not at all, and optimizing all of them for speed takes longer than the broker does (ADR 27).
+const BUILT_WHERE_USED: &str = "#[cfg_attr(not(debug_assertions), inline)]";
+
 /// The text of `messages.rs`: one module per message, a re-export of each message, the macro that lists them and
 /// the table of APIs.
 pub fn rust_module(messages: &[Message]) -> String {
@@ -126,11 +130,13 @@ fn message_impl(out: &mut String, message: &Message) {
     line(out, 2, &format!("const LATEST_STABLE_VERSION: i16 = {};", latest_stable(message)));
     line(out, 2, &format!("const FLEXIBLE_FROM: Option<i16> = {};", flexible_from(message)));
     line(out, 2, &format!("const NAME: &'static str = {name:?};"));
+    line(out, 2, BUILT_WHERE_USED);
     line(
         out,
         2,
         "fn read_fields(r: &mut Reader<'_>, v: i16) -> Result<Self, DecodeError> { Self::read(r, v) }",
     );
+    line(out, 2, BUILT_WHERE_USED);
     line(
         out,
         2,
@@ -271,6 +277,7 @@ fn read(out: &mut String, message: &Message, owner: &Struct) {
     let flex = flex_line(&scope, &body);
     let version = if flex.is_empty() && !mentions(&body, "v") { "_v" } else { "v" };
     let reader = if mentions(&body, "r") { "r" } else { "_r" };
+    line(out, 2, BUILT_WHERE_USED);
     line(
         out,
         2,
@@ -343,6 +350,7 @@ fn write(out: &mut String, message: &Message, owner: &Struct) {
     let flex = flex_line(&scope, &body);
     let version = if flex.is_empty() && !mentions(&body, "v") { "_v" } else { "v" };
     let writer = if mentions(&body, "w") { "w" } else { "_w" };
+    line(out, 2, BUILT_WHERE_USED);
     line(
         out,
         2,
