@@ -4,34 +4,25 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
-use chronik_client::Security;
 use clap::ValueEnum;
-use tempfile::TempDir;
 
+use crate::alone::{Access, Alone, TURN};
 use crate::client::{Connection, Layout};
-use crate::load::{self, Moved, Target, Volume};
-use crate::process::Running;
-use crate::replicated;
-use crate::secured::{self, Certificate};
-use crate::stats::Figures;
-use crate::systems::{Node, System};
+use crate::load::{self, Moved, Volume};
+use crate::stats::{Figures, median_of};
+use crate::systems::System;
+use crate::{franz_go, replicated, secured};
 
 pub(crate) const TOPIC: &str = "bench";
-const WARM_UP_TOPIC: &str = "bench-warm-up";
 /// How long a broker is left alone before its idle memory is read.
 const SETTLE: Duration = Duration::from_secs(2);
 /// Partitions of the topic that throughput is measured on.
 pub(crate) const PARTITIONS: i32 = 6;
-/// Connections that produce or consume at once.
-const CONNECTIONS: i32 = 2;
 
 /// Records of 100 bytes in batches of 16 KiB.
 const SMALL: (usize, usize) = (100, 16 << 10);
 /// Records of 1 KiB in batches of 256 KiB.
 const LARGE: (usize, usize) = (1 << 10, 256 << 10);
-
-/// 10,000 requests with a batch of 1 KiB each: what a request costs counts more than its bytes.
-const TURN: Volume = Volume::new(100, 1 << 10, 10 << 20);
 
 /// One thing to compare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -46,6 +37,10 @@ pub(crate) enum Case {
     SecuredSmall,
     /// As large, with the same.
     SecuredLarge,
+    /// Produce, then consume, by franz-go with records of 100 bytes; without and with TLS, a log-in and an authorizer.
+    FranzGoSmall,
+    /// The same with records of 1 KiB.
+    FranzGoLarge,
     /// Processor time of small requests with 1,000 ACLs, against one ACL.
     Acls,
     /// Many idle partitions: their memory, and the start after kill -9.
@@ -97,12 +92,10 @@ pub(crate) fn run(case: Case, system: &System, options: Options) -> Result<Figur
         Case::Start => start(system),
         Case::Small => throughput(system, Access::Open, options.sized(SMALL), options),
         Case::Large => throughput(system, Access::Open, options.sized(LARGE), options),
-        Case::SecuredSmall => {
-            throughput(system, Access::Secured { acl_count: 1 }, options.sized(SMALL), options)
-        }
-        Case::SecuredLarge => {
-            throughput(system, Access::Secured { acl_count: 1 }, options.sized(LARGE), options)
-        }
+        Case::SecuredSmall => throughput(system, Access::Secured, options.sized(SMALL), options),
+        Case::SecuredLarge => throughput(system, Access::Secured, options.sized(LARGE), options),
+        Case::FranzGoSmall => franz_go::throughput(system, SMALL.0, options),
+        Case::FranzGoLarge => franz_go::throughput(system, LARGE.0, options),
         Case::Acls => acls(system, options),
         Case::Idle => idle(system, options),
         Case::ReplicatedSmall => replicated::throughput(system, options.sized(SMALL), options),
@@ -111,70 +104,6 @@ pub(crate) fn run(case: Case, system: &System, options: Options) -> Result<Figur
         Case::Failover => replicated::failover(system),
         Case::CatchUp => replicated::catch_up(system, options),
         Case::Transactions => replicated::transactions(system, options),
-    }
-}
-
-/// One broker that answers.
-struct Alone {
-    running: Running,
-    start_ms: f64,
-    /// How the load logs in.
-    user: Option<Security>,
-    node: Vec<Node>,
-    /// What it wrote goes when this is dropped, after the broker.
-    _directory: TempDir,
-}
-
-/// What a broker asks of its clients.
-#[derive(Clone, Copy)]
-enum Access {
-    Open,
-    /// TLS, a log-in by SCRAM, and an authorizer that has so many ACLs.
-    Secured {
-        acl_count: usize,
-    },
-}
-
-impl Alone {
-    fn start(system: &System, access: Access) -> Result<Self> {
-        let directory = TempDir::with_prefix("chronik-bench-")?;
-        let mut node = Node::several(1, directory.path())?;
-        if let Access::Secured { .. } = access {
-            node.first_mut().context("one node")?.certificate = Some(Certificate::make(directory.path())?);
-        }
-        let only = node.first().context("one node")?;
-        let client = |user| only.certificate.as_ref().map(|certificate| certificate.client(user)).transpose();
-        let (admin, user) = (client(secured::ADMIN)?, client(secured::USER)?);
-        system.prepare(only, &node)?;
-        let mut running = system.spawn(only, &node)?;
-        let start_ms = running.answers(admin.as_ref())?;
-        if let Access::Secured { acl_count } = access {
-            secured::admit_user(&mut Connection::open_with(running.port, admin.as_ref())?, TOPIC, acl_count)?;
-            running.answers(user.as_ref())?;
-        }
-        Ok(Self { running, start_ms, user, node, _directory: directory })
-    }
-
-    /// Makes a topic, and gives the connections of its load.
-    fn create_topic(&self, topic: &str, volume: &Volume) -> Result<Vec<Target>> {
-        let (port, user) = (self.running.port, self.user.as_ref());
-        Connection::open_with(port, user)?.create_topic(topic, &Layout::alone(PARTITIONS))?;
-        let targets = Target::shared(port, user, PARTITIONS, CONNECTIONS);
-        load::warm_up(&targets, topic, volume)?;
-        Ok(targets)
-    }
-
-    /// A JVM needs a run-up before it shows what it can do: a fifth of the volume is produced, and for the rest of the time
-    /// small batches, which take little room, and reads take turns.
-    fn warm_up(&self, volume: Volume, options: Options) -> Result<()> {
-        let began = Instant::now();
-        let targets = self.create_topic(WARM_UP_TOPIC, &volume)?;
-        load::produce(&targets, WARM_UP_TOPIC, Volume { total_bytes: volume.total_bytes / 5, ..volume })?;
-        while began.elapsed() < options.warm_up {
-            load::produce(&targets, WARM_UP_TOPIC, TURN)?;
-            load::consume(&targets, WARM_UP_TOPIC)?;
-        }
-        load::write_back()
     }
 }
 
@@ -201,7 +130,7 @@ fn throughput(
     let running = &broker.running;
     let volume = Volume::new(record_bytes, batch_bytes, options.megabytes * 1_000_000);
     let targets = broker.create_topic(TOPIC, &volume)?;
-    broker.warm_up(volume, options)?;
+    broker.warm_up(volume, options.warm_up)?;
     let before = running.cpu_seconds()?;
     let produced = load::produce(&targets, TOPIC, volume)?;
     let between = running.cpu_seconds()?;
@@ -213,25 +142,29 @@ fn throughput(
     Ok(figures)
 }
 
-/// Two brokers take the same load in short turns, so that the machine's drift falls on both alike.
+/// One broker gets 999 ACLs more and loses them again, between short turns of the same load: two processes would differ by more
+/// than the ACLs cost. Each turn with them is held against the mean of the turns before and after it.
 fn acls(system: &System, options: Options) -> Result<Figures> {
-    let ready = |acl_count| -> Result<_> {
-        let broker = Alone::start(system, Access::Secured { acl_count })?;
-        let targets = broker.create_topic(TOPIC, &TURN)?;
-        broker.warm_up(TURN, options)?;
-        Ok((broker, targets))
+    let broker = Alone::start(system, Access::Secured)?;
+    let targets = broker.create_topic(TOPIC, &TURN)?;
+    broker.warm_up(TURN, options.warm_up)?;
+    let turn = || -> Result<f64> {
+        let before = broker.running.exact_cpu_seconds()?;
+        load::produce(&targets, TOPIC, TURN)?;
+        Ok(broker.running.exact_cpu_seconds()? - before)
     };
-    let ((one, to_one), (many, to_many)) = (ready(1)?, ready(1_000)?);
-    let before = (one.running.cpu_seconds()?, many.running.cpu_seconds()?);
-    let began = Instant::now();
+    let (mut admin, mut percents) = (broker.admin()?, Vec::new());
+    let (began, mut before) = (Instant::now(), turn()?);
     while began.elapsed() < options.duration {
-        for targets in [&to_one, &to_many, &to_many, &to_one] {
-            load::produce(targets, TOPIC, TURN)?;
-        }
+        secured::add_other_acls(&mut admin, TOPIC)?;
+        let with_many = turn()?;
+        secured::remove_other_acls(&mut admin, TOPIC)?;
+        let after = turn()?;
+        percents.push(with_many / f64::midpoint(before, after) * 100.0);
+        before = after;
     }
-    let ratio = (many.running.cpu_seconds()? - before.1) / (one.running.cpu_seconds()? - before.0);
     let mut figures = Figures::default();
-    figures.note("cpu_percent_of_one_acl", ratio * 100.0);
+    figures.note("cpu_percent_of_one_acl", median_of(percents));
     Ok(figures)
 }
 

@@ -11,8 +11,10 @@
     reason = "a benchmark reads clocks and files and prints what it finds"
 )]
 
+mod alone;
 mod cases;
 mod client;
+mod franz_go;
 mod latency;
 mod load;
 mod process;

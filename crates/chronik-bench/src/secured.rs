@@ -13,9 +13,10 @@ use bytes::Bytes;
 use chronik_client::Security;
 use chronik_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use chronik_protocol::messages::create_acls_request::AclCreation;
+use chronik_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use chronik_protocol::messages::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, CreateAclsRequest,
-    CreateAclsResponse,
+    CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse,
 };
 use ring::pbkdf2;
 
@@ -71,30 +72,60 @@ impl Certificate {
     }
 }
 
-/// Makes [`USER`], and `acl_count` ACLs. One lets that user at the topics that begin with `topic`; of the others, every second
-/// is for that topic and another user, and the rest are for the same user and other prefixes.
-pub(crate) fn admit_user(admin: &mut Connection, topic: &str, acl_count: usize) -> Result<()> {
-    let acl = |number: usize| {
-        let (resource_name, resource_pattern_type, user) = match number {
-            0 => (topic.to_owned(), PREFIXED, USER.to_owned()),
-            _ if number.is_multiple_of(2) => (topic.to_owned(), LITERAL, format!("user-{number}")),
-            _ => (format!("b{number}"), PREFIXED, USER.to_owned()),
-        };
-        AclCreation {
-            resource_type: TOPIC,
-            resource_name,
-            resource_pattern_type,
-            principal: format!("User:{user}"),
-            host: "*".to_owned(),
-            operation: ALL,
-            permission_type: ALLOW,
-        }
-    };
-    let created: CreateAclsResponse =
-        admin.call(&CreateAclsRequest { creations: (0..acl_count).map(acl).collect() }, 2)?;
+/// Lets a user do everything with a topic, or with those that begin so.
+fn allow(user: &str, resource_pattern_type: i8, resource_name: String) -> AclCreation {
+    AclCreation {
+        resource_type: TOPIC,
+        resource_name,
+        resource_pattern_type,
+        principal: format!("User:{user}"),
+        host: "*".to_owned(),
+        operation: ALL,
+        permission_type: ALLOW,
+    }
+}
+
+fn create_acls(admin: &mut Connection, creations: Vec<AclCreation>) -> Result<()> {
+    let created: CreateAclsResponse = admin.call(&CreateAclsRequest { creations }, 2)?;
     let refused = created.results.iter().find(|result| result.error_code != 0);
     ensure!(refused.is_none(), "cannot create ACLs: {refused:?}");
+    Ok(())
+}
 
+/// 999 ACLs that come near the load's: every second is for its topic and another user, the rest for its user and other prefixes.
+fn other_acls(topic: &str) -> impl Iterator<Item = AclCreation> {
+    (1..1_000_u32).map(|number| {
+        if number.is_multiple_of(2) {
+            allow(&format!("user-{number}"), LITERAL, topic.to_owned())
+        } else {
+            allow(USER, PREFIXED, format!("b{number}"))
+        }
+    })
+}
+
+pub(crate) fn add_other_acls(admin: &mut Connection, topic: &str) -> Result<()> {
+    create_acls(admin, other_acls(topic).collect())
+}
+
+pub(crate) fn remove_other_acls(admin: &mut Connection, topic: &str) -> Result<()> {
+    let filters = other_acls(topic).map(|acl| DeleteAclsFilter {
+        resource_type_filter: acl.resource_type,
+        resource_name_filter: Some(acl.resource_name),
+        pattern_type_filter: acl.resource_pattern_type,
+        principal_filter: Some(acl.principal),
+        host_filter: Some(acl.host),
+        operation: acl.operation,
+        permission_type: acl.permission_type,
+    });
+    let deleted: DeleteAclsResponse = admin.call(&DeleteAclsRequest { filters: filters.collect() }, 2)?;
+    let missed = deleted.filter_results.iter().find(|result| result.matching_acls.len() != 1);
+    ensure!(missed.is_none(), "cannot delete ACLs: {missed:?}");
+    Ok(())
+}
+
+/// Makes [`USER`], and an ACL that lets that user at the topics that begin with `topic`.
+pub(crate) fn admit_user(admin: &mut Connection, topic: &str) -> Result<()> {
+    create_acls(admin, vec![allow(USER, PREFIXED, topic.to_owned())])?;
     let salt = Bytes::from_static(b"salt of the benchmark");
     let mut salted = vec![0; ring::digest::SHA256_OUTPUT_LEN];
     pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, ITERATIONS, &salt, PASSWORD.as_bytes(), &mut salted);

@@ -40,6 +40,13 @@ pub(crate) fn print(case: Case, systems: &[System], results: &[Vec<Figures>]) {
     }
 }
 
+/// The median of values in any order.
+pub(crate) fn median_of(values: impl IntoIterator<Item = f64>) -> f64 {
+    let mut sorted: Vec<f64> = values.into_iter().collect();
+    sorted.sort_by(f64::total_cmp);
+    median(&sorted)
+}
+
 /// The middle value, or the mean of the two in the middle; 0 of nothing.
 fn median(sorted: &[f64]) -> f64 {
     let middle = sorted.len() / 2;

@@ -102,6 +102,13 @@ func main() {
 		}
 		return
 	}
+	if os.Args[1] == "load" && len(os.Args) == 7 {
+		if err := runLoad(os.Args[2:]); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		return
+	}
 	only := strings.Join(os.Args[2:], " ")
 	cases := append(franzCases(), saramaCases()...)
 	if slices.Contains(os.Args[2:], "groups") {
