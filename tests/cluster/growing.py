@@ -177,6 +177,12 @@ class Reader(Worker):
         return sum((following - partition) // PARTITIONS for partition, following in self.next_numbers.items())
 
 
+def stolen_s() -> float:
+    """For how long the host of this machine has taken its cores so far, for each core."""
+    ticks = int(Path("/proc/stat").read_text().split()[8])
+    return ticks / os.sysconf("SC_CLK_TCK") / (os.cpu_count() or 1)
+
+
 @dataclass
 class Phase:
     """A time in which partitions moved."""
@@ -187,6 +193,14 @@ class Phase:
     # When partitions were seen on their way, and the replicas of each node in the end.
     moving_at: list[float] = field(default_factory=list)
     shares: list[int] = field(default_factory=list)
+    stolen_before_s: float = field(default_factory=stolen_s)
+    # Latencies of two phases compare where this is alike.
+    stolen_percent: float = 0.0
+
+    def end(self) -> None:
+        """Note that it is over."""
+        self.ended = time.monotonic()
+        self.stolen_percent = 100 * (stolen_s() - self.stolen_before_s) / (self.ended - self.began)
 
 
 def overview(node: Node) -> dict[str, Any]:
@@ -213,7 +227,7 @@ def moved(cluster: Cluster, ids: set[int], name: str, change: Callable[[], objec
     phase = Phase(name)
     change()
     eventually(f"{sorted(ids)} share everything", lambda: is_shared(cluster, ids, phase), 120 + OPTIONS.old / 5)
-    phase.ended = time.monotonic()
+    phase.end()
     return phase
 
 
@@ -252,13 +266,17 @@ def grow_and_shrink(cluster: Cluster) -> list[Phase]:
 def tell(writer: Writer, before: Phase, phases: list[Phase]) -> None:
     """How long records took."""
     usual_ms = writer.p99_ms(before.began, before.ended)
-    print(f"# {writer.sent_count} records; 99 of 100 took {usual_ms:.1f} ms at the most before")
+    print(
+        f"# {writer.sent_count} records; 99 of 100 took {usual_ms:.1f} ms at the most before, "
+        f"with {before.stolen_percent:.0f} % steal"
+    )
     for phase in phases:
         times = phase.moving_at if len(phase.moving_at) > 1 else [phase.began, phase.ended]
         during_ms = writer.p99_ms(times[0], times[-1])
         print(
             f"# {phase.name}: {during_ms:.1f} ms ({during_ms / usual_ms:.1f} times; goal: 2) "
-            f"in {times[-1] - times[0]:.1f} s of moves; replicas by node: {phase.shares}"
+            f"in {times[-1] - times[0]:.1f} s of moves, with {phase.stolen_percent:.0f} % steal; "
+            f"replicas by node: {phase.shares}"
         )
     print(f"# no replica has moved in the {OPTIONS.calm:.0f} s after", flush=True)
 
@@ -311,7 +329,7 @@ def a_cluster_grows_and_shrinks_under_load() -> None:
         with load(cluster, OPTIONS.rate) as writer:
             before = Phase("before")
             time.sleep(max(2.0, OPTIONS.rate))
-            before.ended = time.monotonic()
+            before.end()
             phases = grow_and_shrink(cluster)
             eventually("the controller is about nothing", lambda: is_calm(cluster))
             settled = holders(cluster.nodes[0])
