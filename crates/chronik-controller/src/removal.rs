@@ -6,7 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_metadata::{Command, ConfigResource, ForgetNode, MetadataImage, NODES_LEAVING_CONFIG};
+use chronik_metadata::{
+    Command, ConfigResource, ForgetNode, MetadataImage, NODES_LEAVING_CONFIG, PartitionImage,
+};
 use chronik_types::{ErrorCode, NodeId, PartitionIndex};
 
 use crate::RequestedReassignments;
@@ -132,7 +134,8 @@ pub fn holds_replicas(image: &MetadataImage, node: NodeId) -> bool {
 }
 
 /// The next step of the nodes that leave, which the balance relieves of their partitions: those that hold nothing any more and do not
-/// vote are forgotten, one at a time. Internal topics that have more replicas than nodes stay get fewer.
+/// vote are forgotten, one at a time. Internal topics that have more replicas than nodes stay get fewer, and a move that waits for
+/// such a node in vain is cancelled.
 pub fn next_removal(
     image: &MetadataImage,
     voters: &[NodeId],
@@ -146,6 +149,10 @@ pub fn next_removal(
     }
     let staying = image.members().filter(|member| !leaving.contains(&member.id)).count();
     let mut requested = RequestedReassignments::new(image, true, min_insync_of);
+    for (topic, index, _) in image.moving().filter(|(_, _, state)| waits_in_vain(image, &leaving, state)) {
+        // A cancel that would lose records is refused; the move stays then, and so does the node.
+        drop(requested.reassign(&topic.name, index, None));
+    }
     for topic in image.topics().filter(|topic| is_internal_topic(&topic.name)) {
         for (index, partition) in topic.partitions() {
             let target = partition.target();
@@ -157,6 +164,17 @@ pub fn next_removal(
         }
     }
     requested.into_commands()
+}
+
+/// Whether an operator's move cannot end without a node that is away and leaves. With node 4 so, one from [1, 2, 3] to [1, 2, 4] never
+/// ends; one from [1, 2, 4] to [1, 3, 4] may, once node 3 has caught up. The balance corrects its own moves.
+fn waits_in_vain(image: &MetadataImage, leaving: &BTreeSet<NodeId>, state: &PartitionImage) -> bool {
+    let Some(moving) = state.moving.as_ref().filter(|moving| !moving.is_automatic) else { return false };
+    let is_away = |node: NodeId| image.broker(node).is_none_or(|broker| !broker.is_active());
+    let (lost, coming): (Vec<NodeId>, Vec<NodeId>) = (moving.target.iter())
+        .filter(|node| !state.isr.contains(node))
+        .partition(|node| leaving.contains(node) && is_away(**node));
+    lost.iter().any(|node| coming.is_empty() || !moving.origin.contains(node))
 }
 
 #[cfg(test)]

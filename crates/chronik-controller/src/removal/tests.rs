@@ -115,3 +115,26 @@ fn a_node_is_forgotten_when_it_holds_nothing_and_does_not_vote() {
     assert!(image.leaving().is_empty() && image.is_removed(DiskId(3)));
     assert_eq!(next(&[1, 2]), []);
 }
+
+#[test]
+fn a_move_that_waits_for_a_dead_node_is_cancelled_when_that_is_to_leave() {
+    let log = cluster(4);
+    topic(&log, "to-it", &[1, 2, 3], &[1, 2, 3]);
+    topic(&log, "too-few", &[1, 2, 4], &[1, 2]);
+    topic(&log, "goes-on", &[1, 2, 4], &[1, 2]);
+    let (image, first) = (log.image(), PartitionIndex(0));
+    let mut requested = RequestedReassignments::new(&image, true, &|_| 2);
+    for (name, target) in [("to-it", &[1, 2, 4][..]), ("too-few", &[1, 4]), ("goes-on", &[1, 3, 4])] {
+        requested.reassign(name, first, Some(target)).unwrap();
+    }
+    apply(&log, requested.into_commands());
+    leave(&log, "4");
+    let next = || next_removal(&log.image(), &[1, 2, 3].map(NodeId), &|_| 2);
+    assert_eq!(next(), [], "a node that lives catches up");
+    apply(&log, vec![FenceBroker::new(NodeId(4), None).into()]);
+    apply(&log, next());
+    let image = log.image();
+    assert_eq!(image.moving().map(|(topic, ..)| &*topic.name).collect::<Vec<_>>(), ["goes-on"]);
+    let back = image.topic("to-it").and_then(|topic| topic.partition(first)).unwrap();
+    assert_eq!(*back.replicas, [1, 2, 3].map(NodeId));
+}
