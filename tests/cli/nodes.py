@@ -6,17 +6,14 @@ nodes.py --binary target/debug/chronik-server
 from __future__ import annotations
 
 import argparse
-import json
 import re
 import shlex
 import signal
 import socket
 import socketserver
-import subprocess
 import sys
 import tempfile
 import threading
-import urllib.request
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -212,28 +209,6 @@ def advertised(binary: Path) -> None:
             node.kill()
 
 
-def console_shows(tool: Tool) -> None:
-    """The console of the tool shows a cluster that it is no part of."""
-    port = free_port()
-    command = [str(tool.path), "console", "--port", str(port)]
-    console = subprocess.Popen(command, env=tool.environment, stderr=subprocess.PIPE)
-    try:
-        assert console.stderr is not None
-        expect("where it is", f"http://localhost:{port}" in console.stderr.readline().decode(), True)
-
-        def are_ready() -> bool:
-            with urllib.request.urlopen(f"http://localhost:{port}/api/v1/overview", timeout=30) as answer:
-                overview = json.load(answer)["overview"]
-            expect("nodes", [node["state"] for node in overview["nodes"]], ["ready"] * 3)
-            return True
-
-        # A node that answers late is shown as silent.
-        eventually("the console shows all nodes", are_ready)
-    finally:
-        console.terminate()
-        console.wait()
-
-
 def three_nodes(binary: Path) -> None:
     """One node after the other: may it stop, is it away, is all well again."""
     with Cluster(binary) as cluster:
@@ -270,7 +245,6 @@ def three_nodes(binary: Path) -> None:
         expect("to nothing", tool.text("events", "nobody"), "")
         clients = tool.json("clients", "chronik")["clients"]
         expect("who is connected", {client["client_id"] for client in clients}, {"chronik"})
-        console_shows(tool)
         tool.text("topic", "alter", "notes", "unclean.leader.election.enable=true", "--yes")
         eventually("doctor warns", lambda: "notes: unclean.leader" in tool.text("doctor", "loss", "--strict", code=10))
         tool.text("topic", "delete", "notes", "--yes")

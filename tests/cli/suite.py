@@ -473,10 +473,10 @@ def examples(tool: Tool) -> None:
             lines.append(f"{own[0]} --format json")
     for line in lines:
         if line.startswith("chronik node remove"):
-            # It takes a cluster: tests/cluster/elastic.py removes nodes.
+            # It takes a cluster: clusters.py has one, and tests/cluster/elastic.py removes nodes.
             continue
         if line.startswith("chronik console"):
-            # It has no end: tests/cli/nodes.py looks at its pages.
+            # It has no end: clusters.py looks at its pages.
             continue
         if "create refunds" in line:
             tool.end("topic", "delete", "refunds", "--yes")
