@@ -351,9 +351,11 @@ const NAMES: &[&str] = &[
 /// What a listener's own setting begins with, before the listener's name.
 const LISTENER_PREFIX: &str = "listener.name.";
 
-/// Whether Kafka has a broker config of this name.
+/// Whether Kafka has a broker config of this name. A listener's name may stand before it, and a mechanism of SASL behind that.
 pub fn is_kafka_broker_config(name: &str) -> bool {
-    NAMES.binary_search(&name).is_ok() || name.starts_with(LISTENER_PREFIX)
+    let is_known = |name: &str| NAMES.binary_search(&name).is_ok();
+    let Some(of_listener) = name.strip_prefix(LISTENER_PREFIX) else { return is_known(name) };
+    [2, 3].into_iter().filter_map(|count| of_listener.splitn(count, '.').last()).any(is_known)
 }
 
 /// All names, sorted.
@@ -373,6 +375,8 @@ mod tests {
         {
             assert!(is_kafka_broker_config(name), "{name}");
         }
+        assert!(is_kafka_broker_config("listener.name.x.scram-sha-256.sasl.jaas.config"));
         assert!(!is_kafka_broker_config("num.io.thread"));
+        assert!(!is_kafka_broker_config("listener.name.x.plug.in.setting"));
     }
 }

@@ -229,9 +229,10 @@ pub fn markdown() -> String {
          Kafka's `log.dirs` (one directory) is read as `data.dir`, and its settings of listeners together as `bind`,\n\
          `kafka.port`, `advertise` and `external.listeners`: every listener that is not the controller's listens, and its\n\
          clients are told what `advertised.listeners` has for its name. Its protocol is PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL,\n\
-         by its name or by `listener.security.protocol.map`. In a file `listener.name.external.` before a setting `ssl.` or\n\
-         `sasl.` sets that for the listener EXTERNAL alone. With a `server.properties` an unset `num.partitions` is 1, as in\n\
-         Kafka.\n",
+         by its name or by `listener.security.protocol.map`. In a file `listener.name.external.` before a setting `ssl.`,\n\
+         `sasl.enabled.mechanisms`, `sasl.jaas.config` or `max.connection.creation.rate` sets that for the listener EXTERNAL alone;\n\
+         before `sasl.oauthbearer.` or `connections.max.reauth.ms` it stops the start. With a `server.properties` an unset\n\
+         `num.partitions` is 1, as in Kafka.\n",
     );
     let mut section = "";
     for spec in OPTIONS {

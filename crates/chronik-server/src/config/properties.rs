@@ -11,7 +11,7 @@ use chronik_client::parse_properties;
 use super::load::{ConfigError, Origin, Values, Written, translated_names};
 use super::options::option;
 use super::secured::is_jaas;
-use super::security::{is_for_listener, refuse_code};
+use super::security::{is_for_listener, refuse_code, refuse_for_listener};
 
 /// Defaults of Kafka's that whoever writes a file for Kafka counts on, where Chronik's are others.
 const KAFKAS_DEFAULTS: [(&str, &str); 1] = [("num.partitions", "1")];
@@ -48,6 +48,7 @@ pub(super) fn read_properties(values: &mut Values, path: &Path, text: &str) -> R
             continue;
         }
         refuse_code(&written(name), value)?;
+        refuse_for_listener(&written(name))?;
         let is_known = option(name).is_some() || translated_names().any(|translated| translated == name);
         if is_known || is_for_listener(name) || is_jaas(&written(name)) {
             values.set(name, Origin::File(path.to_owned()), value)?;
@@ -103,6 +104,10 @@ mod tests {
                 assert!(line.contains(part), "'{line}' lacks '{part}'");
             }
         };
+        for setting in ["sasl.oauthbearer.expected.audience", "connections.max.reauth.ms"] {
+            let line = format!("listener.name.outside.oauthbearer.{setting}=1");
+            refused(&line, &["for one listener", &format!("write it as {setting}")]);
+        }
         refused("log.dirs=/a,/b", &["log.dirs in x"]);
         refused("node.id=7\nbroker.id=8", &["node.id in x is '7'", "broker.id in x is '8'"]);
     }

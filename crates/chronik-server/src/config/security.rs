@@ -27,6 +27,8 @@ pub(super) const OF_LISTENER: &str = "listener.name.";
 
 /// The settings that there are for one listener too, by how they begin.
 const FOR_ONE_LISTENER: [&str; 3] = ["ssl.", "sasl.enabled.mechanisms", CREATION_RATE];
+/// The settings that protect, and that Kafka has for one listener too while Chronik has not, by how they begin.
+const FOR_WHOLE_NODE: [&str; 2] = ["sasl.oauthbearer.", "connections.max.reauth.ms"];
 /// A listener's value of this setting holds beside the node's, and not in its place.
 const CREATION_RATE: &str = "max.connection.creation.rate";
 
@@ -107,6 +109,18 @@ pub(super) fn refuse_code(written: &Written, text: &str) -> Result<(), ConfigErr
         )));
     }
     Ok(())
+}
+
+/// Refuses a listener's own check of tokens or limit of sessions. Chronik has these for the whole node, and would let in more.
+pub(super) fn refuse_for_listener(written: &Written) -> Result<(), ConfigError> {
+    let name = written.name.strip_prefix(OF_LISTENER).unwrap_or_default();
+    let mut settings = FOR_WHOLE_NODE.iter().filter_map(|start| name.get(name.rfind(start)?..));
+    match settings.find(|setting| option(setting).is_some()) {
+        Some(setting) => Err(ConfigError::Unprotected(format!(
+            "{written} is for one listener, but Chronik has this setting for all listeners together; write it as {setting}"
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Whether there is a setting of this name for one listener.
