@@ -150,7 +150,13 @@ impl RequestStats {
 
     /// The connections that clients have now.
     pub fn open(&self) -> Vec<Arc<Connection>> {
-        self.open.lock().connections.iter().filter_map(Weak::upgrade).collect()
+        // A request that is still under way keeps its connection alive.
+        let open = self.open.lock();
+        open.connections
+            .iter()
+            .filter_map(Weak::upgrade)
+            .filter(|connection| !connection.is_closed())
+            .collect()
     }
 
     /// Notes a client that was sent away.
@@ -185,6 +191,16 @@ impl RequestStats {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_client_that_has_gone_is_not_listed_while_its_request_is_under_way() {
+        let (stats, address) = (RequestStats::new(1), "127.0.0.1:9092".parse().expect("an address"));
+        let connection = Arc::new(Connection::new(chronik_broker::ConnectionId(1), address, address));
+        stats.opened(&connection);
+        assert_eq!(stats.open().len(), 1);
+        connection.mark_closed();
+        assert_eq!(stats.open().len(), 0);
+    }
 
     #[test]
     fn threads_count_apart_and_are_added_up() {

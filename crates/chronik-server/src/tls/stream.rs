@@ -436,7 +436,8 @@ impl TlsStream {
             let rest_bytes = self.decrypt(&mut kept, buffer)?.len();
             if rest_bytes != 0 {
                 kept.advance(kept.len() - rest_bytes);
-                self.undecrypted = kept;
+                // The beginning of a record may wait for long, and is not to hold the memory of eight.
+                self.undecrypted = if self.may_have_record { kept } else { BytesMut::from(kept.as_ref()) };
             }
             return Poll::Ready(Ok(()));
         }
