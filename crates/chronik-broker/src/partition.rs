@@ -80,7 +80,7 @@ pub(crate) struct Partition {
     is_in_sync: AtomicBool,
     /// The disk has kept it from becoming what the image says.
     pub(crate) is_behind: AtomicBool,
-    /// Nobody counts on what a follower has: the cluster knows that it may lack records.
+    /// This replica is in neither ISR nor ELR, so truncating its log loses nothing that was committed.
     may_cut: AtomicBool,
     /// While this broker leads, appends stay in the queue: another is about to take over. Counts who holds them.
     holds_appends: AtomicUsize,

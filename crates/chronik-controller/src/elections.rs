@@ -23,7 +23,7 @@ pub struct TopicRules {
 
 /// What the image does not say of brokers.
 #[derive(Debug, Default)]
-pub struct News {
+pub struct BrokerChanges {
     /// Out of service from now on.
     pub fenced: BTreeSet<NodeId>,
     /// About to stop: each goes on with what nobody else can lead.
@@ -42,7 +42,7 @@ struct Candidates<'a> {
 }
 
 impl<'a> Candidates<'a> {
-    fn of(image: &'a MetadataImage, news: &'a News) -> Self {
+    fn of(image: &'a MetadataImage, news: &'a BrokerChanges) -> Self {
         let (mut active, mut stopping) = (BTreeSet::new(), BTreeSet::new());
         for broker in image.live_brokers().filter(|broker| !news.fenced.contains(&broker.id)) {
             let is_active = broker.is_active() && !news.stopping.contains(&broker.id);
@@ -57,7 +57,7 @@ impl<'a> Candidates<'a> {
 /// those is in service.
 pub fn elections(
     image: &MetadataImage,
-    news: &News,
+    news: &BrokerChanges,
     rules_of: &dyn Fn(&Arc<str>) -> TopicRules,
 ) -> Vec<Command> {
     let candidates = Candidates::of(image, news);
@@ -228,7 +228,7 @@ mod tests {
             let mut commands = vec![FenceBroker::new(NodeId(id), None).into()];
             commands.extend(elections(
                 &self.image(),
-                &News { fenced: BTreeSet::from([NodeId(id)]), ..News::default() },
+                &BrokerChanges { fenced: BTreeSet::from([NodeId(id)]), ..BrokerChanges::default() },
                 &|_| CLEAN,
             ));
             self.apply(commands);
@@ -236,7 +236,7 @@ mod tests {
 
         fn unfence(&self, id: i32) {
             self.apply(vec![UnfenceBroker::new(NodeId(id), None).into()]);
-            self.apply(elections(&self.image(), &News::default(), &|_| CLEAN));
+            self.apply(elections(&self.image(), &BrokerChanges::default(), &|_| CLEAN));
         }
 
         /// What goes back to preferred leaders.
@@ -264,7 +264,7 @@ mod tests {
         world.fence(1);
         assert_eq!(world.state(), [(Some(2), vec![2, 3]), (Some(2), vec![2, 3]), (Some(3), vec![3, 2])]);
         assert!(
-            elections(&world.image(), &News::default(), &|_| CLEAN).is_empty(),
+            elections(&world.image(), &BrokerChanges::default(), &|_| CLEAN).is_empty(),
             "there is nothing left to do"
         );
     }
@@ -274,7 +274,7 @@ mod tests {
         let leaders_without = |fenced: &[i32], returned: &[i32]| {
             let returned = returned.iter().zip(0..).map(|(id, at_ms)| (NodeId(*id), MonotonicMs(at_ms)));
             let fenced = fenced.iter().copied().map(NodeId).collect();
-            let news = News { fenced, returned: returned.collect(), ..News::default() };
+            let news = BrokerChanges { fenced, returned: returned.collect(), ..BrokerChanges::default() };
             let world = World::new();
             world.apply(elections(&world.image(), &news, &|_| CLEAN));
             world.state().into_iter().filter_map(|(leader, _)| leader).collect::<Vec<_>>()
@@ -291,7 +291,7 @@ mod tests {
     fn kip_966_below_the_minimum_those_who_leave_stay_eligible() {
         let world = World::new();
         let fence = |id: i32| {
-            let news = News { fenced: BTreeSet::from([NodeId(id)]), ..News::default() };
+            let news = BrokerChanges { fenced: BTreeSet::from([NodeId(id)]), ..BrokerChanges::default() };
             let mut commands = vec![FenceBroker::new(NodeId(id), None).into()];
             commands.extend(elections(&world.image(), &news, &|_| TWO));
             world.apply(commands);
@@ -308,9 +308,12 @@ mod tests {
         fence(3);
         assert_eq!((world.state()[0].clone(), elr()), ((None, vec![3]), vec![2]));
         world.apply(vec![UnfenceBroker::new(NodeId(1), None).into()]);
-        assert!(elections(&world.image(), &News::default(), &|_| TWO).is_empty(), "broker 1 lacks records");
+        assert!(
+            elections(&world.image(), &BrokerChanges::default(), &|_| TWO).is_empty(),
+            "broker 1 lacks records"
+        );
         world.apply(vec![UnfenceBroker::new(NodeId(2), None).into()]);
-        world.apply(elections(&world.image(), &News::default(), &|_| TWO));
+        world.apply(elections(&world.image(), &BrokerChanges::default(), &|_| TWO));
         assert_eq!((world.state()[0].clone(), elr()), ((Some(2), vec![2]), vec![3]));
     }
 
@@ -335,7 +338,7 @@ mod tests {
         world.fence(2);
         world.fence(3);
         world.apply(vec![UnfenceBroker::new(NodeId(1), None).into()]);
-        world.apply(elections(&world.image(), &News::default(), &|_| UNCLEAN));
+        world.apply(elections(&world.image(), &BrokerChanges::default(), &|_| UNCLEAN));
         assert_eq!(world.state(), [(Some(1), vec![1]), (Some(1), vec![1]), (Some(1), vec![1])]);
     }
 
@@ -353,10 +356,10 @@ mod tests {
         world.apply(vec![register.into(), UnfenceBroker::new(NodeId(1), None).into()]);
         let nobody = [(None, vec![]), (None, vec![]), (None, vec![])];
         assert_eq!(world.state(), nobody);
-        world.apply(elections(&world.image(), &News::default(), &|_| CLEAN));
+        world.apply(elections(&world.image(), &BrokerChanges::default(), &|_| CLEAN));
         assert_eq!(world.state(), nobody, "it waits for whoever says that records may be lost");
         world.apply(vec![UnfenceBroker::new(NodeId(3), None).into()]);
-        world.apply(elections(&world.image(), &News::default(), &|_| UNCLEAN));
+        world.apply(elections(&world.image(), &BrokerChanges::default(), &|_| UNCLEAN));
         assert_eq!(world.state(), [(Some(3), vec![3]), (Some(3), vec![3]), (Some(3), vec![3])]);
     }
 
@@ -381,7 +384,7 @@ mod tests {
         let epoch = world.image().broker(NodeId(1)).unwrap().epoch.get();
         register_anew(&world, 1, 3, epoch, false);
         world.apply(vec![UnfenceBroker::new(NodeId(3), None).into()]);
-        world.apply(elections(&world.image(), &News::default(), &|_| UNCLEAN));
+        world.apply(elections(&world.image(), &BrokerChanges::default(), &|_| UNCLEAN));
         assert_eq!(world.state(), [(Some(3), vec![3]), (Some(3), vec![3]), (Some(3), vec![3])]);
     }
 
@@ -400,7 +403,7 @@ mod tests {
         }
         register_anew(&world, 1, 2, -1, true);
         world.apply(vec![UnfenceBroker::new(NodeId(3), None).into()]);
-        world.apply(elections(&world.image(), &News::default(), &|_| UNCLEAN));
+        world.apply(elections(&world.image(), &BrokerChanges::default(), &|_| UNCLEAN));
         assert_eq!(world.state(), [(Some(3), vec![3]), (Some(3), vec![3]), (Some(3), vec![3])]);
     }
 
@@ -413,7 +416,7 @@ mod tests {
         }
         register_anew(&world, 2, 2, -1, true);
         world.apply(vec![UnfenceBroker::new(NodeId(3), None).into()]);
-        world.apply(elections(&world.image(), &News::default(), &|_| UNCLEAN));
+        world.apply(elections(&world.image(), &BrokerChanges::default(), &|_| UNCLEAN));
         assert_eq!(world.state(), [(Some(3), vec![3]), (Some(3), vec![3]), (Some(3), vec![3])]);
     }
 
@@ -427,7 +430,7 @@ mod tests {
         }
         register_anew(&world, 1, 2, -1, true);
         register_anew(&world, 1, 3, epoch, false);
-        world.apply(elections(&world.image(), &News::default(), &|_| CLEAN));
+        world.apply(elections(&world.image(), &BrokerChanges::default(), &|_| CLEAN));
         assert_eq!(world.state(), [(Some(1), vec![1]), (Some(1), vec![1]), (Some(1), vec![1])]);
     }
 
@@ -447,7 +450,7 @@ mod tests {
             (register.previous_broker_epoch, register.disk_epoch) = (Some(-1), Some(epoch));
             let unfence = [1, 3].map(|id| UnfenceBroker::new(NodeId(id), None).into());
             world.apply([register.into()].into_iter().chain(unfence).collect());
-            world.apply(elections(&world.image(), &News::default(), &|_| rules));
+            world.apply(elections(&world.image(), &BrokerChanges::default(), &|_| rules));
             assert_eq!(world.state(), [(Some(1), vec![1]), (Some(1), vec![1]), (Some(1), vec![1])]);
         }
     }
@@ -469,20 +472,20 @@ mod tests {
         }
         register_anew(&world, 1, 3, old_epoch, false);
         world.apply(vec![UnfenceBroker::new(NodeId(3), None).into()]);
-        world.apply(elections(&world.image(), &News::default(), &|_| CLEAN));
+        world.apply(elections(&world.image(), &BrokerChanges::default(), &|_| CLEAN));
         assert_eq!(world.state(), [(None, vec![]), (None, vec![]), (None, vec![])]);
     }
 
     #[test]
     fn kip_841_a_broker_that_is_about_to_stop_hands_over_what_others_have_in_sync() {
         let world = World::new();
-        let stopping = News { stopping: BTreeSet::from([NodeId(1)]), ..News::default() };
+        let stopping = BrokerChanges { stopping: BTreeSet::from([NodeId(1)]), ..BrokerChanges::default() };
         let epoch = world.image().broker(NodeId(1)).unwrap().epoch;
         let mut commands = vec![BeginControlledShutdown::new(NodeId(1), epoch).into()];
         commands.extend(elections(&world.image(), &stopping, &|_| UNCLEAN));
         world.apply(commands);
         assert_eq!(world.state(), [(Some(2), vec![2, 3]), (Some(2), vec![2, 3]), (Some(3), vec![3, 2])]);
-        assert!(elections(&world.image(), &News::default(), &|_| UNCLEAN).is_empty());
+        assert!(elections(&world.image(), &BrokerChanges::default(), &|_| UNCLEAN).is_empty());
         assert!(world.preferred().is_empty(), "it is not given anything back");
     }
 
@@ -493,7 +496,7 @@ mod tests {
         world.fence(3);
         let epoch = world.image().broker(NodeId(1)).unwrap().epoch;
         world.apply(vec![BeginControlledShutdown::new(NodeId(1), epoch).into()]);
-        assert!(elections(&world.image(), &News::default(), &|_| UNCLEAN).is_empty());
+        assert!(elections(&world.image(), &BrokerChanges::default(), &|_| UNCLEAN).is_empty());
         world.fence(1);
         assert_eq!(world.state(), [(None, vec![1]), (None, vec![1]), (None, vec![1])]);
     }

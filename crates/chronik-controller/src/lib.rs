@@ -16,7 +16,7 @@ mod removal;
 mod requested_elections;
 mod topics;
 
-pub use elections::{News, TopicRules, elections, preferred_elections};
+pub use elections::{BrokerChanges, TopicRules, elections, preferred_elections};
 pub use fencing::fencing_commands;
 pub use placement::{Placer, Replicas};
 pub use quorum::{

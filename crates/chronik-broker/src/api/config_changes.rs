@@ -98,7 +98,6 @@ fn run_on(
                     format!("One request may change {RESOURCES_PER_REQUEST_MAX} resources at most."),
                 )),
                 Some(wanted) => check_rights(&rights, Operation::AlterConfigs, kind, &name)
-                    .map_err(|(code, text)| Refusal::new(code, text))
                     .and_then(|()| broker.cluster.configs.plan(image, kind, &name, &wanted))
                     .map(|plan| (plan, wanted)),
             };

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use chronik_controller::Refusal;
 use chronik_protocol::messages::describe_client_quotas_request::ComponentData;
 use chronik_protocol::messages::describe_client_quotas_response::{EntityData, EntryData, ValueData};
 use chronik_protocol::messages::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
@@ -58,7 +59,7 @@ impl Api for DescribeClientQuotas {
     }
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: DescribeClientQuotasRequest) {
-        if let Err((code, message)) = check(&request.components) {
+        if let Err(Refusal { code, message }) = check(&request.components) {
             context.reply(&DescribeClientQuotasResponse {
                 error_code: code.code(),
                 error_message: Some(message),
@@ -112,8 +113,8 @@ fn matches(entity: &QuotaEntity, request: &DescribeClientQuotasRequest) -> bool 
         && (!request.strict || parts_of(entity).count() == request.components.len())
 }
 
-fn check(components: &[ComponentData]) -> Result<(), (ErrorCode, String)> {
-    let invalid = |message: String| Err((ErrorCode::InvalidRequest, message));
+fn check(components: &[ComponentData]) -> Result<(), Refusal> {
+    let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidRequest, message));
     let mut types = BTreeSet::new();
     for component in components {
         let entity_type: String = component.entity_type.chars().take(NAME_SHOWN_CHARS_MAX).collect();
@@ -124,7 +125,10 @@ fn check(components: &[ComponentData]) -> Result<(), (ErrorCode, String)> {
             return invalid(format!("Entity type {entity_type} cannot appear more than once in the filter."));
         }
         if !ENTITY_TYPES.contains(&component.entity_type.as_str()) {
-            return Err((ErrorCode::UnsupportedVersion, format!("Unsupported entity type {entity_type}")));
+            return Err(Refusal::new(
+                ErrorCode::UnsupportedVersion,
+                format!("Unsupported entity type {entity_type}"),
+            ));
         }
         match (component.match_type, &component.r#match) {
             (MATCH_EXACT, Some(_)) | (MATCH_DEFAULT | MATCH_SPECIFIED, None) => {}

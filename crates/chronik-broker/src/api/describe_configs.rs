@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use chronik_controller::Refusal;
 use chronik_metadata::ConfigResource;
 use chronik_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use chronik_protocol::messages::describe_configs_response::{
@@ -40,9 +41,6 @@ const NAME_SHOWN_CHARS_MAX: usize = 249;
 /// million.
 const CONFIGS_PER_ANSWER_MAX: usize = 2_000_000;
 
-/// Why a resource is not described, with words for the client.
-type Refusal = (ErrorCode, String);
-
 /// The row of this API.
 pub(super) struct DescribeConfigs;
 
@@ -63,7 +61,10 @@ impl Api for DescribeConfigs {
             request.resources.iter().find(|resource| !is_known(resource.resource_type)).map(|resource| {
                 let kind = resource.resource_type;
                 let name: String = resource.resource_name.chars().take(NAME_SHOWN_CHARS_MAX).collect();
-                (ErrorCode::InvalidRequest, format!("Unexpected resource type {kind} for resource {name}"))
+                Refusal::new(
+                    ErrorCode::InvalidRequest,
+                    format!("Unexpected resource type {kind} for resource {name}"),
+                )
             });
         // A resource that is named again would only be described again; answers must not grow with repetition.
         let mut seen = BTreeSet::new();
@@ -76,7 +77,7 @@ impl Api for DescribeConfigs {
             .map(|resource| {
                 let described = match &unknown {
                     Some(refusal) => Err(refusal.clone()),
-                    None if CONFIGS_PER_ANSWER_MAX <= described_cost => Err((
+                    None if CONFIGS_PER_ANSWER_MAX <= described_cost => Err(Refusal::new(
                         ErrorCode::InvalidRequest,
                         "One request asks for too many configs; ask for fewer resources at once.".to_owned(),
                     )),
@@ -94,7 +95,7 @@ impl Api for DescribeConfigs {
                             described_cost.saturating_add(configs.len().saturating_mul(config_cost));
                         (ErrorCode::None, String::new(), configs)
                     }
-                    Err((code, message)) => (code, message, Vec::new()),
+                    Err(Refusal { code, message }) => (code, message, Vec::new()),
                 };
                 DescribeConfigsResult {
                     error_code: code.code(),
@@ -125,7 +126,7 @@ pub(super) fn check_rights(
         return Ok(());
     }
     let (error, text) = refusal(resource.resource_type);
-    Err((error, text.to_owned()))
+    Err(Refusal::new(error, text.to_owned()))
 }
 
 fn is_known(kind: i8) -> bool {
@@ -138,7 +139,7 @@ fn describe(
     detail: Detail,
 ) -> Result<Vec<DescribeConfigsResourceResult>, Refusal> {
     let name = resource.resource_name.as_str();
-    let invalid = |message: String| Err((ErrorCode::InvalidRequest, message));
+    let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidRequest, message));
     let wanted = |key: &str| match resource.configuration_keys.as_deref() {
         None | Some([]) => true,
         Some(keys) => keys.iter().any(|wanted| wanted == key),
@@ -181,8 +182,9 @@ fn describe(
 }
 
 fn broker_id(name: &str) -> Result<i32, Refusal> {
-    name.parse()
-        .map_err(|_| (ErrorCode::InvalidRequest, format!("Broker id must be an integer, but it is: {name}")))
+    name.parse().map_err(|_| {
+        Refusal::new(ErrorCode::InvalidRequest, format!("Broker id must be an integer, but it is: {name}"))
+    })
 }
 
 fn describe_topic(
@@ -192,12 +194,15 @@ fn describe_topic(
     detail: Detail,
 ) -> Result<Vec<DescribeConfigsResourceResult>, Refusal> {
     if let Err(error) = validate_topic_name(name) {
-        return Err((ErrorCode::InvalidTopicException, format!("Topic name is invalid: {error}")));
+        return Err(Refusal::new(
+            ErrorCode::InvalidTopicException,
+            format!("Topic name is invalid: {error}"),
+        ));
     }
     let image = broker.cluster.metadata.image();
     let Some(topic) = image.topic(name) else {
         let message = format!("Topic '{name}' does not exist.");
-        return Err((ErrorCode::UnknownTopicOrPartition, message));
+        return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
     };
     let none = TopicOverrides::new();
     let overrides =

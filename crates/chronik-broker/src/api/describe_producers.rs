@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use chronik_controller::Refusal;
 use chronik_log::ProducerSummary;
 use chronik_protocol::messages::describe_producers_response::{
     PartitionResponse, ProducerState, TopicResponse,
@@ -40,7 +41,7 @@ impl Api for DescribeProducers {
                     .iter()
                     .filter(|index| described.insert(**index))
                     .map(|index| match &topic_error {
-                        Some((code, message)) => PartitionResponse {
+                        Some(Refusal { code, message }) => PartitionResponse {
                             partition_index: *index,
                             error_code: code.code(),
                             error_message: Some(message.clone()),
@@ -56,17 +57,20 @@ impl Api for DescribeProducers {
     }
 }
 
-fn topic_error(broker: &Broker, rights: &Rights<'_>, name: &str) -> Option<(ErrorCode, String)> {
+fn topic_error(broker: &Broker, rights: &Rights<'_>, name: &str) -> Option<Refusal> {
     if let Err(error) = validate_topic_name(name) {
-        return Some((ErrorCode::InvalidTopicException, format!("Topic name is invalid: {error}")));
+        return Some(Refusal::new(
+            ErrorCode::InvalidTopicException,
+            format!("Topic name is invalid: {error}"),
+        ));
     }
     if !rights.may(Operation::Read, Secured::topic(name)) {
         let (error, text) = refusal(ResourceType::Topic);
-        return Some((error, text.to_owned()));
+        return Some(Refusal::new(error, text.to_owned()));
     }
     match broker.cluster.metadata.image().topic(name) {
         Some(_) => None,
-        None => Some((
+        None => Some(Refusal::new(
             ErrorCode::UnknownTopicOrPartition,
             "This server does not host this topic-partition.".to_owned(),
         )),

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use chronik_controller::is_internal_topic;
+use chronik_controller::{Refusal, is_internal_topic};
 use chronik_log::{AppendError, AppendOrigin, Appended, RefusedRecords, UNKNOWN_OFFSET};
 use chronik_metadata::MetadataImage;
 use chronik_protocol::messages;
@@ -145,7 +145,7 @@ impl Api for Produce {
                         partitions
                             .push(ProducePartitionResponse::error(wanted.index, ErrorCode::RequestTimedOut));
                     }
-                    Err((code, message)) => {
+                    Err(Refusal { code, message }) => {
                         if code.is_retriable() {
                             let now = context.now.monotonic;
                             broker.partitions.first_batches.refused(
@@ -172,7 +172,7 @@ impl Api for Produce {
                             missing.insert(name.clone());
                         }
                         let mut refused = ProducePartitionResponse::error(wanted.index, code);
-                        refused.error_message = message;
+                        refused.error_message = Some(message).filter(|words| !words.is_empty());
                         partitions.push(refused);
                     }
                 }
@@ -309,7 +309,10 @@ fn refuse_all(
     answer(broker, context, topics.into_iter().map(refuse).collect(), acks);
 }
 
-type Refusal = (ErrorCode, Option<String>);
+/// A refusal that Kafka sends without words.
+fn wordless(code: ErrorCode) -> Refusal {
+    Refusal::new(code, String::new())
+}
 
 /// Finds the partition and checks what the log cannot know: acks, leadership, replicas, the request's version. The
 /// order is Kafka's, so that a request with several faults is refused for the same one.
@@ -321,30 +324,29 @@ fn check(
     records: Option<BytesMut>,
 ) -> Result<(Arc<Partition>, BytesMut), Refusal> {
     let topic = match wanted.topic {
-        TopicRef::Name(name) => image.topic(name).ok_or((ErrorCode::UnknownTopicOrPartition, None))?,
-        TopicRef::Id(id) => image.topic_by_id(*id).ok_or((ErrorCode::UnknownTopicId, None))?,
+        TopicRef::Name(name) => {
+            image.topic(name).ok_or_else(|| wordless(ErrorCode::UnknownTopicOrPartition))?
+        }
+        TopicRef::Id(id) => image.topic_by_id(*id).ok_or_else(|| wordless(ErrorCode::UnknownTopicId))?,
     };
-    let state = topic.partition(wanted.index).ok_or((ErrorCode::UnknownTopicOrPartition, None))?;
+    let state = topic.partition(wanted.index).ok_or_else(|| wordless(ErrorCode::UnknownTopicOrPartition))?;
     let Some(records) = records else {
-        return Err((
-            ErrorCode::InvalidRecord,
-            Some("the request has no records for this partition".to_owned()),
-        ));
+        return Err(Refusal::new(ErrorCode::InvalidRecord, "the request has no records for this partition"));
     };
     parse_client_batch(&records, context.version())
-        .map_err(|error| (error.error_code(), Some(error.to_string())))?;
+        .map_err(|error| Refusal::new(error.error_code(), error.to_string()))?;
     if !(-1..=1).contains(&wanted.acks) {
-        return Err((ErrorCode::InvalidRequiredAcks, None));
+        return Err(wordless(ErrorCode::InvalidRequiredAcks));
     }
     let is_admin = context.header.client_id.as_deref() == Some(ADMIN_CLIENT_ID);
     if is_internal_topic(&topic.name) && !is_admin {
-        return Err((
+        return Err(Refusal::new(
             ErrorCode::InvalidTopicException,
-            Some(format!("Cannot append to internal topic {}", topic.name)),
+            format!("Cannot append to internal topic {}", topic.name),
         ));
     }
-    let partition = broker.partitions.partition_of(topic, wanted.index).map_err(|code| (code, None))?;
-    partition.check_leader().map_err(|code| (code, None))?;
+    let partition = broker.partitions.partition_of(topic, wanted.index).map_err(wordless)?;
+    partition.check_leader().map_err(wordless)?;
     if wanted.acks == ACKS_ALL {
         // A topic with fewer replicas than its minimum asks for all of them.
         let min = broker.cluster.min_insync_replicas(image, &topic.name).min(state.settled_count());
@@ -388,7 +390,7 @@ fn in_order(
     let message = format!(
         "producer {producer} sent sequence {base}, and its first batch was refused; send it again after that"
     );
-    Err((ErrorCode::LeaderNotAvailable, Some(message)))
+    Err(Refusal::new(ErrorCode::LeaderNotAvailable, message))
 }
 
 /// Batches live on in the tail ring, each holding the memory of the whole request. One that is a small part of its
@@ -403,7 +405,7 @@ fn check_in_sync(min: usize, in_sync: usize, node: NodeId) -> Result<(), Refusal
     }
     let message =
         format!("{in_sync} replicas are in sync on leader {node} and min.insync.replicas asks for {min}");
-    Err((ErrorCode::NotEnoughReplicas, Some(message)))
+    Err(Refusal::new(ErrorCode::NotEnoughReplicas, message))
 }
 
 fn fill(

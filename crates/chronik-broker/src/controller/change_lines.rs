@@ -119,7 +119,8 @@ impl ChangeLines {
         let mut kept = self.kept.lock();
         kept.push(Entry { index: image.applied_index(), term: image.applied_term(), lines });
         kept.forget(quorum.leader_applied_index);
-        // The next leader's word of what it has written reaches this node before this node's own that it leads no more.
+        // After a failover this node may apply the new controller's entries before it learns that it was deposed. The new
+        // controller logs those.
         if !quorum.is_leader || quorum.term < image.applied_term() {
             return;
         }

@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use chronik_controller::{News, TopicRules, elections};
+use chronik_controller::{BrokerChanges, TopicRules, elections};
 use chronik_metadata::{BeginControlledShutdown, Command, MetadataImage, ProposeError};
 use chronik_types::NodeId;
 
@@ -74,7 +74,7 @@ impl Controller {
         self.cluster.propose_planned(None, image, Box::new(plan), Box::new(handed_over));
     }
 
-    /// At the last attempt the broker only says that it stops, and the controller's oversight moves its partitions.
+    /// At the last attempt the broker only says that it stops, and the controller's next election moves its partitions.
     fn plan_hand_over(&self, image: &MetadataImage, is_last: bool) -> Vec<Command> {
         let own =
             image.broker(self.cluster.node_id()).filter(|own| own.incarnation == self.cluster.incarnation);
@@ -83,7 +83,7 @@ impl Controller {
         if !is_last {
             // Nobody is elected here who lacks anything: the broker can still do better than that.
             let stopping = BTreeSet::from([own.id]);
-            let news = News { stopping, returned: self.just_returned(), ..News::default() };
+            let news = BrokerChanges { stopping, returned: self.just_returned(), ..BrokerChanges::default() };
             let rules = |topic: &Arc<str>| TopicRules {
                 is_unclean_allowed: false,
                 min_insync: self.cluster.min_insync_replicas(image, topic),

@@ -85,7 +85,9 @@ impl Controller {
             is_settled && self.groups.are_at_rest(now, topic.id, PartitionIndex(election.partition))
         });
         if elections.is_empty()
-            || self.oversight.with_coordinators(|returns| std::mem::replace(&mut returns.is_proposing, true))
+            || self
+                .leader_election
+                .with_coordinators(|returns| std::mem::replace(&mut returns.is_proposing, true))
         {
             return again;
         }
@@ -100,7 +102,7 @@ impl Controller {
                 if let Err(error) = outcome {
                     tracing::debug!("Groups are given back later: {error}");
                 }
-                controller.oversight.with_coordinators(|returns| returns.is_proposing = false);
+                controller.leader_election.with_coordinators(|returns| returns.is_proposing = false);
             }),
         );
         again

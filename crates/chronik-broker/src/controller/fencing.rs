@@ -12,7 +12,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use chronik_controller::{News, elections, fencing_commands};
+use chronik_controller::{BrokerChanges, elections, fencing_commands};
 use chronik_metadata::{Command, LivenessChange, MetadataImage, ProposeError};
 use chronik_types::{NodeId, Term};
 
@@ -37,7 +37,7 @@ impl Controller {
         self.cluster.propose_planned(Some(term), &image, Box::new(plan), Box::new(done));
     }
 
-    /// At the last attempt brokers are fenced alone, and the controller's oversight moves their partitions.
+    /// At the last attempt brokers are fenced alone, and the controller's next election moves their partitions.
     fn plan_fencing(&self, image: &MetadataImage, changes: &[LivenessChange], is_last: bool) -> Vec<Command> {
         let mut commands = fencing_commands(image, changes);
         if commands.is_empty() || is_last {
@@ -49,7 +49,7 @@ impl Controller {
             .map(|change| change.node())
             .collect();
         // Before anybody is back in service: a broker that was away leaves the ISRs first, whatever it has lost.
-        let news = News { fenced, returned: self.just_returned(), ..News::default() };
+        let news = BrokerChanges { fenced, returned: self.just_returned(), ..BrokerChanges::default() };
         let moves = elections(image, &news, &|topic| self.cluster.topic_rules(image, topic));
         if !moves.is_empty() {
             tracing::debug!("Moving partitions to brokers in service: {} changes", moves.len());

@@ -8,11 +8,11 @@ mod coordinator_return;
 mod duties;
 mod fencing;
 mod holding;
+mod leader_election;
 mod log_lines;
 mod membership;
 mod moves;
 mod new_partitions;
-mod oversight;
 mod quorum;
 mod registration;
 mod secured;
@@ -35,10 +35,10 @@ pub use balance::BalanceStatus;
 use change_lines::ChangeLines;
 pub use controlled_shutdown::HandedOver;
 use duties::Duties;
+use leader_election::LeaderElection;
 use log_lines::AssignmentLines;
 use membership::Membership;
 use moves::Moves;
-use oversight::Oversight;
 use quorum::QuorumKeeper;
 pub(crate) use topic_creation::AskedBy;
 
@@ -60,7 +60,7 @@ pub struct Controller {
     followers: Arc<Followers>,
     past: Past,
     duties: Duties,
-    oversight: Oversight,
+    leader_election: LeaderElection,
     moves: Moves,
     balance: Balance,
     membership: Membership,
@@ -86,7 +86,7 @@ impl Controller {
             followers,
             past,
             duties: Duties::default(),
-            oversight: Oversight::default(),
+            leader_election: LeaderElection::default(),
             moves: Moves::default(),
             balance: Balance::default(),
             membership: Membership::default(),
@@ -121,7 +121,7 @@ impl Controller {
     pub(crate) fn follow_image(&self, image: &MetadataImage, delta: &Delta) {
         self.balance.follow_image(delta);
         if !delta.configs_changed.is_empty() || needs_a_look(image, delta) {
-            self.oversight.look_again();
+            self.leader_election.look_again();
         }
     }
 }

@@ -16,9 +16,9 @@ use chronik_types::{NodeId, PartitionEpoch, PartitionIndex, TopicId};
 use parking_lot::Mutex;
 
 use super::Fixture;
+use super::chronik_node::Duty;
 use super::fetchers::request_of;
 use super::leadership::{apply, batch, three_brokers};
-use super::node::Duty;
 use crate::{Lane, PeerAnswer, PeerClient};
 
 const MOVED: TopicId = TopicId(8);

@@ -15,8 +15,8 @@ use chronik_protocol::wire::Reader;
 use chronik_types::{NodeId, PartitionIndex};
 use parking_lot::Mutex;
 
+use super::chronik_node::Duty;
 use super::leadership::{TOPIC, apply, create_shared, fetched, lead, three_brokers};
-use super::node::Duty;
 use super::{Fixture, LOG_DIR};
 use crate::{Lane, PeerAnswer, PeerClient};
 

@@ -35,7 +35,7 @@ mod meetings;
     unused_imports,
     reason = "a crate's public items, of which the tests use some"
 )]
-mod node;
+mod chronik_node;
 mod offers;
 mod offsets;
 mod placement;
@@ -88,8 +88,8 @@ use crate::partition::Partition;
 use crate::reply::{Reply, ResponsePart};
 use crate::{PeerClient, PreviousLife};
 
+use chronik_node::{Duty, Entry, Node, NodeParts, Quorum};
 use disk::TestDisk;
-use node::{Duty, Entry, Node, NodeParts, Quorum};
 
 /// The broker under test.
 const NODE: NodeId = NodeId(1);

@@ -12,7 +12,7 @@ use chronik_protocol::messages::{
 use chronik_protocol::records::BatchOptions;
 use chronik_types::{ErrorCode, PartitionIndex, ProducerEpoch, ProducerId};
 
-use super::node::Duty;
+use super::chronik_node::Duty;
 use super::{Fixture, code};
 
 const LATEST: i64 = -1;

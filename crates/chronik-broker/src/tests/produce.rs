@@ -16,7 +16,7 @@ use chronik_protocol::records::{
 };
 use chronik_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
-use super::node::Duty;
+use super::chronik_node::Duty;
 use super::{Fixture, code, response};
 use crate::reply::Reply;
 

@@ -9,9 +9,9 @@ use chronik_metadata::{
 };
 use chronik_types::{BrokerEpoch, NodeId, PartitionIndex, TopicId};
 
+use super::chronik_node::Duty;
 use super::disk::TestDisk;
 use super::leadership::{INDEX, TOPIC, apply, lead, three_brokers};
-use super::node::Duty;
 use super::{LOG_DIR, NODE, Remains};
 use crate::PreviousLife;
 

@@ -10,8 +10,8 @@ use chronik_protocol::messages::{
     OffsetCommitResponse, ProduceResponse,
 };
 
+use super::chronik_node::Duty;
 use super::groups::{commit_request, find};
-use super::node::Duty;
 use super::produce::{keyed, request};
 use super::{Fixture, Pending, response};
 

@@ -59,8 +59,8 @@ impl RaftNode {
             return Ok(false);
         }
         let last_index = self.raw.raft.raft_log.last_index();
-        // Whoever has nothing, and hears that more is committed than what every cluster begins with, may have had a part in
-        // that, and have voted in this term.
+        // An empty log, while peers have committed more than the bootstrap entry, means that this disk was replaced. This node
+        // may have voted in this term already.
         let tells_commit = matches!(
             kind,
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote | MessageType::MsgAppend

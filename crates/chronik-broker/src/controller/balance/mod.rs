@@ -77,7 +77,7 @@ struct State {
     drift: Drift,
     work: Option<Work>,
     /// What the last plan was made from, beside the partitions.
-    planned_for: Option<Affairs>,
+    planned_for: Option<PlanInputs>,
     planned_at: Option<MonotonicMs>,
     /// Partitions that an operator has taken over, until something happens again.
     left_alone: BTreeSet<Key>,
@@ -100,7 +100,7 @@ pub struct BalanceStatus {
 
 /// What calls for a plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Affairs {
+struct PlanInputs {
     states: BTreeMap<NodeId, NodeState>,
     causes: Vec<Cause>,
 }
@@ -183,10 +183,10 @@ impl Balance {
 
 impl State {
     /// What begins next of the work under way; nothing where there is none, or no more.
-    fn go_on(&mut self, now: MonotonicMs, image: &MetadataImage, affairs: &Affairs) -> Option<Vec<Move>> {
+    fn go_on(&mut self, now: MonotonicMs, image: &MetadataImage, inputs: &PlanInputs) -> Option<Vec<Move>> {
         let work = self.work.as_mut()?;
         let cause = work.cause;
-        let obstacle = Obstacle::of(image, &affairs.states).filter(|_| !work.is_urgent);
+        let obstacle = Obstacle::of(image, &inputs.states).filter(|_| !work.is_urgent);
         if let Some(obstacle) = obstacle {
             self.wait_for(now, cause, obstacle);
             return Some(Vec::new());
@@ -215,10 +215,10 @@ impl State {
         &mut self,
         now: MonotonicMs,
         image: &MetadataImage,
-        affairs: &Affairs,
+        inputs: &PlanInputs,
         reports: Reports,
     ) -> Option<Work> {
-        let reports = Reports { states: affairs.states.clone(), ..reports };
+        let reports = Reports { states: inputs.states.clone(), ..reports };
         let observed = Observed::new(image, &reports);
         let is_free = |change: &Move| {
             let state = image.topic_by_id(change.topic).and_then(|topic| topic.partition(change.index));
@@ -227,14 +227,14 @@ impl State {
         };
         let mut repair = observed.repair();
         repair.moves.retain(is_free);
-        let cause = repair.moves.iter().map(|change| cause_of(change, &affairs.states)).min();
+        let cause = repair.moves.iter().map(|change| cause_of(change, &inputs.states)).min();
         if let Some(cause) = cause {
             return Some(Work::new(cause, true, repair, reports.disks));
         }
-        let Some(&cause) = affairs.causes.first() else {
+        let Some(&cause) = inputs.causes.first() else {
             return self.plan_for_drift(now, image, &observed, reports);
         };
-        if let Some(obstacle) = Obstacle::of(image, &affairs.states) {
+        if let Some(obstacle) = Obstacle::of(image, &inputs.states) {
             self.wait_for(now, cause, obstacle);
             return None;
         }
@@ -242,7 +242,7 @@ impl State {
         let mut plan = observed.plan();
         plan.moves.retain(is_free);
         if plan.moves.is_empty() {
-            self.events.are_done(&affairs.causes);
+            self.events.are_done(&inputs.causes);
             return None;
         }
         Some(Work::new(cause, false, plan, reports.disks))
@@ -374,14 +374,14 @@ impl Controller {
         let next = self.ask_for_disks(now, &image).into_iter().chain(next).min();
         let has_drifted = state.has_drifted(now, &image, &self.balance.disks);
         let has_news = self.balance.has_news.swap(false, Ordering::AcqRel) || has_drifted;
-        let affairs = Affairs { states: state.events.states(&image), causes: state.events.due(now) };
-        let is_other = state.planned_for.as_ref() != Some(&affairs);
+        let inputs = PlanInputs { states: state.events.states(&image), causes: state.events.due(now) };
+        let is_other = state.planned_for.as_ref() != Some(&inputs);
         let is_to_remind = reminder.is_some_and(|at| at <= now);
         if !has_news && !is_other && !is_to_remind {
             return next;
         }
         let returned: BTreeSet<NodeId> = state.events.just_returned(now).collect();
-        let needless = needless(&image, &affairs.states, &returned);
+        let needless = needless(&image, &inputs.states, &returned);
         if !needless.is_empty() {
             self.take_back(quorum.term, &image, needless);
             return again;
@@ -397,7 +397,7 @@ impl Controller {
         {
             work.disks = reports.disks;
         }
-        if let Some(begun) = state.go_on(now, &image, &affairs) {
+        if let Some(begun) = state.go_on(now, &image, &inputs) {
             if !begun.is_empty() {
                 self.begin(quorum.term, &image, begun);
                 return again;
@@ -410,8 +410,8 @@ impl Controller {
             return Some(waits_until);
         }
         state.planned_at = Some(now);
-        state.work = state.plan(now, &image, &affairs, self.balance.disks.reports(&image));
-        state.planned_for = Some(affairs);
+        state.work = state.plan(now, &image, &inputs, self.balance.disks.reports(&image));
+        state.planned_for = Some(inputs);
         let Some(work) = &mut state.work else { return next };
         tracing::info!("Balancing begins: {}: {}", work.cause, work.summary);
         let begun = work.begin(&image);

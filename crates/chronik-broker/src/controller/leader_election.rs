@@ -1,4 +1,4 @@
-//! The controller's eye on partitions: whoever leads one must be in service.
+//! Elections that the controller begins by itself: a partition's leader must be in service.
 //!
 //! Fencing moves leaders in its own proposal. What that misses is found here: brokers that register anew without having
 //! been fenced, partitions that wait for the last of their ISR, changes that crossed on the way. And from time to time
@@ -8,7 +8,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use chronik_controller::{News, OFFSETS_TOPIC, elections, preferred_elections};
+use chronik_controller::{BrokerChanges, OFFSETS_TOPIC, elections, preferred_elections};
 use chronik_metadata::{Command, CommandBatch, MetadataImage};
 use chronik_types::{BrokerEpoch, MonotonicMs, NodeId, Now, Term};
 use parking_lot::Mutex;
@@ -34,12 +34,12 @@ const AGAIN_MS: u64 = 100;
 
 /// What has been seen to.
 #[derive(Debug, Default)]
-pub(crate) struct Oversight(Mutex<State>);
+pub(crate) struct LeaderElection(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// The state of affairs in which nothing is left to do.
-    settled: Option<Affairs>,
+    /// The state of inputs in which nothing is left to do.
+    settled: Option<ElectionInputs>,
     is_proposing: bool,
     preferred_at: Option<MonotonicMs>,
     /// The brokers in service by their registration, and what is known of those that this process has seen come back.
@@ -108,13 +108,13 @@ impl State {
 
 /// What elections depend on: with the same of it they are not looked at again.
 #[derive(Debug, PartialEq, Eq)]
-struct Affairs {
+struct ElectionInputs {
     term: Term,
     /// Whether each is in service, and whether it stays there.
     brokers: Vec<(NodeId, BrokerEpoch, bool, bool)>,
 }
 
-impl Affairs {
+impl ElectionInputs {
     fn of(term: Term, image: &MetadataImage) -> Self {
         let brokers = image
             .brokers()
@@ -124,7 +124,7 @@ impl Affairs {
     }
 }
 
-impl Oversight {
+impl LeaderElection {
     /// Configs have changed, and with them perhaps who may lead; or a partition is new, or has no leader in service.
     pub(crate) fn look_again(&self) {
         self.0.lock().settled = None;
@@ -140,7 +140,7 @@ impl Controller {
     /// Sees to it that partitions are led by brokers in service; says when to look again.
     pub(super) fn oversee(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
         // An image that is looked at under the lock is as new as whatever has asked for another look.
-        let mut state = self.oversight.0.lock();
+        let mut state = self.leader_election.0.lock();
         let (quorum, image) = (self.cluster.metadata.quorum(), self.cluster.metadata.image());
         let settled_at = state.note_service(now.monotonic, &image);
         if !quorum.is_leader || image.applied_term() != quorum.term {
@@ -151,13 +151,13 @@ impl Controller {
         if state.is_proposing {
             return again;
         }
-        let affairs = Affairs::of(quorum.term, &image);
-        if state.settled.as_ref() != Some(&affairs) {
+        let inputs = ElectionInputs::of(quorum.term, &image);
+        if state.settled.as_ref() != Some(&inputs) {
             let returned = state.returned_within(PASSED_OVER_MS, now.monotonic);
-            let news = News { returned, ..News::default() };
+            let news = BrokerChanges { returned, ..BrokerChanges::default() };
             let commands = elections(&image, &news, &|topic| self.cluster.topic_rules(&image, topic));
             if commands.is_empty() {
-                state.settled = Some(affairs);
+                state.settled = Some(inputs);
             } else {
                 tracing::debug!("Electing leaders from the replicas in service: {} changes", commands.len());
                 state.is_proposing = true;
@@ -192,12 +192,12 @@ impl Controller {
 
     /// Who has come back into service so lately that some clients do not try to reach it yet, and when.
     pub(super) fn just_returned(&self) -> BTreeMap<NodeId, MonotonicMs> {
-        self.oversight.0.lock().returned_within(PASSED_OVER_MS, self.cluster.clock.now().monotonic)
+        self.leader_election.0.lock().returned_within(PASSED_OVER_MS, self.cluster.clock.now().monotonic)
     }
 
     /// Who has come back into service so lately that no partition goes back to them yet.
     pub(super) fn unsettled(&self, now: MonotonicMs) -> BTreeSet<NodeId> {
-        self.oversight.0.lock().unsettled(now)
+        self.leader_election.0.lock().unsettled(now)
     }
 
     fn propose_elections(self: &Arc<Self>, term: Term, commands: Vec<Command>) {
@@ -209,7 +209,7 @@ impl Controller {
                 if let Err(error) = outcome {
                     tracing::debug!("An election is tried again: {error}");
                 }
-                controller.oversight.0.lock().is_proposing = false;
+                controller.leader_election.0.lock().is_proposing = false;
             }),
         );
     }
