@@ -4,11 +4,10 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::alone::{Access, Alone};
+use crate::alone::{Access, Alone, TURN};
 use crate::cases::{Options, TOPIC};
 use crate::load::{self, Volume};
 use crate::secured::{PASSWORD, USER};
@@ -19,6 +18,8 @@ use crate::systems::System;
 const PROGRAM: &str = ".cache/go-suite";
 /// The turns of each broker that count, each with its share of the megabytes and a topic of its own.
 const TURN_COUNT: u32 = 5;
+/// Turns before those, in which a JVM compiles what this client asks of it.
+const WARM_UP_TURN_COUNT: u32 = 2;
 const DIRECTIONS: [&str; 2] = ["produce", "consume"];
 
 /// Megabytes a second, and the broker's CPU seconds for each GB.
@@ -28,8 +29,13 @@ struct Speed {
     cpu_s_gb: f64,
 }
 
+/// Fails where the client has not been built.
+pub(crate) fn check() -> Result<()> {
+    ensure!(Path::new(PROGRAM).exists(), "the cases franz-go need {PROGRAM}: `scripts/test go` builds it");
+    Ok(())
+}
+
 pub(crate) fn throughput(system: &System, record_bytes: usize, options: Options) -> Result<Figures> {
-    ensure!(Path::new(PROGRAM).exists(), "there is no {PROGRAM}: `scripts/test go` builds it");
     let brokers = [Alone::start(system, Access::Open)?, Alone::start(system, Access::Secured)?];
     let record_count =
         u32::try_from(options.megabytes * 1_000_000 / u64::from(TURN_COUNT) / record_bytes as u64)?;
@@ -42,9 +48,9 @@ pub(crate) fn throughput(system: &System, record_bytes: usize, options: Options)
         Ok([produced?, consumed?])
     };
     for broker in &brokers {
-        let began = Instant::now();
-        while began.elapsed() < options.warm_up {
-            turn(broker, record_count / 4)?;
+        broker.warm_up(TURN, options.warm_up)?;
+        for _ in 0..WARM_UP_TURN_COUNT {
+            turn(broker, record_count)?;
         }
     }
     let mut speeds = [Vec::new(), Vec::new()];
@@ -80,7 +86,7 @@ fn run(
         command.env("KAFKA_CA", &certificate.chain).env("KAFKA_STORE", &certificate.store);
         command.env("KAFKA_USER", USER).env("KAFKA_PASSWORD", PASSWORD);
     }
-    let before = broker.running.cpu_seconds()?;
+    let before = broker.running.exact_cpu_seconds()?;
     let ended = command.output().with_context(|| format!("cannot run {PROGRAM}"))?;
     ensure!(
         ended.status.success(),
@@ -89,6 +95,6 @@ fn run(
     );
     let seconds: f64 = String::from_utf8_lossy(&ended.stdout).trim().parse()?;
     let megabytes = f64::from(record_count) * f64::from(u32::try_from(record_bytes)?) / 1e6;
-    let cpu_seconds = broker.running.cpu_seconds()? - before;
+    let cpu_seconds = broker.running.exact_cpu_seconds()? - before;
     Ok(Speed { mb_s: megabytes / seconds, cpu_s_gb: cpu_seconds / (megabytes / 1e3) })
 }

@@ -90,6 +90,9 @@ fn main() -> Result<()> {
         systems.push(System::kafka(libs, &arguments.kafka_heap, arguments.broker_core));
     }
     let cases = if arguments.cases.is_empty() { Case::all() } else { arguments.cases.clone() };
+    if cases.contains(&Case::FranzGoSmall) || cases.contains(&Case::FranzGoLarge) {
+        franz_go::check()?;
+    }
     let options = cases::Options {
         megabytes: arguments.megabytes,
         batch_bytes: arguments.batch_bytes,
