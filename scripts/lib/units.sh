@@ -4,6 +4,9 @@
 # Beyond all that a unit takes on a machine with too much to do: only what hangs is ended.
 UNIT_S_MAX=$([ "$PROFILE" = release ] && echo 28800 || echo 7200)
 
+# What a release build of the server may have.
+BINARY_BYTES_MAX=15000000
+
 # Run a command that is ended where it hangs.
 limited() { timeout --kill-after=60 "$UNIT_S_MAX" "$@"; }
 
@@ -13,6 +16,12 @@ limited() { timeout --kill-after=60 "$UNIT_S_MAX" "$@"; }
 build_programs() {
     if [ "$PROFILE" = release ]; then
         limited cargo build --release --workspace --bins --locked
+        local bytes
+        bytes=$(stat -c %s "$TARGET/chronik-server")
+        if [ "$bytes" -gt "$BINARY_BYTES_MAX" ]; then
+            echo "$TARGET/chronik-server has $bytes bytes, and may have $BINARY_BYTES_MAX: see docs/adr/0027-*.md"
+            return 1
+        fi
     else
         limited cargo test --workspace --locked --no-run --test process --test groups --bin chronik-bench
     fi
@@ -183,6 +192,7 @@ execute_unit() {
             ;;
         cli)
             against_broker cli "$python/confluent-kafka/bin/python" tests/cli/suite.py '{bootstrap}' --data '{data}' --binary "$BINARY"
+            limited python3 tests/cli/clusters.py "$BROKER" --binary "$BINARY" --libs "$KAFKA_LIBS"
             ;;
         cli-nodes)
             limited "$python/confluent-kafka/bin/python" tests/cli/nodes.py --binary "$BINARY"

@@ -64,6 +64,14 @@ def request(port: int, path: str, method: str = "GET", **headers: str) -> tuple[
     return answer.status, answer.headers, answer.read().decode(errors="replace")
 
 
+def check_both_themes(page: Page, what: str) -> None:
+    """The accessibility of a page as it is now, in dark and in light."""
+    for theme in ("dark", "light"):
+        page.emulate_media(color_scheme=theme)
+        page.locator(f"html[data-theme={theme}]").wait_for()
+        check_accessibility(page, f"{what} in {theme}")
+
+
 def check_accessibility(page: Page, what: str) -> None:
     """WCAG 2 A and AA, as far as a program can tell."""
     page.evaluate(AXE.read_text())

@@ -28,7 +28,7 @@ from typing import Any
 import secured
 import write_mode
 from confluent_kafka import Producer
-from driver import PHONE, ZONE, Console, check_accessibility, request
+from driver import PHONE, ZONE, Console, check_accessibility, check_both_themes, request
 from namespaces import restart_on_own_loopback
 from playwright.sync_api import Browser, Page, sync_playwright
 from ports import free_port, free_ports
@@ -426,6 +426,7 @@ class Suite:
         with self.reset_form("search") as page:
             page.keyboard.press("Enter")
             page.get_by_role("alert").get_by_text("must stop first: search-1").wait_for()
+            check_both_themes(page, "a form with a refusal")
             expect("claims of success", page.get_by_text("goes on at").count(), 0)
 
     def a_rebalance_has_its_cause(self) -> None:
@@ -631,7 +632,7 @@ def main() -> int:
             apart = ("an unreachable address is named", lambda: an_unreachable_address_is_named(binary, browser))
             changed = (
                 "changes take effect",
-                lambda: write_mode.changes_take_effect(binary),
+                lambda: write_mode.changes_take_effect(binary, browser),
             )
             logins = secured.Suite(binary, browser, stack, arguments.pictures).cases()
             code = run(

@@ -11,6 +11,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from driver import Console, check_both_themes
+from playwright.sync_api import Browser
 from ports import free_port
 
 import wire
@@ -55,7 +57,7 @@ class Visitor:
         eventually(path, is_done)
 
 
-def changes_take_effect(binary: Path) -> None:
+def changes_take_effect(binary: Path, browser: Browser) -> None:
     """Each change has its effect in the cluster."""
     with Cluster(binary, [1, 2], SLOW_MOVES | {"CHRONIK_OFFSETS_TOPIC_NUM_PARTITIONS": "1"}) as cluster:
         first = cluster.nodes[0]
@@ -78,6 +80,9 @@ def changes_take_effect(binary: Path) -> None:
             for _ in range(RECORD_COUNT):
                 eventually("a record is written", lambda: wire.produce(leader, TOPIC, batch)[0] == 0)
             visitor.change(f"topics/{TOPIC}/replicas", {"count": 2}, lambda: len(partitions()[0].replicas) == 2)
+            with Console(browser, f"{visitor.url}/").page("nodes") as page:
+                page.get_by_role("heading", name="1 partition on the way").wait_for()
+                check_both_themes(page, "the table of moves")
             visitor.change("moves/cancel", {}, lambda: len(partitions()[0].replicas) == 1)
             expect("a slip", visitor.ask(f"topics/{TOPIC}/trim", {"name": "note", "before": "end"})[0], 409)
             trimmed = {"name": TOPIC, "before": "end"}

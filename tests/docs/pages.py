@@ -16,7 +16,7 @@ SHELL = {"", "sh", "bash", "console"}
 NO_COMMANDS = {"text", "toml", "yaml", "json", "properties", "ini", "nginx"}
 # Fenced, or indented behind an empty line.
 BLOCK = re.compile(r"^ *```(\w*)\n((?s:.*?))^ *```$|(?<=\n\n)((?:    .*\n)+)", re.M)
-# These would reach beyond the directory and the network of the test, unless `before` has prepared for them.
+# These would reach beyond the directory and the network of the test, unless the rule has prepared for them.
 BEYOND = re.compile(r"\b(?:docker|ssh|sudo|systemctl|kubectl|cargo|pip|npm|scripts/test)\b|~/| /(?:usr|etc|var)/")
 
 
@@ -30,6 +30,7 @@ class Rule:
     after: str = ""
     background: bool = False
     long: bool = False
+    beyond: bool = False
     replace: dict[str, str] = field(default_factory=dict)
 
 
@@ -49,7 +50,7 @@ class Block:
 
     def lacks_rule(self) -> bool:
         """Whether it cannot be run, and no other unit stands in."""
-        can_run = self.language in SHELL and (self.rule.before or not BEYOND.search(self.text))
+        can_run = self.language in SHELL and (self.rule.beyond or not BEYOND.search(self.text))
         return not (can_run or self.rule.file or self.is_left_out())
 
     def is_long(self) -> bool:

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# What the commands of a page find, and the functions that blocks.toml may call. The suite gives ROOT, BINARY, CARGO and KAFKA_LIBS, and
-# runs this in an empty directory with a network, mounts and processes of its own: the manual's ports are free, and no other host is reached.
+# What the commands of a page find, and the functions that blocks.toml may call. The suite gives ROOT, BINARY and KAFKA_LIBS, and runs
+# this in an empty directory with a network, mounts and processes of its own: the manual's ports are free, and no other host is reached.
 set -euo pipefail
 ip link set lo up
 # A disk that is never nearly full.
@@ -69,8 +69,9 @@ three_nodes() {
 }
 
 # Run a command line of the real Cargo in the checkout, and wait until the node that it builds and starts serves.
+# AS_IN_CHECKOUT has the variables by which the suite itself would find Cargo and its files.
 from_checkout() {
-    background "export PATH='$(dirname "$CARGO")':\$PATH CHRONIK_DATA_DIR='$PWD/chronik-data'; cd '$ROOT'; exec $1"
+    background "export $AS_IN_CHECKOUT CHRONIK_DATA_DIR='$PWD/chronik-data'; cd '$ROOT'; exec $1"
     until grep -q Running background.log; do
         kill -0 $!
         sleep 1

@@ -11,7 +11,6 @@ import pty
 import re
 import select
 import shlex
-import shutil
 import subprocess
 import sys
 import tempfile
@@ -156,10 +155,11 @@ def main() -> int:
     parser.add_argument("--only", default="", help="a part of the names of the cases to run")
     options = parser.parse_args()
     foreign = re.compile("^(CHRONIK_|CARGO_|PYTHONPATH)|_proxy$", re.I)
+    cargos = re.compile("PATH$|CARGO_")
     environment = {name: value for name, value in os.environ.items() if not foreign.search(name)} | {
         "ROOT": str(ROOT),
         "BINARY": str(options.binary.resolve()),
-        "CARGO": shutil.which("cargo") or "cargo",
+        "AS_IN_CHECKOUT": shlex.join(f"{name}={value}" for name, value in os.environ.items() if cargos.match(name)),
         "KAFKA_LIBS": str(options.libs.resolve()),
         "PATH": f"{Path(sys.executable).absolute().parent}:{os.environ['PATH']}:/usr/sbin",
     }

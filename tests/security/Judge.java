@@ -451,6 +451,7 @@ public final class Judge {
         cases.add(new Case(ApiKeys.PRODUCE, 9, () -> produce(null)));
         cases.add(new Case(ApiKeys.PRODUCE, 9, () -> produce(ID)));
         cases.add(new Case(ApiKeys.FETCH, 12, () -> fetch(-1)));
+        cases.add(new Case(ApiKeys.FETCH, 12, () -> fetch(2)));
         cases.add(new Case(ApiKeys.LIST_OFFSETS, 7, Judge::listOffsets));
         cases.add(new Case(ApiKeys.METADATA, 10, () -> metadata(false)));
         cases.add(new Case(ApiKeys.METADATA, 10, () -> metadata(true)));
