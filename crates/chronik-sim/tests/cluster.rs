@@ -115,7 +115,7 @@ fn nodes_that_restart_at_other_addresses_are_followed() {
         changed_count += outcome.counts.addresses_changed;
     }
     assert!(changed_count > 0);
-    bites_where(&options, 0, Sabotage::KeepOldAddresses, &[], Rule::Convergence, "the metadata has it at");
+    bites_where(&options, 1, Sabotage::KeepOldAddresses, &[], Rule::Convergence, "the metadata has it at");
 }
 
 #[test]
@@ -157,16 +157,16 @@ fn torn_transactions_bite() {
         (0, Sabotage::TurnMarkers, "was read"),
         (0, Sabotage::NameOldAborts, "was read"),
         (0, Sabotage::TellOldStableOffsets, "went back"),
-        (36, Sabotage::RepeatMarkers, "was read"),
+        (14, Sabotage::RepeatMarkers, "was read"),
         (2, Sabotage::TakeNewestEpoch, "its producer had been replaced"),
-        (9, Sabotage::AcknowledgeLostCommits, "was committed, and another one was read, or none"),
+        (17, Sabotage::AcknowledgeLostCommits, "was committed, and another one was read, or none"),
         (0, Sabotage::CountAbortedOffsets, "was read"),
         (0, Sabotage::LoseAbortIndexes, "cannot be read"),
     ] {
         bites_where(&options, known, sabotage, &[], Rule::Transactions, words);
     }
     for (known, sabotage) in
-        [(10, Sabotage::LoseMarkers), (8, Sabotage::AdmitRefused), (3, Sabotage::ForgetOpenTransactions)]
+        [(10, Sabotage::LoseMarkers), (8, Sabotage::AdmitRefused), (62, Sabotage::ForgetOpenTransactions)]
     {
         bites_where(&options, known, sabotage, &[], Rule::Convergence, "what is decided in copies");
     }
@@ -184,7 +184,7 @@ fn what_is_missing_bites_where_logs_are_compacted() {
             Rule::Acknowledged,
             "was acknowledged, and None is there",
         ),
-        (2, Sabotage::SkipRecords, &[], Rule::Skips, "is the last of its key, and was passed over"),
+        (3, Sabotage::SkipRecords, &[], Rule::Skips, "is the last of its key, and was passed over"),
         (3, Sabotage::StoreOtherBytes, &[], Rule::SameBytes, "holds"),
     ] {
         bites_where(&compacted, known, sabotage, faults, rule, words);
@@ -215,29 +215,29 @@ macro_rules! sabotages {
 }
 
 sabotages! {
-    lost_records_bite at 5: LyingDisk under PowerLoss breaks Acknowledged "was acknowledged, and None is there";
+    lost_records_bite at 0: LyingDisk under PowerLoss breaks Acknowledged "was acknowledged, and None is there";
     forgotten_unclean_ends_bite at 161: ForgetUncleanEnds under PowerLoss | Pause | Shutdown breaks Acknowledged "is there";
     acknowledged_refusals_bite at 0: AcknowledgeRefused breaks Acknowledged "is nowhere";
     refusals_told_as_known_bite at 0: CallRefusedKnown breaks Acknowledged "is nowhere";
-    deletions_bite at 0: DeleteUnasked breaks Acknowledged "nobody has deleted that much";
-    deletions_elsewhere_bite at 0: DeleteElsewhere breaks Acknowledged "nobody has deleted that much";
+    deletions_bite at 2: DeleteUnasked breaks Acknowledged "nobody has deleted that much";
+    deletions_elsewhere_bite at 2: DeleteElsewhere breaks Acknowledged "nobody has deleted that much";
     deletions_of_topics_bite at 0: DeleteTopicsUnasked breaks Acknowledged "were asked for, and";
     two_values_bite at 161: ForgetUncleanEnds under PowerLoss | Pause | Shutdown breaks OneValue "was Value";
     other_values_for_late_readers_bite at 0: GiveOthersLate breaks OneValue "is read there";
     records_of_other_topics_bite at 0: WriteToAnotherTopic breaks OneValue "which was written to another topic";
-    doubled_records_bite at 0: ForgetProducers breaks Order "comes after its record";
+    doubled_records_bite at 2: ForgetProducers breaks Order "comes after its record";
     records_sent_twice_bite at 20: SendTwice breaks Order "and again at";
     missing_sequences_bite at 13: AcknowledgeRefused breaks Order "is refused with";
     shared_producer_ids_bite at 1: GiveIdsAgain breaks Order "was given to two producers";
     skipped_records_bite at 0: SkipRecords breaks Skips "was to come";
     skipped_records_bite_where_bits_flip at 0: SkipRecords under FlipRead breaks Skips "was to come";
-    unread_deletions_bite at 0: DeleteUnasked breaks Skips "nobody has deleted that much";
+    unread_deletions_bite at 2: DeleteUnasked breaks Skips "nobody has deleted that much";
     records_gone_after_they_were_read_bite at 79: LyingDisk under PowerLoss breaks Skips "what was read is gone";
     old_watermarks_bite at 19: TellOldWatermarks breaks Watermarks "the high watermark went back";
     uncommitted_reads_bite at 0: TellOldWatermarks breaks Watermarks "was read";
     old_beginnings_bite at 17: TellOldBeginnings breaks Watermarks "the log's beginning went back";
     acknowledgements_ahead_bite at 0: AcknowledgeAhead breaks InSync;
-    acknowledgements_ahead_after_a_loss_bite at 0: AcknowledgeAheadAgain under PowerLoss breaks InSync;
+    acknowledgements_ahead_after_a_loss_bite at 1: AcknowledgeAheadAgain under PowerLoss breaks InSync;
     another_leader_bites at 0: SeeAnotherLeader breaks OneLeader;
     another_isr_bites at 0: SeeAnotherIsr breaks Images "and was";
     a_foreign_isr_bites at 0: SeeForeignIsr breaks Images "who is no replica";
@@ -271,7 +271,7 @@ sabotages! {
     partitions_without_an_owner_bite at 2: AssignNever breaks Convergence "have an owner";
     leaders_that_do_not_come_back_bite at 1: StopControllers under Pause | CutNode breaks Convergence "is led by";
     logs_that_wait_for_room_bite at 19: StopMaintenance under DiskFull | PowerLossAll breaks Convergence "in sync at";
-    rotten_records_bite at 0: StopScrubbers under Rot breaks Convergence "has not repaired its disk";
+    rotten_records_bite at 1: StopScrubbers under Rot breaks Convergence "has not repaired its disk";
     ends_that_nobody_hears_of_bite at 0: TellFollowersOldWatermarks breaks Convergence "high watermarks and ends";
     unread_records_bite at 0: HideLastRecords breaks Convergence "is read up to";
     panics_bite at 0: Panic breaks Panic "panic: sabotage";
