@@ -552,9 +552,10 @@ impl PartitionImage {
     }
 
     /// Whether a node is being given the partition and has not caught up yet. Nobody counts on it, and nothing is wrong while
-    /// that is so.
+    /// that is so. One that has gone from the ISR into the ELR during the move is counted on.
     pub fn is_copying(&self, node: NodeId) -> bool {
-        self.moving.as_ref().is_some_and(|moving| !moving.origin.contains(&node)) && !self.isr.contains(&node)
+        let is_given = self.moving.as_ref().is_some_and(|moving| !moving.origin.contains(&node));
+        is_given && !self.isr.contains(&node) && !self.elr.contains(&node)
     }
 
     /// Who is to hold it: those to whom it moves, or those who have it.

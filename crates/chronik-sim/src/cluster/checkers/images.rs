@@ -41,7 +41,7 @@ impl Checkers {
             Some("it moves, and the way there or back is not open")
         } else if state.dropped.iter().any(|node| state.replicas.contains(node)) {
             Some("a node is back in the leader epoch in which it was dropped")
-        } else if state.elr.iter().any(|node| state.is_copying(*node)) {
+        } else if before.is_some_and(|(_, before)| counts_on_copy(before, state)) {
             Some("somebody is counted on who is still being sent the log")
         } else if before.is_some_and(|(_, before)| ends_too_early(before, state, self.min_insync)) {
             Some("the end of a move has taken the ISR below its minimum")
@@ -62,6 +62,14 @@ impl Checkers {
             self.report(Rule::OneLeader, text);
         }
     }
+}
+
+/// Whether one change has put a new replica into the ELR that was not in sync (MOVE-4).
+fn counts_on_copy(before: &PartitionImage, after: &PartitionImage) -> bool {
+    let is_new = |node| after.moving.as_ref().is_some_and(|moving| !moving.origin.contains(node));
+    let was_counted_on = |node| before.isr.contains(node) || before.elr.contains(node);
+    after.partition_epoch.get() == before.partition_epoch.get() + 1
+        && after.elr.iter().any(|node| is_new(node) && !was_counted_on(node))
 }
 
 /// Whether the end of a move, and no other change, lies between two states, and has left too few replicas in sync (KAFKA-15665).
