@@ -11,7 +11,7 @@ use chronik_log::{Log, LogError, LogManager};
 use chronik_metadata::{ConfigResource, Delta, MetadataImage, PartitionChange, PartitionImage, TopicImage};
 use chronik_replication::{FetchPosition, LeaderSettings};
 use chronik_types::{ErrorCode, LeaderEpoch, Now, Offset, PartitionIndex, TopicId, TopicPartition};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, ReentrantMutex, RwLock};
 
 use crate::cluster::Cluster;
 use crate::config::topic_log_config;
@@ -33,7 +33,10 @@ pub struct Partitions {
     services: Arc<PartitionServices>,
     open: RwLock<HashMap<(TopicId, PartitionIndex), Arc<Partition>>>,
     /// Held while a partition is opened or retired, so that none is opened for a topic that has just gone.
-    changing: Mutex<()>,
+    ///
+    /// Its holder may come for it again. A partition that takes up a smaller ISR commits records, say the end of a transaction,
+    /// whose markers are appended on the same thread to partitions that may have to be opened.
+    changing: ReentrantMutex<()>,
     /// What the partitions that are gone have done, so that the broker's sums never go back.
     gone: Mutex<Traffic>,
 }
@@ -55,7 +58,7 @@ impl Partitions {
             given_away: Mutex::default(),
             services,
             open: RwLock::default(),
-            changing: Mutex::new(()),
+            changing: ReentrantMutex::new(()),
             gone: Mutex::default(),
         }
     }

@@ -1,9 +1,13 @@
 //! Transactions as clients live through them: with a broker that coordinates them itself.
 
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
 
 use chronik_controller::TRANSACTIONS_TOPIC;
-use chronik_metadata::{DeleteTopic, SetFeatureLevel, SetFormatVersion};
+use chronik_metadata::{
+    AssignPartition, CreateTopic, DeleteTopic, SetFeatureLevel, SetFormatVersion, SetPartitionLeader,
+    UpdateIsr,
+};
 use chronik_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use chronik_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use chronik_protocol::messages::txn_offset_commit_request::{
@@ -17,12 +21,12 @@ use chronik_protocol::messages::{
     OffsetFetchResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };
 use chronik_protocol::records::BatchOptions;
-use chronik_types::{ErrorCode, ProducerId};
+use chronik_types::{ErrorCode, NodeId, PartitionIndex, ProducerId, TopicId};
 use parking_lot::Mutex;
 
 use super::leadership::{apply, numbered};
 use super::transactions::{batch, outcomes, produce};
-use super::{Fixture, code, connection};
+use super::{Fixture, code, connection, response};
 use crate::connection::{ConnectionId, Connections};
 use crate::reply::Reply;
 
@@ -138,6 +142,33 @@ fn a_transaction_ends_in_all_of_its_partitions() {
     // What comes late opens no transaction that nobody would end.
     assert_eq!(write(&fixture, producer, 0, 1), ErrorCode::TransactionAbortable);
     assert_eq!(ends(&fixture, 0), (2, 2));
+}
+
+/// The decision is committed while the partitions take up the image, and its marker is for one that is not open yet.
+#[test]
+fn a_transaction_ends_whose_decision_is_committed_by_a_smaller_isr() {
+    let (done, is_done) = mpsc::channel();
+    std::thread::spawn(move || {
+        let (fixture, topic, index, both) = (fixture(), TopicId(9), PartitionIndex(0), [1, 2].map(NodeId));
+        fixture.add_broker(2, false);
+        let isr = |nodes: &[NodeId]| UpdateIsr::new(topic, index, nodes, None).into();
+        let created = CreateTopic::new(TRANSACTIONS_TOPIC, topic, 1, 2).into();
+        let led = SetPartitionLeader::new(topic, index, Some(NodeId(1))).into();
+        apply(
+            &fixture,
+            vec![created, AssignPartition::new(topic, index, &both).into(), led, isr(&both[..1])],
+        );
+        fixture.pass(1);
+        let producer = begin(&fixture);
+        assert_eq!(add(&fixture, producer, &[1]), [NONE]);
+        apply(&fixture, vec![isr(&both)]);
+        let ended = fixture.send(3, &end_request(producer, true));
+        assert!(ended.lock().is_none(), "broker 2 lacks the decision");
+        apply(&fixture, vec![isr(&both[..1])]);
+        done.send((code(response::<EndTxnResponse>(&ended, 3).error_code), ends(&fixture, 1))).unwrap();
+    });
+    let outcome = is_done.recv_timeout(Duration::from_mins(1));
+    assert_eq!(outcome, Ok((NONE, (1, 1))), "the thread that applies metadata waits for itself");
 }
 
 #[test]
