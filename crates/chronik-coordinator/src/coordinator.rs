@@ -184,7 +184,8 @@ impl Coordinator for GroupCoordinator {
         for key in &pending.changes.offsets {
             self.offsets.revert(key, write);
         }
-        if has_departed(&pending) {
+        // A coordinator that is deposed will not write it later: the member has to tell the next one.
+        if has_departed(&pending) && refusal != ErrorCode::NotCoordinator {
             fx.completions.append(&mut pending.held);
         }
         for change in std::mem::take(&mut pending.changes.groups) {

@@ -125,6 +125,19 @@ fn the_log_is_told_of_many_departures_at_once() {
 }
 
 #[test]
+fn a_departure_that_a_deposed_coordinator_cannot_write_is_refused() {
+    let mut harness = Harness::new();
+    let members = harness.stable_group("g", 3);
+    harness.append_error = Some(ErrorCode::NotLeaderOrFollower);
+    let leave = harness.send_leave("g", &[(&members[2], None)]);
+    assert_eq!(
+        harness.left(leave).error_code,
+        ErrorCode::NotCoordinator.code(),
+        "the next one would wait for it"
+    );
+}
+
+#[test]
 fn departures_that_cannot_be_written_are_written_later() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 3);
