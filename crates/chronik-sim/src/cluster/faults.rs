@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering;
 
 use super::effects::{Duty, node_id};
 use super::event::Event;
+use super::leaving::Whereabouts;
 use super::network::{Endpoint, FOR_EVER_MS};
 use super::node::Excuse;
 use super::plan::Fault;
@@ -105,6 +106,10 @@ impl World {
                     return false;
                 };
                 self.trace.note(format_args!("{} {} is gone", self.now_ms, path.display()));
+            }
+            // With a machine that is lost for good, no whole copy might be left.
+            Fault::PowerLossAll if self.nodes.iter().any(|node| node.whereabouts == Whereabouts::Dead) => {
+                return false;
             }
             Fault::PowerLossAll => (0..self.plan.node_count).for_each(|node| self.lose_power(node)),
             Fault::Shutdown => return self.tell_to_end(node),
