@@ -179,12 +179,7 @@ impl<C: Coordinator> Shards<C> {
     pub(crate) fn apply(&self, partitions: &Partitions, delta: &Delta) {
         let now = partitions.cluster.clock.now();
         for topic in delta.topics_deleted.iter().filter(|topic| &*topic.name == C::TOPIC) {
-            let _changing = self.changing.lock();
-            for (index, _) in topic.partitions() {
-                if let Some(shard) = self.remove((topic.id, index)) {
-                    shard.retire(now);
-                }
-            }
+            self.retire_where(now, |(topic_id, _)| topic_id == topic.id);
         }
         for change in delta.partitions_changed.iter().filter(|change| &*change.topic == C::TOPIC) {
             self.follow_image(partitions, now, change.topic_id, change.partition);
@@ -208,14 +203,20 @@ impl<C: Coordinator> Shards<C> {
     /// Retires the shards of partitions that another replica may lead by now, since this broker has no contact with the
     /// cluster.
     pub(crate) fn lose_contact(&self, now: Now, image: &MetadataImage) {
-        let _changing = self.changing.lock();
-        let shards = self.by_partition.read().clone();
-        for ((topic_id, index), shard) in shards {
+        self.retire_where(now, |(topic_id, index)| {
             let partition = image.topic_by_id(topic_id).and_then(|topic| topic.partition(index));
-            if partition.is_some_and(|partition| partition.replicas.len() > 1) {
-                self.remove((topic_id, index));
-                shard.retire(now);
-            }
+            partition.is_some_and(|partition| partition.replicas.len() > 1)
+        });
+    }
+
+    fn retire_where(&self, now: Now, is_over: impl Fn((TopicId, PartitionIndex)) -> bool) {
+        let changing = self.changing.lock();
+        let keys: Vec<_> = self.by_partition.read().keys().copied().filter(|key| is_over(*key)).collect();
+        let refusals: Vec<_> =
+            keys.into_iter().filter_map(|key| self.remove(key)).map(Shard::retire).collect();
+        drop(changing);
+        for refuse in refusals {
+            refuse(now);
         }
     }
 
@@ -228,7 +229,7 @@ impl<C: Coordinator> Shards<C> {
         index: PartitionIndex,
     ) -> Option<Arc<Shard<C>>> {
         // The image is read under the lock: of two threads that come here the later one acts on the later image.
-        let _changing = self.changing.lock();
+        let changing = self.changing.lock();
         let image = partitions.cluster.metadata.image();
         let key = (topic_id, index);
         let led = image
@@ -236,23 +237,27 @@ impl<C: Coordinator> Shards<C> {
             .and_then(|topic| topic.partition(index))
             .filter(|partition| partition.leader == Some(partitions.cluster.node_id()));
         let current = self.get(topic_id, index);
-        let Some(partition) = led else {
-            if let Some(shard) = self.remove(key) {
-                shard.retire(now);
-            }
-            return None;
-        };
-        if let Some(shard) = current {
-            if partition.leader_epoch <= shard.leader_epoch() {
-                return Some(shard);
-            }
-            shard.retire(now);
+        if let (Some(partition), Some(shard)) = (led, &current)
+            && partition.leader_epoch <= shard.leader_epoch()
+        {
+            return current;
         }
-        let place = Place { topic_id, index, leader_epoch: partition.leader_epoch };
-        let shard = Arc::new(Shard::new(partitions, &self.loader, place));
-        self.by_partition.write().insert(key, Arc::clone(&shard));
-        self.loader.load(partitions, now, Arc::clone(&shard));
-        Some(shard)
+        let refuse = current.map(Shard::retire);
+        let next = led.map(|partition| {
+            let place = Place { topic_id, index, leader_epoch: partition.leader_epoch };
+            Arc::new(Shard::new(partitions, &self.loader, place))
+        });
+        if let Some(shard) = &next {
+            self.by_partition.write().insert(key, Arc::clone(shard));
+            self.loader.load(partitions, now, Arc::clone(shard));
+        } else {
+            self.remove(key);
+        }
+        drop(changing);
+        if let Some(refuse) = refuse {
+            refuse(now);
+        }
+        next
     }
 
     /// Hurries the load of a key's shard, which has not begun, as a request does; `meanwhile` happens in the middle of that.

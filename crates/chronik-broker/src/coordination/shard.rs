@@ -284,11 +284,12 @@ impl<C: Coordinator> Shard<C> {
         });
     }
 
-    /// This broker does not lead the partition any more: every request that waits is refused with `NOT_COORDINATOR`.
-    pub(super) fn retire(self: &Arc<Self>, now: Now) {
+    /// This broker does not lead the partition any more: every request that waits is refused with `NOT_COORDINATOR`, by what is
+    /// given. That is called with no lock held, since a refused request of this broker asks for the next shard at once.
+    pub(super) fn retire(self: Arc<Self>) -> impl FnOnce(Now) {
         let mut leftovers = Leftovers::default();
         self.unload(&mut self.state.lock(), Phase::Retired, &mut leftovers);
-        self.after(now, leftovers);
+        move |now| self.after(now, leftovers)
     }
 
     fn unload(&self, state: &mut State<C>, phase: Phase, leftovers: &mut Leftovers<C>) {
@@ -513,7 +514,7 @@ impl<C: Coordinator> Expire for Shard<C> {
     fn expire(self: Arc<Self>, now: Now) {
         if self.partitions().is_none_or(|partitions| partitions.cluster.is_stopping()) {
             // Clients that wait are sent away, as Kafka does it, and find their coordinator again when the broker is back.
-            self.retire(now);
+            self.retire()(now);
             return;
         }
         self.run(now, AppendOrigin::Coordinator, |state| {

@@ -9,10 +9,12 @@ use bytes::Bytes;
 use chronik_coordinator::{
     Batch, Completion, Coordinator, Effects, Producer, Record, RequestId, Write, WriteId,
 };
+use chronik_metadata::SetPartitionLeader;
 use chronik_protocol::records::{ControlType, EndTxnMarker};
-use chronik_types::{ErrorCode, MonotonicMs, Now, Offset, ProducerEpoch, ProducerId};
+use chronik_types::{ErrorCode, MonotonicMs, Now, Offset, PartitionIndex, ProducerEpoch, ProducerId};
 
-use super::Fixture;
+use super::leadership::apply;
+use super::{Fixture, NODE, without_deadlock};
 use crate::clock::Clock as _;
 use crate::coordination::{NoErrands, Shard, Shards};
 
@@ -159,4 +161,30 @@ fn a_coordinator_knows_after_a_load_what_the_one_before_knew() {
     };
     assert_eq!(state(&loaded), (33, BTreeMap::from([(8, 1_000)]), Some(Offset(7))));
     assert_eq!(state(&loaded), state(&shard));
+}
+
+/// So does the leader of a partition whose question about a transaction is refused, and that has another.
+#[test]
+fn a_request_that_a_retired_shard_refuses_may_ask_for_the_next_shard() {
+    without_deadlock(|| {
+        let fixture = Fixture::new();
+        fixture.create_topic("sums", 1, &[]);
+        let (partitions, now) = (Arc::clone(&fixture.broker.partitions), fixture.clock.now());
+        let shards = Arc::new(Shards::<Adder>::new(Arc::downgrade(&partitions), (), Arc::new(NoErrands)));
+        let find = move || shards.coordinating(&partitions, now, "any");
+        let (first, find_again, (sender, answer)) = (find(), find.clone(), mpsc::channel());
+        let ask_again =
+            Box::new(move |response| sender.send((response, find_again().leader_epoch())).unwrap());
+        // The first record of a log waits for a sync.
+        fixture.hold_syncs();
+        first.submit(now, RequestId(0), None, ask_again, |adder| {
+            adder.write(RequestId(0), numbers(None, &[1]))
+        });
+        let topic = fixture.image().topic("sums").unwrap().id;
+        let led_by = |leader| SetPartitionLeader::new(topic, PartitionIndex(0), leader).into();
+        apply(&fixture, vec![led_by(None), led_by(Some(NODE))]);
+        let next = find().leader_epoch();
+        assert!(first.leader_epoch() < next);
+        assert_eq!(answer.try_recv(), Ok((Err(ErrorCode::NotCoordinator), next)));
+    });
 }

@@ -61,8 +61,9 @@ mod without_security;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use chronik_disk::Crash;
@@ -508,6 +509,20 @@ impl Fixture {
 fn connection(id: u64) -> Arc<Connection> {
     let peer = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 50_000);
     Arc::new(Connection::new(ConnectionId(id), LOCAL, peer))
+}
+
+/// Runs a test that would never end where it fails.
+fn without_deadlock(test: impl FnOnce() + Send + 'static) {
+    let (done, is_done) = mpsc::channel();
+    std::thread::spawn(move || {
+        test();
+        done.send(())
+    });
+    assert_eq!(
+        is_done.recv_timeout(Duration::from_mins(1)),
+        Ok(()),
+        "it has panicked, or waits for its own lock"
+    );
 }
 
 /// The answer that has come.

@@ -1,14 +1,15 @@
 //! Transactions as clients live through them: with a broker that coordinates them itself.
 
-use std::sync::{Arc, mpsc};
-use std::time::Duration;
+use std::sync::Arc;
 
 use chronik_controller::TRANSACTIONS_TOPIC;
 use chronik_metadata::{
     AssignPartition, CreateTopic, DeleteTopic, SetFeatureLevel, SetFormatVersion, SetPartitionLeader,
     UpdateIsr,
 };
-use chronik_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use chronik_protocol::messages::add_partitions_to_txn_request::{
+    AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
+};
 use chronik_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use chronik_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
@@ -26,7 +27,7 @@ use parking_lot::Mutex;
 
 use super::leadership::{apply, numbered};
 use super::transactions::{batch, outcomes, produce};
-use super::{Fixture, code, connection, response};
+use super::{Fixture, code, connection, response, without_deadlock};
 use crate::connection::{ConnectionId, Connections};
 use crate::reply::Reply;
 
@@ -147,8 +148,7 @@ fn a_transaction_ends_in_all_of_its_partitions() {
 /// The decision is committed while the partitions take up the image, and its marker is for one that is not open yet.
 #[test]
 fn a_transaction_ends_whose_decision_is_committed_by_a_smaller_isr() {
-    let (done, is_done) = mpsc::channel();
-    std::thread::spawn(move || {
+    without_deadlock(|| {
         let (fixture, topic, index, both) = (fixture(), TopicId(9), PartitionIndex(0), [1, 2].map(NodeId));
         fixture.add_broker(2, false);
         let isr = |nodes: &[NodeId]| UpdateIsr::new(topic, index, nodes, None).into();
@@ -165,10 +165,11 @@ fn a_transaction_ends_whose_decision_is_committed_by_a_smaller_isr() {
         let ended = fixture.send(3, &end_request(producer, true));
         assert!(ended.lock().is_none(), "broker 2 lacks the decision");
         apply(&fixture, vec![isr(&both[..1])]);
-        done.send((code(response::<EndTxnResponse>(&ended, 3).error_code), ends(&fixture, 1))).unwrap();
+        assert_eq!(
+            (code(response::<EndTxnResponse>(&ended, 3).error_code), ends(&fixture, 1)),
+            (NONE, (1, 1))
+        );
     });
-    let outcome = is_done.recv_timeout(Duration::from_mins(1));
-    assert_eq!(outcome, Ok((NONE, (1, 1))), "the thread that applies metadata waits for itself");
 }
 
 #[test]
@@ -178,6 +179,27 @@ fn partitions_that_do_not_exist_are_not_added() {
     let unknown = ErrorCode::UnknownTopicOrPartition;
     assert_eq!(add(&fixture, producer, &[0, 7]), [ErrorCode::OperationNotAttempted, unknown]);
     assert_eq!(state(&fixture), "Empty");
+}
+
+#[test]
+fn no_transaction_reaches_the_log_of_its_coordinator() {
+    let fixture = fixture();
+    let (producer_id, producer_epoch) = begin(&fixture);
+    let topics = vec![AddPartitionsToTxnTopic { name: TRANSACTIONS_TOPIC.to_owned(), partitions: vec![0] }];
+    let transaction = AddPartitionsToTxnTransaction {
+        transactional_id: ID.to_owned(),
+        producer_id,
+        producer_epoch,
+        verify_only: false,
+        topics,
+    };
+    let request = AddPartitionsToTxnRequest { transactions: vec![transaction], ..Default::default() };
+    let answer: AddPartitionsToTxnResponse = fixture.call(4, &request);
+    let result = &answer.results_by_transaction[0].topic_results[0].results_by_partition[0];
+    assert_eq!(
+        (code(result.partition_error_code), &*state(&fixture)),
+        (ErrorCode::TopicAuthorizationFailed, "Empty")
+    );
 }
 
 #[test]

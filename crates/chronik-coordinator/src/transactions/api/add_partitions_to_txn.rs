@@ -4,7 +4,7 @@
 use chronik_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTransaction;
 use chronik_types::{ErrorCode, Now, ProducerEpoch, ProducerId};
 
-use crate::runtime::{Effects, Producer, RequestContext};
+use crate::runtime::{Coordinator as _, Effects, Producer, RequestContext};
 use crate::transactions::coordinator::TransactionCoordinator;
 use crate::transactions::response::{Form, TransactionResponse, partition_results};
 use crate::transactions::transaction::Partitions;
@@ -30,9 +30,12 @@ impl TransactionCoordinator {
                 partitions.insert(&topic.name, *partition);
             }
         }
-        if request.verify_only {
+        // A marker in a coordinator's own log would be answered under that coordinator's lock.
+        let is_own = request.topics.iter().any(|topic| topic.name == Self::TOPIC);
+        if request.verify_only || is_own {
             let mut fx = Effects::default();
-            let found = self.verify(id, producer);
+            let found =
+                if is_own { Err(ErrorCode::TopicAuthorizationFailed) } else { self.verify(id, producer) };
             let result = partition_results(id, &partitions, |topic, partition| match found {
                 Ok(reached) if reached.contains(topic, partition) => ErrorCode::None,
                 Ok(_) => ErrorCode::TransactionAbortable,
