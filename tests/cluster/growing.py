@@ -403,6 +403,8 @@ def main() -> int:
     parser.add_argument("--calm", type=float, default=OPTIONS.calm, help="seconds in which nothing may move in the end")
     options = parser.parse_args()
     elastic.WHAT["binary"] = Path(options.binary).resolve()
+    # The producer shares the interpreter with the consumers and with the looks at moves, and would wait 5 ms for each.
+    sys.setswitchinterval(0.0005)
     OPTIONS.rate, OPTIONS.old, OPTIONS.calm = options.rate, options.old, options.calm
     named = [(case.__name__.replace("_", " "), case) for case in CASES]
     return report.run(named, options.only.replace("_", " "))
