@@ -6,8 +6,6 @@
 //!
 //! At 1 MB/s an answer with 500 kB of a partition that is copied has the next one asked for half a second later, for it and all others
 //! that are copied. What a leader may send is shared out among those that copy from it: with 50 MB/s and two of them each takes 25 MB/s.
-//! A living node that leaves counts as the sender of all that it hands over, whoever leads it. So a removal loads the cluster as a join
-//! does, and not as many times over as nodes stay. What a dead node held is urgent, and has no such bound.
 //!
 //! Answers are small, so that the rate holds over milliseconds too: the threads that send and write them also serve producers and replicas
 //! in sync, which wait meanwhile.
@@ -42,7 +40,7 @@ const ANSWER_BYTES_MIN: u64 = 128 << 10;
 pub(super) enum Account {
     /// That of this broker, which takes them in.
     Received,
-    /// That of a leader, which sends them here, or of a node that hands them over.
+    /// That of a leader, which sends them here.
     Sent(NodeId),
 }
 
@@ -77,7 +75,7 @@ impl Throttle {
         (now < free_at).then(|| free_at.min(now.plus_ms(PAUSE_MS_MAX)))
     }
 
-    /// How many brokers copy partitions from a leader or from a node that leaves, as far as these move.
+    /// How many brokers copy partitions from a leader, as far as these move.
     fn copier_count(&self, now: MonotonicMs, image: &MetadataImage, leader: NodeId) -> u64 {
         let mut known = self.copiers.lock();
         let is_old = |at: MonotonicMs| RATES_KNOWN_MS <= now.since_ms(at);
@@ -95,11 +93,9 @@ pub(super) fn answer_bytes_max(rates: &Rates, round_trip_ms: u64) -> Option<u64>
 }
 
 fn copiers(image: &MetadataImage) -> BTreeMap<NodeId, u64> {
-    let leaving = image.leaving();
     let copying = image.moving().flat_map(|(_, _, state)| {
         let to = state.replicas.iter().copied().filter(|node| state.is_copying(*node));
-        let senders = state.leader.into_iter().chain(handed_over_by(&leaving, state));
-        senders.flat_map(move |sender| to.clone().map(move |to| (sender, to)))
+        state.leader.into_iter().flat_map(move |leader| to.clone().map(move |to| (leader, to)))
     });
     let pairs: BTreeSet<(NodeId, NodeId)> = copying.collect();
     let mut counts = BTreeMap::new();
@@ -107,11 +103,6 @@ fn copiers(image: &MetadataImage) -> BTreeMap<NodeId, u64> {
         *counts.entry(leader).or_default() += 1;
     }
     counts
-}
-
-/// The node that leaves the cluster and still has this partition in sync, if there is one.
-fn handed_over_by(leaving: &BTreeSet<NodeId>, state: &PartitionImage) -> Option<NodeId> {
-    state.isr.iter().copied().find(|node| leaving.contains(node) && !state.target().contains(node))
 }
 
 /// Whether a list of `partition:broker` pairs, or `*` for all, names this replica.
@@ -157,13 +148,13 @@ impl Followers {
             .filter(|list| names(list, index, leader))
             .and_then(|_| rate_of(leader, SENT_RATE));
         let usual = (received.is_none() && sent.is_none()).then(|| self.usual_rate(state)).flatten();
-        let share = |sender: NodeId, rate: Option<u64>| {
+        let share = |rate: u64| {
             let now = self.cluster.clock.now().monotonic;
-            Some((Account::Sent(sender), (rate? / self.throttle.copier_count(now, image, sender)).max(1)))
+            (rate / self.throttle.copier_count(now, image, leader)).max(1)
         };
-        let handed_over = handed_over_by(&image.leaving(), state).and_then(|node| share(node, usual));
-        let received = received.or(usual).map(|rate| (Account::Received, rate));
-        [received, share(leader, sent.or(usual)), handed_over].into_iter().flatten().collect()
+        let rates =
+            [(Account::Received, received.or(usual)), (Account::Sent(leader), sent.or(usual).map(share))];
+        rates.into_iter().filter_map(|(account, rate)| Some((account, rate?))).collect()
     }
 
     /// What bounds partitions that move where nobody has set a throttle.

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_metadata::{
-    AdmitNode, AssignPartition, ConfigResource, CreateTopic, DeleteTopic, MemberImage, NODES_LEAVING_CONFIG,
-    Reassignment, SetConfig, SetFormatVersion, SetPartitionLeader, SetReplicas, UpdateIsr,
+    AssignPartition, ConfigResource, CreateTopic, DeleteTopic, Reassignment, SetConfig, SetPartitionLeader,
+    SetReplicas, UpdateIsr,
 };
 use chronik_protocol::frame::{FRAME_LENGTH_BYTES, encode_response};
 use chronik_protocol::messages::FetchResponse;
 use chronik_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
 use chronik_protocol::records::BatchOptions;
-use chronik_types::{DiskId, NodeId, PartitionEpoch, PartitionIndex, TopicId};
+use chronik_types::{NodeId, PartitionEpoch, PartitionIndex, TopicId};
 use parking_lot::Mutex;
 
 use super::Fixture;
@@ -169,42 +169,6 @@ fn copies_keep_to_a_rate_and_those_that_an_operator_slows_down_to_theirs() {
     fixture.pass(10_000);
     leader.answer(1, &Bytes::new(), 9);
     assert_eq!(leader.asked(2, Lane::Moves), [(0, 1), (1, 1), (2, 0), (3, 0)]);
-}
-
-/// Broker 3 hands a partition that broker 2 leads to this one, and another to broker 4: each gets half of its rate.
-#[test]
-fn those_who_take_over_from_a_living_node_share_its_rate() {
-    let (fixture, leader) = given();
-    fixture.add_broker(4, false);
-    let nodes = |ids: &[i32]| ids.iter().copied().map(NodeId).collect::<Arc<[NodeId]>>();
-    let hand_over = |index: i32, to: i32| {
-        let (image, index) = (fixture.image(), PartitionIndex(index));
-        let epoch = image.topic_by_id(MOVED).unwrap().partition(index).unwrap().partition_epoch;
-        let moving = Reassignment { origin: nodes(&[2, 3]), target: nodes(&[2, to]), is_automatic: false };
-        SetReplicas::new(MOVED, index, epoch, &nodes(&[2, to, 3]), Some(&moving)).into()
-    };
-    let of_all =
-        |name: &str, value: String| SetConfig::new(&ConfigResource::BrokerDefault, name, Some(value)).into();
-    let leaving =
-        MemberImage { id: NodeId(3), disk_id: DiskId(3), host: "h".to_owned(), kafka_port: 2, raft_port: 1 };
-    let rate = of_all("cluster.move.bytes.per.second", record().len().to_string());
-    apply(&fixture, vec![SetFormatVersion::new(3).into()]);
-    apply(
-        &fixture,
-        vec![AdmitNode::new(&leaving).into(), of_all(NODES_LEAVING_CONFIG, "3".to_owned()), rate],
-    );
-    let last = PartitionIndex(PARTITION_COUNT - 1);
-    apply(&fixture, vec![SetPartitionLeader::new(MOVED, last, Some(NodeId(3))).into()]);
-    apply(&fixture, vec![hand_over(0, 1), hand_over(last.get(), 4)]);
-    fixture.pass(1_000);
-    // A record takes a second at the whole rate. The first answer is to a request of a second ago.
-    leader.answer(0, &record(), 9);
-    fixture.pass(999);
-    leader.answer(1, &Bytes::new(), 9);
-    assert_eq!(leader.asked(2, Lane::Moves), [(1, 0), (2, 0), (3, 0)]);
-    fixture.pass(100);
-    leader.answer(1, &Bytes::new(), 9);
-    assert_eq!(leader.asked(2, Lane::Moves), [(0, 1), (1, 0), (2, 0), (3, 0)]);
 }
 
 /// The leader's high watermark waits for whoever has been at the end of its log, and producers with it.
