@@ -23,7 +23,7 @@ from quorum import last_told
 
 import report
 import wire
-from cluster import CLUSTERS_AT_ONCE, Cluster, Node, await_same_segments, catch_up, create_topics, eventually
+from cluster import CLUSTERS_AT_ONCE, Cluster, Node, await_same_segments, catch_up, create_topics, eventually, reassign
 from report import expect
 
 WHAT: dict[str, Path] = {"binary": Path("target/release/chronik-server")}
@@ -327,6 +327,25 @@ def a_dead_node_is_removed_and_refused_when_it_returns() -> None:
         is_removed(fourth)
 
 
+def a_dead_node_is_removed_although_a_partition_is_to_move_there() -> None:
+    with Cluster(WHAT["binary"], ids=[1, 2, 3, 4]) as cluster:
+        start_with_http(cluster)
+        await_founders(cluster)
+        first = cluster.nodes[0]
+        write(cluster, "kept", 1, 2, first)
+
+        def replicas() -> list[int]:
+            return first.metadata(["kept"]).topics["kept"][0].replicas
+
+        dead = next(node for node in reversed(cluster.nodes[1:]) if node.node_id not in replicas())
+        staying = replicas()[0]
+        dead.kill()
+        with first.connect() as connection:
+            eventually("it is to move", lambda: reassign(connection, "kept", 0, [staying, dead.node_id]) == 0)
+        tool(cluster, "node", "remove", str(dead.node_id), "--yes")
+        eventually("another has its place", lambda: len(replicas()) == 2 and dead.node_id not in replicas())
+
+
 def the_controller_and_another_node_leave_at_once() -> None:
     with Cluster(WHAT["binary"], [1, 2, 3, 4, 5]) as cluster:
         start_with_http(cluster)
@@ -376,6 +395,7 @@ CASES: list[Callable[[], None]] = [
     all_nodes_come_back_elsewhere,
     a_living_node_leaves_and_comes_back_as_a_new_one,
     a_dead_node_is_removed_and_refused_when_it_returns,
+    a_dead_node_is_removed_although_a_partition_is_to_move_there,
     all_that_keeps_a_node_is_told_at_once,
 ]
 # A race between two processes: run with --long, or by name.

@@ -135,7 +135,7 @@ pub fn holds_replicas(image: &MetadataImage, node: NodeId) -> bool {
 
 /// The next step of the nodes that leave, which the balance relieves of their partitions: those that hold nothing any more and do not
 /// vote are forgotten, one at a time. Internal topics that have more replicas than nodes stay get fewer, and a move that waits for
-/// such a node in vain is cancelled.
+/// such a node in vain becomes the balance's, which finds another node.
 pub fn next_removal(
     image: &MetadataImage,
     voters: &[NodeId],
@@ -149,9 +149,10 @@ pub fn next_removal(
     }
     let staying = image.members().filter(|member| !leaving.contains(&member.id)).count();
     let mut requested = RequestedReassignments::new(image, true, min_insync_of);
-    for (topic, index, _) in image.moving().filter(|(_, _, state)| waits_in_vain(image, &leaving, state)) {
-        // A cancel that would lose records is refused; the move stays then, and so does the node.
-        drop(requested.reassign(&topic.name, index, None));
+    for (topic, index, state) in image.moving().filter(|(_, _, state)| waits_in_vain(image, &leaving, state))
+    {
+        // No cancel: the new replicas may be the best copies by now, and the way back may need the node too.
+        requested.balance(topic, index, state.target());
     }
     for topic in image.topics().filter(|topic| is_internal_topic(&topic.name)) {
         for (index, partition) in topic.partitions() {

@@ -117,7 +117,7 @@ fn a_node_is_forgotten_when_it_holds_nothing_and_does_not_vote() {
 }
 
 #[test]
-fn a_move_that_waits_for_a_dead_node_is_cancelled_when_that_is_to_leave() {
+fn a_move_that_waits_for_a_dead_node_goes_to_the_balance_when_that_is_to_leave() {
     let log = cluster(4);
     topic(&log, "to-it", &[1, 2, 3], &[1, 2, 3]);
     topic(&log, "too-few", &[1, 2, 4], &[1, 2]);
@@ -134,7 +134,10 @@ fn a_move_that_waits_for_a_dead_node_is_cancelled_when_that_is_to_leave() {
     apply(&log, vec![FenceBroker::new(NodeId(4), None).into()]);
     apply(&log, next());
     let image = log.image();
-    assert_eq!(image.moving().map(|(topic, ..)| &*topic.name).collect::<Vec<_>>(), ["goes-on"]);
-    let back = image.topic("to-it").and_then(|topic| topic.partition(first)).unwrap();
-    assert_eq!(*back.replicas, [1, 2, 3].map(NodeId));
+    let moving = |name: &str| {
+        let state = image.topic(name).and_then(|topic| topic.partition(first)).unwrap();
+        (state.moving.as_ref().unwrap().is_automatic, state.replicas.len())
+    };
+    assert_eq!(["to-it", "too-few", "goes-on"].map(moving), [(true, 4), (true, 3), (false, 4)]);
+    assert_eq!(next(), []);
 }
