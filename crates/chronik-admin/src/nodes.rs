@@ -114,11 +114,15 @@ pub fn remove_node(
 ) -> Result<(), AdminError> {
     // Kafka stores a setting that it does not know, whatever its value, and nothing would come of it.
     let nonsense = (LEAVING.to_owned(), Some("no node".to_owned()));
-    if alter_configs(client, &Resource::AllNodes, &[nonsense], true, deadline).is_ok() {
-        return Err(AdminError::Wrong(format!(
-            "cannot remove node {node}: only Chronik hands a node's partitions over by itself; move them with \
-             kafka-reassign-partitions.sh"
-        )));
+    match alter_configs(client, &Resource::AllNodes, &[nonsense], true, deadline) {
+        Err(AdminError::Refused { .. }) => {}
+        Err(error) => return Err(error),
+        Ok(()) => {
+            return Err(AdminError::Wrong(format!(
+                "cannot remove node {node}: only Chronik hands a node's partitions over by itself; move them with \
+                 kafka-reassign-partitions.sh"
+            )));
+        }
     }
     let missing_room = missing_room(client, node, deadline)?;
     let mut leaving = leaving(client, deadline)?;
