@@ -81,7 +81,7 @@ from_checkout() {
 
 # A host of this name with a network of its own, a node on its loopback address, and an SSH server that lets this shell in.
 other_host() {
-    mkdir -p -m 700 home home/.ssh
+    mkdir -m 700 home home/.ssh
     # Client and server find the home directory there, whatever HOME says.
     echo "root:x:0:0::$PWD/home:/bin/sh" >passwd
     mount --bind passwd /etc/passwd

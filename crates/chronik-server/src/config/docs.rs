@@ -231,8 +231,8 @@ pub fn markdown() -> String {
          clients are told what `advertised.listeners` has for its name. Its protocol is PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL,\n\
          by its name or by `listener.security.protocol.map`. In a file `listener.name.external.` before a setting `ssl.`,\n\
          `sasl.enabled.mechanisms`, `sasl.jaas.config` or `max.connection.creation.rate` sets that for the listener EXTERNAL alone;\n\
-         before `sasl.oauthbearer.` or `connections.max.reauth.ms` it stops the start. With a `server.properties` an unset\n\
-         `num.partitions` is 1, as in Kafka.\n",
+         before a check of tokens or `connections.max.reauth.ms` it stops the start, unless all listeners have that value. With a\n\
+         `server.properties` an unset `num.partitions` is 1, as in Kafka.\n",
     );
     let mut section = "";
     for spec in OPTIONS {

@@ -48,7 +48,7 @@ pub(super) fn read_properties(values: &mut Values, path: &Path, text: &str) -> R
             continue;
         }
         refuse_code(&written(name), value)?;
-        refuse_for_listener(&written(name))?;
+        refuse_for_listener(&written(name), value, |name| properties.get(name).map(|text| text.trim()))?;
         let is_known = option(name).is_some() || translated_names().any(|translated| translated == name);
         if is_known || is_for_listener(name) || is_jaas(&written(name)) {
             values.set(name, Origin::File(path.to_owned()), value)?;
@@ -107,7 +107,10 @@ mod tests {
         for setting in ["sasl.oauthbearer.expected.audience", "connections.max.reauth.ms"] {
             let line = format!("listener.name.outside.oauthbearer.{setting}=1");
             refused(&line, &["for one listener", &format!("write it as {setting}")]);
+            read_properties(&mut Values::default(), Path::new("x"), &format!("{line}\n{setting}=1"))
+                .expect("the same");
         }
+        refused("sasl.oauthbearer.jwt.validator.class=com.example.Strict", &["runs no Java"]);
         refused("log.dirs=/a,/b", &["log.dirs in x"]);
         refused("node.id=7\nbroker.id=8", &["node.id in x is '7'", "broker.id in x is '8'"]);
     }

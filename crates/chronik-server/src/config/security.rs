@@ -33,10 +33,15 @@ const FOR_WHOLE_NODE: [&str; 2] = ["sasl.oauthbearer.", "connections.max.reauth.
 const CREATION_RATE: &str = "max.connection.creation.rate";
 
 /// Settings of Kafka's that name code of its user's, which would decide who comes in.
-const CODE: [&str; 3] =
-    ["principal.builder.class", "sasl.server.callback.handler.class", "ssl.engine.factory.class"];
-/// What Kafka names users by where nothing is set.
-const DEFAULT_BUILDER: &str = "DefaultKafkaPrincipalBuilder";
+const CODE: [&str; 4] = [
+    "principal.builder.class",
+    "sasl.oauthbearer.jwt.validator.class",
+    "sasl.server.callback.handler.class",
+    "ssl.engine.factory.class",
+];
+/// Kafka's own classes for these, which do what Chronik does.
+const KAFKAS_CODE: [&str; 3] =
+    ["DefaultKafkaPrincipalBuilder", ".DefaultJwtValidator", ".BrokerJwtValidator"];
 
 /// How a listener talks with clients, by Kafka's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,7 +107,7 @@ pub struct ListenerSettings {
 pub(super) fn refuse_code(written: &Written, text: &str) -> Result<(), ConfigError> {
     let name = written.name.strip_prefix(OF_LISTENER).unwrap_or(&written.name);
     let is_code = CODE.iter().any(|code| name.ends_with(code));
-    if is_code && !text.is_empty() && !text.ends_with(DEFAULT_BUILDER) {
+    if is_code && !text.is_empty() && !KAFKAS_CODE.iter().any(|class| text.ends_with(class)) {
         return Err(ConfigError::Unprotected(format!(
             "{written} is '{text}', but Chronik runs no Java, and would let in whoever that refuses; take the line out if \
              nobody relies on it"
@@ -112,10 +117,19 @@ pub(super) fn refuse_code(written: &Written, text: &str) -> Result<(), ConfigErr
 }
 
 /// Refuses a listener's own check of tokens or limit of sessions. Chronik has these for the whole node, and would let in more.
-pub(super) fn refuse_for_listener(written: &Written) -> Result<(), ConfigError> {
+/// `for_all` gives what the same file says for all listeners; a line that repeats that, or sets nothing, is let be.
+pub(super) fn refuse_for_listener<'a>(
+    written: &Written,
+    text: &str,
+    for_all: impl Fn(&str) -> Option<&'a str>,
+) -> Result<(), ConfigError> {
+    let is_lost = |setting: &str| {
+        let sets_nothing = text.is_empty() || (setting, text) == ("connections.max.reauth.ms", "0");
+        !sets_nothing && for_all(setting) != Some(text)
+    };
     let name = written.name.strip_prefix(OF_LISTENER).unwrap_or_default();
     let mut settings = FOR_WHOLE_NODE.iter().filter_map(|start| name.get(name.rfind(start)?..));
-    match settings.find(|setting| option(setting).is_some()) {
+    match settings.find(|setting| option(setting).is_some() && is_lost(setting)) {
         Some(setting) => Err(ConfigError::Unprotected(format!(
             "{written} is for one listener, but Chronik has this setting for all listeners together; write it as {setting}"
         ))),
