@@ -667,7 +667,7 @@ fn a_partition_moves_and_keeps_its_leader_and_its_epoch() {
     assert_eq!((moving.leader, moving.leader_epoch), (Some(NodeId(1)), LeaderEpoch(0)));
     assert!(moving.is_copying(NodeId(4)) && !moving.is_copying(NodeId(1)));
     assert_eq!(moving.settled_count(), 3);
-    let eligible = crate::PartitionImage { elr: nodes(&[4]).into(), ..crate::PartitionImage::clone(moving) };
+    let eligible = PartitionImage { elr: nodes(&[4]).into(), ..moving.clone() };
     assert!(!eligible.is_copying(NodeId(4)), "it was in sync, and may have to lead");
     let found: Vec<_> = moved.moving().map(|(topic, index, _)| (topic.id, index)).collect();
     assert_eq!(found, [(ORDERS, PartitionIndex(0))]);
