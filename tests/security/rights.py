@@ -134,22 +134,22 @@ class Quotas:
         expect(f"{took_s:.1f} s are at least three", took_s >= 3.0, True)
 
 
-def a_client_that_keeps_threads_busy_is_told_to_wait(binary: Path) -> None:
+def a_client_that_keeps_threads_busy_has_to_wait(binary: Path) -> None:
     """Its quota is a millionth of a thread: ten seconds of that are less than one request takes."""
     with (
         security.authority() as directory,
         security.broker(binary, directory, {}) as node,
         wire.Connection(node.bootstrap) as connection,
     ):
-
-        def throttle_ms() -> int:
-            return connection.ask(LIST_GROUPS, 1, b"").i32()
-
-        expect("without a quota", throttle_ms(), 0)
         eventually(
             "a quota", lambda: security.set_quota(connection, "client-id", None, "request_percentage", 1e-4) == 0
         )
-        eventually("an answer says how long to wait", lambda: throttle_ms() > 0)
+        begin = time.monotonic()
+        for _ in range(8):
+            connection.ask(LIST_GROUPS, 1, b"")
+        took_s = time.monotonic() - begin
+    # After each request the connection is not read for a second.
+    expect(f"{took_s:.1f} s are at least three", took_s >= 3.0, True)
 
 
 def an_address_over_its_rate_is_sent_away(binary: Path) -> None:
@@ -213,7 +213,7 @@ def main() -> int:
         ("acls are managed by kafka's tool", rights.acls_are_managed_by_kafkas_tool),
         ("quotas are managed by kafka's tool", quotas.quotas_are_managed_by_kafkas_tool),
         ("whoever ignores the answer is held to the quota", quotas.whoever_ignores_the_answer_is_held_to_the_quota),
-        ("a busy client waits", partial(a_client_that_keeps_threads_busy_is_told_to_wait, options.binary)),
+        ("a busy client waits", partial(a_client_that_keeps_threads_busy_has_to_wait, options.binary)),
         ("an address over its rate is sent away", partial(an_address_over_its_rate_is_sent_away, options.binary)),
         ("replicas have no limits", partial(replicas, secured=False)),
         ("replicas of a secured cluster have no limits", partial(replicas, secured=True)),
