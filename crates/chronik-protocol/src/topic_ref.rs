@@ -15,7 +15,7 @@ pub enum TopicRef {
 }
 
 /// The first version of Produce and of Fetch that names topics by id.
-pub(crate) const TOPIC_ID_VERSION: i16 = 13;
+pub const TOPIC_ID_VERSION: i16 = 13;
 
 impl TopicRef {
     pub(crate) fn write(

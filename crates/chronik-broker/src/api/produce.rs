@@ -19,7 +19,7 @@ use chronik_metadata::MetadataImage;
 use chronik_protocol::messages;
 use chronik_protocol::produce::{
     NodeEndpoint, ProducePartition, ProducePartitionResponse, ProduceRequest, ProduceResponse, ProduceTopic,
-    ProduceTopicResponse, RecordError, TopicRef,
+    ProduceTopicResponse, RecordError, TOPIC_ID_VERSION, TopicRef,
 };
 use chronik_protocol::records::{BatchHeader, parse_client_batch};
 use chronik_security::Resource as Secured;
@@ -46,8 +46,6 @@ const DESCRIBED_RECORDS_MAX: usize = 20;
 const ADMIN_CLIENT_ID: &str = "__admin_client";
 /// All replicas in sync.
 const ACKS_ALL: i16 = -1;
-/// The first version that names topics by their ids.
-const TOPIC_IDS_FROM: i16 = 13;
 
 /// One batch that passed the checks made here.
 struct Accepted {
@@ -475,7 +473,7 @@ impl UnderWay {
         if !code.is_retriable() {
             return;
         }
-        let topic = if self.version < TOPIC_IDS_FROM {
+        let topic = if self.version < TOPIC_ID_VERSION {
             TopicRef::Name(self.partition.topic.to_string())
         } else {
             TopicRef::Id(self.partition.topic_id)

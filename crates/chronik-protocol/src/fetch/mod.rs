@@ -11,4 +11,4 @@ pub use response::{
     Segment, SnapshotId,
 };
 
-pub use crate::topic_ref::{LeaderIdAndEpoch, NodeEndpoint, TopicRef};
+pub use crate::topic_ref::{LeaderIdAndEpoch, NodeEndpoint, TOPIC_ID_VERSION, TopicRef};

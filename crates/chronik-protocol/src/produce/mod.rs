@@ -9,4 +9,4 @@ mod response;
 pub use request::{ProducePartition, ProduceRequest, ProduceTopic};
 pub use response::{ProducePartitionResponse, ProduceResponse, ProduceTopicResponse, RecordError};
 
-pub use crate::topic_ref::{LeaderIdAndEpoch, NodeEndpoint, TopicRef};
+pub use crate::topic_ref::{LeaderIdAndEpoch, NodeEndpoint, TOPIC_ID_VERSION, TopicRef};

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use chronik_protocol::fetch::TOPIC_ID_VERSION;
 use chronik_protocol::messages::{FetchRequest, FetchResponse};
 use chronik_types::{BrokerEpoch, ErrorCode, LogIndex, MonotonicMs, NodeId, TopicId};
 
@@ -27,8 +28,6 @@ use crate::replication::ANY_REPLICA_READER;
 use rack::Rack;
 use read::{FetchLimits, Replica, Target, note_replica, read_all};
 
-/// The first version that identifies topics by id.
-const TOPIC_IDS_FROM: i16 = 13;
 /// The isolation level of consumers that want decided records only.
 const READ_COMMITTED: i8 = 1;
 
@@ -58,7 +57,7 @@ impl FetchPlan {
             return;
         }
         let image = broker.cluster.metadata.image();
-        let by_id = TOPIC_IDS_FROM <= context.version();
+        let by_id = TOPIC_ID_VERSION <= context.version();
         for target in &mut self.targets {
             let key = &target.key;
             let is_allowed = if by_id {
@@ -137,7 +136,7 @@ impl Api for Fetch {
             rack: Rack::of(broker, &context.connection, &request),
         };
         let is_stranger = replica.is_some() && limits.replica.is_none();
-        let by_id = version >= TOPIC_IDS_FROM;
+        let by_id = version >= TOPIC_ID_VERSION;
         let owner = broker.guard.session_owner(&context.connection);
         let (named, forgotten) = name_partitions(broker, &request, by_id);
         let session_request = SessionRequest {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use chronik_log::{FileRegion, ReadData};
 use chronik_protocol::fetch::{
     AbortedTransaction, EpochEndOffset, FetchPartitionResponse, FetchResponse, FetchTopicResponse, Payload,
-    Segment, TopicRef,
+    Segment, TOPIC_ID_VERSION, TopicRef,
 };
 use chronik_types::{ErrorCode, NodeId, Offset, PartitionIndex};
 
@@ -18,7 +18,7 @@ use crate::reply::{Response, ResponsePart};
 
 use super::rack::Rack;
 use super::read::{Outcome, Reading};
-use super::{FetchPlan, TOPIC_IDS_FROM, known_follower};
+use super::{FetchPlan, known_follower};
 
 /// Says that a consumer is to stay where it is.
 const NO_REPLICA: NodeId = NodeId(-1);
@@ -65,7 +65,7 @@ pub(super) fn fetched(broker: &Broker, context: RequestContext, plan: &FetchPlan
         send(context, FetchResponse { session_id, ..Default::default() });
         return;
     }
-    let by_id = context.version() >= TOPIC_IDS_FROM;
+    let by_id = context.version() >= TOPIC_ID_VERSION;
     let shared_session = match &plan.session {
         FetchContext::Sessionless => None,
         FetchContext::Full => {
