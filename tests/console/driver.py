@@ -64,11 +64,17 @@ def request(port: int, path: str, method: str = "GET", **headers: str) -> tuple[
     return answer.status, answer.headers, answer.read().decode(errors="replace")
 
 
-def check_both_themes(page: Page, what: str) -> None:
-    """The accessibility of a page as it is now, in dark and in light."""
+def themes(page: Page) -> Iterator[str]:
+    """Turn a page dark and then light, and name each theme while it holds."""
     for theme in ("dark", "light"):
         page.emulate_media(color_scheme=theme)
         page.locator(f"html[data-theme={theme}]").wait_for()
+        yield theme
+
+
+def check_both_themes(page: Page, what: str) -> None:
+    """The accessibility of a page as it is now, in dark and in light."""
+    for theme in themes(page):
         check_accessibility(page, f"{what} in {theme}")
 
 

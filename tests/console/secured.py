@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, admin
-from driver import PHONE, Console, check_accessibility
+from driver import PHONE, Console, check_accessibility, themes
 from playwright.sync_api import Browser, Page
 from ports import free_port, free_ports
 
@@ -205,9 +205,7 @@ class Suite:
         with console.page("topics/shop-a") as page:
             fill_in(page, "alice", "another")
             page.get_by_role("alert").get_by_text("The user or the password is wrong").wait_for()
-            for theme in ("dark", "light"):
-                page.emulate_media(color_scheme=theme)
-                page.locator(f"html[data-theme={theme}]").wait_for()
+            for theme in themes(page):
                 check_accessibility(page, f"the log-in in {theme}")
                 if self.pictures:
                     page.screenshot(path=self.pictures / f"login-{theme}.png")
