@@ -1,7 +1,7 @@
 //! A request that waits for several outcomes: of proposals to the metadata log, or of appends to partitions.
 //!
 //! The request is answered once: when the last outcome is there, or when the time that the client gave is up, with
-//! what is there by then. What is under way goes on; its outcomes reach nobody any more.
+//! the outcomes so far. Proposals and appends that are under way go on, and their outcomes are dropped.
 
 use std::sync::Arc;
 

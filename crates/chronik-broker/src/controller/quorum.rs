@@ -87,7 +87,7 @@ impl Controller {
         let view =
             QuorumView { leader: self.cluster.node_id(), voters: &quorum.voters, learners: &quorum.learners };
         let change = next_change(&members, self.cluster.config.cluster_voters_max, view, &health);
-        // By `settled_at` whoever lives has been heard of. A node that joins need not wait for that: it gets no vote.
+        // By `settled_at` the controller has heard from every living voter. A new learner need not wait for that: it has no vote.
         let is_join =
             matches!(change, Some(QuorumChange::AddLearner(node)) if !quorum.voters.contains(&node));
         if now < settled_at && !is_join {

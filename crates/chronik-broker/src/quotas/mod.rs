@@ -61,7 +61,7 @@ impl Quotas {
     }
 
     /// Has the client pay for the bytes of a request, where its API counts them; it is not read from for as long as it has to wait.
-    /// From here on the connection knows the quotas of whoever asks, who pays for the request's time too.
+    /// The connection remembers this client's quotas, and the request's time is charged to them afterwards.
     pub(crate) fn charge_request(&self, context: &RequestContext, amount: usize) {
         let Some(quotas) = self.of(context).filter(|_| context.quota == Quota::Produce) else { return };
         let Some(SpentQuota { rate, meter }) = quotas.of(QuotaKind::Produce) else { return };

@@ -367,7 +367,7 @@ impl Fixture {
         Remains { config: broker.cluster.config.clone(), metadata, clock, disk }
     }
 
-    /// Takes the node into service. One of a cluster stays a step before that, since nobody has assigned `__meta`.
+    /// Takes the node into service. A node of a cluster stays a step before that: the controller has not assigned `__meta`.
     fn entered(self) -> Self {
         let mut entry = Entry::default();
         self.node.enter_service(&mut entry, self.clock.now()).unwrap();

@@ -449,7 +449,7 @@ impl TlsStream {
         }
         ready!(Pin::new(&mut self.socket).poll_read(cx, &mut incoming))?;
         if incoming.filled().len() == self.undecrypted.len() {
-            // Requests have a length, so that nobody gains by cutting a connection off.
+            // Requests carry their length, so a connection that ends without `close_notify` cannot pass for a whole request.
             self.has_ended = true;
             return Poll::Ready(Ok(()));
         }
