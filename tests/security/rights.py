@@ -144,12 +144,13 @@ def a_client_that_keeps_threads_busy_has_to_wait(binary: Path) -> None:
         eventually(
             "a quota", lambda: security.set_quota(connection, "client-id", None, "request_percentage", 1e-4) == 0
         )
+        eventually("an answer names the longest wait", lambda: connection.ask(LIST_GROUPS, 1, b"").i32() == 1_000)
         begin = time.monotonic()
-        for _ in range(8):
-            connection.ask(LIST_GROUPS, 1, b"")
+        waits_ms = [connection.ask(LIST_GROUPS, 1, b"").i32() for _ in range(3)]
         took_s = time.monotonic() - begin
-    # After each request the connection is not read for a second.
-    expect(f"{took_s:.1f} s are at least three", took_s >= 3.0, True)
+    expect("the waits", waits_ms, [1_000] * 3)
+    # The first wait has begun before the clock was read.
+    expect(f"{took_s:.1f} s are about two at least", took_s >= 1.9, True)
 
 
 def an_address_over_its_rate_is_sent_away(binary: Path) -> None:

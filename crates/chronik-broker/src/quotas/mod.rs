@@ -60,14 +60,19 @@ impl Quotas {
         self.are_set.load(Ordering::Relaxed)
     }
 
-    /// Has the client pay for the bytes of a request, where its API counts them; it is not read from for as long as it has to wait.
-    /// The connection remembers this client's quotas, and the request's time is charged to them afterwards.
+    /// Has the client pay for the bytes of a request, where its API counts them, and wait for the time that earlier requests took.
+    /// The answer tells the longer of the two waits. The connection remembers this client's quotas for [`Self::spend_time`].
     pub(crate) fn charge_request(&self, context: &RequestContext, amount: usize) {
-        let Some(quotas) = self.of(context).filter(|_| context.quota == Quota::Produce) else { return };
-        let Some(SpentQuota { rate, meter }) = quotas.of(QuotaKind::Produce) else { return };
+        let Some(quotas) = self.of(context) else { return };
         let now = context.now.monotonic;
-        let throttle_ms = meter.spend(now.0, number(amount), *rate, BURST_MS);
-        mute(&context.connection, now, throttle_ms);
+        if let Some(SpentQuota { meter, .. }) = quotas.of(QuotaKind::Request) {
+            mute(&context.connection, now, meter.debt_ms(now.0, BURST_MS).min(REQUEST_THROTTLE_MS_MAX));
+        }
+        if context.quota == Quota::Produce
+            && let Some(SpentQuota { rate, meter }) = quotas.of(QuotaKind::Produce)
+        {
+            mute(&context.connection, now, meter.spend(now.0, number(amount), *rate, BURST_MS));
+        }
     }
 
     /// Has the client pay for an answer, unless it has to wait for that: it gets an empty one then.
@@ -92,13 +97,13 @@ impl Quotas {
         rate.map_or(i32::MAX, |rate| whole(rate * (number_of_ms(BURST_MS) / 1_000.0)).max(1))
     }
 
-    /// Has the client pay for the time that the broker's threads have had with it.
+    /// Has the client pay for the time that the broker's threads have had with a request. That request's answer may have gone, so
+    /// the next one tells the wait: 5.25 s of a quota of half a thread are 10.5 s, and 500 ms more than may be spent at once.
     pub(crate) fn spend_time(&self, now: MonotonicMs, connection: &Connection, seconds: f64) {
         // The quotas are those of its last request.
         let Some(quotas) = connection.quotas().filter(|_| self.are_set()) else { return };
         let Some(SpentQuota { rate, meter }) = quotas.of(QuotaKind::Request) else { return };
-        let throttle_ms = meter.spend(now.0, seconds * HUNDREDTHS, *rate, BURST_MS);
-        mute(connection, now, throttle_ms.min(REQUEST_THROTTLE_MS_MAX));
+        meter.spend(now.0, seconds * HUNDREDTHS, *rate, BURST_MS);
     }
 
     /// How long a connection from an address is held before it is closed, in milliseconds; `None` where it is welcome.

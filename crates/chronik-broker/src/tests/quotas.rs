@@ -178,14 +178,18 @@ fn threads_and_addresses_have_quotas_too() {
     assert!(!fixture.broker.has_quotas());
     set(&fixture, &user(None), "request_percentage", 50.0);
     be(&mut fixture, "al");
-    let _: HeartbeatResponse = fixture.call(4, &HeartbeatRequest::default());
     let now = MonotonicMs(0);
-    fixture.broker.spend_time(now, &fixture.connection, 5.0);
-    assert_eq!(fixture.connection.muted_until(), now, "half of a thread, for ten seconds");
+    let next_wait_after = |seconds| {
+        fixture.broker.spend_time(now, &fixture.connection, seconds);
+        let answer: HeartbeatResponse = fixture.call(4, &HeartbeatRequest::default());
+        (answer.throttle_time_ms, fixture.connection.muted_until())
+    };
+    assert_eq!(next_wait_after(0.0), (0, now));
+    assert_eq!(next_wait_after(5.0), (0, now), "half of a thread, for ten seconds");
     fixture.broker.spend_time(now, &fixture.connection, 0.25);
-    assert_eq!(fixture.connection.muted_until(), MonotonicMs(500));
-    fixture.broker.spend_time(now, &fixture.connection, 60.0);
-    assert_eq!(fixture.connection.muted_until(), MonotonicMs(1_000), "and never longer than that");
+    assert_eq!(fixture.connection.muted_until(), now, "a client waits only once it has been told");
+    assert_eq!(next_wait_after(0.0), (500, MonotonicMs(500)));
+    assert_eq!(next_wait_after(60.0), (1_000, MonotonicMs(1_000)), "and never longer than that");
 
     let [here, there] = ["127.0.0.1", "10.0.0.1"].map(|address| address.parse::<IpAddr>().unwrap());
     let of_address = QuotaEntity { ip: Some(QuotaName::from(Some("127.0.0.1"))), ..QuotaEntity::default() };
@@ -202,6 +206,7 @@ fn a_log_in_is_not_throttled() {
     come(&mut fixture, Access { mechanisms: Mechanism::ALL.into(), ..Access::default() });
     let _: ApiVersionsResponse = fixture.call(0, &ApiVersionsRequest::default());
     fixture.broker.spend_time(MonotonicMs(0), &fixture.connection, 60.0);
+    let _: ApiVersionsResponse = fixture.call(0, &ApiVersionsRequest::default());
     assert_eq!(fixture.connection.muted_until(), MonotonicMs(0));
 }
 
