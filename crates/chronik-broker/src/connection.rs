@@ -153,7 +153,7 @@ impl Connection {
     }
 
     /// Reads no request of the client until then. Of several throttles the longest counts.
-    pub(crate) fn mute(&self, until: MonotonicMs) {
+    pub fn mute(&self, until: MonotonicMs) {
         self.muted_until.fetch_max(until.0, Ordering::Relaxed);
     }
 

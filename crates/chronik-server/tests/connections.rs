@@ -15,8 +15,8 @@ use chronik_server::net::{
 use proptest::prelude::{Rng as _, RngExt as _};
 use proptest::test_runner::{RngAlgorithm, TestRng};
 use toy::{
-    CLOSE, Client, DROP, ECHO, LARGE, LAST, LATER, NODE, NOTHING, PANIC, PARK, RELEASE, SWALLOW, Server,
-    eventually, frame, pattern, pause,
+    CLOSE, Client, DROP, ECHO, LARGE, LAST, LATER, MUTE, NODE, NOTHING, PANIC, PARK, RELEASE, SWALLOW,
+    Server, eventually, frame, pattern, pause,
 };
 
 const MIB: usize = 1024 * 1024;
@@ -34,6 +34,25 @@ fn pipelined_requests_are_answered_in_order() {
     for n in 0..1_000_i32 {
         assert_eq!(client.receive(), (n, n.to_be_bytes().to_vec()));
     }
+}
+
+/// Some of these mutes end between the look at the socket and the choice of the next deadline.
+#[test]
+fn a_connection_is_read_again_whenever_its_mute_ends() {
+    let server = Server::start(Limits::default());
+    std::thread::scope(|threads| {
+        for _ in 0..8 {
+            let mut client = server.connect();
+            threads.spawn(move || {
+                for n in 0..500 {
+                    // The timer of the last mute has gone off by then, and does not wake the connection.
+                    std::thread::sleep(Duration::from_millis(3));
+                    client.send(MUTE, n, &[0; 4]);
+                    assert_eq!(client.receive().0, n);
+                }
+            });
+        }
+    });
 }
 
 #[test]

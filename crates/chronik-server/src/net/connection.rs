@@ -448,7 +448,10 @@ impl Task {
             let sent = self.poll_send(cx)?;
             self.check_end()?;
             self.run_held()?;
-            let received = self.closing.is_none()
+            // Read once for the socket and the timer: a mute that ended between the two would leave neither to wake the task.
+            let muted_ms = self.muted_ms();
+            let received = muted_ms == 0
+                && self.closing.is_none()
                 && self.place.phase() == Phase::Open
                 && self.has_room()
                 && self.poll_receive(cx, &mut turn)?;
@@ -459,7 +462,7 @@ impl Task {
             if collected || sent || received {
                 continue;
             }
-            if !self.poll_deadlines(cx)? && self.outbox.sleep(cx.waker(), self.can_take()) {
+            if !self.poll_deadlines(cx, muted_ms)? && self.outbox.sleep(cx.waker(), self.can_take()) {
                 return Ok(());
             }
         }
@@ -799,8 +802,8 @@ impl Task {
     }
 
     /// Sees to what has stopped moving. True if the task must look around once more before it sleeps.
-    fn poll_deadlines(&mut self, cx: &mut Context<'_>) -> Result<bool, CloseReason> {
-        let deadline = self.next_deadline()?;
+    fn poll_deadlines(&mut self, cx: &mut Context<'_>, muted_ms: u64) -> Result<bool, CloseReason> {
+        let deadline = self.next_deadline(muted_ms)?;
         if deadline < self.deadlines.sleep.deadline() {
             self.deadlines.sleep.as_mut().reset(deadline);
         }
@@ -808,13 +811,13 @@ impl Task {
             return Ok(false);
         }
         // It was armed for something that has moved since, or for what `next_deadline` finds to be over.
-        let deadline = self.next_deadline()?.max(Instant::now() + Duration::from_millis(1));
+        let deadline = self.next_deadline(muted_ms)?.max(Instant::now() + Duration::from_millis(1));
         self.deadlines.sleep.as_mut().reset(deadline);
         Ok(true)
     }
 
     /// When to look for a standstill next; an error if there is one now.
-    fn next_deadline(&mut self) -> Result<Instant, CloseReason> {
+    fn next_deadline(&mut self, muted_ms: u64) -> Result<Instant, CloseReason> {
         let now = Instant::now();
         let limits = &self.shared.limits;
         let idle = Duration::from_millis(limits.idle_ms_max);
@@ -833,9 +836,8 @@ impl Task {
             self.deadlines.frame_since = None;
             return Ok(now + Duration::from_millis(contended_ms.min(allowed_ms)));
         }
-        let muted_ms = self.muted_ms();
         if muted_ms != 0 {
-            // Whoever is not listened to is neither idle nor slow.
+            // A client that is not listened to is neither idle nor slow.
             self.deadlines.active_at = now;
             self.deadlines.frame_since = None;
             return Ok(now + Duration::from_millis(muted_ms));

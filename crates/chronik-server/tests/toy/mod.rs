@@ -46,6 +46,9 @@ pub const LAST: i16 = 11;
 /// Echoes; a connection that begins with it is another node's.
 pub const NODE: i16 = 12;
 
+/// Echoes, and has the connection muted until the next millisecond begins.
+pub const MUTE: i16 = 13;
+
 /// How long a test waits for something that must happen.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -92,7 +95,7 @@ impl Service for Toy {
         beginning.first_chunk().map(|api_key| i16::from_be_bytes(*api_key) == NODE)
     }
 
-    fn handle(&self, _now: Now, connection: &Arc<Connection>, mut frame: BytesMut, responder: Responder) {
+    fn handle(&self, now: Now, connection: &Arc<Connection>, mut frame: BytesMut, responder: Responder) {
         {
             let mut connections = self.connections.lock();
             if !connections.iter().any(|known| known.id == connection.id) {
@@ -112,6 +115,10 @@ impl Service for Toy {
         match api_key {
             SWALLOW => responder(answer(correlation, &u32::try_from(frame.len()).unwrap().to_be_bytes())),
             ECHO | LAST | NODE => responder(answer(correlation, &frame)),
+            MUTE => {
+                connection.mute(now.monotonic.plus_ms(1));
+                responder(answer(correlation, &frame));
+            }
             RELEASE => {
                 self.release();
                 responder(answer(correlation, &frame));
