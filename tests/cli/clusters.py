@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from ports import free_port
-from tool import Tool, rows
+from tool import PATIENT, Tool, rows
 
 import report
 from cluster import Cluster, eventually
@@ -54,10 +54,10 @@ def moves(tool: Tool) -> None:
     def replicas() -> Any:
         return tool.json("topic", "describe", "slow")["topics"][0]["partitions"][0]["replicas"]
 
-    tool.text("topic", "create", "slow", "-p", "1", "-r", "1", "follower.replication.throttled.replicas=*")
+    tool.text("topic", "create", "slow", "-p", "1", "-r", "1", "follower.replication.throttled.replicas=*", *PATIENT)
     for node in "123":
-        tool.text("config", "set", "follower.replication.throttled.rate=1000", "--node", node, "--yes")
-    tool.text("produce", "slow", given=(b"x" * 99_999 + b"\n") * 10 * MEGABYTES)
+        tool.text("config", "set", "follower.replication.throttled.rate=1000", "--node", node, "--yes", *PATIENT)
+    tool.text("produce", "slow", *PATIENT, given=(b"x" * 99_999 + b"\n") * 10 * MEGABYTES)
     (origin,) = replicas()
     tool.text("topic", "alter", "slow", "replicas=2", "--yes")
 
@@ -77,7 +77,7 @@ def moves(tool: Tool) -> None:
 
 def removal(is_kafka: bool, tool: Tool) -> None:
     """Kafka cannot hand a node's partitions over by itself, and Chronik keeps a node that three replicas need."""
-    tool.text("topic", "create", "wide", "-p", "1", "-r", "3")
+    tool.text("topic", "create", "wide", "-p", "1", "-r", "3", *PATIENT)
     words = "only Chronik" if is_kafka else "nodes would remain"
 
     def is_refused() -> bool:

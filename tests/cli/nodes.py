@@ -22,7 +22,7 @@ from typing import Any
 
 from namespaces import unshare
 from ports import free_port
-from tool import Tool, printed
+from tool import PATIENT, Tool, printed
 
 import report
 from cluster import Cluster, eventually
@@ -220,7 +220,7 @@ def three_nodes(binary: Path) -> None:
         tool.text("topic", "create", "notes", "-p", "3", "-r", "1")
         cluster.catch_up()
         tool.text("produce", "orders", given=b"x\n" * 600)
-        tool.text("group", "reset", "billing", "--topic", "orders", "--to", "start", "--yes")
+        tool.text("group", "reset", "billing", "--topic", "orders", "--to", "start", "--yes", *PATIENT)
         overview = tool.json("status", "--wait", "60s")
         expect("three nodes", [node["state"] for node in overview["nodes"]], ["ready"] * 3)
         expect("one controller", sum(node["is_controller"] for node in overview["nodes"]), 1)
@@ -255,8 +255,9 @@ def three_nodes(binary: Path) -> None:
         node.kill()
         eventually("it is named", lambda: "node 2 is away" in tool.text("status", code=10))
         expect("nobody else may stop", tool.json("status", "--without", "3", code=10)["is_well"], False)
-        expect("lag is complete", tool.json("group", "describe", "billing")["lag"], 600)
-        expect("records are there", len(tool.text("consume", "orders", "--from", "start").splitlines()), 600)
+        # The others load the groups of node 2 first.
+        eventually("lag is complete", lambda: tool.json("group", "describe", "billing")["lag"] == 600)
+        eventually("all records", lambda: len(tool.text("consume", "orders", "--from", "start").splitlines()) == 600)
         node.start()
         expect("all is well again", tool.json("status", "--wait", "90s")["is_well"], True)
 

@@ -23,6 +23,8 @@ from report import expect
 
 TIMEOUT_S = 150
 PRINTED_MAX = 2000
+# For a command that makes a new cluster do something for the first time.
+PATIENT = ("--timeout", "60s")
 
 
 class Tool:

@@ -23,7 +23,17 @@ from quorum import last_told
 
 import report
 import wire
-from cluster import CLUSTERS_AT_ONCE, Cluster, Node, await_same_segments, catch_up, create_topics, eventually, reassign
+from cluster import (
+    CLUSTERS_AT_ONCE,
+    Cluster,
+    Node,
+    await_same_segments,
+    catch_up,
+    create_topics,
+    eventually,
+    reassign,
+    write_everywhere,
+)
 from report import expect
 
 WHAT: dict[str, Path] = {"binary": Path("target/release/chronik-server")}
@@ -120,19 +130,7 @@ def write(cluster: Cluster, topic: str, partitions: int, factor: int, through: N
     """Make a topic, write a record to each partition, and see it on all replicas."""
     with through.connect() as connection:
         expect(f"create {topic}", create_topics(connection, {topic: (partitions, factor)})[topic], (0, None))
-    by_id = {node.node_id: node for node in cluster.nodes}
-    for index, partition in enumerate(through.metadata([topic]).topics[topic]):
-
-        def is_written(index: int = index) -> bool:
-            # The leader may hear of the topic a moment after the node that was asked to make it, and may be replaced.
-            leader = by_id.get(through.metadata([topic]).topics[topic][index].leader)
-            if leader is None:
-                return False
-            with leader.connect() as connection:
-                return wire.produce(connection, topic, wire.batch(b"value").encode(), partition=index, acks=-1)[0] == 0
-
-        eventually(f"{topic}-{index} is written to", is_written)
-        await_same_segments([by_id[node] for node in partition.replicas], topic, index)
+    write_everywhere(cluster, topic, through)
 
 
 def stops_with(node: Node, *parts: str) -> None:
@@ -163,7 +161,7 @@ def a_fourth_node_joins_by_an_address_and_serves() -> None:
         cluster.wait_until_ready()
         write(cluster, "wide", 4, 4, fourth)
         expect("one cluster", len({node.metadata([]).cluster_id for node in cluster.nodes}), 1)
-        expect("voters", (voter_count(cluster), roles(cluster)[4]), (3, "learns"))
+        eventually("three vote", lambda: (voter_count(cluster), roles(cluster)[4]) == (3, "learns"))
         # All go on as they were started, in any order, with and without the others.
         for node in [fourth, *cluster.nodes[:3]]:
             expect("exit code", node.stop(), 0)
@@ -298,10 +296,10 @@ def a_living_node_leaves_and_comes_back_as_a_new_one() -> None:
         write(cluster, "kept", 4, 3, cluster.nodes[0])
         tool(cluster, "node", "remove", "4", "--yes")
         catch_up([node.bootstrap for node in cluster.nodes[:3]])
-        expect("members", sorted(members(cluster)), [1, 2, 3])
         is_removed(fourth)
-        # Its disk is refused at each start, also where nobody is told of that before.
         expect("exit code", fourth.stop(), 0)
+        expect("members", sorted(members(cluster)), [1, 2, 3])
+        # Its disk is refused at each start, also where nobody is told of that before.
         fourth.spawn()
         is_removed(fourth)
         expect("exit code", fourth.stop(), 0)

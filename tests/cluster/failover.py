@@ -43,7 +43,7 @@ from rolling import Producer, all_in_sync, led_by
 
 import report
 import wire
-from cluster import Cluster, Node, create_topics, eventually, metadata, topic_id
+from cluster import Cluster, Node, await_leader, create_topics, eventually, metadata, topic_id
 from kafka_cluster import KafkaCluster, KafkaNode
 from report import expect
 
@@ -341,8 +341,7 @@ class Asked:
 
     def leader_by(self, node: Node) -> Node:
         """The leader that a node tells in its metadata."""
-        leader = node.metadata([TOPIC]).topics[TOPIC][0].leader
-        return next(node for node in self.cluster.nodes if node.node_id == leader)
+        return await_leader(self.cluster, node, TOPIC, 0)
 
     def next_leader(self) -> Node:
         """Who leads instead, when both others know."""
@@ -396,6 +395,8 @@ def errors_name_who_leads_after_a_stop() -> None:
     with Cluster(OPTIONS["binary"], settings=SETTINGS) as cluster:
         asked = Asked(cluster)
         with asked.old.connect() as connection:
+            # Answered, so that the leader has taken the connection before it stops.
+            metadata(connection, [TOPIC])
             # It waits at the leader for records until that hands over.
             asked.send_fetch(connection, 25_000)
             asked.old.stop()

@@ -174,7 +174,8 @@ class Reader(Worker):
 
     def read_count(self) -> int:
         """How many records were read, those that came again aside."""
-        return sum((following - partition) // PARTITIONS for partition, following in self.next_numbers.items())
+        # A copy, since readers add partitions meanwhile.
+        return sum((following - partition) // PARTITIONS for partition, following in self.next_numbers.copy().items())
 
 
 def stolen_s() -> float:

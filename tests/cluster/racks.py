@@ -23,7 +23,7 @@ from ports import free_ports
 from rolling import Producer, all_in_sync
 
 import report
-from cluster import Cluster, Node, create_topics, eventually
+from cluster import Cluster, Node, await_leader, create_topics, eventually
 from report import expect
 
 WHAT = {"binary": Path("target/release/chronik-server")}
@@ -103,7 +103,7 @@ def a_consumer_reads_in_its_rack_and_loses_nothing_with_the_replica_there() -> N
         with cluster.nodes[0].connect() as connection:
             expect("the topic is made", create_topics(connection, {TOPIC: (1, 3)})[TOPIC][0], 0)
         all_in_sync(cluster, [TOPIC])
-        leader = cluster.nodes[0].metadata([TOPIC]).topics[TOPIC][0].leader
+        leader = await_leader(cluster, cluster.nodes[0], TOPIC, 0).node_id
         near, far = [node for node in cluster.nodes if node.node_id != leader]
 
         producer = Producer(cluster.bootstrap, TOPIC, True)

@@ -21,6 +21,7 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Callable
+from functools import partial
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
@@ -29,7 +30,7 @@ from followers import PACE_S, Follower, following, produce_answer, produce_body
 
 import report
 import wire
-from cluster import CLUSTERS_AT_ONCE, Cluster, Node, await_same_segments, create_topics, eventually
+from cluster import CLUSTERS_AT_ONCE, Cluster, Node, await_leader, await_same_segments, create_topics, eventually
 from report import expect
 
 WHAT: dict[str, Any] = {"binary": Path("target/release/chronik-server"), "kills": 5}
@@ -174,9 +175,7 @@ def started(cluster: Cluster, topic: str) -> None:
 
 def leader_of(cluster: Cluster, topic: str, index: int) -> Node:
     """The node that leads a partition."""
-    node = next(cluster.running())
-    wanted = node.metadata([topic]).topics[topic][index].leader
-    return next(node for node in cluster.nodes if node.node_id == wanted)
+    return await_leader(cluster, next(cluster.running()), topic, index)
 
 
 def all_in_sync(cluster: Cluster, topic: str) -> None:
@@ -324,7 +323,7 @@ def a_replica_that_lacks_records_before_its_end_gets_them_again() -> None:
             victim.spawn()
             victim.wait_until_ready()
             all_in_sync(cluster, "holes")
-            expect("it says so", victim.log_since(position).count("records are missing from there"), 2)
+            eventually("it says so", lambda: victim.log_since(position).count("records are missing from there") == 2)
             load.check()
         replicas_are_the_same(cluster, "holes")
 
@@ -483,7 +482,7 @@ def records_that_rot_are_repaired() -> None:
         spoil(leader, (1, 3))
         # Somebody has to read it, or a day to pass. Whoever does so first is told that it is damaged.
         eventually("all are read", lambda: read_rotten(cluster) == values)
-        expect("the leader has repaired its disk", repair_count(leader), 2)
+        eventually("the leader has repaired its disk", lambda: repair_count(leader) == 2)
         # After a kill the next process reads what was written last anyway, and fetches what follows the damage.
         follower.stop()
         spoil(follower, (2, 4, 5))
@@ -534,13 +533,14 @@ def fill(cluster: Cluster) -> None:
     """Write a lot to every partition of `bulk`."""
     # The same batch again and again: its sum covers neither offset nor epoch.
     records = wire.batch(bytes(BULK_BATCH_BYTES)).encode()
-    places = cluster.nodes[0].metadata(["bulk"]).topics["bulk"]
-    for node in cluster.nodes:
-        with node.connect() as connection:
-            for index in [index for index, place in enumerate(places) if place.leader == node.node_id]:
-                body = produce_body("bulk", index, 30_000, records)
-                for _ in range(BULK_BATCHES):
-                    expect("bulk is written", produce_answer(connection.ask(wire.PRODUCE, 10, body)).code, 0)
+
+    def is_written(index: int) -> bool:
+        with leader_of(cluster, "bulk", index).connect() as connection:
+            body = produce_body("bulk", index, 30_000, records)
+            return all(produce_answer(connection.ask(wire.PRODUCE, 10, body)).code == 0 for _ in range(BULK_BATCHES))
+
+    for index in range(BULK_PARTITIONS):
+        eventually(f"bulk-{index} is written", partial(is_written, index))
 
 
 def sync(node: Node, topic: str) -> None:

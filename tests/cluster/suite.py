@@ -21,6 +21,7 @@ import time
 import urllib.request
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -41,6 +42,7 @@ from cluster import (
     grow_topic,
     is_up,
     metadata,
+    write_everywhere,
 )
 from daemon import Chronik
 from report import expect
@@ -445,7 +447,9 @@ def configs_change_through_followers() -> None:
         with follower.connect() as connection:
             expect("create", create_topics(connection, {"set": (1, 3)})["set"][0], 0)
         about = ["--entity-type", "topics", "--entity-name", "set"]
+        cluster.catch_up()
         tool(follower, kafka_tools.CONFIGS, "--alter", "--add-config", "retention.ms=4321", *about)
+        cluster.catch_up()
         for node in cluster.nodes:
             text = tool(node, kafka_tools.CONFIGS, "--describe", *about)
             expect(f"node {node.node_id} knows the config", "retention.ms=4321" in text, True)
@@ -454,15 +458,13 @@ def configs_change_through_followers() -> None:
 def the_quorum_is_told_on_every_node() -> None:
     with Cluster(BINARY) as cluster:
         cluster.start()
-        leader = cluster.leader().node_id
 
         def ask(node: Node, what: str) -> str:
             return tool(node, kafka_tools.METADATA_QUORUM, "describe", what)
 
-        with ThreadPoolExecutor(3) as threads:
-            statuses = list(threads.map(lambda node: ask(node, "--status"), cluster.nodes))
-            replications = list(threads.map(lambda node: ask(node, "--replication"), cluster.nodes))
-        for status, replication in zip(statuses, replications, strict=True):
+        def is_told_by(node: Node) -> bool:
+            leader = cluster.leader().node_id
+            status, replication = ask(node, "--status"), ask(node, "--replication")
             expect("leader", re.findall(r"LeaderId:\s+(\d+)", status), [str(leader)])
             expect("lag", re.findall(r"MaxFollowerLag:\s+(\d+)", status), ["0"])
             for port in cluster.raft_ports:
@@ -471,6 +473,11 @@ def the_quorum_is_told_on_every_node() -> None:
             expect("nodes", sorted(int(row[0]) for row in rows), [1, 2, 3])
             expect("leader's row", [int(row[0]) for row in rows if row[5] == "Leader"], [leader])
             expect("ends", len({row[1] for row in rows}), 1)
+            return True
+
+        # A follower may still be writing the entries that found the cluster.
+        for node in cluster.nodes:
+            eventually(f"node {node.node_id} tells the quorum", partial(is_told_by, node))
 
 
 def only_leaders_serve_partitions() -> None:
@@ -501,6 +508,8 @@ def restarts_change_nothing() -> None:
             expect("create", create_topics(connection, {"kept": (9, 3)})["kept"][0], 0)
         everywhere(cluster, "kept", table(ROUND_ROBIN))
         cluster_id = cluster.nodes[0].metadata([]).cluster_id
+        for node in cluster.nodes:
+            wrote(node, "Assigned partition kept/", 9)
         sizes = {node.node_id: node.log_size() for node in cluster.nodes}
 
         def check(how: str) -> None:
@@ -690,12 +699,16 @@ def brokers_are_fenced_once_and_return_once() -> None:
             time.sleep(1)
             expect("fenced once, until it returns", said(node, positions), wanted)
 
+        def await_words(words: str, positions: dict[Node, int]) -> None:
+            eventually(words, lambda: any(words in each.log_since(position) for each, position in positions.items()))
+
+        for node in cluster.nodes:
+            await_words(f"Unfencing broker {node.node_id}", dict.fromkeys(cluster.nodes, 0))
         for index, node in enumerate(cluster.followers()):
             sizes = {each: each.log_size() for each in cluster.nodes}
             node.kill() if index else node.stop()
             eventually("it is fenced", lambda: is_fenced(node))  # noqa: B023
-            logs = "".join(each.log_since(position) for each, position in sizes.items())
-            expect("its end is noticed", f"Fencing broker {node.node_id}: its process has ended" in logs, True)
+            await_words(f"Fencing broker {node.node_id}: its process has ended", sizes)
             # Beyond the session timeout, which ends too.
             time.sleep(2.5)
             expect("and no more is said of it", said(node, sizes), [f"Fencing broker {node.node_id}"])
@@ -728,8 +741,7 @@ def a_follower_far_behind_catches_up_by_snapshot() -> None:
         away.spawn()
         cluster.wait_until_ready()
         eventually("the same topics", lambda: tells_the_same(away, busy))
-        taken = lines_of(away.log_since(size), "metadata snapshot installed")
-        expect("a snapshot was taken", len(taken) >= 1, True)
+        eventually("a snapshot was taken", lambda: "metadata snapshot installed" in away.log_since(size))
         with away.connect() as connection:
             expect("and it works", create_topics(connection, {"again": (3, 3)})["again"][0], 0)
 
@@ -883,7 +895,7 @@ def a_replica_that_is_killed_with_a_full_disk_comes_back_into_sync() -> None:
             cluster.wait_until_ready()
             is_in_sync = lambda: 3 in node.metadata(["filling"]).topics["filling"][0].isr  # noqa: E731
             eventually("it is in sync", is_in_sync)
-            expect("written", wire.produce(connection, "filling", wire.batch(b"value").encode())[0], 0)
+            eventually("written", lambda: wire.produce(connection, "filling", wire.batch(b"value").encode())[0] == 0)
 
 
 def nodes_that_are_all_killed_with_full_disks_make_room_by_themselves() -> None:
@@ -1061,17 +1073,6 @@ def a_data_directory_remembers_whose_it_is() -> None:
 # --- how nodes reach each other
 
 
-def write_everywhere(cluster: Cluster, topic: str) -> None:
-    """Write a record to each partition, and see it on all nodes."""
-    about = next(cluster.running()).metadata([topic]).topics[topic]
-    by_id = {node.node_id: node for node in cluster.nodes}
-    for index, partition in enumerate(about):
-        with by_id[partition.leader].connect() as connection:
-            code, _ = wire.produce(connection, topic, wire.batch(b"value").encode(), partition=index, acks=-1)
-        expect(f"produce to {topic}-{index}", code, 0)
-        await_same_segments(cluster.nodes, topic, index)
-
-
 def records_are_replicated_though_nodes_cannot_reach_what_clients_are_told() -> None:
     nowhere = free_ports(1)[0]
     with Cluster(BINARY, settings={"CHRONIK_ADVERTISE": f"localhost:{nowhere}"}) as cluster:
@@ -1096,7 +1097,7 @@ def clients_leave_room_for_other_nodes() -> None:
             returning.kill()
             returning.spawn()
             records = wire.batch(b"value").encode()
-            expect("produce", wire.produce(connection, "orders", records, acks=-1)[0], 0)
+            eventually("produce", lambda: wire.produce(connection, "orders", records, acks=-1)[0] == 0)
             await_same_segments(cluster.nodes, "orders", 0)
 
 

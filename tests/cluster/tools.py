@@ -149,6 +149,8 @@ def an_operator_takes_a_leader_that_lacks_records() -> None:
         three.spawn()
         eventually("two nodes are there", lambda: leaders(one, "risky")[1] == -1)
         three.wait_until_ready()
+        # Node 1 was alone, and names no leader of its own partitions until it has contact again.
+        cluster.catch_up()
         for node in (one, three):
             for index in (1, 4):
                 eventually("it waits for node 2", leaderless(node, "risky", index))
@@ -209,6 +211,7 @@ def a_leader_that_lacks_records_is_elected_when_configs_come_to_allow_it() -> No
         three.kill()
         for topic in topics:
             eventually("node 3 leaves the ISR", isr_is(two, topic, index, [2]))
+            cluster.catch_up()
             expect("written to node 2 alone", written(two, topic, index), (0, 1))
         two.kill()
         three.spawn()

@@ -22,6 +22,9 @@ from daemon import STOP_TIMEOUT_S, Chronik, answers
 
 # Cases with clusters of their own that run side by side: most of the time they wait.
 CLUSTERS_AT_ONCE = 4
+# Where the clusters' data lies, if not in the directory for temporary files. On a disk that a build writes to, one sync
+# can outlast the election timeout of 500 ms, and the cluster then rightly elects another controller amid a case.
+CLUSTERS_IN = os.environ.get("CLUSTERS_IN") or None
 FORBIDDEN = ("Failed to elect leader", "Failed to propose", "panicked")
 
 Answer = TypeVar("Answer")
@@ -316,7 +319,7 @@ class Cluster:
         settings: dict[str, str] | None = None,
         host: str = "localhost",
     ) -> None:
-        self.directory = Path(tempfile.mkdtemp(prefix="chronik-cluster-"))
+        self.directory = Path(tempfile.mkdtemp(prefix="chronik-cluster-", dir=CLUSTERS_IN))
         numbers = ids or [1, 2, 3]
         ports = free_ports(2 * len(numbers))
         self.kafka_ports, self.raft_ports = ports[: len(numbers)], ports[len(numbers) :]
@@ -426,6 +429,33 @@ def await_same_segments(nodes: list[Node], topic: str, index: int) -> None:
         return len(copies[0]) > 0 and copies.count(copies[0]) == len(copies)
 
     eventually(f"the replicas of {topic}-{index} are the same", are_equal)
+
+
+def write_everywhere(cluster: Cluster, topic: str, through: Node | None = None) -> None:
+    """Write a record to each partition, at the leader that one node names, and see it on all replicas."""
+    asked = through or next(cluster.running())
+    by_id = {node.node_id: node for node in cluster.nodes}
+
+    def is_written(index: int) -> bool:
+        # A node in service may lead nothing yet, and may hand a partition back to its preferred leader at any time.
+        leader = by_id.get(asked.metadata([topic]).topics[topic][index].leader)
+        if leader is None:
+            return False
+        with leader.connect() as connection:
+            return wire.produce(connection, topic, wire.batch(b"value").encode(), partition=index, acks=-1)[0] == 0
+
+    eventually(f"node {asked.node_id} knows {topic}", lambda: asked.metadata([topic]).topics[topic])
+    for index, partition in enumerate(asked.metadata([topic]).topics[topic]):
+        eventually(f"{topic}-{index} is written to", partial(is_written, index))
+        await_same_segments([by_id[node] for node in partition.replicas], topic, index)
+
+
+def await_leader(cluster: Cluster, asked: Node, topic: str, index: int) -> Node:
+    """The leader of a partition, once a node names one: a leader without contact to its cluster names none."""
+    by_id = {node.node_id: node for node in cluster.nodes}
+    return retried(
+        lambda: by_id[asked.metadata([topic]).topics[topic][index].leader], lambda error: isinstance(error, LookupError)
+    )
 
 
 def is_up(node: Node) -> bool:

@@ -29,6 +29,8 @@ METADATA_QUORUM = "org.apache.kafka.tools.MetadataQuorumCommand"
 DUMP_LOG = "org.apache.kafka.tools.DumpLogSegments"
 VERIFIABLE_PRODUCER = "org.apache.kafka.tools.VerifiableProducer"
 VERIFIABLE_CONSUMER = "org.apache.kafka.tools.VerifiableConsumer"
+# The console producer gives a request 1.5 s, and a record four requests.
+PATIENT_PRODUCER = ["--request-timeout-ms", "60000"]
 # They call System.exit, and say the last things in shutdown hooks of the JVM.
 OWN_PROCESS = {VERIFIABLE_PRODUCER, VERIFIABLE_CONSUMER}
 

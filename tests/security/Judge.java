@@ -237,7 +237,12 @@ public final class Judge {
             var id = (DescribeTransactionsResponseData) admin.call(ApiKeys.DESCRIBE_TRANSACTIONS, 0, ids);
             var producer = (InitProducerIdResponseData) admin.call(ApiKeys.INIT_PRODUCER_ID, 4,
                 new InitProducerIdRequestData().setTransactionalId(null));
-            if (producer.errorCode() == 0 && group.groups().get(0).errorCode() == 0
+            // Lists need every partition of the coordinators.
+            var allGroups = (ListGroupsResponseData) admin.call(ApiKeys.LIST_GROUPS, 4, new ListGroupsRequestData());
+            var allIds = (ListTransactionsResponseData) admin.call(ApiKeys.LIST_TRANSACTIONS, 1,
+                new ListTransactionsRequestData());
+            if (allGroups.errorCode() == 0 && allIds.errorCode() == 0
+                && producer.errorCode() == 0 && group.groups().get(0).errorCode() == 0
                 && !LOADING.contains(id.transactionStates().get(0).errorCode())) {
                 return;
             }

@@ -85,7 +85,7 @@ def java(node: Chronik, given: dict[str, str], tool: str, *arguments: str) -> tu
 def round_trip(node: Chronik, client: str, given: dict[str, str]) -> str:
     """What a client reads back."""
     if client == "java":
-        java(node, given, "ConsoleProducer")
+        java(node, given, "ConsoleProducer", *kafka_tools.PATIENT_PRODUCER)
         first = ["--partition", "0", "--offset", "0", "--max-messages", "1"]
         return java(node, given, "consumer.ConsoleConsumer", *first)[1]
     run = partial(subprocess.check_output, input=given["KAFKA_TOPIC"], env=os.environ | given, text=True, timeout=120)

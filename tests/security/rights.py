@@ -27,6 +27,7 @@ from report import expect, run
 ACLS = "org.apache.kafka.tools.AclCommand"
 PRODUCER = "org.apache.kafka.tools.ConsoleProducer"
 CONSUMER = "org.apache.kafka.tools.consumer.ConsoleConsumer"
+TOPIC_EXISTS = 36
 LIST_GROUPS = 16
 wire.FIRST_FLEXIBLE[LIST_GROUPS] = 3
 # What a client may send at once after a rest, in seconds of its quota.
@@ -60,6 +61,7 @@ class Rights:
         """Have a user write one record; what the tool says."""
         arguments = ["--bootstrap-server", self.broker.bootstrap, "--topic", topic]
         arguments += ["--command-config", self.user(user), "--command-property", "max.block.ms=60000"]
+        arguments += kafka_tools.PATIENT_PRODUCER
         _, output, errors = kafka_tools.call(self.libs, PRODUCER, *arguments, given="value\n")
         return output + errors
 
@@ -181,7 +183,7 @@ def replicas_stay_in_sync_while_clients_have_used_up_every_limit(binary: Path, s
         if secured:
             expect("the log-in", security.log_in(admin, "admin", security.PASSWORD), 0)
         eventually("a quota", lambda: security.set_quota(admin, "client-id", None, "consumer_byte_rate", 1_000) == 0)
-        expect("the topic", create_topics(admin, {"copied": (3, 3)})["copied"][0], 0)
+        eventually("the topic", lambda: create_topics(admin, {"copied": (3, 3)})["copied"][0] in (0, TOPIC_EXISTS))
         megabyte = wire.batch(bytes(1_000_000)).encode()
 
         def is_committed_by_all() -> bool:

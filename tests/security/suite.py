@@ -102,9 +102,11 @@ def restart(node: Node, settings: dict[str, str], lives: int) -> None:
 
 def refuses_to_start(node: Node, words: str) -> None:
     """Check that a node ends by itself, and says why."""
+    position = node.log_size()
     node.spawn()
     eventually("the node ends", lambda: not node.alive())
-    expect(f"it says {words!r}", words in node.log_tail(), True)
+    said = node.log_since(position)
+    expect(f"{words!r} in {said[-400:]!r}", words in said, True)
 
 
 def one_secret_secures_a_cluster_that_loses_its_leader() -> None:
@@ -121,7 +123,8 @@ def one_secret_secures_a_cluster_that_loses_its_leader() -> None:
         leader.settings["CHRONIK_CLUSTER_SECRET"] = SECRET[::-1]
         refuses_to_start(leader, "CHRONIK_CLUSTER_SECRET is another")
         leader.settings["CHRONIK_CLUSTER_SECRET"] = ""
-        refuses_to_start(leader, "CHRONIK_SECURITY=off")
+        # It says so itself, or the others do, where it was killed before its disk knew of the commit.
+        refuses_to_start(leader, "CHRONIK_CLUSTER_SECRET")
         leader.settings |= secret
         leader.spawn()
         await_ready(leader, 2)

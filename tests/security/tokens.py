@@ -26,7 +26,7 @@ from ports import free_ports
 import report
 from cluster import eventually
 from report import expect
-from security import PASSWORD, authority, await_line, broker
+from security import PASSWORD, authority, broker
 
 WHAT: dict[str, Path] = {}
 ISSUER, AUDIENCE = "https://issuer.example", "kafka"
@@ -154,12 +154,17 @@ def tokens_let_their_users_in_once_the_issuer_answers() -> None:
             with issuer.published(directory, keys_port):
                 eventually("the keys are read", lambda: is_written(address, good, "first"), 60)
                 other = partial(issuer.token, "svc", "somebody-else")
-                expect("a record by a token for others", is_written(address, other, "never"), False)
-                await_line(node, r"the token is for others \(aud\)")
+
+                def is_refused() -> bool:
+                    if is_written(address, other, "never"):
+                        raise RuntimeError("a token for others is taken")
+                    return "the token is for others (aud)" in node.log_path.read_text()
+
+                eventually("a token for others is refused", is_refused)
             # The keys that are known count on.
             eventually("a record without the issuer", lambda: is_written(address, good, "more"))
             log = node.log_path.read_text()
-            expect("no token is in the log", "eyJ" in log, False)
+            expect("no token is in the log", good().split(".")[0] in log, False)
 
 
 def main() -> int:
