@@ -7,6 +7,22 @@ OUTCOMES=$LOGS/outcomes
 # How many units have ended so.
 count() { grep -c "^$1 " "$OUTCOMES" || true; }
 
+# Whether /dev/shm has room for the data of all clusters that run at once; one case alone writes 3 GB.
+has_memory_for_clusters() {
+    local free_kib
+    free_kib=$(df --output=avail /dev/shm 2>/dev/null | tail -n 1)
+    [ -w /dev/shm ] && [ "${free_kib:-0}" -ge $((6 << 20)) ]
+}
+
+# Say once more, in short, which units and cases have failed: a CI may show only the end of a long output.
+repeat_failures() {
+    local name
+    while read -r _ name; do
+        echo "FAILED $name"
+        { grep -E -m 4 '^not ok|^error|\.\.\. FAILED$' "$LOGS/$name.log" || tail -n 4 "$LOGS/$name.log"; } | cut -c1-300 | sed 's/^/    /'
+    done < <(grep '^failed ' "$OUTCOMES")
+}
+
 # Run the build, then the units that need it side by side, then what looks at what those have left.
 run_units() {
     local unit computing=() waiting=() last=()

@@ -132,7 +132,7 @@ execute_unit() {
         chaos-checker) PYTHONPATH=$PYTHONPATH:tests/chaos python3 -m unittest discover -s tests/chaos -p 'test_*.py' ;;
         chaos)
             # What is there when the time is up is judged, with a CRC-32C that is not Python's own.
-            timeout --kill-after=900 $((UNIT_S_MAX + CHAOS_FAULTS * 60 + CHAOS_RECORDS / 1000)) \
+            CLUSTERS_IN="" timeout --kill-after=900 $((UNIT_S_MAX + CHAOS_FAULTS * 60 + CHAOS_RECORDS / 1000)) \
                 "$python/kafka-python/bin/python" tests/chaos/run.py \
                 --binary "$BINARY" --venvs "$python" --libs "$KAFKA_LIBS" \
                 --faults "$CHAOS_FAULTS" --records "$CHAOS_RECORDS" --seed "$CHAOS_SEED" ${is_long:+--long}
