@@ -164,7 +164,7 @@ def tokens_let_their_users_in_once_the_issuer_answers() -> None:
             # The keys that are known count on.
             eventually("a record without the issuer", lambda: is_written(address, good, "more"))
             log = node.log_path.read_text()
-            expect("no token is in the log", good().split(".")[0] in log, False)
+            expect("no token is in the log", good()[0].split(".")[0] in log, False)
 
 
 def main() -> int:
