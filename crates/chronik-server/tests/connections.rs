@@ -46,7 +46,7 @@ fn a_connection_is_read_again_whenever_its_mute_ends() {
             threads.spawn(move || {
                 for n in 0..500 {
                     // The timer of the last mute has gone off by then, and does not wake the connection.
-                    std::thread::sleep(Duration::from_millis(3));
+                    pause(3);
                     client.send(MUTE, n, &[0; 4]);
                     assert_eq!(client.receive().0, n);
                 }
