@@ -28,7 +28,7 @@ from network import Network, Unavailable
 import kafka_tools
 import report
 import wire
-from cluster import CLUSTERS_AT_ONCE, Cluster, Node, await_same_segments, create_topics, eventually
+from cluster import CLUSTERS_AT_ONCE, Cluster, Node, await_leader, await_same_segments, create_topics, eventually
 from report import expect
 
 WHAT = {"binary": Path("target/release/chronik-server"), "libs": Path(".cache/kafka/libs")}
@@ -180,16 +180,15 @@ class Three:
         """What a consumer gets that knows the live nodes only: offsets and values, so many or perhaps more."""
         kafka: Any = importlib.import_module("kafka")
         consumer = kafka.KafkaConsumer(
-            self.topic,
-            bootstrap_servers=[node.bootstrap for node in self.cluster.running()],
-            auto_offset_reset="earliest",
+            bootstrap_servers=[node.bootstrap for node in self.cluster.running()], auto_offset_reset="earliest"
         )
+        consumer.assign([kafka.TopicPartition(self.topic, 0)])
         found: list[tuple[int, bytes]] = []
         end = time.monotonic() + READ_S
         while time.monotonic() < end:
             was_short = len(found) < count
-            # A call that ends before the client has looked up its offsets has it begin anew: always, on a busy machine.
-            polled = consumer.poll(int((READ_S if was_short else NO_MORE_S) * 1000))
+            # In slices: the client bounds its wait for its own thread by nothing but the call's timeout.
+            polled = consumer.poll(int(NO_MORE_S * 1000))
             found += [(message.offset, message.value) for part in polled.values() for message in part]
             if was_short and len(found) >= count:
                 end = time.monotonic() + NO_MORE_S
@@ -316,6 +315,13 @@ def all_have(three: Three, replicas: list[Node], acknowledged: list[tuple[int, b
     """All replicas come to be in sync and equal, and a consumer gets what was acknowledged, and nothing else."""
     await_isr(three.cluster.nodes, three.topic, 0, [node.node_id for node in replicas])
     await_same_segments(replicas, three.topic, 0)
+
+    def is_committed() -> bool:
+        three.leader = await_leader(three.cluster, three.leader, three.topic, 0)
+        expect("error, high watermark, and whether there are records", three.read(), (0, len(acknowledged), True))
+        return True
+
+    eventually("the leader gives all records out", is_committed)
     found = three.values_through_a_client(len(acknowledged))
     expect("a consumer gets what was acknowledged", found, acknowledged)
 
