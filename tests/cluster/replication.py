@@ -1,6 +1,6 @@
 """Clusters of three real nodes that lose leaders, followers and all of themselves under load.
 
-replication.py --binary target/release/chronik-server [--kills 5] [PART-OF-A-NAME]
+replication.py --binary target/release/chronik-server [--kills 5] [--long] [PART-OF-A-NAME]
 
 A producer waits for all replicas in sync and notes what was acknowledged. Afterwards every acknowledged record must be
 where it was acknowledged, once, and the segments of all replicas must be the same below the high watermark.
@@ -578,9 +578,10 @@ CASES: list[Callable[[], None]] = [
     a_leader_that_sleeps_is_fenced_and_acknowledges_nothing,
     nodes_that_are_stopped_one_by_one_lose_nothing,
     nodes_that_have_lost_their_disks_are_filled_again,
-    a_replica_that_is_copied_whole_makes_nobody_wait,
     records_that_rot_are_repaired,
 ]
+# With --long only, for its three gigabytes.
+LONG_CASES: list[Callable[[], None]] = [a_replica_that_is_copied_whole_makes_nobody_wait]
 
 
 def main() -> int:
@@ -588,10 +589,11 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--binary", default=str(WHAT["binary"]))
     parser.add_argument("--kills", type=int, default=WHAT["kills"], help="how many leaders are killed one by one")
+    parser.add_argument("--long", action="store_true", help="more cases")
     parser.add_argument("only", nargs="?", default="")
     options = parser.parse_args()
     WHAT.update(binary=Path(options.binary), kills=options.kills)
-    named = [(case.__name__.replace("_", " "), case) for case in CASES]
+    named = [(case.__name__.replace("_", " "), case) for case in CASES + (LONG_CASES if options.long else [])]
     return report.run(named, options.only.replace("_", " "), CLUSTERS_AT_ONCE)
 
 

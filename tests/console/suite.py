@@ -626,7 +626,7 @@ def main() -> int:
             executable_path=os.environ.get("CHROMIUM", "/usr/bin/chromium"),
             args=["--no-sandbox", "--disable-dev-shm-usage"],
         )
-        with Scene(cluster.bootstrap) as scene, contextlib.ExitStack() as stack:
+        with Scene(cluster.bootstrap, 40 if arguments.long else 10) as scene, contextlib.ExitStack() as stack:
             suite = Suite(cluster, scene, ports[0], browser, arguments)
             written = ("changes need the key", functools.partial(changes_need_the_key, binary, browser))
             apart = ("an unreachable address is named", lambda: an_unreachable_address_is_named(binary, browser))
