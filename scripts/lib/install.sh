@@ -144,6 +144,17 @@ install_nginx() (
     dpkg-deb --extract nginx_*.deb .
 )
 
+# One pip for all environments: a copy in each takes seconds to make.
+install_pip() (
+    lock "pip"
+    if [ -e "$CACHE/pip/installed" ]; then exit; fi
+    if ! python3 -m venv "$CACHE/pip"; then
+        install_apt no-program-tells-this python3-venv
+        python3 -m venv "$CACHE/pip"
+    fi
+    touch "$CACHE/pip/installed"
+)
+
 # Make .cache/venv/NAME with the packages of a requirements file: install_venv NAME FILE
 install_venv() (
     lock "venv-$1"
@@ -152,11 +163,9 @@ install_venv() (
     wanted=$2
     if [ -e "$stamp" ]; then exit; fi
     rm -rf "$venv"
-    if ! python3 -m venv "$venv"; then
-        install_apt no-program-tells-this python3-venv
-        python3 -m venv "$venv"
-    fi
-    "$venv/bin/pip" install --quiet --disable-pip-version-check --requirement "$wanted"
+    install_pip
+    python3 -m venv --without-pip "$venv"
+    "$CACHE/pip/bin/pip" --python "$venv/bin/python" install --quiet --disable-pip-version-check --requirement "$wanted"
     touch "$stamp"
 )
 

@@ -25,7 +25,7 @@ repeat_failures() {
 
 # Run the build, then the units that need it side by side, then what looks at what those have left.
 run_units() {
-    local unit computing=() waiting=() last=()
+    local unit computing=() clusters=() others=() last=()
     : >"$OUTCOMES"
     trap 'end_all $(jobs -p); exit 143' TERM INT
     for unit in "$@"; do
@@ -34,11 +34,12 @@ run_units() {
             # Figures are taken one after the other.
             clippy | cargo-test | simulation | *-figures) computing+=("$unit") ;;
             dump-log) last+=("$unit") ;;
-            *) waiting+=("$unit") ;;
+            chaos | cluster-* | console | monitoring | security | rights | transactions-failover | cli-nodes) clusters+=("$unit") ;;
+            *) others+=("$unit") ;;
         esac
     done
     # Downloads go on beside the build.
-    install_early "${waiting[@]}" &
+    install_early "${clusters[@]}" "${others[@]}" &
     if is_in build "$*"; then
         run_unit build &
         wait $!
@@ -49,9 +50,11 @@ run_units() {
     fi
     # What computes gives way to what waits for a broker.
     (renice -n 10 -p $BASHPID >/dev/null && at_once 1 "${computing[@]}") &
+    # Clusters keep the processors busy, and the others mostly wait: side by side they leave no core idle.
+    at_once "$SUITES_AT_ONCE" "${clusters[@]}" &
     (
         # Not joined by "&&", behind which bash would go on after commands that fail.
-        at_once "$SUITES_AT_ONCE" "${waiting[@]}"
+        at_once "$SUITES_AT_ONCE" "${others[@]}"
         at_once 1 "${last[@]}"
     ) &
     wait

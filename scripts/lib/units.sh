@@ -10,6 +10,21 @@ BINARY_BYTES_MAX=15000000
 # Run a command that is ended where it hangs.
 limited() { timeout --kill-after=60 "$UNIT_S_MAX" "$@"; }
 
+# `cargo test` as the gate has it, with lints: gate_cargo_test ARGUMENT…
+gate_cargo_test() { RUSTC_WORKSPACE_WRAPPER=$PWD/scripts/lib/compile.sh limited cargo test --workspace --locked "$@"; }
+
+# Fail by any warning of rustc or Clippy. Cargo repeats those of crates that are built already.
+lint_rust() {
+    if [ "$PROFILE" = release ]; then
+        limited cargo clippy --workspace --all-targets --locked -- -D warnings
+        return
+    fi
+    local said code=0
+    said=$(gate_cargo_test --all-targets --no-run --color never 2>&1) || code=$?
+    grep -vE '^ +(Compiling|Executable) ' <<<"$said" || true
+    [ $code = 0 ] && ! grep -qE '^warning: .* generated [0-9]+ warning' <<<"$said"
+}
+
 # Build the server and the simulation. In the gate that is done by way of two tests that run them: Cargo compiles nearly
 # everything anew where tests turn on features that a plain build does not, such as the JSON of chronik-protocol. Without
 # chronik-bench, which shares a crate with build scripts, those would be built in another way here than in cargo-test.
@@ -23,7 +38,7 @@ build_programs() {
             return 1
         fi
     else
-        limited cargo test --workspace --locked --no-run --test process --test groups --bin chronik-bench
+        gate_cargo_test --no-run --test process --test groups --bin chronik-bench
     fi
 }
 
@@ -51,13 +66,13 @@ execute_unit() {
     local python="$CACHE/venv" clients=tests/clients
     case $1 in
         fmt) cargo fmt --all --check ;;
-        clippy) limited cargo clippy --workspace --all-targets --locked -- -D warnings ;;
+        clippy) lint_rust ;;
         cargo-test)
             if [ "$PROFILE" = release ]; then
                 CHRONIK_EVERY_CASE=1 CHRONIK_SIMULATION_SEEDS=2000 CHRONIK_SIM_SEEDS=3000 limited cargo test --workspace --locked
             else
                 # There are no examples in the documentation, and looking for them parses each crate once more.
-                limited cargo test --workspace --locked --tests --no-fail-fast
+                gate_cargo_test --tests --no-fail-fast
             fi
             ;;
         simulation)
@@ -151,7 +166,8 @@ execute_unit() {
                 --binary "$BINARY" --libs "$KAFKA_LIBS"
             ;;
         cluster-replication)
-            limited "$python/kafka-python/bin/python" tests/cluster/replication.py --binary "$BINARY" --kills "$KILL_ROUNDS"
+            limited "$python/kafka-python/bin/python" tests/cluster/replication.py --binary "$BINARY" \
+                --kills "$KILL_ROUNDS" ${is_long:+--long}
             ;;
         cluster-in-sync)
             limited "$python/kafka-python/bin/python" tests/cluster/in_sync.py \
