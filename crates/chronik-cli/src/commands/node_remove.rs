@@ -20,6 +20,8 @@ const LOOK_PAUSE: Duration = Duration::from_secs(1);
 /// In how many looks one after the other a node has to stay before it is taken for kept. The answers of a look come from
 /// several nodes, and one of them may not have applied yet that the node is forgotten.
 const KEPT_LOOKS: u32 = 3;
+/// The same for a node that only the metadata quorum still names: a dead one stays its learner for 5 s after it is forgotten.
+const UNREGISTERED_KEPT_LOOKS: u32 = 60;
 
 /// Has a node leave the cluster, whether it lives or not: its partitions move to the other nodes, and then it is forgotten. It goes on
 /// by itself; `chronik config unset cluster.nodes.leaving` keeps the node after all.
@@ -60,7 +62,7 @@ fn wait(session: &mut Session, node: i32) -> Result<(), CliError> {
         match session.ask(member_nodes) {
             Ok(nodes) => {
                 let Some(member) = nodes.iter().find(|member| member.node == node) else { return Ok(()) };
-                if kept.is_kept(member.is_leaving) {
+                if kept.is_kept(member.is_leaving, member.address.is_some()) {
                     let text = format!(
                         "node {node} was kept after all: cluster.nodes.leaving does not name it any more"
                     );
@@ -93,9 +95,9 @@ struct KeptLooks(u32);
 
 impl KeptLooks {
     /// Takes in another look; says whether somebody has ended the wish.
-    fn is_kept(&mut self, is_leaving: bool) -> bool {
+    fn is_kept(&mut self, is_leaving: bool, is_registered: bool) -> bool {
         self.0 = if is_leaving { 0 } else { self.0.saturating_add(1) };
-        KEPT_LOOKS <= self.0
+        self.0 >= if is_registered { KEPT_LOOKS } else { UNREGISTERED_KEPT_LOOKS }
     }
 }
 
@@ -112,7 +114,15 @@ mod tests {
     #[test]
     fn a_node_that_is_forgotten_during_a_look_is_not_kept() {
         let mut looks = KeptLooks::default();
-        assert!([true, false, true, false, false].into_iter().all(|is_leaving| !looks.is_kept(is_leaving)));
-        assert!(looks.is_kept(false));
+        assert!(
+            [true, false, true, false, false].into_iter().all(|is_leaving| !looks.is_kept(is_leaving, true))
+        );
+        assert!(looks.is_kept(false, true));
+    }
+
+    #[test]
+    fn a_node_that_only_the_quorum_names_is_waited_for_a_minute() {
+        let mut looks = KeptLooks::default();
+        assert_eq!((1..100).find(|_| looks.is_kept(false, false)), Some(60));
     }
 }
