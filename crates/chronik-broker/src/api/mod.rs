@@ -190,6 +190,7 @@ pub(crate) fn dispatch(
     let header = match RequestHeader::decode(&mut reader) {
         Ok(header) => header,
         Err(FrameError::UnknownVersion { api_key: ApiKey::ApiVersions, correlation_id, .. }) => {
+            broker.quotas.charge_refusal(now.monotonic, connection);
             api_versions::refuse_version(correlation_id, responder);
             return;
         }
@@ -211,6 +212,7 @@ pub(crate) fn dispatch(
     }
     let Some(row) = row(api_key).filter(|row| row.offer.has(version)) else {
         if api_key == ApiKey::ApiVersions {
+            broker.quotas.charge_refusal(now.monotonic, connection);
             api_versions::refuse_version(header.correlation_id, responder);
         } else {
             responder(Reply::Close(format!("{api_key} version {version} is not offered by this broker")));

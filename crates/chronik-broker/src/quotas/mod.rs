@@ -65,13 +65,18 @@ impl Quotas {
     pub(crate) fn charge_request(&self, context: &RequestContext, amount: usize) {
         let Some(quotas) = self.of(context) else { return };
         let now = context.now.monotonic;
-        if let Some(SpentQuota { meter, .. }) = quotas.of(QuotaKind::Request) {
-            mute(&context.connection, now, meter.debt_ms(now.0, BURST_MS).min(REQUEST_THROTTLE_MS_MAX));
-        }
+        mute(&context.connection, now, request_throttle_ms(now, &quotas));
         if context.quota == Quota::Produce
             && let Some(SpentQuota { rate, meter }) = quotas.of(QuotaKind::Produce)
         {
             mute(&context.connection, now, meter.spend(now.0, number(amount), *rate, BURST_MS));
+        }
+    }
+
+    /// Has the client wait for the time of earlier requests, where a request is refused before it names its client.
+    pub(crate) fn charge_refusal(&self, now: MonotonicMs, connection: &Connection) {
+        if let Some(quotas) = connection.quotas().filter(|_| self.are_set()) {
+            mute(connection, now, request_throttle_ms(now, &quotas));
         }
     }
 
@@ -179,6 +184,12 @@ impl Quotas {
         let whose = if meters.len() < METERS_MAX { whose } else { QuotaEntity::default() };
         Arc::clone(meters.entry((kind, whose)).or_default())
     }
+}
+
+/// How long a client has to wait for the time that its requests have taken, in milliseconds.
+fn request_throttle_ms(now: MonotonicMs, quotas: &ClientQuotas) -> u64 {
+    let debt_ms = quotas.of(QuotaKind::Request).map_or(0, |quota| quota.meter.debt_ms(now.0, BURST_MS));
+    debt_ms.min(REQUEST_THROTTLE_MS_MAX)
 }
 
 fn mute(connection: &Connection, now: MonotonicMs, throttle_ms: u64) {

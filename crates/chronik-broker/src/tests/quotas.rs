@@ -200,6 +200,18 @@ fn threads_and_addresses_have_quotas_too() {
 }
 
 #[test]
+fn an_unknown_version_is_no_way_around_the_quota_of_threads() {
+    let mut fixture = fixture();
+    set(&fixture, &user(None), "request_percentage", 1.0);
+    be(&mut fixture, "al");
+    let _: ApiVersionsResponse = fixture.call(0, &ApiVersionsRequest::default());
+    fixture.broker.spend_time(MonotonicMs(0), &fixture.connection, 60.0);
+    // ApiVersions v999, with a correlation id and without a client id.
+    fixture.send_frame(&[0, 18, 3, 231, 0, 0, 0, 77, 255, 255].as_slice().into());
+    assert_eq!(fixture.connection.muted_until(), MonotonicMs(1_000));
+}
+
+#[test]
 fn a_log_in_is_not_throttled() {
     let mut fixture = fixture();
     set(&fixture, &user(None), "request_percentage", 1.0);
