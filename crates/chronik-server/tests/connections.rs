@@ -47,12 +47,29 @@ fn a_connection_is_read_again_whenever_its_mute_ends() {
                 for n in 0..500 {
                     // The timer of the last mute has gone off by then, and does not wake the connection.
                     pause(3);
-                    client.send(MUTE, n, &[0; 4]);
+                    client.send(MUTE, n, &1_i32.to_be_bytes());
                     assert_eq!(client.receive().0, n);
                 }
             });
         }
     });
+}
+
+#[test]
+fn a_mute_ends_although_an_answer_is_unsent() {
+    let hour_ms = 3_600_000;
+    let server = Server::start(Limits {
+        unsent_bytes_max: u64::MAX,
+        slow_reader_ms_max: hour_ms,
+        slow_reader_contended_ms_max: hour_ms,
+        ..Limits::default()
+    });
+    let mut client = server.connect();
+    server.toy.large.lock().insert(50_000_000, vec![0; 50_000_000].into());
+    client.send(LARGE, 1, &50_000_000_i32.to_be_bytes());
+    client.send(MUTE, 2, &500_i32.to_be_bytes());
+    client.send(ECHO, 3, b"heard");
+    eventually("the last request is run", || server.toy.handled() == 3);
 }
 
 #[test]

@@ -834,7 +834,9 @@ impl Task {
                 return Err(CloseReason::SlowReader(allowed_ms));
             }
             self.deadlines.frame_since = None;
-            return Ok(now + Duration::from_millis(contended_ms.min(allowed_ms)));
+            // The socket is read again when a mute ends, however much is unsent by then.
+            let unmuted_in_ms = if muted_ms == 0 { u64::MAX } else { muted_ms };
+            return Ok(now + Duration::from_millis(contended_ms.min(allowed_ms).min(unmuted_in_ms)));
         }
         if muted_ms != 0 {
             // A client that is not listened to is neither idle nor slow.

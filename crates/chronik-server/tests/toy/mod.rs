@@ -46,7 +46,7 @@ pub const LAST: i16 = 11;
 /// Echoes; a connection that begins with it is another node's.
 pub const NODE: i16 = 12;
 
-/// Echoes, and has the connection muted until the next millisecond begins.
+/// Echoes, and has the connection muted for as many milliseconds as the body's i32 says.
 pub const MUTE: i16 = 13;
 
 /// How long a test waits for something that must happen.
@@ -116,7 +116,7 @@ impl Service for Toy {
             SWALLOW => responder(answer(correlation, &u32::try_from(frame.len()).unwrap().to_be_bytes())),
             ECHO | LAST | NODE => responder(answer(correlation, &frame)),
             MUTE => {
-                connection.mute(now.monotonic.plus_ms(1));
+                connection.mute(now.monotonic.plus_ms(frame.as_ref().get_u32().into()));
                 responder(answer(correlation, &frame));
             }
             RELEASE => {
