@@ -209,6 +209,13 @@ def advertised(binary: Path) -> None:
             node.kill()
 
 
+def lag_and_records_are_complete(tool: Tool) -> None:
+    """While the others load a dead node's groups the lag is unknown, and never wrong."""
+    eventually("lag is known", lambda: tool.json("group", "describe", "billing")["lag"] is not None)
+    expect("lag is complete", tool.json("group", "describe", "billing")["lag"], 600)
+    expect("records are there", len(tool.text("consume", "orders", "--from", "start").splitlines()), 600)
+
+
 def three_nodes(binary: Path) -> None:
     """One node after the other: may it stop, is it away, is all well again."""
     with Cluster(binary) as cluster:
@@ -255,9 +262,8 @@ def three_nodes(binary: Path) -> None:
         node.kill()
         eventually("it is named", lambda: "node 2 is away" in tool.text("status", code=10))
         expect("nobody else may stop", tool.json("status", "--without", "3", code=10)["is_well"], False)
-        # The others load the groups of node 2 first.
-        eventually("lag is complete", lambda: tool.json("group", "describe", "billing")["lag"] == 600)
-        eventually("all records", lambda: len(tool.text("consume", "orders", "--from", "start").splitlines()) == 600)
+        cluster.catch_up()
+        lag_and_records_are_complete(tool)
         node.start()
         expect("all is well again", tool.json("status", "--wait", "90s")["is_well"], True)
 

@@ -179,10 +179,10 @@ class Three:
     def values_through_a_client(self, count: int) -> list[tuple[int, bytes]]:
         """What a consumer gets that knows the live nodes only: offsets and values, so many or perhaps more."""
         kafka: Any = importlib.import_module("kafka")
-        consumer = kafka.KafkaConsumer(
-            bootstrap_servers=[node.bootstrap for node in self.cluster.running()], auto_offset_reset="earliest"
-        )
-        consumer.assign([kafka.TopicPartition(self.topic, 0)])
+        consumer = kafka.KafkaConsumer(bootstrap_servers=[node.bootstrap for node in self.cluster.running()])
+        partition = kafka.TopicPartition(self.topic, 0)
+        consumer.assign([partition])
+        consumer.seek(partition, 0)
         found: list[tuple[int, bytes]] = []
         end = time.monotonic() + READ_S
         while time.monotonic() < end:

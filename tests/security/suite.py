@@ -6,6 +6,7 @@ suite.py --binary target/release/chronik-server [--long] [NAME]
 from __future__ import annotations
 
 import argparse
+import re
 import ssl
 import subprocess
 import sys
@@ -100,13 +101,13 @@ def restart(node: Node, settings: dict[str, str], lives: int) -> None:
     eventually(f"node {node.node_id} is in sync", is_in_sync)
 
 
-def refuses_to_start(node: Node, words: str) -> None:
+def refuses_to_start(node: Node, pattern: str) -> None:
     """Check that a node ends by itself, and says why."""
     position = node.log_size()
     node.spawn()
     eventually("the node ends", lambda: not node.alive())
     said = node.log_since(position)
-    expect(f"{words!r} in {said[-400:]!r}", words in said, True)
+    expect(f"{pattern!r} in {said[-400:]!r}", re.search(pattern, said) is not None, True)
 
 
 def one_secret_secures_a_cluster_that_loses_its_leader() -> None:
@@ -124,7 +125,7 @@ def one_secret_secures_a_cluster_that_loses_its_leader() -> None:
         refuses_to_start(leader, "CHRONIK_CLUSTER_SECRET is another")
         leader.settings["CHRONIK_CLUSTER_SECRET"] = ""
         # It says so itself, or the others do, where it was killed before its disk knew of the commit.
-        refuses_to_start(leader, "CHRONIK_CLUSTER_SECRET")
+        refuses_to_start(leader, "CHRONIK_SECURITY=off|has not proved that it belongs")
         leader.settings |= secret
         leader.spawn()
         await_ready(leader, 2)

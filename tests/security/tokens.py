@@ -164,7 +164,8 @@ def tokens_let_their_users_in_once_the_issuer_answers() -> None:
             # The keys that are known count on.
             eventually("a record without the issuer", lambda: is_written(address, good, "more"))
             log = node.log_path.read_text()
-            expect("no token is in the log", good()[0].split(".")[0] in log, False)
+            head, claims, _ = good()[0].split(".")
+            expect("parts of tokens in the log", [part for part in (head, claims[:16]) if part in log], [])
 
 
 def main() -> int:
