@@ -7,11 +7,11 @@ OUTCOMES=$LOGS/outcomes
 # How many units have ended so.
 count() { grep -c "^$1 " "$OUTCOMES" || true; }
 
-# Whether /dev/shm has room for the data of all clusters that run at once; one case alone writes 3 GB.
+# Whether /dev/shm has room for the data of all clusters that run at once.
 has_memory_for_clusters() {
     local free_kib
     free_kib=$(df --output=avail /dev/shm 2>/dev/null | tail -n 1)
-    [ -w /dev/shm ] && [ "${free_kib:-0}" -ge $((6 << 20)) ]
+    [ -w /dev/shm ] && [ "${free_kib:-0}" -ge $((2 << 20)) ]
 }
 
 # Say once more, in short, which units and cases have failed: a CI may show only the end of a long output.
@@ -38,6 +38,11 @@ run_units() {
             *) others+=("$unit") ;;
         esac
     done
+    # Clusters on a disk are slow to sync where others write to it: they get no company.
+    if [ -z "${CLUSTERS_IN:-}" ]; then
+        others=("${clusters[@]}" "${others[@]}")
+        clusters=()
+    fi
     # Downloads go on beside the build.
     install_early "${clusters[@]}" "${others[@]}" &
     if is_in build "$*"; then

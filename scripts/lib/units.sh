@@ -20,7 +20,7 @@ lint_rust() {
         return
     fi
     local said code=0
-    said=$(gate_cargo_test --all-targets --no-run --color never 2>&1) || code=$?
+    said=$(CARGO_TERM_QUIET=false gate_cargo_test --all-targets --no-run --color never 2>&1) || code=$?
     grep -vE '^ +(Compiling|Executable) ' <<<"$said" || true
     [ $code = 0 ] && ! grep -qE '^warning: .* generated [0-9]+ warning' <<<"$said"
 }
@@ -157,7 +157,7 @@ execute_unit() {
             limited "$python/confluent-kafka/bin/python" tests/crash/rounds.py "$BROKER" \
                 --binary "$BINARY" --libs "$KAFKA_LIBS" --rounds "$CRASH_ROUNDS"
             ;;
-        stored) limited "$python/kafka-python/bin/python" tests/stored/suite.py --binary "$BINARY" ;;
+        stored) CLUSTERS_IN="" limited "$python/kafka-python/bin/python" tests/stored/suite.py --binary "$BINARY" ;;
         cluster-upgrade)
             limited "$python/kafka-python/bin/python" tests/stored/upgrade.py --binary "$BINARY" --old "$(old_binary)"
             ;;
