@@ -7,8 +7,12 @@ UNIT_S_MAX=$([ "$PROFILE" = release ] && echo 28800 || echo 7200)
 # What a release build of the server may have.
 BINARY_BYTES_MAX=15000000
 
+# Linux shares the processors among sessions first, and each node has its own. In this script's session all suites, their
+# JVMs and the compiler would together have the share of one node.
+OWN_SESSION=(setsid --wait)
+
 # Run a command that is ended where it hangs.
-limited() { timeout --kill-after=60 "$UNIT_S_MAX" "$@"; }
+limited() { "${OWN_SESSION[@]}" timeout --kill-after=60 "$UNIT_S_MAX" "$@"; }
 
 # `cargo test` as the gate has it, with lints: gate_cargo_test ARGUMENT…
 gate_cargo_test() { RUSTC_WORKSPACE_WRAPPER=$PWD/scripts/lib/compile.sh limited cargo test --workspace --locked "$@"; }
@@ -147,7 +151,7 @@ execute_unit() {
         chaos-checker) PYTHONPATH=$PYTHONPATH:tests/chaos python3 -m unittest discover -s tests/chaos -p 'test_*.py' ;;
         chaos)
             # What is there when the time is up is judged, with a CRC-32C that is not Python's own.
-            CLUSTERS_IN="" timeout --kill-after=900 $((UNIT_S_MAX + CHAOS_FAULTS * 60 + CHAOS_RECORDS / 1000)) \
+            CLUSTERS_IN="" "${OWN_SESSION[@]}" timeout --kill-after=900 $((UNIT_S_MAX + CHAOS_FAULTS * 60 + CHAOS_RECORDS / 1000)) \
                 "$python/kafka-python/bin/python" tests/chaos/run.py \
                 --binary "$BINARY" --venvs "$python" --libs "$KAFKA_LIBS" \
                 --faults "$CHAOS_FAULTS" --records "$CHAOS_RECORDS" --seed "$CHAOS_SEED" ${is_long:+--long}

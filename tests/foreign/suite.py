@@ -30,7 +30,8 @@ COMPACTED, GROUP = "compacted", "readers"
 TOPICS = [*(f"codec-{codec}" for codec in CODECS), COMPACTED]
 RECORDS = 200
 COMMITTED = 120
-TIMEOUT_S = 60.0
+# A busy machine may take over a minute for the start of Kafka.
+TIMEOUT_S = 300.0
 
 Tree = dict[str, tuple[int, int, int, str]]
 

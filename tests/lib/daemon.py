@@ -197,7 +197,17 @@ class Kafka(Daemon):
             )
 
     def _java(self, main: str, *arguments: str) -> list[str]:
-        return ["java", "-Xmx768m", "-cp", f"{self.libs}/*", main, *arguments]
+        # Tests are over before the optimizing compiler has paid for itself.
+        return [
+            "java",
+            "-Xmx768m",
+            "-XX:+UseSerialGC",
+            "-XX:TieredStopAtLevel=1",
+            "-cp",
+            f"{self.libs}/*",
+            main,
+            *arguments,
+        ]
 
     def _properties(self) -> str:
         listeners = f"PLAINTEXT://{self.bootstrap},CONTROLLER://127.0.0.1:{self.controller_port}"

@@ -75,7 +75,7 @@ def main() -> int:
             broker.wait_until_ready()
         program = str(Path(__file__).with_name("Judge.java"))
         addresses = [broker.bootstrap for broker in brokers]
-        java = ["java", "-Xmx256m", "-XX:+UseSerialGC", "-cp", f"{options.libs.resolve()}/*"]
+        java = ["java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", f"{options.libs.resolve()}/*"]
         return subprocess.run([*java, program, options.extent, *addresses], check=False).returncode
     finally:
         for broker in brokers:
