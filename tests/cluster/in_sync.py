@@ -179,7 +179,9 @@ class Three:
     def values_through_a_client(self, count: int) -> list[tuple[int, bytes]]:
         """What a consumer gets that knows the live nodes only: offsets and values, so many or perhaps more."""
         kafka: Any = importlib.import_module("kafka")
-        consumer = kafka.KafkaConsumer(bootstrap_servers=[node.bootstrap for node in self.cluster.running()])
+        consumer = kafka.KafkaConsumer(
+            bootstrap_servers=[node.bootstrap for node in self.cluster.running()], **replication.CONSUMER
+        )
         partition = kafka.TopicPartition(self.topic, 0)
         consumer.assign([partition])
         consumer.seek(partition, 0)

@@ -35,6 +35,8 @@ from report import expect
 
 WHAT: dict[str, Any] = {"binary": Path("target/release/chronik-server"), "kills": 5}
 SETTINGS = {"CHRONIK_MIN_INSYNC_REPLICAS": "2"}
+# `end_offsets` of kafka-python 3.0 asks a former leader again and again, until its metadata is renewed for its age.
+CONSUMER = {"auto_offset_reset": "earliest", "metadata_max_age_ms": 1_000}
 PARTITIONS = 3
 # Beyond the time after which a node that nobody answers leads nothing any more.
 ALONE_S = 4.0
@@ -136,7 +138,7 @@ class Load:
     def check(self) -> None:
         """Everything that was acknowledged is there, where it was acknowledged, and nothing is there twice."""
         self.stop()
-        consumer = self.kafka.KafkaConsumer(bootstrap_servers=self.bootstrap, auto_offset_reset="earliest")
+        consumer = self.kafka.KafkaConsumer(bootstrap_servers=self.bootstrap, **CONSUMER)
         partitions = [self.kafka.TopicPartition(self.topic, index) for index in range(PARTITIONS)]
         consumer.assign(partitions)
         ends = consumer.end_offsets(partitions, timeout_ms=300_000)
@@ -500,7 +502,7 @@ def records_that_rot_are_repaired() -> None:
 def read_rotten(cluster: Cluster) -> list[bytes]:
     """What a consumer reads until it is at the end or finds something damaged."""
     kafka: Any = importlib.import_module("kafka")
-    consumer = kafka.KafkaConsumer(bootstrap_servers=cluster.bootstrap, auto_offset_reset="earliest")
+    consumer = kafka.KafkaConsumer(bootstrap_servers=cluster.bootstrap, **CONSUMER)
     partition = kafka.TopicPartition("rotten", 0)
     consumer.assign([partition])
     end = consumer.end_offsets([partition], timeout_ms=300_000)[partition]
