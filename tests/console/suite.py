@@ -175,6 +175,8 @@ class Suite:
         self.scene.producer.flush()
         with self.console.page("topics/kinds") as page:
             rows = page.locator("tbody tr.row")
+            # The heading comes before the records.
+            rows.nth(5).wait_for()
             shown = {row.locator("td").nth(3).inner_text(): row.locator("td").nth(4).inner_text() for row in rows.all()}
             wanted = {
                 "exact": exact,
