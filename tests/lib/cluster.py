@@ -438,10 +438,7 @@ def write_everywhere(cluster: Cluster, topic: str, through: Node | None = None) 
 
     def is_written(index: int) -> bool:
         # A node in service may lead nothing yet, and may hand a partition back to its preferred leader at any time.
-        leader = by_id.get(asked.metadata([topic]).topics[topic][index].leader)
-        if leader is None:
-            return False
-        with leader.connect() as connection:
+        with await_leader(cluster, asked, topic, index).connect() as connection:
             return wire.produce(connection, topic, wire.batch(b"value").encode(), partition=index, acks=-1)[0] == 0
 
     eventually(f"node {asked.node_id} knows {topic}", lambda: asked.metadata([topic]).topics[topic])
