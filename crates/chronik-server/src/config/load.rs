@@ -294,6 +294,16 @@ impl Values {
         T::parse(found.text, found.spec.range).map_err(|detail| found.refusal(detail))
     }
 
+    /// The value of a setting; `None` where it is refused, and the reason is added to `refusals`.
+    #[inline(never)]
+    pub(super) fn parse_or_note<T: Value>(
+        &self,
+        name: &'static str,
+        refusals: &mut Vec<ConfigError>,
+    ) -> Option<T> {
+        self.parse(name).map_err(|refusal| refusals.push(refusal)).ok()
+    }
+
     #[inline(never)]
     fn find(&self, name: &'static str) -> Result<Found<'_>, ConfigError> {
         let Some(spec) = option(name) else {

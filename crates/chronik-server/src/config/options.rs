@@ -82,12 +82,11 @@ macro_rules! options {
 
         impl Config {
             pub(super) fn from_values(values: Values) -> Result<Self, super::ConfigError> {
-                Ok(Self {
-                    $($($field: values.parse($name)?,)+)+
-                    values,
-                    place: None,
-                    remembered: None,
-                })
+                // A `?` for each setting would get its own code to drop all earlier ones: 255 kB in all.
+                let mut refusals = Vec::new();
+                let parsed = ($($(values.parse_or_note($name, &mut refusals),)+)+);
+                let ($($(Some($field),)+)+) = parsed else { return Err(refusals.remove(0)) };
+                Ok(Self { $($($field,)+)+ values, place: None, remembered: None })
             }
         }
     };
