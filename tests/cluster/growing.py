@@ -26,6 +26,7 @@ from typing import Any
 
 import elastic
 
+import awake
 import report
 import wire
 from cluster import Cluster, Node, create_topics, eventually, reassign
@@ -38,6 +39,8 @@ NUMBER_BYTES = 8
 MEGABYTE = 1_000_000
 # How much of a partition is kept: a follower of the load is never that far behind.
 RETENTION_BYTES = 200 * MEGABYTE
+# How long latencies are measured before anything moves: about as long as a node takes to get its share.
+BEFORE_S = 60.0
 SETTINGS = {
     "CHRONIK_MIN_INSYNC_REPLICAS": "2",
     "CHRONIK_OFFSETS_TOPIC_NUM_PARTITIONS": "3",
@@ -54,6 +57,10 @@ class Options:
     rate: float = 2.0
     old: int = 20
     calm: float = 5.0
+
+    def is_measured(self) -> bool:
+        """Whether latencies are of interest: the short run copies too little for that."""
+        return self.old > Options.old
 
 
 OPTIONS = Options()
@@ -324,12 +331,12 @@ def a_cluster_grows_and_shrinks_under_load() -> None:
         old.thread.start()
         old.thread.join(600)
         expect("old records are written", (old.errors, old.acknowledged_count), ([], old.count_max))
-        if OPTIONS.old > Options.old:
+        if OPTIONS.is_measured():
             # Old records are on the disk: the kernel would write them in the middle of what is measured.
             os.sync()
         with load(cluster, OPTIONS.rate) as writer:
             before = Phase("before")
-            time.sleep(max(2.0, OPTIONS.rate))
+            time.sleep(BEFORE_S if OPTIONS.is_measured() else 2.0)
             before.end()
             phases = grow_and_shrink(cluster)
             eventually("the controller is about nothing", lambda: is_calm(cluster))
@@ -408,7 +415,8 @@ def main() -> int:
     sys.setswitchinterval(0.0005)
     OPTIONS.rate, OPTIONS.old, OPTIONS.calm = options.rate, options.old, options.calm
     named = [(case.__name__.replace("_", " "), case) for case in CASES]
-    return report.run(named, options.only.replace("_", " "))
+    with awake.cores() if OPTIONS.is_measured() else contextlib.nullcontext():
+        return report.run(named, options.only.replace("_", " "))
 
 
 if __name__ == "__main__":
