@@ -186,7 +186,7 @@ execute_unit() {
             ;;
         cluster-groups)
             limited "$python/confluent-kafka/bin/python" tests/groups/failover.py --binary "$BINARY" \
-                --logs "$LOGS/$1"
+                --logs "$LOGS/$1" ${is_long:+--long}
             ;;
         cluster-quorum)
             limited python3 tests/cluster/quorum.py --binary "$BINARY"

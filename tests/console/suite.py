@@ -131,10 +131,11 @@ class Suite:
         expect("a file outside", request(self.port, "/../Cargo.toml")[0], 404)
 
     def every_page_is_accessible(self) -> None:
-        """All pages, also with a record that is opened."""
-        for theme in ("light", "dark"):
+        """All pages, also with a record that is opened. In the short run the themes take turns from page to page."""
+        pages = list(PAGES.items())
+        for first, theme in enumerate(("light", "dark")):
             with self.console.page(theme=theme) as page:
-                for name, path in PAGES.items():
+                for name, path in pages if self.is_long or self.pictures else pages[first::2]:
                     self.console.open(page, path)
                     if name == "messages":
                         page.locator("tbody tr button").first.click()

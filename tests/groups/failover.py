@@ -5,7 +5,7 @@ smaller than what members were told is committed. In the end nothing may have be
 group must break no rule (see history.py). The last kill meets a group that is just making room for one member more.
 Another group, whose members have long sessions, loses one of them and its coordinator at once, and waits for neither.
 
-    failover.py --binary target/release/chronik-server [--logs DIRECTORY] [PART-OF-A-CASE-NAME]
+    failover.py --binary target/release/chronik-server [--long] [--logs DIRECTORY] [PART-OF-A-CASE-NAME]
 """
 
 from __future__ import annotations
@@ -48,7 +48,10 @@ MAKING_ROOM = ("PreparingRebalance", "CompletingRebalance")
 JOINS_MAX = 5
 # Longer than `GO_ON_S`: who waits for the end of one is too late.
 LONG_SESSION_MS = 60_000
-CHOSEN = [("confluent", "range"), ("confluent", "cooperative-sticky"), ("kafka-python", "range")]
+# Clients and assignors whose coordinator is killed again and again, in the short run and in the long one.
+CHOSEN = [("confluent", "cooperative-sticky")]
+LONG_CHOSEN = [*CHOSEN, ("confluent", "range"), ("kafka-python", "range")]
+LEFT = ("kafka-python", "range")
 
 
 def coordinator_by(node: Node, group: str) -> int:
@@ -224,25 +227,13 @@ def run(kind: type[LedGroup], binary: Path, logs: Path, client: Client, assignor
         kind(cluster, logs, replace(client, members_max=MEMBERS_MAX), assignor).run()
 
 
-def cases(binary: Path, logs: Path) -> list[tuple[str, Case]]:
-    chosen = [
-        (client, assignor)
-        for client in load.CLIENTS
-        for assignor in client.assignors
-        if (client.name, assignor) in CHOSEN
+def cases(binary: Path, logs: Path, chosen: list[tuple[str, str]]) -> list[tuple[str, Case]]:
+    clients = {(client.name, assignor): client for client in load.CLIENTS for assignor in client.assignors}
+    led: list[tuple[str, Case]] = [
+        (" ".join(pair), partial(run, LedGroup, binary, logs, clients[pair], pair[1])) for pair in chosen
     ]
-    led = [
-        (f"{client.name} {assignor}", partial(run, LedGroup, binary, logs, client, assignor))
-        for client, assignor in chosen
-    ]
-    left = [
-        (
-            f"{client.name} {assignor} after a departure",
-            partial(run, LeftGroup, binary, logs / "left", client, assignor),
-        )
-        for client, assignor in chosen[:1]
-    ]
-    return led + left
+    left = partial(run, LeftGroup, binary, logs / "left", clients[LEFT], LEFT[1])
+    return [*led, (f"{' '.join(LEFT)} after a departure", left)]
 
 
 def main() -> int:
@@ -250,10 +241,12 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--binary", type=Path, default=Path("target/release/chronik-server"))
     parser.add_argument("--logs", type=Path, help="where what members say is kept")
+    parser.add_argument("--long", action="store_true", help="more clients and assignors")
     parser.add_argument("only", nargs="?", default="")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="chronik-groups-") as directory:
-        return report.run(cases(options.binary, options.logs or Path(directory)), options.only, CLUSTERS_AT_ONCE)
+        named = cases(options.binary, options.logs or Path(directory), LONG_CHOSEN if options.long else CHOSEN)
+        return report.run(named, options.only, CLUSTERS_AT_ONCE)
 
 
 if __name__ == "__main__":
