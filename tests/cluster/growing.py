@@ -26,7 +26,6 @@ from typing import Any
 
 import elastic
 
-import awake
 import report
 import wire
 from cluster import Cluster, Node, create_topics, eventually, reassign
@@ -415,8 +414,7 @@ def main() -> int:
     sys.setswitchinterval(0.0005)
     OPTIONS.rate, OPTIONS.old, OPTIONS.calm = options.rate, options.old, options.calm
     named = [(case.__name__.replace("_", " "), case) for case in CASES]
-    with awake.cores() if OPTIONS.is_measured() else contextlib.nullcontext():
-        return report.run(named, options.only.replace("_", " "))
+    return report.run(named, options.only.replace("_", " "))
 
 
 if __name__ == "__main__":

@@ -232,9 +232,6 @@ def grow_topic(connection: wire.Connection, name: str, partitions: int) -> int:
 class Node(Chronik):
     """One node of a cluster."""
 
-    # Otherwise it has a process group of its own in the test's session.
-    has_own_session = True
-
     def __init__(self, binary: Path, directory: Path, node_id: int, kafka_port: int, peers: str) -> None:
         super().__init__(binary, directory / f"chronik-data-{node_id}", kafka_port)
         self.host = "localhost"
@@ -261,8 +258,7 @@ class Node(Chronik):
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
-                start_new_session=self.has_own_session,
-                process_group=None if self.has_own_session else 0,
+                start_new_session=True,
             )
 
     def pid(self) -> int:
