@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 use clap::ValueEnum;
 
-use crate::alone::{Access, Alone, TURN};
+use crate::alone::{Access, Alone};
 use crate::client::{Connection, Layout};
 use crate::load::{self, Moved, Volume};
-use crate::stats::{Figures, median_of};
+use crate::stats::Figures;
 use crate::systems::System;
-use crate::{franz_go, replicated, secured};
+use crate::{acls, franz_go, replicated};
 
 pub(crate) const TOPIC: &str = "bench";
 /// How long a broker is left alone before its idle memory is read.
@@ -96,7 +96,7 @@ pub(crate) fn run(case: Case, system: &System, options: Options) -> Result<Figur
         Case::SecuredLarge => throughput(system, Access::Secured, options.sized(LARGE), options),
         Case::FranzGoSmall => franz_go::throughput(system, SMALL.0, options),
         Case::FranzGoLarge => franz_go::throughput(system, LARGE.0, options),
-        Case::Acls => acls(system, options),
+        Case::Acls => acls::cost(system, options),
         Case::Idle => idle(system, options),
         Case::ReplicatedSmall => replicated::throughput(system, options.sized(SMALL), options),
         Case::ReplicatedLarge => replicated::throughput(system, options.sized(LARGE), options),
@@ -139,32 +139,6 @@ fn throughput(
     note_moved(&mut figures, Direction::Produce, produced, between - before);
     note_moved(&mut figures, Direction::Consume, consumed, running.cpu_seconds()? - between);
     figures.note("loaded_mb", running.resident_mb()?);
-    Ok(figures)
-}
-
-/// One broker gets 999 ACLs more and loses them again, between short turns of the same load: two processes would differ by more
-/// than the ACLs cost. Each turn with them is held against the mean of the turns before and after it.
-fn acls(system: &System, options: Options) -> Result<Figures> {
-    let broker = Alone::start(system, Access::Secured)?;
-    let targets = broker.create_topic(TOPIC, &TURN)?;
-    broker.warm_up(TURN, options.warm_up)?;
-    let turn = || -> Result<f64> {
-        let before = broker.running.exact_cpu_seconds()?;
-        load::produce(&targets, TOPIC, TURN)?;
-        Ok(broker.running.exact_cpu_seconds()? - before)
-    };
-    let (mut admin, mut percents) = (broker.admin()?, Vec::new());
-    let (began, mut before) = (Instant::now(), turn()?);
-    while began.elapsed() < options.duration {
-        secured::add_other_acls(&mut admin, TOPIC)?;
-        let with_many = turn()?;
-        secured::remove_other_acls(&mut admin, TOPIC)?;
-        let after = turn()?;
-        percents.push(with_many / f64::midpoint(before, after) * 100.0);
-        before = after;
-    }
-    let mut figures = Figures::default();
-    figures.note("cpu_percent_of_one_acl", median_of(percents));
     Ok(figures)
 }
 

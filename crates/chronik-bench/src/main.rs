@@ -11,6 +11,7 @@
     reason = "a benchmark reads clocks and files and prints what it finds"
 )]
 
+mod acls;
 mod alone;
 mod cases;
 mod client;

@@ -47,6 +47,15 @@ pub(crate) fn median_of(values: impl IntoIterator<Item = f64>) -> f64 {
     median(&sorted)
 }
 
+/// The mean of values, and its standard error: not a number for fewer than two.
+#[expect(clippy::cast_precision_loss, reason = "figures for people")]
+pub(crate) fn mean_and_error(values: &[f64]) -> (f64, f64) {
+    let count = values.len() as f64;
+    let mean = values.iter().sum::<f64>() / count;
+    let variance = values.iter().map(|value| (value - mean).powi(2)).sum::<f64>() / (count - 1.0);
+    (mean, (variance / count).sqrt())
+}
+
 /// The middle value, or the mean of the two in the middle; 0 of nothing.
 fn median(sorted: &[f64]) -> f64 {
     let middle = sorted.len() / 2;
@@ -60,6 +69,13 @@ fn median(sorted: &[f64]) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_mean_and_its_error() {
+        let (mean, error) = mean_and_error(&[98.0, 102.0]);
+        assert!((mean - 100.0).abs() < f64::EPSILON);
+        assert!((error - 2.0).abs() < f64::EPSILON);
+    }
 
     #[test]
     fn medians() {
