@@ -202,7 +202,8 @@ struct Shape {
 
 impl Shape {
     /// Passes over all fields of a record that is there as a whole, behind its length.
-    #[inline]
+    #[expect(clippy::inline_always, reason = "called for each record, and thin LTO leaves the call")]
+    #[inline(always)]
     fn of(body: &[u8]) -> Result<Self, BatchError> {
         match Self::of_plain(body) {
             Some(shape) => Ok(shape),
@@ -287,7 +288,8 @@ impl<'h> Inspection<'h> {
         Self { rules, header, next_index: 0, facts }
     }
 
-    #[inline]
+    #[expect(clippy::inline_always, reason = "called for each record, and thin LTO leaves the call")]
+    #[inline(always)]
     fn add(&mut self, shape: Shape) -> Result<(), BatchError> {
         let index = self.next_index;
         if shape.offset_delta != index {
