@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use chronik_types::CollectTree as _;
+
 /// Names and values.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Query(BTreeMap<String, String>);
@@ -12,7 +14,7 @@ impl Query {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             (decode(&name.replace('+', " ")), decode(&value.replace('+', " ")))
         });
-        Self(pairs.collect())
+        Self(pairs.collect_tree())
     }
 
     /// The value of a name, unless it is empty.

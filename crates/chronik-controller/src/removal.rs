@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use chronik_metadata::{
     Command, ConfigResource, ForgetNode, MetadataImage, NODES_LEAVING_CONFIG, PartitionImage,
 };
-use chronik_types::{ErrorCode, NodeId, PartitionIndex};
+use chronik_types::{CollectTree as _, ErrorCode, NodeId, PartitionIndex};
 
 use crate::RequestedReassignments;
 use crate::refusal::Refusal;
@@ -22,7 +22,7 @@ const BALANCE_ENABLED: &str = "cluster.balance.enabled";
 
 /// Checks a new list of nodes that are to leave: all that keeps one of them is in the refusal.
 pub(crate) fn check_leaving(image: &MetadataImage, value: &str) -> Result<(), Refusal> {
-    let wanted: BTreeSet<NodeId> = ids(value).collect();
+    let wanted: BTreeSet<NodeId> = ids(value).collect_tree();
     if wanted.is_subset(&image.leaving()) {
         return Ok(());
     }
@@ -53,7 +53,7 @@ pub fn reasons_to_stay(image: &MetadataImage, leaving: &BTreeSet<NodeId>) -> Vec
         reasons.push(format!("node {node} does not belong to the cluster"));
     }
     let staying: BTreeSet<NodeId> =
-        image.members().map(|member| member.id).filter(|node| !leaving.contains(node)).collect();
+        image.members().map(|member| member.id).filter(|node| !leaving.contains(node)).collect_tree();
     if staying.is_empty() {
         reasons.push("no node would remain".to_owned());
         return reasons;

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use chronik_types::CollectTree as _;
+
 use crate::coordinator::GroupCoordinator;
 
 /// One group at one moment.
@@ -30,7 +32,7 @@ impl GroupCoordinator {
             .values()
             .filter(|group| group.is_visible())
             .map(|group| (Arc::clone(&group.id), (group.state().name(), group.member_count())))
-            .collect();
+            .collect_tree();
         for group_id in self.offsets.group_ids() {
             found.entry(group_id).or_insert(("Empty", 0));
         }

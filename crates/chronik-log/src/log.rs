@@ -17,7 +17,8 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use chronik_disk::{DiskFile, OpenMode, write_new};
 use chronik_protocol::records::BatchHeader;
 use chronik_types::{
-    LeaderEpoch, MonotonicMs, Now, Offset, ProducerEpoch, ProducerId, TopicId, TopicPartition,
+    CollectTree as _, LeaderEpoch, MonotonicMs, Now, Offset, ProducerEpoch, ProducerId, TopicId,
+    TopicPartition,
 };
 use parking_lot::{Mutex, RwLock};
 
@@ -164,7 +165,7 @@ impl Log {
                 parts.recovery_point < segment.next_offset || segment.base_offset < parts.log_start_offset
             })
             .map(|segment| segment.base_offset)
-            .collect::<BTreeSet<_>>();
+            .collect_tree::<BTreeSet<_>>();
         let log = Self {
             partition,
             topic_id: Mutex::new(topic_id),

@@ -16,7 +16,7 @@
 use std::collections::BTreeMap;
 
 use chronik_protocol::records::{BatchHeader, ControlType, EndTxnMarker, TimestampType};
-use chronik_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
+use chronik_types::{CollectTree as _, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 use crate::AppendError;
 use crate::append::{Admission, AppendOrigin, TransactionNumber};
@@ -605,7 +605,7 @@ impl ProducerState {
             first_data_offset: entry.batches().first().map(|batch| batch.last_offset),
             producer_epoch: entry.producer_epoch,
         };
-        self.entries.iter().map(|(&producer_id, entry)| (producer_id, last(entry))).collect()
+        self.entries.iter().map(|(&producer_id, entry)| (producer_id, last(entry))).collect_tree()
     }
 
     pub(crate) fn summaries(&self) -> Vec<ProducerSummary> {

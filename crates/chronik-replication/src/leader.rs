@@ -8,7 +8,9 @@
 
 use std::collections::BTreeMap;
 
-use chronik_types::{BrokerEpoch, LeaderEpoch, MonotonicMs, NodeId, Offset, PartitionEpoch};
+use chronik_types::{
+    BrokerEpoch, CollectTree as _, LeaderEpoch, MonotonicMs, NodeId, Offset, PartitionEpoch,
+};
 
 /// The state of a partition in the metadata image, as its leader takes it up.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -197,7 +199,7 @@ impl Leader {
                 progress.live_epoch = membership.live_epoch(*replica);
                 (*replica, progress)
             })
-            .collect();
+            .collect_tree();
         Self {
             node,
             epoch: term.leader_epoch,

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use chronik_controller::{BrokerChanges, elections, fencing_commands};
 use chronik_metadata::{Command, LivenessChange, MetadataImage, ProposeError};
-use chronik_types::{NodeId, Term};
+use chronik_types::{CollectTree as _, NodeId, Term};
 
 use super::Controller;
 use crate::cluster::Planned;
@@ -47,7 +47,7 @@ impl Controller {
             .iter()
             .filter(|change| !matches!(change, LivenessChange::Returned { .. }))
             .map(|change| change.node())
-            .collect();
+            .collect_tree();
         // Before anybody is back in service: a broker that was away leaves the ISRs first, whatever it has lost.
         let news = BrokerChanges { fenced, returned: self.just_returned(), ..BrokerChanges::default() };
         let moves = elections(image, &news, &|topic| self.cluster.topic_rules(image, topic));

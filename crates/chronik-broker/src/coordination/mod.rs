@@ -19,7 +19,7 @@ use std::sync::{Arc, Weak};
 
 use chronik_coordinator::{Coordinator, RequestContext as CoordinatorContext, RequestId, partition_for};
 use chronik_metadata::{Delta, MetadataImage, PartitionImage};
-use chronik_types::{ErrorCode, NodeId, Now, PartitionIndex, TopicId};
+use chronik_types::{CollectTree as _, ErrorCode, NodeId, Now, PartitionIndex, TopicId};
 use parking_lot::{Mutex, RwLock};
 
 use crate::cluster::Cluster;
@@ -192,7 +192,7 @@ impl<C: Coordinator> Shards<C> {
             .iter()
             .filter(|topic| image.topic(&topic.name).is_none())
             .map(|topic| topic.name.to_string())
-            .collect();
+            .collect_tree();
         if !names.is_empty() {
             for shard in self.all() {
                 shard.topics_deleted(now, &names);

@@ -11,6 +11,7 @@ use chronik_metadata::MetadataImage;
 use chronik_security::{
     Failure, ITERATIONS_MIN, PlainLogin, ScramCredential, ScramMechanism, Secret, keyed_hash,
 };
+use chronik_types::CollectTree as _;
 use parking_lot::Mutex;
 
 use super::Worker;
@@ -53,7 +54,7 @@ impl Passwords {
             (user.clone(), Configured { password: password.clone(), credentials })
         });
         Self {
-            configured: configured.collect(),
+            configured: configured.collect_tree(),
             memory_key,
             remembered: Mutex::default(),
             worker: OnceLock::new(),

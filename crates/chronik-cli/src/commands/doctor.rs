@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use chronik_admin::{CHECKS, Level, doctor};
+use chronik_types::CollectTree as _;
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 
@@ -37,7 +38,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
             session.output.line(&format!("ok: {}", examination.passed.join(", ")))?;
         }
         let checks: BTreeSet<String> =
-            examination.findings.iter().map(|it| format!("#{}", it.check)).collect();
+            examination.findings.iter().map(|it| format!("#{}", it.check)).collect_tree();
         if !checks.is_empty() {
             session
                 .output

@@ -7,6 +7,7 @@ use chronik_admin::{
     AdminError, Place, commit_offsets, counted, describe_group, grouped, members_refusal, offsets_at,
     why_missing,
 };
+use chronik_types::CollectTree as _;
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
@@ -77,7 +78,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     let partitions = group.iter().flat_map(|group| &group.partitions);
     let commits: BTreeMap<(&str, i32), i64> = partitions
         .filter_map(|partition| Some(((&*partition.topic, partition.partition), partition.committed?)))
-        .collect();
+        .collect_tree();
 
     let mut plan = Plan {
         changes: Vec::new(),

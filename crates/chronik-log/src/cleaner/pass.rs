@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use chronik_disk::{DiskFile, OpenMode};
 use chronik_protocol::records::{BatchHeader, RecordIter};
-use chronik_types::{Now, Offset};
+use chronik_types::{CollectTree as _, Now, Offset};
 
 use super::CleanerOptions;
 use super::choose::{Dirt, group};
@@ -328,7 +328,7 @@ impl Pass {
             reader
         } else {
             let aborts = self.log.aborted_in(base_offset, txn_index_count)?;
-            let aborts = aborts.into_iter().map(|abort| (abort.marker_offset.get(), abort)).collect();
+            let aborts = aborts.into_iter().map(|abort| (abort.marker_offset.get(), abort)).collect_tree();
             Reader { aborts, ..self.open(base_offset, 0)? }
         };
         let filter = Filter {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use chronik_raft::{Dropped, PeerMessage, Transport};
-use chronik_types::NodeId;
+use chronik_types::{CollectTree as _, NodeId};
 use parking_lot::RwLock;
 
 use super::link::Link;
@@ -18,7 +18,7 @@ impl Links {
     /// Ways to these nodes, each at the address that the metadata has, and at that of the list where it is another.
     pub(crate) fn new(peers: impl Iterator<Item = (Peer, Option<Peer>)>) -> Self {
         let link = |(peer, listed): (Peer, _)| (peer.id, Arc::new(Link::new(peer, listed)));
-        Self(RwLock::new(peers.map(link).collect()))
+        Self(RwLock::new(peers.map(link).collect_tree()))
     }
 
     /// The way to one node.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_metadata::{MemberImage, MetadataLog as _};
-use chronik_types::{MonotonicMs, NodeId};
+use chronik_types::{CollectTree as _, MonotonicMs, NodeId};
 use tokio::sync::Notify;
 
 use super::handshake::{Greeting, Refusal, RefusalKind};
@@ -27,7 +27,7 @@ pub(super) async fn follow(shared: Arc<Shared>, changed: Arc<Notify>, remembered
             let members = shared.members();
             let quorum = shared.raft.quorum();
             // One that was forgotten has yet to be told so.
-            let kept: BTreeSet<NodeId> = quorum.voters.iter().chain(&quorum.learners).copied().collect();
+            let kept: BTreeSet<NodeId> = quorum.voters.iter().chain(&quorum.learners).copied().collect_tree();
             let others = members.iter().filter(|peer| peer.id != shared.own_id).cloned();
             for link in shared.links.follow(others, &kept) {
                 shared.open(link);
