@@ -42,6 +42,8 @@ RETENTION_BYTES = 200 * MEGABYTE
 BEFORE_S = 60.0
 SETTINGS = {
     "CHRONIK_MIN_INSYNC_REPLICAS": "2",
+    # Old segments go evenly, before and during the moves. Every 5 minutes, one phase would have 1,400 deletions.
+    "CHRONIK_LOG_RETENTION_CHECK_INTERVAL_MS": "5000",
     "CHRONIK_OFFSETS_TOPIC_NUM_PARTITIONS": "3",
     # Nodes that join get their share after as long as this, where that is less than a minute.
     "CHRONIK_CLUSTER_REPLACE_AFTER_MS": "3000",
@@ -334,6 +336,9 @@ def a_cluster_grows_and_shrinks_under_load() -> None:
             # Old records are on the disk: the kernel would write them in the middle of what is measured.
             os.sync()
         with load(cluster, OPTIONS.rate) as writer:
+            if OPTIONS.is_measured():
+                # Until retention deletes as much as is written.
+                time.sleep(RETENTION_BYTES * PARTITIONS / (OPTIONS.rate * MEGABYTE))
             before = Phase("before")
             time.sleep(BEFORE_S if OPTIONS.is_measured() else 2.0)
             before.end()
