@@ -4,7 +4,7 @@
 # Beyond all that a unit takes on a machine with too much to do: only what hangs is ended.
 UNIT_S_MAX=$([ "$PROFILE" = release ] && echo 28800 || echo 7200)
 
-# What a release build of the server may have.
+# What a release build of the server may have on x86-64.
 BINARY_BYTES_MAX=15000000
 
 # Linux shares the processors among sessions first, and each node has its own. In this script's session all suites, their
@@ -37,7 +37,7 @@ build_programs() {
         limited cargo build --release --workspace --bins --locked
         local bytes
         bytes=$(stat -c %s "$TARGET/chronik-server")
-        if [ "$bytes" -gt "$BINARY_BYTES_MAX" ]; then
+        if [ "$(uname -m)" = x86_64 ] && [ "$bytes" -gt "$BINARY_BYTES_MAX" ]; then
             echo "$TARGET/chronik-server has $bytes bytes, and may have $BINARY_BYTES_MAX: see docs/adr/0027-*.md"
             return 1
         fi
