@@ -310,11 +310,10 @@ class Suite:
     def one_dies_and_comes_back(self) -> None:
         """A container is killed and started again."""
         self.engine.run("docker", "kill", "chronik-node-2")
-        deadline = time.monotonic() + 20
-        while "chronik_brokers_fenced 1" not in self.cluster.metrics(1):
-            if time.monotonic() > deadline:
-                raise AssertionError("node 1 does not tell that a broker is out of service")
-            time.sleep(0.2)
+        eventually(
+            "node 1 tells that a broker is out of service",
+            lambda: "chronik_brokers_fenced 1" in self.cluster.metrics(1),
+        )
         # Metadata names a broker that has ended for a while (ADR 16); kafka-python's admin gives up on it.
         eventually(
             "node 2 is not named", lambda: [named_brokers(self.cluster.address(it)) for it in (1, 3)] == [[1, 3]] * 2
