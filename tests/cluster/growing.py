@@ -36,6 +36,7 @@ PARTITIONS = 6
 RECORD_BYTES = 10_000
 NUMBER_BYTES = 8
 MEGABYTE = 1_000_000
+QUEUE_BYTES = 1000 * MEGABYTE
 # How much of a partition is kept: a follower of the load is never that far behind.
 RETENTION_BYTES = 200 * MEGABYTE
 # How long latencies are measured before anything moves: about as long as a node takes to get its share.
@@ -98,8 +99,10 @@ class Writer(Worker):
             "bootstrap.servers": bootstrap,
             "enable.idempotence": True,
             "linger.ms": 2,
-            "queue.buffering.max.kbytes": 1_000_000,
+            "queue.buffering.max.kbytes": QUEUE_BYTES // 1024,
         }
+        # Half of what the producer's queue holds: a cluster that is slower than the rate would have it overflow.
+        self.unanswered_max = QUEUE_BYTES // 2 // RECORD_BYTES
         self.sent_count = 0
         self.acknowledged_count = 0
         # When each record was sent, and how long it took.
@@ -112,7 +115,7 @@ class Writer(Worker):
         began = time.monotonic()
         while not self.stopping.is_set() and self.sent_count < self.count_max:
             due_count = min(int((time.monotonic() - began) * self.per_s), self.count_max)
-            while self.sent_count < due_count:
+            while self.sent_count < min(due_count, self.acknowledged_count + len(self.errors) + self.unanswered_max):
                 self.send(producer, padding)
             producer.poll(0.005)
         if left := producer.flush(100):
