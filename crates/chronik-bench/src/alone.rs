@@ -18,7 +18,7 @@ const WARM_UP_TOPIC: &str = "bench-warm-up";
 const CONNECTIONS: i32 = 2;
 
 /// 10,000 requests with a batch of 1 KiB each: what a request costs counts more than its bytes.
-pub(crate) const TURN: Volume = Volume::new(100, 1 << 10, 10 << 20);
+const WARM_UP_TURN: Volume = Volume::new(100, 1 << 10, 10 << 20);
 
 /// One broker that answers.
 pub(crate) struct Alone {
@@ -81,7 +81,7 @@ impl Alone {
         let targets = self.create_topic(WARM_UP_TOPIC, &volume)?;
         load::produce(&targets, WARM_UP_TOPIC, Volume { total_bytes: volume.total_bytes / 5, ..volume })?;
         while began.elapsed() < duration {
-            load::produce(&targets, WARM_UP_TOPIC, TURN)?;
+            load::produce(&targets, WARM_UP_TOPIC, WARM_UP_TURN)?;
             load::consume(&targets, WARM_UP_TOPIC)?;
         }
         load::write_back()

@@ -3,15 +3,16 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, anyhow};
 use clap::ValueEnum;
 
 use crate::alone::{Access, Alone};
 use crate::client::{Connection, Layout};
 use crate::load::{self, Moved, Volume};
-use crate::stats::Figures;
+use crate::secured_lead::{self, Client};
+use crate::stats::{self, Figures};
 use crate::systems::System;
-use crate::{acls, franz_go, replicated};
+use crate::{acls, builds, replicated};
 
 pub(crate) const TOPIC: &str = "bench";
 /// How long a broker is left alone before its idle memory is read.
@@ -20,9 +21,9 @@ const SETTLE: Duration = Duration::from_secs(2);
 pub(crate) const PARTITIONS: i32 = 6;
 
 /// Records of 100 bytes in batches of 16 KiB.
-const SMALL: (usize, usize) = (100, 16 << 10);
+pub(crate) const SMALL: (usize, usize) = (100, 16 << 10);
 /// Records of 1 KiB in batches of 256 KiB.
-const LARGE: (usize, usize) = (1 << 10, 256 << 10);
+pub(crate) const LARGE: (usize, usize) = (1 << 10, 256 << 10);
 
 /// One thing to compare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -33,16 +34,18 @@ pub(crate) enum Case {
     Small,
     /// The same with records of 1 KiB in batches of 256 KiB.
     Large,
-    /// As small, with TLS, a log-in by SCRAM and an authorizer.
+    /// As small, without and with TLS, a log-in by SCRAM and an authorizer, and how much of the lead over the peer is kept.
     SecuredSmall,
-    /// As large, with the same.
+    /// The same as large.
     SecuredLarge,
-    /// Produce, then consume, by franz-go with records of 100 bytes; without and with TLS, a log-in and an authorizer.
+    /// The same by franz-go, with records of 100 bytes.
     FranzGoSmall,
     /// The same with records of 1 KiB.
     FranzGoLarge,
     /// Processor time of small requests with 1,000 ACLs, against one ACL.
     Acls,
+    /// Processor time against the peer's, both loaded at the same time: for --beside.
+    Builds,
     /// Many idle partitions: their memory, and the start after kill -9.
     Idle,
     /// Three nodes, three replicas, two of which must be in sync: as small.
@@ -60,14 +63,26 @@ pub(crate) enum Case {
 }
 
 impl Case {
-    pub(crate) fn all() -> Vec<Self> {
-        Self::value_variants().to_vec()
+    /// All that can be run with a peer, or without one.
+    pub(crate) fn all(has_peer: bool) -> Vec<Self> {
+        let needs_peer = |case: &Self| {
+            matches!(
+                case,
+                Self::SecuredSmall
+                    | Self::SecuredLarge
+                    | Self::FranzGoSmall
+                    | Self::FranzGoLarge
+                    | Self::Builds
+            )
+        };
+        Self::value_variants().iter().copied().filter(|case| has_peer || !needs_peer(case)).collect()
     }
 }
 
 /// What cases are told.
 #[derive(Clone, Copy)]
 pub(crate) struct Options {
+    pub(crate) rounds: usize,
     pub(crate) megabytes: u64,
     /// The size of batches where throughput is measured, in place of the case's own.
     pub(crate) batch_bytes: Option<usize>,
@@ -86,25 +101,59 @@ impl Options {
     }
 }
 
-/// Runs one case on one system, from an empty directory.
-pub(crate) fn run(case: Case, system: &System, options: Options) -> Result<Figures> {
+/// Runs one case, and prints its figures.
+pub(crate) fn run(case: Case, systems: &[System], options: Options) -> Result<()> {
+    println!("\n{case:?}");
+    let pair = || match systems {
+        [ours, peer] => Ok([ours, peer]),
+        _ => Err(anyhow!("this case compares two systems: name the peer with --kafka-libs or --beside")),
+    };
+    let lead = |client, sizes| {
+        let (figures, kept) = secured_lead::compare(pair()?, client, options.sized(sizes), options)?;
+        stats::print(systems, &figures);
+        kept.print();
+        Ok(())
+    };
+    let each = |one: &dyn Fn(&System) -> Result<Figures>| in_turn(systems, options.rounds, one);
     match case {
-        Case::Start => start(system),
-        Case::Small => throughput(system, Access::Open, options.sized(SMALL), options),
-        Case::Large => throughput(system, Access::Open, options.sized(LARGE), options),
-        Case::SecuredSmall => throughput(system, Access::Secured, options.sized(SMALL), options),
-        Case::SecuredLarge => throughput(system, Access::Secured, options.sized(LARGE), options),
-        Case::FranzGoSmall => franz_go::throughput(system, SMALL.0, options),
-        Case::FranzGoLarge => franz_go::throughput(system, LARGE.0, options),
-        Case::Acls => acls::cost(system, options),
-        Case::Idle => idle(system, options),
-        Case::ReplicatedSmall => replicated::throughput(system, options.sized(SMALL), options),
-        Case::ReplicatedLarge => replicated::throughput(system, options.sized(LARGE), options),
-        Case::EndToEnd => replicated::end_to_end(system, options),
-        Case::Failover => replicated::failover(system),
-        Case::CatchUp => replicated::catch_up(system, options),
-        Case::Transactions => replicated::transactions(system, options),
+        Case::Start => each(&start),
+        Case::Small => each(&|system| throughput(system, options.sized(SMALL), options)),
+        Case::Large => each(&|system| throughput(system, options.sized(LARGE), options)),
+        Case::SecuredSmall => lead(Client::Own, SMALL),
+        Case::SecuredLarge => lead(Client::Own, LARGE),
+        Case::FranzGoSmall => lead(Client::FranzGo, SMALL),
+        Case::FranzGoLarge => lead(Client::FranzGo, LARGE),
+        Case::Acls => each(&|system| acls::cost(system, options)),
+        Case::Builds => builds::compare(pair()?, options.rounds).map(|ratios| ratios.print()),
+        Case::Idle => each(&|system| idle(system, options)),
+        Case::ReplicatedSmall => {
+            each(&|system| replicated::throughput(system, options.sized(SMALL), options))
+        }
+        Case::ReplicatedLarge => {
+            each(&|system| replicated::throughput(system, options.sized(LARGE), options))
+        }
+        Case::EndToEnd => each(&|system| replicated::end_to_end(system, options)),
+        Case::Failover => each(&replicated::failover),
+        Case::CatchUp => each(&|system| replicated::catch_up(system, options)),
+        Case::Transactions => each(&|system| replicated::transactions(system, options)),
     }
+}
+
+/// Has one system after the other do the same, each time from an empty directory.
+fn in_turn(systems: &[System], rounds: usize, one: &dyn Fn(&System) -> Result<Figures>) -> Result<()> {
+    let mut results = vec![Vec::new(); systems.len()];
+    for round in 0..rounds {
+        let mut order: Vec<_> = systems.iter().zip(&mut results).collect();
+        // A B, then B A: whatever drifts with time falls on both alike.
+        if round % 2 == 1 {
+            order.reverse();
+        }
+        for (system, figures) in order {
+            figures.push(one(system)?);
+        }
+    }
+    stats::print(systems, &results);
+    Ok(())
 }
 
 fn start(system: &System) -> Result<Figures> {
@@ -122,11 +171,10 @@ fn start(system: &System) -> Result<Figures> {
 
 fn throughput(
     system: &System,
-    access: Access,
     (record_bytes, batch_bytes): (usize, usize),
     options: Options,
 ) -> Result<Figures> {
-    let broker = Alone::start(system, access)?;
+    let broker = Alone::start(system, Access::Open)?;
     let running = &broker.running;
     let volume = Volume::new(record_bytes, batch_bytes, options.megabytes * 1_000_000);
     let targets = broker.create_topic(TOPIC, &volume)?;
@@ -165,6 +213,15 @@ fn idle(system: &System, options: Options) -> Result<Figures> {
 pub(crate) enum Direction {
     Produce,
     Consume,
+}
+
+impl Direction {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Produce => "produce",
+            Self::Consume => "consume",
+        }
+    }
 }
 
 #[expect(clippy::cast_precision_loss, reason = "figures for people")]

@@ -1,5 +1,6 @@
 //! The load: batches that are built once and sent again and again, and fetches that follow them.
 
+use std::io::Write as _;
 use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -97,6 +98,16 @@ pub(crate) fn write_back() -> Result<()> {
     Ok(())
 }
 
+/// Fills twice as much of the page cache as is about to be written, and frees it. A virtual machine gives memory that has been free for a
+/// second or two back to its host, and whoever touches that first pays several times the cost of a write.
+pub(crate) fn touch_memory(volume: Volume) -> Result<()> {
+    let (mut file, piece) = (tempfile::tempfile()?, vec![1; 1 << 20]);
+    for _ in 0..2 * volume.total_bytes / piece.len() as u64 {
+        file.write_all(&piece)?;
+    }
+    Ok(())
+}
+
 fn batch(volume: &Volume) -> Result<(Bytes, u64)> {
     // Kafka's Java producer counts what a record takes beyond its value, so batches hold about this many.
     let count = (volume.batch_bytes / (volume.record_bytes + 8)).max(1);
@@ -165,21 +176,27 @@ pub(crate) fn warm_up(targets: &[Target], topic: &str, volume: &Volume) -> Resul
     Ok(())
 }
 
+/// Connections are open and logged in before the time of a load counts.
+fn connect(targets: &[Target]) -> Result<Vec<Connection>> {
+    targets.iter().map(Target::connect).collect()
+}
+
 /// Produces with `acks=all`: each connection has its partitions, and a few requests on the way.
 pub(crate) fn produce(targets: &[Target], topic: &str, volume: Volume) -> Result<Moved> {
     let (records, record_count) = batch(&volume)?;
     let batch_bytes = records.len() as u64;
     let batches_each = (volume.total_bytes / batch_bytes / targets.len() as u64).max(1);
+    let connections = connect(targets)?;
     let began = Instant::now();
     let mut threads = Vec::new();
-    for target in targets {
+    for (target, connection) in targets.iter().zip(connections) {
         let mut frames = Vec::with_capacity(target.requests.len());
         for partitions in &target.requests {
             let batches: Vec<_> = partitions.iter().map(|partition| (*partition, records.clone())).collect();
             frames.push((produce_frame(topic, &batches)?, batches.len() as u64));
         }
-        let (target, time_max) = (target.clone(), volume.time_max);
-        threads.push(thread::spawn(move || produce_on_one(&target, &frames, batches_each, began, time_max)));
+        let produce = move || produce_on_one(connection, &frames, batches_each, began, volume.time_max);
+        threads.push(thread::spawn(produce));
     }
     let mut batches = 0;
     for thread in threads {
@@ -194,13 +211,12 @@ pub(crate) fn produce(targets: &[Target], topic: &str, volume: Volume) -> Result
 
 /// Gives how many batches were acknowledged.
 fn produce_on_one(
-    target: &Target,
+    mut connection: Connection,
     frames: &[(Bytes, u64)],
     batches_max: u64,
     began: Instant,
     time_max: Duration,
 ) -> Result<u64> {
-    let mut connection = target.connect()?;
     let mut buffer = BytesMut::new();
     let mut in_flight = 0;
     let mut batches = 0;
@@ -238,13 +254,15 @@ pub(crate) fn check_produced(connection: &mut Connection, buffer: &mut BytesMut)
 
 /// Consumes all of a topic from its beginning.
 pub(crate) fn consume(targets: &[Target], topic: &str) -> Result<Moved> {
+    let connections = connect(targets)?;
     let began = Instant::now();
     let threads: Vec<_> = targets
         .iter()
-        .map(|target| {
+        .zip(connections)
+        .map(|(target, connection)| {
             let positions = target.partitions().map(|partition| (partition, 0)).collect();
-            let (target, topic) = (target.clone(), topic.to_owned());
-            thread::spawn(move || consume_on_one(&target, &topic, positions))
+            let topic = topic.to_owned();
+            thread::spawn(move || consume_on_one(connection, &topic, positions))
         })
         .collect();
     let mut moved = Moved::default();
@@ -338,8 +356,7 @@ pub(crate) fn walk(records: &[u8], mut each: impl FnMut(&[u8]) -> Result<()>) ->
     Ok(next_offset)
 }
 
-fn consume_on_one(target: &Target, topic: &str, mut open: Vec<(i32, i64)>) -> Result<Moved> {
-    let mut connection = target.connect()?;
+fn consume_on_one(mut connection: Connection, topic: &str, mut open: Vec<(i32, i64)>) -> Result<Moved> {
     let mut moved = Moved::default();
     let mut buffer = BytesMut::new();
     while !open.is_empty() {

@@ -13,6 +13,7 @@
 
 mod acls;
 mod alone;
+mod builds;
 mod cases;
 mod client;
 mod franz_go;
@@ -21,6 +22,7 @@ mod load;
 mod process;
 mod replicated;
 mod secured;
+mod secured_lead;
 mod stats;
 mod stream;
 mod systems;
@@ -90,11 +92,13 @@ fn main() -> Result<()> {
     if let Some(libs) = &arguments.kafka_libs {
         systems.push(System::kafka(libs, &arguments.kafka_heap, arguments.broker_core));
     }
-    let cases = if arguments.cases.is_empty() { Case::all() } else { arguments.cases.clone() };
+    let cases =
+        if arguments.cases.is_empty() { Case::all(systems.len() > 1) } else { arguments.cases.clone() };
     if cases.contains(&Case::FranzGoSmall) || cases.contains(&Case::FranzGoLarge) {
         franz_go::check()?;
     }
     let options = cases::Options {
+        rounds: arguments.rounds,
         megabytes: arguments.megabytes,
         batch_bytes: arguments.batch_bytes,
         partitions: arguments.partitions,
@@ -102,21 +106,5 @@ fn main() -> Result<()> {
         warm_up: Duration::from_secs(arguments.warm_up_seconds),
         duration: Duration::from_secs(arguments.seconds),
     };
-    for case in cases {
-        let mut results = vec![Vec::new(); systems.len()];
-        for round in 0..arguments.rounds {
-            // A B, then B A: whatever drifts with time falls on both alike.
-            let order: Vec<usize> = if round % 2 == 0 {
-                (0..systems.len()).collect()
-            } else {
-                (0..systems.len()).rev().collect()
-            };
-            for at in order {
-                let Some((system, slot)) = systems.get(at).zip(results.get_mut(at)) else { continue };
-                slot.push(cases::run(case, system, options)?);
-            }
-        }
-        stats::print(case, &systems, &results);
-    }
-    Ok(())
+    cases.into_iter().try_for_each(|case| cases::run(case, &systems, options))
 }

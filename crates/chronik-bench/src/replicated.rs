@@ -33,7 +33,7 @@ const KILLS: usize = 5;
 const NEXT_LEADER_EVERY: Duration = Duration::from_millis(2);
 
 /// Three nodes that know of each other; `None` in the place of one that is down.
-struct Cluster<'a> {
+pub(crate) struct Cluster<'a> {
     system: &'a System,
     nodes: Vec<Node>,
     running: Vec<Option<Running>>,
@@ -42,7 +42,7 @@ struct Cluster<'a> {
 }
 
 impl<'a> Cluster<'a> {
-    fn start(system: &'a System) -> Result<Self> {
+    pub(crate) fn start(system: &'a System) -> Result<Self> {
         let directory = TempDir::with_prefix("chronik-bench-")?;
         let nodes = Node::several(NODES, directory.path())?;
         for node in &nodes {
@@ -71,6 +71,11 @@ impl<'a> Cluster<'a> {
         self.running.iter().flatten().map(Running::cpu_seconds).sum()
     }
 
+    /// The same to the nanosecond, but without threads that have ended.
+    pub(crate) fn exact_cpu_seconds(&self) -> Result<f64> {
+        self.running.iter().flatten().map(Running::exact_cpu_seconds).sum()
+    }
+
     /// Resident memory of all nodes, in MB.
     fn resident_mb(&self) -> Result<f64> {
         self.running.iter().flatten().map(Running::resident_mb).sum()
@@ -90,7 +95,7 @@ impl<'a> Cluster<'a> {
 
     /// Makes the topic and gives the connections of one producer: one to each leader, whose requests have a batch for
     /// each partition that it leads.
-    fn create_topic(&self, assignments: Vec<Vec<i32>>) -> Result<Vec<Target>> {
+    pub(crate) fn create_topic(&self, assignments: Vec<Vec<i32>>) -> Result<Vec<Target>> {
         let partition_count =
             if assignments.is_empty() { PARTITIONS } else { assignments.len().try_into()? };
         let layout = Layout { partition_count, replication_factor: 3, min_in_sync: Some(2), assignments };
@@ -127,7 +132,7 @@ fn wait_for(cluster: &Cluster<'_>, is_so: impl Fn(&[PartitionState]) -> bool) ->
 }
 
 /// `PRODUCERS` times the connections of one.
-fn several(targets: &[Target]) -> Vec<Target> {
+pub(crate) fn several(targets: &[Target]) -> Vec<Target> {
     targets.iter().cycle().take(targets.len() * PRODUCERS).cloned().collect()
 }
 

@@ -1,26 +1,28 @@
-//! A public client as the load: franz-go, in a process of its own (`tests/clients/go/load.go`).
+//! Whether Chronik is as far ahead of its peer with TLS, SCRAM and ACLs as without.
 //!
-//! An open and a secured broker of the same system take turns, so that the machine's drift falls on both alike.
+//! An open and a secured broker of each system take turns, so that the machine's drift falls on all four alike. Where Chronik moves
+//! 3.0 times as much as its peer when open and 2.7 times as much when secured, it has kept 0.9 of its lead.
 
-use std::path::Path;
-use std::process::Command;
+use anyhow::Result;
 
-use anyhow::{Context as _, Result, ensure};
-
-use crate::alone::{Access, Alone, TURN};
-use crate::cases::{Options, TOPIC};
+use crate::alone::{Access, Alone};
+use crate::cases::{Direction, Options, TOPIC};
+use crate::franz_go;
 use crate::load::{self, Volume};
-use crate::secured::{PASSWORD, USER};
-use crate::stats::{Figures, median_of};
+use crate::stats::{Figures, Ratios};
 use crate::systems::System;
 
-/// The Go program, as `scripts/test go` builds it.
-const PROGRAM: &str = ".cache/go-suite";
-/// The turns of each broker that count, each with its share of the megabytes and a topic of its own.
-const TURN_COUNT: u32 = 5;
-/// Turns before those, in which a JVM compiles what this client asks of it.
-const WARM_UP_TURN_COUNT: u32 = 2;
-const DIRECTIONS: [&str; 2] = ["produce", "consume"];
+/// Turns before those that count, in which a JVM compiles what the client asks of it.
+const WARM_UP_TURN_COUNT: usize = 4;
+const DIRECTIONS: [Direction; 2] = [Direction::Produce, Direction::Consume];
+
+/// Who loads the brokers.
+#[derive(Clone, Copy)]
+pub(crate) enum Client {
+    /// This process, with batches that are built once.
+    Own,
+    FranzGo,
+}
 
 /// Megabytes a second, and the broker's CPU seconds for each GB.
 #[derive(Clone, Copy)]
@@ -29,72 +31,76 @@ struct Speed {
     cpu_s_gb: f64,
 }
 
-/// Fails where the client has not been built.
-pub(crate) fn check() -> Result<()> {
-    ensure!(Path::new(PROGRAM).exists(), "the cases franz-go need {PROGRAM}: `scripts/test go` builds it");
-    Ok(())
+/// Gives each system's figures for each round, and the share of its lead that the first has kept.
+pub(crate) fn compare(
+    systems: [&System; 2],
+    client: Client,
+    (record_bytes, batch_bytes): (usize, usize),
+    options: Options,
+) -> Result<([Vec<Figures>; 2], Ratios)> {
+    let volume = Volume::new(record_bytes, batch_bytes, options.megabytes * 1_000_000);
+    let mut brokers = Vec::new();
+    for system in systems {
+        for access in [Access::Open, Access::Secured] {
+            let broker = Alone::start(system, access)?;
+            broker.warm_up(volume, options.warm_up)?;
+            brokers.push(broker);
+        }
+    }
+    let (mut figures, mut kept) = ([Vec::new(), Vec::new()], Ratios::default());
+    for round in 0..WARM_UP_TURN_COUNT + options.rounds {
+        // Each broker is the first in turn.
+        let mut speeds = Vec::new();
+        for broker in brokers.iter().cycle().skip(round % brokers.len()).take(brokers.len()) {
+            speeds.push(turn(broker, client, &format!("{TOPIC}-{round}"), volume)?);
+        }
+        speeds.rotate_right(round % brokers.len());
+        if round < WARM_UP_TURN_COUNT {
+            continue;
+        }
+        for ((figures, brokers), speeds) in figures.iter_mut().zip(brokers.chunks(2)).zip(speeds.chunks(2)) {
+            figures.push(figures_of(brokers, speeds)?);
+        }
+        for (at, direction) in DIRECTIONS.into_iter().enumerate() {
+            let share = |of: fn(Speed) -> f64| {
+                let [open, secured, peer_open, peer_secured] = [0, 1, 2, 3].map(|who| of(speeds[who][at]));
+                (secured / peer_secured) / (open / peer_open)
+            };
+            kept.note(&format!("{}_mb_s_lead_kept", direction.name()), share(|speed| speed.mb_s));
+            kept.note(&format!("{}_cpu_lead_kept", direction.name()), share(|speed| speed.cpu_s_gb.recip()));
+        }
+    }
+    Ok((figures, kept))
 }
 
-pub(crate) fn throughput(system: &System, record_bytes: usize, options: Options) -> Result<Figures> {
-    let brokers = [Alone::start(system, Access::Open)?, Alone::start(system, Access::Secured)?];
-    let record_count =
-        u32::try_from(options.megabytes * 1_000_000 / u64::from(TURN_COUNT) / record_bytes as u64)?;
-    let mut topics = (0..).map(|number| format!("{TOPIC}-{number}"));
-    let mut turn = |broker: &Alone, record_count: u32| -> Result<[Speed; 2]> {
-        let topic = topics.next().context("a topic")?;
-        broker.create_topic(&topic, &Volume::new(record_bytes, record_bytes, 0))?;
-        load::write_back()?;
-        let [produced, consumed] = DIRECTIONS.map(|way| run(broker, way, &topic, record_bytes, record_count));
-        Ok([produced?, consumed?])
-    };
-    for broker in &brokers {
-        broker.warm_up(TURN, options.warm_up)?;
-        for _ in 0..WARM_UP_TURN_COUNT {
-            turn(broker, record_count)?;
-        }
-    }
-    let mut speeds = [Vec::new(), Vec::new()];
-    for _ in 0..TURN_COUNT {
-        for (broker, speeds) in brokers.iter().zip(&mut speeds) {
-            speeds.push(turn(broker, record_count)?);
-        }
-    }
+/// Produces a volume to a new topic, and consumes it.
+#[expect(clippy::cast_precision_loss, reason = "figures for people")]
+fn turn(broker: &Alone, client: Client, topic: &str, volume: Volume) -> Result<[Speed; 2]> {
+    let targets = broker.create_topic(topic, &Volume::new(volume.record_bytes, volume.record_bytes, 0))?;
+    load::write_back()?;
+    load::touch_memory(volume)?;
+    let [produced, consumed] = DIRECTIONS.map(|direction| {
+        let before = broker.running.exact_cpu_seconds()?;
+        let moved = match (client, direction) {
+            (Client::Own, Direction::Produce) => load::produce(&targets, topic, volume),
+            (Client::Own, Direction::Consume) => load::consume(&targets, topic),
+            (Client::FranzGo, _) => franz_go::run(broker, direction, topic, volume),
+        }?;
+        let (cpu_seconds, bytes) = (broker.running.exact_cpu_seconds()? - before, moved.bytes as f64);
+        anyhow::Ok(Speed { mb_s: bytes / 1e6 / moved.seconds, cpu_s_gb: cpu_seconds / (bytes / 1e9) })
+    });
+    Ok([produced?, consumed?])
+}
+
+/// The figures of one round, of a system's open and secured broker.
+fn figures_of(brokers: &[Alone], speeds: &[[Speed; 2]]) -> Result<Figures> {
     let mut figures = Figures::default();
-    for ((access, broker), speeds) in ["open", "secured"].into_iter().zip(&brokers).zip(speeds) {
-        for (at, direction) in DIRECTIONS.into_iter().enumerate() {
-            let median =
-                |of: fn(&Speed) -> f64| median_of(speeds.iter().filter_map(|turn| turn.get(at)).map(of));
-            figures.note(&format!("{direction}_mb_s_{access}"), median(|speed| speed.mb_s));
-            figures.note(&format!("{direction}_cpu_s_gb_{access}"), median(|speed| speed.cpu_s_gb));
+    for ((access, broker), speeds) in ["open", "secured"].into_iter().zip(brokers).zip(speeds) {
+        for (direction, speed) in DIRECTIONS.into_iter().zip(speeds) {
+            figures.note(&format!("{}_mb_s_{access}", direction.name()), speed.mb_s);
+            figures.note(&format!("{}_cpu_s_gb_{access}", direction.name()), speed.cpu_s_gb);
         }
         figures.note(&format!("loaded_mb_{access}"), broker.running.resident_mb()?);
     }
     Ok(figures)
-}
-
-fn run(
-    broker: &Alone,
-    direction: &str,
-    topic: &str,
-    record_bytes: usize,
-    record_count: u32,
-) -> Result<Speed> {
-    let mut command = Command::new(PROGRAM);
-    command.args(["load", direction, &format!("127.0.0.1:{}", broker.running.port), topic]);
-    command.args([record_bytes.to_string(), record_count.to_string()]).env_remove("KAFKA_CA");
-    if let Some(certificate) = broker.node.first().and_then(|node| node.certificate.as_ref()) {
-        command.env("KAFKA_CA", &certificate.chain).env("KAFKA_STORE", &certificate.store);
-        command.env("KAFKA_USER", USER).env("KAFKA_PASSWORD", PASSWORD);
-    }
-    let before = broker.running.exact_cpu_seconds()?;
-    let ended = command.output().with_context(|| format!("cannot run {PROGRAM}"))?;
-    ensure!(
-        ended.status.success(),
-        "franz-go cannot {direction}: {}",
-        String::from_utf8_lossy(&ended.stderr)
-    );
-    let seconds: f64 = String::from_utf8_lossy(&ended.stdout).trim().parse()?;
-    let megabytes = f64::from(record_count) * f64::from(u32::try_from(record_bytes)?) / 1e6;
-    let cpu_seconds = broker.running.exact_cpu_seconds()? - before;
-    Ok(Speed { mb_s: megabytes / seconds, cpu_s_gb: cpu_seconds / (megabytes / 1e3) })
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::cases::Case;
 use crate::systems::System;
 
 /// What one run of a case noted, by name; the names carry their units.
@@ -15,10 +14,28 @@ impl Figures {
     }
 }
 
+/// Ratios between two systems that were measured together, one for each round, by name.
+#[derive(Debug, Default)]
+pub(crate) struct Ratios(BTreeMap<String, Vec<f64>>);
+
+impl Ratios {
+    pub(crate) fn note(&mut self, name: &str, ratio: f64) {
+        // Of logarithms, since 0.8 and 1.25 are to cancel out.
+        self.0.entry(name.to_owned()).or_default().push(ratio.ln());
+    }
+
+    /// Prints a row for each: the geometric mean, and its standard error.
+    pub(crate) fn print(&self) {
+        for (name, logarithms) in &self.0 {
+            let (mean, error) = mean_and_error(logarithms);
+            println!("  {name:34}  {:.3} ± {:.3}", mean.exp(), mean.exp() * error);
+        }
+    }
+}
+
 /// Prints a row for each figure: each system's median with least and most, and the ratio of the first system's
 /// median to the second's.
-pub(crate) fn print(case: Case, systems: &[System], results: &[Vec<Figures>]) {
-    println!("\n{case:?}");
+pub(crate) fn print(systems: &[System], results: &[Vec<Figures>]) {
     let names: Vec<&String> =
         results.iter().flatten().next().map(|figures| figures.0.keys().collect()).unwrap_or_default();
     for name in names {
@@ -38,13 +55,6 @@ pub(crate) fn print(case: Case, systems: &[System], results: &[Vec<Figures>]) {
         }
         println!("{row}");
     }
-}
-
-/// The median of values in any order.
-pub(crate) fn median_of(values: impl IntoIterator<Item = f64>) -> f64 {
-    let mut sorted: Vec<f64> = values.into_iter().collect();
-    sorted.sort_by(f64::total_cmp);
-    median(&sorted)
 }
 
 /// The mean of values, and its standard error: not a number for fewer than two.
