@@ -39,7 +39,7 @@ const SILENCE_EXTRA: Duration = Duration::from_secs(2);
 const LENGTH_BYTES: usize = 4;
 /// What is read at a time into an answer's buffer, so that a length alone allocates nothing.
 const READ_BYTES: usize = 1 << 20;
-/// What is read of an answer before its length is known: all of it, where producers send small batches.
+/// The room for the first answer: all of it, where producers send small batches.
 const FIRST_READ_BYTES: usize = 64 << 10;
 /// The memory of a longer answer is given back, so that a replica that was far behind once does not hold it for ever.
 const REUSED_BYTES_MAX: usize = 1 << 20;
@@ -151,6 +151,8 @@ struct Connection {
     stream: Stream,
     /// Empty between two answers. The memory of an answer is used again for the next one where nobody holds on to it.
     received: BytesMut,
+    /// The room that an answer finds there: enough for the longest so far, so that no beginning is copied to make more.
+    room_bytes: usize,
 }
 
 /// Sends one request after the other.
@@ -163,7 +165,12 @@ async fn serve(mut calls: mpsc::Receiver<Call>, prover: Prover, bounds: Bounds) 
                 return Ok::<_, io::Error>(open);
             }
             let stream = prover.connect(to, &address).await?;
-            Ok(Connection { address: address.clone(), stream, received: BytesMut::new() })
+            Ok(Connection {
+                address: address.clone(),
+                stream,
+                received: BytesMut::new(),
+                room_bytes: FIRST_READ_BYTES,
+            })
         };
         let answered = async { exchange(connecting.await?, &frame, bounds).await };
         match answered.await {
@@ -184,11 +191,11 @@ async fn exchange(
     frame: &Bytes,
     Bounds { response_bytes_max, silence_max }: Bounds,
 ) -> io::Result<(Connection, Bytes)> {
-    let Connection { stream, received, .. } = &mut connection;
+    let Connection { stream, received, room_bytes, .. } = &mut connection;
     limited(silence_max, stream.write_all(frame)).await?;
     // The length comes with what follows it: most answers take one system call.
+    received.reserve(*room_bytes);
     while received.len() < LENGTH_BYTES {
-        received.reserve(FIRST_READ_BYTES);
         if limited(silence_max, stream.read_buf(received)).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
@@ -212,6 +219,8 @@ async fn exchange(
     let answer = received.split().freeze();
     if len_bytes > REUSED_BYTES_MAX {
         *received = BytesMut::new();
+    } else {
+        *room_bytes = (*room_bytes).max(LENGTH_BYTES + len_bytes);
     }
     Ok((connection, answer))
 }
@@ -275,7 +284,7 @@ mod tests {
         let port = listener.local_addr().expect("an address").port();
         runtime.spawn(echo(listener));
         let nobody = Arc::new(|name: &str, text: &str| panic!("{name}: {text}"));
-        let client = ReplicaClient::new(runtime.handle().clone(), 1 << 20, Duration::ZERO, prover(), nobody);
+        let client = ReplicaClient::new(runtime.handle().clone(), 2 << 20, Duration::ZERO, prover(), nobody);
         let ask = |text: &str, port: u16| {
             let (sender, answer) = channel();
             let done = Box::new(move |outcome: Result<Bytes, PeerError>| {
@@ -286,6 +295,12 @@ mod tests {
         };
         assert_eq!(ask("one", port), Ok(Bytes::from_static(b"one")));
         assert_eq!(ask("two", port), Ok(Bytes::from_static(b"two")));
+        for len_bytes in
+            [FIRST_READ_BYTES, 3, 3 * FIRST_READ_BYTES, 2 * FIRST_READ_BYTES, REUSED_BYTES_MAX + 1, 5]
+        {
+            let text: String = ('a'..='w').cycle().take(len_bytes).collect();
+            assert!(ask(&text, port) == Ok(text.into()), "an answer of {len_bytes} bytes");
+        }
         assert!(ask("close", port).is_err());
         assert!(ask("huge", port).is_err_and(|error| error.contains("longer than")));
         assert_eq!(ask("three", port), Ok(Bytes::from_static(b"three")), "another connection is opened");
