@@ -23,6 +23,7 @@ use chronik_log::{
 use chronik_metadata::MetadataLog;
 use chronik_types::{ErrorCode, LeaderEpoch, NodeId, Now, Offset, PartitionIndex, TopicId};
 use parking_lot::Mutex;
+use smallvec::SmallVec;
 
 use crate::clock::SharedClock;
 use crate::stats::TrafficCounters;
@@ -93,7 +94,7 @@ pub(crate) struct Partition {
     high_watermark: AtomicI64,
     /// The syncing thread has been asked to make durable whose log this is.
     is_identifying: AtomicBool,
-    appends: Mutex<Vec<AppendJob>>,
+    appends: Mutex<Queued>,
     appending: Mutex<()>,
     replicas: Mutex<Replicas>,
     sent_readers: SentReaders,
@@ -103,8 +104,13 @@ pub(crate) struct Partition {
     append_watchers: Mutex<BTreeMap<u64, Arc<dyn Watcher>>>,
 }
 
+/// The appends that are written together; most often it is one.
+type Queued = SmallVec<[AppendJob; 1]>;
+
 struct AppendJob {
-    batch: ValidatedBatch,
+    /// `None` once the log has taken it.
+    batch: Option<ValidatedBatch>,
+    size_bytes: u64,
     confirmation: Confirmation,
     /// Written in this leader epoch or not at all; in whichever it is where there is none.
     only_in: Option<LeaderEpoch>,
@@ -154,7 +160,7 @@ impl Partition {
             given: GivenLately::default(),
             high_watermark: AtomicI64::new(high_watermark.get()),
             is_identifying: AtomicBool::new(false),
-            appends: Mutex::new(Vec::new()),
+            appends: Mutex::default(),
             appending: Mutex::new(()),
             replicas: Mutex::default(),
             sent_readers: SentReaders::default(),
@@ -264,7 +270,8 @@ impl Partition {
     ) {
         match self.log.validate(now, pending) {
             Ok(batch) => {
-                self.appends.lock().push(AppendJob { batch, confirmation, only_in, done });
+                let (size_bytes, batch) = (batch.size_bytes() as u64, Some(batch));
+                self.appends.lock().push(AppendJob { batch, size_bytes, confirmation, only_in, done });
                 self.drain(now);
             }
             Err(error) => done(now, Err(error)),
@@ -319,28 +326,24 @@ impl Partition {
                 }
                 continue;
             }
-            let jobs = std::mem::take(&mut *self.appends.lock());
+            let mut jobs = std::mem::take(&mut *self.appends.lock());
             if jobs.is_empty() {
                 continue;
             }
             // No role begins while `appending` is held.
             let epoch = self.leader_epoch();
-            let (jobs, late): (Vec<_>, Vec<_>) =
-                jobs.into_iter().partition(|job| job.only_in.is_none_or(|only| only == epoch));
-            let (batches, waiting): (Vec<_>, Vec<_>) =
-                jobs.into_iter().map(|job| (job.batch, (job.confirmation, job.done))).unzip();
-            let sizes: Vec<u64> = batches.iter().map(|batch| batch.size_bytes() as u64).collect();
+            let late = take_late(&mut jobs, epoch);
             let is_gone =
                 self.is_deleted.load(Ordering::Acquire) && !self.is_given_away.load(Ordering::Acquire);
             let results = if is_gone {
-                batches.iter().map(|_| Err(AppendError::Log(LogError::Closed))).collect()
+                jobs.iter().map(|_| Err(AppendError::Log(LogError::Closed))).collect()
             } else if self.is_leader.load(Ordering::Acquire) {
-                self.log.append_validated(now, batches, epoch)
+                self.log.append_validated(now, jobs.iter_mut().filter_map(|job| job.batch.take()), epoch)
             } else {
                 // It was deposed while they queued up.
-                batches.iter().map(|_| Err(deposed(epoch, epoch))).collect()
+                jobs.iter().map(|_| Err(deposed(epoch, epoch))).collect()
             };
-            let written = Written::of(&results, &sizes);
+            let written = Written::of(&results, &jobs);
             if let Some(written) = &written {
                 // Noted before anybody else can append: the ends must arrive in order.
                 self.replicas.lock().wrote(
@@ -350,7 +353,7 @@ impl Partition {
                 );
             }
             drop(appending);
-            self.settle(now, epoch, written, results, waiting);
+            self.settle(now, epoch, written, results, jobs);
             for job in late {
                 (job.done)(now, Err(deposed(job.only_in.unwrap_or(epoch), epoch)));
             }
@@ -411,7 +414,7 @@ impl Partition {
         epoch: LeaderEpoch,
         written: Option<Written>,
         results: Vec<Result<Appended, AppendError>>,
-        waiting: Vec<(Confirmation, AppendDone)>,
+        waiting: Queued,
     ) {
         debug_assert_eq!(results.len(), waiting.len(), "append_many answers each batch");
         let failed_count = results.iter().filter(|result| result.is_err()).count();
@@ -443,8 +446,8 @@ impl Partition {
                 }
                 // LOG-3: the directory is offline. What waits for this sync, or behind it, is never committed.
                 Err(error) => {
-                    for ((_, done), result) in waiting.into_iter().zip(results) {
-                        done(now, result.and(Err(AppendError::Log(error.clone()))));
+                    for (job, result) in waiting.into_iter().zip(results) {
+                        (job.done)(now, result.and(Err(AppendError::Log(error.clone()))));
                     }
                     let behind = partition.replicas.lock().take_all();
                     for Committing { done, .. } in behind {
@@ -481,9 +484,9 @@ impl Partition {
         now: Now,
         epoch: LeaderEpoch,
         results: Vec<Result<Appended, AppendError>>,
-        waiting: Vec<(Confirmation, AppendDone)>,
+        waiting: Queued,
     ) {
-        let mut ready = Vec::with_capacity(results.len());
+        let mut ready = SmallVec::<[_; 1]>::new();
         let deferred = {
             let mut replicas = self.replicas.lock();
             let leads = replicas.leads_in(epoch);
@@ -492,7 +495,7 @@ impl Partition {
                 replicas.leader().filter(|_| leads).map(|leader| leader.appended(now.monotonic, end));
             let deferred = self.follow_up(&mut replicas, effects.unwrap_or_default());
             let high_watermark = self.high_watermark();
-            for ((confirmation, done), result) in waiting.into_iter().zip(results) {
+            for (AppendJob { confirmation, done, .. }, result) in waiting.into_iter().zip(results) {
                 match result {
                     Ok(appended) if confirmation == Confirmation::Committed && !leads => {
                         ready.push((done, Err(undecided(&appended))));
@@ -633,10 +636,10 @@ struct Written {
 
 impl Written {
     /// `None` where nothing was written, as when all are duplicates.
-    fn of(results: &[Result<Appended, AppendError>], sizes: &[u64]) -> Option<Self> {
+    fn of(results: &[Result<Appended, AppendError>], jobs: &[AppendJob]) -> Option<Self> {
         let mut written: Option<Self> = None;
         for (appended, bytes) in
-            results.iter().zip(sizes).filter_map(|(result, size)| Some((result.as_ref().ok()?, *size)))
+            results.iter().zip(jobs).filter_map(|(result, job)| Some((result.as_ref().ok()?, job.size_bytes)))
         {
             if appended.is_duplicate {
                 continue;
@@ -665,9 +668,24 @@ impl Written {
     }
 }
 
+/// Takes out the jobs that are for another leader epoch than this.
+fn take_late(jobs: &mut Queued, epoch: LeaderEpoch) -> Vec<AppendJob> {
+    let is_late = |job: &AppendJob| job.only_in.is_some_and(|only| only != epoch);
+    if !jobs.iter().any(is_late) {
+        return Vec::new();
+    }
+    let (late, in_time): (Vec<_>, Vec<_>) = std::mem::take(jobs).into_iter().partition(is_late);
+    *jobs = in_time.into();
+    late
+}
+
 fn wake(watchers: &Mutex<BTreeMap<u64, Arc<dyn Watcher>>>, now: Now, bytes: u64) {
-    let ready: Vec<Arc<dyn Watcher>> =
-        watchers.lock().values().filter(|watcher| watcher.arrived(bytes)).cloned().collect();
+    let mut ready = SmallVec::<[Arc<dyn Watcher>; 4]>::new();
+    for watcher in watchers.lock().values() {
+        if watcher.arrived(bytes) {
+            ready.push(Arc::clone(watcher));
+        }
+    }
     for watcher in ready {
         watcher.wake(now);
     }

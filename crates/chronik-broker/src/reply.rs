@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_disk::DiskFile;
+use smallvec::{SmallVec, smallvec};
 
 /// Takes the answer to one request. It is called at most once, at once or later and from any thread; it never
 /// blocks. Dropping it unanswered closes the connection.
@@ -26,8 +27,8 @@ pub enum Reply {
 /// A whole response frame, its 4-byte length included, as parts that are sent one after the other.
 #[derive(Debug, Default)]
 pub struct Response {
-    /// The parts, in order.
-    pub parts: Vec<ResponsePart>,
+    /// The parts, in order. Only an answer with records has more than one.
+    pub parts: SmallVec<[ResponsePart; 1]>,
 }
 
 impl Response {
@@ -39,7 +40,7 @@ impl Response {
 
 impl From<Bytes> for Response {
     fn from(bytes: Bytes) -> Self {
-        Self { parts: vec![ResponsePart::Bytes(bytes)] }
+        Self { parts: smallvec![ResponsePart::Bytes(bytes)] }
     }
 }
 

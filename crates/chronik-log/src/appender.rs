@@ -12,6 +12,7 @@ use bytes::{Bytes, BytesMut};
 use chronik_disk::{DiskFile, OpenMode};
 use chronik_protocol::records::{BatchHeader, patch_append};
 use chronik_types::{LeaderEpoch, Now, Offset, ProducerId, TimestampMs};
+use smallvec::SmallVec;
 
 use crate::append::{AppendOrigin, Appended, PendingBatch, ReplicaAppended, UNKNOWN_OFFSET};
 use crate::log::{Log, Writer};
@@ -37,7 +38,7 @@ const FIRST_BATCHES_MS_MAX: u64 = 10_000;
 /// Batches that are stamped and wait for their write.
 #[derive(Default)]
 struct Group {
-    batches: Vec<GroupBatch>,
+    batches: SmallVec<[GroupBatch; 1]>,
     bytes: u64,
     undo: Vec<Undo>,
     /// Whose transactions they belong to.
@@ -63,7 +64,7 @@ struct Appending<'a> {
     now: Now,
     next_offset: i64,
     group: Group,
-    results: Vec<Option<Result<Appended, AppendError>>>,
+    results: Vec<Result<Appended, AppendError>>,
     tail: Tail,
 }
 
@@ -98,41 +99,42 @@ impl Log {
         leader_epoch: LeaderEpoch,
     ) -> Vec<Result<Appended, AppendError>> {
         let config = self.config();
-        let validated = batches.into_iter().map(|pending| validate(pending, &config, now)).collect();
-        self.append_all(now, validated, leader_epoch)
+        let validated: Vec<_> = batches.into_iter().map(|pending| validate(pending, &config, now)).collect();
+        if validated.iter().all(Result::is_err) {
+            return validated.into_iter().filter_map(Result::err).map(Err).collect();
+        }
+        self.append_all(now, &mut validated.into_iter(), leader_epoch)
     }
 
     /// Like [`Log::append_many`] with batches that [`Log::validate`] has let pass.
     pub fn append_validated(
         &self,
         now: Now,
-        batches: Vec<ValidatedBatch>,
+        batches: impl Iterator<Item = ValidatedBatch>,
         leader_epoch: LeaderEpoch,
     ) -> Vec<Result<Appended, AppendError>> {
-        self.append_all(now, batches.into_iter().map(Ok).collect(), leader_epoch)
+        let mut batches = batches.map(Ok).peekable();
+        if batches.peek().is_none() {
+            return Vec::new();
+        }
+        self.append_all(now, &mut batches, leader_epoch)
     }
 
     fn append_all(
         &self,
         now: Now,
-        validated: Vec<Result<ValidatedBatch, AppendError>>,
+        validated: &mut dyn Iterator<Item = Result<ValidatedBatch, AppendError>>,
         leader_epoch: LeaderEpoch,
     ) -> Vec<Result<Appended, AppendError>> {
-        if validated.iter().all(Result::is_err) {
-            return validated.into_iter().filter_map(Result::err).map(Err).collect();
-        }
         let config = self.config();
         let mut writer = self.writer.lock();
-        let count = validated.len();
         if let Err(error) = self.prepare_append(&mut writer, leader_epoch) {
-            return validated
-                .into_iter()
-                .map(|batch| Err(batch.err().unwrap_or_else(|| error.clone())))
-                .collect();
+            return validated.map(|batch| Err(batch.err().unwrap_or_else(|| error.clone()))).collect();
         }
-        let mut appending = Appending::new(self, &mut writer, &config, now, count, Tail::Kept);
+        let mut appending = Appending::new(self, &mut writer, &config, now, Tail::Kept);
         let mut begun = BTreeSet::new();
-        for (index, batch) in validated.into_iter().enumerate() {
+        for batch in validated {
+            let index = appending.next_index();
             let outcome = batch.and_then(|batch| {
                 appending.check_begun(&mut begun, &batch.header)?;
                 appending.add_client_batch(index, batch, leader_epoch)
@@ -143,7 +145,7 @@ impl Log {
         }
         // An error is in the results of the batches that it concerns.
         drop(appending.write_group());
-        appending.finish()
+        appending.results
     }
 
     /// Appends what was fetched from the leader, verbatim: whole batches, offsets at or after the log's end. A
@@ -177,8 +179,10 @@ impl Log {
         self.note_append(&mut writer)?;
         let before = self.log_end_offset();
         let first_offset = batches.first().map_or(before, |(header, _)| header.base_offset);
-        let mut appending = Appending::new(self, &mut writer, &config, now, batches.len(), Tail::Dropped);
-        for (index, (header, bytes)) in batches.into_iter().enumerate() {
+        let mut appending = Appending::new(self, &mut writer, &config, now, Tail::Dropped);
+        appending.results.reserve_exact(batches.len());
+        for (header, bytes) in batches {
+            let index = appending.next_index();
             if let Err(error) = appending.add_replica_batch(index, &header, bytes, leader_epoch) {
                 // What was taken before it is in the producers' state, and so must be in the log, or undone.
                 drop(appending.write_group());
@@ -187,7 +191,7 @@ impl Log {
         }
         appending.write_group()?;
         let sync_up_to = appending
-            .finish()
+            .results
             .into_iter()
             .try_fold(None, |_, result| result.map(|appended| appended.sync_up_to))?;
         Ok(ReplicaAppended {
@@ -295,14 +299,7 @@ impl Log {
 }
 
 impl<'a> Appending<'a> {
-    fn new(
-        log: &'a Log,
-        writer: &'a mut Writer,
-        config: &'a LogConfig,
-        now: Now,
-        count: usize,
-        tail: Tail,
-    ) -> Self {
+    fn new(log: &'a Log, writer: &'a mut Writer, config: &'a LogConfig, now: Now, tail: Tail) -> Self {
         Self {
             log,
             writer,
@@ -310,22 +307,21 @@ impl<'a> Appending<'a> {
             now,
             next_offset: log.log_end_offset().get(),
             group: Group::default(),
-            results: (0..count).map(|_| None).collect(),
+            results: Vec::new(),
             tail,
         }
     }
 
-    fn settle(&mut self, index: usize, result: Result<Appended, AppendError>) {
-        if let Some(slot) = self.results.get_mut(index) {
-            *slot = Some(result);
-        }
+    /// The place of the next batch's result, which is a refusal until it is settled.
+    fn next_index(&mut self) -> usize {
+        self.results.push(Err(AppendError::Log(LogError::Closed)));
+        self.results.len() - 1
     }
 
-    fn finish(self) -> Vec<Result<Appended, AppendError>> {
-        self.results
-            .into_iter()
-            .map(|result| result.unwrap_or(Err(AppendError::Log(LogError::Closed))))
-            .collect()
+    fn settle(&mut self, index: usize, result: Result<Appended, AppendError>) {
+        if let Some(slot) = self.results.get_mut(index) {
+            *slot = result;
+        }
     }
 
     /// Where a producer's first batch has failed just now, those that came with it are not taken in its stead: it would be out
@@ -544,7 +540,7 @@ impl<'a> Appending<'a> {
         }
         match self.write(&group) {
             Ok(()) => {
-                self.publish(group);
+                self.publish(&group);
                 Ok(())
             }
             Err(error) => {
@@ -564,7 +560,7 @@ impl<'a> Appending<'a> {
         let segment = self.log.view.lock().segments.last().map(|s| (s.base_offset, s.size_bytes));
         let Some((base_offset, position)) = segment else { return Err(LogError::Closed) };
         let file = self.log.active_file(self.writer, base_offset)?;
-        let mut slices: Vec<IoSlice<'_>> =
+        let mut slices: SmallVec<[IoSlice<'_>; 8]> =
             group.batches.iter().map(|batch| IoSlice::new(&batch.bytes)).collect();
         let written = file.write_all_vectored_at(&mut slices, position);
         let Err(source) = written else { return Ok(()) };
@@ -581,7 +577,7 @@ impl<'a> Appending<'a> {
         Err(error)
     }
 
-    fn publish(&mut self, group: Group) {
+    fn publish(&mut self, group: &Group) {
         let log = self.log;
         let record_count: u64 = group.batches.iter().map(|batch| batch.record_count).sum();
         let counters = &log.dir.shared.counters;
@@ -638,7 +634,7 @@ impl<'a> Appending<'a> {
         }
         let log_start_offset = log.log_start_offset();
         let sync_up_to = wants_sync.then_some(Offset(self.next_offset));
-        for batch in group.batches {
+        for batch in &group.batches {
             let appended = Appended {
                 first_offset: Offset(batch.facts.base_offset),
                 last_offset: Offset(batch.facts.last_offset),

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 
-/// A batch smaller than this is copied out of the request that brought it, so that a small batch does not keep a
-/// large request in memory. Above it the copy would cost more than it saves.
-const COPY_BELOW_BYTES: usize = 16 * 1024;
+/// A batch smaller than this is copied out of the request that brought it: the rest of the request and what shares its memory would
+/// take as much again. A larger one is kept as it is, since the broker hands over none that is less than half of its request.
+const COPY_BELOW_BYTES: usize = 2 * 1024;
 
 /// Memory that all tail rings share, counted where it is held.
 #[derive(Debug)]

@@ -20,16 +20,29 @@ impl Clock {
     /// What time it is.
     #[expect(clippy::disallowed_methods, reason = "the one place where the process reads a clock")]
     pub fn now(&self) -> Now {
+        self.now_at(Instant::now())
+    }
+
+    /// The same for somebody who has just read the standard clock.
+    #[expect(clippy::disallowed_methods, reason = "the one place where the process reads a clock")]
+    pub fn now_at(&self, instant: Instant) -> Now {
         let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Now {
-            monotonic: self.monotonic(),
+            monotonic: self.monotonic_at(instant),
             wall: TimestampMs(i64::try_from(wall.as_millis()).unwrap_or(i64::MAX)),
         }
     }
 
     /// The monotonic part of [`Clock::now`] alone.
+    #[expect(clippy::disallowed_methods, reason = "the one place where the process reads a clock")]
     pub fn monotonic(&self) -> MonotonicMs {
-        MonotonicMs(u64::try_from(self.start.elapsed().as_millis()).unwrap_or(u64::MAX))
+        self.monotonic_at(Instant::now())
+    }
+
+    fn monotonic_at(&self, instant: Instant) -> MonotonicMs {
+        MonotonicMs(
+            u64::try_from(instant.saturating_duration_since(self.start).as_millis()).unwrap_or(u64::MAX),
+        )
     }
 
     /// The moment of the standard clock that `moment` stands for; for waiting until it comes.

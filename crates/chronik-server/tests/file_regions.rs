@@ -92,6 +92,19 @@ fn regions_arrive_as_they_are_between_the_parts_around_them() {
     });
 }
 
+/// One system call takes 64 parts, and the head of the answer is one of them.
+#[test]
+fn a_region_arrives_behind_any_number_of_small_parts() {
+    each_way(|server, _| {
+        let mut client = server.connect();
+        for part_count in [62, 63, 64, 127, 128, 5_000] {
+            client.send(REGION, 1, &[region(7, 300_000), pattern(1, part_count)].concat());
+            let expected = [pattern(1, part_count), pattern(7, 300_000), b"end".to_vec()].concat();
+            assert!(client.receive() == (1, expected), "behind {part_count} parts");
+        }
+    });
+}
+
 #[test]
 fn a_file_that_is_shorter_than_its_region_ends_the_connection_and_nothing_else() {
     each_way(|server, file| {

@@ -96,7 +96,7 @@ fn gather(broker: &Arc<Broker>, context: RequestContext, transactions: Vec<AddPa
         }),
     );
     for (position, (transaction, asked)) in transactions.into_iter().zip(asked).enumerate() {
-        let outcomes = Arc::clone(&outcomes);
+        let outcomes = outcomes.clone();
         let answer = Box::new(move |response| {
             if let TransactionResponse::AddPartitionsToTxn(result) = response {
                 outcomes.set(position, result);

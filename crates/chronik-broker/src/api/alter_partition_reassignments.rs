@@ -65,7 +65,7 @@ impl Api for AlterPartitionReassignments {
             reply(context, allow_replication_factor_change, outcome);
         };
         let outcomes = Outcomes::new(broker, context, 1, Box::new(answer));
-        let told = Arc::clone(&outcomes);
+        let told = outcomes.clone();
         let broker_then = Arc::clone(broker);
         broker.cluster.with_fresh_image(move |image| match image {
             Ok(_) if deadline.is_over(&broker_then) => told.set(0, Err(late())),

@@ -33,7 +33,7 @@ pub(super) struct PlannedChange {
 }
 
 /// The outcomes of a request's changes, in their order.
-pub(super) type ChangeOutcomes = Arc<Outcomes<Result<(), Refusal>>>;
+pub(super) type ChangeOutcomes = Outcomes<Result<(), Refusal>>;
 
 /// Proposes all changes; each has the outcome of its position.
 pub(super) fn propose_all(
@@ -43,7 +43,7 @@ pub(super) fn propose_all(
     lines: &Arc<ConfigLines>,
 ) {
     let new_proposal =
-        || Proposal { members: Vec::new(), outcomes: Arc::clone(outcomes), lines: Arc::clone(lines) };
+        || Proposal { members: Vec::new(), outcomes: outcomes.clone(), lines: Arc::clone(lines) };
     let (mut proposal, mut bytes) = (new_proposal(), 0_usize);
     for (position, PlannedChange { asked, changes }) in planned.into_iter().enumerate() {
         let texts = changes.iter().map(|change| {

@@ -139,7 +139,7 @@ fn create(
         }),
     );
     for (position, (batch, grown)) in batches.into_iter().enumerate() {
-        let (outcomes, asker) = (Arc::clone(&outcomes), asker.clone());
+        let (outcomes, asker) = (outcomes.clone(), asker.clone());
         broker.controller.propose_new_partitions(
             batch,
             Box::new(move |outcome| {

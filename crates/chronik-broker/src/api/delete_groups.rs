@@ -77,7 +77,7 @@ impl Api for DeleteGroups {
         );
         for (position, (share, asked)) in shares.into_iter().zip(contexts).enumerate() {
             let Share { shard, group_ids } = share;
-            let outcomes = Arc::clone(&outcomes);
+            let outcomes = outcomes.clone();
             let answer = Box::new(move |response| {
                 if let Response::DeleteGroups(results) = response {
                     outcomes.set(position, results);

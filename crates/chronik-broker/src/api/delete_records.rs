@@ -85,7 +85,7 @@ impl Api for DeleteRecords {
             }),
         );
         for (position, (topic, index, before)) in wanted.into_iter().enumerate() {
-            let told = Arc::clone(&outcomes);
+            let told = outcomes.clone();
             let begun = if allowed.contains(&topic) {
                 delete(broker, (&topic, index), before, &asker, move |outcome| told.set(position, outcome))
             } else {

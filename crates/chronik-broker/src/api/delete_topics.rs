@@ -172,7 +172,7 @@ fn delete(
         }),
     );
     for (position, (topic_id, name)) in doomed.into_iter().enumerate() {
-        let (outcomes, client) = (Arc::clone(&outcomes), client.clone());
+        let (outcomes, client) = (outcomes.clone(), client.clone());
         broker.cluster.metadata.propose(
             CommandBatch::new(vec![DeleteTopic::new(topic_id).into()]),
             Box::new(move |outcome| {

@@ -75,7 +75,7 @@ impl Api for ElectLeaders {
                 },
             ),
         );
-        let told = Arc::clone(&outcomes);
+        let told = outcomes.clone();
         let done: Done = Box::new(move |outcome| told.set(0, outcome));
         let broker_then = Arc::clone(broker);
         let wanted = request.topic_partitions;

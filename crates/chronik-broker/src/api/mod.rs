@@ -60,6 +60,7 @@ mod offset_for_leader_epoch;
 mod outcomes;
 mod planned_change;
 mod produce;
+mod repeats;
 mod row;
 mod sasl_authenticate;
 mod sasl_handshake;
@@ -71,7 +72,7 @@ mod write_txn_markers;
 
 use std::sync::Arc;
 
-use bytes::BytesMut;
+use bytes::{Buf as _, BytesMut};
 use chronik_protocol::api::ApiKey;
 use chronik_protocol::frame::{FrameError, RequestHeader};
 use chronik_protocol::wire::Reader;
@@ -185,7 +186,7 @@ pub(crate) fn dispatch(
         sasl_authenticate::take_bare(broker, now, connection, &frame, responder);
         return;
     }
-    let frame = frame.freeze();
+    let mut frame = frame.freeze();
     let mut reader = Reader::new(&frame);
     let header = match RequestHeader::decode(&mut reader) {
         Ok(header) => header,
@@ -199,7 +200,7 @@ pub(crate) fn dispatch(
             return;
         }
     };
-    let body = reader.rest();
+    let header_bytes = frame.len().saturating_sub(reader.remaining());
     let (api_key, version) = (header.api_key, header.api_version);
     if !connection.is_open(now.monotonic) && !LOGIN_APIS.contains(&api_key) {
         let reason = if connection.is_new() {
@@ -225,9 +226,9 @@ pub(crate) fn dispatch(
         )));
         return;
     }
-    // Only the body holds the frame from here on, so that Produce can stamp batches where they lie.
-    drop(frame);
+    // The body is the frame's only owner, so that Produce can stamp batches where they lie.
+    frame.advance(header_bytes);
     let context = RequestContext::new(now, Arc::clone(connection), header, row.offer.quota, responder);
-    broker.quotas.charge_request(&context, body.len());
-    (row.run)(broker, context, body);
+    broker.quotas.charge_request(&context, frame.len());
+    (row.run)(broker, context, frame);
 }

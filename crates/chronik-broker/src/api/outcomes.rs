@@ -8,7 +8,6 @@ use std::sync::Arc;
 use chronik_types::{MonotonicMs, Now};
 
 use crate::broker::Broker;
-use crate::cluster::Cluster;
 use crate::connection::Connection;
 use crate::context::RequestContext;
 use crate::waiting::Waiting;
@@ -32,11 +31,16 @@ impl Deadline {
 /// Answers with the outcomes, in order; `None` stands for one that did not come in time.
 type Finish<T> = Box<dyn FnOnce(RequestContext, Vec<Option<T>>) + Send>;
 
-/// The outcomes that one request waits for, by their position.
+/// The outcomes that one request waits for, by their position. Clones stand for the same request.
 pub(super) struct Outcomes<T: Send + 'static> {
     waiting: Arc<Waiting<Asked<T>>>,
-    cluster: Arc<Cluster>,
     came_at: Now,
+}
+
+impl<T: Send + 'static> Clone for Outcomes<T> {
+    fn clone(&self) -> Self {
+        Self { waiting: Arc::clone(&self.waiting), came_at: self.came_at }
+    }
 }
 
 struct Asked<T> {
@@ -53,7 +57,7 @@ impl<T: Send + 'static> Outcomes<T> {
         context: RequestContext,
         count: usize,
         finish: Finish<T>,
-    ) -> Arc<Self> {
+    ) -> Self {
         let connection = Arc::clone(&context.connection);
         Self::held_by(Some(&connection), broker, context, count, finish)
     }
@@ -64,7 +68,7 @@ impl<T: Send + 'static> Outcomes<T> {
         context: RequestContext,
         count: usize,
         finish: Finish<T>,
-    ) -> Arc<Self> {
+    ) -> Self {
         Self::held_by(None, broker, context, count, finish)
     }
 
@@ -74,13 +78,14 @@ impl<T: Send + 'static> Outcomes<T> {
         context: RequestContext,
         count: usize,
         finish: Finish<T>,
-    ) -> Arc<Self> {
+    ) -> Self {
         let came_at = context.now;
         let outcomes = std::iter::repeat_with(|| None).take(count).collect();
         let asked = Asked { context, outcomes, missing_count: count, finish };
+        // No answer here depends on the time at which the wait ends.
         let answer = |asked: Asked<T>, _now| (asked.finish)(asked.context, asked.outcomes);
         let waiting = Waiting::new(&broker.cluster, connection, |_| asked, answer);
-        Arc::new(Self { waiting, cluster: Arc::clone(&broker.cluster), came_at })
+        Self { waiting, came_at }
     }
 
     /// Notes an outcome, once for each position. The last one answers the request.
@@ -94,7 +99,7 @@ impl<T: Send + 'static> Outcomes<T> {
             asked.missing_count == 0
         });
         if is_complete == Some(true) {
-            self.waiting.end(self.cluster.clock.now());
+            self.waiting.end(self.came_at);
         }
     }
 

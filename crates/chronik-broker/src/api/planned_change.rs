@@ -31,7 +31,7 @@ pub(super) fn run<T: Send + 'static>(
     };
     let asker = Asker::of(&context);
     let outcomes = Outcomes::new(broker, context, 1, Box::new(answer));
-    let told = Arc::clone(&outcomes);
+    let told = outcomes.clone();
     let cluster = Arc::clone(&broker.cluster);
     broker.cluster.with_fresh_image(move |image| match image {
         Ok(image) => {

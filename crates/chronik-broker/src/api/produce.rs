@@ -24,6 +24,7 @@ use chronik_protocol::produce::{
 use chronik_protocol::records::{BatchHeader, parse_client_batch};
 use chronik_security::Resource as Secured;
 use chronik_types::{ErrorCode, NodeId, Now, Offset, PartitionIndex, validate_topic_name};
+use smallvec::SmallVec;
 
 use crate::api::row::{Api, Needs, Operation, Quota, Resource};
 use crate::broker::Broker;
@@ -38,6 +39,7 @@ use crate::transactions::admission::{Asker, NotAdmitted, TransactionalBatch};
 use super::leader_hints::LeaderHints;
 use super::metadata::may_create_topic;
 use super::outcomes::Outcomes;
+use super::repeats::may_repeat;
 
 /// The most faulty records of one batch that are described in words. Of the others the answer gives the index, and the
 /// client says of them what holds for the batch.
@@ -58,7 +60,7 @@ struct Accepted {
 /// An accepted batch on its way into the log, and where its outcome goes.
 struct UnderWay {
     broker: Arc<Broker>,
-    outcomes: Arc<Outcomes<ProducePartitionResponse>>,
+    outcomes: Outcomes<ProducePartitionResponse>,
     position: usize,
     partition: Arc<Partition>,
     sequence: Option<Sequence>,
@@ -117,7 +119,7 @@ impl Api for Produce {
             return;
         }
         // The batches that go on, and the place of each in the answer.
-        let (mut accepted, mut places) = (Vec::new(), Vec::new());
+        let (mut accepted, mut places) = (SmallVec::<[_; 4]>::new(), SmallVec::<[_; 2]>::new());
         let mut missing = BTreeSet::new();
         let mut topics = Vec::with_capacity(requested_topics.len());
         for (topic_at, topic) in requested_topics.into_iter().enumerate() {
@@ -196,7 +198,7 @@ impl Api for Produce {
         let confirmation = if acks == ACKS_ALL { Confirmation::Committed } else { Confirmation::Appended };
         let mut transactional = Vec::new();
         for (position, Accepted { partition, records, sequence }) in accepted.into_iter().enumerate() {
-            let (broker, outcomes) = (Arc::clone(broker), Arc::clone(&outcomes));
+            let (broker, outcomes) = (Arc::clone(broker), outcomes.clone());
             let batch = UnderWay { broker, outcomes, position, partition, sequence, version };
             let Some(header) = transaction.as_ref().and_then(|_| transactional_header(&records)) else {
                 batch.append(now, records, AppendOrigin::Client, confirmation);
@@ -238,7 +240,13 @@ struct Wanted<'a> {
 
 /// Makes each partition appear once, where it is first named, with the records that it is last given.
 fn keep_last(topics: Vec<ProduceTopic>) -> Vec<ProduceTopic> {
-    if topics.iter().map(|topic| topic.partitions.len()).sum::<usize>() < 2 {
+    let repeats_partition =
+        |topic: &ProduceTopic| may_repeat(&topic.partitions, |one, other| one.index == other.index);
+    let is_alone = topics.iter().map(|topic| topic.partitions.len()).sum::<usize>() < 2;
+    if is_alone
+        || !may_repeat(&topics, |one, other| one.topic == other.topic)
+            && !topics.iter().any(repeats_partition)
+    {
         return topics;
     }
     let mut kept: Vec<ProduceTopic> = Vec::with_capacity(topics.len());

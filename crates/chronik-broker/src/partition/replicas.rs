@@ -202,8 +202,12 @@ impl Replicas {
 
     /// Those who waited for no more than this.
     pub(super) fn take_committed(&mut self, high_watermark: Offset) -> Vec<Committing> {
-        let rest = self.committing.split_off(&(high_watermark.next(), 0));
-        std::mem::replace(&mut self.committing, rest).into_values().collect()
+        let mut committed = Vec::new();
+        while let Some(first) = self.committing.first_entry().filter(|first| first.key().0 <= high_watermark)
+        {
+            committed.push(first.remove());
+        }
+        committed
     }
 
     /// The bytes of the appends that end at or below this, which are committed now.

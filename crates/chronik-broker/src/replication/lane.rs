@@ -309,7 +309,9 @@ impl Followers {
         let mut fallen_behind = Vec::new();
         let mut copied = Vec::new();
         for (key, data) in answered.partitions {
-            named.insert(key);
+            if lane != Lane::Main {
+                named.insert(key);
+            }
             let Some(asked) = state.lock().fetcher.told(&key) else { continue };
             let answer = answer_of(asked, data);
             let high_watermark = answer.high_watermark;

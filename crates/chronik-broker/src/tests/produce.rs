@@ -303,6 +303,17 @@ fn a_partition_named_twice_is_written_once() {
 }
 
 #[test]
+fn a_partition_named_twice_under_one_topic_is_written_once() {
+    let fixture = fixture();
+    let batch = keyed(now(&fixture));
+    let mut wanted = request(-1, &[("a", 0, &batch)]);
+    wanted.topic_data[0].partition_data.extend_from_within(..);
+    let answer: ProduceResponse = fixture.call(8, &wanted);
+    assert_eq!(answer.responses[0].partition_responses.len(), 1);
+    assert_eq!(fixture.partition("a", 0).log().log_end_offset(), Offset(1));
+}
+
+#[test]
 fn the_first_fault_is_the_one_that_kafka_names() {
     let fixture = fixture();
     fixture.create_topic("__consumer_offsets", 1, &[]);

@@ -2,6 +2,7 @@
 
 use bytes::{Buf, BytesMut};
 use chronik_types::PartitionIndex;
+use smallvec::SmallVec;
 
 use super::cursor::Cursor;
 use crate::api::ApiKey;
@@ -50,6 +51,9 @@ struct Span {
     end: usize,
 }
 
+/// For each partition of a request, where its record data lies.
+type Spans = SmallVec<[Option<Span>; 4]>;
+
 /// The memory of one partition while it is parsed.
 const PARTITION_BYTES: usize = size_of::<ProducePartition>() + size_of::<Option<Span>>();
 
@@ -72,8 +76,8 @@ impl ProduceRequest {
         let (mut request, spans) = parse_body(&body, version)?;
         let partitions = request.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
         let mut passed = 0_usize;
-        for (partition, span) in partitions.zip(spans) {
-            let Some(Span { start, end }) = span else { continue };
+        for (partition, span) in partitions.zip(&spans) {
+            let Some(Span { start, end }) = *span else { continue };
             // The spans were found in this order and inside the body, so neither step can run over its end.
             body.advance(start.saturating_sub(passed));
             partition.records = Some(body.split_to(end.saturating_sub(start)));
@@ -105,7 +109,7 @@ fn parse_header(frame: &[u8]) -> Result<(RequestHeader, usize), FrameError> {
 }
 
 /// Everything but the record data, and for each partition, in order, where that lies.
-fn parse_body(body: &[u8], version: i16) -> Result<(ProduceRequest, Vec<Option<Span>>), DecodeError> {
+fn parse_body(body: &[u8], version: i16) -> Result<(ProduceRequest, Spans), DecodeError> {
     if !messages::ProduceRequest::has_version(version) {
         return Err(DecodeError::Version { message: <messages::ProduceRequest as Message>::NAME, version });
     }
@@ -117,7 +121,7 @@ fn parse_body(body: &[u8], version: i16) -> Result<(ProduceRequest, Vec<Option<S
         timeout_ms: cursor.i32()?,
         topics: Vec::new(),
     };
-    let mut spans = Vec::new();
+    let mut spans = Spans::new();
     let topic_bytes_min = match (version >= TOPIC_ID_VERSION, flexible) {
         (true, _) => 18,
         (false, true) => 3,
@@ -139,7 +143,7 @@ fn parse_topic(
     cursor: &mut Cursor<'_>,
     version: i16,
     flexible: bool,
-    spans: &mut Vec<Option<Span>>,
+    spans: &mut Spans,
 ) -> Result<ProduceTopic, DecodeError> {
     let topic = if version >= TOPIC_ID_VERSION {
         TopicRef::Id(cursor.uuid()?)

@@ -213,7 +213,8 @@ impl Shape {
 
     /// A record as most are: sound, without headers, its numbers of 3 bytes at most. Anything else is left to the
     /// reader that says what is wrong.
-    #[inline]
+    #[expect(clippy::inline_always, reason = "called for each record, and thin LTO leaves the call")]
+    #[inline(always)]
     fn of_plain(body: &[u8]) -> Option<Self> {
         let (_attributes, rest) = body.split_first()?;
         let (timestamp_delta, rest) = short_varint(rest)?;

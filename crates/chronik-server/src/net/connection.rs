@@ -246,7 +246,13 @@ pub(crate) async fn run_admitted(
 
 async fn serve(mut task: Task) {
     task.shared.stats.opened(&task.connection);
-    let reason = poll_fn(|cx| task.poll(cx)).await;
+    let reason = loop {
+        match poll_fn(|cx| task.poll_turn(cx)).await {
+            // A task that wakes itself instead has tokio wake another thread, to take it over.
+            Ok(()) => tokio::task::yield_now().await,
+            Err(reason) => break reason,
+        }
+    };
     log_end(&task.shared, &task.place, &task.connection, &reason);
 }
 
@@ -430,15 +436,8 @@ impl Task {
         if is_late { Err(CloseReason::Unproved(self.shared.limits.proof_ms_max)) } else { Ok(()) }
     }
 
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
-        match self.poll_turn(cx) {
-            Ok(()) => Poll::Pending,
-            Err(reason) => Poll::Ready(reason),
-        }
-    }
-
-    /// Does all that can be done now. On return the task is sure to be woken when there is more.
-    fn poll_turn(&mut self, cx: &mut Context<'_>) -> Result<(), CloseReason> {
+    /// Does all that can be done now; `Ready` where its turn on the thread is over first.
+    fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), CloseReason>> {
         let mut turn = Turn::default();
         loop {
             let collected = self.collect();
@@ -456,14 +455,13 @@ impl Task {
                 && self.has_room()
                 && self.poll_receive(cx, &mut turn)?;
             if turn.is_over() {
-                cx.waker().wake_by_ref();
-                return Ok(());
+                return Poll::Ready(Ok(()));
             }
             if collected || sent || received {
                 continue;
             }
             if !self.poll_deadlines(cx, muted_ms)? && self.outbox.sleep(cx.waker(), self.can_take()) {
-                return Ok(());
+                return Poll::Pending;
             }
         }
     }
@@ -739,7 +737,7 @@ impl Task {
             self.receiver.held = Some(frame);
             return Ok(());
         }
-        self.run(frame)
+        self.run(frame, self.deadlines.active_at)
     }
 
     /// Tells of a client that will be refused once everybody has to log in.
@@ -762,10 +760,14 @@ impl Task {
         if self.closing.is_some() || self.outbox.open_count() > 0 {
             return Ok(());
         }
-        self.receiver.held.take().map_or(Ok(()), |frame| self.run(frame))
+        self.receiver.held.take().map_or(Ok(()), |frame| self.run(frame, Instant::now()))
     }
 
-    fn run(&mut self, PartialFrame { bytes, lease, .. }: PartialFrame) -> Result<(), CloseReason> {
+    fn run(
+        &mut self,
+        PartialFrame { bytes, lease, .. }: PartialFrame,
+        began_at: Instant,
+    ) -> Result<(), CloseReason> {
         if let Some(unproved) = &mut self.unproved {
             unproved.requests_left =
                 unproved.requests_left.checked_sub(1).ok_or(CloseReason::UnprovedRequests)?;
@@ -774,8 +776,8 @@ impl Task {
             self.note_without_login(api_key_of(&bytes));
         }
         let ticket = self.outbox.open(lease);
-        let now = self.shared.clock.now();
-        let began_at = self.shared.service.has_quotas().then(Instant::now);
+        let now = self.shared.clock.now_at(began_at.into_std());
+        let has_quotas = self.shared.service.has_quotas();
         let ran = catch_unwind(AssertUnwindSafe(|| {
             let api_key =
                 if self.connection.expects_token() { SASL_AUTHENTICATE } else { api_key_of(&bytes) };
@@ -791,7 +793,7 @@ impl Task {
             });
             self.shared.service.handle(now, &self.connection, bytes, responder);
         }));
-        if let Some(began_at) = began_at {
+        if has_quotas {
             self.shared.service.spent(now, &self.connection, began_at.elapsed());
         }
         if self.unproved.is_some() && !self.is_unproved() {

@@ -144,7 +144,11 @@ impl Sender {
             slice_count += 1;
         }
         let slices = slices.get(..slice_count).unwrap_or_default();
-        let written = ready!(Pin::new(stream).poll_write_vectored(cx, slices))?;
+        let written = ready!(match slices {
+            // `send` goes straight to the socket, and `writev` by way of the file system's checks.
+            [only] => Pin::new(stream).poll_write(cx, only),
+            _ => Pin::new(stream).poll_write_vectored(cx, slices),
+        })?;
         if written == 0 {
             return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
         }
@@ -155,7 +159,9 @@ impl Sender {
     /// Brings a chunk of the first file region into memory, if little of what stands before it is left to send.
     /// `Pending` only when nothing can be sent before that chunk is there.
     fn poll_load(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let first_file = self.queue.iter().position(|part| matches!(part.data, Data::File { .. }));
+        // No further than one system call reaches: an answer of 100,000 small batches would be looked through 1,500 times.
+        let first_file =
+            self.queue.iter().take(SLICES_MAX).position(|part| matches!(part.data, Data::File { .. }));
         let Some(index) = first_file else { return Poll::Ready(Ok(())) };
         let before_bytes: usize = self.queue.iter().take(index).map(|part| part.data.bytes().len()).sum();
         if self.file_send == FileSend::Sendfile && before_bytes > 0 || before_bytes >= CHUNK_BYTES_MAX {

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use chronik_broker::{Access, Answered, Connection, ConnectionId, ControllerLink, Reply, ResponsePart};
+use chronik_broker::{
+    Access, Answered, Connection, ConnectionId, ControllerLink, Reply, Response, ResponsePart,
+};
 use chronik_metadata::MetadataLog as _;
 use chronik_types::NodeId;
 use tokio::io::AsyncWriteExt as _;
@@ -86,7 +88,7 @@ pub(super) async fn answer(shared: &Shared, from: NodeId, mut stream: tls::Strea
         });
         service.handle(shared.clock.now(), &connection, BytesMut::from(frame.as_ref()), responder);
         let bytes = match answered.await {
-            Ok(Reply::Response(response) | Reply::Last(response, _)) => joined(response.parts)?,
+            Ok(Reply::Response(response) | Reply::Last(response, _)) => joined(response)?,
             Ok(Reply::Nothing | Reply::Close(_)) | Err(_) => return Ok(()),
         };
         write_frame(&mut stream, &bytes).await?;
@@ -99,7 +101,7 @@ pub(super) async fn answer(shared: &Shared, from: NodeId, mut stream: tls::Strea
     }
 }
 
-fn joined(parts: Vec<ResponsePart>) -> io::Result<BytesMut> {
+fn joined(Response { parts }: Response) -> io::Result<BytesMut> {
     let mut bytes = BytesMut::new();
     for part in parts {
         match part {

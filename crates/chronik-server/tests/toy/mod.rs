@@ -35,7 +35,7 @@ pub const NOTHING: i16 = 6;
 pub const CLOSE: i16 = 7;
 /// Answers with as many bytes as the body's i32 says.
 pub const LARGE: i16 = 8;
-/// Answers with a region of the file: the body is position i64, length i64.
+/// Answers with a region of the file: the body is position i64, length i64, and bytes that go before the region, each as a part.
 pub const REGION: i16 = 9;
 /// Echoes from another thread after as many milliseconds as the body's i32 says.
 pub const LATER: i16 = 10;
@@ -134,22 +134,23 @@ impl Service for Toy {
                 head.put_i32(correlation);
                 let body = self.large.lock().entry(len).or_insert_with(|| pattern(0, len).into()).clone();
                 let parts = vec![ResponsePart::Bytes(head.freeze()), ResponsePart::Bytes(body)];
-                responder(Reply::Response(Response { parts }));
+                responder(Reply::Response(Response { parts: parts.into() }));
             }
             REGION => {
                 let (position, len) = (frame.get_i64(), frame.get_i64());
                 let mut head = BytesMut::new();
-                head.put_i32(i32::try_from(len + 4 + 3).unwrap());
+                head.put_i32(i32::try_from(len + 4 + 3).unwrap() + i32::try_from(frame.len()).unwrap());
                 head.put_i32(correlation);
                 let file = self.file.lock().clone().expect("the test has set a file");
                 let (position, len_bytes) = (u64::try_from(position).unwrap(), u64::try_from(len).unwrap());
-                let parts = vec![
-                    ResponsePart::Bytes(head.freeze()),
+                let mut parts = vec![ResponsePart::Bytes(head.freeze())];
+                parts.extend(frame.chunks(1).map(|byte| ResponsePart::Bytes(Bytes::copy_from_slice(byte))));
+                parts.extend([
                     ResponsePart::Bytes(Bytes::new()),
                     ResponsePart::File { file, position, len_bytes },
                     ResponsePart::Bytes(Bytes::from_static(b"end")),
-                ];
-                responder(Reply::Response(Response { parts }));
+                ]);
+                responder(Reply::Response(Response { parts: parts.into() }));
             }
             LATER => {
                 let delay_ms = u64::try_from(frame.get_i32()).unwrap();

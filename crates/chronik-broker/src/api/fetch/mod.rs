@@ -18,6 +18,7 @@ use chronik_protocol::fetch::TOPIC_ID_VERSION;
 use chronik_protocol::messages::{FetchRequest, FetchResponse};
 use chronik_types::{BrokerEpoch, ErrorCode, LogIndex, MonotonicMs, NodeId, TopicId};
 
+use crate::api::repeats::may_repeat;
 use crate::api::row::{Api, Needs, Operation, Quota, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
@@ -228,7 +229,7 @@ type Named = (Vec<(SessionKey, PartitionFetch)>, Vec<SessionKey>);
 /// of a topic and with the metadata image where the topic exists.
 fn name_partitions(broker: &Broker, request: &FetchRequest, by_id: bool) -> Named {
     let image = broker.cluster.metadata.image();
-    let nameless: Arc<str> = Arc::from("");
+    let nameless = Arc::<str>::default();
     let shared = |name: &str| {
         if by_id {
             return Arc::clone(&nameless);
@@ -271,7 +272,7 @@ fn name_partitions(broker: &Broker, request: &FetchRequest, by_id: bool) -> Name
 /// Makes each partition appear once, where it is first named, with what is last asked of it: so Kafka reads a request
 /// that names one more often.
 fn keep_last(wanted: &mut Vec<(SessionKey, PartitionFetch)>) {
-    if wanted.len() < 2 {
+    if !may_repeat(wanted, |(one, _), (other, _)| one == other) {
         return;
     }
     let mut last = BTreeMap::<SessionKey, PartitionFetch>::new();
