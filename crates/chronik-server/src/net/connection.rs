@@ -1,14 +1,9 @@
 //! One client's connection: a future that reads requests, has them run, and sends the answers.
-//!
-//! Small frames are read many at a time into a buffer that the thread's connections share, and each is copied
-//! once into memory of exactly its length: an idle connection owns no buffer, and a small frame that is parked
-//! or kept by a log does not keep a large buffer alive. A frame that does not end in that buffer is read straight
-//! into memory of its length. After a large frame, only the length of the next is read into the shared buffer, so
-//! that a stream of large frames is never copied.
 
-use std::cell::Cell;
+mod deadlines;
+mod receiving;
+
 use std::future::poll_fn;
-use std::io;
 use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
@@ -17,24 +12,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::{Buf as _, BufMut as _, BytesMut};
+use bytes::BytesMut;
 use chronik_broker::{Access, Connection, ConnectionId, Reply};
 use chronik_security::Principal;
 use chronik_types::MonotonicMs;
-use thiserror::Error;
-use tokio::io::{AsyncRead as _, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::sync::oneshot;
-use tokio::time::{Instant, Sleep};
-use tokio_util::io::poll_read_buf;
+use tokio::time::Instant;
 
-use super::budget::{Admission, Budget, Lease};
+use super::budget::Budget;
+use super::close_reason::CloseReason;
 use super::creation_rate;
-use super::entrance::{Entrance, TLS_BEGINNING};
-use super::limits::{
-    BYTES_PER_TURN_MAX, FIRST_FRAME_BYTES_MAX, FRAME_BYTES_MIN, Limits, REQUESTS_PER_TURN_MAX,
-    SLOW_SENDER_BYTES_PER_S, UNPROVED_FRAME_BYTES_MAX, UNPROVED_REQUESTS_MAX,
-};
+use super::entrance::Entrance;
+use super::limits::{BYTES_PER_TURN_MAX, Limits, REQUESTS_PER_TURN_MAX, UNPROVED_REQUESTS_MAX};
 use super::live::LiveLimits;
 use super::lobby::{Guest, Lobby};
 use super::log_gate::LogGate;
@@ -49,33 +38,14 @@ use crate::race::{Either, race};
 use crate::threads::panic_text;
 use crate::tls::Stream;
 
-/// The buffer that the connections of a thread read small frames into.
-const SHARED_BUFFER_BYTES: usize = 64 * 1024;
-
-/// A frame of this length or more is followed by a read of [`AFTER_LARGE_BYTES`] only.
-const LARGE_FRAME_BYTES: usize = 16 * 1024;
-
-/// What is read into the shared buffer after a large frame.
-const AFTER_LARGE_BYTES: usize = 64;
-
-/// By how much a frame's memory grows that is not there as a whole.
-const GROWTH_BYTES: usize = 4 * 1024;
-
-/// The length before each frame.
-const LENGTH_BYTES: usize = 4;
-
-/// The API key of Produce.
-const PRODUCE: i16 = 0;
+use deadlines::Deadlines;
+use receiving::{LARGE_FRAME_BYTES, PartialFrame, Receiver};
 
 /// What clients ask before they log in: `SaslHandshake`, `ApiVersions` and `SaslAuthenticate`.
 const BEFORE_LOGIN: [i16; 3] = [17, 18, SASL_AUTHENTICATE];
 
 /// The API key of `SaslAuthenticate`, under which its messages count without a header too.
 const SASL_AUTHENTICATE: i16 = 36;
-
-thread_local! {
-    static SHARED_BUFFER: Cell<Option<Box<[u8]>>> = const { Cell::new(None) };
-}
 
 /// What all connections share.
 pub(crate) struct Shared {
@@ -101,67 +71,6 @@ impl Shared {
         self.stats.refused();
         self.client_faults.log(self.clock.monotonic(), tell);
     }
-}
-
-/// Why a connection ended.
-#[derive(Debug, Error)]
-pub(crate) enum CloseReason {
-    #[error("the client closed it")]
-    ClientClosed,
-    #[error("reading from it failed: {0}")]
-    Receive(#[source] io::Error),
-    #[error("writing to it failed: {0}")]
-    Send(#[source] io::Error),
-    #[error(
-        "the client announced a request of {length} bytes, and the limit is {max} (socket.request.max.bytes)"
-    )]
-    FrameTooLong { length: i64, max: usize },
-    #[error(
-        "the client announced a request of {length} bytes, which is too short for one; it may speak another \
-         protocol than Kafka's"
-    )]
-    FrameTooShort { length: i64 },
-    #[error(
-        "its first request is of {length} bytes and no Produce; the limit for that is {FIRST_FRAME_BYTES_MAX}. \
-         The client may speak another protocol than Kafka's"
-    )]
-    FirstFrameTooLong { length: i64 },
-    #[error(
-        "the client speaks {spoken}, and this listener otherwise; set security.protocol={wanted} in the client's configuration"
-    )]
-    OtherProtocol { spoken: &'static str, wanted: &'static str },
-    #[error("the client and this node do not agree on TLS: {0}")]
-    Handshake(#[source] io::Error),
-    #[error("no rule of ssl.principal.mapping.rules matches the client's certificate, of '{0}'")]
-    UnknownSubject(String),
-    #[error("the client did not prove within {0} ms who it is")]
-    Unproved(u64),
-    #[error("others came while the client had yet to prove who it is")]
-    Displaced,
-    #[error(
-        "the client sent {UNPROVED_REQUESTS_MAX} requests without logging in; set its security.protocol and sasl.mechanism"
-    )]
-    UnprovedRequests,
-    #[error("nothing happened on it for {0} ms (connections.max.idle.ms)")]
-    Idle(u64),
-    #[error("a request did not arrive in full in time")]
-    SlowSender,
-    #[error("the client did not read its answers for {0} ms")]
-    SlowReader(u64),
-    #[error("more connections come from its address than its quota allows (connection_creation_rate)")]
-    AddressQuota,
-    #[error("too many new connections wait for their turn (max.connection.creation.rate)")]
-    CreationRate,
-    #[error("{0}")]
-    Broker(String),
-    #[error("a request was dropped unanswered")]
-    Unanswered,
-    #[error("the handler of a request panicked: {0}")]
-    HandlerPanicked(String),
-    #[error("a transaction of its producer was aborted for its timeout, or has another coordinator")]
-    Ended,
-    #[error("this node is shutting down")]
-    ShuttingDown,
 }
 
 /// Somebody who has been accepted.
@@ -321,48 +230,6 @@ struct Unproved {
     _guest: Guest,
 }
 
-/// The receiving side.
-struct Receiver {
-    /// Bytes that have arrived and are not yet part of a frame. Empty while a frame is being read.
-    stash: BytesMut,
-    frame: Option<PartialFrame>,
-    /// A whole frame that waits until all before it have been answered. Nothing is read meanwhile.
-    held: Option<PartialFrame>,
-    /// A frame of so many bytes waits for memory.
-    waiting: Option<(usize, oneshot::Receiver<Lease>)>,
-    /// A request of this connection has been answered, so it is a Kafka client.
-    proved: bool,
-    after_large: bool,
-}
-
-impl Receiver {
-    /// Whether no part of a request has arrived.
-    fn is_empty(&self) -> bool {
-        self.stash.is_empty() && self.frame.is_none() && self.waiting.is_none()
-    }
-}
-
-struct PartialFrame {
-    bytes: BytesMut,
-    length: usize,
-    lease: Lease,
-}
-
-impl PartialFrame {
-    fn missing(&self) -> usize {
-        self.length.saturating_sub(self.bytes.len())
-    }
-}
-
-/// When things last moved, to tell what has stopped.
-struct Deadlines {
-    sleep: Pin<Box<Sleep>>,
-    active_at: Instant,
-    sent_at: Instant,
-    /// Since when a frame has been arriving while its socket was being read.
-    frame_since: Option<Instant>,
-}
-
 /// What one turn of a connection on its thread has used up.
 #[derive(Default)]
 struct Turn {
@@ -398,14 +265,7 @@ impl Task {
             connection,
             stream,
             sender,
-            receiver: Receiver {
-                stash: BytesMut::new(),
-                frame: None,
-                held: None,
-                waiting: None,
-                proved: false,
-                after_large: false,
-            },
+            receiver: Receiver::default(),
             closing: None,
             deadlines: Deadlines {
                 sleep: Box::pin(tokio::time::sleep(idle)),
@@ -554,170 +414,6 @@ impl Task {
         if until == MonotonicMs(0) { 0 } else { until.since_ms(self.shared.clock.monotonic()) }
     }
 
-    /// Takes one step in reading and running requests; true if it got anywhere.
-    fn poll_receive(&mut self, cx: &mut Context<'_>, turn: &mut Turn) -> Result<bool, CloseReason> {
-        if let Some((length, waiting)) = &mut self.receiver.waiting {
-            let length = *length;
-            match Pin::new(waiting).poll(cx) {
-                Poll::Pending => return Ok(false),
-                Poll::Ready(lease) => {
-                    self.receiver.waiting = None;
-                    // The budget never drops whom it has not served.
-                    let lease = lease.map_err(|_| CloseReason::ShuttingDown)?;
-                    self.begin_frame(length, lease);
-                }
-            }
-        }
-        // What is stashed belongs to the frame that has begun, if one has: its memory came after its first bytes.
-        let is_of_use = self.receiver.frame.is_some() || !self.only_length_missing();
-        if !self.receiver.stash.is_empty() && is_of_use {
-            let stash = self.receiver.stash.split();
-            let consumed = self.consume(&stash, turn)?;
-            self.receiver.stash = stash;
-            self.receiver.stash.advance(consumed);
-            if self.receiver.stash.is_empty() {
-                self.receiver.stash = BytesMut::new();
-            }
-            if consumed > 0 || self.receiver.waiting.is_some() {
-                return Ok(true);
-            }
-        }
-        self.poll_socket(cx, turn)
-    }
-
-    /// Whether what is stashed is too little to tell the next frame's length, so that more must be read first.
-    fn only_length_missing(&self) -> bool {
-        self.receiver.stash.len() < LENGTH_BYTES
-    }
-
-    fn poll_socket(&mut self, cx: &mut Context<'_>, turn: &mut Turn) -> Result<bool, CloseReason> {
-        if let Some(frame) = &mut self.receiver.frame {
-            let missing = frame.missing();
-            if frame.bytes.len() == frame.bytes.capacity() {
-                frame.bytes.reserve(missing.min(GROWTH_BYTES));
-            }
-            let stream = Pin::new(&mut self.stream);
-            match poll_read_buf(stream, cx, &mut (&mut frame.bytes).limit(missing)) {
-                Poll::Pending => return Ok(false),
-                Poll::Ready(Err(error)) => return Err(CloseReason::Receive(error)),
-                Poll::Ready(Ok(0)) => return Err(CloseReason::ClientClosed),
-                Poll::Ready(Ok(read)) => turn.bytes += read,
-            }
-            if frame.missing() == 0 {
-                self.finish_frame(turn)?;
-            }
-            return Ok(true);
-        }
-
-        let mut shared =
-            SHARED_BUFFER.take().unwrap_or_else(|| vec![0; SHARED_BUFFER_BYTES].into_boxed_slice());
-        let outcome = self.poll_shared(cx, turn, &mut shared);
-        SHARED_BUFFER.set(Some(shared));
-        outcome
-    }
-
-    fn poll_shared(
-        &mut self,
-        cx: &mut Context<'_>,
-        turn: &mut Turn,
-        shared: &mut [u8],
-    ) -> Result<bool, CloseReason> {
-        let stashed = self.receiver.stash.len();
-        let end = if self.receiver.after_large { stashed + AFTER_LARGE_BYTES } else { shared.len() };
-        let Some(room) = shared.get_mut(..end) else {
-            // More is stashed than the buffer holds, which waits for room or memory and not for the socket.
-            return Ok(false);
-        };
-        let mut buffer = ReadBuf::new(room);
-        buffer.put_slice(&self.receiver.stash);
-        match Pin::new(&mut self.stream).poll_read(cx, &mut buffer) {
-            Poll::Pending => return Ok(false),
-            Poll::Ready(Err(error)) => return Err(CloseReason::Receive(error)),
-            Poll::Ready(Ok(())) => {}
-        }
-        let filled = buffer.filled();
-        if filled.len() == stashed {
-            return Err(CloseReason::ClientClosed);
-        }
-        turn.bytes += filled.len() - stashed;
-        self.deadlines.active_at = Instant::now();
-        self.receiver.stash = BytesMut::new();
-        self.receiver.after_large = false;
-        let consumed = self.consume(filled, turn)?;
-        if let Some(rest) = filled.get(consumed..)
-            && !rest.is_empty()
-        {
-            self.receiver.stash = BytesMut::from(rest);
-        }
-        Ok(true)
-    }
-
-    /// Cuts frames out of `input` and runs them, as far as it goes. Returns how many bytes it has dealt with.
-    fn consume(&mut self, input: &[u8], turn: &mut Turn) -> Result<usize, CloseReason> {
-        let mut rest = input;
-        while !rest.is_empty() && self.receiver.waiting.is_none() {
-            if let Some(frame) = &mut self.receiver.frame {
-                let taken = frame.missing().min(rest.len());
-                let (head, tail) = rest.split_at(taken);
-                frame.bytes.extend_from_slice(head);
-                rest = tail;
-                if frame.missing() == 0 {
-                    self.finish_frame(turn)?;
-                }
-                continue;
-            }
-            if turn.is_over() || !self.has_room() {
-                break;
-            }
-            let Some(length) = self.frame_length(rest)? else { break };
-            rest.advance(LENGTH_BYTES);
-            if self.unproved.is_some() {
-                // Bounded by their number, so that strangers cannot take what clients need.
-                let lease = self.shared.budget.count(0);
-                self.begin_frame(length, lease);
-                continue;
-            }
-            match self.shared.budget.acquire(length as u64) {
-                Admission::Granted(lease) => self.begin_frame(length, lease),
-                Admission::Waiting(receiver) => self.receiver.waiting = Some((length, receiver)),
-            }
-        }
-        Ok(input.len() - rest.len())
-    }
-
-    /// The length of the frame that `input` begins with, or `None` if more must be seen.
-    fn frame_length(&self, mut input: &[u8]) -> Result<Option<usize>, CloseReason> {
-        let Ok(length) = input.try_get_i32() else { return Ok(None) };
-        let announced = i64::from(length);
-        let max = self.shared.limits.frame_bytes_max;
-        if !self.receiver.proved && announced >> 16 == TLS_BEGINNING {
-            return Err(CloseReason::OtherProtocol { spoken: "TLS", wanted: "PLAINTEXT" });
-        }
-        let min = if self.connection.expects_token() { 1 } else { FRAME_BYTES_MIN };
-        let length = usize::try_from(length)
-            .ok()
-            .filter(|length| min <= *length)
-            .ok_or(CloseReason::FrameTooShort { length: announced })?;
-        let max = if self.unproved.is_some() { max.min(UNPROVED_FRAME_BYTES_MAX) } else { max };
-        if length > max {
-            return Err(CloseReason::FrameTooLong { length: announced, max });
-        }
-        if !self.receiver.proved && length > FIRST_FRAME_BYTES_MAX {
-            let Ok(api_key) = input.try_get_i16() else { return Ok(None) };
-            if api_key != PRODUCE {
-                return Err(CloseReason::FirstFrameTooLong { length: announced });
-            }
-        }
-        Ok(Some(length))
-    }
-
-    fn begin_frame(&mut self, length: usize, lease: Lease) {
-        // Who has proved nothing gets memory for what he has sent only.
-        let capacity = if self.unproved.is_some() { 0 } else { length };
-        self.receiver.frame = Some(PartialFrame { bytes: BytesMut::with_capacity(capacity), length, lease });
-        self.deadlines.frame_since = None;
-    }
-
     fn finish_frame(&mut self, turn: &mut Turn) -> Result<(), CloseReason> {
         let Some(frame) = self.receiver.frame.take() else { return Ok(()) };
         self.receiver.after_large = frame.length >= LARGE_FRAME_BYTES;
@@ -801,69 +497,6 @@ impl Task {
             self.unproved = None;
         }
         ran.map_err(|panic| CloseReason::HandlerPanicked(panic_text(panic.as_ref())))
-    }
-
-    /// Sees to what has stopped moving. True if the task must look around once more before it sleeps.
-    fn poll_deadlines(&mut self, cx: &mut Context<'_>, muted_ms: u64) -> Result<bool, CloseReason> {
-        let deadline = self.next_deadline(muted_ms)?;
-        if deadline < self.deadlines.sleep.deadline() {
-            self.deadlines.sleep.as_mut().reset(deadline);
-        }
-        if self.deadlines.sleep.as_mut().poll(cx).is_pending() {
-            return Ok(false);
-        }
-        // It was armed for something that has moved since, or for what `next_deadline` finds to be over.
-        let deadline = self.next_deadline(muted_ms)?.max(Instant::now() + Duration::from_millis(1));
-        self.deadlines.sleep.as_mut().reset(deadline);
-        Ok(true)
-    }
-
-    /// When to look for a standstill next; an error if there is one now.
-    fn next_deadline(&mut self, muted_ms: u64) -> Result<Instant, CloseReason> {
-        let now = Instant::now();
-        let limits = &self.shared.limits;
-        let idle = Duration::from_millis(limits.idle_ms_max);
-        if let Some(unproved) = &self.unproved {
-            // `poll_proof` has found that it lies ahead.
-            return Ok(unproved.until);
-        }
-
-        if !self.sender.is_empty() {
-            let contended_ms = limits.slow_reader_contended_ms_max;
-            let contended = self.shared.budget.waiting_count() > 0;
-            let allowed_ms = if contended { contended_ms } else { limits.slow_reader_ms_max };
-            if self.deadlines.sent_at + Duration::from_millis(allowed_ms) <= now {
-                return Err(CloseReason::SlowReader(allowed_ms));
-            }
-            self.deadlines.frame_since = None;
-            // The socket is read again when a mute ends, however much is unsent by then.
-            let unmuted_in_ms = if muted_ms == 0 { u64::MAX } else { muted_ms };
-            return Ok(now + Duration::from_millis(contended_ms.min(allowed_ms).min(unmuted_in_ms)));
-        }
-        if muted_ms != 0 {
-            // A client that is not listened to is neither idle nor slow.
-            self.deadlines.active_at = now;
-            self.deadlines.frame_since = None;
-            return Ok(now + Duration::from_millis(muted_ms));
-        }
-        let arriving = self.receiver.waiting.is_none()
-            && self.has_room()
-            && (self.receiver.frame.is_some() || !self.receiver.stash.is_empty());
-        if arriving {
-            let length = self.receiver.frame.as_ref().map_or(0, |frame| frame.length);
-            let for_length_ms = (length as u64).saturating_mul(1000) / SLOW_SENDER_BYTES_PER_S;
-            let since = *self.deadlines.frame_since.get_or_insert(now);
-            let deadline =
-                since + Duration::from_millis(limits.slow_sender_ms_max.saturating_add(for_length_ms));
-            return if deadline <= now { Err(CloseReason::SlowSender) } else { Ok(deadline) };
-        }
-        self.deadlines.frame_since = None;
-        if self.receiver.waiting.is_some() || self.outbox.open_count() > 0 {
-            // Whoever waits for the broker is not idle, however long it takes.
-            self.deadlines.active_at = now;
-        }
-        let deadline = self.deadlines.active_at + idle;
-        if deadline <= now { Err(CloseReason::Idle(limits.idle_ms_max)) } else { Ok(deadline) }
     }
 }
 

@@ -17,7 +17,8 @@ use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
-use super::connection::{Accepted, CloseReason, Shared};
+use super::close_reason::CloseReason;
+use super::connection::{Accepted, Shared};
 use super::entrance::FIRST_WORDS_MS_MAX;
 use super::limits::CREATION_RATE_UNLIMITED;
 use super::lobby;

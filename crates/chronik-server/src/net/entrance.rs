@@ -13,7 +13,7 @@ use chronik_types::NodeId;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::connection::CloseReason;
+use super::close_reason::CloseReason;
 use super::creation_rate::CreationRate;
 use crate::tls::replica_door::{self, NODE_BEGINNING};
 use crate::tls::{
