@@ -35,6 +35,8 @@ pub(crate) struct RequestContext {
     pub(crate) now: Now,
     pub(crate) connection: Arc<Connection>,
     pub(crate) header: RequestHeader,
+    /// The length of header and body, which share their memory.
+    pub(crate) frame_bytes: usize,
     /// What the row of its API says.
     pub(crate) quota: Quota,
     responder: Responder,
@@ -45,10 +47,11 @@ impl RequestContext {
         now: Now,
         connection: Arc<Connection>,
         header: RequestHeader,
+        frame_bytes: usize,
         quota: Quota,
         responder: Responder,
     ) -> Self {
-        Self { now, connection, header, quota, responder }
+        Self { now, connection, header, frame_bytes, quota, responder }
     }
 
     /// The version of the request.

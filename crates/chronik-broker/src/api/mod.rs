@@ -200,7 +200,8 @@ pub(crate) fn dispatch(
             return;
         }
     };
-    let header_bytes = frame.len().saturating_sub(reader.remaining());
+    let frame_bytes = frame.len();
+    let header_bytes = frame_bytes.saturating_sub(reader.remaining());
     let (api_key, version) = (header.api_key, header.api_version);
     if !connection.is_open(now.monotonic) && !LOGIN_APIS.contains(&api_key) {
         let reason = if connection.is_new() {
@@ -228,7 +229,8 @@ pub(crate) fn dispatch(
     }
     // The body is the frame's only owner, so that Produce can stamp batches where they lie.
     frame.advance(header_bytes);
-    let context = RequestContext::new(now, Arc::clone(connection), header, row.offer.quota, responder);
+    let context =
+        RequestContext::new(now, Arc::clone(connection), header, frame_bytes, row.offer.quota, responder);
     broker.quotas.charge_request(&context, frame.len());
     (row.run)(broker, context, frame);
 }

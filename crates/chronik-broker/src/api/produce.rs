@@ -88,7 +88,6 @@ impl Api for Produce {
         // Nobody else holds the frame by now, so this costs nothing; a copy is the fallback of the type, not of the path.
         let body = body.try_into_mut().unwrap_or_else(|shared| BytesMut::from(shared.as_ref()));
         let version = context.version();
-        let frame_bytes = body.len();
         let request = match ProduceRequest::parse(body, version) {
             Ok(request) => request,
             Err(error) => {
@@ -133,7 +132,7 @@ impl Api for Produce {
                 continue;
             }
             for (partition_at, wanted) in topic.partitions.into_iter().enumerate() {
-                let request = Wanted { topic: &topic.topic, index: wanted.index, acks, frame_bytes };
+                let request = Wanted { topic: &topic.topic, index: wanted.index, acks };
                 let sequence = wanted.records.as_ref().and_then(|records| sequence_of(records));
                 match check(broker, &context, &image, &request, wanted.records).and_then(|checked| {
                     in_order(broker, context.now, &request, sequence, &checked.0).map(|()| checked)
@@ -235,7 +234,6 @@ struct Wanted<'a> {
     topic: &'a TopicRef,
     index: PartitionIndex,
     acks: i16,
-    frame_bytes: usize,
 }
 
 /// Makes each partition appear once, where it is first named, with the records that it is last given.
@@ -358,7 +356,7 @@ fn check(
         let min = broker.cluster.min_insync_replicas(image, &topic.name).min(state.settled_count());
         check_in_sync(min, state.isr.len(), broker.cluster.node_id())?;
     }
-    Ok((partition, own(records, wanted.frame_bytes)))
+    Ok((partition, own(records, context.frame_bytes)))
 }
 
 /// Where an idempotent producer's batch stands among its others.

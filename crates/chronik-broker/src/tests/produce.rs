@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use chronik_disk::{Fault, FaultRule, Operation};
 use chronik_log::{CleanupPolicy, LogConfig, ReadData, ReadRequest};
+use chronik_protocol::frame::{FRAME_LENGTH_BYTES, encode_request};
 use chronik_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use chronik_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use chronik_protocol::messages::produce_response::PartitionProduceResponse;
@@ -18,6 +19,7 @@ use chronik_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 use super::chronik_node::Duty;
 use super::{Fixture, code, response};
+use crate::clock::Clock as _;
 use crate::reply::Reply;
 
 const CODECS: [Compression; 5] =
@@ -311,6 +313,20 @@ fn a_partition_named_twice_under_one_topic_is_written_once() {
     let answer: ProduceResponse = fixture.call(8, &wanted);
     assert_eq!(answer.responses[0].partition_responses.len(), 1);
     assert_eq!(fixture.partition("a", 0).log().log_end_offset(), Offset(1));
+}
+
+#[test]
+fn a_batch_holds_the_memory_of_its_request_only_where_it_is_half_of_that() {
+    let fixture = fixture();
+    let records = batch(BatchOptions::default(), &[(now(&fixture), Some(&[7; 5_000]))]);
+    for (offset, (client_id_bytes, is_held)) in (0..).zip([(5, true), (30_000, false)]) {
+        let client_id = "c".repeat(client_id_bytes);
+        let frame = encode_request(1, Some(&client_id), &request(1, &[("a", 0, &records)]), 8).unwrap();
+        let frame = BytesMut::from(&frame[FRAME_LENGTH_BYTES..]);
+        let memory = frame.as_ptr_range();
+        fixture.broker.handle(fixture.clock.now(), &fixture.connection, frame, Box::new(drop));
+        assert_eq!(memory.contains(&stored(&fixture, offset)[0].as_ptr()), is_held, "{client_id_bytes}");
+    }
 }
 
 #[test]
