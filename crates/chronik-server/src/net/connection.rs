@@ -306,6 +306,10 @@ impl Task {
             }
             let sent = self.poll_send(cx)?;
             self.check_end()?;
+            // After the answers of this turn have been sent.
+            if turn.is_over() {
+                return Poll::Ready(Ok(()));
+            }
             self.run_held()?;
             // Read once for the socket and the timer: a mute that ended between the two would leave neither to wake the task.
             let muted_ms = self.muted_ms();
@@ -314,9 +318,6 @@ impl Task {
                 && self.place.phase() == Phase::Open
                 && self.has_room()
                 && self.poll_receive(cx, &mut turn)?;
-            if turn.is_over() {
-                return Poll::Ready(Ok(()));
-            }
             if collected || sent || received {
                 continue;
             }
