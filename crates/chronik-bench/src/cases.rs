@@ -63,19 +63,16 @@ pub(crate) enum Case {
 }
 
 impl Case {
-    /// All that can be run with a peer, or without one.
+    /// All that can be run with a peer, or without one. `Builds` has no warm-up for a JVM, and runs by its name only.
     pub(crate) fn all(has_peer: bool) -> Vec<Self> {
         let needs_peer = |case: &Self| {
-            matches!(
-                case,
-                Self::SecuredSmall
-                    | Self::SecuredLarge
-                    | Self::FranzGoSmall
-                    | Self::FranzGoLarge
-                    | Self::Builds
-            )
+            matches!(case, Self::SecuredSmall | Self::SecuredLarge | Self::FranzGoSmall | Self::FranzGoLarge)
         };
-        Self::value_variants().iter().copied().filter(|case| has_peer || !needs_peer(case)).collect()
+        Self::value_variants()
+            .iter()
+            .copied()
+            .filter(|case| *case != Self::Builds && (has_peer || !needs_peer(case)))
+            .collect()
     }
 }
 
