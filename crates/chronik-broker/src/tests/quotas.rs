@@ -5,11 +5,13 @@ use std::sync::Arc;
 
 use chronik_metadata::{CommandBatch, SetClientQuota, SetFormatVersion};
 use chronik_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
+use chronik_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use chronik_protocol::messages::create_topics_request::CreatableTopic;
 use chronik_protocol::messages::describe_client_quotas_request::ComponentData;
 use chronik_protocol::messages::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, ApiVersionsRequest, ApiVersionsResponse,
-    CreateTopicsRequest, CreateTopicsResponse, DescribeClientQuotasRequest, DescribeClientQuotasResponse,
+    CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
+    DeleteTopicsRequest, DeleteTopicsResponse, DescribeClientQuotasRequest, DescribeClientQuotasResponse,
     FetchResponse, HeartbeatRequest, HeartbeatResponse, ProduceRequest, ProduceResponse,
 };
 use chronik_protocol::records::BatchOptions;
@@ -170,6 +172,78 @@ fn who_makes_too_many_partitions_is_refused_if_he_knows_what_that_means() {
     assert_eq!(create(&fixture, 7, "b"), (ErrorCode::ThrottlingQuotaExceeded, 9_000));
     assert!(fixture.image().topic("b").is_none());
     assert_eq!(create(&fixture, 5, "c"), (ErrorCode::None, 29_000));
+}
+
+/// Has `orders` grow to so many partitions; the error, and how long to wait.
+fn grow(fixture: &Fixture, version: i16, count: i32, validate_only: bool) -> (ErrorCode, i32) {
+    let topics = vec![CreatePartitionsTopic { name: "orders".to_owned(), count, assignments: None }];
+    let request = CreatePartitionsRequest { topics, timeout_ms: 1_000, validate_only };
+    let response: CreatePartitionsResponse = fixture.call(version, &request);
+    (code(response.results[0].error_code), response.throttle_time_ms)
+}
+
+#[test]
+fn partitions_that_are_added_are_mutations() {
+    let mut fixture = fixture();
+    set(&fixture, &user(None), "controller_mutation_rate", 1.0);
+    be(&mut fixture, "al");
+    let count = || fixture.image().topic("orders").unwrap().partitions().count();
+    assert_eq!(grow(&fixture, 3, 100, true), (ErrorCode::None, 0), "a trial costs nothing");
+    assert_eq!((grow(&fixture, 3, 21, false), count()), ((ErrorCode::None, 0), 21));
+    assert_eq!((grow(&fixture, 3, 22, false), count()), ((ErrorCode::ThrottlingQuotaExceeded, 9_000), 21));
+    assert_eq!((grow(&fixture, 2, 23, false), count()), ((ErrorCode::None, 11_000), 23));
+    fixture.pass(11_000);
+    assert_eq!((grow(&fixture, 3, 24, false), count()), ((ErrorCode::None, 0), 24));
+}
+
+#[test]
+fn partitions_that_are_deleted_are_mutations() {
+    let mut fixture = fixture();
+    for (name, partition_count) in [("a", 20), ("b", 2)] {
+        fixture.create_topic(name, partition_count, &[]);
+    }
+    set(&fixture, &user(None), "controller_mutation_rate", 1.0);
+    be(&mut fixture, "al");
+    let delete = |version: i16, name: &str| {
+        let topic_names = vec![name.to_owned()];
+        let request = DeleteTopicsRequest { topic_names, timeout_ms: 1_000, ..Default::default() };
+        let response: DeleteTopicsResponse = fixture.call(version, &request);
+        let is_there = fixture.image().topic(name).is_some();
+        (code(response.responses[0].error_code), response.throttle_time_ms, is_there)
+    };
+    assert_eq!(delete(5, "a"), (ErrorCode::None, 0, false));
+    assert_eq!(delete(5, "b"), (ErrorCode::ThrottlingQuotaExceeded, 9_000, true));
+    assert_eq!(delete(4, "b"), (ErrorCode::None, 11_000, false));
+}
+
+/// Each quota that is set comes before all that were set earlier, and has a rate by which the wait tells it from them.
+#[test]
+fn of_eight_quotas_the_one_counts_that_kafka_would_take() {
+    let mut fixture = fixture();
+    be(&mut fixture, "al");
+    let (al, any_user) = (("user", Some("al")), ("user", None));
+    let (own_id, any_id) = (("client-id", Some("tests")), ("client-id", None));
+    let key = "controller_mutation_rate";
+    for of_others in [[("user", Some("bo")), own_id], [al, ("client-id", Some("another"))]] {
+        assert_eq!(alter(&fixture, &of_others, key, Some(1e9)).0, ErrorCode::None);
+    }
+    let last_to_first: [&[_]; 8] = [
+        &[any_id],
+        &[own_id],
+        &[any_user],
+        &[any_user, any_id],
+        &[any_user, own_id],
+        &[al],
+        &[al, any_id],
+        &[al, own_id],
+    ];
+    for (level, entity) in (1..).zip(last_to_first) {
+        // One partition takes that long.
+        let cost_s = 11 + level;
+        assert_eq!(alter(&fixture, entity, key, Some(1.0 / f64::from(cost_s))).0, ErrorCode::None);
+        assert_eq!(grow(&fixture, 2, 1 + level, false), (ErrorCode::None, 1_000 * level), "{entity:?}");
+        fixture.pass(20_000);
+    }
 }
 
 #[test]
