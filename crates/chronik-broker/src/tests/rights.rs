@@ -697,6 +697,44 @@ fn nobody_learns_by_a_refusal_what_there_is() {
     assert_eq!(found, (ErrorCode::TopicAuthorizationFailed, None));
 }
 
+/// What alice hears of the missing topic `new`, and whether it is there then, where she may write to it and create this.
+fn ask_for_new_topic(creatable: Resource<'_>, ask: impl Fn(&Fixture) -> i16) -> (ErrorCode, bool) {
+    let mut fixture = secured(Authorization::Enforced);
+    allow(&fixture, "alice", Operation::Write, Resource::topic("new"));
+    allow(&fixture, "alice", Operation::Create, creatable);
+    be(&mut fixture, "alice");
+    (code(ask(&fixture)), fixture.image().topic("new").is_some())
+}
+
+#[test]
+fn metadata_makes_a_topic_for_whoever_may_create_it() {
+    let ask = |fixture: &Fixture| {
+        let topics = Some(vec![MetadataRequestTopic { name: Some("new".to_owned()), ..Default::default() }]);
+        let request = MetadataRequest { topics, allow_auto_topic_creation: true, ..Default::default() };
+        fixture.call::<_, MetadataResponse>(12, &request).topics[0].error_code
+    };
+    assert_eq!(ask_for_new_topic(Resource::topic("new"), ask), (ErrorCode::None, true));
+    assert_eq!(ask_for_new_topic(CLUSTER, ask), (ErrorCode::None, true));
+    assert_eq!(
+        ask_for_new_topic(Resource::topic("other"), ask),
+        (ErrorCode::TopicAuthorizationFailed, false)
+    );
+}
+
+/// The records are refused in any case, and the producer sends them again.
+#[test]
+fn produce_makes_a_topic_for_whoever_may_create_it() {
+    let ask = |fixture: &Fixture| {
+        let mut request = produce(1);
+        request.topic_data[0].name = "new".to_owned();
+        fixture.call::<_, ProduceResponse>(9, &request).responses[0].partition_responses[0].error_code
+    };
+    let unknown = ErrorCode::UnknownTopicOrPartition;
+    assert_eq!(ask_for_new_topic(Resource::topic("new"), ask), (unknown, true));
+    assert_eq!(ask_for_new_topic(CLUSTER, ask), (unknown, true));
+    assert_eq!(ask_for_new_topic(Resource::topic("other"), ask), (unknown, false));
+}
+
 /// A connection remembers what its client may write to: a topic that is new by its old name is another one, and so are ACLs that change.
 #[test]
 fn what_a_connection_remembers_ends_with_the_acls() {
