@@ -2,10 +2,12 @@
 
 use std::path::Path;
 
+use bytes::BytesMut;
+use chronik_broker::{Connection, Reply, Responder, Response, ResponsePart};
 use chronik_disk::SimDisk;
 use chronik_metadata::{AdmitNode, Command, CommandBatch, ForgetNode, MemberImage, SetClusterId};
 use chronik_raft::{NoPeers, RaftConfig, RaftDriver};
-use chronik_types::MonotonicMs;
+use chronik_types::{MonotonicMs, Now};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -319,6 +321,37 @@ fn requests_are_answered_by_a_leader_only() {
         write_frame(&mut stream, &[0, 55, 0, 0, 0, 0, 0, 1, 0xff, 0xff]).await.unwrap();
         let answer = read_frame(&mut stream, 100).await;
         assert!(matches!(answer, Err(FrameError::Closed | FrameError::Io(_))), "{answer:?}");
+    });
+}
+
+/// Answers every request with its own bytes, and notes the number of its API.
+#[derive(Default)]
+struct Echo(Mutex<Vec<u8>>);
+
+impl Service for Echo {
+    fn handle(&self, _: Now, _: &Arc<Connection>, frame: BytesMut, responder: Responder) {
+        self.0.lock().push(frame[1]);
+        responder(Reply::Response(Response { parts: [ResponsePart::Bytes(frame.freeze())].into() }));
+    }
+
+    fn connection_closed(&self, _: Now, _: &Arc<Connection>) {}
+}
+
+#[test]
+fn of_all_requests_only_describe_quorum_is_taken_from_a_peer() {
+    run(async {
+        let node = node_in_cluster("c").await;
+        let echo = Arc::new(Echo::default());
+        node.network.serve(Arc::clone(&echo) as Arc<dyn Service>);
+        let mut answered = Vec::new();
+        for api_key in [0, 1, 3, 18, 20, 30, 51, 54, 55, 56] {
+            let (mut stream, verdict) = node.greet(|hello| hello.stream = Stream::Request).await;
+            assert_eq!(verdict, Ok(()));
+            write_frame(&mut stream, &[0, api_key, 0, 0, 0, 0, 0, 1, 0xff, 0xff]).await.unwrap();
+            answered.extend(read_frame(&mut stream, 100).await.map(|_| api_key));
+        }
+        assert_eq!(answered, [55]);
+        assert_eq!(*echo.0.lock(), [55], "the others are not run either");
     });
 }
 
