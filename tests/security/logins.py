@@ -1,4 +1,4 @@
-"""Log-ins on one node: damaged input before them, sessions that end, the audit log, and where secrets must not be.
+"""Log-ins on one node: damaged input before them, who needs none, sessions that end, the audit log, and secrets.
 
 logins.py --binary chronik-server --libs KAFKA-JARS [--long] [NAME]
 """
@@ -8,14 +8,17 @@ from __future__ import annotations
 import argparse
 import base64
 import hashlib
+import hmac
 import random
 import socket
 import ssl
+import stat
 import sys
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
-from http.client import HTTPConnection
+from functools import cache, partial
+from http.client import HTTPConnection, HTTPSConnection
 from pathlib import Path
 
 from tokens import Issuer
@@ -39,6 +42,10 @@ TOPIC_AUTHORIZATION_FAILED, SASL_AUTHENTICATION_FAILED = 29, 58
 DESCRIBE_CONFIGS, ALTER_CONFIGS, DELETE_ACLS, ALTER_USER_SCRAM_CREDENTIALS = 32, 33, 31, 51
 # How a node asks another for TLS, on either port.
 NODE_OPENING = b"CHRONIKR\x00\x03"
+# How a console begins that asks for a visitor, on the Kafka port and on the HTTP port.
+VISITOR_OPENING = b"V"
+# What follows a hello: a key exchange, the change of ciphers, and an encrypted record.
+RECORDS = [b"\x16\3\3\0\x25\x10\0\0\x21\x20" + b"\x09" * 32, b"\x14\3\3\0\1\1", b"\x17\3\3\0\x20" + bytes(32)]
 
 
 @contextmanager
@@ -48,11 +55,13 @@ def secured_node(**settings: str) -> Iterator[Chronik]:
         yield node
 
 
-def connect(node: Chronik, authority: Path | None = None) -> wire.Connection:
-    """A connection, with TLS where an authority is given."""
+def connect(node: Chronik, authority: Path | None = None, store: Path | None = None) -> wire.Connection:
+    """A connection, with TLS where an authority is given, which shows the certificate of the store."""
     connection = wire.Connection(node.bootstrap)
     if authority:
         context = ssl.create_default_context(cafile=authority / "ca.pem")
+        if store:
+            context.load_cert_chain(store)
         connection.socket = context.wrap_socket(connection.socket, server_hostname="localhost")
     return connection
 
@@ -85,6 +94,7 @@ def set_user(connection: wire.Connection, user: str, password: str) -> bytes:
     return salted
 
 
+@cache
 def client_hello(version: ssl.TLSVersion) -> bytes:
     """The first record of a TLS client."""
     context, sent = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), ssl.MemoryBIO()
@@ -92,6 +102,18 @@ def client_hello(version: ssl.TLSVersion) -> bytes:
     with suppress(ssl.SSLWantReadError):
         context.wrap_bio(ssl.MemoryBIO(), sent, server_hostname="localhost").do_handshake()
     return sent.read()
+
+
+def node_hello() -> bytes:
+    """The first record of a node or a console: both ends show bare keys (RFC 7250), which `ssl` cannot do."""
+    # Behind the headers of record and message: version and random bytes, then session, ciphers and compressions.
+    hello = wire.Reader(client_hello(ssl.TLSVersion.TLSv1_3)[9:])
+    hello.take(34), hello.take(hello.i8()), hello.take(hello.i16()), hello.take(hello.i8())
+    extensions = hello.take(hello.i16())
+    before = hello.data[: -len(extensions) - 2]
+    extensions += b"".join(wire.i16(kind) + b"\0\2\1\2" for kind in (19, 20))
+    body = before + wire.i16(len(extensions)) + extensions
+    return b"\x16\3\1" + wire.i16(len(body) + 4) + b"\1\0" + wire.i16(len(body)) + body
 
 
 def damaged(chance: random.Random, data: bytes) -> bytes:
@@ -104,15 +126,24 @@ def damaged(chance: random.Random, data: bytes) -> bytes:
     return data
 
 
-def send_and_leave(address: str, data: bytes) -> None:
-    """Send bytes, and read until the node has closed the connection too."""
+def damaged_handshake(chance: random.Random, opening: bytes) -> bytes:
+    """What a client of TLS says behind an opening, damaged. Behind one, only a node's hello leads further."""
+    hellos = [client_hello(ssl.TLSVersion.TLSv1_2), client_hello(ssl.TLSVersion.TLSv1_3), node_hello()]
+    hello = chance.choices(hellos, [1, 1, 4] if opening else [4, 4, 1])[0]
+    return damaged(chance, opening + hello + b"".join(RECORDS[chance.randrange(4) :]))
+
+
+def send_and_leave(address: str, data: bytes) -> bytes:
+    """Send bytes, and read until the node has closed the connection too; what it has said."""
+    heard = b""
     with wire.Connection(address) as connection:
         connection.raw(data)
         with suppress(OSError):
             connection.socket.shutdown(socket.SHUT_WR)
         with suppress(ConnectionError):
-            while connection.socket.recv(1 << 16):
-                pass
+            while part := connection.socket.recv(1 << 16):
+                heard += part
+    return heard
 
 
 def damaged_log_ins_let_no_client_in() -> None:
@@ -156,9 +187,6 @@ def damaged_log_ins_let_no_client_in() -> None:
 def damaged_handshakes_harm_no_node() -> None:
     """TLS of clients, and the opening of nodes on both ports. The cluster searches its logs for panics."""
     chance = random.Random(2)
-    hellos = [client_hello(version) for version in (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3)]
-    # A key exchange, the change of ciphers, and an encrypted record.
-    records = [b"\x16\3\3\0\x25\x10\0\0\x21\x20" + b"\x09" * 32, b"\x14\3\3\0\1\1", b"\x17\3\3\0\x20" + bytes(32)]
     with (
         security.authority("server") as directory,
         Cluster(OPTIONS.binary, settings=SETTINGS | security.tls_settings(directory)) as cluster,
@@ -168,11 +196,109 @@ def damaged_handshakes_harm_no_node() -> None:
         raft = f"{node.host}:{cluster.raft_ports[0]}"
         for _ in range(OPTIONS.rounds):
             for address, opening in ((node.bootstrap, b""), (node.bootstrap, NODE_OPENING), (raft, NODE_OPENING)):
-                whole = opening + chance.choice(hellos) + b"".join(records[chance.randrange(4) :])
-                send_and_leave(address, damaged(chance, whole))
+                send_and_leave(address, damaged_handshake(chance, opening))
         with connect(node, directory) as connection:
             expect("a log-in afterwards", log_in(connection, "admin", PASSWORD), 0)
             eventually("the cluster takes a change", lambda: security.create_acl(connection, "alice", "orders") == 0)
+
+
+def damaged_handshakes_of_consoles_and_browsers_harm_no_node() -> None:
+    """The opening of a console on both ports, and TLS on the HTTP port. The node's log is searched for panics."""
+    chance = random.Random(3)
+    with security.authority("server") as directory, secured_node(**security.tls_settings(directory)) as node:
+        port = int(node.settings["CHRONIK_HTTP_PORT"])
+        http = f"{node.host}:{port}"
+        for address, opening in ((node.bootstrap, VISITOR_OPENING), (http, VISITOR_OPENING), (http, b"")):
+            heard = [send_and_leave(address, damaged_handshake(chance, opening)) for _ in range(OPTIONS.rounds)]
+            hello_count = sum(answer.startswith(b"\x16\3\3") for answer in heard)
+            expect(f"some get as far as the node's hello, behind {opening!r} at {address}", hello_count > 10, True)
+        with connect(node, directory) as connection:
+            expect("a log-in afterwards", log_in(connection, "admin", PASSWORD), 0)
+        context = ssl.create_default_context(cafile=directory / "ca.pem")
+        with closing(HTTPSConnection(node.host, port, timeout=60, context=context)) as browser:
+            browser.request("GET", "/health/live")
+            expect("a page afterwards", browser.getresponse().status, 200)
+
+
+def is_served(node: Chronik, authority: Path | None = None, store: Path | None = None) -> bool:
+    """Whether a client that does not log in gets an answer to Metadata."""
+    with suppress(wire.Closed, ssl.SSLError), connect(node, authority, store) as connection:
+        connection.ask(wire.METADATA, 1, wire.array())
+        return True
+    return False
+
+
+def in_transition_clients_come_in_without_tls_or_log_in_and_are_counted() -> None:
+    with (
+        security.authority("server") as directory,
+        secured_node(**security.tls_settings(directory), CHRONIK_SECURITY="transition") as node,
+    ):
+        unsecured_count = partial(security.metric, node, "chronik_connections_unsecured_total")
+        with connect(node, directory) as admin:
+            expect("admin", log_in(admin, "admin", PASSWORD), 0)
+            wire.new_topic(admin, "orders")
+        expect("who has logged in is not counted", unsecured_count(), 0)
+        for count, authority in enumerate([None, directory], 1):
+            with connect(node, authority) as stranger:
+                expect("a stranger writes", wire.produce(stranger, "orders", wire.batch(b"value").encode())[0], 0)
+                expect("and reads", wire.fetch(stranger, "orders")[:2], (0, count))
+            expect("each connection is counted once", unsecured_count(), count)
+        node.stop()
+        del node.settings["CHRONIK_SECURITY"]
+        node.spawn()
+        security.await_ready(node, 2)
+        expect("strangers afterwards", [is_served(node), is_served(node, directory)], [False, False])
+
+
+def a_secured_node_that_is_told_to_open_stays_open() -> None:
+    with secured_node() as node:
+        await_line(node, "secured from now on")
+        node.stop()
+        node.settings |= {"CHRONIK_CLUSTER_SECRET": "", "CHRONIK_ADMIN_PASSWORD": ""}
+        node.spawn()
+        await_line(node, "CHRONIK_SECURITY=off to open everything")
+        eventually("the node ends", lambda: not node.alive())
+        for lives, mode in enumerate(["off", ""], 2):
+            node.stop()
+            node.settings["CHRONIK_SECURITY"] = mode
+            node.spawn()
+            security.await_ready(node, lives)
+            await_line(node, "not secured any more")
+            with connect(node) as stranger:
+                expect(f"a stranger's topic with {mode!r}", wire.create_topic(stranger, f"topic-{lives}"), 0)
+
+
+def a_certificate_does_in_the_place_of_a_password() -> None:
+    with security.authority("server", "alice") as directory, security.authority("alice") as foreign:
+        settings = security.tls_settings(directory) | {"CHRONIK_TLS_CLIENT_CA": str(directory / "ca.pem")}
+        with secured_node(**settings) as node, connect(node, directory) as admin:
+            expect("a password without a certificate", log_in(admin, "admin", PASSWORD), 0)
+            for topic in ("hers", "orders"):
+                wire.new_topic(admin, topic)
+            eventually("she has a right", lambda: security.create_acl(admin, "CN=alice", "hers") == 0)
+            with connect(node, directory, directory / "alice.store") as alice:
+                expect("her topic", wire.fetch(alice, "hers")[0], 0)
+                expect("another", wire.fetch(alice, "orders")[0], TOPIC_AUTHORIZATION_FAILED)
+            expect("neither of the two", is_served(node, directory), False)
+            expect("a certificate of another authority", is_served(node, directory, foreign / "alice.store"), False)
+
+
+def what_is_kept_of_passwords_is_closed_to_other_users() -> None:
+    """Also where the directory was open before, as after a restore."""
+    with secured_node() as node:
+        with connect(node) as admin:
+            expect("admin", log_in(admin, "admin", PASSWORD), 0)
+            salted = set_user(admin, "alice", "hers")
+        node.stop()
+        stored_key = hashlib.sha256(hmac.digest(salted, b"Client Key", "sha256")).digest()
+        files = [path for path in node.data_dir.rglob("*") if path.is_file() and stored_key in path.read_bytes()]
+        expect("where her key lies", {path.relative_to(node.data_dir).parts[0] for path in files}, {"raft"})
+        metadata = node.data_dir / "raft"
+        expect("its mode", stat.filemode(metadata.stat().st_mode), "drwx------")
+        metadata.chmod(0o755)
+        node.spawn()
+        security.await_ready(node, 2)
+        expect("its mode after a start", stat.filemode(metadata.stat().st_mode), "drwx------")
 
 
 def the_log_names_the_setting_that_a_client_lacks() -> None:
@@ -320,6 +446,11 @@ def main() -> int:
     cases = [
         damaged_log_ins_let_no_client_in,
         damaged_handshakes_harm_no_node,
+        damaged_handshakes_of_consoles_and_browsers_harm_no_node,
+        in_transition_clients_come_in_without_tls_or_log_in_and_are_counted,
+        a_secured_node_that_is_told_to_open_stays_open,
+        a_certificate_does_in_the_place_of_a_password,
+        what_is_kept_of_passwords_is_closed_to_other_users,
         the_log_names_the_setting_that_a_client_lacks,
         a_bare_token_of_four_bytes_is_taken,
         produce_requests_right_behind_a_log_in_are_answered_in_order,

@@ -138,6 +138,14 @@ def one_secret_secures_a_cluster_that_loses_its_leader() -> None:
         for node in cluster.nodes:
             eventually("the node ends", lambda node=node: not node.alive())  # type: ignore[misc]
             expect("it says how to go on", "CHRONIK_SECURITY=off" in node.log_tail(), True)
+        for node in cluster.nodes:
+            node.settings["CHRONIK_SECURITY"] = "off"
+            node.spawn()
+        eventually("it is opened", lambda: any("not secured any more" in node.log() for node in cluster.nodes))
+        eventually(
+            "a stranger reads every record",
+            lambda: not running.missing_from(read_all(cluster.bootstrap, running.topic, PARTITIONS, {})),
+        )
         logs = "".join(node.log() for node in cluster.nodes)
         expect("no secret is in the logs", [word for word in (SECRET, settings["sasl.password"]) if word in logs], [])
 
