@@ -405,6 +405,21 @@ fn a_disk_that_is_nearly_full_gets_no_share_until_an_operator_asks_again() {
     }
 }
 
+/// Whoever takes the wish knows no disks.
+#[test]
+fn a_node_that_is_to_leave_keeps_its_replicas_until_another_has_room() {
+    let (fixture, disks) = with_fourth_disk(96);
+    live(&fixture, MINUTE_MS, true);
+    set(&fixture, NODES_LEAVING_CONFIG, "3");
+    live(&fixture, 5 * MINUTE_MS, true);
+    let kept = lists(&fixture, "sized").iter().filter(|list| list.contains(&3)).count();
+    assert_eq!((kept, held_by_fourth(&fixture)), (2, 6), "only node 4 could take these two");
+    assert!(fixture.image().leaving().contains(&NodeId(3)), "the wish stays");
+    disks.0.lock().insert(NodeId(4), 20);
+    live(&fixture, 5 * MINUTE_MS, true);
+    assert!(fixture.image().member(NodeId(3)).is_none(), "{:?}", lists(&fixture, "sized"));
+}
+
 /// Four brokers with the topic `sized`. The disk of broker 4 is this full, and the others have room.
 fn with_fourth_disk(full_percent: i64) -> (Fixture, Arc<Disks>) {
     let fills = [(2, 30), (3, 30), (4, full_percent)].map(|(id, full)| (NodeId(id), full));

@@ -62,10 +62,14 @@ impl Disks {
         Reports::default().with_disks(image, &told)
     }
 
-    /// The same, where somebody has said something since it was last asked for.
+    /// The same, where there is news.
     pub(super) fn news(&self, image: &MetadataImage) -> Option<Reports> {
-        let has_news = self.0.lock().has_news;
-        has_news.then(|| self.reports(image))
+        self.has_news().then(|| self.reports(image))
+    }
+
+    /// Whether somebody has said something since reports were last asked for.
+    pub(super) fn has_news(&self) -> bool {
+        self.0.lock().has_news
     }
 
     /// Notes who is to be asked now; when the next is.

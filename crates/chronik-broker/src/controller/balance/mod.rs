@@ -28,7 +28,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use chronik_controller::RequestedReassignments;
 use chronik_controller::balance::{
-    Cause, Move, NodeState, Observed, Partition, Reports, level_leads, list_joining, relieve,
+    Cause, Move, NodeState, Observed, Partition, Reason, Reports, level_leads, list_joining, relieve,
 };
 use chronik_metadata::{
     CommandBatch, Delta, MetadataImage, PartitionChange, PartitionImage, ProposeError, SetConfig,
@@ -79,6 +79,8 @@ struct State {
     /// What the last plan was made from, beside the partitions.
     planned_for: Option<PlanInputs>,
     planned_at: Option<MonotonicMs>,
+    /// The last plan found no room for some replica. The metadata does not tell when there is some: reports of disks do.
+    lacks_room: bool,
     /// Partitions that an operator has taken over, until something happens again.
     left_alone: BTreeSet<Key>,
     /// What is waited for, and when the log said so.
@@ -226,6 +228,7 @@ impl State {
                 && state.is_some_and(|state| !is_moved_by_operator(state) && can_move(state))
         };
         let mut repair = observed.repair();
+        self.lacks_room = repair.unplaced.iter().any(|unplaced| unplaced.reason == Reason::DisksFull);
         repair.moves.retain(is_free);
         let cause = repair.moves.iter().map(|change| cause_of(change, &inputs.states)).min();
         if let Some(cause) = cause {
@@ -373,7 +376,8 @@ impl Controller {
         }
         let next = self.ask_for_disks(now, &image).into_iter().chain(next).min();
         let has_drifted = state.has_drifted(now, &image, &self.balance.disks);
-        let has_news = self.balance.has_news.swap(false, Ordering::AcqRel) || has_drifted;
+        let may_have_room = state.lacks_room && self.balance.disks.has_news();
+        let has_news = self.balance.has_news.swap(false, Ordering::AcqRel) || has_drifted || may_have_room;
         let inputs = PlanInputs { states: state.events.states(&image), causes: state.events.due(now) };
         let is_other = state.planned_for.as_ref() != Some(&inputs);
         let is_to_remind = reminder.is_some_and(|at| at <= now);
