@@ -318,6 +318,26 @@ fn a_node_that_joins_gets_its_share_when_all_are_there_and_nobody_else_moves_any
     assert_eq!(replicas(&fixture.image()), replicas(&image), "a rolling restart moves nothing");
 }
 
+/// Else `--execute` would be refused, and `--verify` would never find that nothing is under way.
+#[test]
+fn a_node_that_joins_waits_for_its_share_until_the_move_of_an_operator_has_ended() {
+    let fixture = brokers(3);
+    let obstacle = || fixture.broker.controller.balance_status().obstacle;
+    create(&fixture, "shared", 8);
+    create_led(&fixture, "chosen", [1, 0, 0]);
+    let before = lists(&fixture, "shared");
+    join(&fixture, 4);
+    reassign(&fixture, "chosen", Some(&[1, 2, 4]));
+    live(&fixture, 5 * MINUTE_MS, false);
+    assert_eq!((lists(&fixture, "shared"), fixture.image().moving_count()), (before, 1));
+    assert_eq!(obstacle().as_deref(), Some("an operator moves partitions"));
+    live(&fixture, MINUTE_MS, true);
+    let shares = shares(&fixture, &[1, 2, 3, 4]);
+    // 30 replicas.
+    assert!(shares.iter().all(|(held, _)| (7..=8).contains(held)), "{shares:?}");
+    assert_eq!(obstacle(), None);
+}
+
 #[test]
 fn a_node_that_is_to_leave_gives_everything_away() {
     let fixture = brokers(4);

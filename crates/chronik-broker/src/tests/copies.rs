@@ -171,6 +171,66 @@ fn copies_keep_to_a_rate_and_those_that_an_operator_slows_down_to_theirs() {
     assert_eq!(leader.asked(2, Lane::Moves), [(0, 1), (1, 1), (2, 0), (3, 0)]);
 }
 
+/// Broker 2 may send two records in a second of the replicas in this list. No other rate is set.
+fn throttle_leader(fixture: &Fixture, leader: &Leaders, list: &str) {
+    let (broker, topic) = (ConfigResource::Broker(NodeId(2)), ConfigResource::Topic("moved".into()));
+    let rate =
+        SetConfig::new(&broker, "leader.replication.throttled.rate", Some((2 * record().len()).to_string()));
+    let replicas = SetConfig::new(&topic, "leader.replication.throttled.replicas", Some(list.to_owned()));
+    apply(fixture, vec![rate.into(), replicas.into()]);
+    fixture.pass(1_000);
+    // Bytes count from when they were asked for, which is now.
+    leader.answer(0, &Bytes::new(), 9);
+}
+
+/// The list names the replica that sends: partition 2 is not meant, of which it names this broker and another follower.
+#[test]
+fn the_throttle_of_a_leader_alone_slows_down_the_partitions_that_it_names() {
+    let (fixture, leader) = given();
+    throttle_leader(&fixture, &leader, "0:2,1:2,2:1,2:3");
+    leader.answer(0, &record(), 9);
+    assert_eq!(leader.asked(2, Lane::Moves), [(2, 0), (3, 0)], "partitions 0 and 1 share the rate");
+    fixture.pass(499);
+    leader.answer(2, &record(), 9);
+    assert_eq!(leader.asked(2, Lane::Moves), [(2, 1), (3, 0)]);
+    fixture.pass(1);
+    leader.answer(3, &Bytes::new(), 9);
+    assert_eq!(leader.asked(2, Lane::Moves), [(0, 1), (1, 0), (2, 1), (3, 0)]);
+}
+
+/// Broker 4 is given two partitions of another topic, and counts once where they come from the same leader.
+#[test]
+fn the_rate_of_a_leader_is_shared_among_those_that_copy_from_it() {
+    for (other_leader, record_ms) in [(2, 1_000), (3, 500)] {
+        let (fixture, leader) = given();
+        fixture.add_broker(4, false);
+        let other = TopicId(9);
+        let (origin, target): (Arc<[NodeId]>, Arc<[NodeId]>) =
+            ([2, 3].map(NodeId).into(), [2, 3, 4].map(NodeId).into());
+        let moving = Reassignment { origin, target, is_automatic: false };
+        apply(&fixture, vec![CreateTopic::new("other", other, 2, 2).into()]);
+        for index in (0..2).map(PartitionIndex) {
+            let commands = vec![
+                AssignPartition::new(other, index, &moving.origin).into(),
+                SetPartitionLeader::new(other, index, Some(NodeId(other_leader))).into(),
+                UpdateIsr::new(other, index, &moving.origin, None).into(),
+            ];
+            apply(&fixture, commands);
+            let epoch = fixture.image().topic_by_id(other).unwrap().partition(index).unwrap().partition_epoch;
+            apply(
+                &fixture,
+                vec![SetReplicas::new(other, index, epoch, &moving.target, Some(&moving)).into()],
+            );
+        }
+        throttle_leader(&fixture, &leader, "*");
+        leader.answer(0, &record(), 9);
+        fixture.pass(record_ms - 1);
+        assert_eq!(leader.asked(2, Lane::Moves), [], "broker 4 copies from {other_leader}");
+        fixture.pass(1);
+        assert_eq!(leader.asked(2, Lane::Moves), [(0, 1), (1, 0), (2, 0), (3, 0)], "from {other_leader}");
+    }
+}
+
 /// The leader's high watermark waits for whoever has been at the end of its log, and producers with it.
 #[test]
 fn who_has_had_everything_is_held_up_by_no_rate() {
