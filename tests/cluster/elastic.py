@@ -71,8 +71,8 @@ def start_with_http(cluster: Cluster) -> None:
     cluster.start()
 
 
-def tool(cluster: Cluster, *arguments: str, code: int = 0) -> str:
-    """What the command line says of a change, or of why it is none."""
+def run_tool(cluster: Cluster, *arguments: str, code: int = 0) -> subprocess.CompletedProcess[str]:
+    """Run the command line, which must end with this exit code."""
     via = ",".join(node.bootstrap for node in cluster.running())
     done = subprocess.run(
         [WHAT["binary"], *arguments, "-b", via],
@@ -83,6 +83,12 @@ def tool(cluster: Cluster, *arguments: str, code: int = 0) -> str:
         timeout=180,
     )
     expect(f"exit code of {' '.join(arguments)} ({done.stderr[:500]})", done.returncode, code)
+    return done
+
+
+def tool(cluster: Cluster, *arguments: str, code: int = 0) -> str:
+    """What the command line says of a change, or of why it is none."""
+    done = run_tool(cluster, *arguments, code=code)
     return done.stdout if code == 0 else done.stderr
 
 
@@ -383,6 +389,16 @@ def all_that_keeps_a_node_is_told_at_once() -> None:
         expect("nobody leaves", [node["is_leaving"] for node in members(cluster).values()], [False] * 3)
 
 
+def a_rack_that_would_be_lost_is_told_and_keeps_no_node() -> None:
+    with Cluster(WHAT["binary"]) as cluster:
+        for node, rack in zip(cluster.nodes, ("east", "east", "west"), strict=True):
+            node.settings["CHRONIK_RACK"] = rack
+        cluster.start()
+        await_founders(cluster)
+        told = [run_tool(cluster, "node", "remove", node, "--dry-run").stderr for node in ("2", "3")]
+        expect(f"told: {told}", [re.findall(r"in rack (\w+)", text) for text in told], [[], ["west"]])
+
+
 CASES: list[Callable[[], None]] = [
     a_fourth_node_joins_by_an_address_and_serves,
     a_fourth_node_joins_with_the_longer_list,
@@ -395,6 +411,7 @@ CASES: list[Callable[[], None]] = [
     a_dead_node_is_removed_and_refused_when_it_returns,
     a_dead_node_is_removed_although_a_partition_is_to_move_there,
     all_that_keeps_a_node_is_told_at_once,
+    a_rack_that_would_be_lost_is_told_and_keeps_no_node,
 ]
 # A race between two processes: run with --long, or by name.
 LONG_CASES = [of_two_nodes_that_join_under_one_id_one_ends]

@@ -42,7 +42,7 @@ pub use groups::{
 };
 pub use layout::{Layout, Partition, Topic};
 pub use moves::{Move, list_moves, moves, reassign, spread};
-pub use nodes::{MemberNode, QuorumRole, member_nodes, remove_node};
+pub use nodes::{MemberNode, QuorumRole, lost_rack, member_nodes, remove_node};
 pub use offsets::{Found, Offsets, Place, offsets_at, why_missing};
 pub use overview::{NodeState, NodeSummary, Overview};
 pub use progress::{Progress, Selection};

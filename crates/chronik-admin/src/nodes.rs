@@ -7,7 +7,7 @@ use chronik_types::CollectTree as _;
 use serde::Serialize;
 
 use crate::configs::{Resource, alter_configs, describe_configs};
-use crate::disks::disks;
+use crate::disks::{NodeDisks, disks};
 use crate::error::AdminError;
 use crate::layout::Layout;
 use crate::snapshot::{fenced, quorum};
@@ -125,7 +125,8 @@ pub fn remove_node(
             )));
         }
     }
-    let missing_room = missing_room(client, node, deadline)?;
+    let layout = Layout::of_all(client, deadline)?;
+    let missing_room = missing_room(&disks(client, &layout, None, deadline), node);
     let mut leaving = leaving(client, deadline)?;
     leaving.insert(node);
     let value = leaving.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
@@ -141,22 +142,64 @@ pub fn remove_node(
     }
 }
 
+/// The rack of a node, where no node that stays is in it. That is no reason to keep the node. Racks are known of nodes in service only.
+pub fn lost_rack(client: &Client, node: i32, deadline: Deadline) -> Result<Option<String>, AdminError> {
+    let leaving = leaving(client, deadline)?;
+    let layout = Layout::of(client, Vec::<String>::new(), deadline)?;
+    let rack = layout.nodes.iter().find(|own| own.id == node).and_then(|own| own.rack.clone());
+    let mut staying = layout.nodes.iter().filter(|other| other.id != node && !leaving.contains(&other.id));
+    Ok(rack.filter(|rack| staying.all(|other| other.rack.as_ref() != Some(rack))))
+}
+
 /// Why the disks of the others cannot take what the node holds, if so. Disks that do not tell are taken for large enough.
-fn missing_room(client: &Client, node: i32, deadline: Deadline) -> Result<Option<String>, AdminError> {
-    let layout = Layout::of_all(client, deadline)?;
-    let disks = disks(client, &layout, None, deadline);
-    let Some(Ok(own)) = disks.get(&node) else { return Ok(None) };
+fn missing_room(disks: &BTreeMap<i32, Result<NodeDisks, String>>, node: i32) -> Option<String> {
+    let own = disks.get(&node)?.as_ref().ok()?;
     let others = disks.iter().filter(|(other, _)| **other != node);
-    let others = others.filter_map(|(_, disks)| disks.as_ref().ok());
-    let free = others.map(|other| {
+    let free = others.map(|(_, other)| {
+        let other = other.as_ref().ok()?;
         let kept = KEPT_FREE_BYTES.min(other.total_bytes? / 100 * KEPT_FREE_PERCENT);
         Some(other.free_bytes?.saturating_sub(kept))
     });
-    let free = free.sum::<Option<u64>>().filter(|free| *free < own.log_bytes);
-    Ok(free.map(|free| {
-        format!(
-            "node {node} holds {} bytes, and the other nodes have room for {free}: free space there, or add a node first",
-            own.log_bytes
-        )
-    }))
+    let free = free.sum::<Option<u64>>().filter(|free| *free < own.log_bytes)?;
+    Some(format!(
+        "node {node} holds {} bytes, and the other nodes have room for {free}: free space there, or add a node first",
+        own.log_bytes
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GB: u64 = 1_000_000_000;
+
+    fn disk(total_bytes: u64, free_bytes: u64) -> NodeDisks {
+        NodeDisks { total_bytes: Some(total_bytes), free_bytes: Some(free_bytes), ..NodeDisks::default() }
+    }
+
+    /// Node 1 is to leave with so many bytes, and has room to spare itself.
+    fn missing(log_bytes: u64, others: &[Result<NodeDisks, String>]) -> Option<String> {
+        let own = Ok(NodeDisks { log_bytes, ..disk(1_000 * GB, 900 * GB) });
+        missing_room(&(1..).zip([own].into_iter().chain(others.iter().cloned())).collect_tree(), 1)
+    }
+
+    #[test]
+    fn the_others_need_room_beside_what_stays_free() {
+        // They keep 5 GB, 10 GB and all that is left.
+        let others = [disk(100 * GB, 8 * GB), disk(1_000 * GB, 14 * GB), disk(100 * GB, GB)].map(Ok);
+        assert_eq!(missing(7 * GB, &others), None);
+        assert_eq!(
+            missing(7 * GB + 1, &others).unwrap(),
+            "node 1 holds 7000000001 bytes, and the other nodes have room for 7000000000: free space there, or add a node first"
+        );
+    }
+
+    #[test]
+    fn a_disk_that_does_not_tell_keeps_no_node() {
+        let (full, silent) = (Ok(disk(100 * GB, 0)), Err("no answer".to_owned()));
+        assert!(missing(GB, &[full.clone(), full.clone()]).is_some());
+        assert_eq!(missing(GB, &[full.clone(), Ok(NodeDisks::default())]), None);
+        assert_eq!(missing(GB, &[full.clone(), silent.clone()]), None);
+        assert_eq!(missing_room(&[(1, silent), (2, full)].into(), 1), None);
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chronik_admin::{AdminError, counted, member_nodes, remove_node};
+use chronik_admin::{AdminError, counted, lost_rack, member_nodes, remove_node};
 use chronik_client::Deadline;
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
@@ -44,6 +44,11 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     let node = arguments.node;
     // All that keeps it is told before anybody is asked.
     session.ask(|client, deadline| remove_node(client, node, true, deadline))?;
+    if let Some(rack) = session.ask(|client, deadline| lost_rack(client, node, deadline))? {
+        note(&format!(
+            "without node {node} no node in service is in rack {rack}: replicas will be in fewer racks"
+        ));
+    }
     let mut found = session.ask(member_nodes)?;
     found.retain(|member| member.node == node);
     let table = table(&found);
