@@ -213,6 +213,28 @@ def a_single_node_becomes_a_cluster() -> None:
         write(cluster, "two", 2, 2, cluster.nodes[1])
 
 
+def a_node_that_ran_without_a_cluster_begins_one_and_keeps_its_records() -> None:
+    with Cluster(WHAT["binary"], [1]) as cluster:
+        (first,) = cluster.nodes
+        kept = {"CHRONIK_DATA_DIR": str(first.data_dir)}
+        in_cluster, first.settings = first.settings | kept, kept
+        cluster.start()
+        write(cluster, "first", 1, -1, first)
+        cluster_id, records = first.metadata([]).cluster_id, first.segments("first", 0)
+        cluster.stop()
+        first.settings = in_cluster
+        cluster.start()
+        for node_id in (2, 3):
+            newcomer(cluster, node_id).spawn()
+            cluster.wait_until_ready()
+        expect("the same cluster", {node.metadata([]).cluster_id for node in cluster.nodes}, {cluster_id})
+        # Nobody asks for it: the topic gets the replicas that one node could not give it.
+        await_same_segments(cluster.nodes, "first", 0)
+        expect("the old records", cluster.nodes[2].segments("first", 0), records)
+        write_everywhere(cluster, "first")
+        write(cluster, "wide", 3, 3, cluster.nodes[2])
+
+
 def who_cannot_join_is_told_why() -> None:
     with Cluster(WHAT["binary"]) as cluster:
         cluster.start()
@@ -403,6 +425,7 @@ CASES: list[Callable[[], None]] = [
     a_fourth_node_joins_by_an_address_and_serves,
     a_fourth_node_joins_with_the_longer_list,
     a_single_node_becomes_a_cluster,
+    a_node_that_ran_without_a_cluster_begins_one_and_keeps_its_records,
     who_cannot_join_is_told_why,
     a_majority_is_of_the_voters_however_long_the_list_is,
     the_controller_and_another_node_leave_at_once,
