@@ -25,6 +25,7 @@ TOPIC = "told"
 PARTITIONS = 3
 NOT_ENOUGH_REPLICAS = 19
 FILTERS = ("under-replicated", "unavailable", "under-min-isr", "at-min-isr")
+THROTTLES = {f"{side}.replication.throttled.{what}" for side in ("leader", "follower") for what in ("rate", "replicas")}
 
 
 def tool(node: Node, main: str, *arguments: str, code: int = 0) -> str:
@@ -354,6 +355,37 @@ def replicas(node: Node, topic: str) -> list[list[int]]:
     return [partition.replicas for partition in node.metadata([topic]).topics[topic]]
 
 
+def ask(node: Node, verb: str, path: Path, *more: str, code: int = 0) -> str:
+    """Run kafka-reassign-partitions with a plan."""
+    return tool(node, REASSIGN, verb, "--reassignment-json-file", str(path), *more, code=code)
+
+
+def throttles(node: Node, topic: str) -> set[str]:
+    """The names of the throttles that are set on a topic, or on any broker."""
+    said = tool(node, CONFIGS, "--describe", "--entity-type", "topics", "--entity-name", topic)
+    said += tool(node, CONFIGS, "--describe", "--entity-type", "brokers")
+    return {name for name in THROTTLES if name in said}
+
+
+def another_move_is_added_and_throttles_are_taken_off(cluster: Cluster, topic: str) -> None:
+    """The topic is on [1, 2], [2, 3] and [3, 1], and its first partition is too large to arrive at 1 kB/s."""
+    one, two, three = cluster.nodes
+    plan, both = cluster.directory / "throttled.json", [[1, 3], [2, 1]]
+    plan.write_text(assignment(topic, both[:1]))
+    ask(one, "--execute", plan, "--throttle", "1000")
+    cluster.catch_up()
+    plan.write_text(assignment(topic, both))
+    said = ask(two, "--execute", plan, code=1)
+    expect(f"told: {said}", "there is an existing partition assignment" in said, True)
+    ask(two, "--execute", plan, "--additional", "--throttle", "50000000")
+    eventually("both have moved", lambda: replicas(one, topic)[:2] == both)
+    cluster.catch_up()
+    expect("throttles outlast the move", throttles(one, topic), THROTTLES)
+    ask(three, "--verify", plan)
+    cluster.catch_up()
+    expect("--verify takes them off", throttles(one, topic), set())
+
+
 def partitions_move_to_other_nodes_and_back() -> None:
     topic, before, after = "moved", [[1, 2], [2, 3], [3, 1]], [[3, 1], [2, 1], [2, 3]]
     with Cluster(WHAT["binary"], settings={"CHRONIK_MIN_INSYNC_REPLICAS": "1"}) as cluster:
@@ -369,9 +401,6 @@ def partitions_move_to_other_nodes_and_back() -> None:
         plan, rollback, topics = (cluster.directory / f"{name}.json" for name in ("plan", "rollback", "topics"))
         topics.write_text(json.dumps({"version": 1, "topics": [{"topic": topic}]}))
         plan.write_text(assignment(topic, after))
-
-        def ask(node: Node, verb: str, path: Path, code: int = 0) -> str:
-            return tool(node, REASSIGN, verb, "--reassignment-json-file", str(path), code=code)
 
         def is_at(wanted: list[list[int]], path: Path) -> None:
             for node in cluster.nodes:
@@ -411,7 +440,7 @@ def partitions_move_to_other_nodes_and_back() -> None:
             for _ in range(20):
                 expect("written", wire.produce(connection, topic, wire.batch(bytes(500_000)).encode())[0], 0)
         plan.write_text(assignment(topic, [[1, 3]]))
-        tool(one, REASSIGN, "--execute", "--throttle", "1000", "--reassignment-json-file", str(plan))
+        ask(one, "--execute", plan, "--throttle", "1000")
         cluster.catch_up()
         said = tool(two, REASSIGN, "--list")
         expect(f"told: {said}", "moved-0: replicas: 1,3,2. adding: 3. removing: 2." in said, True)
@@ -421,6 +450,7 @@ def partitions_move_to_other_nodes_and_back() -> None:
         cluster.catch_up()
         expect("none is left", "No partition reassignments found." in tool(one, REASSIGN, "--list"), True)
         expect("as before", replicas(one, topic), before)
+        another_move_is_added_and_throttles_are_taken_off(cluster, topic)
 
 
 CASES = [
