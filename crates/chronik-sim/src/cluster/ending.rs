@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use chronik_controller::balance::{Observed, Reports};
 use chronik_log::Log;
-use chronik_metadata::MetadataLog as _;
+use chronik_metadata::{MetadataImage, MetadataLog as _};
 use chronik_types::TopicPartition;
 
 use super::broken_disk;
@@ -72,6 +73,9 @@ impl World {
             self.nodes.iter().filter_map(|node| Some(node.process.as_ref()?.handle.image())).collect();
         if images.windows(2).any(|pair| *pair[0] != *pair[1]) {
             self.checkers.report(Rule::Images, "two nodes have applied the same and differ".to_owned());
+        }
+        if let Some(text) = images.first().and_then(|image| second_plan(image)) {
+            self.checkers.report(Rule::Convergence, text);
         }
     }
 
@@ -251,4 +255,17 @@ impl World {
         }
         None
     }
+}
+
+/// What a second plan would move, if anything. The first need not be empty: the balance acts on events, and leaves what operators and new
+/// topics have made uneven since.
+fn second_plan(image: &MetadataImage) -> Option<String> {
+    let mut observed = Observed::new(image, &Reports::default());
+    for change in observed.plan().moves {
+        let mut partitions = observed.partitions.iter_mut();
+        if let Some(moved) = partitions.find(|it| (it.topic, it.index) == (change.topic, change.index)) {
+            moved.replicas = change.target;
+        }
+    }
+    observed.plan().moves.first().map(|change| format!("a second plan is not empty: {change:?}"))
 }
