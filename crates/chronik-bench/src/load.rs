@@ -99,7 +99,7 @@ pub(crate) fn write_back() -> Result<()> {
 }
 
 /// Fills twice as much of the page cache as is about to be written, and frees it. A virtual machine gives memory that has been free for a
-/// second or two back to its host, and whoever touches that first pays several times the cost of a write.
+/// second or two back to its host, and the broker that touches it first pays several times the cost of a write.
 pub(crate) fn touch_memory(volume: Volume) -> Result<()> {
     let (mut file, piece) = (tempfile::tempfile()?, vec![1; 1 << 20]);
     for _ in 0..2 * volume.total_bytes / piece.len() as u64 {

@@ -23,7 +23,7 @@ impl Clock {
         self.now_at(Instant::now())
     }
 
-    /// The same for somebody who has just read the standard clock.
+    /// The same for a connection that has just read the standard clock.
     #[expect(clippy::disallowed_methods, reason = "the one place where the process reads a clock")]
     pub fn now_at(&self, instant: Instant) -> Now {
         let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

@@ -425,7 +425,7 @@ fn a_disk_that_is_nearly_full_gets_no_share_until_an_operator_asks_again() {
     }
 }
 
-/// Whoever takes the wish knows no disks.
+/// The broker that accepts a removal has no reports of disks.
 #[test]
 fn a_node_that_is_to_leave_keeps_its_replicas_until_another_has_room() {
     let (fixture, disks) = with_fourth_disk(96);

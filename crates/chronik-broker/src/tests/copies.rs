@@ -183,7 +183,7 @@ fn throttle_leader(fixture: &Fixture, leader: &Leaders, list: &str) {
     leader.answer(0, &Bytes::new(), 9);
 }
 
-/// The list names the replica that sends: partition 2 is not meant, of which it names this broker and another follower.
+/// A leader's throttle list names leaders: partition 2 is not throttled, since only its followers are listed.
 #[test]
 fn the_throttle_of_a_leader_alone_slows_down_the_partitions_that_it_names() {
     let (fixture, leader) = given();

@@ -67,7 +67,7 @@ impl Disks {
         self.has_news().then(|| self.reports(image))
     }
 
-    /// Whether somebody has said something since reports were last asked for.
+    /// Whether a broker has reported its disk since reports were last asked for.
     pub(super) fn has_news(&self) -> bool {
         self.0.lock().has_news
     }

@@ -10,7 +10,7 @@ use super::Task;
 use crate::net::close_reason::CloseReason;
 use crate::net::limits::SLOW_SENDER_BYTES_PER_S;
 
-/// When things last moved, to tell what has stopped.
+/// When a connection last received and sent, to tell that it has stalled.
 pub(super) struct Deadlines {
     pub(super) sleep: Pin<Box<Sleep>>,
     pub(super) active_at: Instant,
@@ -20,7 +20,7 @@ pub(super) struct Deadlines {
 }
 
 impl Task {
-    /// Sees to what has stopped moving. True if the task must look around once more before it sleeps.
+    /// Ends a stalled connection, or arms its timer. True if the task must look around once more before it sleeps.
     pub(super) fn poll_deadlines(
         &mut self,
         cx: &mut Context<'_>,
@@ -80,7 +80,7 @@ impl Task {
         }
         self.deadlines.frame_since = None;
         if self.receiver.waiting.is_some() || self.outbox.open_count() > 0 {
-            // Whoever waits for the broker is not idle, however long it takes.
+            // A client that waits for the broker is not idle, however long it takes.
             self.deadlines.active_at = now;
         }
         let deadline = self.deadlines.active_at + idle;
