@@ -136,9 +136,9 @@ class Writer(Worker):
         value = number.to_bytes(NUMBER_BYTES, "big") + padding[NUMBER_BYTES:]
         producer.produce(self.topic, value, partition=number % PARTITIONS, on_delivery=told)
 
-    def p99_ms(self, since: float, until: float) -> float:
-        """What 99 of 100 records took at the most that were sent in this time."""
-        took = sorted(took for sent, took in self.took_s if since <= sent < until)
+    def p99_ms(self, *spans: tuple[float, float]) -> float:
+        """What 99 of 100 records took at the most that were sent in these times, each a beginning and an end."""
+        took = sorted(took for sent, took in self.took_s if any(since <= sent < until for since, until in spans))
         return took[len(took) * 99 // 100] * 1000 if took else float("nan")
 
 
@@ -214,6 +214,10 @@ class Phase:
         self.ended = time.monotonic()
         self.stolen_percent = 100 * (stolen_s() - self.stolen_before_s) / (self.ended - self.began)
 
+    def moves(self) -> tuple[float, float]:
+        """When partitions were first and last seen on their way; the whole phase where they were too quick for that."""
+        return (self.moving_at[0], self.moving_at[-1]) if len(self.moving_at) > 1 else (self.began, self.ended)
+
 
 def overview(node: Node) -> dict[str, Any]:
     """What a node says at /cluster."""
@@ -277,19 +281,21 @@ def grow_and_shrink(cluster: Cluster) -> list[Phase]:
 
 def tell(writer: Writer, before: Phase, phases: list[Phase]) -> None:
     """How long records took."""
-    usual_ms = writer.p99_ms(before.began, before.ended)
+    usual_ms = writer.p99_ms((before.began, before.ended))
     print(
         f"# {writer.sent_count} records; 99 of 100 took {usual_ms:.1f} ms at the most before, "
         f"with {before.stolen_percent:.0f} % steal"
     )
     for phase in phases:
-        times = phase.moving_at if len(phase.moving_at) > 1 else [phase.began, phase.ended]
-        during_ms = writer.p99_ms(times[0], times[-1])
+        since, until = phase.moves()
+        during_ms = writer.p99_ms((since, until))
         print(
             f"# {phase.name}: {during_ms:.1f} ms ({during_ms / usual_ms:.1f} times; goal: 2) "
-            f"in {times[-1] - times[0]:.1f} s of moves, with {phase.stolen_percent:.0f} % steal; "
+            f"in {until - since:.1f} s of moves, with {phase.stolen_percent:.0f} % steal; "
             f"replicas by node: {phase.shares}"
         )
+    during_ms = writer.p99_ms(*(phase.moves() for phase in phases))
+    print(f"# during all copies: {during_ms:.1f} ms ({during_ms / usual_ms:.1f} times; goal: 2)")
     print(f"# no replica has moved in the {OPTIONS.calm:.0f} s after", flush=True)
 
 
