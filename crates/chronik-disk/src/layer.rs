@@ -58,6 +58,16 @@ pub trait FileLayer: Send + Sync + 'static {
         self.below().write_all_vectored_at(slices, offset_bytes)
     }
 
+    /// See [`DiskFile::forget`].
+    fn forget(&self, offset_bytes: u64, len_bytes: u64) {
+        self.below().forget(offset_bytes, len_bytes);
+    }
+
+    /// See [`DiskFile::read_ahead`].
+    fn read_ahead(&self, offset_bytes: u64, len_bytes: u64) {
+        self.below().read_ahead(offset_bytes, len_bytes);
+    }
+
     /// See [`DiskFile::sync_data`].
     fn sync_data(&self) -> io::Result<()> {
         self.below().sync_data()
@@ -140,6 +150,10 @@ impl<F: FileLayer> DiskFile for F {
     }
 
     fn forget(&self, offset_bytes: u64, len_bytes: u64) {
-        self.below().forget(offset_bytes, len_bytes);
+        FileLayer::forget(self, offset_bytes, len_bytes);
+    }
+
+    fn read_ahead(&self, offset_bytes: u64, len_bytes: u64) {
+        FileLayer::read_ahead(self, offset_bytes, len_bytes);
     }
 }

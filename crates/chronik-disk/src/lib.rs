@@ -160,6 +160,8 @@ pub trait DiskFile: Send + Sync + 'static {
     /// Nobody is about to read this part again: the system need not keep it in memory, where it would take the place of what
     /// others read. What is not on the disk yet stays. This is a wish, and nothing comes of it where the system has no ear for it.
     fn forget(&self, _offset_bytes: u64, _len_bytes: u64) {}
+    /// This part is about to be read: the system may bring it into memory. A wish like [`forget`](Self::forget), which never waits.
+    fn read_ahead(&self, _offset_bytes: u64, _len_bytes: u64) {}
     /// The operating system's descriptor, where there is one, for sending file regions without a copy.
     fn raw_fd(&self) -> Option<i32> {
         None

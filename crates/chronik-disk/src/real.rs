@@ -5,8 +5,6 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, IoSlice};
-#[cfg(target_os = "linux")]
-use std::num::NonZeroU64;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
@@ -283,6 +281,10 @@ impl DiskFile for RealFile {
     }
 
     fn write_all_vectored_at(&self, slices: &mut [IoSlice<'_>], offset_bytes: u64) -> io::Result<()> {
+        if let [only] = slices {
+            // `pwrite` has no list of slices to copy and check.
+            return self.write_all_at(only, offset_bytes);
+        }
         let mut rest = slices;
         let mut offset_bytes = offset_bytes;
         // Empty slices at the front would make a write of nothing look like a full disk.
@@ -338,9 +340,12 @@ impl DiskFile for RealFile {
 
     #[cfg(target_os = "linux")]
     fn forget(&self, offset_bytes: u64, len_bytes: u64) {
-        // To the system a length of 0 is all the rest of the file.
-        let Some(len_bytes) = NonZeroU64::new(len_bytes) else { return };
-        page_cache::forget(&self.0, offset_bytes, len_bytes);
+        page_cache::advise(&self.0, offset_bytes, len_bytes, rustix::fs::Advice::DontNeed);
+    }
+
+    #[cfg(target_os = "linux")]
+    fn read_ahead(&self, offset_bytes: u64, len_bytes: u64) {
+        page_cache::advise(&self.0, offset_bytes, len_bytes, rustix::fs::Advice::WillNeed);
     }
 
     fn raw_fd(&self) -> Option<i32> {

@@ -1,29 +1,35 @@
-//! What the system is asked not to keep in memory. A log that is copied to another machine is read and written once from its beginning:
-//! that would push out what others read again and again.
+//! What the system is asked to keep in memory of a log that is copied to another machine. That is read and written once from its
+//! beginning, which would push out what others read again and again.
 
 use crate::file_cache::FileKind;
 use crate::{FileRegion, Log};
 
 /// So much before a region is forgotten. What was sent last may still be on its way out of the very same memory.
 const FORGOTTEN_BYTES: u64 = 16 << 20;
+/// So much behind a region is read ahead: the next answers' batches are looked for on a thread that serves clients.
+const READ_AHEAD_BYTES: u64 = 6 << 20;
 /// The system is asked once for so much that is read: each time it goes through all of that, and interrupts the other cores.
-const FORGET_EVERY_BYTES: u64 = 2 << 20;
+const ASK_EVERY_BYTES: u64 = 2 << 20;
+/// The largest page of the system's cache.
+const PAGE_BYTES_MAX: u64 = 2 << 20;
 
 impl FileRegion {
-    /// Lets the system forget what lies before this region in its file, and was read before it.
-    pub fn forget_before(&self) {
-        if self.position % FORGET_EVERY_BYTES + self.len_bytes < FORGET_EVERY_BYTES {
+    /// The file is read once from its beginning, and this region now: has the system read what follows, and forget what lies before.
+    pub fn copy_through(&self) {
+        if 0 < self.position && self.position % ASK_EVERY_BYTES + self.len_bytes < ASK_EVERY_BYTES {
             return;
         }
+        self.file.read_ahead(self.position.saturating_add(self.len_bytes), READ_AHEAD_BYTES);
         let from = self.position.saturating_sub(FORGOTTEN_BYTES);
         self.file.forget(from, self.position - from);
     }
 }
 
 impl Log {
-    /// Lets the system forget the last `len_bytes` of the log, as far as they are on the disk.
+    /// Lets the system forget the last `len_bytes` of the log, as far as they are on the disk. The last page stays until the next call:
+    /// an append would wait for the disk to read it again.
     pub fn forget_end(&self, len_bytes: u64) {
-        let mut left_bytes = len_bytes;
+        let mut left_bytes = len_bytes.saturating_add(PAGE_BYTES_MAX);
         let mut parts: Vec<(i64, u64, u64)> = Vec::new();
         let file_number = {
             let view = self.view.lock();
@@ -37,6 +43,10 @@ impl Log {
             }
             view.file_number
         };
+        if let Some((_, _, last_bytes)) = parts.first_mut() {
+            // The system keeps a page of which one byte is left out.
+            *last_bytes = last_bytes.saturating_sub(1);
+        }
         for (base_offset, position, len_bytes) in parts {
             // Where it cannot be opened nothing of it is in memory for long.
             if let Ok(file) = self.open_file(file_number, base_offset, FileKind::Log) {

@@ -18,8 +18,8 @@ use super::replicas::{Committing, FailedProposal, Replicas, Role, TrimmedDone, T
 use super::{Partition, wake};
 
 /// So much of a copy may be in memory alone. Larger pieces would hold up for longer who else waits for the syncing thread, such as the
-/// first record of a new topic.
-const COPIED_PIECE_BYTES: u64 = 32 << 20;
+/// first record of a new topic, and producers too: the kernel takes a core and the disk for as long as it writes a piece.
+const COPIED_PIECE_BYTES: u64 = 4 << 20;
 
 /// What is left to do once the lock on the replicas is let go.
 #[derive(Default)]

@@ -22,6 +22,7 @@ mod manager;
 mod model;
 mod one_log;
 mod open_files;
+mod page_cache;
 mod power_loss;
 mod producer_histories;
 mod producers;

@@ -93,7 +93,7 @@ pub(super) fn fetched(broker: &Broker, context: RequestContext, plan: &FetchPlan
             if let (ReadData::File(region), Some(replica)) = (&outcome.data, plan.limits.replica)
                 && partition.is_copied_to(replica.node)
             {
-                region.forget_before();
+                region.copy_through();
             }
             if matches!(outcome.data, ReadData::File(_))
                 && partition.is_given_again(plan.limits.replica.is_some(), offset)

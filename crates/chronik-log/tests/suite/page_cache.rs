@@ -1,0 +1,84 @@
+//! What a log that is copied has the system read ahead and forget.
+
+use std::io;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use chronik_disk::{Disk, DiskFile, DiskLayer, FileLayer, OpenMode, SimDisk};
+use chronik_log::{FileRegion, LogConfig};
+use chronik_types::TopicId;
+use parking_lot::Mutex;
+
+use crate::common::*;
+
+const MIB: u64 = 1 << 20;
+
+/// What the system was asked for, of any file.
+#[derive(Debug, PartialEq, Eq)]
+enum Wish {
+    Forget(Range<u64>),
+    ReadAhead(Range<u64>),
+}
+
+type Wishes = Arc<Mutex<Vec<Wish>>>;
+
+struct NotingDisk(SimDisk, Wishes);
+
+struct NotingFile(Arc<dyn DiskFile>, Wishes);
+
+impl DiskLayer for NotingDisk {
+    fn below(&self) -> &dyn Disk {
+        &self.0
+    }
+
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(Arc::new(NotingFile(Disk::open(&self.0, path, mode)?, Arc::clone(&self.1))))
+    }
+}
+
+impl FileLayer for NotingFile {
+    fn below(&self) -> &dyn DiskFile {
+        &*self.0
+    }
+
+    fn forget(&self, offset_bytes: u64, len_bytes: u64) {
+        self.1.lock().push(Wish::Forget(offset_bytes..offset_bytes + len_bytes));
+    }
+
+    fn read_ahead(&self, offset_bytes: u64, len_bytes: u64) {
+        self.1.lock().push(Wish::ReadAhead(offset_bytes..offset_bytes + len_bytes));
+    }
+}
+
+#[test]
+fn the_page_that_the_next_append_goes_into_is_forgotten_with_the_next_piece() {
+    let wishes = Wishes::default();
+    let disk: Arc<dyn Disk> = Arc::new(NotingDisk(SimDisk::new(), Arc::clone(&wishes)));
+    let config = Arc::new(LogConfig::default());
+    let manager = open_manager(&disk, &dir(), options("boot"), &config, now_at(0)).unwrap();
+    let log = manager.get_or_create(&partition(), TopicId(1), config).unwrap();
+    let piece = batch(0, &[&vec![0; 900_000]]);
+    let piece_bytes = piece.len() as u64;
+    for _ in 0..4 {
+        append(&log, piece.clone()).unwrap();
+    }
+    log.forget_end(piece_bytes);
+    // A page has 2 MiB at most.
+    let wanted = 3 * piece_bytes - 2 * MIB..4 * piece_bytes - 1;
+    assert_eq!(*wishes.lock(), [Wish::Forget(wanted)]);
+}
+
+#[test]
+fn a_copy_has_the_next_megabytes_read_ahead_and_the_last_ones_forgotten() {
+    let wishes = Wishes::default();
+    let disk = NotingDisk(SimDisk::new(), Arc::clone(&wishes));
+    let file = Disk::open(&disk, Path::new("/segment"), OpenMode::Create).unwrap();
+    let after = |position: u64| {
+        FileRegion { file: Arc::clone(&file), position, len_bytes: MIB }.copy_through();
+        std::mem::take(&mut *wishes.lock())
+    };
+    assert_eq!(after(0), [Wish::ReadAhead(MIB..7 * MIB), Wish::Forget(0..0)]);
+    assert_eq!(after(20 * MIB), []);
+    assert_eq!(after(21 * MIB), [Wish::ReadAhead(22 * MIB..28 * MIB), Wish::Forget(5 * MIB..21 * MIB)]);
+}
