@@ -4,11 +4,15 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 /// A batch smaller than this is copied out of the request that brought it: the rest of the request and what shares its memory would
 /// take as much again. A larger one is kept as it is, since the broker hands over none that is less than half of its request.
 const COPY_BELOW_BYTES: usize = 2 * 1024;
+/// Copies share a block of this part of the ring's bytes, so that little lies unused in its first and its last block.
+const BLOCK_DIVISOR: u64 = 16;
+/// The largest block of copies.
+const BLOCK_BYTES_MAX: u64 = 32 * 1024;
 
 /// Memory that all tail rings share, counted where it is held.
 #[derive(Debug)]
@@ -55,12 +59,14 @@ pub(crate) struct RingBatch {
 pub(crate) struct TailRing {
     batches: VecDeque<RingBatch>,
     bytes: u64,
+    /// What is left of the block that small batches are copied into.
+    block: BytesMut,
     budget: Arc<MemoryBudget>,
 }
 
 impl TailRing {
     pub(crate) fn new(budget: Arc<MemoryBudget>) -> Self {
-        Self { batches: VecDeque::new(), bytes: 0, budget }
+        Self { batches: VecDeque::new(), bytes: 0, block: BytesMut::new(), budget }
     }
 
     /// Adds a batch at the end; older ones go to make room. When there is no room even so, the ring ends up empty:
@@ -77,9 +83,20 @@ impl TailRing {
             }
         }
         self.bytes += len;
-        let bytes =
-            if bytes.len() < COPY_BELOW_BYTES { Bytes::copy_from_slice(bytes) } else { bytes.clone() };
+        let bytes = if bytes.len() < COPY_BELOW_BYTES { self.copy(bytes) } else { bytes.clone() };
         self.batches.push_back(RingBatch { base_offset, last_offset, bytes });
+    }
+
+    /// Copies a small batch behind the one before it: a ring of 160 kB has one allocation for a hundred batches of 100 bytes.
+    fn copy(&mut self, batch: &[u8]) -> Bytes {
+        if self.block.capacity() < batch.len() {
+            let block_bytes = usize::try_from((self.bytes / BLOCK_DIVISOR).min(BLOCK_BYTES_MAX)).unwrap_or(0);
+            // Whole batches of this length, since the next ones are most often as long.
+            let unused_bytes = block_bytes.checked_rem(batch.len()).unwrap_or(0);
+            self.block = BytesMut::with_capacity((block_bytes - unused_bytes).max(batch.len()));
+        }
+        self.block.extend_from_slice(batch);
+        self.block.split().freeze()
     }
 
     fn pop_front(&mut self) -> bool {
@@ -92,6 +109,9 @@ impl TailRing {
         let len = batch.bytes.len() as u64;
         self.bytes -= len;
         self.budget.give_back(len);
+        if self.bytes == 0 {
+            self.block = BytesMut::new();
+        }
     }
 
     /// The batches from the one that holds `offset` on, or `None` where the ring does not reach back so far.
@@ -161,6 +181,22 @@ mod tests {
         ring.truncate(75);
         assert_eq!(offsets(&ring, 80), None);
         assert_eq!(budget.used_bytes(), 0);
+    }
+
+    #[test]
+    fn small_batches_share_blocks_that_grow_with_the_ring() {
+        let mut ring = TailRing::new(Arc::new(MemoryBudget::new(u64::MAX)));
+        let batch = |offset: i64| Bytes::from(format!("{offset:100}"));
+        for offset in 0..10_000 {
+            ring.push(offset, offset, &batch(offset), u64::MAX);
+            assert!(ring.block.capacity() as u64 <= (ring.bytes / BLOCK_DIVISOR).min(BLOCK_BYTES_MAX));
+        }
+        assert!(ring.batches.iter().all(|kept| kept.bytes == batch(kept.base_offset)));
+        let ranges: Vec<_> = ring.batches.iter().map(|kept| kept.bytes.as_ptr_range()).collect();
+        let block_count = ranges.chunk_by(|one, next| one.end == next.start).count();
+        assert!(block_count < 200, "{block_count} blocks");
+        ring.truncate(0);
+        assert_eq!(ring.block.capacity(), 0);
     }
 
     #[test]
