@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
+use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -9,7 +10,7 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf as _, Bytes};
 use chronik_broker::{Response, ResponsePart};
 use chronik_disk::DiskFile;
-use tokio::io::{AsyncWrite as _, Interest};
+use tokio::io::{AsyncWrite as _, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 
@@ -20,6 +21,9 @@ use crate::tls::Stream;
 
 /// Parts that one system call takes. Linux allows 1,024; past some dozens the call's own cost no longer shows.
 const SLICES_MAX: usize = 64;
+
+/// Parts that have no more than this together are copied into one, such as the answers to five produce requests.
+const JOINED_BYTES_MAX: usize = 1024;
 
 /// What is on its way to one client.
 #[derive(Debug)]
@@ -144,11 +148,7 @@ impl Sender {
             slice_count += 1;
         }
         let slices = slices.get(..slice_count).unwrap_or_default();
-        let written = ready!(match slices {
-            // `send` goes straight to the socket, and `writev` by way of the file system's checks.
-            [only] => Pin::new(stream).poll_write(cx, only),
-            _ => Pin::new(stream).poll_write_vectored(cx, slices),
-        })?;
+        let written = ready!(poll_write(stream, cx, slices))?;
         if written == 0 {
             return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
         }
@@ -254,6 +254,22 @@ impl Sender {
             self.queue.pop_front();
         }
     }
+}
+
+/// Writes one slice where it can: `send` goes straight to the socket, and `writev` by way of the file system's checks.
+fn poll_write(stream: &mut Stream, cx: &mut Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+    if let [only] = slices {
+        return Pin::new(stream).poll_write(cx, only);
+    }
+    if JOINED_BYTES_MAX < slices.iter().map(|slice| slice.len()).sum() {
+        return Pin::new(stream).poll_write_vectored(cx, slices);
+    }
+    let mut joined = [MaybeUninit::uninit(); JOINED_BYTES_MAX];
+    let mut joined = ReadBuf::uninit(&mut joined);
+    for slice in slices {
+        joined.put_slice(slice);
+    }
+    Pin::new(stream).poll_write(cx, joined.filled())
 }
 
 fn clamp_chunk(len_bytes: u64) -> usize {
