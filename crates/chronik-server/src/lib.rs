@@ -3,6 +3,7 @@
 //! The only crate that knows tokio. It reads the configuration, listens, runs connections and threads, reads the
 //! clocks and ends in good order. What a request means is decided below it.
 
+mod allocator;
 pub mod clock;
 pub mod config;
 pub mod events;

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use tokio_util::io::poll_read_buf;
 
 use super::{Task, Turn};
+use crate::allocator;
 use crate::net::budget::{Admission, Lease};
 use crate::net::close_reason::CloseReason;
 use crate::net::entrance::TLS_BEGINNING;
@@ -243,6 +244,7 @@ impl Task {
     fn begin_frame(&mut self, length: usize, lease: Lease) {
         // Who has proved nothing gets memory for what he has sent only.
         let capacity = if self.unproved.is_some() { 0 } else { length };
+        allocator::expect_frame(capacity);
         self.receiver.frame = Some(PartialFrame { bytes: BytesMut::with_capacity(capacity), length, lease });
         self.deadlines.frame_since = None;
     }

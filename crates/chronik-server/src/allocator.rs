@@ -1,0 +1,56 @@
+//! Has the allocator keep the memory of large frames for the next ones.
+//!
+//! glibc gives free memory back to the kernel above twice the largest block that was mapped and freed (`M_TRIM_THRESHOLD` in mallopt(3)).
+//! A producer with five frames on their way, and the batches that are copied out of them, pass that again and again: the kernel then
+//! maps and zeroes each page anew, which takes a quarter of the broker's time. A larger block that is freed untouched raises the
+//! threshold: after a frame of 1 MB a thread keeps up to 8 MB. Other allocators, and glibc with thresholds set by hand, ignore it.
+
+use std::hint::black_box;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// Smaller frames fit below the threshold that glibc begins with.
+const FRAME_BYTES_MIN: usize = 128 << 10;
+/// How many frames a block stands for. Twice as many are kept.
+const FRAMES_IN_BLOCK: usize = 4;
+/// glibc learns nothing from a block of 32 MiB or more.
+const BLOCK_BYTES_MAX: usize = 31 << 20;
+
+/// The largest block so far.
+static BLOCK_BYTES: AtomicUsize = AtomicUsize::new(0);
+
+/// Called before the memory of a frame is allocated.
+pub(crate) fn expect_frame(frame_bytes: usize) {
+    if frame_bytes < FRAME_BYTES_MIN {
+        return;
+    }
+    let block_bytes = frame_bytes.saturating_mul(FRAMES_IN_BLOCK).min(BLOCK_BYTES_MAX);
+    if BLOCK_BYTES.fetch_max(block_bytes, Ordering::Relaxed) < block_bytes {
+        drop(black_box(Vec::<u8>::with_capacity(block_bytes)));
+    }
+}
+
+#[cfg(all(test, target_os = "linux", target_env = "gnu"))]
+mod tests {
+    use super::*;
+
+    #[expect(clippy::disallowed_methods, reason = "the kernel counts page faults in a file")]
+    fn page_faults_of_this_thread() -> usize {
+        let stat = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
+        stat.rsplit_once(") ").unwrap().1.split(' ').nth(7).unwrap().parse().unwrap()
+    }
+
+    #[test]
+    fn the_memory_of_large_frames_serves_the_next_ones() {
+        const FRAME_BYTES: usize = 1 << 20;
+        let before = page_faults_of_this_thread();
+        for _ in 0..40 {
+            drop(black_box([(); 5].map(|()| {
+                expect_frame(FRAME_BYTES);
+                vec![7_u8; FRAME_BYTES]
+            })));
+        }
+        let fault_count = page_faults_of_this_thread() - before;
+        // All frames have 51,200 pages, and the first five 1,280.
+        assert!(fault_count < 15_000, "{fault_count} page faults");
+    }
+}
