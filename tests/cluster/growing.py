@@ -11,6 +11,7 @@ moves any more. Prints how long records took before anything moved, and while pa
 from __future__ import annotations
 
 import argparse
+import bisect
 import contextlib
 import importlib
 import json
@@ -41,6 +42,8 @@ QUEUE_BYTES = 1000 * MEGABYTE
 RETENTION_BYTES = 200 * MEGABYTE
 # How long latencies are measured before anything moves: about as long as a node takes to get its share.
 BEFORE_S = 60.0
+# How often the steal of the host is read.
+STEAL_EVERY_S = 0.05
 SETTINGS = {
     "CHRONIK_MIN_INSYNC_REPLICAS": "2",
     # Old segments go evenly, before and during the moves. Every 5 minutes, one phase would have 1,400 deletions.
@@ -136,10 +139,15 @@ class Writer(Worker):
         value = number.to_bytes(NUMBER_BYTES, "big") + padding[NUMBER_BYTES:]
         producer.produce(self.topic, value, partition=number % PARTITIONS, on_delivery=told)
 
-    def p99_ms(self, *spans: tuple[float, float]) -> float:
-        """What 99 of 100 records took at the most that were sent in these times, each a beginning and an end."""
-        took = sorted(took for sent, took in self.took_s if any(since <= sent < until for since, until in spans))
-        return took[len(took) * 99 // 100] * 1000 if took else float("nan")
+    def sent_in(self, *spans: tuple[float, float]) -> list[tuple[float, float]]:
+        """The records that were sent in these times, each a beginning and an end."""
+        return [(sent, took) for sent, took in self.took_s if any(since <= sent < until for since, until in spans)]
+
+
+def p99_ms(records: list[tuple[float, float]]) -> float:
+    """What 99 of 100 records took at the most."""
+    took = sorted(took for _, took in records)
+    return took[len(took) * 99 // 100] * 1000 if took else float("nan")
 
 
 class Reader(Worker):
@@ -193,6 +201,31 @@ def stolen_s() -> float:
     """For how long the host of this machine has taken its cores so far, for each core."""
     ticks = int(Path("/proc/stat").read_text().split()[8])
     return ticks / os.sysconf("SC_CLK_TCK") / (os.cpu_count() or 1)
+
+
+class Steals(Worker):
+    """Notes when the host has taken a core: one percent of steal, in a few pauses, decides a p99 by itself."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.seen_at: list[float] = []
+
+    def run(self) -> None:
+        """Read the steal until told to stop."""
+        known_s = stolen_s()
+        while not self.stopping.wait(STEAL_EVERY_S):
+            if known_s < (now_s := stolen_s()):
+                known_s = now_s
+                self.seen_at.append(time.monotonic())
+
+    def spared(self, records: list[tuple[float, float]]) -> list[tuple[float, float]]:
+        """The records near whose sending no steal was seen. How long they took plays no part, or slow ones would go."""
+
+        def seen_before(moment: float) -> int:
+            return bisect.bisect(self.seen_at, moment)
+
+        near_s = 2 * STEAL_EVERY_S
+        return [(sent, took) for sent, took in records if seen_before(sent - near_s) == seen_before(sent + near_s)]
 
 
 @dataclass
@@ -279,23 +312,30 @@ def grow_and_shrink(cluster: Cluster) -> list[Phase]:
     return phases
 
 
-def tell(writer: Writer, before: Phase, phases: list[Phase]) -> None:
+def tell(writer: Writer, before: Phase, phases: list[Phase], steals: Steals) -> None:
     """How long records took."""
-    usual_ms = writer.p99_ms((before.began, before.ended))
+    usual = writer.sent_in((before.began, before.ended))
+    usual_ms = p99_ms(usual)
     print(
         f"# {writer.sent_count} records; 99 of 100 took {usual_ms:.1f} ms at the most before, "
         f"with {before.stolen_percent:.0f} % steal"
     )
     for phase in phases:
         since, until = phase.moves()
-        during_ms = writer.p99_ms((since, until))
+        during_ms = p99_ms(writer.sent_in((since, until)))
         print(
             f"# {phase.name}: {during_ms:.1f} ms ({during_ms / usual_ms:.1f} times; goal: 2) "
             f"in {until - since:.1f} s of moves, with {phase.stolen_percent:.0f} % steal; "
             f"replicas by node: {phase.shares}"
         )
-    during_ms = writer.p99_ms(*(phase.moves() for phase in phases))
-    print(f"# during all copies: {during_ms:.1f} ms ({during_ms / usual_ms:.1f} times; goal: 2)")
+    during = writer.sent_in(*(phase.moves() for phase in phases))
+    print(f"# during all copies: {p99_ms(during):.1f} ms ({p99_ms(during) / usual_ms:.1f} times; goal: 2)")
+    spared_usual, spared = steals.spared(usual), steals.spared(during)
+    print(
+        f"# of the {100 * len(spared_usual) // max(len(usual), 1)} % and {100 * len(spared) // max(len(during), 1)} % of "
+        f"records that met no steal: {p99_ms(spared_usual):.1f} ms before, and {p99_ms(spared):.1f} ms during all "
+        f"copies ({p99_ms(spared) / p99_ms(spared_usual):.1f} times)"
+    )
     print(f"# no replica has moved in the {OPTIONS.calm:.0f} s after", flush=True)
 
 
@@ -344,6 +384,8 @@ def a_cluster_grows_and_shrinks_under_load() -> None:
         if OPTIONS.is_measured():
             # Old records are on the disk: the kernel would write them in the middle of what is measured.
             os.sync()
+        steals = Steals()
+        steals.thread.start()
         with load(cluster, OPTIONS.rate) as writer:
             if OPTIONS.is_measured():
                 # Until retention deletes as much as is written.
@@ -357,8 +399,9 @@ def a_cluster_grows_and_shrinks_under_load() -> None:
             time.sleep(OPTIONS.calm)
             expect("nothing moves any more", holders(cluster.nodes[0]), settled)
             eventually("nor is anything to", lambda: is_calm(cluster))
+        steals.stop()
         read_again(cluster, old)
-        tell(writer, before, phases)
+        tell(writer, before, phases, steals)
 
 
 def metrics(node: Node) -> dict[str, float]:
