@@ -332,7 +332,7 @@ def tell(writer: Writer, before: Phase, phases: list[Phase], steals: Steals) -> 
     print(f"# during all copies: {p99_ms(during):.1f} ms ({p99_ms(during) / usual_ms:.1f} times; goal: 2)")
     spared_usual, spared = steals.spared(usual), steals.spared(during)
     print(
-        f"# of the {100 * len(spared_usual) // max(len(usual), 1)} % and {100 * len(spared) // max(len(during), 1)} % of "
+        f"# of the {len(spared_usual) / max(len(usual), 1):.0%} and {len(spared) / max(len(during), 1):.0%} of "
         f"records that met no steal: {p99_ms(spared_usual):.1f} ms before, and {p99_ms(spared):.1f} ms during all "
         f"copies ({p99_ms(spared) / p99_ms(spared_usual):.1f} times)"
     )
