@@ -6,7 +6,7 @@ use crate::{FileRegion, Log};
 
 /// So much before a region is forgotten. What was sent last may still be on its way out of the very same memory.
 const FORGOTTEN_BYTES: u64 = 16 << 20;
-/// So much behind a region is read ahead: the next answers' batches are looked for on a thread that serves clients.
+/// The leader reads ahead so much of a segment: a network thread looks there for the batches of the follower's next fetches.
 const READ_AHEAD_BYTES: u64 = 6 << 20;
 /// The system is asked once for so much that is read: each time it goes through all of that, and interrupts the other cores.
 const ASK_EVERY_BYTES: u64 = 2 << 20;
@@ -44,7 +44,7 @@ impl Log {
             view.file_number
         };
         if let Some((_, _, last_bytes)) = parts.first_mut() {
-            // The system keeps a page of which one byte is left out.
+            // The range ends one byte before the active segment does, so the kernel keeps that segment's last page.
             *last_bytes = last_bytes.saturating_sub(1);
         }
         for (base_offset, position, len_bytes) in parts {
