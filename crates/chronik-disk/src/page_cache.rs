@@ -11,7 +11,7 @@ use rustix::fs::{Advice, fadvise};
 /// How many ranges may wait, each with a descriptor. The ranges of one copy overlap, so the next makes up for one that is dropped.
 const WAITING_MAX: usize = 8;
 /// Linux reads ahead no more for one call than the disk takes in one request, which is at least this much on most.
-const READ_BYTES_MAX: usize = 256 << 10;
+const READ_BYTES_MAX: usize = 128 << 10;
 
 /// A descriptor, an offset, a length, and what is to become of them.
 type Range = (File, u64, u64, Advice);
@@ -41,10 +41,11 @@ pub(crate) fn advise(file: &File, offset_bytes: u64, len_bytes: u64, advice: Adv
     }
 }
 
-/// Waits until all earlier ranges are dealt with: the queue has taken more ranges since than it holds.
+/// Waits until all earlier ranges are dealt with: the thread closes the descriptor of each range, and a pipe tells when.
 #[cfg(test)]
 pub(crate) fn settle() {
-    for _ in 0..=WAITING_MAX {
-        RANGES.as_ref().unwrap().send((tempfile::tempfile().unwrap(), 0, 0, Advice::Normal)).unwrap();
-    }
+    let (mut reader, writer) = std::io::pipe().unwrap();
+    let writer = File::from(std::os::fd::OwnedFd::from(writer));
+    RANGES.as_ref().unwrap().send((writer, 0, 0, Advice::Normal)).unwrap();
+    assert_eq!(std::io::Read::read(&mut reader, &mut [0]).unwrap(), 0);
 }

@@ -357,41 +357,49 @@ impl DiskFile for RealFile {
 mod tests {
     use super::*;
 
-    /// Where the file system is one that keeps what it has read in memory: a tmpfs has no other place for it.
-    #[test]
-    fn what_is_forgotten_makes_room_in_memory_and_is_read_again() {
-        use rustix::io::{IoSliceMut, ReadWriteFlags, preadv2};
+    /// Whether this thread asks the disk for a byte of a file. `None` where the kernel keeps no count.
+    fn asks_the_disk(file: &dyn DiskFile, position: u64) -> Option<bool> {
+        let asked_bytes = || {
+            let counts = fs::read_to_string("/proc/thread-self/io").ok()?;
+            counts.lines().find_map(|line| line.strip_prefix("read_bytes: ")?.parse::<u64>().ok())
+        };
+        let before_bytes = asked_bytes()?;
+        assert_eq!(file.read_at(&mut [0], position).unwrap(), 1);
+        Some(before_bytes < asked_bytes()?)
+    }
 
-        // The system forgets what it has read together as a whole, which is 2 MB at most.
-        const PART: usize = 4 << 20;
+    #[test]
+    fn advice_takes_its_range_out_of_memory_or_into_it_and_leaves_the_rest() {
+        // The kernel forgets what it has read together as a whole, which is 2 MB at most.
+        const PART: u64 = 4 << 20;
+        /// The kernel may take any page back at any time, so one undisturbed attempt is waited for.
+        const ATTEMPTS_MAX: usize = 200;
         let dir = tempfile::tempdir().unwrap();
         let file = RealDisk.open(&dir.path().join("file"), OpenMode::CreateNew).unwrap();
-        file.write_all_at(&vec![7; 2 * PART], 0).unwrap();
-        file.sync_data().unwrap();
-        file.forget(0, 0);
-        if syncs_as_a_whole(&File::open(dir.path()).unwrap()) {
-            let found = File::open(dir.path().join("file")).unwrap();
-            let in_memory = |position: usize| {
-                let mut byte = [0];
-                let read = preadv2(
-                    &found,
-                    &mut [IoSliceMut::new(&mut byte)],
-                    position as u64,
-                    ReadWriteFlags::NOWAIT,
-                );
-                read.is_ok()
+        let written = vec![7; usize::try_from(2 * PART).unwrap()];
+        let from_disk_after = |advise: &dyn Fn()| {
+            file.write_all_at(&written, 0).unwrap();
+            file.sync_data().unwrap();
+            advise();
+            page_cache::settle();
+            [PART / 2, PART + PART / 2].map(|position| asks_the_disk(&*file, position))
+        };
+        let forget_first = || file.forget(0, PART);
+        let read_second = || {
+            file.forget(0, 2 * PART);
+            file.read_ahead(PART, PART);
+        };
+        // A tmpfs has no other place for a file than memory.
+        let has_disk = syncs_as_a_whole(&File::open(dir.path()).unwrap());
+        for (name, advise) in [("forget", &forget_first as &dyn Fn()), ("read_ahead", &read_second)] {
+            let is_as_advised = |found: [Option<bool>; 2]| {
+                !has_disk || matches!(found, [Some(true), Some(false)] | [None, None])
             };
-            // A read that may not wait still starts the disk, which can be done before this thread runs again.
-            let is_forgotten = (0..100).any(|_| {
-                file.forget(0, PART as u64);
-                page_cache::settle();
-                !in_memory(PART / 2)
-            });
-            assert_eq!([is_forgotten, in_memory(PART + PART / 2)], [true, true]);
+            assert!((0..ATTEMPTS_MAX).any(|_| is_as_advised(from_disk_after(advise))), "{name}");
+            let mut read = vec![0; written.len()];
+            assert_eq!(file.read_at(&mut read, 0).unwrap(), written.len());
+            assert!(read == written, "{name} has changed the file");
         }
-        let mut read = vec![0; 2 * PART];
-        assert_eq!(file.read_at(&mut read, 0).unwrap(), 2 * PART);
-        assert!(read.iter().all(|byte| *byte == 7));
     }
 
     #[test]
