@@ -7,6 +7,7 @@
 //!
 //! Locks are taken in this order: `appending`, then `replicas`. Nobody is called with either held.
 
+mod copy_sync;
 mod readers;
 mod replicas;
 mod replication;
@@ -14,7 +15,7 @@ mod transactions;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicUsize, Ordering};
 
 use bytes::BytesMut;
 use chronik_log::{
@@ -31,6 +32,7 @@ use crate::stats::TrafficCounters;
 pub(crate) use replication::{Applied, LeaderAnswer, Standing, position_in};
 pub(crate) use transactions::{MarkerDone, TransactionEnd, marker_batch};
 
+use copy_sync::CopySync;
 pub(crate) use readers::Isolation;
 use readers::{Readers, SentReaders};
 use replicas::{Committing, Replicas, Trimming, deposed, fail, undecided};
@@ -71,12 +73,7 @@ pub(crate) struct Partition {
     is_deleted: AtomicBool,
     /// The partition is other nodes' now; this one has nothing to do with it any more.
     is_given_away: AtomicBool,
-    /// A follower copies the whole log, and has not synced it yet.
-    owes_sync: AtomicBool,
-    /// How much of that has come since it was last synced.
-    copied_bytes: AtomicU64,
-    /// What has come so far is being synced, and nothing is asked for meanwhile.
-    is_syncing: AtomicBool,
+    copy_sync: CopySync,
     /// This process has registered, and is in the ISR.
     is_in_sync: AtomicBool,
     /// The disk has kept it from becoming what the image says.
@@ -148,9 +145,7 @@ impl Partition {
             is_shared: AtomicBool::new(false),
             is_deleted: AtomicBool::new(false),
             is_given_away: AtomicBool::new(false),
-            owes_sync: AtomicBool::new(false),
-            copied_bytes: AtomicU64::new(0),
-            is_syncing: AtomicBool::new(false),
+            copy_sync: CopySync::default(),
             is_in_sync: AtomicBool::new(false),
             is_behind: AtomicBool::new(false),
             may_cut: AtomicBool::new(false),

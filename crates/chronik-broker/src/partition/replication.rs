@@ -17,10 +17,6 @@ use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Now, Offset};
 use super::replicas::{Committing, FailedProposal, Replicas, Role, TrimmedDone, Trimming, fail};
 use super::{Partition, wake};
 
-/// So much of a copy may be in memory alone. Larger pieces would hold up for longer who else waits for the syncing thread, such as the
-/// first record of a new topic, and producers too: the kernel takes a core and the disk for as long as it writes a piece.
-const COPIED_PIECE_BYTES: u64 = 4 << 20;
-
 /// What is left to do once the lock on the replicas is let go.
 #[derive(Default)]
 pub(super) struct Deferred {
@@ -126,7 +122,7 @@ impl Partition {
                 let is_empty = self.log.log_end_offset() <= self.log.log_start_offset();
                 // After a restart in the middle of a copy too.
                 let is_copied = !is_counted_on && is_empty || state.is_copying(node);
-                self.owes_sync.fetch_or(is_copied, Ordering::AcqRel);
+                self.copy_sync.owe_if(is_copied);
                 self.follow(now, leader, state.leader_epoch, standing.is_registered && !is_counted_on)
             }
         };
@@ -283,7 +279,7 @@ impl Partition {
             tracing::info!("{}-{} is compacted, and copied from its beginning again", self.topic, self.index);
         }
         self.log.truncate_to(now, if begins_anew { Offset::ZERO } else { offset })?;
-        self.owes_sync.fetch_or(begins_anew, Ordering::AcqRel);
+        self.copy_sync.owe_if(begins_anew);
         self.note_high_watermark(self.high_watermark().min(self.log.log_end_offset()));
         Ok(())
     }
@@ -511,7 +507,8 @@ impl Partition {
 
     /// Takes in what the leader answered.
     pub(crate) fn apply_answer(self: &Arc<Self>, now: Now, answer: LeaderAnswer) -> Applied {
-        let (asked_from, leaders_mark) = (answer.fetched_from, answer.high_watermark);
+        let is_told = answer.error.is_none() && answer.diverging.is_none();
+        let (asked_from, leaders_mark) = (answer.fetched_from, is_told.then_some(answer.high_watermark));
         let size_bytes = answer.records.len() as u64;
         let high_watermark = self.high_watermark();
         let apply = || {
@@ -614,50 +611,11 @@ impl Partition {
                     self.index,
                 );
                 self.log.truncate_fully_and_start_at(now, offset)?;
-                self.owes_sync.store(true, Ordering::Release);
+                self.copy_sync.owe_if(true);
                 self.note_high_watermark(offset);
                 Ok(0)
             }
         }
-    }
-
-    /// Syncs a log that is copied from its beginning, once it has everything that is committed, and on the way there in pieces of
-    /// [`COPIED_PIECE_BYTES`]. Until that is done the leader is not asked for more, so that it counts on nothing: the records of
-    /// years, on three disks so far, would be in the memory of new machines alone when the old copies go.
-    fn sync_copy(self: &Arc<Self>, high_watermark: Offset, size_bytes: u64) {
-        if !self.owes_sync.load(Ordering::Acquire) {
-            return;
-        }
-        let piece_bytes =
-            self.copied_bytes.fetch_add(size_bytes, Ordering::AcqRel).saturating_add(size_bytes);
-        let (start, end) = (self.log.log_start_offset(), self.log.log_end_offset());
-        let is_whole = high_watermark <= end;
-        if end <= start || !is_whole && piece_bytes < COPIED_PIECE_BYTES {
-            return;
-        }
-        self.copied_bytes.store(0, Ordering::Release);
-        if is_whole {
-            self.owes_sync.store(false, Ordering::Release);
-        }
-        self.is_syncing.store(true, Ordering::Release);
-        let partition = Arc::clone(self);
-        let synced = move |outcome: Result<Offset, LogError>| {
-            // Where that fails the log directory is offline, and nobody may count on it.
-            if outcome.is_err() {
-                return;
-            }
-            // What came last is read next, by those who are at the log's end.
-            if !is_whole {
-                partition.log.forget_end(piece_bytes);
-            }
-            partition.is_syncing.store(false, Ordering::Release);
-        };
-        self.services.flush_queue.request(&self.log, end, Some(Box::new(synced)));
-    }
-
-    /// Whether what was copied is being synced.
-    pub(crate) fn is_syncing(&self) -> bool {
-        self.is_syncing.load(Ordering::Acquire)
     }
 
     /// Moves the high watermark and the start to where the leader has them, within this log.

@@ -167,10 +167,7 @@ impl Followers {
     pub(super) fn take_over_copies(self: &Arc<Self>, leader: NodeId, keys: &[Key]) {
         self.with_lanes(leader, |lanes| {
             for key in keys {
-                if let Some(position) = lanes.moves.position(key) {
-                    lanes.moves.stop(key);
-                    lanes.newcomers.follow(*key, position);
-                }
+                lanes.moves.pass_on(*key, lanes.newcomers);
             }
         });
         for key in keys {

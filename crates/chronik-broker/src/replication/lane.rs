@@ -96,17 +96,23 @@ impl LaneState {
         }
     }
 
-    /// Where a partition is that is followed here.
-    pub(super) fn position(&self, key: &Key) -> Option<FetchPosition> {
-        self.fetcher.position(key)
-    }
-
     pub(super) fn stop(&mut self, key: &Key) {
         self.caught_up.remove(key);
         self.behind.remove(key);
         self.copies.remove(key);
         self.syncing.remove(key);
         self.fetcher.stop(key);
+    }
+
+    /// Has another lane follow a partition in place of this one, and wait for the same sync. False where it is not followed here.
+    pub(super) fn pass_on(&mut self, key: Key, next: &mut Self) -> bool {
+        let Some(position) = self.fetcher.position(&key) else { return false };
+        next.follow(key, position);
+        if self.syncing.contains(&key) {
+            next.wait_for_sync(key);
+        }
+        self.stop(&key);
+        true
     }
 
     /// Something has changed: a pause after a failure is over.
@@ -222,10 +228,7 @@ impl Followers {
                 return;
             }
             for key in std::mem::take(&mut newcomers.caught_up) {
-                if let Some(position) = newcomers.fetcher.position(&key) {
-                    newcomers.stop(&key);
-                    main.follow(key, position);
-                }
+                newcomers.pass_on(key, main);
             }
         });
     }
@@ -235,9 +238,7 @@ impl Followers {
     fn hand_back(&self, leader: NodeId, keys: &[Key]) {
         self.with_lanes(leader, |Lanes { newcomers, main, .. }| {
             for key in keys {
-                if let Some(position) = main.fetcher.position(key) {
-                    main.stop(key);
-                    newcomers.follow(*key, position);
+                if main.pass_on(*key, newcomers) {
                     newcomers.behind.insert(*key);
                 }
             }
@@ -437,18 +438,22 @@ mod tests {
         (TopicId(77), PartitionIndex(0))
     }
 
+    fn position() -> FetchPosition {
+        FetchPosition {
+            fetch_offset: Offset(0),
+            log_start_offset: Offset(0),
+            current_leader_epoch: LeaderEpoch(5),
+            last_fetched_epoch: LeaderEpoch::NONE,
+        }
+    }
+
     /// Somebody stops a partition while it is about to go over from one lane to the other.
     fn stop_while(begins_in: Lane, go_over: impl Fn(&Followers, NodeId) + Sync) {
         let fixture = three_brokers();
         let followers = &fixture.broker.followers;
         let leader = NodeId(2);
-        let epoch = LeaderEpoch(5);
-        let position = FetchPosition {
-            fetch_offset: Offset(0),
-            log_start_offset: Offset(0),
-            current_leader_epoch: epoch,
-            last_fetched_epoch: LeaderEpoch::NONE,
-        };
+        let position = position();
+        let epoch = position.current_leader_epoch;
         let lanes = [Lane::Newcomers, Lane::Main].map(|lane| followers.lane(leader, lane));
         // Nobody says anything: it is a wait.
         let (_silent, nobody) = mpsc::channel::<()>();
@@ -472,6 +477,17 @@ mod tests {
                 assert_eq!(lane.lock().fetcher.position(&key()), None);
             }
         }
+    }
+
+    #[test]
+    fn a_partition_that_is_handed_back_still_waits_for_its_sync() {
+        let fixture = three_brokers();
+        let followers = &fixture.broker.followers;
+        let main = followers.lane(NodeId(2), Lane::Main);
+        main.lock().follow(key(), position());
+        main.lock().wait_for_sync(key());
+        followers.hand_back(NodeId(2), &[key()]);
+        assert_eq!(followers.lane(NodeId(2), Lane::Newcomers).lock().syncing, [key()].into());
     }
 
     #[test]

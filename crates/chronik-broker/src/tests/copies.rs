@@ -4,15 +4,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use chronik_disk::Crash;
 use chronik_metadata::{
     AssignPartition, ConfigResource, CreateTopic, DeleteTopic, Reassignment, SetConfig, SetPartitionLeader,
     SetReplicas, UpdateIsr,
 };
 use chronik_protocol::frame::{FRAME_LENGTH_BYTES, encode_response};
 use chronik_protocol::messages::FetchResponse;
-use chronik_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
-use chronik_protocol::records::BatchOptions;
-use chronik_types::{NodeId, PartitionEpoch, PartitionIndex, TopicId};
+use chronik_protocol::messages::fetch_response::{EpochEndOffset, FetchableTopicResponse, PartitionData};
+use chronik_protocol::records::{BatchBuilder, BatchOptions};
+use chronik_types::{
+    LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionIndex, TimestampMs, TopicId, TopicPartition,
+};
 use parking_lot::Mutex;
 
 use super::Fixture;
@@ -61,19 +64,24 @@ impl Leaders {
     /// Leader 2 answers the request under way in the lane of moves with records of one partition, of which so many are committed. Of
     /// the others there are nine, which find no room in the answer.
     fn answer(&self, partition_index: i32, records: &Bytes, high_watermark: i64) {
+        let records = Some(records.clone());
+        self.answer_in(
+            Lane::Moves,
+            &PartitionData { partition_index, high_watermark, records, ..Default::default() },
+        );
+    }
+
+    /// The same in any lane, and with anything about one partition.
+    fn answer_in(&self, lane: Lane, given: &PartitionData) {
         let (session, done) = {
             let mut lanes = self.0.lock();
-            let (session, waiting) = lanes.get_mut(&(NodeId(2), Lane::Moves)).expect("it is asked");
+            let (session, waiting) = lanes.get_mut(&(NodeId(2), lane)).expect("it is asked");
             (session.clone(), waiting.take().expect("a request is under way"))
         };
-        let partitions = session.into_keys().map(|index| {
-            let is_given = index == partition_index;
-            PartitionData {
-                partition_index: index,
-                high_watermark: if is_given { high_watermark } else { 9 },
-                records: Some(if is_given { records.clone() } else { Bytes::new() }),
-                ..Default::default()
-            }
+        let partitions = session.into_keys().map(|partition_index| {
+            let records = Some(Bytes::new());
+            let empty = PartitionData { partition_index, high_watermark: 9, records, ..Default::default() };
+            if partition_index == given.partition_index { given.clone() } else { empty }
         });
         let partitions = partitions.collect();
         let topic = FetchableTopicResponse { topic_id: MOVED, partitions, ..Default::default() };
@@ -108,6 +116,81 @@ fn given() -> (Fixture, Arc<Leaders>) {
 
 fn record() -> Bytes {
     batch(BatchOptions::default())
+}
+
+/// One record of this size, as the leader of the first epoch has stored it.
+fn record_at(offset: i64, size_bytes: usize) -> Bytes {
+    let options = BatchOptions {
+        base_offset: Offset(offset),
+        partition_leader_epoch: LeaderEpoch(0),
+        ..BatchOptions::default()
+    };
+    let mut builder = BatchBuilder::new(options);
+    builder.append(TimestampMs(1_000_000), None, Some(&vec![7; size_bytes]), &[]).unwrap();
+    builder.finish().unwrap().freeze()
+}
+
+/// From where partition 1 is asked for in the lane of moves, when no rate holds it up any more.
+fn next_copied(fixture: &Fixture, leader: &Leaders) -> Option<i64> {
+    fixture.pass(1_000);
+    leader.answer(0, &Bytes::new(), 9);
+    leader.asked(2, Lane::Moves).into_iter().find_map(|(index, offset)| (index == 1).then_some(offset))
+}
+
+/// Where the log of partition 1 ends after a loss of power.
+fn end_after_power_loss(fixture: Fixture, seed: u64) -> Option<Offset> {
+    let fixture = fixture.crash(Crash::PowerLoss { seed }).begin(None);
+    let name = TopicPartition { topic: "moved".into(), partition: PartitionIndex(1) };
+    fixture.broker.partitions.logs.get(&name).map(|log| log.log_end_offset())
+}
+
+/// The old replicas may be deleted as soon as the leader has been asked from the end.
+#[test]
+fn a_copy_that_is_asked_for_from_its_end_survives_a_loss_of_power() {
+    for seed in 0..8 {
+        let (fixture, leader) = given();
+        for offset in 0..3 {
+            assert_eq!(next_copied(&fixture, &leader), Some(offset));
+            leader.answer(1, &record_at(offset, 5_000), 3);
+        }
+        fixture.run(Duty::Sync);
+        assert_eq!(next_copied(&fixture, &leader), Some(3));
+        assert_eq!(end_after_power_loss(fixture, seed), Some(Offset(3)), "seed {seed}");
+    }
+}
+
+/// An answer that cuts the log need not have a high watermark.
+#[test]
+fn a_copy_that_is_cut_on_its_way_is_still_synced_at_its_end() {
+    let (fixture, leader) = given();
+    for offset in 0..2 {
+        assert_eq!(next_copied(&fixture, &leader), Some(offset));
+        leader.answer(1, &record_at(offset, 10), 3);
+    }
+    assert_eq!(next_copied(&fixture, &leader), Some(2));
+    let diverging_epoch = EpochEndOffset { epoch: 0, end_offset: 1 };
+    let cut = PartitionData { partition_index: 1, high_watermark: -1, diverging_epoch, ..Default::default() };
+    leader.answer_in(Lane::Moves, &cut);
+    assert_eq!(next_copied(&fixture, &leader), None, "what is left may be all that is committed");
+    fixture.run(Duty::Sync);
+    assert_eq!(next_copied(&fixture, &leader), Some(1));
+    leader.answer(1, &record_at(1, 10), 2);
+    assert_eq!((next_copied(&fixture, &leader), leader.asked(2, Lane::Newcomers)), (None, vec![]));
+    fixture.run(Duty::Sync);
+    assert_eq!(next_copied(&fixture, &leader), Some(2));
+}
+
+/// Were each piece waited for, a disk that syncs in 30 ms would take no more than 140 MB/s of a partition.
+#[test]
+fn a_copy_goes_on_while_a_piece_is_synced_until_32_mib_wait_behind_it() {
+    let (fixture, leader) = given();
+    for offset in 0..9 {
+        assert_eq!(next_copied(&fixture, &leader), Some(offset));
+        leader.answer(1, &record_at(offset, 4 << 20), 99);
+    }
+    assert_eq!(next_copied(&fixture, &leader), None);
+    fixture.run(Duty::Sync);
+    assert_eq!(next_copied(&fixture, &leader), Some(9));
 }
 
 #[test]
@@ -253,6 +336,12 @@ fn copies_stop_while_there_is_little_room() {
     leader.answer(0, &Bytes::new(), 9);
     fixture.pass(60_000);
     assert_eq!(leader.asked(2, Lane::Moves), []);
+    add_partition_in_sync(&fixture, MOVED, PARTITION_COUNT);
+    assert_eq!(
+        leader.asked(2, Lane::Newcomers),
+        [(PARTITION_COUNT, 0)],
+        "a replica in sync is still fetched"
+    );
     fixture.disk.set_capacity_bytes(None);
     fixture.pass(5_000);
     assert_eq!(leader.asked(2, Lane::Moves).len(), 4);
@@ -279,17 +368,22 @@ fn answers_hold_milliseconds_of_the_rate_until_producers_may_wait_for_the_copy()
     assert_eq!(max_bytes(), fixture.broker.cluster.config.replica_fetch_response_max_bytes);
 }
 
+/// Brokers 2 and 1 get a partition, which 2 leads.
+fn add_partition_in_sync(fixture: &Fixture, topic: TopicId, index: i32) {
+    let (index, replicas) = (PartitionIndex(index), [2, 1].map(NodeId));
+    let commands = vec![
+        AssignPartition::new(topic, index, &replicas).into(),
+        SetPartitionLeader::new(topic, index, Some(NodeId(2))).into(),
+        UpdateIsr::new(topic, index, &replicas, None).into(),
+    ];
+    apply(fixture, commands);
+}
+
 /// No copy is answered here, and more wait for their turn.
 #[test]
 fn a_new_partition_is_fetched_at_once_while_copies_wait() {
     let (fixture, leader) = given();
-    let (index, replicas) = (PartitionIndex(PARTITION_COUNT), [2, 1].map(NodeId));
-    let commands = vec![
-        AssignPartition::new(MOVED, index, &replicas).into(),
-        SetPartitionLeader::new(MOVED, index, Some(NodeId(2))).into(),
-        UpdateIsr::new(MOVED, index, &replicas, None).into(),
-    ];
-    apply(&fixture, commands);
+    add_partition_in_sync(&fixture, MOVED, PARTITION_COUNT);
     assert_eq!(leader.asked(2, Lane::Newcomers), [(PARTITION_COUNT, 0)]);
 }
 
@@ -301,8 +395,15 @@ fn a_topic_that_is_made_again_during_its_move_leaves_no_log() {
     assert!(has_log());
     apply(&fixture, vec![DeleteTopic::new(MOVED).into()]);
     apply(&fixture, vec![CreateTopic::new("moved", TopicId(9), PARTITION_COUNT, 2).into()]);
+    for index in 0..2 {
+        add_partition_in_sync(&fixture, TopicId(9), index);
+    }
     // This answer was on its way.
     leader.answer(1, &record(), 9);
     assert!(!has_log());
+    for index in 0..2 {
+        let partition = fixture.partition("moved", index);
+        assert_eq!((partition.log().topic_id(), partition.log().log_end_offset()), (TopicId(9), Offset(0)));
+    }
     assert_eq!((leader.asked(2, Lane::Moves), fixture.image().moving_count()), (vec![], 0));
 }

@@ -21,6 +21,7 @@ use chronik_protocol::messages::{
     ProduceResponse,
 };
 use chronik_protocol::records::BatchOptions;
+use chronik_replication::FollowerFetch;
 use chronik_replication::follower::EpochEnd;
 use chronik_types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicPartition};
 use parking_lot::Mutex;
@@ -323,6 +324,31 @@ fn delete_records_is_answered_while_a_copy_lags() {
         fetched(&fixture, node, 1, 1);
     }
     assert_eq!(low_watermark(&deleted), (1, ErrorCode::None));
+}
+
+/// Broker 3 has deleted the log that the fetch speaks of.
+#[test]
+fn a_fetch_from_before_a_replica_was_dropped_does_not_count_when_it_is_back() {
+    let fixture = four_brokers();
+    let partition = fixture.partition("shared", 0);
+    let _written = produce(&fixture, 9);
+    fetched(&fixture, 2, 1, 0);
+    let old_epoch = partition.leader_epoch();
+    reassign(&fixture, &[1, 2]);
+    reassign(&fixture, &[1, 2, 3]);
+    fetched(&fixture, 2, 1, 0);
+    let late = FollowerFetch {
+        node: NodeId(3),
+        broker_epoch: fixture.image().broker(NodeId(3)).map(|broker| broker.epoch),
+        fetch_offset: Offset(1),
+        log_start_offset: Offset::ZERO,
+    };
+    partition.replica_fetched(fixture.broker.cluster.clock.now(), old_epoch, late);
+    run(&fixture);
+    assert_eq!(moving(&fixture), [(vec![1, 2, 3], vec![3], vec![])]);
+    fetched(&fixture, 3, 1, 0);
+    run(&fixture);
+    assert_eq!(moving(&fixture), []);
 }
 
 /// `min.insync.replicas` is 2.

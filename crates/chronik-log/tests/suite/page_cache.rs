@@ -63,10 +63,15 @@ fn the_page_that_the_next_append_goes_into_is_forgotten_with_the_next_piece() {
     for _ in 0..4 {
         append(&log, piece.clone()).unwrap();
     }
-    log.forget_end(piece_bytes);
+    log.forget_end(piece_bytes, 0);
     // A page has 2 MiB at most.
-    let wanted = 3 * piece_bytes - 2 * MIB..4 * piece_bytes - 1;
-    assert_eq!(*wishes.lock(), [Wish::Forget(wanted)]);
+    assert_eq!(*wishes.lock(), [Wish::Forget(3 * piece_bytes - 2 * MIB - 1..4 * piece_bytes - 1)]);
+    log.forget_end(piece_bytes, piece_bytes);
+    assert_eq!(
+        wishes.lock()[1..],
+        [Wish::Forget(0..3 * piece_bytes)],
+        "the next piece is not on the disk yet"
+    );
 }
 
 #[test]
@@ -81,4 +86,6 @@ fn a_copy_has_the_next_megabytes_read_ahead_and_the_last_ones_forgotten() {
     assert_eq!(after(0), [Wish::ReadAhead(MIB..7 * MIB), Wish::Forget(0..0)]);
     assert_eq!(after(20 * MIB), []);
     assert_eq!(after(21 * MIB), [Wish::ReadAhead(22 * MIB..28 * MIB), Wish::Forget(5 * MIB..21 * MIB)]);
+    FileRegion { file: Arc::clone(&file), position: 0, len_bytes: 10 * MIB }.copy_through();
+    assert_eq!(wishes.lock()[0], Wish::ReadAhead(10 * MIB..30 * MIB), "all of the next fetch");
 }
