@@ -11,8 +11,10 @@ use bytes::{Bytes, BytesMut};
 const COPY_BELOW_BYTES: usize = 2 * 1024;
 /// Copies share a block of this part of the ring's bytes, so that little lies unused in its first and its last block.
 const BLOCK_DIVISOR: u64 = 16;
-/// The largest block of copies.
-const BLOCK_BYTES_MAX: u64 = 32 * 1024;
+/// The largest block of copies. The budget does not count what is unused of a ring's first and last block.
+const BLOCK_BYTES_MAX: u64 = 8 * 1024;
+/// A batch opens a block only where that holds so many of its length, so the batch leaves no more than this part of the last one unused.
+const BATCHES_IN_BLOCK_MIN: usize = 4;
 
 /// Memory that all tail rings share, counted where it is held.
 #[derive(Debug)]
@@ -87,13 +89,16 @@ impl TailRing {
         self.batches.push_back(RingBatch { base_offset, last_offset, bytes });
     }
 
-    /// Copies a small batch behind the one before it: a ring of 160 kB has one allocation for a hundred batches of 100 bytes.
+    /// Copies a small batch behind the one before it: a ring of 160 kB has one allocation for 81 batches of 100 bytes.
     fn copy(&mut self, batch: &[u8]) -> Bytes {
         if self.block.capacity() < batch.len() {
             let block_bytes = usize::try_from((self.bytes / BLOCK_DIVISOR).min(BLOCK_BYTES_MAX)).unwrap_or(0);
+            if block_bytes / BATCHES_IN_BLOCK_MIN < batch.len() {
+                return Bytes::copy_from_slice(batch);
+            }
             // Whole batches of this length, since the next ones are most often as long.
             let unused_bytes = block_bytes.checked_rem(batch.len()).unwrap_or(0);
-            self.block = BytesMut::with_capacity((block_bytes - unused_bytes).max(batch.len()));
+            self.block = BytesMut::with_capacity(block_bytes - unused_bytes);
         }
         self.block.extend_from_slice(batch);
         self.block.split().freeze()
@@ -194,9 +199,22 @@ mod tests {
         assert!(ring.batches.iter().all(|kept| kept.bytes == batch(kept.base_offset)));
         let ranges: Vec<_> = ring.batches.iter().map(|kept| kept.bytes.as_ptr_range()).collect();
         let block_count = ranges.chunk_by(|one, next| one.end == next.start).count();
-        assert!(block_count < 200, "{block_count} blocks");
+        assert!(block_count < 250, "{block_count} blocks");
         ring.truncate(0);
         assert_eq!(ring.block.capacity(), 0);
+    }
+
+    #[test]
+    fn batches_of_mixed_sizes_leave_little_of_a_block_unused() {
+        let mut ring = TailRing::new(Arc::new(MemoryBudget::new(u64::MAX)));
+        let mut abandoned_bytes = 0;
+        for (offset, len) in (0..1_000).zip([100, 2_000].into_iter().cycle()) {
+            let (left_at, left_bytes) = (ring.block.as_ptr(), ring.block.capacity());
+            ring.push(offset, offset, &Bytes::from(vec![0; len]), 32_000);
+            let is_same_block = [left_at, left_at.wrapping_add(len)].contains(&ring.block.as_ptr());
+            abandoned_bytes += if is_same_block { 0 } else { left_bytes };
+        }
+        assert!(abandoned_bytes < 100_000, "{abandoned_bytes} bytes unused beside 1,050,000");
     }
 
     #[test]
