@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 const FRAME_BYTES_MIN: usize = 128 << 10;
 /// How many frames a block stands for. Twice as many are kept.
 const FRAMES_IN_BLOCK: usize = 4;
-/// glibc learns nothing from a block of 32 MiB or more.
-const BLOCK_BYTES_MAX: usize = 31 << 20;
+/// The threshold holds for every thread and never falls, so each may keep twice this. Clients send 1 MB at most by default.
+const BLOCK_BYTES_MAX: usize = 8 << 20;
 
 /// The largest block so far.
 static BLOCK_BYTES: AtomicUsize = AtomicUsize::new(0);
@@ -40,9 +40,20 @@ mod tests {
         stat.rsplit_once(") ").unwrap().1.split(' ').nth(7).unwrap().parse().unwrap()
     }
 
+    /// Set for the process that measures.
+    const ALONE: &str = "ALLOCATOR_TEST_IS_ALONE";
+
+    /// The test runs again in a process of its own: other tests, and variables of glibc, change the thresholds too.
     #[test]
     fn the_memory_of_large_frames_serves_the_next_ones() {
         const FRAME_BYTES: usize = 1 << 20;
+        if std::env::var_os(ALONE).is_none() {
+            let mut alone = std::process::Command::new(std::env::current_exe().unwrap());
+            alone.env_clear().env(ALONE, "1").arg("the_memory_of_large_frames_serves_the_next_ones");
+            let told = String::from_utf8(alone.output().unwrap().stdout).unwrap();
+            assert!(told.contains("ok. 1 passed"), "{told}");
+            return;
+        }
         let before = page_faults_of_this_thread();
         for _ in 0..40 {
             drop(black_box([(); 5].map(|()| {
