@@ -305,17 +305,30 @@ fn a_node_that_joins_gets_its_share_when_all_are_there_and_nobody_else_moves_any
     let shares = shares(&fixture, &[1, 2, 3, 4]);
     // 27 replicas and 9 leads.
     assert!(shares.iter().all(|(held, led)| (6..=7).contains(held) && (2..=3).contains(led)), "{shares:?}");
-    let image = fixture.image();
+}
+
+/// Node 4 holds nothing, so that any plan would move replicas. Leads differ by 3, which is no event.
+#[test]
+fn a_rolling_restart_moves_no_replica() {
+    let fixture = brokers(4);
+    create_led(&fixture, "uneven", [2, 3, 3]);
+    let placement = |fixture: &Fixture| [lists(fixture, "uneven"), lists(fixture, META_TOPIC)];
+    let before = placement(&fixture);
     for id in [2, 3, 4] {
         fence(&fixture, id);
-        live(&fixture, MINUTE_MS, true);
-        unfence(&fixture, id);
+        live(&fixture, 2 * MINUTE_MS, true);
+        fixture.add_broker(id, false);
+        live(&fixture, 2 * MINUTE_MS, true);
+        assert_eq!(fixture.image().active_brokers().count(), 4);
     }
-    let replicas = |image: &chronik_metadata::MetadataImage| {
-        let partitions = image.topics().flat_map(|topic| topic.partitions());
-        partitions.map(|(_, state)| state.replicas.clone()).collect::<Vec<_>>()
-    };
-    assert_eq!(replicas(&fixture.image()), replicas(&image), "a rolling restart moves nothing");
+    let fixture = fixture.restart();
+    for minute in 0..60 {
+        live(&fixture, MINUTE_MS, true);
+        assert_eq!(placement(&fixture), before, "minute {minute}");
+    }
+    set(&fixture, NODES_JOINING_CONFIG, "4");
+    live(&fixture, 2 * MINUTE_MS, true);
+    assert_ne!(placement(&fixture), before, "a plan changes this placement");
 }
 
 /// Else `--execute` would be refused, and `--verify` would never find that nothing is under way.
