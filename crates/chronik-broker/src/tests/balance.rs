@@ -277,6 +277,74 @@ fn what_an_operator_cancels_is_left_alone() {
     assert_eq!((lists(&fixture, "kept"), fixture.image().moving_count()), (before, 1));
 }
 
+/// Five brokers. After the event the replicas of node 3 are being moved, and an operator has cancelled the move of the topic `kept`.
+fn with_cancelled_move(event: impl Fn(&Fixture)) -> Fixture {
+    let fixture = brokers(5);
+    create_led(&fixture, "kept", [1, 0, 0]);
+    create(&fixture, "shared", 10);
+    event(&fixture);
+    reassign(&fixture, "kept", None);
+    fixture
+}
+
+fn third_is_gone(fixture: &Fixture) {
+    fence(fixture, 3);
+    live(fixture, 16 * MINUTE_MS, false);
+}
+
+fn third_leaves(fixture: &Fixture) {
+    set(fixture, NODES_LEAVING_CONFIG, "3");
+    live(fixture, 5_000, false);
+}
+
+#[test]
+fn a_cancelled_move_stays_cancelled_when_the_other_moves_end() {
+    for event in [third_is_gone, third_leaves] {
+        let fixture = with_cancelled_move(event);
+        live(&fixture, 30 * MINUTE_MS, true);
+        assert_eq!(lists(&fixture, "kept"), [[1, 2, 3]]);
+        assert_eq!((shares(&fixture, &[3])[0].0, fixture.image().moving_count()), (1, 0));
+    }
+}
+
+#[test]
+fn a_cancelled_move_stays_cancelled_when_another_removal_ends() {
+    let fixture = with_cancelled_move(|fixture| {
+        set(fixture, NODES_LEAVING_CONFIG, "3,5");
+        live(fixture, 5_000, false);
+    });
+    live(&fixture, 30 * MINUTE_MS, true);
+    assert!(fixture.image().member(NodeId(5)).is_none());
+    assert_eq!(lists(&fixture, "kept"), [[1, 2, 3]]);
+}
+
+#[test]
+fn a_cancelled_move_stays_cancelled_although_an_earlier_controller_began_it() {
+    let fixture = brokers(4);
+    create_led(&fixture, "kept", [1, 0, 0]);
+    third_leaves(&fixture);
+    let fixture = fixture.restart();
+    live(&fixture, 5_000, false);
+    reassign(&fixture, "kept", None);
+    live(&fixture, 30 * MINUTE_MS, true);
+    assert_eq!(lists(&fixture, "kept"), [[1, 2, 3]]);
+}
+
+#[test]
+fn a_cancelled_move_begins_again_with_the_next_event() {
+    let joins: fn(&Fixture) = |fixture| join(fixture, 6);
+    let is_asked_for = |fixture: &Fixture| set(fixture, NODES_JOINING_CONFIG, "1");
+    let fifth_is_gone = |fixture: &Fixture| fence(fixture, 5);
+    for (place, next_event) in [joins, is_asked_for, fifth_is_gone, third_leaves].into_iter().enumerate() {
+        let fixture = with_cancelled_move(third_is_gone);
+        live(&fixture, 5 * MINUTE_MS, true);
+        assert_eq!(lists(&fixture, "kept"), [[1, 2, 3]], "before event {place}");
+        next_event(&fixture);
+        live(&fixture, 20 * MINUTE_MS, true);
+        assert!(!lists(&fixture, "kept")[0].contains(&3), "after event {place}");
+    }
+}
+
 #[test]
 fn a_node_that_joins_gets_its_share_when_all_are_there_and_nobody_else_moves_anything() {
     let fixture = brokers(3);

@@ -22,6 +22,10 @@ pub(super) struct Events {
     away: BTreeMap<NodeId, MonotonicMs>,
     /// Those that have been for so long that others get their replicas.
     gone: BTreeSet<NodeId>,
+    /// The nodes that were to leave at the last look.
+    leaving: BTreeSet<NodeId>,
+    /// A node has joined, returned, gone or begun to leave since [`Events::take_new_event`].
+    has_new_event: bool,
     /// What calls for replicas and leads to be evened out, and from when on.
     uneven: BTreeMap<Cause, MonotonicMs>,
     /// The nodes that the metadata lists as those that are to get their share.
@@ -60,6 +64,7 @@ impl Events {
         self.gone.retain(is_registered);
         let settled_at = now.plus_ms(config.settling_ms);
         self.follow_list(image, settled_at);
+        self.follow_leaving(image);
         let is_first_look = self.known.is_none();
         let known = self.known.get_or_insert_default();
         known.retain(is_registered);
@@ -70,11 +75,13 @@ impl Events {
             let node = broker.id;
             if known.insert(node) && is_founded && !is_first_look {
                 self.uneven.insert(Cause::Joined(node), settled_at);
+                self.has_new_event = true;
             }
             if broker.is_active() {
                 self.away.remove(&node);
                 if self.gone.remove(&node) {
                     self.uneven.insert(Cause::Returned(node), settled_at);
+                    self.has_new_event = true;
                 }
                 continue;
             }
@@ -83,7 +90,7 @@ impl Events {
             }
             let gone_at = self.away.entry(node).or_insert(now).plus_ms(config.replace_after_ms);
             if gone_at <= now {
-                self.gone.insert(node);
+                self.has_new_event |= self.gone.insert(node);
             } else {
                 next.push(gone_at);
             }
@@ -104,9 +111,22 @@ impl Events {
         {
             if !self.uneven.keys().any(|cause| newcomer(*cause) == Some(*node)) {
                 self.uneven.insert(Cause::Joined(*node), settled_at);
+                self.has_new_event = true;
             }
         }
         self.listed = listed;
+    }
+
+    /// Notes which nodes are to leave.
+    fn follow_leaving(&mut self, image: &MetadataImage) {
+        let leaving = image.leaving();
+        self.has_new_event |= !leaving.is_subset(&self.leaving);
+        self.leaving = leaving;
+    }
+
+    /// Whether a node has had an event since the last call. The end of a plan or of a removal is no event.
+    pub(super) fn take_new_event(&mut self) -> bool {
+        std::mem::take(&mut self.has_new_event)
     }
 
     /// The nodes that are to get their share: what the metadata is to list.

@@ -12,7 +12,8 @@
 //! It acts on these events only, so that in between an operator's placement stays as it is. Replicas are evened out while all nodes are
 //! there and nobody else moves partitions: a rolling restart moves nothing, and an operator's plan is not disturbed. What is under way
 //! is in the metadata, and so is who is to get its share (`cluster.nodes.joining`); all nodes know the other events ([`Events`]). So the
-//! next controller goes on where the last one has stopped.
+//! next controller goes on where the last one has stopped. Only cancels are in the controller's memory alone: the next controller
+//! begins a cancelled move again.
 //!
 //! No disk is filled for it: brokers say how full theirs are ([`Disks`]).
 
@@ -81,7 +82,7 @@ struct State {
     planned_at: Option<MonotonicMs>,
     /// The last plan found no room for some replica. The metadata does not tell when there is some: reports of disks do.
     lacks_room: bool,
-    /// Partitions that an operator has taken over, until something happens again.
+    /// Partitions that an operator has taken over, until the next event of a node.
     left_alone: BTreeSet<Key>,
     /// What is waited for, and when the log said so.
     obstacle: Option<(Obstacle, MonotonicMs)>,
@@ -169,7 +170,18 @@ impl Balance {
     /// Which partitions an operator has taken over since they began to move.
     fn taken_over(&self, image: &MetadataImage) -> Vec<Key> {
         let mut taken_over = Vec::new();
-        self.begun.lock().retain(|key, target| {
+        let mut begun = self.begun.lock();
+        // An earlier controller may have begun a move. A cancelled move is automatic too, and leads back to its origin.
+        for (topic, index, state) in image.moving() {
+            if state
+                .moving
+                .as_ref()
+                .is_some_and(|moving| moving.is_automatic && moving.target != moving.origin)
+            {
+                begun.insert((topic.id, index), state.target().to_vec());
+            }
+        }
+        begun.retain(|key, target| {
             let state = image.topic_by_id(key.0).and_then(|topic| topic.partition(key.1));
             let Some(state) = state else { return false };
             let is_on_its_way = state.moving.as_ref().is_some_and(|moving| moving.is_automatic);
@@ -210,6 +222,15 @@ impl State {
         if is_urgent && cause != Cause::TooFewReplicas {
             self.events.call_for_balance(now, cause);
         }
+    }
+
+    /// Leaves partitions to the operator who has taken them over, and plans for them again after the next event.
+    fn leave_alone(&mut self, taken_over: Vec<Key>) {
+        if self.events.take_new_event() && !self.left_alone.is_empty() {
+            self.left_alone.clear();
+            self.planned_for = None;
+        }
+        self.left_alone.extend(taken_over);
     }
 
     /// What is to be done now, if anything is.
@@ -344,6 +365,8 @@ impl Controller {
 
     /// Begins the moves for which it is time; says when to look again.
     pub(super) fn balance(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
+        // Read before the image: an image that lacks the moves of the last proposal would show them as cancelled.
+        let is_proposing = self.balance.is_proposing.load(Ordering::Acquire);
         let (quorum, image) = (self.cluster.metadata.quorum(), self.cluster.metadata.image());
         if quorum.term != image.applied_term() {
             return None;
@@ -362,9 +385,10 @@ impl Controller {
             return None;
         }
         let again = Some(now.plus_ms(AGAIN_MS));
-        if self.balance.is_proposing.load(Ordering::Acquire) {
+        if is_proposing {
             return again;
         }
+        state.leave_alone(self.balance.taken_over(&image));
         if let Some(command) = list_joining(&image, &state.events.newcomers()) {
             self.write_down(quorum.term, command);
             return again;
@@ -393,9 +417,7 @@ impl Controller {
         if is_other {
             // Who is gone or leaves now was not when the rest was planned.
             state.end_work(now);
-            state.left_alone.clear();
         }
-        state.left_alone.extend(self.balance.taken_over(&image));
         if let Some(work) = &mut state.work
             && let Some(reports) = self.balance.disks.news(&image)
         {
