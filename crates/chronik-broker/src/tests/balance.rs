@@ -432,6 +432,41 @@ fn a_node_that_is_to_leave_gives_everything_away() {
     assert!(shares.iter().all(|share| share.1 <= 5), "{shares:?}");
 }
 
+/// Once with copies under way, and once while the removal rests, as one that lacks room does.
+#[test]
+fn a_node_whose_removal_is_taken_back_keeps_its_replicas_and_gets_its_share_again() {
+    for is_resting in [false, true] {
+        let fixture = brokers(4);
+        create(&fixture, "shared", 80);
+        set(&fixture, NODES_LEAVING_CONFIG, "2");
+        live(&fixture, 5_000, false);
+        live(&fixture, LOOK_MS, true);
+        live(&fixture, 5_000, false);
+        if is_resting {
+            set(&fixture, "cluster.balance.enabled", "false");
+            live(&fixture, 5_000, true);
+        }
+        assert_eq!(fixture.image().moving_count() == 0, is_resting);
+        let held =
+            || -> Vec<bool> { lists(&fixture, "shared").iter().map(|list| list.contains(&2)).collect() };
+        let before = held();
+        assert!((1..45).contains(&shares(&fixture, &[2])[0].0), "the removal is midway");
+        apply(
+            &fixture,
+            vec![SetConfig::new(&ConfigResource::BrokerDefault, NODES_LEAVING_CONFIG, None).into()],
+        );
+        set(&fixture, "cluster.balance.enabled", "true");
+        live(&fixture, LOOK_MS, false);
+        live(&fixture, MINUTE_MS - 5_000, true);
+        assert_eq!(held(), before, "node 2 keeps its replicas while it settles");
+        live(&fixture, 3 * MINUTE_MS, true);
+        let shares = shares(&fixture, &[1, 2, 3, 4]);
+        // 243 replicas and 81 leads.
+        let is_even = |(held, led): &(usize, usize)| (60..=61).contains(held) && (20..=21).contains(led);
+        assert!(shares.iter().all(is_even), "{shares:?}");
+    }
+}
+
 /// A cluster whose nodes have all lost power forgets nothing of that: whoever has joined gets its share, also where it had a part of it.
 #[test]
 fn a_node_that_has_joined_gets_its_share_although_all_nodes_restart() {

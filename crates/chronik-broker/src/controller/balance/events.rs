@@ -64,7 +64,7 @@ impl Events {
         self.gone.retain(is_registered);
         let settled_at = now.plus_ms(config.settling_ms);
         self.follow_list(image, settled_at);
-        self.follow_leaving(image);
+        self.follow_leaving(image, settled_at);
         let is_first_look = self.known.is_none();
         let known = self.known.get_or_insert_default();
         known.retain(is_registered);
@@ -117,9 +117,15 @@ impl Events {
         self.listed = listed;
     }
 
-    /// Notes which nodes are to leave.
-    fn follow_leaving(&mut self, image: &MetadataImage) {
+    /// Notes which nodes are to leave. A node whose removal is taken back has returned, unless it is gone.
+    fn follow_leaving(&mut self, image: &MetadataImage, settled_at: MonotonicMs) {
         let leaving = image.leaving();
+        for node in self.leaving.difference(&leaving) {
+            if image.broker(*node).is_some() && !self.gone.contains(node) {
+                self.uneven.insert(Cause::Returned(*node), settled_at);
+                self.has_new_event = true;
+            }
+        }
         self.has_new_event |= !leaving.is_subset(&self.leaving);
         self.leaving = leaving;
     }
@@ -147,8 +153,15 @@ impl Events {
         settling.filter_map(|(cause, _)| if let Cause::Returned(node) = cause { Some(*node) } else { None })
     }
 
-    /// From now on replicas are to be evened out.
+    /// From now on replicas are to be evened out. Where the node that left or was gone has returned, they are once it has settled.
     pub(super) fn call_for_balance(&mut self, now: MonotonicMs, cause: Cause) {
+        if let Cause::Leaves(node) | Cause::Gone(node) = cause
+            && self.uneven.contains_key(&Cause::Returned(node))
+            && !self.leaving.contains(&node)
+            && !self.gone.contains(&node)
+        {
+            return;
+        }
         self.uneven.insert(cause, now);
     }
 

@@ -3,7 +3,7 @@
 //! | what has happened | when | what is done |
 //! |---|---|---|
 //! | a partition has fewer replicas than are wanted, and a node could take one | at once | it gets another |
-//! | a node is to leave the cluster | at once | others get its replicas |
+//! | a node is to leave the cluster | at once | others get its replicas; where the removal is taken back, the node is back |
 //! | a node is away | after `cluster.replace.after.ms` | the same; it ends where the node is back before the copy is whole |
 //! | a node has joined, is back, or was replaced | once it has settled | replicas, then leads are evened out |
 //! | a disk is over 80 % full, and another 20 points lower | after 10 minutes ([`Drift`]) | replicas leave it until it is below 75 % |
@@ -334,7 +334,7 @@ fn cause_of(change: &Move, states: &BTreeMap<NodeId, NodeState>) -> Cause {
     cause.min().unwrap_or(Cause::TooFewReplicas)
 }
 
-/// The moves that were begun because a node was gone, and need not go on now that it is back.
+/// The moves that were begun because a node was gone or was to leave, and need not go on now that it is back.
 fn needless(
     image: &MetadataImage,
     states: &BTreeMap<NodeId, NodeState>,
