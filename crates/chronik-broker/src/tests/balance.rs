@@ -556,6 +556,97 @@ fn a_node_that_is_to_leave_keeps_its_replicas_until_another_has_room() {
     assert!(fixture.image().member(NodeId(3)).is_none(), "{:?}", lists(&fixture, "sized"));
 }
 
+/// What `/cluster` tells as `waits_because`.
+fn waits_because(fixture: &Fixture) -> String {
+    fixture.broker.controller.balance_status().obstacle.unwrap_or_default()
+}
+
+#[test]
+fn a_removal_without_room_tells_why_it_waits() {
+    let (fixture, disks) = with_fourth_disk(96);
+    live(&fixture, MINUTE_MS, true);
+    set(&fixture, NODES_LEAVING_CONFIG, "3");
+    live(&fixture, 5 * MINUTE_MS, true);
+    assert_eq!(
+        waits_because(&fixture),
+        "node 3 leaves, with 3 partitions left: the disks of the other nodes are too full. Make room on them, or add a node"
+    );
+    disks.0.lock().insert(NodeId(4), 20);
+    live(&fixture, 5 * MINUTE_MS, true);
+    assert_eq!(waits_because(&fixture), "");
+}
+
+#[test]
+fn healing_without_enough_nodes_tells_why_it_waits() {
+    let fixture = brokers(3);
+    create(&fixture, "kept", 6);
+    third_is_gone(&fixture);
+    assert_eq!(
+        waits_because(&fixture),
+        "node 3 is gone, with 7 partitions left: there are too few nodes. Start the nodes that are away, add a node, or \
+         reassign the partitions to fewer replicas"
+    );
+    unfence(&fixture, 3);
+    live(&fixture, 5_000, true);
+    assert_eq!(waits_because(&fixture), "");
+}
+
+#[test]
+fn healing_without_a_leader_tells_why_it_waits() {
+    let fixture = brokers(4);
+    create_led(&fixture, "kept", [0, 0, 1]);
+    let topic = fixture.image().topic("kept").cloned().unwrap();
+    let (index, _) = topic.partitions().next().unwrap();
+    apply(&fixture, vec![UpdateIsr::new(topic.id, index, &[NodeId(3)], None).into()]);
+    fence(&fixture, 3);
+    live(&fixture, 20 * MINUTE_MS, true);
+    let told = waits_because(&fixture);
+    assert!(told.starts_with("node 3 is gone, with 1 partition left: there is no leader"), "{told}");
+}
+
+#[test]
+fn a_removal_tells_that_it_waits_for_an_operator() {
+    let fixture = with_cancelled_move(third_leaves);
+    let is_told = |reason: &str| {
+        let told = waits_because(&fixture);
+        assert!(told.starts_with(&format!("node 3 leaves, with 1 partition left: {reason}")), "{told}");
+    };
+    live(&fixture, 5 * MINUTE_MS, true);
+    is_told("moves were cancelled");
+    reassign(&fixture, "kept", Some(&[4, 2, 3]));
+    live(&fixture, 5_000, false);
+    is_told("an operator's reassignment is under way");
+    set(&fixture, "cluster.balance.enabled", "false");
+    live(&fixture, 5_000, true);
+    is_told("balancing is off");
+    set(&fixture, "cluster.balance.enabled", "true");
+    set(&fixture, NODES_JOINING_CONFIG, "1");
+    live(&fixture, 5 * MINUTE_MS, true);
+    assert!(fixture.image().member(NodeId(3)).is_none());
+    assert_eq!(waits_because(&fixture), "");
+}
+
+/// Topics of a single node lack replicas for good, and internal topics shrink with their cluster.
+#[test]
+fn a_small_cluster_tells_of_no_wait() {
+    let fixture = alone();
+    create(&fixture, "early", 3);
+    live(&fixture, MINUTE_MS, true);
+    assert_eq!(waits_because(&fixture), "");
+    let fixture = brokers(4);
+    fence(&fixture, 4);
+    set(&fixture, NODES_LEAVING_CONFIG, "4");
+    run(&fixture);
+    assert!(fixture.image().member(NodeId(4)).is_none());
+    set(&fixture, NODES_LEAVING_CONFIG, "3");
+    for _ in 0..20 {
+        run(&fixture);
+        assert_eq!(waits_because(&fixture), "");
+        live(&fixture, LOOK_MS, true);
+    }
+    assert!(fixture.image().member(NodeId(3)).is_none());
+}
+
 /// Four brokers with the topic `sized`. The disk of broker 4 is this full, and the others have room.
 fn with_fourth_disk(full_percent: i64) -> (Fixture, Arc<Disks>) {
     let fills = [(2, 30), (3, 30), (4, full_percent)].map(|(id, full)| (NodeId(id), full));

@@ -15,11 +15,12 @@
 //! next controller goes on where the last one has stopped. Only cancels are in the controller's memory alone: the next controller
 //! begins a cancelled move again.
 //!
-//! No disk is filled for it: brokers say how full theirs are ([`Disks`]).
+//! No disk is filled for it: brokers say how full theirs are ([`Disks`]). A removal or healing that cannot go on says why ([`Stalls`]).
 
 mod disks;
 mod drift;
 mod events;
+mod stalls;
 mod work;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,6 +44,7 @@ use crate::cluster::Planned;
 use disks::Disks;
 use drift::Drift;
 use events::Events;
+use stalls::{Stall, Stalls};
 use work::{Work, can_move};
 
 /// The first format that tells the cluster's own moves from those of operators.
@@ -84,6 +86,8 @@ struct State {
     lacks_room: bool,
     /// Partitions that an operator has taken over, until the next event of a node.
     left_alone: BTreeSet<Key>,
+    /// Why replicas that are urgent are not placed, by the last plan.
+    stalls: Stalls,
     /// What is waited for, and when the log said so.
     obstacle: Option<(Obstacle, MonotonicMs)>,
 }
@@ -97,7 +101,7 @@ pub struct BalanceStatus {
     pub cause: Option<Cause>,
     /// How many moves have not begun.
     pub waiting_count: usize,
-    /// What keeps replicas from being evened out.
+    /// Why a removal or healing does not go on, and what to do; else what keeps replicas from being evened out.
     pub obstacle: Option<String>,
 }
 
@@ -245,11 +249,12 @@ impl State {
         let observed = Observed::new(image, &reports);
         let is_free = |change: &Move| {
             let state = image.topic_by_id(change.topic).and_then(|topic| topic.partition(change.index));
-            !self.left_alone.contains(&(change.topic, change.index))
-                && state.is_some_and(|state| !is_moved_by_operator(state) && can_move(state))
+            let is_left_alone = self.left_alone.contains(&(change.topic, change.index));
+            state.is_some_and(|state| Stall::of(state, is_left_alone).is_none())
         };
         let mut repair = observed.repair();
         self.lacks_room = repair.unplaced.iter().any(|unplaced| unplaced.reason == Reason::DisksFull);
+        self.stalls.update(Stalls::of_repair(image, &inputs.states, &repair, &self.left_alone));
         repair.moves.retain(is_free);
         let cause = repair.moves.iter().map(|change| cause_of(change, &inputs.states)).min();
         if let Some(cause) = cause {
@@ -359,7 +364,10 @@ impl Controller {
             is_enabled: self.cluster.balance_config().is_enabled,
             cause: state.work.as_ref().map(|work| work.cause),
             waiting_count: state.work.as_ref().map_or(0, Work::waiting_count),
-            obstacle: state.obstacle.map(|(obstacle, _)| obstacle.to_string()),
+            obstacle: state
+                .stalls
+                .describe()
+                .or_else(|| state.obstacle.map(|(obstacle, _)| obstacle.to_string())),
         }
     }
 
@@ -396,6 +404,7 @@ impl Controller {
         if !config.is_enabled {
             state.work = None;
             state.drift.forget_all();
+            state.stalls.update(Stalls::while_disabled(&image));
             return None;
         }
         let next = self.ask_for_disks(now, &image).into_iter().chain(next).min();

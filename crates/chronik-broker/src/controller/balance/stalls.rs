@@ -1,0 +1,169 @@
+//! Why a removal or a healing does not go on, for `/cluster` and the log.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use chronik_controller::balance::{Cause, NodeState, Plan, Reason};
+use chronik_controller::is_internal_topic;
+use chronik_metadata::{MetadataImage, PartitionImage};
+use chronik_types::{CollectTree as _, NodeId};
+
+use super::work::can_move;
+use super::{Key, is_moved_by_operator};
+
+/// Why a partition does not get the replica that it needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Stall {
+    NoRoom,
+    TooFewNodes,
+    NoLeader,
+    Reassignment,
+    Cancelled,
+    Disabled,
+}
+
+impl Stall {
+    /// What keeps a planned move of this partition from beginning.
+    pub(super) fn of(state: &PartitionImage, is_left_alone: bool) -> Option<Self> {
+        if is_moved_by_operator(state) {
+            Some(Self::Reassignment)
+        } else if is_left_alone {
+            Some(Self::Cancelled)
+        } else {
+            (!can_move(state)).then_some(Self::NoLeader)
+        }
+    }
+}
+
+impl From<Reason> for Stall {
+    fn from(reason: Reason) -> Self {
+        match reason {
+            Reason::NothingLeft => Self::NoLeader,
+            Reason::TooFewNodes => Self::TooFewNodes,
+            Reason::DisksFull => Self::NoRoom,
+        }
+    }
+}
+
+impl fmt::Display for Stall {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::NoRoom => "the disks of the other nodes are too full. Make room on them, or add a node",
+            Self::TooFewNodes => {
+                "there are too few nodes. Start the nodes that are away, add a node, or reassign the partitions to fewer replicas"
+            }
+            Self::NoLeader => {
+                "there is no leader to copy from. Start a node that was in sync, or elect an unclean leader, which may lose records"
+            }
+            Self::Reassignment => "an operator's reassignment is under way. Let it end, or cancel it",
+            Self::Cancelled => {
+                "moves were cancelled or replaced by an operator, and are left alone. Reassign the partitions, or set \
+                 cluster.nodes.joining to a node that stays to have the moves begin again"
+            }
+            Self::Disabled => "balancing is off. Set cluster.balance.enabled=true, or reassign the partitions",
+        })
+    }
+}
+
+/// How many partitions wait, by the cause of their move and by what stalls it.
+#[derive(Debug, Default)]
+pub(super) struct Stalls(BTreeMap<(Cause, Stall), usize>);
+
+impl Stalls {
+    /// The partitions that a repair cannot place, and those whose move cannot begin.
+    pub(super) fn of_repair(
+        image: &MetadataImage,
+        states: &BTreeMap<NodeId, NodeState>,
+        repair: &Plan,
+        left_alone: &BTreeSet<Key>,
+    ) -> Self {
+        let unplaced = repair.unplaced.iter().map(|it| ((it.topic, it.index), Some(Stall::from(it.reason))));
+        let moves = repair.moves.iter().map(|change| ((change.topic, change.index), None));
+        // A partition that is in both lists counts once, as unplaced.
+        let mut partitions: BTreeMap<Key, Option<Stall>> = moves.collect_tree();
+        partitions.extend(unplaced);
+        let leaving = image.leaving();
+        let staying_count = image.members().filter(|member| !leaving.contains(&member.id)).count();
+        let mut stalls = Self::default();
+        for (key, unplaced) in partitions {
+            let Some(topic) = image.topic_by_id(key.0) else { continue };
+            let Some(state) = topic.partition(key.1) else { continue };
+            let Some(stall) = unplaced.or_else(|| Stall::of(state, left_alone.contains(&key))) else {
+                continue;
+            };
+            let lost = state.target().iter().filter(|node| states.contains_key(node));
+            let causes = lost
+                .map(|node| if leaving.contains(node) { Cause::Leaves(*node) } else { Cause::Gone(*node) });
+            let cause = causes.min().unwrap_or(Cause::TooFewReplicas);
+            let is_expected = match cause {
+                // A small cluster has fewer replicas than the default for good.
+                Cause::TooFewReplicas => stall == Stall::TooFewNodes,
+                // The removal itself shrinks internal topics to the nodes that stay.
+                Cause::Leaves(_) => {
+                    stall == Stall::TooFewNodes
+                        && is_internal_topic(&topic.name)
+                        && staying_count < state.target().len()
+                }
+                Cause::Joined(_)
+                | Cause::Returned(_)
+                | Cause::Gone(_)
+                | Cause::FullDisk(_)
+                | Cause::UnevenLeads => false,
+            };
+            if !is_expected {
+                *stalls.0.entry((cause, stall)).or_default() += 1;
+            }
+        }
+        stalls
+    }
+
+    /// The partitions that stay on leaving nodes while `cluster.balance.enabled` is false.
+    pub(super) fn while_disabled(image: &MetadataImage) -> Self {
+        let mut stalls = Self::default();
+        for node in image.leaving() {
+            let partitions = image.topics().flat_map(|topic| topic.partitions());
+            let count = partitions.filter(|(_, state)| state.target().contains(&node)).count();
+            if 0 < count {
+                stalls.0.insert((Cause::Leaves(node), Stall::Disabled), count);
+            }
+        }
+        stalls
+    }
+
+    /// Takes the stalls of a newer look, and logs those that are new.
+    pub(super) fn update(&mut self, newer: Self) {
+        for line in newer.lines_beyond(self) {
+            tracing::warn!("Balancing waits: {line}");
+        }
+        *self = newer;
+    }
+
+    /// All stalls in words, if there are any.
+    pub(super) fn describe(&self) -> Option<String> {
+        (!self.0.is_empty()).then(|| self.lines_beyond(&Self::default()).join("; "))
+    }
+
+    /// A line for each stall that `known` lacks. Another count of partitions is the same stall.
+    fn lines_beyond(&self, known: &Self) -> Vec<String> {
+        let new = self.0.iter().filter(|(key, _)| !known.0.contains_key(key));
+        let line = |((cause, stall), count): (&(Cause, Stall), &usize)| {
+            let plural = if *count == 1 { "" } else { "s" };
+            format!("{cause}, with {count} partition{plural} left: {stall}")
+        };
+        new.map(line).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stall_is_logged_once_however_its_count_changes() {
+        let cause = Cause::Leaves(NodeId(3));
+        let known = Stalls([((cause, Stall::NoRoom), 5)].into());
+        let newer = Stalls([((cause, Stall::NoRoom), 4), ((cause, Stall::Cancelled), 1)].into());
+        let line = format!("node 3 leaves, with 1 partition left: {}", Stall::Cancelled);
+        assert_eq!(newer.lines_beyond(&known), [line]);
+    }
+}
