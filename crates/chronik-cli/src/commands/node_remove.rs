@@ -22,6 +22,8 @@ const LOOK_PAUSE: Duration = Duration::from_secs(1);
 const KEPT_LOOKS: u32 = 3;
 /// The same for a node that only the metadata quorum still names: a dead one stays its learner for 5 s after it is forgotten.
 const UNREGISTERED_KEPT_LOOKS: u32 = 60;
+/// After how long without progress the command says where the reason is told, in milliseconds.
+const STALL_MS: u64 = 60_000;
 
 /// Has a node leave the cluster, whether it lives or not: its partitions move to the other nodes, and then it is forgotten. It goes on
 /// by itself; `chronik config unset cluster.nodes.leaving` keeps the node after all.
@@ -62,7 +64,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
 /// Waits until the node has left, and says how far it is. A cluster that is silent for a while is not the end.
 fn wait(session: &mut Session, node: i32) -> Result<(), CliError> {
     let (began, mut first_count, mut told) = (now(), None, None);
-    let mut kept = KeptLooks::default();
+    let (mut kept, mut stall) = (KeptLooks::default(), Stall::default());
     loop {
         match session.ask(member_nodes) {
             Ok(nodes) => {
@@ -73,10 +75,18 @@ fn wait(session: &mut Session, node: i32) -> Result<(), CliError> {
                     );
                     return Err(CliError::Refused(AdminError::Wrong(text)));
                 }
+                let elapsed_ms = now().0.abs_diff(began.0);
                 if member.is_leaving && told != Some(member.replica_count) {
                     let first_count = *first_count.get_or_insert(member.replica_count);
-                    note(&progress(node, first_count, member.replica_count, now().0.abs_diff(began.0)));
+                    note(&progress(node, first_count, member.replica_count, elapsed_ms));
                     told = Some(member.replica_count);
+                }
+                if stall.is_to_tell(member.replica_count, elapsed_ms) {
+                    note(&format!(
+                        "node {node} has made no progress for a minute. GET /cluster on the controller's HTTP port shows the \
+                         copies under way, and under waits_because what holds the removal up; the controller's log has that \
+                         as \"Balancing waits\""
+                    ));
                 }
             }
             Err(error @ CliError::Silent { .. }) => note(&error.to_string()),
@@ -92,6 +102,26 @@ fn progress(node: i32, first_count: usize, count: usize, elapsed_ms: u64) -> Str
     let left_ms = elapsed_ms.saturating_mul(count as u64).checked_div(moved).filter(|ms| *ms > 0);
     let left = left_ms.map(|ms| format!(", about {} s left", ms.div_ceil(1_000))).unwrap_or_default();
     format!("node {node} still has {}{left}", counted(count, "replica"))
+}
+
+/// Watches for a minute in which the node's count of replicas stays the same.
+#[derive(Debug, Default)]
+struct Stall {
+    count: Option<usize>,
+    changed_at_ms: u64,
+    is_told: bool,
+}
+
+impl Stall {
+    /// Takes in another look; true once, at the end of the first such minute.
+    fn is_to_tell(&mut self, count: usize, elapsed_ms: u64) -> bool {
+        if self.count.replace(count) != Some(count) {
+            self.changed_at_ms = elapsed_ms;
+        }
+        let is_to_tell = !self.is_told && STALL_MS <= elapsed_ms.saturating_sub(self.changed_at_ms);
+        self.is_told |= is_to_tell;
+        is_to_tell
+    }
 }
 
 /// Counts the looks that find the node without a wish to leave.
@@ -114,6 +144,15 @@ mod tests {
     fn the_time_left_follows_the_pace() {
         assert_eq!(progress(4, 30, 30, 900), "node 4 still has 30 replicas");
         assert_eq!(progress(4, 30, 20, 5_000), "node 4 still has 20 replicas, about 10 s left");
+    }
+
+    #[test]
+    fn a_minute_without_progress_is_told_once() {
+        let mut stall = Stall::default();
+        let looks =
+            [(9, 0), (9, 59_000), (8, 60_000), (8, 119_000), (8, 120_000), (7, 121_000), (7, 300_000)];
+        let told = looks.map(|(count, elapsed_ms)| stall.is_to_tell(count, elapsed_ms));
+        assert_eq!(told, [false, false, false, false, true, false, false]);
     }
 
     #[test]
