@@ -1,0 +1,19 @@
+//! Rules that are broken on purpose.
+
+/// A rule that is broken on purpose, to see that the checks find it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mutation {
+    None,
+    /// The leader's own log end is taken for the high watermark.
+    CommitAlone,
+    /// A follower cuts its log to its high watermark when the leader changes (what KIP-101 mended).
+    TruncateToHighWatermark,
+    /// The controller elects whoever lives.
+    ElectAnyone,
+    /// A replica that lost data is let back without looking at its registration (what KIP-903 mended).
+    IgnoreBrokerEpochs,
+    /// A proposal whose outcome is unknown is taken for refused.
+    ForgetProposals,
+    /// A broker that lost its tail keeps its place in the ISR.
+    TrustUncleanRestart,
+}
