@@ -1,22 +1,12 @@
-//! The controller: it changes the ISR, fences brokers and elects leaders.
-
-use std::collections::BTreeMap;
+//! The controller: it changes the ISR, registers and fences brokers, and elects leaders.
 
 use chronik_replication::IsrProposal;
-use chronik_types::BrokerEpoch;
+use chronik_types::{BrokerEpoch, NodeId};
 
+use crate::image::{Image, those};
 use crate::mutation::Mutation;
 use crate::network::Message;
 use crate::world::World;
-
-#[derive(Clone, Debug)]
-pub(crate) struct Image {
-    pub(crate) leader: Option<i32>,
-    pub(crate) leader_epoch: i32,
-    pub(crate) partition_epoch: i32,
-    pub(crate) isr: Vec<i32>,
-    pub(crate) live: BTreeMap<i32, i64>,
-}
 
 impl World {
     pub(crate) fn newest(&self) -> &Image {
@@ -37,60 +27,70 @@ impl World {
             if !self.chance(20) {
                 self.network.push(Message::Refused {
                     to: from,
-                    leader_epoch: proposal.leader_epoch.get(),
-                    partition_epoch: proposal.partition_epoch,
+                    proposal: proposal.clone(),
+                    image_version: self.images.len() - 1,
                 });
             }
             return;
         }
-        let isr = proposal.isr.iter().map(|node| node.get()).collect();
-        let image = Image { isr, partition_epoch: image.partition_epoch + 1, ..image.clone() };
+        let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.get()).collect();
+        let mut image = image.clone();
+        image.update_isr(ids(&proposal.isr), ids(&proposal.elr));
         self.publish(image);
     }
 
-    pub(crate) fn publish(&mut self, image: Image) {
-        self.note(&format!("{image:?}"));
-        self.images.push(image);
+    /// Writes an entry of the metadata log, with the election that the entry calls for.
+    pub(crate) fn publish(&mut self, mut image: Image) {
+        self.elect(&mut image);
+        if image != *self.newest() {
+            self.note(format_args!("{image:?}"));
+            self.images.push(image);
+            self.check_image();
+        }
     }
 
-    /// Fences a broker, takes it out of the ISR unless it is the last one there, and elects.
-    pub(crate) fn fence(&mut self, id: i32, keep_in_isr: bool) {
+    pub(crate) fn fence(&mut self, id: i32) {
         let mut image = self.newest().clone();
         image.live.remove(&id);
-        if image.isr.contains(&id) && image.isr.len() > 1 && !keep_in_isr {
-            image.isr.retain(|node| *node != id);
-            image.partition_epoch += 1;
-        }
-        if image.leader == Some(id) {
-            image.leader = None;
-            image.leader_epoch += 1;
-            image.partition_epoch += 1;
-        }
-        self.elect(&mut image);
         self.publish(image);
     }
 
-    pub(crate) fn elect(&self, image: &mut Image) {
-        if image.leader.is_some() {
-            return;
+    /// Point 6: a broker that has lost records leaves the ISR before it does anything else.
+    pub(crate) fn fence_after_loss(&mut self, id: i32) {
+        let mut image = self.newest().clone();
+        image.live.remove(&id);
+        image.lose_replica(id);
+        self.publish(image);
+    }
+
+    /// Takes a broker into service, and gives its new broker epoch.
+    pub(crate) fn register(&mut self, id: i32) -> i64 {
+        self.next_broker_epoch += 1;
+        let mut image = self.newest().clone();
+        if image.leader == Some(id) {
+            image.set_leader(None);
         }
-        let candidates: Vec<i32> = if self.mutation == Mutation::ElectAnyone {
-            image
-                .live
-                .keys()
-                .copied()
-                .filter(|node| !image.isr.contains(node))
-                .chain(image.isr.clone())
-                .collect()
-        } else {
-            image.isr.clone()
-        };
-        let Some(leader) = candidates.into_iter().find(|node| image.live.contains_key(node)) else { return };
-        if !image.isr.contains(&leader) {
-            image.isr = vec![leader];
+        image.live.insert(id, self.next_broker_epoch);
+        self.publish(image);
+        self.next_broker_epoch
+    }
+
+    /// The leader comes from the ISR, or else from the ELR. Fenced brokers leave the ISR, unless none would remain.
+    fn elect(&self, image: &mut Image) {
+        let live = those(&image.replicas, |node| image.live.contains_key(node));
+        let in_service = those(&live, |node| image.isr.contains(node));
+        if image.leader.is_none_or(|leader| !live.contains(&leader)) {
+            let eligible = live.iter().find(|node| image.elr.contains(node));
+            let is_unclean = self.mutation == Mutation::ElectAnyone;
+            let unclean = live.iter().find(|node| is_unclean && !image.may_lead(**node));
+            let leader = unclean.or(in_service.first()).or(eligible).copied();
+            if leader != image.leader {
+                image.set_leader(leader);
+            }
         }
-        image.leader = Some(leader);
-        image.leader_epoch += 1;
-        image.partition_epoch += 1;
+        if !in_service.is_empty() && in_service.len() < image.isr.len() {
+            let elr = image.elr_after(&in_service, self.settings.min_insync);
+            image.update_isr(in_service, elr);
+        }
     }
 }

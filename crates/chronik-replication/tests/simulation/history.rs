@@ -1,111 +1,130 @@
-//! The events of a history: work and faults at random, then healing.
+//! The events of a history: work, faults and an operator's requests at random, then healing.
 
 use rand::RngExt;
 
 use crate::mutation::Mutation;
-use crate::world::{NODES, World};
+use crate::world::{NODES, World, any_replicas};
 
-/// After the faults end, this many rounds must bring everybody to the same state.
-pub(crate) const HEALING_ROUNDS_MAX: usize = 400;
+const STEPS_MAX: usize = 800;
+/// After the faults end, this many rounds must bring all nodes to the same state.
+const HEALING_ROUNDS_MAX: usize = 400;
 
 impl World {
-    pub(crate) fn step(&mut self) {
+    /// Runs the history to its end, or to its first violation.
+    pub(crate) fn run(mut self) -> Self {
+        for _ in 0..STEPS_MAX {
+            self.step();
+            self.check_members();
+            if self.violation.is_some() {
+                return self;
+            }
+        }
+        self.heal();
+        self.check_end();
+        self
+    }
+
+    fn step(&mut self) {
         self.now += self.rng.random_range(0..8);
         let id = self.pick();
-        match self.rng.random_range(0..100) {
-            0..22 => self.produce(id),
-            22..45 => self.fetch(id),
-            45..78 => {
+        match self.rng.random_range(0..112) {
+            0..18 => self.produce(id),
+            18..43 => self.fetch(id),
+            43..76 => {
                 self.some_message();
                 self.some_message();
             }
-            78..84 => self.check_isr(id),
-            84..92 => self.catch_up_with_metadata(id),
-            92..94 => {
-                let node = self.nodes.get_mut(&id).expect("known");
+            76..80 => self.some_straggler(),
+            80..87 => {
+                self.check_isr(id);
+                self.propose_finish(id);
+            }
+            87..102 => self.catch_up_with_metadata(id),
+            102..104 => {
+                let node = self.node(id);
                 node.synced = node.log.len();
             }
-            94..96 => {
-                // At most one broker loses its memory at a time: the others' copies are what saves the data.
-                let all_up = self.nodes.values().all(|node| node.is_up);
-                let loses_tail = all_up && self.newest().isr.len() > 1 && self.chance(60);
-                if self.nodes[&id].is_up {
-                    self.crash(id, loses_tail);
+            104..106 => self.operate(),
+            106 => self.crash(id),
+            107..109 => {
+                // A node that is up is fenced in a pause or a partition.
+                if !self.nodes[&id].is_up || self.chance(30) {
+                    self.fence(id);
                 }
             }
-            96..98 => {
-                if self.nodes[&id].is_up {
-                    // A pause or a partition: fenced, though it lives.
-                    if self.newest().live.contains_key(&id) && self.chance(30) {
-                        self.fence(id, false);
-                    }
-                } else if self.newest().live.contains_key(&id) {
-                    self.fence(id, false);
-                }
-            }
+            _ => self.restart(id),
+        }
+    }
+
+    /// Any node, but mostly a replica.
+    fn pick(&mut self) -> i32 {
+        let is_any = self.chance(30);
+        let replicas = &self.images[self.images.len() - 1].replicas;
+        let nodes = if is_any { &NODES[..] } else { replicas };
+        nodes[self.rng.random_range(0..nodes.len())]
+    }
+
+    /// The operator's next request. Most moves are left the time to finish.
+    fn operate(&mut self) {
+        if !self.has_moves {
+            return;
+        }
+        let is_moving = self.newest().moving.is_some();
+        match self.rng.random_range(0..100) {
+            0..15 if is_moving => self.cancel(),
+            30.. if is_moving => {}
+            // The rollback brings dropped replicas back.
+            _ if self.chance(35) => self.reassign(self.last_origin.clone()),
             _ => {
-                let is_live = self.newest().live.contains_key(&id);
-                if !self.nodes[&id].is_up || !is_live {
-                    self.restart(id);
-                }
+                let target = any_replicas(&mut self.rng);
+                self.reassign(target);
             }
         }
     }
 
-    pub(crate) fn crash(&mut self, id: i32, loses_tail: bool) {
-        let synced = self.nodes[&id].synced;
-        let len = self.nodes[&id].log.len();
-        let kept = if loses_tail { self.rng.random_range(synced..=len) } else { len };
-        self.note(&format!("node {id} crashes and keeps {kept} of {len}"));
-        let node = self.nodes.get_mut(&id).expect("known");
-        node.is_up = false;
-        node.leader = None;
-        node.follows = None;
-        node.waiting.clear();
-        if kept < len {
-            node.log.truncate(kept);
-            node.hw = node.hw.min(i64::try_from(kept).expect("short"));
-            // Point 6: whoever lost data leaves the ISR before anything else. The last one there stays: it alone
-            // knows what was committed, and an operator must decide.
-            let alone = self.newest().isr == [id];
-            let trust = self.mutation == Mutation::TrustUncleanRestart;
-            self.fence(id, trust && !alone);
+    /// A process that merely died stays in service until the controller fences it.
+    fn crash(&mut self, id: i32) {
+        let node = &self.nodes[&id];
+        if !node.is_up {
+            return;
         }
-        // A process that merely died is fenced when somebody notices.
+        let (synced, len) = (node.synced, node.log.len());
+        // One replica loses its memory at a time, and never the last in sync: the other copies are what saves the data.
+        let image = self.newest();
+        let may_lose = image.isr.len() > 1 && image.replicas.iter().all(|id| self.nodes[id].is_up);
+        let kept = if may_lose && self.chance(60) { self.rng.random_range(synced..=len) } else { len };
+        self.note(format_args!("node {id} crashes and keeps {kept} of {len}"));
+        let node = self.node(id);
+        node.is_up = false;
+        node.give_up_role();
+        node.truncate(kept);
+        if kept < len && self.mutation != Mutation::TrustUncleanRestart {
+            self.fence_after_loss(id);
+        }
     }
 
-    pub(crate) fn restart(&mut self, id: i32) {
-        self.next_broker_epoch += 1;
-        let epoch = self.next_broker_epoch;
-        let mut image = self.newest().clone();
-        if image.leader == Some(id) {
-            image.leader = None;
-            image.leader_epoch += 1;
-            image.partition_epoch += 1;
+    /// A node that is down or fenced registers, and acts on the newest image alone (MOVE-5).
+    fn restart(&mut self, id: i32) {
+        if self.nodes[&id].is_up && self.newest().live.contains_key(&id) {
+            return;
         }
-        image.live.insert(id, epoch);
-        self.elect(&mut image);
-        self.publish(image);
+        let broker_epoch = self.register(id);
         let version = self.images.len() - 1;
-        let node = self.nodes.get_mut(&id).expect("known");
+        let node = self.node(id);
         node.is_up = true;
-        node.broker_epoch = epoch;
+        node.broker_epoch = broker_epoch;
         node.image_version = version;
         self.take_role(id);
     }
 
-    /// Everything works again; all must agree, and hold what was acknowledged.
-    pub(crate) fn heal(&mut self) {
-        self.note("healing");
+    /// All nodes run, and the network delivers every message.
+    fn heal(&mut self) {
+        self.note(format_args!("healing"));
         for id in NODES {
-            if !self.nodes[&id].is_up || !self.newest().live.contains_key(&id) {
-                self.restart(id);
-            }
+            self.restart(id);
         }
+        self.network.append(&mut self.stragglers);
         for _ in 0..HEALING_ROUNDS_MAX {
-            if self.violation.is_some() || self.has_converged() {
-                break;
-            }
             self.now += 5;
             for id in NODES {
                 for _ in 0..4 {
@@ -113,38 +132,15 @@ impl World {
                 }
                 self.fetch(id);
                 self.check_isr(id);
+                self.propose_finish(id);
             }
             for message in std::mem::take(&mut self.network) {
                 self.deliver(message);
+                self.check_members();
+            }
+            if self.violation.is_some() || self.has_converged() {
+                break;
             }
         }
-        if self.violation.is_some() {
-            return;
-        }
-        if !self.has_converged() {
-            let state = self.newest().clone();
-            self.violate(format!("no convergence: {state:?}"));
-            return;
-        }
-        let log = self.nodes[&1].log.clone();
-        for (offset, value) in self.acknowledged.clone() {
-            let found = usize::try_from(offset).ok().and_then(|at| log.get(at)).map(|entry| entry.value);
-            if found != Some(value) {
-                self.violate(format!(
-                    "REPL-5: {value} was acknowledged at {offset}, where there is {found:?}"
-                ));
-            }
-        }
-    }
-
-    pub(crate) fn has_converged(&self) -> bool {
-        let first = &self.nodes[&1];
-        self.newest().isr.len() == NODES.len()
-            && self.newest().leader.is_some()
-            && self.nodes.values().all(|node| {
-                node.image_version + 1 == self.images.len()
-                    && node.log == first.log
-                    && node.hw == i64::try_from(node.log.len()).expect("short")
-            })
     }
 }

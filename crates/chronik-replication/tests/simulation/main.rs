@@ -1,41 +1,25 @@
-//! One partition on three brokers over a network that loses, delays, repeats and reorders, with brokers that crash,
-//! lose their unsynced tail, and hear of the metadata late. What was acknowledged with `acks=all` must stay.
+//! One partition that moves among five brokers, over a network that loses, delays, repeats and reorders, with brokers
+//! that crash, lose their unsynced tail, and hear of the metadata late. What was acknowledged with `acks=all` must stay.
 //!
 //! `CHRONIK_SIM_SEED=n` runs one seed and prints its trace; `CHRONIK_SIM_SEEDS=n` says how many seeds to run.
 
 mod broker;
+mod checks;
 mod controller;
 mod history;
+mod image;
+mod moves;
 mod mutation;
 mod network;
 mod world;
 
 use crate::mutation::Mutation;
-use crate::world::World;
+use crate::world::{Tally, World};
 
-const STEPS_MAX: usize = 600;
 /// Seeds in an ordinary run; `scripts/test --long` has 3,000.
 const SEEDS: u64 = 500;
 /// Seeds in which a broken rule must show.
 const MUTATED_SEEDS_MAX: u64 = 30_000;
-
-struct Outcome {
-    violation: Option<String>,
-    trace: String,
-    acknowledged: usize,
-}
-
-fn run(seed: u64, mutation: Mutation) -> Outcome {
-    let mut world = World::new(seed, mutation);
-    for _ in 0..STEPS_MAX {
-        world.step();
-        if world.violation.is_some() {
-            break;
-        }
-    }
-    world.heal();
-    Outcome { violation: world.violation, trace: world.trace, acknowledged: world.acknowledged.len() }
-}
 
 fn setting(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
@@ -44,26 +28,39 @@ fn setting(name: &str) -> Option<u64> {
 #[test]
 fn what_was_acknowledged_stays() {
     if let Some(seed) = setting("CHRONIK_SIM_SEED") {
-        let outcome = run(seed, Mutation::None);
-        println!("{}", outcome.trace);
-        assert_eq!(outcome.violation, None, "seed {seed}");
+        let world = World::new(seed, Mutation::None).traced().run();
+        println!("{}", world.trace.unwrap_or_default());
+        assert_eq!(world.violation, None, "seed {seed}");
         return;
     }
     let seeds = setting("CHRONIK_SIM_SEEDS").unwrap_or(SEEDS);
-    let mut acknowledged = 0;
+    let mut tallies = Vec::new();
     for seed in 0..seeds {
-        let outcome = run(seed, Mutation::None);
-        assert_eq!(outcome.violation, None, "CHRONIK_SIM_SEED={seed} shows how");
-        acknowledged += outcome.acknowledged as u64;
+        let world = World::new(seed, Mutation::None).run();
+        assert_eq!(world.violation, None, "CHRONIK_SIM_SEED={seed} shows how");
+        tallies.push(world.tally);
     }
-    println!("{acknowledged} records acknowledged");
-    assert!(acknowledged > 3 * seeds, "the simulation must get something done: {acknowledged}");
+    let expect = |what: &str, per_100_seeds: u64, count: fn(&Tally) -> u64| {
+        let total: u64 = tallies.iter().map(count).sum();
+        println!("{total} {what}");
+        assert!(total >= per_100_seeds * seeds / 100, "{seeds} seeds have only {total} {what}");
+    };
+    expect("records acknowledged", 300, |tally| tally.acknowledged);
+    expect("histories without moves", 20, |tally| u64::from(tally.requests == 0));
+    expect("moves finished", 30, |tally| tally.finished);
+    expect("finishes with another leader", 10, |tally| tally.handed_over);
+    expect("second targets", 50, |tally| tally.retargeted);
+    expect("moves cancelled", 50, |tally| tally.cancelled);
+    expect("returns in the leader epoch of the drop", 20, |tally| tally.returned);
+    expect("logs deleted", 50, |tally| tally.deleted_logs);
+    expect("fetches of deleted logs", 50, |tally| tally.fetches_of_deleted_logs);
 }
 
 #[test]
 fn a_seed_runs_the_same_twice() {
     for seed in 0..50 {
-        assert_eq!(run(seed, Mutation::None).trace, run(seed, Mutation::None).trace);
+        let trace = || World::new(seed, Mutation::None).traced().run().trace;
+        assert_eq!(trace(), trace());
     }
 }
 
@@ -78,8 +75,8 @@ fn every_broken_rule_is_found() {
         Mutation::TrustUncleanRestart,
     ];
     for mutation in mutations {
-        let found =
-            (0..MUTATED_SEEDS_MAX).find_map(|seed| run(seed, mutation).violation.map(|what| (seed, what)));
+        let found = (0..MUTATED_SEEDS_MAX)
+            .find_map(|seed| World::new(seed, mutation).run().violation.map(|what| (seed, what)));
         println!("{mutation:?}: {found:?}");
         assert!(found.is_some(), "{mutation:?} is never noticed");
     }

@@ -8,7 +8,7 @@ pub(crate) enum Mutation {
     CommitAlone,
     /// A follower cuts its log to its high watermark when the leader changes (what KIP-101 mended).
     TruncateToHighWatermark,
-    /// The controller elects whoever lives.
+    /// The controller prefers a live replica that is not in sync.
     ElectAnyone,
     /// A replica that lost data is let back without looking at its registration (what KIP-903 mended).
     IgnoreBrokerEpochs,

@@ -2,39 +2,33 @@
 
 use chronik_replication::IsrProposal;
 use chronik_replication::follower::Answer;
-use chronik_types::{LeaderEpoch, MonotonicMs, PartitionEpoch};
 use rand::RngExt;
 
 use crate::broker::Entry;
+use crate::moves::Finish;
 use crate::world::World;
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Fetch {
+    pub(crate) from: i32,
+    pub(crate) to: i32,
+    pub(crate) leader_epoch: i32,
+    pub(crate) offset: i64,
+    pub(crate) last_epoch: i32,
+    pub(crate) broker_epoch: i64,
+    /// How often the sender had cut its log.
+    pub(crate) cuts: u64,
+    /// How many logs the sender had deleted. Only the tally reads it.
+    pub(crate) deleted_logs: u64,
+}
 
 #[derive(Clone, Debug)]
 pub(crate) enum Message {
-    Fetch {
-        from: i32,
-        to: i32,
-        leader_epoch: i32,
-        offset: i64,
-        last_epoch: i32,
-        broker_epoch: i64,
-    },
-    Answer {
-        to: i32,
-        leader_epoch: i32,
-        fetched_from: i64,
-        answer: Answer,
-        records: Vec<Entry>,
-        leaders_hw: i64,
-    },
-    Propose {
-        from: i32,
-        proposal: IsrProposal,
-    },
-    Refused {
-        to: i32,
-        leader_epoch: i32,
-        partition_epoch: PartitionEpoch,
-    },
+    Fetch(Fetch),
+    Answer { fetch: Fetch, answer: Answer, records: Vec<Entry>, leaders_hw: i64 },
+    Propose { from: i32, proposal: IsrProposal },
+    Refused { to: i32, proposal: IsrProposal, image_version: usize },
+    Finish(Finish),
 }
 
 impl World {
@@ -44,38 +38,45 @@ impl World {
         }
         let at = self.rng.random_range(0..self.network.len());
         let message = self.network.swap_remove(at);
+        if matches!(message, Message::Fetch(_)) && self.chance(25) {
+            self.stragglers.push(message.clone());
+        }
         if self.chance(10) {
             return;
         }
         if self.chance(8) {
-            // It will come once more, perhaps much later.
+            // The message will come once more.
             self.network.push(message.clone());
         }
         self.deliver(message);
     }
 
+    /// Delivers a fetch that may be older than a move. Half of them stay, to come again.
+    pub(crate) fn some_straggler(&mut self) {
+        if self.stragglers.is_empty() {
+            return;
+        }
+        let at = self.rng.random_range(0..self.stragglers.len());
+        let message =
+            if self.chance(50) { self.stragglers[at].clone() } else { self.stragglers.swap_remove(at) };
+        self.deliver(message);
+    }
+
     pub(crate) fn deliver(&mut self, message: Message) {
         match message {
-            Message::Fetch { from, to, leader_epoch, offset, last_epoch, broker_epoch } => {
-                self.serve(from, to, leader_epoch, offset, last_epoch, broker_epoch);
-            }
-            Message::Answer { to, leader_epoch, fetched_from, answer, records, leaders_hw } => {
-                self.take_answer(to, leader_epoch, fetched_from, &answer, records, leaders_hw);
+            Message::Fetch(fetch) => self.serve(fetch),
+            Message::Answer { fetch, answer, records, leaders_hw } => {
+                self.take_answer(fetch, &answer, records, leaders_hw);
             }
             Message::Propose { from, proposal } => self.decide(from, &proposal),
-            Message::Refused { to, leader_epoch, partition_epoch } => {
-                let now = MonotonicMs(self.now);
-                let node = self.nodes.get_mut(&to).expect("known");
-                let Some(leader) = node
-                    .leader
-                    .as_mut()
-                    .filter(|leader| node.is_up && leader.leader_epoch() == LeaderEpoch(leader_epoch))
-                else {
-                    return;
-                };
-                let effects = leader.refused(now, partition_epoch);
-                self.follow_up(to, effects);
+            Message::Refused { to, proposal, image_version } => {
+                // `MetadataLog::propose`: a node hears of a refusal after it has applied the entries before it.
+                for _ in self.nodes[&to].image_version..image_version {
+                    self.catch_up_with_metadata(to);
+                }
+                self.take_refusal(to, &proposal);
             }
+            Message::Finish(finish) => self.decide_finish(finish),
         }
     }
 }

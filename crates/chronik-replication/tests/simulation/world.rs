@@ -1,68 +1,110 @@
 //! The state of one history.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
+use std::fmt::{Arguments, Write as _};
 
+use chronik_replication::LeaderSettings;
 use rand::rngs::StdRng;
+use rand::seq::SliceRandom as _;
 use rand::{RngExt, SeedableRng};
 
 use crate::broker::{Entry, Node};
-use crate::controller::Image;
+use crate::image::Image;
 use crate::mutation::Mutation;
 use crate::network::Message;
 
-pub(crate) const NODES: [i32; 3] = [1, 2, 3];
+pub(crate) const NODES: [i32; 5] = [1, 2, 3, 4, 5];
+const LAG_MS_MAX: u64 = 200;
+/// One seed in this many has no moves.
+const SEEDS_PER_STILL_HISTORY: u64 = 4;
+
+/// What histories got done.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Tally {
+    pub(crate) acknowledged: u64,
+    /// Targets that the operator named.
+    pub(crate) requests: u64,
+    /// Moves that a leader finished, without the cancelled ones.
+    pub(crate) finished: u64,
+    /// Finishes with another leader.
+    pub(crate) handed_over: u64,
+    pub(crate) retargeted: u64,
+    pub(crate) cancelled: u64,
+    /// Leader epochs that were raised by MOVE-3.
+    pub(crate) returned: u64,
+    pub(crate) deleted_logs: u64,
+    /// Fetches that reached a leader after their sender had deleted its log.
+    pub(crate) fetches_of_deleted_logs: u64,
+}
 
 pub(crate) struct World {
     pub(crate) rng: StdRng,
     pub(crate) now: u64,
     pub(crate) mutation: Mutation,
+    pub(crate) settings: LeaderSettings,
+    pub(crate) has_moves: bool,
     pub(crate) images: Vec<Image>,
     pub(crate) nodes: BTreeMap<i32, Node>,
     pub(crate) network: Vec<Message>,
+    /// Copies of fetches that the network holds back for long.
+    pub(crate) stragglers: Vec<Message>,
     pub(crate) next_value: u64,
     pub(crate) next_broker_epoch: i64,
+    /// Where the operator last sent the partition, and where it was before that move began.
+    pub(crate) last_target: Vec<i32>,
+    pub(crate) last_origin: Vec<i32>,
     /// What clients were told, and what was ever committed.
     pub(crate) acknowledged: BTreeMap<i64, u64>,
-    pub(crate) committed: BTreeMap<i64, Entry>,
-    pub(crate) trace: String,
+    pub(crate) committed: Vec<Entry>,
+    pub(crate) tally: Tally,
+    pub(crate) trace: Option<String>,
     pub(crate) violation: Option<String>,
+}
+
+/// Two to four nodes, in any order.
+pub(crate) fn any_replicas(rng: &mut StdRng) -> Vec<i32> {
+    let mut nodes = NODES.to_vec();
+    nodes.shuffle(rng);
+    nodes.truncate(rng.random_range(2..=4));
+    nodes
 }
 
 impl World {
     pub(crate) fn new(seed: u64, mutation: Mutation) -> Self {
-        let live = NODES.iter().map(|id| (*id, i64::from(*id))).collect();
-        let image = Image { leader: Some(1), leader_epoch: 0, partition_epoch: 0, isr: NODES.to_vec(), live };
-        let nodes = NODES
-            .iter()
-            .map(|id| {
-                let node = Node {
-                    is_up: true,
-                    log: Vec::new(),
-                    synced: 0,
-                    hw: 0,
-                    image_version: 0,
-                    broker_epoch: i64::from(*id),
-                    leader: None,
-                    follows: None,
-                    waiting: Vec::new(),
-                    proposed: None,
-                };
-                (*id, node)
-            })
-            .collect();
+        let mut rng = StdRng::seed_from_u64(seed);
+        let replicas = any_replicas(&mut rng);
+        // Only a minimum above the number of replicas shows whether copies count.
+        let min_insync = [1, 2, 2, 2, 3][rng.random_range(0..5)];
+        let image = Image {
+            leader: Some(replicas[0]),
+            leader_epoch: 0,
+            partition_epoch: 0,
+            replicas: replicas.clone(),
+            isr: replicas.clone(),
+            elr: Vec::new(),
+            moving: None,
+            dropped: Vec::new(),
+            live: NODES.iter().map(|id| (*id, i64::from(*id))).collect(),
+        };
+        let node = |id: i32| Node { is_up: true, broker_epoch: i64::from(id), ..Node::default() };
         let mut world = Self {
-            rng: StdRng::seed_from_u64(seed),
+            rng,
             now: 0,
             mutation,
+            settings: LeaderSettings { min_insync, lag_ms_max: LAG_MS_MAX },
+            has_moves: !seed.is_multiple_of(SEEDS_PER_STILL_HISTORY),
             images: vec![image],
-            nodes,
+            nodes: NODES.iter().map(|id| (*id, node(*id))).collect(),
             network: Vec::new(),
+            stragglers: Vec::new(),
             next_value: 1,
             next_broker_epoch: 10,
+            last_target: replicas.clone(),
+            last_origin: replicas,
             acknowledged: BTreeMap::new(),
-            committed: BTreeMap::new(),
-            trace: String::new(),
+            committed: Vec::new(),
+            tally: Tally::default(),
+            trace: None,
             violation: None,
         };
         for id in NODES {
@@ -71,20 +113,28 @@ impl World {
         world
     }
 
-    pub(crate) fn note(&mut self, line: &str) {
-        writeln!(self.trace, "{:>6} {line}", self.now).expect("a String takes everything");
+    /// The same history, with a trace.
+    pub(crate) fn traced(mut self) -> Self {
+        self.trace = Some(format!("{:?}\n{:?}\n", self.settings, self.newest()));
+        self
+    }
+
+    pub(crate) fn node(&mut self, id: i32) -> &mut Node {
+        self.nodes.get_mut(&id).expect("known")
+    }
+
+    pub(crate) fn note(&mut self, line: Arguments<'_>) {
+        if let Some(trace) = &mut self.trace {
+            writeln!(trace, "{:>6} {line}", self.now).expect("a String takes everything");
+        }
     }
 
     pub(crate) fn violate(&mut self, line: String) {
-        self.note(&format!("VIOLATION {line}"));
+        self.note(format_args!("VIOLATION {line}"));
         self.violation.get_or_insert(line);
     }
 
     pub(crate) fn chance(&mut self, percent: u32) -> bool {
         self.rng.random_range(0..100) < percent
-    }
-
-    pub(crate) fn pick(&mut self) -> i32 {
-        NODES[self.rng.random_range(0..NODES.len())]
     }
 }

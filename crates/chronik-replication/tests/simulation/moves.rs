@@ -1,0 +1,132 @@
+//! How a move begins, gets another target, is cancelled and finishes, as in `chronik-controller/src/reassignment.rs`
+//! and `chronik-broker/src/controller/moves.rs`.
+
+use chronik_replication::follower::OwnLog as _;
+
+use crate::image::{Image, Reassignment, those};
+use crate::network::Message;
+use crate::world::World;
+
+/// How long a leader that is to go takes no records, so that its followers get what they lack.
+const HELD_MS: u64 = 50;
+
+/// The end of a move, planned on one image.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Finish {
+    partition_epoch: i32,
+    /// The next leader, where the target lacks the present one.
+    successor: Option<i32>,
+}
+
+impl World {
+    /// Begins a move, or gives the move under way another target. Requests are planned on the newest image, as
+    /// behind a barrier.
+    pub(crate) fn reassign(&mut self, target: Vec<i32>) {
+        self.note(format_args!("reassign to {target:?}"));
+        self.tally.requests += 1;
+        let image = self.newest();
+        let origin = image.moving.as_ref().map_or(&image.replicas, |moving| &moving.origin).clone();
+        if image.moving.is_none() {
+            self.last_origin = self.last_target.clone();
+        } else if self.last_target != target {
+            self.tally.retargeted += 1;
+        }
+        self.last_target.clone_from(&target);
+        self.set_out(&Reassignment { origin, target });
+    }
+
+    /// A cancel is a move to the origin. It is refused while no replica of the origin is in sync.
+    pub(crate) fn cancel(&mut self) {
+        let image = self.newest();
+        let Some(Reassignment { origin, target }) = image.moving.clone() else { return };
+        if !origin.iter().any(|node| image.isr.contains(node)) {
+            return;
+        }
+        self.note(format_args!("cancel"));
+        self.tally.cancelled += u64::from(target != origin);
+        self.last_target = self.last_origin.clone();
+        self.set_out(&Reassignment { target: origin.clone(), origin });
+    }
+
+    /// A replica that neither end needs goes at once, unless it may lead. A move that is due and keeps its leader is
+    /// finished in the same entry.
+    fn set_out(&mut self, moving: &Reassignment) {
+        let mut image = self.newest().clone();
+        let mut others = those(&image.replicas, |node| {
+            !moving.target.contains(node) && (moving.origin.contains(node) || image.may_lead(*node))
+        });
+        others.sort_unstable();
+        let replicas = [moving.target.clone(), others].concat();
+        let begun = Image { replicas, moving: Some(moving.clone()), ..image.clone() };
+        if let Some(finish) = self.end_of_move(&begun).filter(|finish| finish.successor.is_none()) {
+            self.finish(moving, finish);
+            return;
+        }
+        image.set_replicas(begun.replicas, begun.moving);
+        self.tally.returned += u64::from(self.newest().leader_epoch < image.leader_epoch);
+        self.publish(image);
+    }
+
+    /// The leader proposes the finish by the image that it has applied.
+    pub(crate) fn propose_finish(&mut self, id: i32) {
+        let node = &self.nodes[&id];
+        if node.leader.is_none() {
+            return;
+        }
+        let Some(finish) = self.end_of_move(&self.images[node.image_version]) else { return };
+        if finish.successor.is_some() {
+            let is_all_committed = node.log_end_offset().get() <= node.hw;
+            self.node(id).held_until = self.now + HELD_MS;
+            if !is_all_committed {
+                return;
+            }
+        }
+        self.network.push(Message::Finish(finish));
+    }
+
+    /// The controller takes a finish that meets the partition epoch in which it was planned.
+    pub(crate) fn decide_finish(&mut self, finish: Finish) {
+        let image = self.newest();
+        if image.partition_epoch == finish.partition_epoch {
+            let moving = image.moving.clone().expect("the finish was planned on this state");
+            self.tally.finished += u64::from(moving.origin != moving.target);
+            self.tally.handed_over += u64::from(finish.successor.is_some());
+            self.finish(&moving, finish);
+        }
+    }
+
+    fn finish(&mut self, moving: &Reassignment, finish: Finish) {
+        let mut image = self.newest().clone();
+        if finish.successor.is_some() {
+            image.set_leader(finish.successor);
+        }
+        let staying = |nodes: &[i32]| those(&moving.target, |node| nodes.contains(node));
+        let (isr, elr) = (staying(&image.isr), staying(&image.elr));
+        if isr.len() < image.isr.len() || elr.len() < image.elr.len() {
+            image.update_isr(isr, elr);
+        }
+        image.set_replicas(moving.target.clone(), None);
+        self.check_finish(&image);
+        self.publish(image);
+    }
+
+    fn end_of_move(&self, image: &Image) -> Option<Finish> {
+        let moving = image.moving.as_ref().filter(|moving| self.is_due(moving, &image.isr))?;
+        let may_succeed = |node: &i32| image.isr.contains(node) && image.live.contains_key(node);
+        let successor = if image.leader.is_some_and(|leader| !moving.target.contains(&leader)) {
+            Some(moving.target.iter().copied().find(may_succeed)?)
+        } else {
+            None
+        };
+        Some(Finish { partition_epoch: image.partition_epoch, successor })
+    }
+
+    /// The new replicas are in sync, all of a shorter target is, and the ISR keeps its minimum.
+    fn is_due(&self, Reassignment { origin, target }: &Reassignment, isr: &[i32]) -> bool {
+        let staying_count = target.iter().filter(|node| isr.contains(node)).count();
+        let are_new_in_sync = target.iter().all(|node| origin.contains(node) || isr.contains(node));
+        let is_shrinking = target.len() < origin.len();
+        let needed = self.settings.min_insync.min(target.len()).min(isr.len());
+        are_new_in_sync && (!is_shrinking || staying_count == target.len()) && needed <= staying_count
+    }
+}
