@@ -105,6 +105,10 @@ impl World {
             }
             node.give_up_role();
             node.follows = follows;
+            let is_to_go = image.moving.as_ref().is_some_and(|moving| !moving.target.contains(&id));
+            if is_to_go && self.mutation == Mutation::DeleteBeforeFinish {
+                self.delete_log(id);
+            }
         } else {
             node.give_up_role();
             self.delete_log(id);
@@ -132,7 +136,7 @@ impl World {
             replicas: ids(&image.replicas),
             isr: ids(&image.isr),
             elr: ids(&image.elr),
-            copying: ids(&image.copying()),
+            copying: if self.mutation == Mutation::CountCopies { Vec::new() } else { ids(&image.copying()) },
             is_recovering: false,
             leader_epoch: LeaderEpoch(image.leader_epoch),
             partition_epoch: PartitionEpoch(image.partition_epoch),

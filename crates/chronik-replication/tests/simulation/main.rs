@@ -73,11 +73,18 @@ fn every_broken_rule_is_found() {
         Mutation::IgnoreBrokerEpochs,
         Mutation::ForgetProposals,
         Mutation::TrustUncleanRestart,
+        Mutation::KeepEpochOnReturn,
+        Mutation::FinishBeforeInSync,
+        Mutation::FinishBelowMinimum,
+        Mutation::CountCopies,
+        Mutation::DeleteBeforeFinish,
     ];
     for mutation in mutations {
         let found = (0..MUTATED_SEEDS_MAX)
             .find_map(|seed| World::new(seed, mutation).run().violation.map(|what| (seed, what)));
         println!("{mutation:?}: {found:?}");
-        assert!(found.is_some(), "{mutation:?} is never noticed");
+        let Some((seed, _)) = found else { panic!("{mutation:?} is never noticed") };
+        let unbroken = World::new(seed, Mutation::None).run();
+        assert_eq!(unbroken.violation, None, "seed {seed} fails without {mutation:?}");
     }
 }

@@ -4,6 +4,7 @@
 use chronik_replication::follower::OwnLog as _;
 
 use crate::image::{Image, Reassignment, those};
+use crate::mutation::Mutation;
 use crate::network::Message;
 use crate::world::World;
 
@@ -61,6 +62,9 @@ impl World {
         if let Some(finish) = self.end_of_move(&begun).filter(|finish| finish.successor.is_none()) {
             self.finish(moving, finish);
             return;
+        }
+        if self.mutation == Mutation::KeepEpochOnReturn {
+            image.dropped.clear();
         }
         image.set_replicas(begun.replicas, begun.moving);
         self.tally.returned += u64::from(self.newest().leader_epoch < image.leader_epoch);
@@ -127,6 +131,8 @@ impl World {
         let are_new_in_sync = target.iter().all(|node| origin.contains(node) || isr.contains(node));
         let is_shrinking = target.len() < origin.len();
         let needed = self.settings.min_insync.min(target.len()).min(isr.len());
-        are_new_in_sync && (!is_shrinking || staying_count == target.len()) && needed <= staying_count
+        (are_new_in_sync || self.mutation == Mutation::FinishBeforeInSync)
+            && (!is_shrinking || staying_count == target.len())
+            && (needed <= staying_count || self.mutation == Mutation::FinishBelowMinimum && 0 < staying_count)
     }
 }

@@ -16,4 +16,14 @@ pub(crate) enum Mutation {
     ForgetProposals,
     /// A broker that lost its tail keeps its place in the ISR.
     TrustUncleanRestart,
+    /// A node comes back in the leader epoch in which it was dropped, and that epoch stays (MOVE-3).
+    KeepEpochOnReturn,
+    /// A move finishes before its new replicas are in sync.
+    FinishBeforeInSync,
+    /// A finish may take the ISR below its minimum (KAFKA-15665).
+    FinishBelowMinimum,
+    /// A replica that is being copied counts in the minimum (MOVE-4).
+    CountCopies,
+    /// A follower that is not in the target deletes its log when it hears of the move.
+    DeleteBeforeFinish,
 }
