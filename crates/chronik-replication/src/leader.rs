@@ -403,7 +403,8 @@ impl Leader {
         }
     }
 
-    /// What was proposed was refused, and will never take effect.
+    /// What was proposed was refused, and will never take effect. The caller says so once, and after [`Self::changed`] has had
+    /// the entries before the refusal: an earlier attempt of the same proposal may be among them.
     pub fn refused(&mut self, now: MonotonicMs, partition_epoch: PartitionEpoch) -> Effects {
         if self.pending.as_ref().is_some_and(|pending| pending.partition_epoch == partition_epoch) {
             self.pending = None;
