@@ -326,7 +326,7 @@ impl World {
     ) {
         let id = fetch.from;
         let node = self.node(id);
-        // `Fetcher` has one request under way, so that no answer outlives the cut that another has caused.
+        // `Fetcher` has one request under way, so that no answer outlives a crash, or the cut that another has caused.
         if node.follows.is_none_or(|(_, epoch)| epoch != fetch.leader_epoch) || fetch.cuts != node.cuts {
             return;
         }

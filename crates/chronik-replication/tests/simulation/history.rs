@@ -97,6 +97,7 @@ impl World {
         let node = self.node(id);
         node.is_up = false;
         node.give_up_role();
+        node.cuts += 1;
         node.truncate(kept);
         if kept < len && self.mutation != Mutation::TrustUncleanRestart {
             self.fence_after_loss(id);

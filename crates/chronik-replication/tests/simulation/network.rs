@@ -16,7 +16,7 @@ pub(crate) struct Fetch {
     pub(crate) offset: i64,
     pub(crate) last_epoch: i32,
     pub(crate) broker_epoch: i64,
-    /// How often the sender had cut its log.
+    /// How often the sender had crashed, or cut its log after an answer.
     pub(crate) cuts: u64,
     /// How many logs the sender had deleted. Only the tally reads it.
     pub(crate) deleted_logs: u64,
