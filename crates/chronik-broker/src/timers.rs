@@ -10,6 +10,10 @@ use std::sync::{Arc, OnceLock};
 use chronik_types::{MonotonicMs, Now};
 use parking_lot::Mutex;
 
+/// How often a broker that stops expires all deadlines. Its time stands still then, so a target that arms itself again until a time has
+/// come would go on for ever.
+const LAST_ROUNDS_MAX: usize = 16;
+
 /// Something that is told when its time is up.
 pub(crate) trait Expire: Send + Sync {
     /// The deadline has passed. Called at most once for each arming.
@@ -84,15 +88,14 @@ impl Timers {
         }
     }
 
-    /// Expires everything, due or not.
+    /// Expires everything, due or not, and then what that has armed, for [`LAST_ROUNDS_MAX`] rounds.
     pub(crate) fn run_all(&self, now: Now) {
-        while let Some((_, target)) = self.pop_first() {
-            target.expire(now);
+        for _ in 0..LAST_ROUNDS_MAX {
+            let armed = std::mem::take(&mut self.armed.lock().by_deadline);
+            for target in armed.into_values() {
+                target.expire(now);
+            }
         }
-    }
-
-    fn pop_first(&self) -> Option<(TimerKey, Arc<dyn Expire>)> {
-        self.armed.lock().by_deadline.pop_first()
     }
 
     /// How many deadlines are armed.
@@ -121,6 +124,25 @@ mod tests {
 
     fn at(ms: u64) -> Now {
         Now { monotonic: MonotonicMs(ms), wall: TimestampMs(0) }
+    }
+
+    /// Arms itself again, a thousand times at most.
+    struct Again(Arc<Timers>, AtomicU64);
+
+    impl Expire for Again {
+        fn expire(self: Arc<Self>, now: Now) {
+            if self.1.fetch_add(1, Ordering::Relaxed) < 1_000 {
+                Arc::clone(&self.0).arm(now.monotonic.plus_ms(1), self);
+            }
+        }
+    }
+
+    #[test]
+    fn a_target_that_arms_itself_again_does_not_keep_a_broker_from_stopping() {
+        let again = Arc::new(Again(Arc::default(), AtomicU64::new(0)));
+        again.0.arm(MonotonicMs(5), again.clone());
+        again.0.run_all(at(0));
+        assert_eq!(again.1.load(Ordering::Relaxed), LAST_ROUNDS_MAX as u64);
     }
 
     #[test]

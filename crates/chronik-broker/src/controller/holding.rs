@@ -85,7 +85,8 @@ impl Expire for CatchingUp {
         let Some(cluster) = self.cluster.upgrade() else { return };
         let mut waiting = self.waiting.lock();
         let is_behind = |held: &Held| !held.partitions.iter().all(|partition| partition.is_all_committed());
-        if now.monotonic < self.until && waiting.as_ref().is_some_and(|(held, _)| is_behind(held)) {
+        let has_time = now.monotonic < self.until && !cluster.is_stopping();
+        if has_time && waiting.as_ref().is_some_and(|(held, _)| is_behind(held)) {
             drop(waiting);
             cluster.timers.arm(now.monotonic.plus_ms(CATCH_UP_CHECK_MS), self);
             return;

@@ -31,7 +31,7 @@ use super::leadership::{
     INDEX, TOPIC, apply, batch, delete, fetched, lead, low_watermark, numbered, produce, three_brokers,
     three_brokers_with,
 };
-use super::{Fixture, LOG_DIR, code, response};
+use super::{Fixture, LOG_DIR, code, response, without_deadlock};
 use crate::config::BrokerConfig;
 use crate::partition::{Confirmation, LeaderAnswer};
 use crate::partitions::Partitions;
@@ -198,6 +198,20 @@ fn a_leader_whose_followers_stand_still_goes_on_and_tries_again() {
     fixture.pass(1_000);
     run(&fixture);
     assert_eq!(held(&fixture), (Some(2), 1, vec![2, 3]));
+}
+
+#[test]
+fn a_leader_that_stops_while_it_waits_for_its_followers_ends_and_answers_its_producers() {
+    without_deadlock(|| {
+        let fixture = four_brokers();
+        let written = produce(&fixture, 9);
+        reassign(&fixture, &[2, 3]);
+        run(&fixture);
+        let late = produce(&fixture, 9);
+        fixture.broker.stop_waiting(fixture.broker.cluster.clock.now());
+        assert!(written.lock().is_some() && late.lock().is_some());
+        assert_eq!((held(&fixture).0, fixture.timer_count()), (Some(1), 0));
+    });
 }
 
 #[test]
