@@ -245,6 +245,8 @@ sabotages! {
     a_return_in_one_epoch_bites at 0: SeeReturnInOneEpoch breaks Images "in which it was dropped";
     copies_that_are_counted_on_bite at 2: SeeEligibleCopy breaks Images "who is still being sent the log";
     early_ends_of_moves_bite at 2: SeeEarlyFinish breaks Images "below its minimum";
+    other_targets_bite at 2: MoveElsewhere breaks Moves "its last acknowledged target";
+    copies_that_are_not_synced_bite at 14: LyingDisk breaks Moves "on its disk up to";
     logs_deleted_by_replay_bite at 5: DeleteByReplay breaks InSync;
     a_leader_out_of_the_isr_bites at 0: SeeLeaderOutOfIsr breaks Images "the leader is not in sync";
     shared_topic_ids_bite at 0: GiveTopicIdsAgain breaks Images "was made with the id";

@@ -74,6 +74,9 @@ impl World {
         if images.windows(2).any(|pair| *pair[0] != *pair[1]) {
             self.checkers.report(Rule::Images, "two nodes have applied the same and differ".to_owned());
         }
+        if let Some(image) = images.first() {
+            self.checkers.final_targets(image, self.plan.balances_soon);
+        }
         if let Some(text) = images.first().and_then(|image| second_plan(image)) {
             self.checkers.report(Rule::Convergence, text);
         }

@@ -1,5 +1,6 @@
 //! A node that leaves the cluster while it works: it lives until it is forgotten, or dies before.
 
+use chronik_controller::balance::{NODES_JOINING_CONFIG, joining};
 use chronik_disk::Crash;
 use chronik_metadata::{MetadataImage, MetadataLog as _};
 use chronik_types::NodeId;
@@ -56,6 +57,15 @@ impl World {
         let Some(leader) = self.leader() else { return };
         let (image, quorum) = (leader.handle.image(), leader.handle.quorum());
         let is_member = |image: &MetadataImage| image.member(node_id(node)).is_some();
+        // The admin does as the controller advises where its own moves have stopped the removal.
+        let obstacle = leader.broker.balance_status().obstacle;
+        if self.is_mended && obstacle.is_some_and(|text| text.contains(NODES_JOINING_CONFIG)) {
+            let listed = joining(&image);
+            let mut staying = image.members().map(|member| member.id);
+            if let Some(other) = staying.find(|id| *id != node_id(node) && !listed.contains(id)) {
+                self.clients.iter_mut().for_each(|client| client.begin_moves_again(other));
+            }
+        }
         match self.nodes[node].whereabouts {
             Whereabouts::Outside if is_member(&image) => self.nodes[node].whereabouts = Whereabouts::Member,
             Whereabouts::Member | Whereabouts::Dead if !is_member(&image) => {

@@ -171,6 +171,8 @@ const JOINS_PERCENT: u64 = 20;
 /// In how many of those that have more nodes than replicas one leaves, and in how many of these it may die.
 const LEAVES_PERCENT: u64 = 50;
 const DIES_PERCENT: u64 = 50;
+/// In how many histories nodes restart at other addresses.
+const NEW_ADDRESSES_PERCENT: u64 = 10;
 
 impl Plan {
     pub(super) fn draw(rng: &mut Rng, nodes: Option<usize>, chosen: &[Fault], compacted: bool) -> Self {
@@ -237,7 +239,7 @@ impl Plan {
             node_count: all_count,
             founder_count: node_count,
             removal,
-            changes_addresses: false,
+            changes_addresses: aside.chance(NEW_ADDRESSES_PERCENT),
             replication_factor,
             min_insync,
             is_flushed,

@@ -154,6 +154,8 @@ pub enum Sabotage {
     SeeEligibleCopy,
     /// or one whose move has ended with the leader alone in sync.
     SeeEarlyFinish,
+    /// The admin is told that a partition moves to the nodes that it has named, and the request names them in another order.
+    MoveElsewhere,
     /// A node that restarts at another address announces its first one.
     KeepOldAddresses,
     /// Whenever there is news of partitions, a node deletes the logs that it has ever been relieved of, also those that it has again.
@@ -195,7 +197,7 @@ static PAST: AtomicU64 = AtomicU64::new(0);
 
 impl Sabotage {
     /// All of them.
-    pub const ALL: [Self; 72] = [
+    pub const ALL: [Self; 73] = [
         Self::LyingDisk,
         Self::IgnoreFailedSyncs,
         Self::ForgetUncleanEnds,
@@ -251,6 +253,7 @@ impl Sabotage {
         Self::SeeReturnInOneEpoch,
         Self::SeeEligibleCopy,
         Self::SeeEarlyFinish,
+        Self::MoveElsewhere,
         Self::KeepOldAddresses,
         Self::DeleteByReplay,
         Self::ChangeEntries,

@@ -57,8 +57,8 @@ impl fmt::Display for Stall {
             }
             Self::Reassignment => "an operator's reassignment is under way. Let it end, or cancel it",
             Self::Cancelled => {
-                "moves were cancelled or replaced by an operator, and are left alone. Reassign the partitions, or set \
-                 cluster.nodes.joining to a node that stays to have the moves begin again"
+                "moves were cancelled or replaced by an operator, and are left alone. Reassign the partitions, or add \
+                 a node that stays to cluster.nodes.joining to have the moves begin again"
             }
             Self::Disabled => "balancing is off. Set cluster.balance.enabled=true, or reassign the partitions",
         })

@@ -32,6 +32,7 @@ impl Checkers {
                     let name = TopicPartition { topic: Arc::clone(&topic.name), partition: index };
                     let log = process.logs.get(&name).filter(|log| log.topic_id() == topic.id);
                     let Some(high_watermark) = log.map(|log| log.high_watermark().get()) else { continue };
+                    self.look_at_copies(nodes, (topic, index), state, high_watermark);
                     let missing = state.isr.iter().find_map(|member| {
                         let other = nodes.get(position(*member))?;
                         let process = other.process.as_ref()?;

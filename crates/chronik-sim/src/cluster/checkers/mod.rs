@@ -5,6 +5,7 @@ mod compaction;
 mod groups;
 mod images;
 mod looks;
+mod moves;
 mod replicas;
 mod transactions;
 mod values;
@@ -18,6 +19,7 @@ use chronik_metadata::{MetadataImage, PartitionImage};
 use chronik_types::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
 
 use super::effects::{Life, node_id};
+pub(super) use moves::Target;
 pub(super) use replicas::stored;
 
 /// The rule that a finding breaks, by its names on the reliability page and among the invariants.
@@ -39,6 +41,8 @@ pub enum Rule {
     OneLeader,
     /// META-1, META-2, META-3: nodes see the same partitions, and they make sense.
     Images,
+    /// A move ends on its acknowledged target, and a copy is on the disk before it is in sync.
+    Moves,
     /// C9, REPL-3: replicas are the same, byte for byte.
     SameBytes,
     /// LOG-1, LOG-2: offsets and epochs grow, and every batch is whole.
@@ -63,7 +67,7 @@ pub enum Rule {
 
 impl Rule {
     /// All of them.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 19] = [
         Self::Acknowledged,
         Self::OneValue,
         Self::Order,
@@ -72,6 +76,7 @@ impl Rule {
         Self::InSync,
         Self::OneLeader,
         Self::Images,
+        Self::Moves,
         Self::SameBytes,
         Self::Logs,
         Self::FailedSync,
@@ -94,6 +99,7 @@ impl Rule {
             Self::InSync => "REPL-2",
             Self::OneLeader => "C8 REPL-4",
             Self::Images => "META",
+            Self::Moves => "MOVE",
             Self::SameBytes => "C9 REPL-3",
             Self::Logs => "LOG-1 LOG-2",
             Self::FailedSync => "LOG-3",
@@ -205,6 +211,7 @@ pub(super) struct Checkers {
     groups: BTreeMap<String, groups::GroupHistory>,
     /// What is known of transactions.
     transactions: transactions::TransactionHistory,
+    moves: moves::MoveHistory,
     /// The nodes that have applied each deletion.
     deleted: BTreeMap<TopicId, BTreeSet<NodeId>>,
     /// How many bits have flipped on the way from disks, each of which may damage what one reader sees,

@@ -19,6 +19,7 @@ pub(super) const INFLATED_BYTES_MAX: usize = 1 << 20;
 /// One batch as it lies on a disk.
 pub(in crate::cluster) struct Stored {
     base_offset: i64,
+    pub(super) end_offset: i64,
     pub(super) bytes: Vec<u8>,
 }
 
@@ -177,7 +178,11 @@ pub(in crate::cluster) fn stored(
             }
             next_offset = batch.header.last_offset().map(|last| last.get() + 1);
             last_epoch = epoch;
-            stored.push(Stored { base_offset, bytes: batch.bytes.to_vec() });
+            stored.push(Stored {
+                base_offset,
+                end_offset: next_offset.unwrap_or(base_offset),
+                bytes: batch.bytes.to_vec(),
+            });
         }
         if batches.remaining_bytes() > 0 {
             return Err(format!("{} ends within a batch", entry.name));

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use chronik_controller::balance::NODES_JOINING_CONFIG;
 use chronik_metadata::NODES_LEAVING_CONFIG;
 use chronik_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
@@ -16,13 +17,13 @@ use chronik_protocol::messages::{
     CreateTopicsResponse, DeleteRecordsRequest, DeleteRecordsResponse, DeleteTopicsRequest,
     DeleteTopicsResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
 };
-use chronik_types::{ErrorCode, NodeId, TopicId};
+use chronik_types::{ErrorCode, NodeId, PartitionIndex, TopicId};
 
 use super::Context;
 use super::member::OWNED_PARTITIONS;
 use super::routing::Routing;
 use super::transactor::{COPIES, COPY_PARTITIONS};
-use crate::cluster::checkers::PartitionKey;
+use crate::cluster::checkers::{PartitionKey, Target};
 use crate::cluster::effects::node_id;
 use crate::cluster::network::Answer;
 use crate::cluster::plan::{AdminPlan, Plan};
@@ -47,7 +48,7 @@ enum Asked {
     Delete(String),
     Records(PartitionKey),
     Alter,
-    Reassign { name: String, index: u64, is_cancel: bool },
+    Reassign { name: String, index: u64, target: Target },
     Leave(NodeId),
 }
 
@@ -67,6 +68,8 @@ pub(in crate::cluster) struct Admin {
     leaving: Option<NodeId>,
     /// It was seen in the cluster.
     was_member: bool,
+    /// A node that is to be named in `cluster.nodes.joining`.
+    pub(super) joining: Option<NodeId>,
     is_finishing: bool,
 }
 
@@ -92,6 +95,7 @@ impl Admin {
             next_token: 1,
             leaving: None,
             was_member: false,
+            joining: None,
             is_finishing: false,
         }
     }
@@ -116,7 +120,9 @@ impl Admin {
             } else if let Some(node) = self.leaving
                 && (self.is_finishing || context.rng.chance(30))
             {
-                self.have_leave(context, node);
+                self.name_node(context, NODES_LEAVING_CONFIG, node, Asked::Leave(node));
+            } else if let Some(node) = self.joining.take() {
+                self.name_node(context, NODES_JOINING_CONFIG, node, Asked::Alter);
             } else if !self.is_finishing {
                 self.routing.refresh(context, ROUTING);
                 self.disturb(context);
@@ -226,9 +232,12 @@ impl Admin {
         context: &mut Context<'_>,
         name: String,
         index: u64,
-        replicas: Option<Vec<i32>>,
+        mut replicas: Option<Vec<i32>>,
     ) {
-        let is_cancel = replicas.is_none();
+        let target = replicas.as_ref().map(|nodes| nodes.iter().copied().map(NodeId).collect());
+        if let Some(nodes) = replicas.as_mut().filter(|_| context.sabotage == Some(Sabotage::MoveElsewhere)) {
+            nodes.reverse();
+        }
         context.trace.note(format_args!("{} {name}-{index} is to be held by {replicas:?}", context.now_ms));
         let partition_index = i32::try_from(index).unwrap_or(0);
         let request = AlterPartitionReassignmentsRequest {
@@ -239,26 +248,26 @@ impl Admin {
             timeout_ms: 2_000,
             ..AlterPartitionReassignmentsRequest::default()
         };
-        let token = self.token(Asked::Reassign { name, index, is_cancel });
+        let token = self.token(Asked::Reassign { name, index, target });
         let node = context.any_node();
         context.call_patiently(node, REASSIGN_VERSION, &request, token, PATIENCE_MS);
     }
 
-    /// Has a node leave the cluster, if nothing keeps it there.
-    fn have_leave(&mut self, context: &mut Context<'_>, node: NodeId) {
+    /// Sets a config of all brokers to a node.
+    fn name_node(&mut self, context: &mut Context<'_>, config: &str, node: NodeId, asked: Asked) {
         let request = IncrementalAlterConfigsRequest {
             resources: vec![AlterConfigsResource {
                 resource_type: BROKER_RESOURCE,
                 resource_name: String::new(),
                 configs: vec![AlterableConfig {
-                    name: NODES_LEAVING_CONFIG.to_owned(),
+                    name: config.to_owned(),
                     config_operation: SET,
                     value: Some(node.to_string()),
                 }],
             }],
             ..IncrementalAlterConfigsRequest::default()
         };
-        let token = self.token(Asked::Leave(node));
+        let token = self.token(asked);
         let via = context.any_node();
         context.call_patiently(via, ALTER_VERSION, &request, token, PATIENCE_MS);
     }
@@ -354,18 +363,40 @@ impl Admin {
                     context.now_ms, result.error_code
                 ));
             }
-            Asked::Reassign { name, index, is_cancel } => {
-                let response = context.read::<AlterPartitionReassignmentsResponse>(answer, REASSIGN_VERSION);
-                let part =
-                    response.as_ref().and_then(|response| response.responses.first()?.partitions.first());
-                let error = part.map(|part| part.error_code);
-                context.trace.note(format_args!("{} {name} moves: {error:?}", context.now_ms));
-                context.counts.moves_cancelled += u64::from(is_cancel && error == Some(0));
-                context.counts.partitions_moved += u64::from(error == Some(0));
-                if self.plan.cancels_at_once && !is_cancel && context.rng.chance(70) {
-                    self.ask_for_replicas(context, name, index, None);
-                }
+            Asked::Reassign { name, index, target } => {
+                self.reassigned(context, (name, index), target, answer)
             }
+        }
+    }
+
+    fn reassigned(
+        &mut self,
+        context: &mut Context<'_>,
+        (name, index): (String, u64),
+        target: Target,
+        answer: Option<&Answer>,
+    ) {
+        let response = context.read::<AlterPartitionReassignmentsResponse>(answer, REASSIGN_VERSION);
+        let part = response.as_ref().and_then(|response| response.responses.first()?.partitions.first());
+        let (error, is_cancel) = (part.map(|part| part.error_code), target.is_none());
+        context.trace.note(format_args!("{} {name} moves: {error:?}", context.now_ms));
+        context.counts.moves_cancelled += u64::from(is_cancel && error == Some(0));
+        context.counts.partitions_moved += u64::from(error == Some(0));
+        let partition = PartitionIndex(i32::try_from(index).unwrap_or(0));
+        match error.and_then(ErrorCode::from_code).zip(answer) {
+            Some((ErrorCode::None, answer)) => {
+                context.checkers.move_acknowledged(&answer.image, (&name, partition), target);
+            }
+            Some((
+                ErrorCode::InvalidReplicaAssignment
+                | ErrorCode::NoReassignmentInProgress
+                | ErrorCode::UnknownTopicOrPartition,
+                _,
+            )) => {}
+            Some(_) | None => context.checkers.move_in_doubt((name.clone(), partition), target),
+        }
+        if self.plan.cancels_at_once && !is_cancel && context.rng.chance(70) {
+            self.ask_for_replicas(context, name, index, None);
         }
     }
 }

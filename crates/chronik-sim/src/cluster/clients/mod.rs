@@ -183,6 +183,13 @@ impl Client {
         }
     }
 
+    /// Cancelled moves are to begin again, by giving this node its share.
+    pub(super) fn begin_moves_again(&mut self, node: NodeId) {
+        if let Self::Admin(admin) = self {
+            admin.joining = Some(node);
+        }
+    }
+
     /// A node is to leave the cluster.
     pub(super) fn remove(&mut self, node: NodeId) {
         if let Self::Admin(admin) = self {

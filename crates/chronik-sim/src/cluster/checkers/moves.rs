@@ -1,0 +1,132 @@
+//! Moves end where the admin was told that they would, and a copy is on the disk before it is in sync.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use chronik_metadata::{MetadataImage, MetadataLog as _, PartitionImage, TopicImage};
+use chronik_types::{LeaderEpoch, NodeId, PartitionIndex, TopicId, TopicPartition};
+
+use super::super::node::Node;
+use super::replicas::stored;
+use super::{Checkers, Rule};
+
+/// The nodes that a request names for a partition; `None` is a cancel.
+pub(in crate::cluster) type Target = Option<Vec<NodeId>>;
+
+/// What is known of moves.
+#[derive(Default)]
+pub(super) struct MoveHistory {
+    /// The last acknowledged target of each partition, and the partition epoch at its answer.
+    acknowledged: BTreeMap<(TopicId, PartitionIndex), (Vec<NodeId>, i32)>,
+    /// Requests without a clear answer, by the topic's name. Each may take effect at any later time.
+    in_doubt: BTreeMap<(String, PartitionIndex), Vec<Target>>,
+    /// The high watermark when a node was last seen without a replica and without a log, and the leader epoch of that.
+    before_copy: BTreeMap<(TopicId, PartitionIndex, NodeId), (LeaderEpoch, i64)>,
+}
+
+impl Checkers {
+    /// A node with this image has acknowledged a request for a move.
+    pub(in crate::cluster) fn move_acknowledged(
+        &mut self,
+        image: &MetadataImage,
+        (name, index): (&str, PartitionIndex),
+        target: Target,
+    ) {
+        let Some(topic) = image.topic(name) else { return };
+        let Some(epoch) = topic.partition(index).map(|state| state.partition_epoch.get()) else { return };
+        let origin = || {
+            let earlier = self.partitions.range((topic.id, index, i32::MIN)..=(topic.id, index, epoch));
+            earlier.rev().find_map(|(_, state)| Some(state.moving.as_ref()?.origin.to_vec()))
+        };
+        if let Some(target) = target.or_else(origin) {
+            self.moves.acknowledged.insert((topic.id, index), (target, epoch));
+        }
+    }
+
+    /// A request for a move got no answer, or an error after which it may still take effect.
+    pub(in crate::cluster) fn move_in_doubt(&mut self, partition: (String, PartitionIndex), target: Target) {
+        self.moves.in_doubt.entry(partition).or_default().push(target);
+    }
+
+    /// In the end each partition is on its last acknowledged target, unless the cluster has moved it by itself since. A cluster that
+    /// `evens_leads` may have put the list in another order.
+    pub(in crate::cluster) fn final_targets(&mut self, image: &MetadataImage, evens_leads: bool) {
+        for ((id, index), (target, epoch)) in std::mem::take(&mut self.moves.acknowledged) {
+            let Some(topic) = image.topic_by_id(id) else { continue };
+            let Some(state) = topic.partition(index) else { continue };
+            let moves_from = |epoch: i32| {
+                let states = self.partitions.range((id, index, epoch)..=(id, index, i32::MAX));
+                states.filter_map(|(_, state)| state.moving.as_deref())
+            };
+            let is_on = |nodes: &[NodeId]| {
+                let has_same = nodes.len() == state.replicas.len()
+                    && nodes.iter().all(|node| state.replicas.contains(node));
+                *state.replicas == *nodes || evens_leads && has_same
+            };
+            let in_doubt = self.moves.in_doubt.get(&(topic.name.to_string(), index));
+            let is_explained = is_on(&target)
+                || moves_from(epoch).any(|moving| moving.is_automatic)
+                || in_doubt.into_iter().flatten().any(|asked| match asked {
+                    Some(nodes) => is_on(nodes),
+                    None => moves_from(i32::MIN).any(|moving| is_on(&moving.origin)),
+                });
+            if !is_explained {
+                let text = format!(
+                    "{}-{index} is held by {:?}, and its last acknowledged target is {target:?}",
+                    topic.name, state.replicas
+                );
+                self.report(Rule::Moves, text);
+            }
+        }
+    }
+
+    /// A node that has come into the ISR has on its disk what was committed before it was given the partition. `high_watermark` is the
+    /// leader's, and never goes back in its epoch.
+    pub(super) fn look_at_copies(
+        &mut self,
+        nodes: &[Node],
+        (topic, index): (&TopicImage, PartitionIndex),
+        state: &PartitionImage,
+        high_watermark: i64,
+    ) {
+        let name = TopicPartition { topic: Arc::clone(&topic.name), partition: index };
+        for node in nodes {
+            let key = (topic.id, index, node.id);
+            let Some(process) = &node.process else {
+                // A fault may take synced records from a node that does not run.
+                self.moves.before_copy.remove(&key);
+                continue;
+            };
+            let log = process.logs.get(&name).filter(|log| log.topic_id() == topic.id);
+            let is_given = state.replicas.contains(&node.id);
+            let knows_epoch = || {
+                let image = process.handle.image();
+                let own = image.topic_by_id(topic.id).and_then(|topic| topic.partition(index));
+                own.is_some_and(|own| own.partition_epoch == state.partition_epoch)
+            };
+            if !is_given && log.is_none() && knows_epoch() {
+                self.moves.before_copy.insert(key, (state.leader_epoch, high_watermark));
+            }
+            let Some(log) = log.filter(|_| state.isr.contains(&node.id)) else { continue };
+            let Some((leader_epoch, committed)) = self.moves.before_copy.remove(&key) else { continue };
+            if leader_epoch != state.leader_epoch
+                || committed <= log.log_start_offset().get()
+                || node.disk.is_rotten()
+            {
+                continue;
+            }
+            let durable = stored(&node.disk.durable_copy(), &log, self.is_compacted);
+            let end =
+                durable.as_ref().ok().and_then(|batches| batches.last()).map_or(0, |last| last.end_offset);
+            if end < committed {
+                let text = format!(
+                    "{name}: node {} is in sync with a copy that is on its disk up to {end}, and {committed} was \
+                     committed before ({:?})",
+                    node.id,
+                    durable.err()
+                );
+                self.report(Rule::Moves, text);
+            }
+        }
+    }
+}
