@@ -1,9 +1,10 @@
 //! The nodes that belong to a cluster, and how one leaves it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use chronik_client::{Client, Deadline};
-use chronik_types::CollectTree as _;
+use chronik_types::{CollectTree as _, TopicPartition};
 use serde::Serialize;
 
 use crate::configs::{Resource, alter_configs, describe_configs};
@@ -126,7 +127,7 @@ pub fn remove_node(
         }
     }
     let layout = Layout::of_all(client, deadline)?;
-    let missing_room = missing_room(&disks(client, &layout, None, deadline), node);
+    let missing_room = missing_room(&layout, &disks(client, &layout, None, deadline), node);
     let mut leaving = leaving(client, deadline)?;
     leaving.insert(node);
     let value = leaving.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
@@ -151,25 +152,44 @@ pub fn lost_rack(client: &Client, node: i32, deadline: Deadline) -> Result<Optio
     Ok(rack.filter(|rack| staying.all(|other| other.rack.as_ref() != Some(rack))))
 }
 
+/// What each node in service says of its disks.
+type Disks = BTreeMap<i32, Result<NodeDisks, String>>;
+
 /// Why the disks of the others cannot take what the node holds, if so. Disks that do not tell are taken for large enough.
-fn missing_room(disks: &BTreeMap<i32, Result<NodeDisks, String>>, node: i32) -> Option<String> {
-    let own = disks.get(&node)?.as_ref().ok()?;
+fn missing_room(layout: &Layout, disks: &Disks, node: i32) -> Option<String> {
+    let held_bytes = match disks.get(&node) {
+        Some(Ok(own)) => own.log_bytes,
+        Some(Err(_)) | None => bytes_by_other_replicas(layout, disks, node),
+    };
     let others = disks.iter().filter(|(other, _)| **other != node);
     let free = others.map(|(_, other)| {
         let other = other.as_ref().ok()?;
         let kept = KEPT_FREE_BYTES.min(other.total_bytes? / 100 * KEPT_FREE_PERCENT);
         Some(other.free_bytes?.saturating_sub(kept))
     });
-    let free = free.sum::<Option<u64>>().filter(|free| *free < own.log_bytes)?;
+    let free = free.sum::<Option<u64>>().filter(|free| *free < held_bytes)?;
     Some(format!(
-        "node {node} holds {} bytes, and the other nodes have room for {free}: free space there, or add a node first",
-        own.log_bytes
+        "node {node} holds {held_bytes} bytes, and the other nodes have room for {free}: free space there, or add a node first"
     ))
+}
+
+/// What a silent node holds, by the largest other replica of each of its partitions.
+fn bytes_by_other_replicas(layout: &Layout, disks: &Disks, node: i32) -> u64 {
+    let mut held_bytes = 0_u64;
+    for (name, topic) in &layout.topics {
+        for partition in topic.partitions.iter().filter(|partition| partition.replicas.contains(&node)) {
+            let id = TopicPartition::new(Arc::clone(name), partition.index);
+            let sizes = disks.values().flatten().filter_map(|other| other.partitions.get(&id));
+            held_bytes = held_bytes.saturating_add(sizes.copied().max().unwrap_or(0));
+        }
+    }
+    held_bytes
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::layout::{Partition, Topic};
 
     const GB: u64 = 1_000_000_000;
 
@@ -180,7 +200,11 @@ mod tests {
     /// Node 1 is to leave with so many bytes, and has room to spare itself.
     fn missing(log_bytes: u64, others: &[Result<NodeDisks, String>]) -> Option<String> {
         let own = Ok(NodeDisks { log_bytes, ..disk(1_000 * GB, 900 * GB) });
-        missing_room(&(1..).zip([own].into_iter().chain(others.iter().cloned())).collect_tree(), 1)
+        missing_room(
+            &Layout::default(),
+            &(1..).zip([own].into_iter().chain(others.iter().cloned())).collect_tree(),
+            1,
+        )
     }
 
     #[test]
@@ -200,6 +224,26 @@ mod tests {
         assert!(missing(GB, &[full.clone(), full.clone()]).is_some());
         assert_eq!(missing(GB, &[full.clone(), Ok(NodeDisks::default())]), None);
         assert_eq!(missing(GB, &[full.clone(), silent.clone()]), None);
-        assert_eq!(missing_room(&[(1, silent), (2, full)].into(), 1), None);
+        assert_eq!(missing_room(&Layout::default(), &[(1, silent), (2, full)].into(), 1), None);
+    }
+
+    /// Node 1 has partition 0, and not partition 1. Nodes 2 and 3 have room for 3 GB each.
+    #[test]
+    fn a_dead_node_needs_the_room_that_its_partitions_take_on_other_nodes() {
+        let partitions = [(0, vec![1, 2, 3]), (1, vec![2, 3])].map(|(index, replicas)| Partition {
+            index,
+            replicas,
+            ..Partition::default()
+        });
+        let topic = Topic { is_internal: false, partitions: partitions.into() };
+        let layout = Layout { topics: [("logs".into(), topic)].into(), ..Layout::default() };
+        let holding = |bytes| {
+            let sizes =
+                [(0, bytes), (1, 50 * GB)].map(|(index, bytes)| (TopicPartition::new("logs", index), bytes));
+            Ok(NodeDisks { partitions: sizes.into(), ..disk(100 * GB, 8 * GB) })
+        };
+        let missing = |bytes| missing_room(&layout, &[(2, holding(GB)), (3, holding(bytes))].into(), 1);
+        assert_eq!(missing(6 * GB), None);
+        assert!(missing(7 * GB).unwrap().starts_with("node 1 holds 7000000000 bytes"));
     }
 }
