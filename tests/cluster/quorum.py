@@ -13,7 +13,8 @@ import sys
 from pathlib import Path
 
 import report
-from cluster import Cluster, Node, create_topics, eventually
+import wire
+from cluster import Cluster, Node, await_same_segments, create_topics, eventually, write_everywhere
 from report import expect
 
 WHAT = {"binary": Path("target/release/chronik-server")}
@@ -44,6 +45,12 @@ def of_four_nodes_three_vote_and_the_fourth_takes_the_place_of_one_that_is_lost(
         eventually("the lost node learns", lambda: last_told(lost) == (others, [lost.node_id]))
 
 
+def served(node: Node, index: int) -> bytes:
+    """The records that a consumer gets of a partition of the topic that is kept."""
+    with node.connect() as connection:
+        return wire.fetch(connection, "kept", index)[2]
+
+
 def one_of_two_nodes_is_lost_for_good_and_the_other_goes_on() -> None:
     """The documented way, word by word."""
     with Cluster(WHAT["binary"], [1, 2]) as cluster:
@@ -51,6 +58,8 @@ def one_of_two_nodes_is_lost_for_good_and_the_other_goes_on() -> None:
         survivor, lost = cluster.nodes
         with survivor.connect() as connection:
             expect("a topic is made", create_topics(connection, {"kept": (3, 2)})["kept"][0], 0)
+        write_everywhere(cluster, "kept")
+        written = [lost.segments("kept", index) for index in range(3)]
         lost.kill()
         survivor.stop()
         told = subprocess.run(
@@ -70,17 +79,31 @@ def one_of_two_nodes_is_lost_for_good_and_the_other_goes_on() -> None:
         with survivor.connect() as connection:
             expect("another topic is made", create_topics(connection, {"new": (3, 1)})["new"][0], 0)
         expect("the survivor has both", {"kept", "new"} - set(survivor.metadata().topics), set())
+        eventually("it serves the records", lambda: [served(survivor, index) for index in range(3)] == written)
         # The same word again changes nothing.
         survivor.stop()
         survivor.spawn()
         survivor.wait_until_ready()
         del survivor.settings["CHRONIK_QUORUM_RECOVER"]
+        # The lost node is found again, with its old disk.
+        lost.spawn()
+        eventually("it ends once", lambda: not lost.alive())
+        expect("and says what to do", "start this node again" in lost.log(), True)
+        expect("and keeps its records", [lost.segments("kept", index) for index in range(3)], written)
+        lost.spawn()
+        cluster.wait_until_ready()
+        write_everywhere(cluster, "kept")
+        expect("and still has them", [lost.segments("kept", it).startswith(written[it]) for it in range(3)], [True] * 3)
+        eventually("both vote", lambda: last_told(survivor) == ([1, 2], []))
         # Another machine takes the place of the lost one.
+        lost.stop()
         shutil.rmtree(lost.data_dir)
         lost.spawn()
         cluster.wait_until_ready()
         eventually("both vote", lambda: last_told(survivor) == ([1, 2], []))
         expect("the new node knows both topics", {"kept", "new"} - set(lost.metadata().topics), set())
+        for index in range(3):
+            await_same_segments(cluster.nodes, "kept", index)
 
 
 def main() -> int:

@@ -136,7 +136,8 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
     let disk_id = raft.disk_id();
     broker_config.disk_id = disk_id;
     let health = Arc::clone(&telemetry.health);
-    let thread = MetadataThread { driver, handle: raft.clone(), clock, health, lock };
+    let on_superseded = Arc::clone(&on_failure);
+    let thread = MetadataThread { driver, handle: raft.clone(), clock, health, lock, on_superseded };
     let metadata_worker = start_metadata(thread, Arc::clone(&on_panic))?;
 
     config.take_from_run_time(&broker_config.topic_values.at(&raft.image(), config.node_id));

@@ -6,11 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use chronik_disk::DiskLock;
-use chronik_raft::{RaftDriver, RaftHandle};
+use chronik_raft::{RaftDriver, RaftError, RaftHandle};
 
 use super::worker::{OnPanic, Worker};
 use crate::clock::Clock;
 use crate::health::Health;
+use crate::process::OnFailure;
 
 /// What the thread drives, and what it holds while it does.
 pub struct MetadataThread {
@@ -24,6 +25,8 @@ pub struct MetadataThread {
     pub health: Arc<Health>,
     /// The lock of the directory; it is given back when the thread ends.
     pub lock: Box<dyn DiskLock>,
+    /// Ends the process after a forced recovery of another node, which is no defect of this one.
+    pub on_superseded: OnFailure,
 }
 
 /// Starts the metadata thread. A metadata log that fails cannot be mended from within: the process is told as of a
@@ -38,11 +41,16 @@ pub fn start_metadata(thread: MetadataThread, on_panic: OnPanic) -> io::Result<W
     Worker::run(
         "metadata",
         move || {
-            let MetadataThread { mut driver, handle, clock, health, lock } = thread;
+            let MetadataThread { mut driver, handle, clock, health, lock, on_superseded } = thread;
             while !stopping.load(Ordering::Acquire) {
                 let now = clock.monotonic();
                 let next = match driver.poll(now) {
                     Ok(next) => next,
+                    // The driver has logged what to do.
+                    Err(error) if matches!(*error, RaftError::Superseded) => {
+                        on_superseded();
+                        break;
+                    }
                     Err(error) => return Err(error.to_string()),
                 };
                 health.metadata_turned(now);
