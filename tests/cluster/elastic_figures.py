@@ -11,6 +11,7 @@ import argparse
 import contextlib
 import functools
 import itertools
+import os
 import random
 import statistics
 import sys
@@ -26,7 +27,7 @@ from growing import PARTITIONS, TOPIC
 
 import report
 import wire
-from cluster import Cluster, Node, create_topics, eventually, reassign
+from cluster import Cluster, Node, await_leader, create_topics, eventually, reassign
 from report import expect
 
 OPTIONS = argparse.Namespace()
@@ -137,6 +138,49 @@ def start_of_an_empty_node() -> None:
         tell("start to ready", [join(elastic.newcomer(cluster, 4 + number)) for number in range(OPTIONS.rounds)], 2000)
 
 
+def refusal_of_an_unreachable_node() -> None:
+    """Its name is known, and nothing listens there: it binds another address of the loopback."""
+    with started(3, 1) as cluster:
+
+        def refuse(node: Node) -> float:
+            node.settings |= {"CHRONIK_ADVERTISE": "127.0.0.2", "CHRONIK_BIND": "127.0.0.1"}
+            took = time_until(node, "it ends", lambda: not node.alive())
+            elastic.stops_with(node, f"does not reach node {node.node_id} at 127.0.0.2")
+            return took
+
+        tell("start to refusal", [refuse(elastic.newcomer(cluster, 4 + number)) for number in range(3)], 5000)
+
+
+def first_record_during_copies() -> None:
+    """A node is given 100 partitions at 1 MB/s, while topics are made that it has a replica of too."""
+    with started(3, 1, {"CHRONIK_CLUSTER_MOVE_BYTES_PER_SECOND": "1000000"}) as cluster:
+        first = cluster.nodes[0]
+
+        def first_record(topic: str) -> float:
+            with first.connect() as connection:
+                expect("the topic is made", create_topics(connection, {topic: (1, 3)})[topic][0], 0)
+            cluster.catch_up()
+            with await_leader(cluster, first, topic, 0).connect() as connection:
+                began = time.monotonic()
+                expect("it is written", wire.produce(connection, topic, wire.batch(b"value").encode(), acks=-1)[0], 0)
+                return time.monotonic() - began
+
+        with first.connect() as connection:
+            expect("the topic is made", create_topics(connection, {growing.OLD: (100, 1)})[growing.OLD][0], 0)
+        cluster.catch_up()
+        records = wire.batch(bytes(900_000)).encode()
+        for index in range(100):
+            with await_leader(cluster, first, growing.OLD, index).connect() as connection:
+                expect("it is written", wire.produce(connection, growing.OLD, records, partition=index, acks=-1)[0], 0)
+        os.sync()
+        tell("first record of a topic", [first_record(f"before-{number}") for number in range(OPTIONS.rounds)])
+        with first.connect() as connection:
+            for index in range(100):
+                expect("it is to move", reassign(connection, growing.OLD, index, [1, 2, 3]), 0)
+        tell("the same during 100 copies", [first_record(f"during-{number}") for number in range(OPTIONS.rounds)])
+        expect("most of them are still under way", growing.overview(first)["moving_partitions"] > 50, True)
+
+
 def healing_of_a_topic() -> None:
     """It is made and written while a node is away. The time begins with that node's start."""
     with started(3, 1) as cluster:
@@ -172,7 +216,7 @@ def change_much(cluster: Cluster, chance: random.Random, done: Counter[str]) -> 
         # A small partition may arrive before the cancel.
         is_back = is_cancelled and replicas(cluster, index) != target
         expect("where it is", replicas(cluster, index), origin if is_back else target)
-        done.update(moves=1, cancels=is_back)
+        done["cancels" if is_back else "moves"] += 1
 
     enabled, rate = "cluster.balance.enabled", "cluster.move.bytes.per.second"
     elastic.tool(cluster, "config", "set", f"{enabled}=false", "--yes")
@@ -209,6 +253,8 @@ CASES = [
     pauses_of_a_move,
     pause_when_the_controller_is_removed,
     start_of_an_empty_node,
+    refusal_of_an_unreachable_node,
+    first_record_during_copies,
     healing_of_a_topic,
     many_changes_under_load,
 ]

@@ -286,6 +286,11 @@ def holders(node: Node) -> dict[str, list[list[int]]]:
     return {name: [sorted(partition.replicas) for partition in partitions] for name, partitions in topics.items()}
 
 
+def logged_moves(cluster: Cluster) -> int:
+    """How many moves the controllers have logged as begun."""
+    return sum(node.log().count(" moves from ") for node in cluster.nodes)
+
+
 def is_calm(cluster: Cluster) -> bool:
     """Whether the controller is about nothing."""
     balance = overview(cluster.leader())["balance"]
@@ -395,9 +400,11 @@ def a_cluster_grows_and_shrinks_under_load() -> None:
             before.end()
             phases = grow_and_shrink(cluster)
             eventually("the controller is about nothing", lambda: is_calm(cluster))
-            settled = holders(cluster.nodes[0])
+            settled, begun_count = holders(cluster.nodes[0]), logged_moves(cluster)
+            expect("the moves so far are logged", begun_count > 0, True)
             time.sleep(OPTIONS.calm)
             expect("nothing moves any more", holders(cluster.nodes[0]), settled)
+            expect("nor has anything moved there and back", logged_moves(cluster), begun_count)
             eventually("nor is anything to", lambda: is_calm(cluster))
         steals.stop()
         read_again(cluster, old)

@@ -25,8 +25,9 @@ use super::outgoing::{ADMISSION_MS_MAX, NotConnected, ask_to_join, probe};
 use crate::config::{Contact, Peer, Peers};
 use crate::tls::Stream;
 
-/// How long a leader tries to reach a node that wants to join, in milliseconds. A name server may learn its name only now.
-const REACH_MS_MAX: u64 = 5_000;
+/// How long a leader tries to reach a node that wants to join, in milliseconds. A name server may learn its name only now, and
+/// a wrong address is to be refused within 5 s.
+const REACH_MS_MAX: u64 = 4_000;
 /// The pause between two attempts, in milliseconds.
 const REACH_PAUSE_MS: u64 = 250;
 /// The pause before all are asked again, in milliseconds.
