@@ -364,7 +364,7 @@ mod tests {
             counts.lines().find_map(|line| line.strip_prefix("read_bytes: ")?.parse::<u64>().ok())
         };
         let before_bytes = asked_bytes()?;
-        assert_eq!(file.read_at(&mut [0], position).unwrap(), 1);
+        assert_eq!(file.read_at(&mut [0], position).ok(), Some(1));
         Some(before_bytes < asked_bytes()?)
     }
 

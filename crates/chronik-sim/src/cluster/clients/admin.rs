@@ -364,7 +364,7 @@ impl Admin {
                 ));
             }
             Asked::Reassign { name, index, target } => {
-                self.reassigned(context, (name, index), target, answer)
+                self.reassigned(context, (name, index), target, answer);
             }
         }
     }
