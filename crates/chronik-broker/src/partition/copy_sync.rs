@@ -38,9 +38,9 @@ impl CopySync {
 }
 
 impl Partition {
-    /// Begins the sync that an answer of `size_bytes` has made due. `high_watermark` is the leader's; `None` for an answer that has cut the
-    /// log or refused the fetch, after which the copy may or may not have all that is committed.
-    pub(super) fn sync_copy(self: &Arc<Self>, high_watermark: Option<Offset>, size_bytes: u64) {
+    /// Begins the sync that an answer of `size_bytes` has made due. `high_watermark` is the leader's; `None` where it is not known whether
+    /// the copy has all that is committed, as after a cut, an error or a restart.
+    pub(crate) fn sync_copy(self: &Arc<Self>, high_watermark: Option<Offset>, size_bytes: u64) {
         let copy = &self.copy_sync;
         if !copy.is_owed.load(Ordering::Acquire) {
             return;
@@ -48,11 +48,14 @@ impl Partition {
         let piece_bytes = copy.piece_bytes.fetch_add(size_bytes, Ordering::AcqRel).saturating_add(size_bytes);
         let end = self.log.log_end_offset();
         let is_piece = high_watermark.is_some_and(|high_watermark| end < high_watermark);
+        // An empty copy ends too: its next record comes as to any replica in sync, and a producer may wait for it.
+        if high_watermark.is_some() && !is_piece {
+            copy.is_owed.store(false, Ordering::Release);
+        }
         if end <= self.log.log_start_offset() {
             return;
         }
         if !is_piece {
-            copy.is_owed.store(high_watermark.is_none(), Ordering::Release);
             copy.awaited_count.fetch_add(1, Ordering::AcqRel);
         } else if piece_bytes < PIECE_BYTES_MIN || copy.is_piece_syncing.swap(true, Ordering::AcqRel) {
             return;
@@ -65,10 +68,12 @@ impl Partition {
                 // The log directory is offline, and the fetch goes on waiting.
                 Err(_) => {}
                 Ok(_) if is_piece => {
-                    partition.log.forget_end(piece_bytes, copy.piece_bytes.load(Ordering::Acquire));
+                    if copy.is_owed.load(Ordering::Acquire) {
+                        partition.log.forget_end(piece_bytes, copy.piece_bytes.load(Ordering::Acquire));
+                    }
                     copy.is_piece_syncing.store(false, Ordering::Release);
                 }
-                // The last piece stays in memory for the consumers at the log's end.
+                // The last pieces stay in memory for the consumers at the log's end.
                 Ok(_) => drop(copy.awaited_count.fetch_sub(1, Ordering::AcqRel)),
             }
         };

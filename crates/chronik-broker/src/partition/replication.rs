@@ -523,8 +523,13 @@ impl Partition {
             self.wake_readers(now, high_watermark);
             self.go_on_after(asked_from, applied)
         });
-        if matches!(applied, Applied::At(_)) {
-            self.sync_copy(leaders_mark, size_bytes);
+        match applied {
+            Applied::At(_) => self.sync_copy(leaders_mark, size_bytes),
+            // The records were appended before the error, and the next fetch tells the leader of them.
+            Applied::Wait { position, .. } if asked_from < position.fetch_offset => {
+                self.sync_copy(None, size_bytes)
+            }
+            Applied::Wait { .. } | Applied::Over => {}
         }
         applied
     }

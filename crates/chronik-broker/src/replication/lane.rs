@@ -104,7 +104,7 @@ impl LaneState {
         self.fetcher.stop(key);
     }
 
-    /// Has another lane follow a partition in place of this one, and wait for the same sync. False where it is not followed here.
+    /// Hands a partition to the lane `next`, which waits for the same sync. False where this lane does not follow the partition.
     pub(super) fn pass_on(&mut self, key: Key, next: &mut Self) -> bool {
         let Some(position) = self.fetcher.position(&key) else { return false };
         next.follow(key, position);

@@ -196,6 +196,13 @@ impl Followers {
             return None;
         }
         let position = self.partitions.fetch_position(topic, index, state.leader_epoch);
+        // The last process may have ended before its sync did, and the first fetch may bring the copy into the ISR.
+        if state.is_copying(self.cluster.node_id())
+            && position.log_start_offset < position.fetch_offset
+            && let Ok(partition) = self.partitions.partition_of(topic, index)
+        {
+            partition.sync_copy(None, 0);
+        }
         self.followed.lock().insert(key, (leader, state.leader_epoch));
         let entry = self.copies.enter(key, state, self.cluster.node_id());
         let Entry::Into(lane) = entry else { return None };

@@ -71,7 +71,7 @@ impl Leaders {
         );
     }
 
-    /// The same in any lane, and with anything about one partition.
+    /// Leader 2 answers the request under way in a lane, with `given` for one partition and no records for the others.
     fn answer_in(&self, lane: Lane, given: &PartitionData) {
         let (session, done) = {
             let mut lanes = self.0.lock();
@@ -157,6 +157,30 @@ fn a_copy_that_is_asked_for_from_its_end_survives_a_loss_of_power() {
         assert_eq!(next_copied(&fixture, &leader), Some(3));
         assert_eq!(end_after_power_loss(fixture, seed), Some(Offset(3)), "seed {seed}");
     }
+}
+
+/// The records are in the page cache, where the next process finds them.
+#[test]
+fn a_copy_is_synced_before_the_first_fetch_of_the_next_process() {
+    let (fixture, leader) = given();
+    leader.answer(1, &record(), 1);
+    let leader = Arc::new(Leaders::default());
+    let fixture = fixture.killed(Arc::clone(&leader) as Arc<dyn PeerClient>);
+    assert!(!leader.asked(2, Lane::Moves).contains(&(1, 1)));
+    fixture.run(Duty::Sync);
+    assert_eq!(next_copied(&fixture, &leader), Some(1));
+    assert_eq!(end_after_power_loss(fixture, 0), Some(Offset(1)));
+}
+
+/// The replica is in sync by then, and the producer of that record waits for its next fetch.
+#[test]
+fn the_first_record_after_an_empty_copy_waits_for_no_sync() {
+    let (fixture, leader) = given();
+    let partition = fixture.partition("moved", 1);
+    leader.answer(1, &Bytes::new(), 0);
+    let first = PartitionData { partition_index: 1, records: Some(record()), ..Default::default() };
+    leader.answer_in(Lane::Newcomers, &first);
+    assert_eq!((partition.log().log_end_offset(), partition.is_syncing()), (Offset(1), false));
 }
 
 /// An answer that cuts the log need not have a high watermark.
