@@ -432,7 +432,31 @@ fn a_node_that_is_to_leave_gives_everything_away() {
     assert!(shares.iter().all(|share| share.1 <= 5), "{shares:?}");
 }
 
-/// Once with copies under way, and once while the removal rests, as one that lacks room does.
+/// Node 5 is due to get its share from all others, and the moves from node 2 would be taken back as soon as they began.
+#[test]
+fn no_replica_goes_to_and_fro_while_a_node_settles_whose_removal_is_taken_back() {
+    let fixture = brokers(4);
+    create(&fixture, "shared", 80);
+    set(&fixture, NODES_LEAVING_CONFIG, "2");
+    join(&fixture, 5);
+    live(&fixture, MINUTE_MS + 5_000, false);
+    apply(&fixture, vec![SetConfig::new(&ConfigResource::BrokerDefault, NODES_LEAVING_CONFIG, None).into()]);
+    live(&fixture, 2_000, false);
+    let epochs = || -> Vec<_> {
+        let image = fixture.image();
+        let partitions = image.topic("shared").unwrap().partitions();
+        partitions.map(|(_, state)| state.partition_epoch).collect()
+    };
+    let before = epochs();
+    live(&fixture, MINUTE_MS / 2, false);
+    assert_eq!(epochs(), before);
+    live(&fixture, 5 * MINUTE_MS, true);
+    let shares = shares(&fixture, &[1, 2, 3, 4, 5]);
+    // 243 replicas.
+    assert!(shares.iter().all(|(held, _)| (48..=49).contains(held)), "{shares:?}");
+}
+
+/// The removal is taken back with copies under way, and while it rests, as a removal that lacks room does.
 #[test]
 fn a_node_whose_removal_is_taken_back_keeps_its_replicas_and_gets_its_share_again() {
     for is_resting in [false, true] {

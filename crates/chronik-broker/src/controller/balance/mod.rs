@@ -15,7 +15,7 @@
 //! next controller goes on where the last one has stopped. Only cancels are in the controller's memory alone: the next controller
 //! begins a cancelled move again.
 //!
-//! No disk is filled for it: brokers say how full theirs are ([`Disks`]). A removal or healing that cannot go on says why ([`Stalls`]).
+//! Balancing fills no disk: brokers say how full theirs are ([`Disks`]). A removal or healing whose moves cannot begin says why ([`Stalls`]).
 
 mod disks;
 mod drift;
@@ -260,6 +260,13 @@ impl State {
         if let Some(cause) = cause {
             return Some(Work::new(cause, true, repair, reports.disks));
         }
+        // A move away from a node that has just returned would be taken back as needless, and planned again.
+        let is_settling = |node: NodeId| {
+            !inputs.states.contains_key(&node) && image.broker(node).is_some_and(|broker| broker.is_active())
+        };
+        if self.events.just_returned(now).any(is_settling) {
+            return None;
+        }
         let Some(&cause) = inputs.causes.first() else {
             return self.plan_for_drift(now, image, &observed, reports);
         };
@@ -490,7 +497,10 @@ impl Controller {
 
     /// Leads partitions back to where they come from.
     fn take_back(self: &Arc<Self>, term: Term, image: &MetadataImage, keys: Vec<Key>) {
-        tracing::info!("{} partitions stay where they are: the node that was gone is back", keys.len());
+        tracing::info!(
+            "{} partitions stay where they are: the node that was gone or was to leave is back",
+            keys.len()
+        );
         self.balance.begun.lock().retain(|key, _| !keys.contains(key));
         let controller = Arc::clone(self);
         let plan = move |image: &MetadataImage, _is_last| {
