@@ -121,6 +121,8 @@ impl FlushQueue {
         }
         let mut synced = SyncedBatch::default();
         for requests in by_log {
+            // The first record of a new topic waits for one sync at most, however many logs are copied.
+            self.identify_queued();
             let Some(first) = requests.first() else { continue };
             let up_to = requests.iter().map(|request| request.up_to).max().unwrap_or(first.up_to);
             let outcome = first.log.sync_up_to(up_to);

@@ -379,6 +379,27 @@ fn flush_messages_asks_for_a_sync_that_moves_the_recovery_point() {
 }
 
 #[test]
+fn a_new_log_is_identified_between_the_syncs_of_one_batch() {
+    let node = Arc::new(Node::new(LogConfig::default()));
+    let open = |name: &str, id| {
+        let partition = TopicPartition::new(name, 0);
+        node.manager.get_or_create(&partition, TopicId(id), Arc::default()).unwrap()
+    };
+    let [first, second, new] = [open("first", 11), open("second", 12), open("new", 13)];
+    let queue = node.manager.flush_queue();
+    queue.set_waker(Box::new(|| {}));
+    let (told, order) = std::sync::mpsc::channel();
+    let (identified, same) = (told.clone(), Arc::clone(&node));
+    let ask = move |_| {
+        same.manager.flush_queue().identify(&new, Box::new(move |_| identified.send("new").unwrap()))
+    };
+    queue.request(&first, Offset(0), Some(Box::new(ask)));
+    queue.request(&second, Offset(0), Some(Box::new(move |_| told.send("second").unwrap())));
+    queue.sync_batch();
+    assert_eq!(order.try_iter().collect::<Vec<_>>(), ["new", "second"]);
+}
+
+#[test]
 fn flush_ms_syncs_old_data() {
     let node = Node::new(LogConfig { flush_ms: Some(500), ..LogConfig::default() });
     let log = node.log();
