@@ -6,6 +6,7 @@ use chronik_metadata::{MetadataImage, MetadataLog as _};
 use chronik_types::NodeId;
 
 use super::effects::node_id;
+use super::node::disk_id;
 use super::world::World;
 
 /// How often a node that is to die does so, at each look.
@@ -67,7 +68,10 @@ impl World {
             }
         }
         match self.nodes[node].whereabouts {
-            Whereabouts::Outside if is_member(&image) => self.nodes[node].whereabouts = Whereabouts::Member,
+            // A node may be taken in and forgotten between two looks.
+            Whereabouts::Outside if is_member(&image) || image.is_removed(disk_id(node_id(node))) => {
+                self.nodes[node].whereabouts = Whereabouts::Member;
+            }
             Whereabouts::Member | Whereabouts::Dead if !is_member(&image) => {
                 // It learns of it as the last of what it is sent, or when it connects to one of the others.
                 let own = self.nodes[node].process.as_ref().map(|process| process.handle.image());

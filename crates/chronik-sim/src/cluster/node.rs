@@ -13,7 +13,7 @@ use chronik_log::{Cleaner, CleanerOptions, CleanerWorker, LogManager, ManagerOpt
 use chronik_metadata::MetadataLog as _;
 use chronik_node::{Duty as NodeDuty, Entry, Exit, NodeParts, OpenMetadata, open_metadata};
 use chronik_raft::{RaftConfig, RaftDriver, RaftHandle};
-use chronik_types::{MonotonicMs, NodeId, Now, TimestampMs, TopicPartition};
+use chronik_types::{DiskId, MonotonicMs, NodeId, Now, TimestampMs, TopicPartition};
 
 use super::clients::SESSION_TIMEOUT_MS;
 use super::effects::{Duty, Effect, Effects, Life, Links, Metadata, Outbox, PeersUp, node_id};
@@ -327,6 +327,11 @@ fn listed(id: NodeId) -> ClusterNode {
     ClusterNode { id, host: first_host(id), kafka_port: 9_092, raft_port: 9_093 }
 }
 
+/// The id of a node's disk, which is never replaced. A removed node is refused by it.
+pub(super) fn disk_id(id: NodeId) -> DiskId {
+    DiskId(id.get().unsigned_abs().into())
+}
+
 fn broker_config(id: NodeId, plan: &Plan) -> BrokerConfig {
     let mut topic_values = BrokerValues::new();
     let mut give = |name: &str, value: String| topic_values.insert(name.to_owned(), value);
@@ -346,6 +351,7 @@ fn broker_config(id: NodeId, plan: &Plan) -> BrokerConfig {
     let cluster_nodes = (0..plan.founder_count).map(node_id).map(listed);
     BrokerConfig {
         node_id: id,
+        disk_id: disk_id(id),
         cluster_nodes: cluster_nodes.collect(),
         cluster_voters_max: voters_max(id),
         reached_at: (first_host(id), 9_092),

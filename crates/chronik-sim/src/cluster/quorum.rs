@@ -2,11 +2,10 @@
 
 use chronik_controller::wanted_voter_count;
 use chronik_metadata::{AdmitNode, CommandBatch, MemberImage, MetadataLog as _};
-use chronik_types::DiskId;
 
 use super::effects::Duty;
 use super::leaving::Whereabouts;
-use super::node::{Process, voters_max};
+use super::node::{Process, disk_id, voters_max};
 use super::world::World;
 
 impl World {
@@ -33,7 +32,7 @@ impl World {
         };
         let member = MemberImage {
             id: node.id,
-            disk_id: DiskId::UNKNOWN,
+            disk_id: disk_id(node.id),
             host: node.host.clone(),
             kafka_port: 9_092,
             raft_port: 9_093,
