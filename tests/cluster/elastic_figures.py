@@ -139,7 +139,7 @@ def start_of_an_empty_node() -> None:
 
 
 def refusal_of_an_unreachable_node() -> None:
-    """Its name is known, and nothing listens there: it binds another address of the loopback."""
+    """The node advertises one address of the loopback, and binds another."""
     with started(3, 1) as cluster:
 
         def refuse(node: Node) -> float:

@@ -98,9 +98,10 @@ def one_of_two_nodes_is_lost_for_good_and_the_other_goes_on() -> None:
         # Another machine takes the place of the lost one.
         lost.stop()
         shutil.rmtree(lost.data_dir)
+        position = lost.log_size()
         lost.spawn()
         cluster.wait_until_ready()
-        eventually("both vote", lambda: last_told(survivor) == ([1, 2], []))
+        eventually("the new node votes", lambda: VOTERS.findall(lost.log_since(position))[-1:] == [("1, 2", "")])
         expect("the new node knows both topics", {"kept", "new"} - set(lost.metadata().topics), set())
         for index in range(3):
             await_same_segments(cluster.nodes, "kept", index)

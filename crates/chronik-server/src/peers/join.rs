@@ -233,12 +233,14 @@ async fn reach(shared: &Shared, about: &About) -> Result<(), Refusal> {
     let Peer { id, host, raft_port, .. } = &about.place;
     let deadline = Instant::now() + Duration::from_millis(REACH_MS_MAX);
     loop {
+        let began = Instant::now();
         let why = match probe(shared, &about.place).await {
             Ok(found) if found == about.disk_id => return Ok(()),
             Ok(_) => "another node is there".to_owned(),
             Err(error) => error.to_string(),
         };
-        if deadline <= Instant::now() {
+        // No attempt begins that would end after the deadline, if it takes as long as the last.
+        if deadline <= Instant::now() + Duration::from_millis(REACH_PAUSE_MS) + began.elapsed() {
             let text = format!(
                 "node {} of the cluster does not reach node {id} at {host}:{raft_port} ({why}); set CHRONIK_ADVERTISE on node \
                  {id}, or its entry in CHRONIK_CLUSTER_PEERS, to an address at which the others find it",
