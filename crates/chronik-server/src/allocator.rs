@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 const FRAME_BYTES_MIN: usize = 128 << 10;
 /// How many frames a block stands for. Twice as many are kept.
 const FRAMES_IN_BLOCK: usize = 4;
-/// The threshold holds for every thread and never falls, so each may keep twice this. Clients send 1 MB at most by default.
+/// The threshold holds for every thread and never falls, so each may keep twice this, or twice a larger frame. Clients send 1 MB at most by default.
 const BLOCK_BYTES_MAX: usize = 8 << 20;
 
 /// The largest block so far.

@@ -25,7 +25,7 @@ pub struct MetadataThread {
     pub health: Arc<Health>,
     /// The lock of the directory; it is given back when the thread ends.
     pub lock: Box<dyn DiskLock>,
-    /// Ends the process after a forced recovery of another node, which is no defect of this one.
+    /// Ends the process after a forced recovery of another node, which is no defect of this node.
     pub on_superseded: OnFailure,
 }
 
