@@ -46,6 +46,12 @@ impl Checkers {
                         if self.has_deleted(*member, topic.id) {
                             return None;
                         }
+                        // The same holds for a member that a later state has dropped: all processes that applied it may have ended.
+                        let later =
+                            (topic.id, index, state.partition_epoch.get())..=(topic.id, index, i32::MAX);
+                        if self.partitions.range(later).any(|(_, later)| !later.replicas.contains(member)) {
+                            return None;
+                        }
                         // Nor is it known yet what a process has that had no room to recover its log.
                         if process.logs.failed().iter().any(|(failed, _)| *failed == name) {
                             return None;
