@@ -154,19 +154,19 @@ fn torn_transactions_bite() {
     for (known, sabotage, words) in [
         (0, Sabotage::HideAborts, "is read"),
         (0, Sabotage::ReadUndecided, "is read"),
-        (0, Sabotage::TurnMarkers, "was read"),
+        (2, Sabotage::TurnMarkers, "was read"),
         (0, Sabotage::NameOldAborts, "was read"),
         (0, Sabotage::TellOldStableOffsets, "went back"),
-        (14, Sabotage::RepeatMarkers, "was read"),
-        (2, Sabotage::TakeNewestEpoch, "its producer had been replaced"),
-        (17, Sabotage::AcknowledgeLostCommits, "was committed, and another one was read, or none"),
+        (10, Sabotage::RepeatMarkers, "was read"),
+        (4, Sabotage::TakeNewestEpoch, "its producer had been replaced"),
+        (25, Sabotage::AcknowledgeLostCommits, "was committed, and another one was read, or none"),
         (0, Sabotage::CountAbortedOffsets, "was read"),
         (0, Sabotage::LoseAbortIndexes, "cannot be read"),
     ] {
         bites_where(&options, known, sabotage, &[], Rule::Transactions, words);
     }
     for (known, sabotage) in
-        [(10, Sabotage::LoseMarkers), (8, Sabotage::AdmitRefused), (62, Sabotage::ForgetOpenTransactions)]
+        [(7, Sabotage::LoseMarkers), (8, Sabotage::AdmitRefused), (28, Sabotage::ForgetOpenTransactions)]
     {
         bites_where(&options, known, sabotage, &[], Rule::Convergence, "what is decided in copies");
     }
@@ -178,14 +178,14 @@ fn what_is_missing_bites_where_logs_are_compacted() {
     let compacted = Options { compacted: true, ..Options::default() };
     for (known, sabotage, faults, rule, words) in [
         (
-            2,
+            57,
             Sabotage::LyingDisk,
             &[Fault::PowerLoss][..],
             Rule::Acknowledged,
             "was acknowledged, and None is there",
         ),
         (3, Sabotage::SkipRecords, &[], Rule::Skips, "is the last of its key, and was passed over"),
-        (3, Sabotage::StoreOtherBytes, &[], Rule::SameBytes, "holds"),
+        (2, Sabotage::StoreOtherBytes, &[], Rule::SameBytes, "holds"),
     ] {
         bites_where(&compacted, known, sabotage, faults, rule, words);
     }
@@ -215,25 +215,25 @@ macro_rules! sabotages {
 }
 
 sabotages! {
-    lost_records_bite at 0: LyingDisk under PowerLoss breaks Acknowledged "was acknowledged, and None is there";
+    lost_records_bite at 74: LyingDisk under PowerLoss breaks Acknowledged "was acknowledged, and None is there";
     forgotten_unclean_ends_bite at 161: ForgetUncleanEnds under PowerLoss | Pause | Shutdown breaks Acknowledged "is there";
     acknowledged_refusals_bite at 0: AcknowledgeRefused breaks Acknowledged "is nowhere";
     refusals_told_as_known_bite at 0: CallRefusedKnown breaks Acknowledged "is nowhere";
     deletions_bite at 2: DeleteUnasked breaks Acknowledged "nobody has deleted that much";
     deletions_elsewhere_bite at 2: DeleteElsewhere breaks Acknowledged "nobody has deleted that much";
     deletions_of_topics_bite at 0: DeleteTopicsUnasked breaks Acknowledged "were asked for, and";
-    two_values_bite at 161: ForgetUncleanEnds under PowerLoss | Pause | Shutdown breaks OneValue "was Value";
+    two_values_bite at 19: ForgetUncleanEnds under PowerLoss | Pause | Shutdown breaks OneValue "was Value";
     other_values_for_late_readers_bite at 0: GiveOthersLate breaks OneValue "is read there";
     records_of_other_topics_bite at 0: WriteToAnotherTopic breaks OneValue "which was written to another topic";
     doubled_records_bite at 2: ForgetProducers breaks Order "comes after its record";
-    records_sent_twice_bite at 20: SendTwice breaks Order "and again at";
+    records_sent_twice_bite at 2: SendTwice breaks Order "and again at";
     missing_sequences_bite at 13: AcknowledgeRefused breaks Order "is refused with";
     shared_producer_ids_bite at 1: GiveIdsAgain breaks Order "was given to two producers";
     skipped_records_bite at 0: SkipRecords breaks Skips "was to come";
     skipped_records_bite_where_bits_flip at 0: SkipRecords under FlipRead breaks Skips "was to come";
     unread_deletions_bite at 2: DeleteUnasked breaks Skips "nobody has deleted that much";
     records_gone_after_they_were_read_bite at 79: LyingDisk under PowerLoss breaks Skips "what was read is gone";
-    old_watermarks_bite at 19: TellOldWatermarks breaks Watermarks "the high watermark went back";
+    old_watermarks_bite at 5: TellOldWatermarks breaks Watermarks "the high watermark went back";
     uncommitted_reads_bite at 0: TellOldWatermarks breaks Watermarks "was read";
     old_beginnings_bite at 17: TellOldBeginnings breaks Watermarks "the log's beginning went back";
     acknowledgements_ahead_bite at 0: AcknowledgeAhead breaks InSync;
@@ -243,11 +243,11 @@ sabotages! {
     a_foreign_isr_bites at 0: SeeForeignIsr breaks Images "who is no replica";
     a_closed_way_back_bites at 0: SeeClosedWay breaks Images "the way there or back is not open";
     a_return_in_one_epoch_bites at 0: SeeReturnInOneEpoch breaks Images "in which it was dropped";
-    copies_that_are_counted_on_bite at 2: SeeEligibleCopy breaks Images "who is still being sent the log";
+    copies_that_are_counted_on_bite at 0: SeeEligibleCopy breaks Images "who is still being sent the log";
     early_ends_of_moves_bite at 2: SeeEarlyFinish breaks Images "below its minimum";
     other_targets_bite at 2: MoveElsewhere breaks Moves "its last acknowledged target";
     copies_that_are_not_synced_bite at 14: LyingDisk breaks Moves "on its disk up to";
-    logs_deleted_by_replay_bite at 5: DeleteByReplay breaks InSync;
+    logs_deleted_by_replay_bite at 0: DeleteByReplay breaks InSync;
     a_leader_out_of_the_isr_bites at 0: SeeLeaderOutOfIsr breaks Images "the leader is not in sync";
     shared_topic_ids_bite at 0: GiveTopicIdsAgain breaks Images "was made with the id";
     changed_entries_bite at 0: ChangeEntries breaks Images "have applied the same and differ";
@@ -260,20 +260,20 @@ sabotages! {
     old_epochs_bite at 0: AgeBatches breaks Logs "follows offset";
     torn_logs_bite at 0: TearLogs breaks Logs "ends within a batch";
     lost_first_segments_bite at 0: LoseFirstSegments breaks Logs "follows offset None";
-    ignored_failed_syncs_bite at 102: IgnoreFailedSyncs breaks FailedSync;
+    ignored_failed_syncs_bite at 23: IgnoreFailedSyncs breaks FailedSync;
     forgotten_commits_bite at 1: ForgetCommits breaks Commits;
     partitions_of_two_owners_bite at 1: AssignTwice breaks Groups "belongs to";
-    old_generations_bite at 17: TellOldGenerations breaks Groups "is told what it owns";
+    old_generations_bite at 75: TellOldGenerations breaks Groups "is told what it owns";
     commits_of_old_generations_bite at 2: TellOldGenerations breaks Groups "commits";
     forgotten_commits_of_members_bite at 2: ForgetGroupCommits breaks Groups "is told";
     forgotten_last_commits_of_members_bite at 2: ForgetLastGroupCommits breaks Groups "is told";
     nodes_that_never_start_bite at 0: StartApart breaks Convergence "does not serve";
-    nodes_that_never_meet_bite at 6: NeverHeal breaks Convergence "in sync at";
-    producers_without_an_answer_bite at 13: AcknowledgeRefused breaks Convergence "waits for answers";
+    nodes_that_never_meet_bite at 0: NeverHeal breaks Convergence "in sync at";
+    producers_without_an_answer_bite at 2: AcknowledgeRefused breaks Convergence "waits for answers";
     partitions_without_an_owner_bite at 2: AssignNever breaks Convergence "have an owner";
     leaders_that_do_not_come_back_bite at 1: StopControllers under Pause | CutNode breaks Convergence "is led by";
     logs_that_wait_for_room_bite at 19: StopMaintenance under DiskFull | PowerLossAll breaks Convergence "in sync at";
-    rotten_records_bite at 1: StopScrubbers under Rot breaks Convergence "has not repaired its disk";
+    rotten_records_bite at 0: StopScrubbers under Rot breaks Convergence "has not repaired its disk";
     ends_that_nobody_hears_of_bite at 0: TellFollowersOldWatermarks breaks Convergence "high watermarks and ends";
     unread_records_bite at 0: HideLastRecords breaks Convergence "is read up to";
     panics_bite at 0: Panic breaks Panic "panic: sabotage";
@@ -283,6 +283,6 @@ sabotages! {
     duties_without_a_pause_bite at 0: NeverWait breaks Panic "goes round in circles";
     refused_producers_bite at 4: TellErrors breaks Errors "producer";
     refused_fetches_bite at 1: TellErrors breaks Errors "a fetch of";
-    refused_members_bite at 39: TellErrors breaks Errors "of group";
+    refused_members_bite at 187: TellErrors breaks Errors "of group";
     unasked_answers_bite at 0: AnswerUnasked breaks Errors "was not asked for";
 }
