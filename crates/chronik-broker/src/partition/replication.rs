@@ -527,7 +527,7 @@ impl Partition {
             Applied::At(_) => self.sync_copy(leaders_mark, size_bytes),
             // The records were appended before the error, and the next fetch tells the leader of them.
             Applied::Wait { position, .. } if asked_from < position.fetch_offset => {
-                self.sync_copy(None, size_bytes)
+                self.sync_copy(None, size_bytes);
             }
             Applied::Wait { .. } | Applied::Over => {}
         }

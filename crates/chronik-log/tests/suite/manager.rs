@@ -391,7 +391,7 @@ fn a_new_log_is_identified_between_the_syncs_of_one_batch() {
     let (told, order) = std::sync::mpsc::channel();
     let (identified, same) = (told.clone(), Arc::clone(&node));
     let ask = move |_| {
-        same.manager.flush_queue().identify(&new, Box::new(move |_| identified.send("new").unwrap()))
+        same.manager.flush_queue().identify(&new, Box::new(move |_| identified.send("new").unwrap()));
     };
     queue.request(&first, Offset(0), Some(Box::new(ask)));
     queue.request(&second, Offset(0), Some(Box::new(move |_| told.send("second").unwrap())));
