@@ -432,6 +432,25 @@ fn a_node_that_is_to_leave_gives_everything_away() {
     assert!(shares.iter().all(|share| share.1 <= 5), "{shares:?}");
 }
 
+/// Node 4 is gone before its removal is asked for, so the removal changes no input of the plan that is under way.
+#[test]
+fn a_plan_under_way_does_not_wait_for_a_copy_to_a_dead_node_that_is_removed() {
+    let fixture = brokers(4);
+    create(&fixture, "shared", 20);
+    fence(&fixture, 4);
+    live(&fixture, 20 * MINUTE_MS, true);
+    join(&fixture, 5);
+    live(&fixture, MINUTE_MS + 5_000, false);
+    create(&fixture, "other", 1);
+    reassign(&fixture, "other", Some(&[1, 2, 3]));
+    live(&fixture, 5_000, false);
+    reassign(&fixture, "other", Some(&[1, 2, 4]));
+    live(&fixture, 5_000, false);
+    set(&fixture, NODES_LEAVING_CONFIG, "4");
+    live(&fixture, 5 * MINUTE_MS, true);
+    assert_eq!((fixture.image().moving_count(), shares(&fixture, &[4])), (0, vec![(0, 0)]));
+}
+
 /// Node 5 is due to get its share from all others, and the moves from node 2 would be taken back as soon as they began.
 #[test]
 fn no_replica_goes_to_and_fro_while_a_node_settles_whose_removal_is_taken_back() {

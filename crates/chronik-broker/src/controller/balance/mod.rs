@@ -211,7 +211,14 @@ impl State {
         }
         self.obstacle = None;
         let begun = work.begin(image);
-        let is_moving = image.moving().any(|(_, _, state)| !is_moved_by_operator(state) && can_move(state));
+        // A copy to a node that is gone never ends: the next plan finds another node.
+        let is_in_vain = |state: &PartitionImage| {
+            let mut gone = inputs.states.iter().filter(|(_, state)| **state == NodeState::Gone);
+            gone.any(|(node, _)| state.is_copying(*node))
+        };
+        let is_moving = image
+            .moving()
+            .any(|(_, _, state)| !is_moved_by_operator(state) && can_move(state) && !is_in_vain(state));
         if !begun.is_empty() || is_moving || work.waiting_count() > 0 {
             return Some(begun);
         }
