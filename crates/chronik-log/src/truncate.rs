@@ -170,8 +170,14 @@ impl Log {
         self.high_watermark.fetch_max(offset, Ordering::AcqRel);
         self.recovery_point.fetch_max(offset, Ordering::AcqRel);
         let mut epochs = self.view.lock().epochs.clone();
-        if epochs.truncate_from_start(offset) {
+        let epoch_count = epochs.entries().len();
+        epochs.truncate_from_start(offset);
+        if epochs.entries().len() < epoch_count {
             self.store_or_owe_epochs(writer, epochs)?;
+        } else {
+            // The file may go on saying that epoch 3 begins at 0 where the log begins at 500: each recovery cuts the epochs to the log's
+            // start. Replacing it can wait for the disk, and appends would wait too.
+            self.view.lock().epochs = epochs;
         }
         self.dir.mark_changed();
         Ok(())

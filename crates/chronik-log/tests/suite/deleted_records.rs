@@ -2,7 +2,7 @@
 
 use crate::common::compaction::*;
 use crate::common::*;
-use chronik_disk::{Crash, SimDisk};
+use chronik_disk::{Crash, Fault, FaultRule, Operation, SimDisk};
 use chronik_types::Offset;
 
 /// What happens between the deletion and the loss of power.
@@ -12,6 +12,22 @@ struct Before {
     checkpoint_count: u64,
     is_synced: bool,
     ends_well: bool,
+}
+
+/// Followers move their start after each retention of the leader, on the thread whose fetches producers wait for.
+#[test]
+fn a_start_that_moves_within_an_epoch_replaces_no_file() {
+    let node = filed_on(SimDisk::new(), small_segments(), "boot 0");
+    let log = node.log();
+    append_values(&log, 60);
+    log.set_high_watermark(log.log_end_offset());
+    node.disk.inject(FaultRule::always(Operation::Rename, "leader-epoch-checkpoint", Fault::Io));
+    assert_eq!(log.delete_records(Offset(50)).unwrap(), Offset(50));
+    node.disk.clear_faults();
+    drop(log);
+    let node = node.restart(Crash::Process, "boot 0");
+    let log = node.log();
+    assert_eq!((log.log_start_offset(), all_records(&log, 50, 1000).len()), (Offset(50), 10));
 }
 
 /// Records are deleted before their segments were ever synced, and before these are gone the process may be killed. What its
