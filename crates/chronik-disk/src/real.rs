@@ -384,7 +384,11 @@ mod tests {
             page_cache::settle();
             [PART / 2, PART + PART / 2].map(|position| asks_the_disk(&*file, position))
         };
-        let forget_first = || file.forget(0, PART);
+        let forget_first = || {
+            // An empty range is nothing, where `posix_fadvise` takes it for all the rest of the file.
+            file.forget(0, 0);
+            file.forget(0, PART);
+        };
         let read_second = || {
             file.forget(0, 2 * PART);
             file.read_ahead(PART, PART);
