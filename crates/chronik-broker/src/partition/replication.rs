@@ -42,6 +42,13 @@ pub(crate) struct LeaderAnswer {
     pub(crate) records: Bytes,
 }
 
+impl LeaderAnswer {
+    /// Whether the leader has served the fetch: it has neither refused it nor found that the logs diverge.
+    pub(crate) fn is_told(&self) -> bool {
+        self.error.is_none() && self.diverging.is_none()
+    }
+}
+
 /// Where a follower stands after an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Applied {
@@ -507,8 +514,8 @@ impl Partition {
 
     /// Takes in what the leader answered.
     pub(crate) fn apply_answer(self: &Arc<Self>, now: Now, answer: LeaderAnswer) -> Applied {
-        let is_told = answer.error.is_none() && answer.diverging.is_none();
-        let (asked_from, leaders_mark) = (answer.fetched_from, is_told.then_some(answer.high_watermark));
+        let (asked_from, leaders_mark) =
+            (answer.fetched_from, answer.is_told().then_some(answer.high_watermark));
         let size_bytes = answer.records.len() as u64;
         let high_watermark = self.high_watermark();
         let apply = || {

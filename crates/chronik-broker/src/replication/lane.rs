@@ -317,7 +317,7 @@ impl Followers {
             let answer = answer_of(asked, data);
             let high_watermark = answer.high_watermark;
             let size_bytes = answer.records.len();
-            let is_told = answer.error.is_none() && answer.diverging.is_none();
+            let is_told = answer.is_told();
             let is_caught_up = is_told && answer.records.is_empty() && high_watermark <= asked.fetch_offset;
             let (topic_id, index) = key;
             let Some(topic) = image.topic_by_id(topic_id) else { continue };
