@@ -132,6 +132,10 @@ fn set(fixture: &Fixture, name: &str, value: &str) {
     apply(fixture, vec![SetConfig::new(&ConfigResource::BrokerDefault, name, Some(value.to_owned())).into()]);
 }
 
+fn unset(fixture: &Fixture, name: &str) {
+    apply(fixture, vec![SetConfig::new(&ConfigResource::BrokerDefault, name, None).into()]);
+}
+
 fn fence(fixture: &Fixture, id: i32) {
     fixture.metadata.hear(LivenessChange::Gone { node: NodeId(id) });
 }
@@ -459,7 +463,7 @@ fn no_replica_goes_to_and_fro_while_a_node_settles_whose_removal_is_taken_back()
     set(&fixture, NODES_LEAVING_CONFIG, "2");
     join(&fixture, 5);
     live(&fixture, MINUTE_MS + 5_000, false);
-    apply(&fixture, vec![SetConfig::new(&ConfigResource::BrokerDefault, NODES_LEAVING_CONFIG, None).into()]);
+    unset(&fixture, NODES_LEAVING_CONFIG);
     live(&fixture, 2_000, false);
     let epochs = || -> Vec<_> {
         let image = fixture.image();
@@ -494,10 +498,7 @@ fn a_node_whose_removal_is_taken_back_keeps_its_replicas_and_gets_its_share_agai
             || -> Vec<bool> { lists(&fixture, "shared").iter().map(|list| list.contains(&2)).collect() };
         let before = held();
         assert!((1..45).contains(&shares(&fixture, &[2])[0].0), "the removal is midway");
-        apply(
-            &fixture,
-            vec![SetConfig::new(&ConfigResource::BrokerDefault, NODES_LEAVING_CONFIG, None).into()],
-        );
+        unset(&fixture, NODES_LEAVING_CONFIG);
         set(&fixture, "cluster.balance.enabled", "true");
         live(&fixture, LOOK_MS, false);
         live(&fixture, MINUTE_MS - 5_000, true);
