@@ -30,7 +30,7 @@ impl Log {
     /// Lets the kernel forget the `len_bytes` before the last `kept_bytes` of the log. The last page always stays until the next call:
     /// an append would wait for the disk to read it again.
     pub fn forget_end(&self, len_bytes: u64, kept_bytes: u64) {
-        // The kernel keeps a page of which one byte lies outside the range.
+        // The active segment's last byte stays outside the range, so the page cache keeps that segment's last page.
         let mut kept_bytes = kept_bytes.max(1);
         let mut left_bytes = len_bytes.saturating_add(PAGE_BYTES_MAX);
         let mut parts: Vec<(i64, u64, u64)> = Vec::new();

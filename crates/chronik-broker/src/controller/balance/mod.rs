@@ -235,7 +235,7 @@ impl State {
         }
     }
 
-    /// Leaves partitions to the operator who has taken them over, and plans for them again after the next event.
+    /// The controller plans no move of a partition that an operator has reassigned or cancelled, until the next event of a node.
     fn leave_alone(&mut self, taken_over: Vec<Key>) {
         if self.events.take_new_event() && !self.left_alone.is_empty() {
             self.left_alone.clear();
