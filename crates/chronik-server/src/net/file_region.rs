@@ -72,8 +72,9 @@ pub(crate) fn read_now(file: &dyn DiskFile, buffer: &mut [u8], position: u64) ->
 
     if let Some(fd) = descriptor(file) {
         match preadv2(fd, &mut [IoSliceMut::new(buffer)], position, ReadWriteFlags::NOWAIT) {
+            // Linux 5.9 and 5.10 give no bytes for a cold page too, so only a read that waits can tell the end of a file.
+            Ok(0) | Err(Errno::AGAIN) => return Ok(Reading::Cold),
             Ok(read) => return Ok(Reading::Read(read)),
-            Err(Errno::AGAIN) => return Ok(Reading::Cold),
             // The file system cannot tell; then a bounded wait it is.
             Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL | Errno::INTR) => {}
             Err(error) => return Err(error.into()),
