@@ -1,4 +1,4 @@
-//! Disks over other disks: what a test or a simulation has go otherwise, and nothing else of the disk below.
+//! Disks over other disks: a layer changes single calls, and passes the others on to the disk below.
 
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -37,8 +37,7 @@ pub trait DiskLayer: Send + Sync + 'static {
     }
 }
 
-/// A file that passes everything on to the one below, but for what it defines itself. It has no descriptor, through which
-/// it could be read past it.
+/// A file that passes everything on to the one below, but for what it defines itself.
 pub trait FileLayer: Send + Sync + 'static {
     /// The file below.
     fn below(&self) -> &dyn DiskFile;
@@ -71,6 +70,11 @@ pub trait FileLayer: Send + Sync + 'static {
     /// See [`DiskFile::sync_data`].
     fn sync_data(&self) -> io::Result<()> {
         self.below().sync_data()
+    }
+
+    /// See [`DiskFile::raw_fd`]. There is none unless the layer gives one: through it the file is read past the layer.
+    fn raw_fd(&self) -> Option<i32> {
+        None
     }
 }
 
@@ -155,5 +159,9 @@ impl<F: FileLayer> DiskFile for F {
 
     fn read_ahead(&self, offset_bytes: u64, len_bytes: u64) {
         FileLayer::read_ahead(self, offset_bytes, len_bytes);
+    }
+
+    fn raw_fd(&self) -> Option<i32> {
+        FileLayer::raw_fd(self)
     }
 }

@@ -22,6 +22,7 @@ pub mod process;
 mod quorum;
 mod race;
 mod replica_client;
+mod runtime_disk;
 pub mod signals;
 pub mod system;
 pub mod threads;

@@ -32,6 +32,7 @@ use crate::peers::{Disagreement, Identity, PeerLinks, PeerNetwork};
 use crate::process::{self, ClusterContext, Context, NotReady, OnFailure};
 use crate::race::{Either, race};
 use crate::replica_client::{Prover, ReplicaClient};
+use crate::runtime_disk::RuntimeDisk;
 use crate::system;
 use crate::threads::{
     MetadataThread, OnPanic, Waker, Worker, start_cleaner, start_metadata, start_passwords, start_token_keys,
@@ -114,7 +115,7 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
         cluster,
         loggers,
     } = context;
-    let disk: Arc<dyn Disk> = Arc::new(RealDisk);
+    let disk: Arc<dyn Disk> = Arc::new(RuntimeDisk(RealDisk));
     let data_dir = config.data_dir.clone();
     let mut broker_config = config.broker(kafka_port);
 

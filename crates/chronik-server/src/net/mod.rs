@@ -23,6 +23,7 @@ mod service;
 pub use budget::{Admission, Budget, Lease, SMALL_FRAME_BYTES_MAX};
 pub use creation_rate::CreationRate;
 pub use entrance::{Entrance, Mechanisms};
+pub(crate) use file_region::{Reading, read_now};
 pub use limits::*;
 pub(crate) use listener::canonical;
 pub use listener::{BindError, Gauges, Listener, Socket, SocketOptions, bind};
