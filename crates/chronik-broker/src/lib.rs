@@ -55,7 +55,7 @@ pub use last_life::{LastLife, PreviousLife};
 pub use login::{TokenCheck, Worker};
 pub use partitions::Partitions;
 pub use replication::{
-    BoundsTold, Followers, Lane, NoPeerClient, PartitionBounds, PeerAnswer, PeerClient, PeerError,
+    BoundsTold, Followers, IdleGauge, Lane, NoPeerClient, PartitionBounds, PeerAnswer, PeerClient, PeerError,
     is_from_node,
 };
 pub use reply::{Reply, Responder, Response, ResponsePart};

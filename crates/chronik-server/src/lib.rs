@@ -10,6 +10,7 @@ pub mod events;
 mod foreign;
 pub mod health;
 pub mod http;
+mod idle_cores;
 mod log_output;
 pub mod loggers;
 pub mod logging;

@@ -33,10 +33,10 @@ use crate::process::{self, ClusterContext, Context, NotReady, OnFailure};
 use crate::race::{Either, race};
 use crate::replica_client::{Prover, ReplicaClient};
 use crate::runtime_disk::RuntimeDisk;
-use crate::system;
 use crate::threads::{
     MetadataThread, OnPanic, Waker, Worker, start_cleaner, start_metadata, start_passwords, start_token_keys,
 };
+use crate::{idle_cores, system};
 
 /// How often a node that waits for its cluster looks again, in milliseconds.
 const READY_CHECK_MS: u64 = 20;
@@ -226,6 +226,7 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
 
     let (passwords, password_worker) = start_passwords(Arc::clone(&on_panic))?;
     broker.set_password_worker(passwords);
+    broker.followers.set_idle_gauge(idle_cores::gauge());
     if let Some(settings) = config.token_settings() {
         broker.set_token_check(start_token_keys(settings)?);
     }

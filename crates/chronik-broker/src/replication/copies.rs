@@ -111,6 +111,23 @@ impl Copies {
         if COPIES_MAX <= copies.under_way.len() { None } else { copies.take_first() }
     }
 
+    /// How many bytes of an answer with `record_count` records have brought a copy nearer to the end of its log than it ever was.
+    /// A copy that lacked 900 records, gets 100 in 1 MB and lacks 840 then has gained 0.6 MB: the writers have added the rest.
+    pub(super) fn gained_bytes(
+        &self,
+        key: &Key,
+        size_bytes: u64,
+        record_count: i64,
+        missing_records: i64,
+    ) -> u64 {
+        let copies = self.0.lock();
+        let Some(progress) = copies.under_way.get(key) else { return 0 };
+        let gained_count = progress.missing_records.saturating_sub(missing_records).min(record_count);
+        let [gained_count, record_count] =
+            [gained_count, record_count].map(|count| u64::try_from(count).unwrap_or(0));
+        size_bytes.saturating_mul(gained_count).checked_div(record_count).unwrap_or(0)
+    }
+
     /// Whether a copy lacks as many records as long before. It is said again after the same time.
     fn loses_ground(&self, now: MonotonicMs, key: &Key, missing_records: i64) -> bool {
         let mut copies = self.0.lock();
@@ -197,7 +214,7 @@ impl Followers {
                     FREE_BYTES_ENOUGH / 1_000_000_000
                 );
             }
-            state.hold_copies(|_| Some(now.plus_ms(ROOM_CHECK_MS)));
+            state.hold_copies(|_, _| Some(now.plus_ms(ROOM_CHECK_MS)));
         }
     }
 
@@ -279,6 +296,21 @@ mod tests {
         copies.forget(&key(0));
         copies.leave(&key(2));
         assert_eq!(copies.enter(key(0), &moving(3), own), now, "it went and comes back");
+    }
+
+    #[test]
+    fn a_copy_gains_what_the_writers_have_not_added() {
+        let copies = Copies::default();
+        copies.enter(key(0), &moving(3), NodeId(4));
+        let gained = |record_count, missing| copies.gained_bytes(&key(0), 1_000_000, record_count, missing);
+        assert_eq!(gained(100, 900), 1_000_000, "the first answer");
+        copies.loses_ground(MonotonicMs(0), &key(0), 900);
+        assert_eq!([800, 840, 900, 950].map(|missing| gained(100, missing)), [1_000_000, 600_000, 0, 0]);
+        assert_eq!(
+            [0, -5].map(|record_count| gained(record_count, 800)),
+            [0, 0],
+            "nothing came, or the log was cut"
+        );
     }
 
     #[test]

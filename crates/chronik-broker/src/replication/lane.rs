@@ -38,6 +38,8 @@ pub(super) struct LaneState {
     behind: BTreeSet<Key>,
     /// Those that are copied no faster than is allowed until they have had everything once, and how fast that is.
     pub(super) copies: BTreeMap<Key, Rates>,
+    /// Those of the copies whose last records have brought them no nearer to the end of the log than they were before.
+    not_gaining: BTreeSet<Key>,
     pub(super) rates_known_at: Option<MonotonicMs>,
     /// Those of which nothing is asked for until what there is has been synced.
     syncing: BTreeSet<Key>,
@@ -56,6 +58,7 @@ impl LaneState {
         self.caught_up.remove(&key);
         self.behind.remove(&key);
         self.copies.remove(&key);
+        self.not_gaining.remove(&key);
         self.syncing.remove(&key);
         self.fetcher.follow(key, position);
     }
@@ -66,10 +69,19 @@ impl LaneState {
         self.copies.insert(key, rates);
     }
 
-    /// Leaves copies alone until the time that each one's rates give.
-    pub(super) fn hold_copies(&mut self, until: impl Fn(&Rates) -> Option<MonotonicMs>) {
+    /// Notes whether the last records of a copy have brought it nearer to the end of the log.
+    pub(super) fn note_gain(&mut self, key: Key, has_gained: bool) {
+        if has_gained {
+            self.not_gaining.remove(&key);
+        } else if self.copies.contains_key(&key) {
+            self.not_gaining.insert(key);
+        }
+    }
+
+    /// Leaves each copy alone until the time that `until` gives for its rates, and for whether it gains ground.
+    pub(super) fn hold_copies(&mut self, until: impl Fn(&Rates, bool) -> Option<MonotonicMs>) {
         for (key, rates) in &self.copies {
-            if let Some(until) = until(rates) {
+            if let Some(until) = until(rates, !self.not_gaining.contains(key)) {
                 self.fetcher.delay(key, until);
             }
         }
@@ -100,6 +112,7 @@ impl LaneState {
         self.caught_up.remove(key);
         self.behind.remove(key);
         self.copies.remove(key);
+        self.not_gaining.remove(key);
         self.syncing.remove(key);
         self.fetcher.stop(key);
     }
@@ -316,7 +329,7 @@ impl Followers {
             let Some(asked) = state.lock().fetcher.told(&key) else { continue };
             let answer = answer_of(asked, data);
             let high_watermark = answer.high_watermark;
-            let size_bytes = answer.records.len();
+            let size_bytes = answer.records.len() as u64;
             let is_told = answer.is_told();
             let is_caught_up = is_told && answer.records.is_empty() && high_watermark <= asked.fetch_offset;
             let (topic_id, index) = key;
@@ -335,6 +348,16 @@ impl Followers {
                 }
             };
             let is_syncing = self.partitions.is_syncing(key);
+            let end = match &applied {
+                Applied::At(position) => position.fetch_offset.get(),
+                Applied::Wait { .. } | Applied::Over => asked.fetch_offset.get(),
+            };
+            let missing = high_watermark.get().saturating_sub(end);
+            if lane == Lane::Moves && 0 < size_bytes {
+                let record_count = end.saturating_sub(asked.fetch_offset.get());
+                let gained_bytes = self.copies.gained_bytes(&key, size_bytes, record_count, missing);
+                self.count_gained(now.monotonic, &state, key, gained_bytes);
+            }
             let mut state = state.lock();
             self.count_copied(now.monotonic, &image, &mut state, &key, size_bytes);
             if is_syncing {
@@ -350,8 +373,6 @@ impl Followers {
                             state.behind.insert(key);
                             state.caught_up.remove(&key);
                             if lane == Lane::Moves {
-                                let missing =
-                                    high_watermark.get().saturating_sub(position.fetch_offset.get());
                                 self.tell_lost_ground(now.monotonic, &image, key, missing);
                             }
                         }

@@ -3,6 +3,7 @@
 mod bounds;
 mod copies;
 mod disk_use;
+mod headroom;
 mod lane;
 mod peer;
 mod repair;
@@ -25,9 +26,11 @@ use crate::partitions::Partitions;
 use crate::timers::Expire;
 
 pub use bounds::{BoundsTold, PartitionBounds};
+pub use headroom::IdleGauge;
 pub use peer::{Lane, NoPeerClient, PeerAnswer, PeerClient, PeerError};
 
 use copies::{Copies, Entry};
+use headroom::Headroom;
 use lane::LaneState;
 pub(crate) use peer::QUESTION_LANES;
 pub(crate) use repair::Repairs;
@@ -62,6 +65,7 @@ pub struct Followers {
     lanes: Mutex<BTreeMap<(NodeId, Lane), SharedLane>>,
     unreached: Unreached,
     throttle: Throttle,
+    headroom: Headroom,
     copies: Copies,
 }
 
@@ -85,8 +89,15 @@ impl Followers {
             lanes: Mutex::default(),
             unreached: Unreached::default(),
             throttle: Throttle::default(),
+            headroom: Headroom::default(),
             copies: Copies::default(),
         }
+    }
+
+    /// Sets the gauge by which copies slow down on busy cores; without one they keep their rate. Only the first call counts.
+    pub fn set_idle_gauge(&self, gauge: IdleGauge) {
+        let is_first = self.headroom.set_gauge(gauge);
+        debug_assert!(is_first, "a broker belongs to one process");
     }
 
     fn lane(&self, leader: NodeId, lane: Lane) -> SharedLane {

@@ -42,6 +42,8 @@ pub(super) enum Account {
     Received,
     /// That of a leader, which sends them here.
     Sent(NodeId),
+    /// That of this broker's cores, for the ground that copies gain (`headroom.rs`). Kafka's throttles have no such account.
+    Cores,
 }
 
 /// Bytes per second, by account. Partitions of one rate share it: what an operator has slowed down takes nothing of what others may have.
@@ -57,20 +59,24 @@ pub(super) struct Throttle {
 
 impl Throttle {
     /// Counts bytes from when they were asked for, so that their time on the way is a part of the pause.
-    fn spend(&self, asked_at: MonotonicMs, bytes: u64, rates: &Rates) {
+    fn spend(&self, asked_at: MonotonicMs, bytes: u64, rates: impl IntoIterator<Item = (Account, u64)>) {
         let mut accounts = self.free_at_us.lock();
         accounts.retain(|_, free_at_us| asked_at < MonotonicMs(*free_at_us / 1_000).plus_ms(PAUSE_MS_MAX));
         for (account, rate) in rates {
-            let free_at_us = accounts.entry((*account, *rate)).or_default();
+            let free_at_us = accounts.entry((account, rate)).or_default();
             let from_us = asked_at.0.saturating_mul(1_000).max(*free_at_us);
-            *free_at_us = from_us.saturating_add(bytes.saturating_mul(1_000_000) / rate.max(&1));
+            *free_at_us = from_us.saturating_add(bytes.saturating_mul(1_000_000) / rate.max(1));
         }
     }
 
     /// Until when nothing is to be asked for, or when to look again; `None` where it may be now.
-    fn held_until(&self, now: MonotonicMs, rates: &Rates) -> Option<MonotonicMs> {
+    fn held_until(
+        &self,
+        now: MonotonicMs,
+        rates: impl IntoIterator<Item = (Account, u64)>,
+    ) -> Option<MonotonicMs> {
         let accounts = self.free_at_us.lock();
-        let free_at_us = rates.iter().filter_map(|(account, rate)| accounts.get(&(*account, *rate))).max()?;
+        let free_at_us = rates.into_iter().filter_map(|account| accounts.get(&account)).max()?;
         let free_at = MonotonicMs(free_at_us / 1_000);
         (now < free_at).then(|| free_at.min(now.plus_ms(PAUSE_MS_MAX)))
     }
@@ -84,6 +90,12 @@ impl Throttle {
         }
         known.as_ref().and_then(|(_, counts)| counts.get(&leader)).copied().unwrap_or(1).max(1)
     }
+}
+
+/// The accounts of a copy with their rates; that of the cores only `with_cores`.
+fn accounts(rates: &Rates, with_cores: bool) -> impl Iterator<Item = (Account, u64)> {
+    let all = rates.iter().map(|(account, rate)| (*account, *rate));
+    all.filter(move |(account, _)| with_cores || *account != Account::Cores)
 }
 
 /// How large an answer may be for a partition that is copied at these rates; `None` where no rate bounds it.
@@ -152,8 +164,11 @@ impl Followers {
             let now = self.cluster.clock.now().monotonic;
             (rate / self.throttle.copier_count(now, image, leader)).max(1)
         };
-        let rates =
-            [(Account::Received, received.or(usual)), (Account::Sent(leader), sent.or(usual).map(share))];
+        let rates = [
+            (Account::Received, received.or(usual)),
+            (Account::Sent(leader), sent.or(usual).map(share)),
+            (Account::Cores, usual),
+        ];
         rates.into_iter().filter_map(|(account, rate)| Some((account, rate?))).collect_tree()
     }
 
@@ -170,11 +185,32 @@ impl Followers {
         image: &MetadataImage,
         state: &mut LaneState,
         key: &Key,
-        size_bytes: usize,
+        size_bytes: u64,
     ) {
         self.look_up_rates(now, image, state);
         if let Some(rates) = state.copies.get(key) {
-            self.throttle.spend(state.asked_at, u64::try_from(size_bytes).unwrap_or(u64::MAX), rates);
+            self.throttle.spend(state.asked_at, size_bytes, accounts(rates, false));
+        }
+    }
+
+    /// Counts the part of an answer that has brought a copy nearer to the end of its log. The cores hold up no copy that has gained
+    /// nothing, or it would lose ground to its writers for as long as other copies gain some.
+    pub(super) fn count_gained(
+        &self,
+        now: MonotonicMs,
+        lane: &Mutex<LaneState>,
+        key: Key,
+        gained_bytes: u64,
+    ) {
+        let (asked_at, rate) = {
+            let mut state = lane.lock();
+            state.note_gain(key, 0 < gained_bytes);
+            (state.asked_at, state.copies.get(&key).and_then(|rates| rates.get(&Account::Cores).copied()))
+        };
+        // The gauge may read a file, and the lane of the replicas in sync takes this lane's lock too.
+        if let Some(rate) = rate {
+            let charged_bytes = self.headroom.charged_bytes(now, rate, gained_bytes);
+            self.throttle.spend(asked_at, charged_bytes, [(Account::Cores, rate)]);
         }
     }
 
@@ -192,7 +228,7 @@ impl Followers {
     /// Leaves alone what is copied, each partition while there was enough at its rate.
     pub(super) fn hold_copies(&self, now: MonotonicMs, image: &MetadataImage, state: &mut LaneState) {
         self.look_up_rates(now, image, state);
-        state.hold_copies(|rates| self.throttle.held_until(now, rates));
+        state.hold_copies(|rates, is_gaining| self.throttle.held_until(now, accounts(rates, is_gaining)));
     }
 }
 
@@ -204,28 +240,28 @@ mod tests {
         MonotonicMs(ms)
     }
 
-    fn received(bytes_per_second: u64) -> Rates {
-        Rates::from([(Account::Received, bytes_per_second)])
+    fn received(bytes_per_second: u64) -> [(Account, u64); 1] {
+        [(Account::Received, bytes_per_second)]
     }
 
     #[test]
     fn all_that_is_copied_at_one_rate_shares_it() {
         let throttle = Throttle::default();
         let rates = received(1_000_000);
-        assert_eq!(throttle.held_until(at(0), &rates), None);
-        throttle.spend(at(0), 500_000, &rates);
-        throttle.spend(at(100), 500_000, &rates);
-        assert_eq!(throttle.held_until(at(100), &rates), Some(at(1_000)));
-        assert_eq!(throttle.held_until(at(1_000), &rates), None);
-        throttle.spend(at(5_000), 1_000, &rates);
-        assert_eq!(throttle.held_until(at(5_000), &rates), Some(at(5_001)), "nothing is saved up");
+        assert_eq!(throttle.held_until(at(0), rates), None);
+        throttle.spend(at(0), 500_000, rates);
+        throttle.spend(at(100), 500_000, rates);
+        assert_eq!(throttle.held_until(at(100), rates), Some(at(1_000)));
+        assert_eq!(throttle.held_until(at(1_000), rates), None);
+        throttle.spend(at(5_000), 1_000, rates);
+        assert_eq!(throttle.held_until(at(5_000), rates), Some(at(5_001)), "nothing is saved up");
         let slow = received(1);
-        throttle.spend(at(6_000), 1 << 30, &slow);
-        assert_eq!(throttle.held_until(at(6_000), &slow), Some(at(16_000)), "somebody may raise the rate");
-        assert_eq!(throttle.held_until(at(16_000), &slow), Some(at(26_000)), "nobody has");
-        assert_eq!(throttle.held_until(at(17_000), &rates), None);
-        throttle.spend(at(17_000), 1, &received(0));
-        assert_eq!(throttle.held_until(at(0), &Rates::new()), None, "nothing bounds it");
+        throttle.spend(at(6_000), 1 << 30, slow);
+        assert_eq!(throttle.held_until(at(6_000), slow), Some(at(16_000)), "somebody may raise the rate");
+        assert_eq!(throttle.held_until(at(16_000), slow), Some(at(26_000)), "nobody has");
+        assert_eq!(throttle.held_until(at(17_000), rates), None);
+        throttle.spend(at(17_000), 1, received(0));
+        assert_eq!(throttle.held_until(at(0), []), None, "nothing bounds it");
     }
 
     /// Of one leader a partition comes at 1 MB/s, as an operator has said, and another at 2 MB/s: what is owed at one rate is forgotten by
@@ -233,23 +269,23 @@ mod tests {
     #[test]
     fn each_rate_has_its_account() {
         let throttle = Throttle::default();
-        let sent = |rate| Rates::from([(Account::Sent(NodeId(1)), rate), (Account::Received, 4_000_000)]);
+        let sent = |rate| [(Account::Sent(NodeId(1)), rate), (Account::Received, 4_000_000)];
         let (slow, fast) = (sent(1_000_000), sent(2_000_000));
-        throttle.spend(at(0), 1_000_000, &slow);
-        throttle.spend(at(0), 1_000_000, &fast);
-        assert_eq!(throttle.held_until(at(0), &fast), Some(at(500)));
-        assert_eq!(throttle.held_until(at(0), &slow), Some(at(1_000)));
-        assert_eq!(throttle.held_until(at(500), &fast), None);
-        assert_eq!(throttle.held_until(at(500), &slow), Some(at(1_000)));
+        throttle.spend(at(0), 1_000_000, slow);
+        throttle.spend(at(0), 1_000_000, fast);
+        assert_eq!(throttle.held_until(at(0), fast), Some(at(500)));
+        assert_eq!(throttle.held_until(at(0), slow), Some(at(1_000)));
+        assert_eq!(throttle.held_until(at(500), fast), None);
+        assert_eq!(throttle.held_until(at(500), slow), Some(at(1_000)));
     }
 
     #[test]
     fn answers_that_take_less_than_a_millisecond_add_up() {
         let (throttle, rates) = (Throttle::default(), received(50_000_000));
         for _ in 0..100 {
-            throttle.spend(at(0), 40_000, &rates);
+            throttle.spend(at(0), 40_000, rates);
         }
-        assert_eq!(throttle.held_until(at(0), &rates), Some(at(80)));
+        assert_eq!(throttle.held_until(at(0), rates), Some(at(80)));
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use chronik_disk::Crash;
@@ -276,6 +277,70 @@ fn copies_keep_to_a_rate_and_those_that_an_operator_slows_down_to_theirs() {
     fixture.pass(10_000);
     leader.answer(1, &Bytes::new(), 9);
     assert_eq!(leader.asked(2, Lane::Moves), [(0, 1), (1, 1), (2, 0), (3, 0)]);
+}
+
+/// Partition 1 gets a megabyte at `offset`. Gives the milliseconds until the leader is asked again.
+fn pause_after_a_megabyte(fixture: &Fixture, leader: &Leaders, offset: i64, high_watermark: i64) -> u64 {
+    leader.answer(1, &record_at(offset, 1_000_000), high_watermark);
+    let mut pause_ms = 0;
+    while !leader.asked(2, Lane::Moves).contains(&(1, offset + 1)) && pause_ms < 1_000 {
+        fixture.pass(1);
+        pause_ms += 1;
+    }
+    pause_ms
+}
+
+#[test]
+fn a_copy_gains_ground_more_slowly_on_busy_cores_and_still_keeps_up_with_writers() {
+    let (fixture, leader) = given();
+    let idle_percent = Arc::new(AtomicU64::new(0));
+    let told = Arc::clone(&idle_percent);
+    fixture.broker.followers.set_idle_gauge(Box::new(move |_| Some(told.load(Ordering::Relaxed))));
+    let steps = [(90, 50), (25, 50), (0, 50), (0, 51), (0, 51), (35, 51)];
+    let pauses_ms = (0..).zip(steps).map(|(offset, (idle, high_watermark))| {
+        idle_percent.store(idle, Ordering::Relaxed);
+        pause_after_a_megabyte(&fixture, &leader, offset, high_watermark)
+    });
+    assert_eq!(
+        pauses_ms.collect::<Vec<_>>(),
+        [20, 40, 100, 20, 100, 20],
+        "the fourth only makes up for a new record"
+    );
+}
+
+/// Partition 0 is old and partition 1 is written as fast as it is copied.
+#[test]
+fn a_copy_that_gains_nothing_does_not_wait_for_the_gain_of_another() {
+    let (fixture, leader) = given();
+    fixture.broker.followers.set_idle_gauge(Box::new(|_| Some(0)));
+    assert_eq!(pause_after_a_megabyte(&fixture, &leader, 0, 9), 100);
+    assert_eq!(pause_after_a_megabyte(&fixture, &leader, 1, 10), 20);
+    leader.answer(0, &record_at(0, 1_000_000), 9);
+    fixture.pass(20);
+    assert_eq!(leader.asked(2, Lane::Moves), [(1, 2)]);
+    leader.answer(1, &record_at(2, 1_000_000), 11);
+    fixture.pass(80);
+    leader.answer(1, &Bytes::new(), 11);
+    assert_eq!(
+        leader.asked(2, Lane::Moves),
+        [(0, 1), (1, 3), (2, 0), (3, 0)],
+        "nor does it hold up the others"
+    );
+}
+
+#[test]
+fn a_throttle_of_kafka_holds_on_busy_cores_too() {
+    let (fixture, leader) = given();
+    fixture.broker.followers.set_idle_gauge(Box::new(|_| Some(0)));
+    let topic = ConfigResource::Topic("moved".into());
+    let rate = Some("50000000".to_owned());
+    let commands = vec![
+        SetConfig::new(&ConfigResource::BrokerDefault, "follower.replication.throttled.rate", rate).into(),
+        SetConfig::new(&topic, "follower.replication.throttled.replicas", Some("*".to_owned())).into(),
+    ];
+    apply(&fixture, commands);
+    assert_eq!(next_copied(&fixture, &leader), Some(0));
+    assert_eq!(pause_after_a_megabyte(&fixture, &leader, 0, 50), 20);
 }
 
 /// Broker 2 may send two records in a second of the replicas in this list. No other rate is set.

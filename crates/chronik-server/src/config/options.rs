@@ -143,8 +143,8 @@ options! {
         "cluster.balance.enabled" cluster_balance_enabled: bool = "true";
         /// How long a node may be away, in milliseconds, until other nodes get its replicas.
         "cluster.replace.after.ms" cluster_replace_after_ms: u64 = "900000" in 1_000..=LONG;
-        /// How much a node sends, and how much it takes in, of partitions that move to other nodes, in bytes per second. A throttle of
-        /// `kafka-reassign-partitions.sh` takes its place. Set it for all brokers alike.
+        /// How much a node sends, and how much it takes in, of partitions that move to other nodes, in bytes per second. A node
+        /// whose cores are busy takes in less. A throttle of `kafka-reassign-partitions.sh` takes its place. Set it for all brokers alike.
         "cluster.move.bytes.per.second" cluster_move_bytes_per_second: u64 = "50000000" in 1..=LONG;
     }
     "Network" {
