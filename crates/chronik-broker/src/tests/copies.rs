@@ -340,7 +340,7 @@ fn a_throttle_of_kafka_holds_on_busy_cores_too() {
     ];
     apply(&fixture, commands);
     assert_eq!(next_copied(&fixture, &leader), Some(0));
-    assert_eq!(pause_after_a_megabyte(&fixture, &leader, 0, 50), 20);
+    assert_eq!(pause_after_a_megabyte(&fixture, &leader, 0, 9), 20, "all of it is gained ground");
 }
 
 /// Broker 2 may send two records in a second of the replicas in this list. No other rate is set.
