@@ -74,26 +74,44 @@ impl Cluster {
         counts.into_values().collect()
     }
 
-    /// The fewest copies after which all nodes have as many replicas as any other, or one more: what those lack that have too few.
+    /// Each choice of nodes that take replicas, from one of them to all.
+    fn groups(&self) -> impl Iterator<Item = BTreeSet<NodeId>> {
+        let takers = self.takers();
+        (1_u32..1 << takers.len()).map(move |bits| {
+            (0..).zip(&takers).filter(|(place, _)| bits >> place & 1 == 1).map(|(_, node)| *node).collect()
+        })
+    }
+
+    /// The fewest copies after which all nodes have as many replicas as any other, or one more. A group of nodes must get what it lacks of
+    /// its shares, and the other nodes must get the missing replicas that the group cannot take, as it has those partitions.
+    ///
+    /// Nodes 1 to 3 hold `[1,2,4]`, `[3]`, `[3]` and `[3]`, and node 4 goes. Nodes 1 and 2 each lack one of their share of 2, and only node 3
+    /// can take the place of node 4: that is 3 copies.
     fn copies_min(&self) -> usize {
-        let mut counts = self.replica_counts();
-        counts.sort_unstable_by(|one, other| other.cmp(one));
+        let takers = self.takers();
         let total: usize = self.partitions.iter().map(|partition| partition.wanted).sum();
-        let (each, more) = (total / counts.len(), total % counts.len());
-        let shares = (0..counts.len()).map(|place| each + usize::from(place < more));
-        shares.zip(counts).map(|(share, count)| share.saturating_sub(count)).sum()
+        let (each, more) = (total / takers.len(), total % takers.len());
+        let counts: BTreeMap<NodeId, usize> = takers.iter().copied().zip(self.replica_counts()).collect();
+        let copies = |group: BTreeSet<NodeId>| {
+            let lacks: Vec<usize> = group.iter().filter_map(|node| each.checked_sub(counts[node])).collect();
+            // The larger shares go to other nodes first, and to those that have that many already.
+            let larger_count = more.saturating_sub(takers.len() - lacks.len());
+            let elsewhere = self.partitions.iter().map(|partition| {
+                let staying_count = partition.replicas.iter().filter(|node| takers.contains(node)).count();
+                let able_count = group.iter().filter(|node| !partition.replicas.contains(node)).count();
+                partition.wanted.saturating_sub(staying_count + able_count)
+            });
+            lacks.iter().sum::<usize>() + larger_count + elsewhere.sum::<usize>()
+        };
+        self.groups().map(copies).max().unwrap_or(0)
     }
 
     /// The fewest and the most partitions that a node leads at best with these lists: any group of nodes leads at least what only they hold, so
     /// its fullest has a share of that; and at most what they hold at all, so that its emptiest has no more than a share of that.
     fn lead_bounds(&self) -> (usize, usize) {
-        let takers: Vec<NodeId> = self.takers().into_iter().collect();
         let (mut most, mut least) = (0, usize::MAX);
-        for group in 1_u32..1 << takers.len() {
-            let is_in = |node: &NodeId| {
-                takers.iter().position(|taker| taker == node).is_some_and(|place| group >> place & 1 == 1)
-            };
-            let size = usize::try_from(group.count_ones()).expect("it is at most 32");
+        for group in self.groups() {
+            let (is_in, size) = (|node: &NodeId| group.contains(node), group.len());
             let lists = || self.partitions.iter().map(|partition| &partition.replicas);
             most = most.max(lists().filter(|list| list.iter().all(is_in)).count().div_ceil(size));
             least = least.min(lists().filter(|list| list.iter().any(is_in)).count() / size);
@@ -192,6 +210,29 @@ fn any_clusters() -> impl Strategy<Value = Cluster> {
     })
 }
 
+/// Node 2 held 8 replicas. Five are of partitions on nodes 1 and 5, and can only go to nodes 3 and 4. Nodes 1 and 5 lack 3 and 4 of their
+/// share of 16 all the same, so that no plan has fewer than 5 + 3 + 4 copies.
+#[test]
+fn replicas_that_only_full_nodes_can_take_cost_further_copies() {
+    let topics = [
+        "3 4 1 3 3 5 3 3 4",
+        "3 1 4",
+        "351 245",
+        "521 251 251 153 512 431 453 354 125 324 254",
+        "4 4 3 1",
+        "3 4 1 3 4 3 1 4 3 4",
+    ];
+    let nodes = (1..=5).map(|id| node(id, if id == 2 { NodeState::Gone } else { NodeState::Takes }));
+    let partitions = (0..).zip(topics).flat_map(|(topic, lists)| {
+        let replicas = |list: &str| list.bytes().map(|digit| NodeId(i32::from(digit - b'0'))).collect();
+        (0..).zip(lists.split(' ')).map(move |(index, list)| partition(topic, index, replicas(list)))
+    });
+    let mut cluster = Cluster { nodes: nodes.collect(), partitions: partitions.collect() };
+    assert_eq!((cluster.replica_counts(), cluster.copies_min()), (vec![13, 17, 15, 12], 12));
+    assert_eq!(copy_count(&cluster.settle()), 12);
+    assert_eq!(spread(&cluster.replica_counts()), 1);
+}
+
 proptest! {
     #[test]
     fn a_node_that_joins_gets_its_share_with_the_fewest_copies(mut cluster in clusters(true), more in 1..3_i32) {
@@ -215,8 +256,7 @@ proptest! {
         let plan = cluster.settle();
         prop_assert_eq!(&plan.unplaced, &[]);
         prop_assert!(spread(&cluster.replica_counts()) <= 1);
-        prop_assert!(copies_min <= copy_count(&plan));
-        prop_assert!(copy_count(&plan) <= copies_min + 3, "{} copies, not {copies_min}", copy_count(&plan));
+        prop_assert_eq!(copy_count(&plan), copies_min);
         prop_assert!(cluster.partitions.iter().all(|partition| !partition.replicas.contains(&removed)));
     }
 
