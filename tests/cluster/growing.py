@@ -5,7 +5,7 @@ growing.py --binary target/release/chronik-server --rate 20 --old 2000 --calm 60
 
 An idempotent producer with acks=all writes at a steady rate, a consumer follows it, and a group reads the same. Of the
 two nodes that go one lives and one has died. No record may be lost, doubled or out of order, and in the end nothing
-moves any more. Prints how long records took before anything moved, and while partitions did.
+moves any more. Prints how long records took before anything moved, while partitions did, and in each minute after.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ import bisect
 import contextlib
 import importlib
 import json
+import math
 import os
 import sys
 import threading
@@ -41,7 +42,7 @@ QUEUE_BYTES = 1000 * MEGABYTE
 # How much of a partition is kept: a follower of the load is never that far behind.
 RETENTION_BYTES = 200 * MEGABYTE
 # How long latencies are measured before anything moves: about as long as a node takes to get its share.
-BEFORE_S = 60.0
+BEFORE_S = 60
 # How often the steal of the host is read.
 STEAL_EVERY_S = 0.05
 SETTINGS = {
@@ -230,7 +231,7 @@ class Steals(Worker):
 
 @dataclass
 class Phase:
-    """A time in which partitions moved."""
+    """A time in which partitions moved, or one without moves to compare it with."""
 
     name: str
     began: float = field(default_factory=time.monotonic)
@@ -317,8 +318,18 @@ def grow_and_shrink(cluster: Cluster) -> list[Phase]:
     return phases
 
 
-def tell(writer: Writer, before: Phase, phases: list[Phase], steals: Steals) -> None:
-    """How long records took."""
+def rest(seconds: float) -> list[Phase]:
+    """Let time go by, in phases as long as the one before the moves."""
+    phases = []
+    for since_s in range(0, math.ceil(seconds), BEFORE_S):
+        phases.append(phase := Phase(f"from {since_s} s after the moves"))
+        time.sleep(min(seconds - since_s, BEFORE_S))
+        phase.end()
+    return phases
+
+
+def tell(writer: Writer, before: Phase, phases: list[Phase], after: list[Phase], steals: Steals) -> None:
+    """How long records took. The phases after the moves show what the host alone does to that."""
     usual = writer.sent_in((before.began, before.ended))
     usual_ms = p99_ms(usual)
     print(
@@ -341,6 +352,12 @@ def tell(writer: Writer, before: Phase, phases: list[Phase], steals: Steals) -> 
         f"records that met no steal: {p99_ms(spared_usual):.1f} ms before, and {p99_ms(spared):.1f} ms during all "
         f"copies ({p99_ms(spared) / p99_ms(spared_usual):.1f} times)"
     )
+    for phase in after:
+        after_ms = p99_ms(writer.sent_in((phase.began, phase.ended)))
+        print(
+            f"# {phase.name}: {after_ms:.1f} ms ({after_ms / usual_ms:.1f} times), "
+            f"with {phase.stolen_percent:.0f} % steal"
+        )
     print(f"# no replica has moved in the {OPTIONS.calm:.0f} s after", flush=True)
 
 
@@ -402,13 +419,13 @@ def a_cluster_grows_and_shrinks_under_load() -> None:
             eventually("the controller is about nothing", lambda: is_calm(cluster))
             settled, begun_count = holders(cluster.nodes[0]), logged_moves(cluster)
             expect("the moves so far are logged", begun_count > 0, True)
-            time.sleep(OPTIONS.calm)
+            after = rest(OPTIONS.calm)
             expect("nothing moves any more", holders(cluster.nodes[0]), settled)
             expect("nor has anything moved there and back", logged_moves(cluster), begun_count)
             eventually("nor is anything to", lambda: is_calm(cluster))
         steals.stop()
         read_again(cluster, old)
-        tell(writer, before, phases, steals)
+        tell(writer, before, phases, after, steals)
 
 
 def metrics(node: Node) -> dict[str, float]:
