@@ -12,7 +12,7 @@
 //! | the machine stopped (another boot id) | what lies below the recovery point |
 //! | no checkpoint | nothing |
 //! | no checkpoint, and Kafka has shut down cleanly | a closed segment whose index leads to batches that end where the next segment begins |
-//! | segments were cleaned since | the same; all below the note was synced before it was written |
+//! | segments were cleaned since | the same; all below the note was synced before it was written, but not what follows a later cut |
 //!
 //! A file that is missing or damaged is put right from the others, with one warning.
 

@@ -32,17 +32,8 @@ impl Recovery<'_> {
                 (last == Some(base_offset), checkpoint.recovery_point)
             }
         };
-        let was_cleaned = base_offset < self.cleaned_end() || self.put_in_place.contains(&base_offset);
-        if was_cleaned && let Some(next_base) = next_base {
-            if let Some(mut segment) = self.take_by_tail(base_offset, len, next_base)? {
-                self.take_txn_index(&mut segment, None)?;
-                // Its batches have told the producers' state nothing; the snapshots behind it know.
-                if self.producers_end.is_some_and(|end| end < segment.next_offset) {
-                    self.producers_end = None;
-                }
-                return Ok(segment);
-            }
-            return self.reread(base_offset, len, Some(next_base), self.cleaned_end());
+        if base_offset < self.cleaned_end() || self.put_in_place.contains(&base_offset) {
+            return self.recover_cleaned(base_offset, len, next_base);
         }
         let Some(mut segment) = self.known_segment(base_offset).cloned() else {
             if self.known.checkpoint.is_none()
@@ -95,6 +86,28 @@ impl Recovery<'_> {
             self.scan(&mut segment, len, next_base, base_offset)?;
         }
         Ok(segment)
+    }
+
+    /// A segment that was cleaned since the checkpoint, which knows the file that it has replaced. A cut can make it the active one:
+    /// offsets 0 to 16 are cleaned, the log is cut to 17, and 17 to 19 are appended to the cleaned file and not synced.
+    fn recover_cleaned(
+        &mut self,
+        base_offset: i64,
+        len: u64,
+        next_base: Option<i64>,
+    ) -> Result<Segment, LogError> {
+        let cleaned_end = self.cleaned_end();
+        let Some(next_base) = next_base else { return self.rescan(base_offset, len, None, cleaned_end) };
+        let is_all_synced = next_base <= cleaned_end || self.put_in_place.contains(&base_offset);
+        if is_all_synced && let Some(mut segment) = self.take_by_tail(base_offset, len, next_base)? {
+            self.take_txn_index(&mut segment, None)?;
+            // Its batches have told the producers' state nothing; the snapshots behind it know.
+            if self.producers_end.is_some_and(|end| end < segment.next_offset) {
+                self.producers_end = None;
+            }
+            return Ok(segment);
+        }
+        self.reread(base_offset, len, Some(next_base), cleaned_end)
     }
 
     /// As [`rescan`](Self::rescan), of a segment that the checkpoint knows; tells what is missing of it.
@@ -284,6 +297,7 @@ impl Recovery<'_> {
             || segment.size_bytes == 0
             || self.may_be_compacted()
             || self.cleaned_up_to().is_some()
+            || base_offset < self.cleaned_end()
             || self.known.last_writer != LastWriter::Chronik;
         if base_offset < segment.next_offset || (!gap_is_normal && segment.next_offset < base_offset) {
             return Err(bad("its base offset does not follow"));

@@ -245,3 +245,77 @@ fn a_segment_that_is_gone_is_missed_whether_it_was_cleaned_or_not() {
     }
     assert!(cleaned_count > 0 && whole_count > 0, "{cleaned_count}, {whole_count}");
 }
+
+/// A follower is cut to its high watermark, which is where its cleaned segments end, and appends to the last of them. The checkpoint
+/// knows that segment as it was before the clean, with `known_count` batches.
+fn cut_behind_a_clean(known_count: u64, appended_count: u64, next_epoch: i32) -> Node {
+    let node = filed(config());
+    let (log, mut history, mut rng) = (node.log(), History::default(), Rng(known_count));
+    let mut fill = |count: u64, epoch: i32| {
+        history.sequences =
+            log.active_producers().iter().map(|p| (p.producer_id.get(), p.last_sequence + 1)).collect();
+        for at in 0..count {
+            history.append(&log, &mut rng, SHAPE, now_at(at), LeaderEpoch(epoch)).unwrap();
+        }
+    };
+    fill(known_count, 0);
+    node.manager.maintain(now_at(ROUND_MS));
+    fill(8, 0);
+    log.set_high_watermark(log.log_end_offset());
+    clean(&mut worker(&node.manager, small_steps()), now_at(ROUND_MS + 1));
+    let cleaned_end = log.cleaned_up_to().expect("closed segments are cleaned");
+    assert!(log.truncate_to(now_at(ROUND_MS + 2), cleaned_end).unwrap());
+    fill(appended_count, next_epoch);
+    node
+}
+
+#[test]
+fn a_process_that_dies_after_a_cut_to_a_cleaned_segment_keeps_all_records() {
+    for (known_count, appended_count) in (1..12).flat_map(|known| [0, 1, 2, 9].map(|more| (known, more))) {
+        let at = format!("{known_count} batches in the checkpoint, {appended_count} after the cut");
+        let node = cut_behind_a_clean(known_count, appended_count, 1);
+        let found = all_seen(&node.log(), 700);
+        let node = restart(node, Crash::Process, "boot-1");
+        assert!(!node.manager.has_lost_records(), "{at}");
+        assert_eq!(all_seen(&node.log(), 700), found, "{at}");
+    }
+}
+
+/// The gaps that compaction has left in the last segment are no damage, whatever the topic's policy is by now.
+#[test]
+fn a_cleaned_segment_that_is_the_last_one_is_read_whole_when_compaction_is_off() {
+    for known_count in 1..40 {
+        let node = cut_behind_a_clean(known_count, 1, 1);
+        let found = all_seen(&node.log(), 700);
+        // The process dies before the cleaner has written down how far it is.
+        node.disk.remove_file_if_there(&dir().join("cleaner-offset-checkpoint")).unwrap();
+        let config = Arc::new(LogConfig { cleanup_policy: CleanupPolicy::DELETE, ..config() });
+        let node = restart(Node { config, ..node }, Crash::Process, "boot-1");
+        assert_eq!(all_seen(&node.log(), 700), found, "{known_count} batches in the checkpoint");
+    }
+}
+
+/// What was appended to the cleaned segment was never synced, so its last batches do not vouch for those before them.
+#[test]
+fn a_batch_that_the_power_tears_in_a_cleaned_segment_is_found() {
+    let mut torn_count = 0;
+    for known_count in 1..40 {
+        let cut = cut_behind_a_clean(known_count, 0, 0);
+        let base = *bases(&cut.disk).last().unwrap();
+        let cleaned_bytes = cut.disk.read_file(&segment(base, "log")).unwrap().len();
+        let kept = all_seen(&cut.log(), 700);
+        let node = cut_behind_a_clean(known_count, 9, 0);
+        node.log().sync().unwrap();
+        let mut bytes = node.disk.read_file(&segment(base, "log")).unwrap();
+        // The first record of the first batch after the cut.
+        let Some(byte) = bytes.get_mut(cleaned_bytes + 62) else { continue };
+        *byte ^= 0xff;
+        node.disk.replace_file(&segment(base, "log"), &bytes).unwrap();
+        torn_count += 1;
+        let node = restart(node, Crash::PowerLoss { seed: known_count }, "boot-2");
+        let at = format!("{known_count} batches in the checkpoint");
+        assert_eq!(node.disk.read_file(&segment(base, "log")).unwrap().len(), cleaned_bytes, "{at}");
+        assert!(all_seen(&node.log(), 700).starts_with(&kept), "{at}");
+    }
+    assert!(0 < torn_count);
+}
