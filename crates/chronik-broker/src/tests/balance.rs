@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chronik_controller::balance::NODES_JOINING_CONFIG;
-use chronik_controller::{META_TOPIC, end_of_move};
+use chronik_controller::balance::{Cause, NODES_JOINING_CONFIG};
+use chronik_controller::{META_TOPIC, RequestedReassignments, end_of_move};
 use chronik_metadata::{
-    AdmitNode, Command, ConfigResource, LivenessChange, MemberImage, NODES_LEAVING_CONFIG, SetConfig,
-    SetFormatVersion, SetPartitionLeader, UpdateIsr,
+    AdmitNode, Command, CommandBatch, ConfigResource, LivenessChange, MemberImage, NODES_LEAVING_CONFIG,
+    SetConfig, SetFormatVersion, SetPartitionLeader, UpdateIsr,
 };
 use chronik_protocol::frame::{FRAME_LENGTH_BYTES, encode_response};
 use chronik_protocol::messages::alter_partition_reassignments_request::{
@@ -23,7 +23,7 @@ use chronik_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, CreatePartitionsRequest,
     CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse, DescribeLogDirsResponse,
 };
-use chronik_types::{DiskId, NodeId};
+use chronik_types::{DiskId, NodeId, PartitionIndex};
 use parking_lot::Mutex;
 
 use super::Fixture;
@@ -453,6 +453,74 @@ fn a_plan_under_way_does_not_wait_for_a_copy_to_a_dead_node_that_is_removed() {
     set(&fixture, NODES_LEAVING_CONFIG, "4");
     live(&fixture, 5 * MINUTE_MS, true);
     assert_eq!((fixture.image().moving_count(), shares(&fixture, &[4])), (0, vec![(0, 0)]));
+}
+
+/// The same where the dead node has had the partition before: a move to fewer replicas waits for all of them.
+#[test]
+fn a_plan_under_way_does_not_wait_for_a_move_that_keeps_a_dead_node_that_is_removed() {
+    let fixture = brokers(4);
+    create(&fixture, "shared", 20);
+    create_led(&fixture, "other", [1, 0, 0]);
+    fence(&fixture, 3);
+    reassign(&fixture, "other", Some(&[3, 4]));
+    live(&fixture, 5_000, true);
+    live(&fixture, 16 * MINUTE_MS, false);
+    set(&fixture, NODES_LEAVING_CONFIG, "3");
+    live(&fixture, 5_000, false);
+    live(&fixture, 5 * MINUTE_MS, true);
+    assert_eq!((fixture.image().moving_count(), fixture.image().member(NodeId(3))), (0, None));
+}
+
+#[test]
+fn a_plan_is_under_way_until_its_copies_are_whole_although_another_node_is_gone() {
+    let fixture = brokers(5);
+    create_led(&fixture, "kept", [1, 0, 0]);
+    create_led(&fixture, "other", [1, 0, 0]);
+    reassign(&fixture, "other", Some(&[1, 2, 5]));
+    live(&fixture, 5_000, true);
+    fence(&fixture, 3);
+    fence(&fixture, 5);
+    live(&fixture, 20 * MINUTE_MS, false);
+    let status = fixture.broker.balance_status();
+    assert_eq!(
+        (status.cause, status.waiting_count),
+        (Some(Cause::Gone(NodeId(3))), 0),
+        "no second plan waits"
+    );
+}
+
+/// The copy to node 4 ends no move, as the dead node 5 is to get the partition too.
+#[test]
+fn a_dead_node_is_replaced_once_the_copy_that_was_under_way_is_whole() {
+    let fixture = brokers(5);
+    create_led(&fixture, "other", [1, 0, 0]);
+    reassign(&fixture, "other", Some(&[5, 3, 4]));
+    fence(&fixture, 5);
+    set(&fixture, NODES_LEAVING_CONFIG, "5");
+    live(&fixture, MINUTE_MS, false);
+    assert_eq!(fixture.image().moving_count(), 1);
+    live(&fixture, MINUTE_MS, true);
+    assert_eq!((fixture.image().moving_count(), fixture.image().member(NodeId(5))), (0, None));
+}
+
+#[test]
+fn a_move_that_an_operator_has_just_replaced_is_not_taken_back() {
+    let fixture = brokers(5);
+    create_led(&fixture, "kept", [1, 0, 0]);
+    fence(&fixture, 3);
+    live(&fixture, 16 * MINUTE_MS, false);
+    unfence(&fixture, 3);
+    let image = fixture.image();
+    let mut requested = RequestedReassignments::new(&image, true, &|_| 1);
+    requested.reassign("kept", PartitionIndex(0), Some(&[4, 5, 1])).unwrap();
+    *fixture.metadata.overtaking.lock() = Some(CommandBatch::new(requested.into_commands()));
+    for _ in 0..4 {
+        fixture.pass(LOOK_MS);
+        run(&fixture);
+    }
+    assert!(fixture.metadata.overtaking.lock().is_none(), "the controller has proposed the way back");
+    live(&fixture, 10_000, true);
+    assert_eq!(lists(&fixture, "kept"), [[4, 5, 1]]);
 }
 
 /// Node 5 is due to get its share from all others, and the moves from node 2 would be taken back as soon as they began.

@@ -69,9 +69,9 @@ use bytes::{Bytes, BytesMut};
 use chronik_disk::Crash;
 use chronik_log::{AppendOrigin, Cleaner, CleanerOptions, ManagerOptions};
 use chronik_metadata::{
-    BarrierDone, CommandBatch, Endpoint, FenceBroker, InMemoryMetadata, LivenessChange, LivenessListener,
-    MetadataImage, MetadataListener, MetadataLog, ProposalDone, ProposeError, QuorumChange, QuorumChangeDone,
-    QuorumState, RegisterBroker, UnfenceBroker,
+    BarrierDone, Command, CommandBatch, CommandKind, Endpoint, FenceBroker, InMemoryMetadata, LivenessChange,
+    LivenessListener, MetadataImage, MetadataListener, MetadataLog, ProposalDone, ProposeError, QuorumChange,
+    QuorumChangeDone, QuorumState, RegisterBroker, UnfenceBroker,
 };
 use chronik_protocol::frame::{FRAME_LENGTH_BYTES, decode_response, encode_request};
 use chronik_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -115,6 +115,8 @@ struct HeldMetadata {
     inner: InMemoryMetadata,
     held: Mutex<Option<Vec<(CommandBatch, ProposalDone)>>>,
     held_barriers: Mutex<Option<Vec<BarrierDone>>>,
+    /// What gets into the log just before the controller's next change of replicas.
+    overtaking: Mutex<Option<CommandBatch>>,
     /// An image that can be seen already, and of which the listener has not been told.
     ahead: Mutex<Option<Arc<MetadataImage>>>,
     contact_until: Mutex<MonotonicMs>,
@@ -132,6 +134,7 @@ impl HeldMetadata {
             inner: InMemoryMetadata::new(NODE),
             held: Mutex::new(None),
             held_barriers: Mutex::new(None),
+            overtaking: Mutex::new(None),
             ahead: Mutex::new(None),
             contact_until: Mutex::new(MonotonicMs(u64::MAX)),
             quorum: Mutex::new(None),
@@ -194,6 +197,11 @@ impl MetadataLog for HeldMetadata {
     }
 
     fn propose_as_leader(&self, term: Term, batch: CommandBatch, done: ProposalDone) {
+        let is_move = |command: &Command| matches!(command.kind, Some(CommandKind::SetReplicas(_)));
+        let first = self.overtaking.lock().take_if(|_| batch.commands.iter().any(is_move));
+        if let Some(first) = first {
+            self.inner.propose(first, Box::new(|applied| assert!(applied.is_ok(), "{applied:?}")));
+        }
         self.inner.propose_as_leader(term, batch, done);
     }
 

@@ -159,7 +159,9 @@ impl Balance {
     pub(super) fn follow_image(&self, delta: &Delta) {
         let has_moved = |change: &PartitionChange| {
             change.old.as_ref().is_none_or(|old| {
+                // A copy that is whole lets the partition's next step begin, also where its move cannot end.
                 (&old.moving, &old.replicas) != (&change.new.moving, &change.new.replicas)
+                    || old.moving.is_some() && old.isr != change.new.isr
                     || can_move(old) != can_move(&change.new)
             })
         };
@@ -211,10 +213,9 @@ impl State {
         }
         self.obstacle = None;
         let begun = work.begin(image);
-        // A copy to a node that is gone never ends: the next plan finds another node.
+        // A move to a node that is gone may never end, even if that node has had the partition: the next plan finds another node.
         let is_in_vain = |state: &PartitionImage| {
-            let mut gone = inputs.states.iter().filter(|(_, state)| **state == NodeState::Gone);
-            gone.any(|(node, _)| state.is_copying(*node))
+            state.target().iter().any(|node| inputs.states.get(node) == Some(&NodeState::Gone))
         };
         let is_moving = image
             .moving()
@@ -515,6 +516,10 @@ impl Controller {
             let mut requested = RequestedReassignments::new(image, true, &min_insync_of);
             for (topic, index) in &keys {
                 let Some(topic) = image.topic_by_id(*topic) else { continue };
+                // An operator's move may have overtaken the first attempt of this proposal.
+                if topic.partition(*index).is_some_and(|state| is_moved_by_operator(state)) {
+                    continue;
+                }
                 if let Err(refusal) = requested.reassign(&topic.name, *index, None) {
                     tracing::debug!("{}-{index} goes on: {}", topic.name, refusal.message);
                 }
