@@ -155,8 +155,7 @@ impl Broker {
 
     /// This broker is about to end: whoever waits is answered with what there is, and nobody waits from now on.
     pub fn stop_waiting(&self, now: Now) {
-        self.cluster.stop();
-        self.cluster.timers.run_all(now);
+        self.cluster.stop_waiting(now);
     }
 
     /// Sets what is called, from any thread, when a deadline appears that is earlier than all others. Only the

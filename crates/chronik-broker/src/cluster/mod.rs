@@ -12,7 +12,7 @@ use std::sync::{Arc, OnceLock};
 use chronik_controller::{META_TOPIC, TopicRules};
 use chronik_log::LogConfig;
 use chronik_metadata::{ConfigResource, MetadataImage, MetadataLog, PartitionImage, TopicImage};
-use chronik_types::{BrokerEpoch, MonotonicMs, NodeId};
+use chronik_types::{BrokerEpoch, MonotonicMs, NodeId, Now};
 
 use crate::audit::Audit;
 use crate::clock::SharedClock;
@@ -132,9 +132,10 @@ impl Cluster {
         own.map(|own| own.epoch)
     }
 
-    /// This broker is about to end.
-    pub(crate) fn stop(&self) {
+    /// This broker is about to end: all timers run now, and none is set from now on.
+    pub fn stop_waiting(&self, now: Now) {
         self.is_stopping.store(true, Ordering::SeqCst);
+        self.timers.run_all(now);
     }
 
     /// Whether this broker is about to end.

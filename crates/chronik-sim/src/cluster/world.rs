@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::{Bytes, BytesMut};
-use chronik_broker::{Broker, Lane};
+use chronik_broker::{Cluster, Lane};
 use chronik_disk::Crash;
 use chronik_metadata::{MetadataImage, MetadataLog as _};
 use chronik_node::Duty as NodeDuty;
@@ -48,8 +48,8 @@ pub(super) struct World {
     /// What waits for processes that stand still.
     held: Vec<Vec<Event>>,
     pub(super) nodes: Vec<Node>,
-    /// What is left of the processes that have ended: who waits in a broker keeps it.
-    ended: Vec<Weak<Broker>>,
+    /// What is left of the processes that have ended: a timer keeps the cluster that holds it, also after its broker is dropped.
+    ended: Vec<Weak<Cluster>>,
     pub(super) network: Network,
     pub(super) up: PeersUp,
     pub(super) effects: Effects,
@@ -75,11 +75,11 @@ impl Drop for World {
         self.network.streams.clear();
         for node in &mut self.nodes {
             node.disk.stop_after(0);
-            self.ended.extend(node.process.take().map(|process| Arc::downgrade(&process.broker)));
+            self.ended.extend(node.process.take().map(|process| Arc::downgrade(&process.broker.cluster)));
         }
         let now = Now { monotonic: MonotonicMs(self.now_ms), wall: TimestampMs(0) };
-        for broker in self.ended.iter().filter_map(Weak::upgrade) {
-            broker.stop_waiting(now);
+        for cluster in self.ended.iter().filter_map(Weak::upgrade) {
+            cluster.stop_waiting(now);
         }
         while !self.effects.take().is_empty() {}
     }
@@ -472,7 +472,7 @@ impl World {
         let life = process.life;
         // What is called when it goes must not reach the disk any more.
         node.disk.stop_after(0);
-        self.ended.push(Arc::downgrade(&process.broker));
+        self.ended.push(Arc::downgrade(&process.broker.cluster));
         drop(process);
         node.disk.crash(crash);
         node.keep_disk_full();
