@@ -47,7 +47,7 @@ impl Recovery<'_> {
         if let Some(cut_offset) = self.cut_offset() {
             self.epochs.truncate_from_end(cut_offset);
             if cut_offset < self.cleaned_end() {
-                self.add_epochs_from(cut_offset);
+                self.add_later_epochs();
             }
         }
     }
@@ -68,10 +68,11 @@ impl Recovery<'_> {
         })
     }
 
-    /// Takes over from the file what begins at or after `offset` and follows what is known.
-    fn add_epochs_from(&mut self, offset: i64) {
+    /// Takes over from the file all that follows what is known, also before the cut: with a checkpoint at 3 and a cut at 6, an epoch may
+    /// have begun at 4.
+    fn add_later_epochs(&mut self) {
         let Some(file) = self.read_epochs() else { return };
-        let latest = self.epochs.latest().map_or(-1, |latest| latest.epoch);
+        let (latest, offset) = self.epochs.latest().map_or((-1, i64::MIN), |it| (it.epoch, it.start_offset));
         for entry in file.entries() {
             if offset <= entry.start_offset && latest < entry.epoch {
                 self.epochs.assign(entry.epoch, entry.start_offset);

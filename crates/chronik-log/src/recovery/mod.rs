@@ -311,14 +311,12 @@ impl Recovery<'_> {
         if !self.known.rebooted || self.followed_at_the_checkpoint(before, base_offset) {
             return false;
         }
-        let compact = self.may_be_compacted();
         let kept_below = match &self.known.checkpoint {
             Some(checkpoint) => {
-                // What was cut off is not synced any more, but gaps in it may be the leader's.
-                let cut_offset = self.cut_offset().filter(|_| !compact).unwrap_or(i64::MAX);
-                checkpoint.recovery_point.min(cut_offset)
+                // What was cut off is not synced any more.
+                checkpoint.recovery_point.min(self.cut_offset().unwrap_or(i64::MAX))
             }
-            None if compact || self.known.last_writer != LastWriter::Chronik => {
+            None if self.may_be_compacted() || self.known.last_writer != LastWriter::Chronik => {
                 return false;
             }
             None => self.cleaned_up_to().unwrap_or(i64::MIN),

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use crate::common::compaction::*;
 use crate::common::*;
 use chronik_disk::{Crash, Disk, SimDisk};
-use chronik_log::{CleanupPolicy, LogConfig, ManagerOptions};
+use chronik_log::{CleanupPolicy, Log, LogConfig, ManagerOptions};
+use chronik_protocol::records::{BatchBuilder, BatchOptions};
 use chronik_types::{LeaderEpoch, Offset};
 
 const SHAPE: Shape = Shape {
@@ -318,4 +319,48 @@ fn a_batch_that_the_power_tears_in_a_cleaned_segment_is_found() {
         assert!(all_seen(&node.log(), 700).starts_with(&kept), "{at}");
     }
     assert!(0 < torn_count);
+}
+
+/// Appends records of an epoch until the log ends at `end`. Only offsets 0 and 1 have the same key, so that a clean replaces a segment.
+fn append_keys(log: &Log, end: i64, epoch: i32) {
+    for offset in log.log_end_offset().get()..end {
+        let mut batch = BatchBuilder::new(BatchOptions::default());
+        let key = format!("key {}", offset.max(1));
+        batch.append(now_at(0).wall, Some(key.as_bytes()), Some(b"a value of some length"), &[]).unwrap();
+        append_in(log, epoch, batch.finish().unwrap()).unwrap();
+    }
+}
+
+/// Offsets 4 to 14 were synced before the cut, and are not when they have come again.
+#[test]
+fn what_the_power_takes_behind_a_cut_is_no_gap_of_compaction() {
+    for seed in 0..100 {
+        let node = filed(config());
+        let log = node.log();
+        append_keys(&log, 15, 0);
+        log.sync().unwrap();
+        node.manager.maintain(now_at(ROUND_MS));
+        assert!(log.truncate_to(now_at(ROUND_MS + 1), Offset(4)).unwrap());
+        append_keys(&log, 15, 1);
+        let node = restart(node, Crash::PowerLoss { seed }, "boot-2");
+        let offsets: Vec<i64> = all_seen(&node.log(), 700).iter().map(|(offset, _)| *offset).collect();
+        assert_eq!(offsets, (0..node.log().log_end_offset().get()).collect::<Vec<_>>(), "seed {seed}");
+    }
+}
+
+#[test]
+fn an_epoch_that_began_between_the_checkpoint_and_a_cut_is_known_after_a_clean() {
+    let node = filed(config());
+    let log = node.log();
+    append_keys(&log, 3, 0);
+    node.manager.maintain(now_at(ROUND_MS));
+    append_keys(&log, 7, 1);
+    assert!(log.truncate_to(now_at(ROUND_MS + 1), Offset(6)).unwrap());
+    append_keys(&log, 26, 2);
+    log.set_high_watermark(log.log_end_offset());
+    clean(&mut worker(&node.manager, small_steps()), now_at(ROUND_MS + 2));
+    let ends = |log: &Log| [0, 1, 2].map(|epoch| log.end_offset_for_epoch(LeaderEpoch(epoch)));
+    let before = ends(&log);
+    let node = restart(node, Crash::Process, "boot-1");
+    assert_eq!(ends(&node.log()), before);
 }
