@@ -716,6 +716,18 @@ fn healing_without_a_leader_tells_why_it_waits() {
     assert!(told.starts_with("node 3 is gone, with 1 partition left: there is no leader"), "{told}");
 }
 
+/// Nodes 1 and 2 have everything, so that an unclean election would be the wrong advice.
+#[test]
+fn a_move_to_a_dead_node_alone_is_told_to_be_an_operators() {
+    let fixture = brokers(4);
+    create_led(&fixture, "kept", [1, 0, 0]);
+    fence(&fixture, 3);
+    reassign(&fixture, "kept", Some(&[3]));
+    live(&fixture, 20 * MINUTE_MS, true);
+    let told = waits_because(&fixture);
+    assert!(told.starts_with("node 3 is gone, with 1 partition left: an operator's reassignment"), "{told}");
+}
+
 #[test]
 fn a_removal_tells_that_it_waits_for_an_operator() {
     let fixture = with_cancelled_move(third_leaves);

@@ -88,6 +88,10 @@ impl Stalls {
         for (key, unplaced) in partitions {
             let Some(topic) = image.topic_by_id(key.0) else { continue };
             let Some(state) = topic.partition(key.1) else { continue };
+            // A plan sees the target alone: a partition with a leader elsewhere is on its way to nodes that are all gone.
+            let is_misled =
+                unplaced == Some(Stall::NoLeader) && state.leader.is_some() && state.moving.is_some();
+            let unplaced = if is_misled { Some(Stall::Reassignment) } else { unplaced };
             let Some(stall) = unplaced.or_else(|| Stall::of(state, left_alone.contains(&key))) else {
                 continue;
             };
