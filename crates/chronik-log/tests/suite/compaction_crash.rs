@@ -129,8 +129,7 @@ fn go_on(node: &Node, done: &mut Done, at: &str) {
     let end = node.log().log_end_offset().get();
     done.history.records.retain(|&offset, _| offset < end);
     // The producers begin anew, as whoever waits for an answer does that never comes.
-    let known: Vec<_> = node.log().active_producers();
-    done.history.sequences = known.iter().map(|p| (p.producer_id.get(), p.last_sequence + 1)).collect();
+    done.history.resume_producers(&node.log());
     work(node, done, ROUNDS..ROUNDS + 1).unwrap_or_else(|| panic!("{at}: the log does not go on"));
     check(node, done, node.log().log_end_offset().get(), &format!("{at}, then went on"));
     assert!(node.log().cleaned_up_to().is_some(), "{at}: no clean after the restart");
@@ -253,8 +252,7 @@ fn cut_behind_a_clean(known_count: u64, appended_count: u64, next_epoch: i32) ->
     let node = filed(config());
     let (log, mut history, mut rng) = (node.log(), History::default(), Rng(known_count));
     let mut fill = |count: u64, epoch: i32| {
-        history.sequences =
-            log.active_producers().iter().map(|p| (p.producer_id.get(), p.last_sequence + 1)).collect();
+        history.resume_producers(&log);
         for at in 0..count {
             history.append(&log, &mut rng, SHAPE, now_at(at), LeaderEpoch(epoch)).unwrap();
         }

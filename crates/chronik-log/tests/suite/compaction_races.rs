@@ -120,10 +120,7 @@ fn a_cut_in_the_middle_of_a_clean_ends_it() {
         // watermark is cut, and that is not cleaned. So only what is left is looked at.
         let left = all_seen(&log, 900);
         history.records = left.into_iter().collect();
-        history.sequences.clear();
-        for producer in log.active_producers() {
-            history.sequences.insert(producer.producer_id.get(), producer.last_sequence + 1);
-        }
+        history.resume_producers(&log);
         fill(&log, &mut history, 2, 60);
         clean(&mut worker, now_at(20_000));
         history.check(&all_seen(&log, 900), log.cleaned_up_to().unwrap().get(), &at);

@@ -72,6 +72,12 @@ pub(crate) struct Shape {
 }
 
 impl History {
+    /// Each producer goes on behind its last batch that the log has.
+    pub(crate) fn resume_producers(&mut self, log: &Log) {
+        let known = log.active_producers();
+        self.sequences = known.iter().map(|it| (it.producer_id.get(), it.last_sequence + 1)).collect();
+    }
+
     /// Appends a random batch. `None` when the log does not take it, because the disk has stopped.
     pub(crate) fn append(
         &mut self,
