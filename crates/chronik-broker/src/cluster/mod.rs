@@ -132,7 +132,7 @@ impl Cluster {
         own.map(|own| own.epoch)
     }
 
-    /// This broker is about to end: all timers run now, and none is set from now on.
+    /// This broker is about to end: all timers run now, and `is_stopping` holds from now on.
     pub fn stop_waiting(&self, now: Now) {
         self.is_stopping.store(true, Ordering::SeqCst);
         self.timers.run_all(now);

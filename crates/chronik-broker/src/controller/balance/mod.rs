@@ -159,8 +159,8 @@ impl Balance {
     pub(super) fn follow_image(&self, delta: &Delta) {
         let has_moved = |change: &PartitionChange| {
             change.old.as_ref().is_none_or(|old| {
-                // A copy that is whole lets the partition's next step begin, also where its move cannot end.
                 (&old.moving, &old.replicas) != (&change.new.moving, &change.new.replicas)
+                    // A copy that is whole lets the partition's next step begin, also where its move cannot end.
                     || old.moving.is_some() && old.isr != change.new.isr
                     || can_move(old) != can_move(&change.new)
             })
