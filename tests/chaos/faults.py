@@ -10,9 +10,9 @@ import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-from disk import SmallDisk
 from network import Link, Network
 from replicas import HEADER_BYTES, batches, values
+from small_disk import SmallDisk
 
 import wire
 from cluster import Node, create_topics, delete_topics, eventually, reassign, topic_id

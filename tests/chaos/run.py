@@ -29,14 +29,15 @@ from pathlib import Path
 import faults
 import judge
 import members
-from disk import SmallDisk
 from judge import JAVA_TOPIC, PARTITIONS, READER, TOPIC
 from network import Network, Unavailable
 from ports import free_ports
+from small_disk import SmallDisk
 
 import clients
 
 from cluster import Cluster, Node, create_topics, eventually
+from report import Skip
 
 KAFKA_PORT, RAFT_PORT = 9092, 9192
 FOUNDERS, SPARE = [1, 2, 3], 4
@@ -361,7 +362,7 @@ def main() -> int:
         disk: SmallDisk | None = None
         try:
             disk = stack.enter_context(SmallDisk(cluster.directory / f"chronik-data-{cluster.nodes[-1].node_id}"))
-        except Unavailable as error:
+        except Skip as error:
             tell_left_out(faults.DISK_FAULTS, f"no disk of its own for a node: {error}")
         run = Run(options, cluster, network, disk)
         signal.signal(signal.SIGTERM, lambda *_: run.asked_to_end.set())
