@@ -20,6 +20,8 @@ from collections import Counter
 from pathlib import Path
 from typing import Any
 
+import probes
+
 import changes
 import report
 from cluster import Cluster, Node, create_topics, eventually
@@ -170,6 +172,7 @@ def led_by(cluster: Cluster, topics: list[str]) -> Counter[int]:
 def a_rolling_restart_is_noticed_by_no_application() -> None:
     topics = ["careful", "default"]
     with Cluster(WHAT["binary"], settings=SETTINGS) as cluster:
+        probes.enable(cluster.nodes)
         cluster.start()
         with cluster.nodes[0].connect() as connection:
             made = create_topics(connection, {topic: (PARTITIONS, 3) for topic in topics})
@@ -193,7 +196,9 @@ def a_rolling_restart_is_noticed_by_no_application() -> None:
             # Two nodes have decided that, and the third may hear it a moment later.
             eventually("it leads nothing", lambda node=node: led_by(cluster, topics)[node.node_id] == 0)  # type: ignore[misc]
             node.spawn()
-            node.wait_until_ready()
+            if probes.await_in_sync(node):
+                lagging = [state for topic in topics for state in node.describe(topic) if node.node_id not in state.isr]
+                expect("a node that reports in sync is in every ISR", lagging, [])
             all_in_sync(cluster, [*topics, "__consumer_offsets"])
         eventually(
             "leaders are where they are preferred",

@@ -4,6 +4,8 @@
 //! ends the process. It is ready once it has recovered its logs, is registered and in service, and knows what the
 //! cluster has decided.
 
+mod in_sync;
+
 use std::fmt;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
@@ -14,6 +16,7 @@ use serde_json::{Value, json};
 
 use crate::metrics::NodeSources;
 use crate::signals::Stop;
+use in_sync::ReplicaCountsCache;
 
 /// A node this many metadata entries behind what it knows to be decided is not ready. An idle node is behind by none;
 /// one that follows a busy controller by some dozens.
@@ -46,6 +49,7 @@ pub struct Health {
     wake_metadata: OnceLock<Box<dyn Fn() + Send + Sync>>,
     /// What to do about a node that was removed from its cluster.
     removal: OnceLock<String>,
+    replica_counts: ReplicaCountsCache,
 }
 
 impl fmt::Debug for Health {

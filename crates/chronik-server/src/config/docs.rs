@@ -21,9 +21,9 @@ pub(super) enum Arguments {
     /// To print this.
     Print(String),
     /// To ask a node how it is, at this address.
-    HealthAt(String),
+    HealthAt { url: String, is_in_sync_check: bool },
     /// To ask the node that would run with these flags how it is.
-    Health(BTreeMap<String, String>),
+    Health { flags: BTreeMap<String, String>, is_in_sync_check: bool },
     /// To tell what the node that would run with these flags has of the metadata.
     Quorum(BTreeMap<String, String>),
     /// To print what clients of the node need that would run with these flags.
@@ -35,7 +35,7 @@ pub(super) enum Arguments {
 /// The hidden subcommand that prints `docs/configuration.md`.
 const CONFIG_DOCS: &str = "config-docs";
 /// The subcommand that asks a node how it is.
-pub(super) const HEALTH: &str = "health";
+const HEALTH: &str = "health";
 /// The subcommand that prints a file for clients.
 pub(super) const CLIENT_PROPERTIES: &str = "client-properties";
 /// The subcommand that tells what a node that does not run has of the metadata,
@@ -83,6 +83,9 @@ fn command() -> Command {
                              have the node listen]",
                         ),
                 )
+                .arg(Arg::new("in-sync").long("in-sync").action(ArgAction::SetTrue).help(
+                    "Also require the node to be in the ISR of each of its partitions (/health/in-sync).",
+                ))
                 .args([config.clone(), properties.clone()])
                 .args(of_http_port.map(|spec| argument(spec, spec.name))),
         )
@@ -160,11 +163,12 @@ pub(super) fn parse_arguments(
         return Ok(Arguments::Print(markdown()));
     }
     if let Some((HEALTH, health)) = matches.subcommand() {
+        let is_in_sync_check = health.get_flag("in-sync");
         if let Some(url) = health.get_one::<String>("url") {
-            return Ok(Arguments::HealthAt(url.clone()));
+            return Ok(Arguments::HealthAt { url: url.clone(), is_in_sync_check });
         }
         let names = health::SETTINGS.into_iter().chain(["config", "properties"]);
-        return Ok(Arguments::Health(flags_of(health, names)));
+        return Ok(Arguments::Health { flags: flags_of(health, names), is_in_sync_check });
     }
     if let Some((QUORUM, quorum)) = matches.subcommand() {
         let names = QUORUM_SETTINGS.into_iter().chain(["config", "properties"]);

@@ -110,6 +110,12 @@ mod tests {
     }
 
     #[test]
+    fn the_in_sync_flag_selects_its_route() {
+        assert_eq!(asked(&["--in-sync"], &[], ""), "http://localhost:9644/health/in-sync");
+        assert_eq!(asked(&["--in-sync", "--url", "http://h:1"], &[], ""), "http://h:1/health/in-sync");
+    }
+
+    #[test]
     fn what_else_is_set_keeps_nobody_from_asking() {
         let others = [("CHRONIK_NO_SUCH_SETTING", "1"), ("CHRONIK_CLUSTER_ENABLED", "true")];
         assert_eq!(asked(&[], &others, ""), "http://localhost:9644/health/ready");

@@ -73,23 +73,19 @@ pub fn load(
 ) -> Result<Command, ConfigError> {
     let (flags, word) = match docs::parse_arguments(arguments)? {
         docs::Arguments::Print(text) => return Ok(Command::Print(text)),
-        docs::Arguments::HealthAt(url) => {
-            return url.parse().map(Command::Health).map_err(ConfigError::Arguments);
+        docs::Arguments::HealthAt { url, is_in_sync_check } => {
+            let url: Url = url.parse().map_err(ConfigError::Arguments)?;
+            return Ok(Command::Health(url.for_check(is_in_sync_check)));
         }
-        docs::Arguments::Health(flags) => (flags, docs::HEALTH),
+        docs::Arguments::Health { flags, is_in_sync_check } => {
+            let url = health::url(flags, chronik_variables(environment)?, read)?;
+            return Ok(Command::Health(url.for_check(is_in_sync_check)));
+        }
         docs::Arguments::Quorum(flags) => (flags, docs::QUORUM),
         docs::Arguments::ClientProperties(flags) => (flags, docs::CLIENT_PROPERTIES),
         docs::Arguments::Flags(flags) => (flags, ""),
     };
-    let mut variables = BTreeMap::new();
-    for (name, value) in environment {
-        let Some(name) = name.to_str().filter(|name| name.starts_with("CHRONIK_")) else { continue };
-        let value = value.into_string().map_err(|_| ConfigError::NotText { name: name.to_owned() })?;
-        variables.insert(name.to_owned(), value);
-    }
-    if word == docs::HEALTH {
-        return health::url(flags, variables, read).map(Command::Health);
-    }
+    let variables = chronik_variables(environment)?;
     let mut config = Config::from_values(read_values(flags, &variables, &mut read)?)?;
     config.take_secrets(&mut read)?;
     if word == docs::CLIENT_PROPERTIES {
@@ -101,6 +97,19 @@ pub fn load(
     config.check_security()?;
     let config = Box::new(config);
     Ok(if word == docs::QUORUM { Command::Quorum(config) } else { Command::Run(config) })
+}
+
+/// The environment variables that belong to Chronik.
+fn chronik_variables(
+    environment: impl IntoIterator<Item = (OsString, OsString)>,
+) -> Result<BTreeMap<String, String>, ConfigError> {
+    let mut variables = BTreeMap::new();
+    for (name, value) in environment {
+        let Some(name) = name.to_str().filter(|name| name.starts_with("CHRONIK_")) else { continue };
+        let value = value.into_string().map_err(|_| ConfigError::NotText { name: name.to_owned() })?;
+        variables.insert(name.to_owned(), value);
+    }
+    Ok(variables)
 }
 
 /// Puts together what flags, variables and the files that they name say.

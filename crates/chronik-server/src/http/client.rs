@@ -41,6 +41,14 @@ impl FromStr for Url {
     }
 }
 
+impl Url {
+    /// The same node's `/health/in-sync` if `is_in_sync_check`, otherwise this URL.
+    #[must_use]
+    pub(crate) fn for_check(self, is_in_sync_check: bool) -> Self {
+        if is_in_sync_check { Self { path: "/health/in-sync".to_owned(), ..self } } else { self }
+    }
+}
+
 impl fmt::Display for Url {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "http://{}{}", self.authority, self.path)

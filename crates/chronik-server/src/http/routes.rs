@@ -16,7 +16,7 @@ use super::console;
 use super::site::Site;
 use super::strangers;
 use super::transport::Caller;
-use crate::health::Step;
+use crate::health::{Readiness, Step};
 use crate::metrics::{OPENMETRICS, PLAIN, Telemetry};
 
 /// How long the metadata thread may take for a turn before the node counts as dead. A turn waits for a disk that syncs,
@@ -28,7 +28,7 @@ const TURN_CHECK_MS: u64 = 5;
 const JSON: &str = "application/json";
 pub(super) const TEXT: &str = "text/plain; charset=utf-8";
 
-const LIST: &str = "/cluster\n/health/live\n/health/ready\n/metrics\n";
+const LIST: &str = "/cluster\n/health/in-sync\n/health/live\n/health/ready\n/metrics\n";
 const NO_CONSOLE: &str = "There is no console here. Without a log-in it is off where others may reach this port; \
                           CHRONIK_CONSOLE=read turns it on.\n";
 
@@ -87,7 +87,8 @@ pub(super) async fn answer(site: &Site, request: Request<Incoming>, caller: Call
             respond(
                 StatusCode::NOT_FOUND,
                 TEXT,
-                "There is /cluster, /health/live, /health/ready and /metrics here.\n".to_owned(),
+                "There is /cluster, /health/in-sync, /health/live, /health/ready and /metrics here.\n"
+                    .to_owned(),
             ),
             false,
         ),
@@ -99,6 +100,7 @@ async fn for_stranger(telemetry: &Arc<Telemetry>, request: &Request<Incoming>) -
     match request.uri().path() {
         "/health/live" => strangers::verdict(&live(telemetry).await),
         "/health/ready" => strangers::verdict(&ready(telemetry)),
+        "/health/in-sync" => strangers::verdict(&in_sync(telemetry).await),
         _ => strangers::refusal(),
     }
 }
@@ -114,6 +116,7 @@ async fn of_node(telemetry: &Arc<Telemetry>, request: &Request<Incoming>) -> Opt
     Some(match request.uri().path() {
         "/health/live" => live(telemetry).await,
         "/health/ready" => ready(telemetry),
+        "/health/in-sync" => in_sync(telemetry).await,
         "/cluster" => cluster(telemetry),
         "/metrics" => {
             telemetry.ask_leaders().await;
@@ -148,7 +151,14 @@ fn cluster(telemetry: &Telemetry) -> Answer {
 }
 
 fn ready(telemetry: &Telemetry) -> Answer {
-    let readiness = telemetry.health.readiness(telemetry.node());
+    respond_readiness(&telemetry.health.readiness(telemetry.node()))
+}
+
+async fn in_sync(telemetry: &Telemetry) -> Answer {
+    respond_readiness(&telemetry.health.in_sync(telemetry.node()).await)
+}
+
+fn respond_readiness(readiness: &Readiness) -> Answer {
     let status = if readiness.is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     respond_json(status, &readiness.body)
 }

@@ -49,6 +49,8 @@ fn a_node_that_starts_is_live_and_not_ready_and_says_how_far_it_is() {
     let reason = || {
         let check = server.check("/health/ready");
         assert!(!check.is_healthy);
+        let in_sync = server.check("/health/in-sync");
+        assert!(!in_sync.is_healthy && in_sync.body.contains("not in sync"), "{}", in_sync.body);
         let body: serde_json::Value = serde_json::from_str(&check.body).expect("JSON");
         (
             body["reason"].as_str().unwrap_or_default().to_owned(),
