@@ -88,7 +88,7 @@ impl Controller {
             duties: Duties::default(),
             leader_election: LeaderElection::default(),
             moves: Moves::default(),
-            balance: Balance::default(),
+            balance: Balance::new(&partitions.cluster.metadata.image()),
             membership: Membership::default(),
             quorum_keeper: QuorumKeeper::default(),
             assignment_lines: AssignmentLines::default(),

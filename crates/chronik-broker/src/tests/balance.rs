@@ -1,5 +1,7 @@
 //! The cluster heals and balances itself: what calls for it, what it waits for, and what it leaves alone.
 
+mod racks;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

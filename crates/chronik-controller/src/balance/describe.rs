@@ -13,6 +13,8 @@ pub enum Cause {
     Joined(NodeId),
     /// This node was taken for gone, and is back.
     Returned(NodeId),
+    /// This node has a different rack, and partitions could be in more racks than they are.
+    RackChanged(NodeId),
     /// This node is to leave.
     Leaves(NodeId),
     /// This node is gone for good.
@@ -30,6 +32,7 @@ impl fmt::Display for Cause {
         match self {
             Self::Joined(node) => write!(f, "node {node} joined"),
             Self::Returned(node) => write!(f, "node {node} is back"),
+            Self::RackChanged(node) => write!(f, "the rack of node {node} changed"),
             Self::Leaves(node) => write!(f, "node {node} leaves"),
             Self::Gone(node) => write!(f, "node {node} is gone"),
             Self::TooFewReplicas => f.write_str("partitions have too few replicas"),

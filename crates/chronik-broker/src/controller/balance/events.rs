@@ -7,6 +7,7 @@ use chronik_controller::balance::{Cause, NodeState, joining};
 use chronik_metadata::MetadataImage;
 use chronik_types::{CollectTree as _, MonotonicMs, NodeId};
 
+use super::racks::Racks;
 use crate::config::BalanceConfig;
 
 /// A controller that has evened out what there was goes on to other things. Another node takes it that this is so when nothing has moved
@@ -18,6 +19,7 @@ const FORGOTTEN_AFTER_MS: u64 = 600_000;
 pub(super) struct Events {
     /// The nodes that have been registered, as far as this process has seen; absent before its first look.
     known: Option<BTreeSet<NodeId>>,
+    racks: Racks,
     /// Since when nodes are out of service.
     away: BTreeMap<NodeId, MonotonicMs>,
     /// Those that have been for so long that others get their replicas.
@@ -39,7 +41,7 @@ pub(super) struct Events {
 /// The node that is to get its share, where that is the cause.
 fn newcomer(cause: Cause) -> Option<NodeId> {
     match cause {
-        Cause::Joined(node) | Cause::Returned(node) => Some(node),
+        Cause::Joined(node) | Cause::Returned(node) | Cause::RackChanged(node) => Some(node),
         Cause::Leaves(_)
         | Cause::Gone(_)
         | Cause::TooFewReplicas
@@ -49,6 +51,11 @@ fn newcomer(cause: Cause) -> Option<NodeId> {
 }
 
 impl Events {
+    /// Starts from the stored metadata, so that racks that were set during a restart of all nodes count as changed.
+    pub(super) fn new(stored: &MetadataImage) -> Self {
+        Self { racks: Racks::of(stored), ..Self::default() }
+    }
+
     /// Notes who is there. Gives when the next node will have been away for too long, or in service for long enough.
     pub(super) fn note(
         &mut self,
@@ -65,6 +72,10 @@ impl Events {
         let settled_at = now.plus_ms(config.settling_ms);
         self.follow_list(image, settled_at);
         self.follow_leaving(image, settled_at);
+        if let Some(node) = self.racks.update(image) {
+            self.uneven.insert(Cause::RackChanged(node), settled_at);
+            self.has_new_event = true;
+        }
         let is_first_look = self.known.is_none();
         let known = self.known.get_or_insert_default();
         known.retain(is_registered);
@@ -85,7 +96,7 @@ impl Events {
                 }
                 continue;
             }
-            for cause in [Cause::Joined(node), Cause::Returned(node)] {
+            for cause in [Cause::Joined(node), Cause::Returned(node), Cause::RackChanged(node)] {
                 self.uneven.entry(cause).and_modify(|due| *due = settled_at);
             }
             let gone_at = self.away.entry(node).or_insert(now).plus_ms(config.replace_after_ms);

@@ -6,6 +6,7 @@
 //! | a node is to leave the cluster | at once | others get its replicas; where the removal is taken back, the node is back |
 //! | a node is away | after `cluster.replace.after.ms` | the same; it ends where the node is back before the copy is whole |
 //! | a node has joined, is back, or was replaced | once it has settled | replicas, then leads are evened out |
+//! | a node has a different rack, and partitions could be in more racks | once it has settled | the same |
 //! | a disk is over 80 % full, and another 20 points lower | after 10 minutes ([`Drift`]) | replicas leave it until it is below 75 % |
 //! | leads differ by more than 3 and 10 % | after 5 minutes | lists are reordered, except those of an operator |
 //!
@@ -20,6 +21,7 @@
 mod disks;
 mod drift;
 mod events;
+mod racks;
 mod stalls;
 mod work;
 
@@ -155,6 +157,11 @@ fn is_moved_by_operator(state: &PartitionImage) -> bool {
 }
 
 impl Balance {
+    pub(super) fn new(stored: &MetadataImage) -> Self {
+        let state = State { events: Events::new(stored), ..State::default() };
+        Self { state: Mutex::new(state), ..Self::default() }
+    }
+
     /// Notes what may call for another plan, or allow the next moves of this one.
     pub(super) fn follow_image(&self, delta: &Delta) {
         let has_moved = |change: &PartitionChange| {

@@ -112,6 +112,7 @@ impl Stalls {
                 | Cause::Returned(_)
                 | Cause::Gone(_)
                 | Cause::FullDisk(_)
+                | Cause::RackChanged(_)
                 | Cause::UnevenLeads => false,
             };
             if !is_expected {
