@@ -8,6 +8,7 @@ from __future__ import annotations
 import argparse
 import re
 import shlex
+import shutil
 import signal
 import socket
 import socketserver
@@ -317,6 +318,31 @@ def reach(binary: Path) -> None:
             expect(f"{words!r} in {told!r}", words in told, True)
 
 
+def different_clusters(binary: Path) -> None:
+    """Addresses of two clusters are an error, also if one cluster is a copy of the other. Two listeners are not."""
+
+    def sentences(tool: Tool, *addresses: str, code: int) -> list[str]:
+        findings = tool.json("doctor", "reach", "-b", ",".join(addresses), code=code)["findings"]
+        return [it["sentence"] for it in findings if it["level"] == "error"]
+
+    outer = f"127.0.0.1:{free_port()}"
+    listeners = f"OUTER:{outer.split(':')[1]}={outer}"
+    with one_node(binary, CHRONIK_EXTERNAL_LISTENERS=listeners) as (first, tool), one_node(binary) as (second, _):
+        expect("two listeners of one node", sentences(tool, first.bootstrap, outer, code=0), [])
+        (sentence,) = sentences(tool, first.bootstrap, second.bootstrap, code=10)
+        for words in ["2 different clusters", first.bootstrap, second.bootstrap]:
+            expect(f"{words!r} in {sentence!r}", words in sentence, True)
+
+        first.stop()
+        second.stop()
+        shutil.rmtree(second.data_dir)
+        shutil.copytree(first.data_dir, second.data_dir)
+        first.start()
+        second.start()
+        (sentence,) = sentences(tool, first.bootstrap, second.bootstrap, code=10)
+        expect(f"a copy in {sentence!r}", "different clusters" in sentence, True)
+
+
 @contextmanager
 def older_node(node_port: int) -> Iterator[int]:
     """A port before a node, by which it seems to lack the newest version of Produce."""
@@ -409,7 +435,7 @@ def main() -> int:
         wrong_node,
         no_majority,
     ]
-    whole += [versions, away_since, reach, exposed, profiles, events_follow_a_restart]
+    whole += [versions, away_since, reach, different_clusters, exposed, profiles, events_follow_a_restart]
     cases: list[tuple[str, Case]] = [(f"cli-{case.__name__}", partial(case, options.binary)) for case in whole]
     return report.run(cases, options.only, at_once=3)
 

@@ -8,7 +8,7 @@ use chronik_client::{Bootstrap, Client, Deadline};
 use chronik_types::{TimestampMs, TopicPartition};
 use serde::Serialize;
 
-use crate::checks::{Finding, Level, examine, examine_changes, examine_machines};
+use crate::checks::{Finding, Level, examine, examine_changes, examine_clusters, examine_machines};
 use crate::disks::{NodeDisks, disks};
 use crate::error::AdminError;
 use crate::events::{Event, events};
@@ -133,6 +133,8 @@ pub fn doctor(
     let mut skipped = Vec::new();
     let (mut findings, events) = thread::scope(|scope| {
         let by_kafka = scope.spawn(|| examine(client, bootstrap, &snapshot, Deadline::after(limit)));
+        let clusters = is_wanted("reach")
+            .then(|| scope.spawn(|| examine_clusters(bootstrap, &snapshot.layout, Deadline::after(limit))));
         let told = scope.spawn(|| is_wanted("groups").then(|| events(client, ports).ok()).flatten());
         let mut findings = Vec::new();
         if !of_machines.is_empty() || is_wanted("versions") {
@@ -141,7 +143,7 @@ pub fn doctor(
             let obstacle = obstacle.filter(|_| !of_machines.is_empty());
             skipped.extend(obstacle.map(|obstacle| format!("{}: {obstacle}", of_machines.join(", "))));
         }
-        findings.splice(..0, joined(by_kafka));
+        findings.splice(..0, clusters.into_iter().flat_map(joined).chain(joined(by_kafka)));
         (findings, joined(told).unwrap_or_default().events)
     });
     if SLOW.iter().any(|check| is_wanted(check)) {
@@ -163,6 +165,6 @@ pub fn doctor(
     })
 }
 
-fn joined<T>(thread: thread::ScopedJoinHandle<'_, T>) -> T {
+pub(crate) fn joined<T>(thread: thread::ScopedJoinHandle<'_, T>) -> T {
     thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }

@@ -10,7 +10,7 @@ use crate::layout::Layout;
 use crate::snapshot::Snapshot;
 use crate::text::some_of;
 
-const CHECK: &str = "loss";
+pub(super) const CHECK: &str = "loss";
 /// The most topics for which `doctor` prints the command that mends them, so that its output stays short.
 const ADVISED_MAX: usize = 5;
 /// Replicas with which one node may be away while records still lie on two disks.

@@ -2,6 +2,7 @@
 
 mod advertised;
 mod balance;
+mod clusters;
 mod data;
 mod disks;
 mod exposed;
@@ -11,6 +12,7 @@ mod machine;
 mod nodes;
 mod partitions;
 mod quorum;
+mod racks;
 mod reach;
 mod retention;
 mod scrape;
@@ -24,6 +26,7 @@ use crate::doctor::SecondLook;
 use crate::ports::ask_ports;
 use crate::snapshot::Snapshot;
 
+pub(crate) use clusters::check as examine_clusters;
 pub use groups::rebalance_cause;
 
 /// How bad a finding is.
@@ -116,6 +119,7 @@ pub(crate) fn examine(
     nodes::add_last_heard(client, snapshot, &mut findings, deadline);
     findings.extend(loss::check_elections(client, &snapshot.layout, deadline));
     findings.extend(loss::check_offsets(snapshot));
+    findings.extend(racks::check(snapshot));
     findings.extend(reach::check(bootstrap, deadline));
     findings.extend(advertised::check(client, &snapshot.layout, deadline));
     findings.extend(versions::check(client, &snapshot.layout, deadline));

@@ -4,7 +4,7 @@ use chronik_client::{Bootstrap, Deadline, survey};
 
 use super::Finding;
 
-const CHECK: &str = "reach";
+pub(super) const CHECK: &str = "reach";
 
 pub(super) fn check(bootstrap: &Bootstrap, deadline: Deadline) -> Vec<Finding> {
     let mut findings = Vec::new();

@@ -258,3 +258,32 @@ fn what_nodes_tell_of_their_machines_is_judged() {
     ];
     assert_eq!(look(&scrapes), wanted);
 }
+
+#[test]
+fn partitions_in_too_few_racks_are_reported() {
+    let check = |racks: [Option<&str>; 4], topics: &[&str], wanted: &[&str]| {
+        let mut snapshot = cluster(&[1, 2, 3, 4], topics);
+        for (node, rack) in snapshot.layout.nodes.iter_mut().zip(racks) {
+            node.rack = rack.map(str::to_owned);
+        }
+        assert_eq!(said(racks::check(&snapshot)), wanted, "{racks:?}, {topics:?}");
+    };
+    let racks = ["a", "a", "b", "c"].map(Some);
+    check(
+        racks,
+        &["orders 1 1,2/1,2 1,3/1,3 1,2,3/1,2,3 1,3,4/1,3,4 1/1 1,2,3,4/1,2,3,4"],
+        &[
+            "1 partition with all replicas in one rack: orders-0",
+            "1 partition in fewer racks than possible: orders-2",
+        ],
+    );
+    // Node 5 is offline, and may be in any rack.
+    check(racks, &["orders 1 1,5/1"], &[]);
+    check([None; 4], &["orders 1 1,2/1,2"], &[]);
+    check([Some("a"); 4], &["orders 1 1,2/1,2"], &[]);
+    check(
+        [Some("a"), None, Some("b"), Some("b")],
+        &["orders 1 1,2/1,2"],
+        &["replicas are not spread over racks, because no rack is set on node 2"],
+    );
+}
