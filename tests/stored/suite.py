@@ -13,8 +13,10 @@ import argparse
 import sys
 import tarfile
 import tempfile
+from functools import partial
 from pathlib import Path
 
+import features
 from client import Client, Producer, Record, encode
 from contents import Contents, check_same, read, read_file
 from kafka import OffsetAndMetadata, TopicPartition
@@ -146,6 +148,9 @@ def main() -> int:
     for stored in sorted(HERE.glob("format-*")):
         cases.append((f"{stored.name}: a node that was killed", lambda stored=stored: node(stored)))  # type: ignore[misc]
         cases.append((f"{stored.name}: a cluster that was stopped", lambda stored=stored: cluster(stored)))  # type: ignore[misc]
+    for stored in sorted(HERE.glob("release-*")):
+        name = f"{stored.name}: transactions, ACLs and a reassignment"
+        cases.append((name, partial(features.check, options.binary, stored)))
     return report.run(cases, options.only)
 
 
