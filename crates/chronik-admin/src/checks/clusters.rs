@@ -98,10 +98,9 @@ fn copies(views: &[View], deadline: Deadline) -> Option<Finding> {
             .find(|node| other_nodes.iter().any(|twin| twin.id == node.id && twin.address != node.address))?;
         // One process has a different address for each listener, but a single list of them.
         let listeners = |view: &View| {
-            let resource = [Resource::Node(node.id)];
-            let configs =
-                describe_configs(&view.client, &resource, Some(&["advertised.listeners"]), deadline);
-            configs.ok()?.pop()?.ok()?.pop()?.value
+            let names = ["listeners", "advertised.listeners"];
+            let configs = describe_configs(&view.client, &[Resource::Node(node.id)], Some(&names), deadline);
+            Some(configs.ok()?.pop()?.ok()?.into_iter().map(|config| config.value).collect::<Vec<_>>())
         };
         (listeners(first)? != listeners(other)?).then(|| {
             let sentence = format!(
