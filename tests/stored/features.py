@@ -70,7 +70,9 @@ def start(cluster: Cluster) -> Any:
     for node in cluster.nodes:
         node.wait_until_ready()
     admin = retried(lambda: KafkaAdminClient(**client_settings(cluster)), is_retriable)
-    eventually("no node is fenced", lambda: [it.get("is_fenced") for it in admin.describe_cluster()["brokers"]] == [False] * 3)
+    eventually(
+        "no node is fenced", lambda: [it.get("is_fenced") for it in admin.describe_cluster()["brokers"]] == [False] * 3
+    )
     return admin
 
 
