@@ -133,7 +133,7 @@ pub struct ManagerOptions {
     pub tail_memory_bytes_max: u64,
     /// A log that was not appended to for this long gives its recent batches' memory back.
     pub tail_idle_ms: u64,
-    /// The most segment and index files that are kept open for reading. Answers under way may hold as many again.
+    /// The most segment and index files that are kept open for reading. Unsent responses may hold half of them.
     pub open_files_max: usize,
     /// The most segment files that are kept open to append to; the other logs open theirs for each append.
     pub active_files_max: usize,

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 
-use chronik_disk::DiskFile;
+use chronik_disk::{DiskFile, FileLayer};
 use parking_lot::Mutex;
 
 /// Which file of a log.
@@ -24,20 +25,36 @@ pub(crate) struct FileKey {
     pub(crate) kind: FileKind,
 }
 
-/// What answers under way may hold open beyond the capacity, at least.
-const HELD_MIN: usize = 64;
-/// What the system says where a process has too many files open.
-const EMFILE: i32 = 24;
-
-/// Open files by name. When more are open than `capacity`, the quarter that was used longest ago is let go, but for files that
-/// an answer under way still holds: those stay open anyway.
+/// Open files by name. If `capacity` files are open, the least recently used quarter is closed, except for files in use.
 ///
-/// Example: with a capacity of 100, a hundred clients that read old records of many partitions slowly may hold 200 files open.
-/// Whoever needs one more then hears that there are too many, as if the process had no more, and tries again; so clients that
-/// read leave files for appends, for other nodes and for health checks.
+/// Unsent responses may [pin](Self::pin) half of the capacity, so slow consumers never keep another reader from opening a file.
 pub(crate) struct FileCache {
     capacity: usize,
+    /// Includes pinned files that were removed from the cache, such as deleted segments.
+    pinned_count: Arc<AtomicUsize>,
     inner: Mutex<Inner>,
+}
+
+/// A file that stays open until the last response that reads it is sent.
+struct PinnedFile {
+    file: Arc<dyn DiskFile>,
+    pinned_count: Arc<AtomicUsize>,
+}
+
+impl FileLayer for PinnedFile {
+    fn below(&self) -> &dyn DiskFile {
+        &*self.file
+    }
+
+    fn raw_fd(&self) -> Option<i32> {
+        self.file.raw_fd()
+    }
+}
+
+impl Drop for PinnedFile {
+    fn drop(&mut self) {
+        self.pinned_count.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 #[derive(Default)]
@@ -49,11 +66,12 @@ struct Inner {
 struct Slot {
     file: Arc<dyn DiskFile>,
     last_use: u64,
+    pinned: Weak<PinnedFile>,
 }
 
 impl FileCache {
     pub(crate) fn new(capacity: usize) -> Self {
-        Self { capacity: capacity.max(4), inner: Mutex::default() }
+        Self { capacity: capacity.max(4), pinned_count: Arc::default(), inner: Mutex::default() }
     }
 
     /// The open file, or what `open` opens.
@@ -70,22 +88,33 @@ impl FileCache {
                 slot.last_use = uses;
                 return Ok(Arc::clone(&slot.file));
             }
-        }
-        {
-            let mut inner = self.inner.lock();
             if inner.files.len() >= self.capacity {
                 inner.evict(self.capacity.saturating_sub((self.capacity / 4).max(1)));
-            }
-            if inner.files.len() >= self.capacity + self.capacity.max(HELD_MIN) {
-                return Err(io::Error::from_raw_os_error(EMFILE));
             }
         }
         // Opened outside the lock, so two threads may both open it; the later one is kept and both are good.
         let file = open()?;
         let mut inner = self.inner.lock();
         let last_use = inner.uses;
-        inner.files.insert(key, Slot { file: Arc::clone(&file), last_use });
+        inner.files.insert(key, Slot { file: Arc::clone(&file), last_use, pinned: Weak::new() });
         Ok(file)
+    }
+
+    /// Keeps `file`, which was opened under `key`, open for a response. Returns `None` if too many other files are pinned.
+    pub(crate) fn pin(&self, key: FileKey, file: &Arc<dyn DiskFile>) -> Option<Arc<dyn DiskFile>> {
+        let mut inner = self.inner.lock();
+        let slot = inner.files.get_mut(&key);
+        if let Some(pinned) = slot.as_ref().and_then(|slot| slot.pinned.upgrade()) {
+            return Some(pinned);
+        }
+        let take = |count: usize| (count < self.capacity / 2).then_some(count + 1);
+        self.pinned_count.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).ok()?;
+        let pinned =
+            Arc::new(PinnedFile { file: Arc::clone(file), pinned_count: Arc::clone(&self.pinned_count) });
+        if let Some(slot) = slot {
+            slot.pinned = Arc::downgrade(&pinned);
+        }
+        Some(pinned)
     }
 
     /// Forgets the files of one segment.
@@ -98,7 +127,13 @@ impl FileCache {
 
     /// Forgets all files of a log.
     pub(crate) fn forget_log(&self, log: u64) {
-        self.inner.lock().files.retain(|key, _| key.log != log);
+        let first = FileKey { log, base_offset: i64::MIN, kind: FileKind::Log };
+        let mut inner = self.inner.lock();
+        while let Some(key) =
+            inner.files.range(first..).next().map(|(key, _)| *key).filter(|key| key.log == log)
+        {
+            inner.files.remove(&key);
+        }
     }
 }
 
@@ -124,23 +159,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_readers_hold_open_is_bounded_and_what_nobody_holds_makes_room() {
+    fn half_of_the_capacity_can_be_pinned_and_other_files_still_open() {
         let disk = SimDisk::new();
         let cache = FileCache::new(8);
-        let get = |base_offset| {
+        let pin = |base_offset| {
             let key = FileKey { log: 1, base_offset, kind: FileKind::Log };
-            cache.get(key, || disk.open(Path::new("/file"), OpenMode::Create))
-        };
-        for base_offset in 0..1_000 {
-            assert!(get(base_offset).is_ok());
+            let file = cache.get(key, || disk.open(Path::new("/file"), OpenMode::Create)).unwrap();
             assert!(cache.inner.lock().files.len() <= 8);
-        }
-        let held_max = 8 + i64::try_from(HELD_MIN).unwrap();
-        let mut held: Vec<_> = (0..held_max).map(|base_offset| get(base_offset).unwrap()).collect();
-        assert_eq!(get(5_000).err().and_then(|error| error.raw_os_error()), Some(EMFILE));
-        assert!(get(7).is_ok(), "it is open already");
-        held.truncate(8);
-        assert!(get(5_000).is_ok());
-        assert!(cache.inner.lock().files.len() <= 16);
+            cache.pin(key, &file)
+        };
+        let mut pinned: Vec<_> = (0..1_000).filter_map(pin).collect();
+        assert_eq!(pinned.len(), 4);
+        assert!(pin(3).is_some(), "responses share a pinned file");
+        cache.forget_log(1);
+        assert!(cache.inner.lock().files.is_empty());
+        assert!(pin(5_000).is_none(), "deleted files are still open");
+        pinned.pop();
+        assert!(pin(5_000).is_some());
     }
 }

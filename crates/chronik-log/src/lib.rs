@@ -61,7 +61,7 @@ pub use lookup::{OffsetQuery, TimestampAndOffset};
 pub use manager::{ConfigSource, LogDirDescription, LogManager};
 pub use names::{KAFKAS_PROPERTIES, is_chroniks_own, is_kafkas_checkpoint};
 pub use producer_state::ProducerSummary;
-pub use reader::{FileRegion, ReadData, ReadRequest, ReadResult};
+pub use reader::{FileRegion, ReadData, ReadRequest, ReadResult, ReadSource};
 pub use repair::Repair;
 pub use scrub::{Damage, ScrubStep, Scrubber, ScrubberOptions};
 pub use startup::StartingLogManager;

@@ -3,6 +3,8 @@
 //! A read looks into the tail ring first. What is not there is told as a region of a segment file, found by the index
 //! and a walk over the few headers behind its entry; the records themselves are not touched.
 
+mod response_file;
+
 use std::fmt;
 use std::io;
 use std::sync::Arc;
@@ -11,7 +13,7 @@ use bytes::Bytes;
 use chronik_disk::DiskFile;
 use chronik_types::Offset;
 
-use crate::file_cache::FileKind;
+use crate::file_cache::{FileKey, FileKind};
 use crate::index::{Found, OffsetEntry, find_on_disk};
 use crate::log::{Log, View};
 use crate::scan::{BatchWalker, FoundBatch, ScanError};
@@ -30,6 +32,15 @@ pub struct ReadRequest {
     pub at_least_one_batch: bool,
     /// No batch that reaches this offset is given: the high watermark, the last stable offset, or the log's end.
     pub upper_bound_offset: Offset,
+}
+
+/// Selects where a read looks for batches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadSource {
+    /// The tail ring if it has them, otherwise a segment file.
+    Any,
+    /// Always a segment file, so that the result holds no record data in memory.
+    File,
 }
 
 /// Record data, where it lies. Always whole batches.
@@ -56,6 +67,7 @@ pub struct FileRegion {
     pub position: u64,
     /// How long it is, in bytes.
     pub len_bytes: u64,
+    key: FileKey,
 }
 
 impl fmt::Debug for FileRegion {
@@ -111,10 +123,15 @@ impl Log {
     /// Reads batches from an offset on. Fails when the offset lies outside the log; an offset at or above the
     /// upper bound gives no data.
     pub fn read(&self, request: ReadRequest) -> Result<ReadResult, LogError> {
+        self.read_from(request, ReadSource::Any)
+    }
+
+    /// Like [`read`](Self::read), from the given source.
+    pub fn read_from(&self, request: ReadRequest, source: ReadSource) -> Result<ReadResult, LogError> {
         let mut attempts_left = ATTEMPTS_MAX;
         loop {
             self.check_usable()?;
-            let target = match self.plan_read(&request)? {
+            let target = match self.plan_read(&request, source)? {
                 Plan::Done(result) => return Ok(result),
                 Plan::File(target) => target,
             };
@@ -129,7 +146,7 @@ impl Log {
                 // The rest of the segment is a gap: its last batches are missing. What follows is in the next one.
                 Ok(None) => {
                     let request = ReadRequest { start_offset: Offset(target.next_offset), ..request };
-                    return self.read(request);
+                    return self.read_from(request, source);
                 }
                 Err(ScanError::Io(error)) if error.kind() == io::ErrorKind::NotFound && attempts_left > 0 => {
                     attempts_left -= 1;
@@ -158,7 +175,7 @@ impl Log {
         }
     }
 
-    fn plan_read(&self, request: &ReadRequest) -> Result<Plan, LogError> {
+    fn plan_read(&self, request: &ReadRequest, source: ReadSource) -> Result<Plan, LogError> {
         let view = self.view.lock();
         let (log_start_offset, log_end_offset) = (self.log_start_offset(), self.log_end_offset());
         let start_offset = request.start_offset;
@@ -182,7 +199,7 @@ impl Log {
         if upper_bound <= start_offset {
             return Ok(Plan::Done(result));
         }
-        if read_ring(&view, request, upper_bound, &mut result) {
+        if source == ReadSource::Any && read_ring(&view, request, upper_bound, &mut result) {
             add(&self.dir.shared.counters.read_from_memory_count, 1);
             return Ok(Plan::Done(result));
         }
@@ -270,7 +287,8 @@ impl Log {
             }
         }
         let len_bytes = end_position - first.position;
-        result.data = ReadData::File(FileRegion { file, position: first.position, len_bytes });
+        let key = FileKey { log: target.file_number, base_offset, kind: FileKind::Log };
+        result.data = ReadData::File(FileRegion { file, position: first.position, len_bytes, key });
         result.len_bytes = len_bytes;
         result.first_offset = first.header.base_offset;
         result.next_offset = Offset(next_offset);

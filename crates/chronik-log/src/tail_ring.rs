@@ -15,6 +15,8 @@ const BLOCK_DIVISOR: u64 = 16;
 const BLOCK_BYTES_MAX: u64 = 8 * 1024;
 /// A batch opens a block only where that holds so many of its length, so the batch leaves no more than this part of the last one unused.
 const BATCHES_IN_BLOCK_MIN: usize = 4;
+/// What a batch costs beyond its bytes: its entry in a queue that is half full. For small batches this is most of the memory.
+const ENTRY_BYTES: u64 = 2 * size_of::<RingBatch>() as u64;
 
 /// Memory that all tail rings share, counted where it is held.
 #[derive(Debug)]
@@ -79,7 +81,7 @@ impl TailRing {
         if len > bytes_max {
             return;
         }
-        while !self.budget.try_take(len) {
+        while !self.budget.try_take(len + ENTRY_BYTES) {
             if !self.pop_front() {
                 return;
             }
@@ -113,7 +115,7 @@ impl TailRing {
     fn release(&mut self, batch: &RingBatch) {
         let len = batch.bytes.len() as u64;
         self.bytes -= len;
-        self.budget.give_back(len);
+        self.budget.give_back(len + ENTRY_BYTES);
         if self.bytes == 0 {
             self.block = BytesMut::new();
         }
@@ -150,7 +152,7 @@ impl TailRing {
 
 impl Drop for TailRing {
     fn drop(&mut self) {
-        self.budget.give_back(self.bytes);
+        self.budget.give_back(self.bytes + self.batches.len() as u64 * ENTRY_BYTES);
     }
 }
 
@@ -170,7 +172,7 @@ mod tests {
             ring.push(batch * 10, batch * 10 + 9, &Bytes::from(vec![0; 100]), 350);
             ring.check();
         }
-        assert_eq!(budget.used_bytes(), 300);
+        assert_eq!(budget.used_bytes(), 3 * (100 + ENTRY_BYTES));
         assert_eq!(offsets(&ring, 69), None);
         assert_eq!(offsets(&ring, 70), Some(vec![70, 80, 90]));
         assert_eq!(offsets(&ring, 85), Some(vec![80, 90]));
@@ -219,7 +221,7 @@ mod tests {
 
     #[test]
     fn a_batch_that_does_not_fit_leaves_no_gap() {
-        let budget = Arc::new(MemoryBudget::new(250));
+        let budget = Arc::new(MemoryBudget::new(250 + 2 * ENTRY_BYTES));
         let mut ring = TailRing::new(Arc::clone(&budget));
         let mut other = TailRing::new(Arc::clone(&budget));
         other.push(0, 0, &Bytes::from(vec![0; 100]), 1000);

@@ -109,10 +109,19 @@ impl Log {
         &self,
         request: ReadRequest,
     ) -> Result<(ReadResult, Vec<AbortedTransaction>), LogError> {
+        self.read_decided_from(request, crate::ReadSource::Any)
+    }
+
+    /// Like [`read_decided`](Self::read_decided), from the given source.
+    pub fn read_decided_from(
+        &self,
+        request: ReadRequest,
+        source: crate::ReadSource,
+    ) -> Result<(ReadResult, Vec<AbortedTransaction>), LogError> {
         let mut attempts_left = ATTEMPTS_MAX;
         loop {
             let file_number = self.view.lock().file_number;
-            let result = self.read(request)?;
+            let result = self.read_from(request, source)?;
             if result.len_bytes == 0 {
                 return Ok((result, Vec::new()));
             }
@@ -133,7 +142,7 @@ impl Log {
         }
     }
 
-    fn aborted_between(
+    pub(crate) fn aborted_between(
         &self,
         file_number: u64,
         from: Offset,
