@@ -25,7 +25,7 @@ use crate::producer_ids::ProducerIds;
 use crate::quotas::Quotas;
 use crate::random::Random;
 use crate::replication::{Followers, PeerClient};
-use crate::reply::Responder;
+use crate::reply::{RecordMemory, Responder};
 use crate::rights::{DenialCounts, Guard};
 use crate::stats::{PartitionChangeCounters, PartitionChanges};
 use crate::transactions::Transactions;
@@ -76,6 +76,7 @@ pub struct Broker {
     /// How much of it.
     pub(crate) quotas: Quotas,
     pub(crate) fetch_sessions: FetchSessions,
+    pub(crate) record_memory: Arc<RecordMemory>,
     pub(crate) producer_ids: Arc<ProducerIds>,
     /// Batches that wait for the coordinators of their transactions.
     pub(crate) admissions: Arc<Admissions>,
@@ -115,8 +116,10 @@ impl Broker {
             followers,
             fetch_sessions: FetchSessions::new(
                 cluster.config.max_incremental_fetch_session_cache_slots,
+                cluster.config.fetch_session_bytes_max,
                 session_seed,
             ),
+            record_memory: RecordMemory::new(cluster.config.response_record_bytes_max),
             logins: Arc::new(Logins::new(&cluster, &seed)),
             guard: Arc::new(Guard::new(&cluster)),
             quotas: Quotas::new(&cluster),

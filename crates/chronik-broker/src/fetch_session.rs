@@ -26,10 +26,9 @@ use parking_lot::Mutex;
 /// A session may be evicted for another once it has not been used for this long (`min.incremental.fetch.session.eviction.ms`).
 const EVICTION_AGE_MS_MIN: u64 = 120_000;
 
-/// The most partitions that all sessions together remember. One takes about 250 bytes, so this is some 50 MB, and room
-/// for 20 consumers of 10,000 partitions each. Beyond it fetches are served without a session, as Kafka does beyond its
-/// slots; clients then name all their partitions each time.
-const SESSION_PARTITIONS_MAX: usize = 200_000;
+/// The memory that one partition of a session takes. If the sessions' memory is spent, fetches are served without a session, as Kafka
+/// does beyond its slots; clients then name all their partitions each time.
+const PARTITION_BYTES: u64 = 250;
 
 /// How many bytes of a topic's name come with a partition. No topic has a longer name, but anybody may ask for one, up to
 /// 32767 bytes long, which then counts for as many partitions as it takes.
@@ -266,8 +265,12 @@ pub(crate) struct SessionRequest<'a> {
 
 impl FetchSessions {
     /// `seed` spreads session ids, so that a client of an earlier process does not hit a new session by chance.
-    pub(crate) fn new(slots_max: usize, seed: u32) -> Self {
-        Self::with_partitions_max(slots_max, SESSION_PARTITIONS_MAX, seed)
+    pub(crate) fn new(slots_max: usize, memory_bytes: u64, seed: u32) -> Self {
+        Self::with_partitions_max(
+            slots_max,
+            usize::try_from(memory_bytes / PARTITION_BYTES).unwrap_or(usize::MAX),
+            seed,
+        )
     }
 
     fn with_partitions_max(slots_max: usize, partitions_max: usize, seed: u32) -> Self {
@@ -556,7 +559,7 @@ mod tests {
     /// Replication point 18.
     #[test]
     fn epochs_are_strict() {
-        let sessions = FetchSessions::new(10, 1);
+        let sessions = FetchSessions::new(10, 1 << 20, 1);
         let id = open(&sessions, 0, &[(key(0), fetch(0))]).unwrap();
         let ask = |id, epoch| sessions.context(MonotonicMs(1), &request(id, epoch, &[])).map(|_| ());
         assert_eq!(ask(id, 2), Err(ErrorCode::InvalidFetchSessionEpoch));
@@ -576,7 +579,7 @@ mod tests {
     /// Security point 13.
     #[test]
     fn a_session_is_there_for_its_owner_alone() {
-        let sessions = FetchSessions::new(10, 1);
+        let sessions = FetchSessions::new(10, 1 << 20, 1);
         let [alice, bob] = ["alice", "bob"].map(|name| Arc::new(Principal::user(name)));
         let partitions = [(key(0), fetch(0))];
         let begun =
@@ -595,7 +598,7 @@ mod tests {
 
     #[test]
     fn forgetting_everything_closes_the_session() {
-        let sessions = FetchSessions::new(10, 1);
+        let sessions = FetchSessions::new(10, 1 << 20, 1);
         let id = open(&sessions, 0, &[(key(0), fetch(0))]).unwrap();
         let forgotten = [key(0)];
         let ask = SessionRequest { forgotten: &forgotten, ..request(id, 1, &[]) };
@@ -706,7 +709,7 @@ mod tests {
 
     #[test]
     fn a_full_cache_evicts_the_idle_then_the_smaller() {
-        let sessions = FetchSessions::new(2, 1);
+        let sessions = FetchSessions::new(2, 1 << 20, 1);
         let one = [(key(0), fetch(0))];
         let two = [(key(0), fetch(0)), (key(1), fetch(0))];
         let first = open(&sessions, 0, &two).unwrap();

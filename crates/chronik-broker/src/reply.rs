@@ -1,11 +1,15 @@
 //! How an answer leaves the broker.
 
+mod record_memory;
+
 use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_disk::DiskFile;
 use smallvec::{SmallVec, smallvec};
+
+pub(crate) use record_memory::{RecordLease, RecordMemory};
 
 /// Takes the answer to one request. It is called at most once, at once or later and from any thread; it never
 /// blocks. Dropping it unanswered closes the connection.

@@ -14,6 +14,7 @@ mod idle_cores;
 mod log_output;
 pub mod loggers;
 pub mod logging;
+pub mod memory;
 pub mod metrics;
 pub mod net;
 pub mod node;

@@ -31,7 +31,7 @@ use crate::open_files::FileShares;
 use crate::peers::{Disagreement, Identity, PeerLinks, PeerNetwork};
 use crate::process::{self, ClusterContext, Context, NotReady, OnFailure};
 use crate::race::{Either, race};
-use crate::replica_client::{Prover, ReplicaClient};
+use crate::replica_client::{Prover, ReplicaClient, Timeouts};
 use crate::runtime_disk::RuntimeDisk;
 use crate::threads::{
     MetadataThread, OnPanic, Waker, Worker, start_cleaner, start_metadata, start_passwords, start_token_keys,
@@ -161,7 +161,12 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
             Some(cluster) => Arc::new(ReplicaClient::new(
                 cluster.runtime.clone(),
                 REPLICA_RESPONSE_BYTES_MAX,
-                Duration::from_millis(u64::try_from(config.replica_fetch_wait_max_ms).unwrap_or(0)),
+                Timeouts {
+                    fetch_wait: Duration::from_millis(
+                        u64::try_from(config.replica_fetch_wait_max_ms).unwrap_or(0),
+                    ),
+                    socket: Duration::from_millis(config.replica_socket_timeout_ms),
+                },
                 Prover { own_id: config.node_id, proof: config.node_proof()? },
                 Arc::clone(&on_panic),
             )),
@@ -337,10 +342,10 @@ fn in_words(error: OpenMetadataError) -> Box<dyn Error> {
 /// What the logs of a process that may have `open_files_max` files open are told.
 fn manager_options(config: &crate::config::Config, open_files_max: Option<u64>) -> ManagerOptions {
     let options = ManagerOptions { boot_id: system::boot_id(), ..config.manager_options() };
-    let share = FileShares::of(open_files_max, config.peer_count()).logs;
+    let shares = FileShares::of(open_files_max, config.peer_count());
     ManagerOptions {
-        open_files_max: options.open_files_max.min(share),
-        active_files_max: options.active_files_max.min(share),
+        open_files_max: shares.reading(),
+        active_files_max: options.active_files_max.min(shares.logs),
         ..options
     }
 }

@@ -4,7 +4,7 @@
 //! and logs share the rest, each within its own bound, so that neither can take the other's or what is set aside.
 //!
 //! Example: a node of three that may have 1,024 files open sets 292 aside. Of the other 732 clients may have 549, and logs
-//! keep 45 open to append to and as many to read, and twice that while answers are under way.
+//! keep 45 open to append to and 90 to read. Unsent responses may hold another 45 of deleted segments.
 
 use crate::http;
 use crate::net::{LOBBY_MAX, NODE_CONNECTIONS_PER_PEER};
@@ -16,17 +16,19 @@ const OWN: u64 = 64;
 const OPENED_PER_PEER: u64 = 10;
 /// Clients have this many quarters of what is left.
 const QUARTERS_FOR_CLIENTS: u64 = 3;
-/// Logs keep this part of what is left open to append to, and the same to read.
+/// Logs keep this part of what is left open to append to, and twice as much to read.
 const PART_FOR_LOGS: u64 = 16;
 /// Fewer files than this make logs slow and save nothing.
 const LOG_FILES_MIN: usize = 16;
+/// More files than this only cost kernel memory.
+const READ_FILES_MAX: usize = 32_768;
 
 /// What each may have at most.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FileShares {
     /// Connections of clients.
     pub(crate) clients: usize,
-    /// Files that logs keep open to append to; the same number is kept open to read.
+    /// Files that logs keep open to append to.
     pub(crate) logs: usize,
 }
 
@@ -42,6 +44,11 @@ impl FileShares {
             clients: to_usize((rest / 4 * QUARTERS_FOR_CLIENTS).max(1)),
             logs: to_usize(rest / PART_FOR_LOGS).max(LOG_FILES_MIN),
         }
+    }
+
+    /// Files that logs keep open to read.
+    pub(crate) fn reading(self) -> usize {
+        self.logs.saturating_mul(2).min(READ_FILES_MAX)
     }
 }
 
@@ -73,8 +80,8 @@ mod tests {
         assert_eq!(shares(Some(1), 2), (1, LOG_FILES_MIN));
         for (max, peer_count) in [(1_024, 0), (1_024, 2), (4_096, 8), (1_048_576, 100)] {
             let (clients, logs) = shares(Some(max), peer_count);
-            // What is read may be held by answers under way for as long again.
-            let used = to_u64(clients + 3 * logs);
+            let reading = FileShares::of(Some(max), peer_count).reading();
+            let used = to_u64(clients + logs + reading + reading / 2);
             let set_aside = OWN + to_u64(http::CONNECTIONS_MAX) + for_peers(peer_count);
             assert!(used + set_aside <= max, "{used} and {set_aside} of {max}");
         }

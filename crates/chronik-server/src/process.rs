@@ -22,13 +22,14 @@ use crate::health::Step;
 use crate::http::{self, HealthCheck, Site};
 use crate::log_output::write_to;
 use crate::loggers::ProcessLoggers;
+use crate::memory::{self, MIB, MemoryLimits};
 use crate::metrics::{Host, Telemetry};
 use crate::net::{self, Entrance, Listener, LiveLimits, Service, Socket, SocketOptions};
 use crate::race::{Either, race};
 use crate::signals::{self, Stop};
 use crate::threads::{OnPanic, Worker};
 use crate::tls::{LiveTls, TlsError};
-use crate::{foreign, logging, quorum, system};
+use crate::{allocator, foreign, logging, quorum, system};
 
 /// How long requests that have been read may take to finish once the process is to end. Kafka clients' fetches
 /// wait for half a second by default.
@@ -241,6 +242,8 @@ fn start_and_wait(
     let (_running, ended) = std::sync::mpsc::channel::<()>();
     // Before anything else, so that nothing else is said: a Kafka that runs there has the ports too.
     foreign::check(&config.data_dir)?;
+    let memory_source = fit_to_memory(&mut config);
+    let memory = config.memory();
     let clock = Clock::start();
     let loggers = Some(logging::start(&config.log, config.log_format, clock)?);
     tracing::info!(
@@ -248,6 +251,7 @@ fn start_and_wait(
         env!("CARGO_PKG_VERSION"),
         config.node_id
     );
+    tracing::info!("Memory budget: {} MiB, from {memory_source}", memory.total / MIB);
     for warning in config.values.warnings() {
         tracing::warn!("{warning}");
     }
@@ -264,13 +268,15 @@ fn start_and_wait(
     signals::start(stops.clone())?;
     let open_files_max = system::raise_open_files_limit();
 
-    let threads = config.num_network_threads.unwrap_or_else(system::core_count);
+    let pool_threads_max = memory::pool_threads_max(memory.total);
+    let threads = config.num_network_threads.unwrap_or_else(|| system::core_count().min(pool_threads_max));
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(threads)
-        .max_blocking_threads(BLOCKING_THREADS_MAX)
+        .max_blocking_threads(BLOCKING_THREADS_MAX.min(pool_threads_max))
         .thread_name("network")
         .enable_all()
         .build()?;
+    runtime.spawn(memory::trim_near_limit(memory.total));
     let sockets = runtime.block_on(net::bind(&config.bind.0, config.kafka_port, config.socket_options()))?;
     let addresses: Vec<SocketAddr> = sockets.iter().filter_map(|socket| socket.local_addr().ok()).collect();
     let kafka_port = addresses.first().map_or(config.kafka_port, SocketAddr::port);
@@ -355,7 +361,8 @@ fn start_and_wait(
         failed();
     });
     let telemetry = Telemetry::new(clock, threads);
-    telemetry.set_host(Host::new(&data_dir, &sockets, &config.listener_settings()?), runtime.metrics());
+    telemetry
+        .set_host(Host::new(&data_dir, &sockets, &config.listener_settings()?, memory), runtime.metrics());
     if let Some(token) = config.token_for_metrics() {
         telemetry.set_token(token);
     }
@@ -451,6 +458,17 @@ fn start_and_wait(
     cluster_runtimes.into_iter().flatten().for_each(tokio::runtime::Runtime::shutdown_background);
     tracing::info!("Shut down");
     Ok(ExitCode::from(code))
+}
+
+/// Sizes the settings and the allocator for the available memory, before any thread starts. Returns the name of the limit that applies.
+fn fit_to_memory(config: &mut Config) -> &'static str {
+    let limits = MemoryLimits::detect();
+    let threads = config.num_network_threads.unwrap_or_else(system::core_count);
+    let (available_bytes, limit_name) = limits.available(threads.max(BLOCKING_THREADS_MAX));
+    let source = if config.memory_bytes.is_some() { "memory.bytes" } else { limit_name };
+    config.fit_to_memory(available_bytes);
+    allocator::configure(config.memory().total, limits.address_space_bytes());
+    source
 }
 
 /// Ends the process if it has not ended by itself soon after [`STOP_MS_MAX`]: threads that stand still in a write to the disk keep

@@ -32,13 +32,19 @@ const TASK_NAME: &str = "replica-fetcher";
 const CONNECT_MAX: Duration = Duration::from_secs(1);
 /// How long both ends may take to prove that they are nodes.
 const PROOF_MAX: Duration = Duration::from_secs(2);
-/// How long a leader may be silent beyond what it was allowed to hold a request for. A host that has gone without a word
-/// is given up after this, and a connection that has waited out a cut is replaced by one that works at once.
+/// How long a node may be silent, beyond the fetch wait, after a request other than a replica fetch. Such a request is sent again, to
+/// another node if the partition has moved.
 const SILENCE_EXTRA: Duration = Duration::from_secs(2);
+/// How long a host may leave sent bytes or keepalive probes unacknowledged. This detects a dead host or a network partition long before
+/// `replica.socket.timeout.ms`, which is for a leader that is only slow.
+#[cfg(target_os = "linux")]
+const UNACKNOWLEDGED_MS_MAX: u32 = 3_000;
+/// The pause before and between keepalive probes.
+const KEEPALIVE: Duration = Duration::from_secs(1);
 /// The bytes of the length before each frame.
 const LENGTH_BYTES: usize = 4;
-/// What is read at a time into an answer's buffer, so that a length alone allocates nothing.
-const READ_BYTES: usize = 1 << 20;
+/// The most that a response's length alone allocates. A response of the default size gets its buffer in one step, without copies.
+const READ_BYTES: usize = 16 << 20;
 /// The room for the first answer: all of it, where producers send small batches.
 const FIRST_READ_BYTES: usize = 64 << 10;
 /// The memory of a longer answer is given back, so that a replica that was far behind once does not hold it for ever.
@@ -72,7 +78,7 @@ impl Prover {
     async fn connect(&self, to: NodeId, address: &(String, u16)) -> io::Result<Stream> {
         let dial = || async {
             let socket = limited(CONNECT_MAX, TcpStream::connect((address.0.as_str(), address.1))).await?;
-            socket.set_nodelay(true)?;
+            set_up(&socket)?;
             Ok::<_, io::Error>(socket)
         };
         let socket = dial().await?;
@@ -94,10 +100,40 @@ impl Prover {
     }
 }
 
+fn set_up(socket: &TcpStream) -> io::Result<()> {
+    use rustix::net::sockopt;
+    socket.set_nodelay(true)?;
+    sockopt::set_socket_keepalive(socket, true)?;
+    sockopt::set_tcp_keepidle(socket, KEEPALIVE)?;
+    sockopt::set_tcp_keepintvl(socket, KEEPALIVE)?;
+    #[cfg(target_os = "linux")]
+    sockopt::set_tcp_user_timeout(socket, UNACKNOWLEDGED_MS_MAX)?;
+    Ok(())
+}
+
+/// The settings that bound how long a response may take.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Timeouts {
+    /// `replica.fetch.wait.max.ms`.
+    pub(crate) fetch_wait: Duration,
+    /// `replica.socket.timeout.ms`.
+    pub(crate) socket: Duration,
+}
+
+impl Timeouts {
+    /// How long a connection of this lane may be silent before it is closed.
+    fn silence_max(self, lane: Lane) -> Duration {
+        let is_replica_fetch = matches!(lane, Lane::Main | Lane::Newcomers | Lane::Moves);
+        let extra = if is_replica_fetch { self.socket } else { self.socket.min(SILENCE_EXTRA) };
+        self.fetch_wait.saturating_add(extra)
+    }
+}
+
 /// The connections to all leaders.
 pub(crate) struct ReplicaClient {
     runtime: Handle,
-    bounds: Bounds,
+    response_bytes_max: usize,
+    timeouts: Timeouts,
     prover: Prover,
     connections: Mutex<BTreeMap<(NodeId, Lane), mpsc::Sender<Call>>>,
     on_panic: OnPanic,
@@ -105,21 +141,23 @@ pub(crate) struct ReplicaClient {
 
 impl ReplicaClient {
     /// No connections yet. An answer is at most `response_bytes_max` long; one that claims to be longer is refused.
-    /// Leaders may hold requests for `held_max`.
     pub(crate) fn new(
         runtime: Handle,
         response_bytes_max: usize,
-        held_max: Duration,
+        timeouts: Timeouts,
         prover: Prover,
         on_panic: OnPanic,
     ) -> Self {
-        let bounds = Bounds { response_bytes_max, silence_max: held_max.saturating_add(SILENCE_EXTRA) };
-        Self { runtime, bounds, prover, connections: Mutex::default(), on_panic }
+        Self { runtime, response_bytes_max, timeouts, prover, connections: Mutex::default(), on_panic }
     }
 
-    fn connection(&self) -> mpsc::Sender<Call> {
+    fn connection(&self, lane: Lane) -> mpsc::Sender<Call> {
+        let bounds = Bounds {
+            response_bytes_max: self.response_bytes_max,
+            silence_max: self.timeouts.silence_max(lane),
+        };
         let (sender, calls) = mpsc::channel(WAITING_MAX);
-        let task = self.runtime.spawn(serve(calls, self.prover.clone(), self.bounds));
+        let task = self.runtime.spawn(serve(calls, self.prover.clone(), bounds));
         let on_panic = Arc::clone(&self.on_panic);
         self.runtime.spawn(async move {
             if let Err(error) = task.await
@@ -134,7 +172,8 @@ impl ReplicaClient {
 
 impl PeerClient for ReplicaClient {
     fn call(&self, to: NodeId, lane: Lane, address: (String, u16), frame: Bytes, done: PeerAnswer) {
-        let sender = self.connections.lock().entry((to, lane)).or_insert_with(|| self.connection()).clone();
+        let sender =
+            self.connections.lock().entry((to, lane)).or_insert_with(|| self.connection(lane)).clone();
         if let Err(refused) = sender.try_send(Call { to, address, frame, done }) {
             let (mpsc::error::TrySendError::Full(call) | mpsc::error::TrySendError::Closed(call)) = refused;
             // The broker is told on another thread, as it is of everything else.
@@ -207,7 +246,9 @@ async fn exchange(
     }
     while received.len() < len_bytes {
         let missing = len_bytes - received.len();
-        received.reserve(missing.min(READ_BYTES));
+        if received.capacity() - received.len() < missing.min(FIRST_READ_BYTES) {
+            received.reserve(missing.min(READ_BYTES));
+        }
         let mut part = (&mut *stream).take(u64::try_from(missing).unwrap_or(u64::MAX));
         if limited(silence_max, part.read_buf(received)).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
@@ -227,7 +268,7 @@ async fn exchange(
 
 async fn limited<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     timeout(limit, work).await.map_err(|_| {
-        io::Error::new(io::ErrorKind::TimedOut, format!("nothing happened for {} s", limit.as_secs()))
+        io::Error::new(io::ErrorKind::TimedOut, format!("nothing happened for {} ms", limit.as_millis()))
     })?
 }
 
@@ -240,6 +281,7 @@ mod tests {
     use super::*;
 
     const NODE: NodeId = NodeId(2);
+    const TIMEOUTS: Timeouts = Timeouts { fetch_wait: Duration::ZERO, socket: Duration::from_secs(30) };
 
     fn frame(text: &str) -> Bytes {
         let mut frame = u32::try_from(text.len()).expect("short").to_be_bytes().to_vec();
@@ -284,7 +326,7 @@ mod tests {
         let port = listener.local_addr().expect("an address").port();
         runtime.spawn(echo(listener));
         let nobody = Arc::new(|name: &str, text: &str| panic!("{name}: {text}"));
-        let client = ReplicaClient::new(runtime.handle().clone(), 2 << 20, Duration::ZERO, prover(), nobody);
+        let client = ReplicaClient::new(runtime.handle().clone(), 2 << 20, TIMEOUTS, prover(), nobody);
         let ask = |text: &str, port: u16| {
             let (sender, answer) = channel();
             let done = Box::new(move |outcome: Result<Bytes, PeerError>| {
@@ -306,14 +348,32 @@ mod tests {
         assert_eq!(ask("three", port), Ok(Bytes::from_static(b"three")), "another connection is opened");
         assert!(ask("nobody", 1).is_err());
     }
+
+    #[test]
+    fn replica_fetches_wait_for_the_socket_timeout_and_other_requests_do_not() {
+        assert_eq!(TIMEOUTS.silence_max(Lane::Main), TIMEOUTS.socket);
+        assert_eq!(TIMEOUTS.silence_max(Lane::Markers), SILENCE_EXTRA);
+        let runtime = runtime();
+        let silent = runtime.block_on(TcpListener::bind("127.0.0.1:0")).expect("a port");
+        let address = ("127.0.0.1".to_owned(), silent.local_addr().expect("an address").port());
+        let timeouts = Timeouts { socket: Duration::from_millis(70), ..TIMEOUTS };
+        let on_panic = Arc::new(|name: &str, text: &str| panic!("{name}: {text}"));
+        let client = ReplicaClient::new(runtime.handle().clone(), 1 << 20, timeouts, prover(), on_panic);
+        let (sender, outcome) = channel();
+        let done = Box::new(move |result| sender.send(result).expect("the test waits"));
+        client.call(NODE, Lane::Main, address, frame("one"), done);
+        let error =
+            outcome.recv_timeout(Duration::from_secs(30)).expect("an outcome").expect_err("a timeout");
+        assert!(error.0.contains("for 70 ms"), "{error}");
+    }
+
     #[test]
     fn a_panic_of_whoever_works_off_an_answer_is_told() {
         let runtime = runtime();
         let (sender, told) = channel();
         let on_panic =
             Arc::new(move |_: &str, text: &str| sender.send(text.to_owned()).expect("somebody waits"));
-        let client =
-            ReplicaClient::new(runtime.handle().clone(), 1 << 20, Duration::ZERO, prover(), on_panic);
+        let client = ReplicaClient::new(runtime.handle().clone(), 1 << 20, TIMEOUTS, prover(), on_panic);
         let done = Box::new(|_| panic!("this cannot be"));
         client.call(NODE, Lane::Main, ("127.0.0.1".to_owned(), 1), frame("one"), done);
         assert_eq!(told.recv_timeout(Duration::from_secs(30)).as_deref(), Ok("this cannot be"));

@@ -12,6 +12,9 @@ use thiserror::Error;
 /// of that size.
 const OPEN_FILES_MAX: u64 = 1024 * 1024;
 
+/// Version 1 of control groups writes "no limit" as a number near the largest.
+const UNLIMITED_MIN: u64 = 1 << 62;
+
 /// Why the data directory cannot be used.
 #[derive(Debug, Error)]
 pub enum DataDirError {
@@ -156,6 +159,40 @@ pub(crate) fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     std::fs::read(path)
 }
 
+/// Reads one of the kernel's text files.
+pub(crate) fn read_text(path: &Path) -> Option<String> {
+    read_file(path).ok().map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// The memory limit of this process's control group.
+pub(crate) fn cgroup_memory_limit() -> Option<u64> {
+    cgroup_limit(read_text, "memory", ["memory.max", "memory.limit_in_bytes"])
+}
+
+/// The lowest limit of this process's control group and those above it. The files are those of versions 2 and 1.
+pub(crate) fn cgroup_limit(
+    read: impl Fn(&Path) -> Option<String>,
+    controller: &str,
+    [new, old]: [&str; 2],
+) -> Option<u64> {
+    let groups = read(Path::new("/proc/self/cgroup"))?;
+    let limits = groups.lines().filter_map(|line| {
+        let (named, group) = line.split_once(':')?.1.split_once(":/")?;
+        let file = if named.is_empty() { new } else { (named == controller).then_some(old)? };
+        let root = Path::new("/sys/fs/cgroup").join(named);
+        let limit = |group| read(&root.join(group).join(file))?.trim().parse::<u64>().ok();
+        Path::new(group).ancestors().filter_map(limit).min()
+    });
+    limits.min().filter(|limit| *limit < UNLIMITED_MIN)
+}
+
+/// Reads a size in bytes from a file such as `/proc/meminfo`, whose lines look like `MemTotal:  1024 kB`.
+pub(crate) fn read_size(path: &str, field: &str) -> Option<u64> {
+    let text = read_text(Path::new(path))?;
+    let value = text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'))?;
+    value.trim().strip_suffix(" kB")?.parse::<u64>().ok()?.checked_mul(1024)
+}
+
 /// Raises the limit on open files as far as it goes, and returns it; `None` where there is none.
 pub(crate) fn raise_open_files_limit() -> Option<u64> {
     let mut limit = getrlimit(Resource::Nofile);
@@ -235,6 +272,21 @@ mod tests {
         let nothing = parse_stat("", 4096);
         assert!(nothing.cpu_ms.is_none() && nothing.resident_bytes.is_none());
         assert!(super::usage().resident_bytes.is_some_and(|bytes| bytes > 0));
+    }
+
+    #[test]
+    fn the_lowest_limit_of_the_control_groups_counts() {
+        let limit = |groups: &str, files: &[(&str, &str)]| {
+            let read = |path: &Path| match path.strip_prefix("/sys/fs/cgroup") {
+                Ok(path) => files.iter().find(|file| Path::new(file.0) == path).map(|file| file.1.to_owned()),
+                Err(_) => Some(groups.to_owned()),
+            };
+            cgroup_limit(read, "memory", ["new", "old"])
+        };
+        assert_eq!(limit("0::/a/b\n", &[("a/b/new", "max\n"), ("a/new", "7\n"), ("new", "9\n")]), Some(7));
+        assert_eq!(limit("0::/\n", &[("new", "9\n")]), Some(9));
+        assert_eq!(limit("4:memory:/docker/1\n", &[("memory/old", "5\n")]), Some(5));
+        assert_eq!(limit("4:memory:/\n", &[("memory/old", "9223372036854771712\n")]), None);
     }
 
     #[test]

@@ -74,6 +74,10 @@ pub struct BrokerConfig {
     pub fetch_max_bytes: i32,
     /// How many incremental fetch sessions are kept.
     pub max_incremental_fetch_session_cache_slots: usize,
+    /// The memory of all incremental fetch sessions, in bytes.
+    pub fetch_session_bytes_max: u64,
+    /// The records that unsent responses to consumers keep in memory, in bytes. Beyond it they refer to files.
+    pub response_record_bytes_max: u64,
     /// How many partitions one DescribeTopicPartitions answers.
     pub max_request_partition_size_limit: i32,
     /// `auto.leader.rebalance.enable`: whether partitions go back to their preferred leaders by themselves.
@@ -135,6 +139,8 @@ impl Default for BrokerConfig {
             delete_topic_enable: true,
             fetch_max_bytes: 57_671_680,
             max_incremental_fetch_session_cache_slots: 1_000,
+            fetch_session_bytes_max: 50_000_000,
+            response_record_bytes_max: 256 << 20,
             max_request_partition_size_limit: 2_000,
             auto_leader_rebalance_enable: true,
             replica_lag_time_max_ms: 30_000,

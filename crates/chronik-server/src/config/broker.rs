@@ -61,6 +61,8 @@ impl Config {
             delete_topic_enable: self.delete_topic_enable,
             fetch_max_bytes: self.fetch_max_bytes,
             max_incremental_fetch_session_cache_slots: self.max_incremental_fetch_session_cache_slots,
+            fetch_session_bytes_max: self.memory().fetch_sessions,
+            response_record_bytes_max: self.memory().response_records,
             max_request_partition_size_limit: self.max_request_partition_size_limit,
             auto_leader_rebalance_enable: self.auto_leader_rebalance_enable,
             replica_lag_time_max_ms: self.replica_lag_time_max_ms,
@@ -140,6 +142,7 @@ impl Config {
     /// What bounds the connections of a process that may have `open_files_max` files open.
     pub fn limits(&self, open_files_max: Option<u64>) -> Limits {
         let by_files = FileShares::of(open_files_max, self.peer_count()).clients;
+        let memory = self.memory();
         Limits {
             node_connections_max: NODE_CONNECTIONS_PER_PEER * self.peer_count(),
             connections_max: self.max_connections.min(by_files),
@@ -152,6 +155,9 @@ impl Config {
                 bytes @ 1.. => bytes.unsigned_abs(),
                 _ => u64::MAX / 2,
             },
+            node_request_bytes_max: memory.node_requests,
+            response_bytes_max: memory.response_records + memory.response_metadata,
+            file_chunk_bytes_max: memory.file_chunks,
             // Nobody is idle for longer than a 64-bit number of milliseconds.
             idle_ms_max: u64::try_from(self.connections_max_idle_ms).unwrap_or(i64::MAX.unsigned_abs()),
             ..Limits::default()
@@ -163,6 +169,7 @@ impl Config {
         ManagerOptions {
             retention_check_interval_ms: self.log_retention_check_interval_ms,
             producer_id_expiration_ms: u64::try_from(self.producer_id_expiration_ms).unwrap_or(u64::MAX),
+            tail_memory_bytes_max: self.memory().tail_rings,
             ..ManagerOptions::default()
         }
     }

@@ -11,6 +11,7 @@ mod external;
 mod health;
 mod listeners;
 mod load;
+mod memory;
 mod options;
 mod peers;
 mod properties;

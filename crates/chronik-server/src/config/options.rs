@@ -112,6 +112,9 @@ options! {
         /// A directory that another system has written to, such as Kafka's `log.dirs`, is left as it is, and the start is
         /// refused: name an empty one.
         "data.dir" data_dir: PathBuf = "./chronik-data", alias "log.dir";
+        /// The memory that this process may use, in bytes. All caches and buffers are sized from it; `operations.md` lists their shares.
+        /// The page cache and the kernel's socket buffers are not included. Set it if several nodes share a machine.
+        "memory.bytes" memory_bytes: Option<u64> = "" in 16_777_216..=LONG, shown "the lowest of the cgroup limit, the process limits and physical memory";
     }
     "Cluster" {
         /// Whether this node is part of a cluster. It then needs `node.id` and `cluster.peers` or `cluster.join` too.
@@ -182,11 +185,13 @@ options! {
         /// for visitors who do not log in: where the cluster knows its clients by certificates alone, and for programs that show `metrics.token`.
         "console.client.config" console_client_config: Option<PathBuf> = "";
         /// The threads that serve connections.
-        "num.network.threads" num_network_threads: Option<usize> = "" in 1..=1024, shown "the number of cores";
-        /// The longest request that is accepted, in bytes; a longer one closes its connection.
+        "num.network.threads" num_network_threads: Option<usize> = "" in 1..=1024, shown "the number of cores, but at most one per 64 MiB of `memory.bytes`";
+        /// The longest request that is accepted, in bytes; a longer one closes its connection. The default is lowered to a quarter of
+        /// `memory.bytes`.
         "socket.request.max.bytes" socket_request_max_bytes: usize = "104857600" in 1024..=INT;
-        /// The memory for requests that are being received or worked on and for answers that wait to be sent, over all
-        /// connections, in bytes. When it is spent, sockets are not read until some is free again. -1 sets no limit.
+        /// The memory for client requests that are being received or processed, over all connections, in bytes. If it is spent, sockets
+        /// are not read until some is free again. Responses and the requests of other nodes have their own budgets. -1 sets no limit.
+        /// The default is lowered to an eighth of `memory.bytes`.
         "queued.max.request.bytes" queued_max_request_bytes: i64 = "268435456" in -1..=LONG;
         /// How many clients may be connected; more wait until one leaves. The limit on open files lowers it. Other nodes of the
         /// cluster do not count, and always come in.
@@ -304,8 +309,12 @@ options! {
         "replica.fetch.wait.max.ms" replica_fetch_wait_max_ms: i32 = "500" in 1..=INT;
         /// What a follower takes of one partition at a time, in bytes; a single batch that is larger is still taken.
         "replica.fetch.max.bytes" replica_fetch_max_bytes: i32 = "1048576" in 1..=INT;
-        /// What a follower takes at a time, in bytes; a single batch that is larger is still taken.
+        /// What a follower takes at a time, in bytes; a single batch that is larger is still taken. The default is lowered so that
+        /// the fetches from all leaders fit a sixteenth of `memory.bytes`.
         "replica.fetch.response.max.bytes" replica_fetch_response_max_bytes: i32 = "10485760" in 1..=INT;
+        /// How long a follower waits for a silent leader, beyond `replica.fetch.wait.max.ms`, before it reconnects, in milliseconds.
+        /// An unreachable host is detected within a few seconds regardless.
+        "replica.socket.timeout.ms" replica_socket_timeout_ms: u64 = "30000" in 1..=INT;
         /// Whether a topic that a client asks for and that does not exist is created.
         "auto.create.topics.enable" auto_create_topics_enable: bool = "true";
         /// Whether clients may delete topics.
@@ -416,7 +425,8 @@ options! {
         "log.cleaner.threads" log_cleaner_threads: usize = "1" in 1..=1024;
         /// How long the cleaner rests when there is nothing to clean, in milliseconds.
         "log.cleaner.backoff.ms" log_cleaner_backoff_ms: u64 = "15000" in 0..=LONG;
-        /// The memory for the keys of what is being cleaned, over all threads, in bytes.
+        /// The memory for the keys of what is being cleaned, over all threads, in bytes. The default is lowered to a sixteenth of
+        /// `memory.bytes`.
         "log.cleaner.dedupe.buffer.size" log_cleaner_dedupe_buffer_size: u64 = "134217728" in 0..=LONG;
         /// The memory for reading and writing what is being cleaned, over all threads, in bytes.
         "log.cleaner.io.buffer.size" log_cleaner_io_buffer_size: usize = "524288" in 0..=INT;

@@ -6,12 +6,10 @@ use std::path::Path;
 
 use super::exposition::Exposition;
 use crate::config::ListenerSettings;
+use crate::memory::MemoryShares;
 use crate::net::Socket;
-use crate::system;
+use crate::system::{self, cgroup_limit, read_text as read};
 use crate::tls::ClientAuth;
-
-/// Version 1 of control groups writes "no limit" as a number near the largest.
-const UNLIMITED_MIN: u64 = 1 << 62;
 
 /// What is settled when the process starts.
 #[derive(Debug)]
@@ -19,17 +17,23 @@ pub(crate) struct Host {
     file_system: Option<String>,
     /// The addresses for clients, and whether a client has to authenticate there.
     listeners: Vec<(SocketAddr, bool)>,
+    memory: MemoryShares,
 }
 
 impl Host {
-    pub(crate) fn new(data_dir: &Path, sockets: &[Socket], settings: &[ListenerSettings]) -> Self {
+    pub(crate) fn new(
+        data_dir: &Path,
+        sockets: &[Socket],
+        settings: &[ListenerSettings],
+        memory: MemoryShares,
+    ) -> Self {
         let listeners = sockets.iter().filter_map(|socket| {
             let settings = settings.iter().find(|settings| settings.name == socket.name)?;
             Some((socket.socket.local_addr().ok()?, requires_login(settings)))
         });
         let mounts = read(Path::new("/proc/self/mounts")).unwrap_or_default();
         let file_system = data_dir.canonicalize().ok().and_then(|path| file_system(&mounts, &path));
-        Self { file_system, listeners: listeners.collect() }
+        Self { file_system, listeners: listeners.collect(), memory }
     }
 }
 
@@ -44,7 +48,12 @@ pub(super) fn tell(into: &mut Exposition<'_>, host: &Host) -> fmt::Result {
             sample(&[("address", &address.to_string())], u64::from(*is_required))
         })
     })?;
-    if let Some(bytes) = cgroup_limit(read, "memory", ["memory.max", "memory.limit_in_bytes"]) {
+    into.gauge(
+        "chronik_memory_budget_bytes",
+        "Memory that the process may use (memory.bytes).",
+        host.memory.total,
+    )?;
+    if let Some(bytes) = system::cgroup_memory_limit() {
         into.gauge("chronik_memory_limit_bytes", "Memory that the control group may use.", bytes)?;
     }
     if let Some(count) = cgroup_limit(read, "pids", ["pids.max"; 2]) {
@@ -60,10 +69,6 @@ pub(super) fn tell(into: &mut Exposition<'_>, host: &Host) -> fmt::Result {
         }
     }
     Ok(())
-}
-
-fn read(path: &Path) -> Option<String> {
-    system::read_file(path).ok().map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
 }
 
 fn requires_login(settings: &ListenerSettings) -> bool {
@@ -86,23 +91,6 @@ fn file_system(mounts: &str, path: &Path) -> Option<String> {
     holding.max_by_key(|(length, _)| *length).map(|(_, kind)| kind.to_owned())
 }
 
-/// The lowest limit of this process's control group and those above it. The files are those of versions 2 and 1.
-fn cgroup_limit(
-    read: impl Fn(&Path) -> Option<String>,
-    controller: &str,
-    [new, old]: [&str; 2],
-) -> Option<u64> {
-    let groups = read(Path::new("/proc/self/cgroup"))?;
-    let limits = groups.lines().filter_map(|line| {
-        let (named, group) = line.split_once(':')?.1.split_once(":/")?;
-        let file = if named.is_empty() { new } else { (named == controller).then_some(old)? };
-        let root = Path::new("/sys/fs/cgroup").join(named);
-        let limit = |group| read(&root.join(group).join(file))?.trim().parse::<u64>().ok();
-        Path::new(group).ancestors().filter_map(limit).min()
-    });
-    limits.min().filter(|limit| *limit < UNLIMITED_MIN)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -114,20 +102,5 @@ mod tests {
         for (path, wanted) in [("/my data/a", "xfs"), ("/various", "overlay"), ("/var/lib", "tmpfs")] {
             assert_eq!(file_system(mounts, Path::new(path)).as_deref(), Some(wanted), "{path}");
         }
-    }
-
-    #[test]
-    fn the_lowest_limit_of_the_control_groups_counts() {
-        let limit = |groups: &str, files: &[(&str, &str)]| {
-            let read = |path: &Path| match path.strip_prefix("/sys/fs/cgroup") {
-                Ok(path) => files.iter().find(|file| Path::new(file.0) == path).map(|file| file.1.to_owned()),
-                Err(_) => Some(groups.to_owned()),
-            };
-            cgroup_limit(read, "memory", ["new", "old"])
-        };
-        assert_eq!(limit("0::/a/b\n", &[("a/b/new", "max\n"), ("a/new", "7\n"), ("new", "9\n")]), Some(7));
-        assert_eq!(limit("0::/\n", &[("new", "9\n")]), Some(9));
-        assert_eq!(limit("4:memory:/docker/1\n", &[("memory/old", "5\n")]), Some(5));
-        assert_eq!(limit("4:memory:/\n", &[("memory/old", "9223372036854771712\n")]), None);
     }
 }

@@ -85,6 +85,12 @@ pub struct Limits {
     pub frame_bytes_max: usize,
     /// `queued.max.request.bytes`: requests and unsent answers of all connections; sockets are not read past it.
     pub bytes_in_flight_max: u64,
+    /// The same for the requests of other nodes.
+    pub node_request_bytes_max: u64,
+    /// The memory of unsent responses to all clients.
+    pub response_bytes_max: u64,
+    /// The buffers through which file regions are sent.
+    pub file_chunk_bytes_max: u64,
     /// `connections.max.idle.ms`.
     pub idle_ms_max: u64,
     /// [`REQUESTS_IN_FLIGHT_MAX`].
@@ -116,6 +122,9 @@ impl Default for Limits {
             creation_rate_max: CREATION_RATE_UNLIMITED,
             frame_bytes_max: 100 * 1024 * 1024,
             bytes_in_flight_max: 256 * 1024 * 1024,
+            node_request_bytes_max: 64 * 1024 * 1024,
+            response_bytes_max: 512 * 1024 * 1024,
+            file_chunk_bytes_max: 128 * 1024 * 1024,
             idle_ms_max: 600_000,
             requests_in_flight_max: REQUESTS_IN_FLIGHT_MAX,
             unsent_bytes_max: UNSENT_BYTES_MAX,

@@ -135,6 +135,7 @@ impl Api for Fetch {
             replica: replica.filter(|replica| broker.guard.may_copy_as(&context, replica.node)),
             any_replica: [request.replica_id, request.replica_state.replica_id].contains(&ANY_REPLICA_READER),
             rack: Rack::of(broker, &context.connection, &request),
+            record_memory: Arc::clone(&broker.record_memory),
         };
         let is_stranger = replica.is_some() && limits.replica.is_none();
         let by_id = version >= TOPIC_ID_VERSION;

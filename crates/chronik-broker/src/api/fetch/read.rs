@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use chronik_log::{AbortedTransaction, EpochEndOffset, LogError, ReadData, ReadRequest};
+use chronik_log::{AbortedTransaction, EpochEndOffset, LogError, ReadData, ReadRequest, ReadSource};
 use chronik_replication::FollowerFetch;
 use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Now, Offset};
 
 use crate::fetch_session::{PartitionFetch, SessionKey, Told, Turn};
 use crate::partition::{Isolation, Partition};
+use crate::reply::{RecordLease, RecordMemory};
 
 use super::rack::Rack;
 
@@ -25,6 +26,8 @@ pub(crate) struct FetchLimits {
     pub(crate) any_replica: bool,
     /// Where the consumer stands that asks.
     pub(crate) rack: Rack,
+    /// Bounds the records that responses to consumers keep in memory.
+    pub(crate) record_memory: Arc<RecordMemory>,
 }
 
 impl FetchLimits {
@@ -116,6 +119,8 @@ pub(crate) struct Outcome {
     /// Whom to read from instead.
     pub(crate) preferred_replica: Option<NodeId>,
     pub(crate) data: ReadData,
+    /// The reservation for `data`, if a consumer reads it from memory.
+    pub(crate) lease: Option<RecordLease>,
     /// The transactions that the client is to pass over in it, where it wants decided records only.
     pub(crate) aborted: Option<Vec<AbortedTransaction>>,
     pub(crate) len_bytes: u64,
@@ -137,6 +142,7 @@ impl Outcome {
             diverging_epoch: None,
             preferred_replica: None,
             data: ReadData::Empty,
+            lease: None,
             aborted: None,
             len_bytes: 0,
             has_more: false,
@@ -210,7 +216,7 @@ pub(crate) fn read_all(limits: &FetchLimits, targets: &[Target]) -> Reading {
             Ok(partition) => {
                 let remaining = max_bytes.saturating_sub(reading.bytes);
                 let wanted = remaining.min(u64::try_from(target.fetch.max_bytes).unwrap_or(0));
-                let outcome = read_one(limits, partition, &target.fetch, wanted, reading.bytes == 0);
+                let outcome = read_one(limits, partition, &target.fetch, wanted, reading.bytes);
                 reading.is_urgent |=
                     outcome.error != ErrorCode::None || outcome.has_direction() || outcome.has_more;
                 outcome
@@ -227,9 +233,9 @@ fn read_one(
     partition: &Partition,
     fetch: &PartitionFetch,
     max_bytes: u64,
-    at_least_one_batch: bool,
+    preceding_bytes: u64,
 ) -> Outcome {
-    let read = try_read(limits, partition, fetch, max_bytes, at_least_one_batch);
+    let read = try_read(limits, partition, fetch, max_bytes, preceding_bytes);
     let has_records = read.as_ref().is_ok_and(|outcome| outcome.len_bytes > 0);
     let is_client = limits.replica.is_none() && !limits.any_replica;
     if is_client && !has_records && partition.may_be_replaced() {
@@ -258,7 +264,7 @@ fn try_read(
     partition: &Partition,
     fetch: &PartitionFetch,
     max_bytes: u64,
-    at_least_one_batch: bool,
+    preceding_bytes: u64,
 ) -> Result<Outcome, ErrorCode> {
     // The epoch first, as on Kafka: a follower that has heard of this leader before the leader itself comes again at once.
     partition.check_leader_epoch(fetch.current_leader_epoch)?;
@@ -281,6 +287,7 @@ fn try_read(
         diverging_epoch,
         preferred_replica,
         data: ReadData::Empty,
+        lease: None,
         aborted: (limits.isolation == Isolation::Decided).then(Vec::new),
         len_bytes: 0,
         has_more: false,
@@ -298,17 +305,29 @@ fn try_read(
     let request = ReadRequest {
         start_offset: Offset(fetch.fetch_offset),
         max_bytes: usize::try_from(max_bytes).unwrap_or(usize::MAX),
-        at_least_one_batch,
+        at_least_one_batch: preceding_bytes == 0,
         upper_bound_offset: match limits.replica {
             Some(_) => log.log_end_offset(),
             None if limits.isolation == Isolation::Decided => last_stable_offset,
             None => high_watermark,
         },
     };
-    let read = match limits.isolation {
-        Isolation::Committed => log.read(request).map(|read| (read, None)),
-        Isolation::Decided => log.read_decided(request).map(|(read, aborted)| (read, Some(aborted))),
+    let read_from = |source| match limits.isolation {
+        Isolation::Committed => log.read_from(request, source).map(|read| (read, None)),
+        Isolation::Decided => {
+            log.read_decided_from(request, source).map(|(read, aborted)| (read, Some(aborted)))
+        }
     };
+    let mut read = read_from(ReadSource::Any);
+    // Followers need no reservation: their number and `replica.fetch.response.max.bytes` bound their responses.
+    if let (Ok((result, _)), None) = (&read, limits.replica)
+        && let ReadData::Memory(batches) = &result.data
+    {
+        outcome.lease = limits.record_memory.try_reserve(batches, preceding_bytes);
+        if outcome.lease.is_none() {
+            read = read_from(ReadSource::File);
+        }
+    }
     // A leader that was deposed meanwhile may have cut its log: what was read of it says nothing then.
     limits.check_role(partition)?;
     partition.check_leader_epoch(fetch.current_leader_epoch)?;
@@ -320,6 +339,9 @@ fn try_read(
             outcome.is_at_end = request.upper_bound_offset <= request.start_offset;
             outcome.has_more = read.len_bytes > 0 && read.next_offset < request.upper_bound_offset;
             outcome.data = read.data;
+            if let ReadData::File(region) = &mut outcome.data {
+                log.hold_for_response(region);
+            }
             partition.note_read(true);
             Ok(outcome)
         }

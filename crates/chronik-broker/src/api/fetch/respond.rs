@@ -159,7 +159,12 @@ fn partition_answer(index: i32, outcome: Outcome) -> FetchPartitionResponse<Reco
     });
     answer.records = match outcome.data {
         ReadData::Empty => Vec::new(),
-        ReadData::Memory(batches) => batches.into_iter().map(RecordData::Memory).collect(),
+        ReadData::Memory(mut batches) => {
+            if let Some(lease) = outcome.lease {
+                lease.attach(&mut batches);
+            }
+            batches.into_iter().map(RecordData::Memory).collect()
+        }
         ReadData::File(region) => vec![RecordData::File(region)],
     };
     answer

@@ -1,0 +1,106 @@
+//! `memory.bytes`, and the defaults of other settings that derive from it.
+
+use super::options::Config;
+use crate::memory::{MIB, MemoryShares};
+
+/// Replica fetches that are in flight to one leader: for partitions in sync, for those that catch up, and for reassignments.
+const FETCHES_PER_LEADER: u64 = 3;
+
+/// A cleaner thread needs more than 1 MiB, as in Kafka.
+const DEDUPE_BYTES_PER_THREAD_MIN: u64 = 2 * MIB;
+
+impl Config {
+    /// The shares of `memory.bytes`. Without the setting they are the largest, until the process has detected its limit at start.
+    pub fn memory(&self) -> MemoryShares {
+        MemoryShares::of(self.memory_bytes.unwrap_or(u64::MAX))
+    }
+
+    /// Sets `memory.bytes` to `available_bytes` unless it is set, and lowers the defaults that exceed their share of it.
+    pub(crate) fn fit_to_memory(&mut self, available_bytes: u64) {
+        let total = *self.memory_bytes.get_or_insert(available_bytes);
+        self.values.choose("memory.bytes", total.to_string());
+        let shares = self.memory();
+        // A node that starts alone may get peers later.
+        let replica_fetch = shares.replica_fetches / (FETCHES_PER_LEADER * self.peer_count().max(2) as u64);
+        let dedupe = shares.cleaner_dedupe.max(DEDUPE_BYTES_PER_THREAD_MIN * self.log_cleaner_threads as u64);
+        // An operator who allows large batches needs requests that hold them.
+        let largest_request =
+            shares.largest_request.max(2 * u64::from(self.message_max_bytes.unsigned_abs()));
+        let values = &mut self.values;
+        lower(values, "queued.max.request.bytes", &mut self.queued_max_request_bytes, shares.client_requests);
+        lower(values, "socket.request.max.bytes", &mut self.socket_request_max_bytes, largest_request);
+        lower(values, "log.cleaner.dedupe.buffer.size", &mut self.log_cleaner_dedupe_buffer_size, dedupe);
+        lower(
+            values,
+            "replica.fetch.response.max.bytes",
+            &mut self.replica_fetch_response_max_bytes,
+            replica_fetch.max(MIB),
+        );
+    }
+}
+
+/// Lowers a setting to `bytes` unless the operator has set it.
+fn lower<T: TryFrom<u64> + PartialOrd>(
+    values: &mut super::Values,
+    name: &'static str,
+    setting: &mut T,
+    bytes: u64,
+) {
+    if let Ok(lowered) = T::try_from(bytes)
+        && lowered < *setting
+        && !values.is_set(name)
+    {
+        *setting = lowered;
+        values.choose(name, bytes.to_string());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ffi::OsString;
+
+    use super::*;
+    use crate::config::{Command, load};
+
+    fn fitted(flags: &[&str], available_bytes: u64) -> Config {
+        let arguments = ["chronik-server"].iter().chain(flags).map(OsString::from);
+        let Ok(Command::Run(mut config)) = load(arguments, [], |_| Ok(Vec::new())) else {
+            panic!("{flags:?}")
+        };
+        config.fit_to_memory(available_bytes);
+        *config
+    }
+
+    /// Requests, the largest request, the dedupe buffer, a replica fetch and the tail rings, in MiB.
+    fn sizes(config: &Config) -> [u64; 5] {
+        [
+            config.queued_max_request_bytes.unsigned_abs(),
+            config.socket_request_max_bytes as u64,
+            config.log_cleaner_dedupe_buffer_size,
+            u64::from(config.replica_fetch_response_max_bytes.unsigned_abs()),
+            config.manager_options().tail_memory_bytes_max,
+        ]
+        .map(|bytes| bytes / MIB)
+    }
+
+    #[test]
+    fn a_large_machine_keeps_the_documented_defaults() {
+        assert_eq!(sizes(&fitted(&[], 2_048 * MIB)), [256, 100, 128, 10, 128]);
+    }
+
+    #[test]
+    fn defaults_follow_the_setting_or_else_the_detected_limit() {
+        assert_eq!(sizes(&fitted(&[], 128 * MIB)), [16, 32, 8, 1, 16]);
+        let config = fitted(&["--memory-bytes=536870912"], 128 * MIB);
+        assert_eq!(sizes(&config), [64, 100, 32, 5, 64]);
+        let entries = config.broker(9092).entries;
+        let entry = entries.iter().find(|entry| entry.name == "queued.max.request.bytes").unwrap();
+        assert_eq!((entry.value.as_deref(), entry.is_static), (Some("67108864"), false));
+    }
+
+    #[test]
+    fn explicit_settings_are_kept() {
+        let flags = ["--queued-max-request-bytes=209715200", "--log-cleaner-dedupe-buffer-size=134217728"];
+        assert_eq!(sizes(&fitted(&flags, 128 * MIB)), [200, 32, 128, 1, 16]);
+    }
+}

@@ -1,0 +1,104 @@
+//! Finds the default of `memory.bytes`: the lowest limit that applies to this process.
+
+use rustix::process::{Resource, getrlimit};
+
+use super::{MEMORY_BYTES_MIN, MIB, pool_threads_max};
+use crate::system;
+
+/// The stack of a thread. Process limits count all of it, used or not.
+const STACK_BYTES: u64 = 2 * MIB;
+/// Threads outside the pools: signals, logging, HTTP, Raft, peers, background tasks, the cleaner and shutdown.
+const SINGLE_THREADS: u64 = 18;
+/// The pools: network, replication and cold reads.
+const POOLS: u64 = 3;
+/// Assumed if the system reports no limit and no physical memory.
+const UNKNOWN_BYTES: u64 = 4_096 * MIB;
+
+/// A limit of the process, and how much of it was in use at start.
+#[derive(Clone, Copy, Debug)]
+struct ProcessLimit {
+    limit_bytes: u64,
+    used_bytes: u64,
+}
+
+impl ProcessLimit {
+    fn read(resource: Resource, field: &str) -> Option<Self> {
+        let limit_bytes = getrlimit(resource).current?;
+        Some(Self { limit_bytes, used_bytes: system::read_size("/proc/self/status", field).unwrap_or(0) })
+    }
+
+    /// What is left for the heap once all threads run. A quarter of that is kept for gaps between allocations, which count too.
+    fn heap_bytes(self, pool_threads: usize) -> u64 {
+        let pool_threads = pool_threads.min(pool_threads_max(self.limit_bytes)) as u64;
+        let stack_bytes = (SINGLE_THREADS + POOLS * pool_threads) * STACK_BYTES;
+        self.limit_bytes.saturating_sub(self.used_bytes + stack_bytes) / 4 * 3
+    }
+}
+
+/// The limits on this process's memory.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct MemoryLimits {
+    cgroup: Option<u64>,
+    address_space: Option<ProcessLimit>,
+    data: Option<ProcessLimit>,
+    physical: Option<u64>,
+}
+
+impl MemoryLimits {
+    /// Asks the operating system. Called before threads are started.
+    pub(crate) fn detect() -> Self {
+        Self {
+            cgroup: system::cgroup_memory_limit(),
+            address_space: ProcessLimit::read(Resource::As, "VmSize"),
+            data: ProcessLimit::read(Resource::Data, "VmData"),
+            physical: system::read_size("/proc/meminfo", "MemTotal"),
+        }
+    }
+
+    /// The limit on the address space, which also counts what the allocator only reserves.
+    pub(crate) fn address_space_bytes(&self) -> Option<u64> {
+        self.address_space.map(|limit| limit.limit_bytes)
+    }
+
+    /// The memory available to a process with up to `pool_threads` threads in each pool, and the name of the limit that decides.
+    pub(crate) fn available(&self, pool_threads: usize) -> (u64, &'static str) {
+        let heap = |limit: Option<ProcessLimit>| limit.map(|limit| limit.heap_bytes(pool_threads));
+        let limits = [
+            (self.physical, "physical memory"),
+            (self.cgroup, "the cgroup limit"),
+            (heap(self.address_space), "the address space limit (ulimit -v)"),
+            (heap(self.data), "the data size limit (ulimit -d)"),
+        ];
+        let lowest = limits
+            .into_iter()
+            .filter_map(|(bytes, name)| Some((bytes?, name)))
+            .min_by_key(|(bytes, _)| *bytes);
+        let (bytes, name) = lowest.unwrap_or((UNKNOWN_BYTES, "the built-in default"));
+        (bytes.max(MEMORY_BYTES_MIN), name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lowest_limit_decides_and_process_limits_pay_for_stacks() {
+        let mut limits = MemoryLimits { physical: Some(8_192 * MIB), ..MemoryLimits::default() };
+        assert_eq!(limits.available(16), (8_192 * MIB, "physical memory"));
+        limits.cgroup = Some(512 * MIB);
+        assert_eq!(limits.available(16), (512 * MIB, "the cgroup limit"));
+        limits.data = Some(ProcessLimit { limit_bytes: 128 * MIB, used_bytes: 0 });
+        assert_eq!(limits.available(16), (60 * MIB, "the data size limit (ulimit -d)"));
+        limits.address_space = Some(ProcessLimit { limit_bytes: 128 * MIB, used_bytes: 20 * MIB });
+        assert_eq!(limits.available(16), (45 * MIB, "the address space limit (ulimit -v)"));
+        limits.cgroup = Some(1);
+        assert_eq!(limits.available(16).0, MEMORY_BYTES_MIN);
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn physical_memory_is_detected() {
+        assert!(MemoryLimits::detect().physical.is_some_and(|bytes| MEMORY_BYTES_MIN < bytes));
+    }
+}
