@@ -44,6 +44,9 @@ pub trait Connections: Send + Sync {
     /// Ends a connection as soon as everything that has come over it is answered. Does not wait; one that has ended already is passed
     /// over.
     fn end(&self, connection: ConnectionId);
+
+    /// Wakes a connection whose mute has been shortened. Does not wait.
+    fn resume(&self, connection: ConnectionId);
 }
 
 /// What is known of whoever has just connected, before the first request.
@@ -155,6 +158,11 @@ impl Connection {
     /// Reads no request of the client until then. Of several throttles the longest counts.
     pub fn mute(&self, until: MonotonicMs) {
         self.muted_until.fetch_max(until.0, Ordering::Relaxed);
+    }
+
+    /// Ends the mute at `until` if it would last longer. Returns whether it changed.
+    pub(crate) fn shorten_mute(&self, until: MonotonicMs) -> bool {
+        until.0 < self.muted_until.fetch_min(until.0, Ordering::Relaxed)
     }
 
     /// The client's quotas, as they were last looked up.

@@ -3,8 +3,11 @@
 //! A request of 500 bytes takes half a second of a quota of 1,000 bytes a second. A meter is the time until which the quota is spent: each
 //! request moves it on from there, or from now where it lies in the past. Kafka averages over ten windows of one second, which lets a
 //! client spend ten seconds at once after a rest; so here what lies further ahead than that is how long the client has to wait.
+//!
+//! If the rate is raised, the debt is converted to the new rate: 900 s at 1 kB/s become 9 ms at 100 MB/s. If it is lowered, the time
+//! stays the same, so that a client is not charged again for bytes that were within its quota.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::QuotaEntity;
 
@@ -47,40 +50,70 @@ impl QuotaKind {
 /// The quota of addresses: connections that are opened in a second.
 pub const CONNECTION_RATE: &str = "connection_creation_rate";
 
-/// The time until which a quota is spent, in nanoseconds.
+/// The time until which a quota is spent.
 #[derive(Debug, Default)]
-pub struct QuotaMeter(AtomicU64);
+pub struct QuotaMeter(Mutex<Spent>);
+
+#[derive(Debug, Default)]
+struct Spent {
+    until_ns: u64,
+    /// The rate at which `until_ns` was calculated.
+    rate: f64,
+}
 
 impl QuotaMeter {
     /// Spends `amount` of `rate` in a second. Says how long the client has to wait, in milliseconds.
     pub fn spend(&self, now_ms: u64, amount: f64, rate: f64, burst_ms: u64) -> u64 {
         let now = now_ms.saturating_mul(NS_PER_MS);
-        let cost = cost_ns(amount, rate);
-        let until = |spent: u64| spent.max(now).saturating_add(cost);
-        let before = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |spent| Some(until(spent)));
-        ahead_ms(until(before.unwrap_or_default()), now, burst_ms)
+        let mut spent = self.at_rate(now, rate);
+        spent.until_ns = spent.until_ns.max(now).saturating_add(cost_ns(amount, rate));
+        ahead_ms(spent.until_ns, now, burst_ms)
     }
 
     /// Spends it if the client need not wait for it; otherwise says how long it has to.
     pub fn spend_if_free(&self, now_ms: u64, amount: f64, rate: f64, burst_ms: u64) -> Result<(), u64> {
         let now = now_ms.saturating_mul(NS_PER_MS);
-        let cost = cost_ns(amount, rate);
-        let until = |spent: u64| spent.max(now).saturating_add(cost);
-        let spent = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |spent| {
-            Some(until(spent)).filter(|until| ahead_ms(*until, now, burst_ms) == 0)
-        });
-        spent.map(|_| ()).map_err(|spent| ahead_ms(until(spent), now, burst_ms))
+        let mut spent = self.at_rate(now, rate);
+        let until_ns = spent.until_ns.max(now).saturating_add(cost_ns(amount, rate));
+        match ahead_ms(until_ns, now, burst_ms) {
+            0 => {
+                spent.until_ns = until_ns;
+                Ok(())
+            }
+            wait_ms => Err(wait_ms),
+        }
     }
 
     /// How long a client has to wait that has spent more than it may, in milliseconds.
-    pub fn debt_ms(&self, now_ms: u64, burst_ms: u64) -> u64 {
-        ahead_ms(self.0.load(Ordering::Relaxed), now_ms.saturating_mul(NS_PER_MS), burst_ms)
+    pub fn debt_ms(&self, now_ms: u64, rate: f64, burst_ms: u64) -> u64 {
+        let now = now_ms.saturating_mul(NS_PER_MS);
+        ahead_ms(self.at_rate(now, rate).until_ns, now, burst_ms)
     }
 
     /// Whether nothing is spent, so that another meter may take its place.
     pub fn is_free(&self, now_ms: u64) -> bool {
-        self.0.load(Ordering::Relaxed) <= now_ms.saturating_mul(NS_PER_MS)
+        self.lock().until_ns <= now_ms.saturating_mul(NS_PER_MS)
     }
+
+    /// Locks the meter and converts its debt if `rate` is higher than the last one.
+    fn at_rate(&self, now: u64, rate: f64) -> MutexGuard<'_, Spent> {
+        let mut spent = self.lock();
+        if spent.rate < rate && now < spent.until_ns {
+            let debt = amount_of(spent.until_ns.saturating_sub(now), spent.rate);
+            spent.until_ns = now.saturating_add(cost_ns(debt, rate));
+        }
+        spent.rate = rate;
+        spent
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Spent> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[expect(clippy::cast_precision_loss, reason = "nanoseconds do not matter in a debt of months")]
+fn amount_of(time_ns: u64, rate: f64) -> f64 {
+    time_ns as f64 / NS_PER_S * rate
 }
 
 #[expect(
@@ -125,9 +158,19 @@ mod tests {
         assert_eq!((spend(5_000, 10_000.0), spend(5_000, 500.0)), (0, 500));
         assert_eq!((spend(5_500, 0.0), spend(5_500, 1.0), spend(15_501, 1.0)), (0, 1, 0));
         assert_eq!(
-            (meter.debt_ms(5_500, BURST_MS), meter.is_free(15_500), meter.is_free(15_502)),
+            (meter.debt_ms(5_500, 1_000.0, BURST_MS), meter.is_free(15_500), meter.is_free(15_502)),
             (2, false, true)
         );
+    }
+
+    #[test]
+    fn a_raised_rate_shortens_the_debt_and_a_lowered_rate_keeps_it() {
+        let meter = QuotaMeter::default();
+        assert_eq!(meter.spend(0, 900_000.0, 1_000.0, BURST_MS), 890_000);
+        assert_eq!(meter.debt_ms(0, 2_000.0, BURST_MS), 440_000);
+        assert_eq!(meter.debt_ms(0, 10.0, BURST_MS), 440_000);
+        assert_eq!(meter.spend(0, 10.0, 10.0, BURST_MS), 441_000);
+        assert_eq!(meter.debt_ms(0, 1e8, BURST_MS), 0);
     }
 
     #[test]

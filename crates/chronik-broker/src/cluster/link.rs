@@ -54,6 +54,13 @@ impl Cluster {
         }
     }
 
+    /// Wakes a client connection whose mute has been shortened.
+    pub(crate) fn resume_connection(&self, connection: ConnectionId) {
+        if let Some(connections) = self.connections.get() {
+            connections.resume(connection);
+        }
+    }
+
     /// Runs `then` with an image that holds all that any node has answered until now. A client may send one request to
     /// one node and the next to another; it must find what it has just been told.
     pub(crate) fn with_fresh_image(

@@ -2,8 +2,11 @@
 //!
 //! An answer goes at once and says how long the client has to wait; its connection is not read until then (KIP-219). All quotas hold for
 //! this broker alone. Nodes of the cluster have none.
+//!
+//! A change of quotas applies to existing debts, and unmutes the connections that no longer have to wait.
 
 mod mutations;
+mod muted;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -12,9 +15,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use chronik_metadata::MetadataImage;
 use chronik_security::{
-    BURST_MS, CONNECTION_RATE, QuotaEntity, QuotaKind, QuotaMeter, QuotaName, entities_of,
+    BURST_MS, CONNECTION_RATE, MUTATION_BURST_MS, Principal, QuotaEntity, QuotaKind, QuotaMeter, QuotaName,
+    entities_of,
 };
-use chronik_types::MonotonicMs;
+use chronik_types::{LogIndex, MonotonicMs};
 use parking_lot::Mutex;
 
 use crate::cluster::Cluster;
@@ -22,6 +26,8 @@ use crate::config::Authorization;
 use crate::connection::{ClientQuotas, Connection, ConnectionId, SpentQuota};
 use crate::context::{Quota, RequestContext};
 use crate::replication::CLIENT_ID as NODE_CLIENT_ID;
+
+use muted::MutedConnections;
 
 /// How many meters there are, at most, of those who have spent something. Whoever comes beyond that shares one.
 const METERS_MAX: usize = 100_000;
@@ -39,20 +45,62 @@ pub(crate) struct Quotas {
     /// Whether anybody has one. Where nobody has, nothing else is looked at.
     are_set: AtomicBool,
     meters: Mutex<BTreeMap<MeterKey, Arc<QuotaMeter>>>,
+    muted: Arc<MutedConnections>,
+    /// The last change of quotas that meters and muted connections have followed.
+    changed_at: Mutex<LogIndex>,
 }
 
 impl Quotas {
     /// Those of the image.
     pub(crate) fn new(cluster: &Arc<Cluster>) -> Self {
-        let quotas =
-            Self { cluster: Arc::clone(cluster), are_set: AtomicBool::new(false), meters: Mutex::default() };
-        quotas.follow_image(&cluster.metadata.image());
+        let image = cluster.metadata.image();
+        let quotas = Self {
+            cluster: Arc::clone(cluster),
+            are_set: AtomicBool::new(false),
+            meters: Mutex::default(),
+            muted: Arc::default(),
+            changed_at: Mutex::new(image.client_quotas_changed_at()),
+        };
+        quotas.follow_image(&image);
         quotas
     }
 
     /// Follows a change of the image.
     pub(crate) fn follow_image(&self, image: &MetadataImage) {
         self.are_set.store(image.all_client_quotas().next().is_some(), Ordering::Relaxed);
+        let changed_at = image.client_quotas_changed_at();
+        if std::mem::replace(&mut *self.changed_at.lock(), changed_at) == changed_at {
+            return;
+        }
+        let now = self.cluster.clock.now().monotonic;
+        // The debt of a removed quota must not return if the quota is set again.
+        self.meters.lock().retain(|key, meter| meter.is_free(now.0) || has_quota(image, key));
+        for connection in self.muted.list(now) {
+            self.shorten_mute(image, now, &connection);
+        }
+    }
+
+    /// Limits the mute of a connection to the debt of its client under the quotas of `image`.
+    fn shorten_mute(&self, image: &MetadataImage, now: MonotonicMs, connection: &Connection) {
+        let Some(before) = connection.quotas() else { return };
+        let quotas = self.look_up(image, now, Arc::clone(&before.principal), &before.client_id);
+        let throttle_ms = QuotaKind::ALL.into_iter().map(|kind| debt_ms(now, &quotas, kind)).max();
+        if connection.shorten_mute(now.plus_ms(throttle_ms.unwrap_or(0))) {
+            self.cluster.resume_connection(connection.id);
+        }
+    }
+
+    /// Mutes a connection for a throttle that was calculated from `quotas`.
+    fn mute(&self, connection: &Arc<Connection>, now: MonotonicMs, quotas: &ClientQuotas, throttle_ms: u64) {
+        if throttle_ms == 0 {
+            return;
+        }
+        self.muted.mute(connection, now, throttle_ms);
+        // A concurrent change of quotas may have listed the muted connections before this one was added.
+        let image = self.cluster.metadata.image();
+        if image.client_quotas_changed_at() != quotas.changed_at {
+            self.shorten_mute(&image, now, connection);
+        }
     }
 
     /// Whether anybody has a quota.
@@ -65,18 +113,18 @@ impl Quotas {
     pub(crate) fn charge_request(&self, context: &RequestContext, amount: usize) {
         let Some(quotas) = self.of(context) else { return };
         let now = context.now.monotonic;
-        mute(&context.connection, now, request_throttle_ms(now, &quotas));
+        self.mute(&context.connection, now, &quotas, debt_ms(now, &quotas, QuotaKind::Request));
         if context.quota == Quota::Produce
             && let Some(SpentQuota { rate, meter }) = quotas.of(QuotaKind::Produce)
         {
-            mute(&context.connection, now, meter.spend(now.0, number(amount), *rate, BURST_MS));
+            self.mute(&context.connection, now, &quotas, meter.spend(now.0, number(amount), *rate, BURST_MS));
         }
     }
 
     /// Has the client wait for the time of earlier requests, where a request is refused before it names its client.
-    pub(crate) fn charge_refusal(&self, now: MonotonicMs, connection: &Connection) {
+    pub(crate) fn charge_refusal(&self, now: MonotonicMs, connection: &Arc<Connection>) {
         if let Some(quotas) = connection.quotas().filter(|_| self.are_set()) {
-            mute(connection, now, request_throttle_ms(now, &quotas));
+            self.mute(connection, now, &quotas, debt_ms(now, &quotas, QuotaKind::Request));
         }
     }
 
@@ -89,7 +137,7 @@ impl Quotas {
         match meter.spend_if_free(now.0, amount, *rate, BURST_MS) {
             Ok(()) => true,
             Err(throttle_ms) => {
-                mute(&context.connection, now, throttle_ms);
+                self.mute(&context.connection, now, &quotas, throttle_ms);
                 false
             }
         }
@@ -152,8 +200,19 @@ impl Quotas {
         if let Some(known) = connection.quotas().filter(is_current) {
             return Some(known);
         }
+        let known = Arc::new(self.look_up(&image, context.now.monotonic, principal, client_id));
+        connection.remember_quotas(Arc::clone(&known));
+        Some(known)
+    }
+
+    fn look_up(
+        &self,
+        image: &MetadataImage,
+        now: MonotonicMs,
+        principal: Arc<Principal>,
+        client_id: &str,
+    ) -> ClientQuotas {
         let entities = entities_of(principal.name(), client_id);
-        let now = context.now.monotonic;
         let quota = |kind: QuotaKind| {
             let rate = |entity: &QuotaEntity| image.client_quotas(entity)?.get(kind.key()).copied();
             let (entity, rate) = entities.iter().find_map(|entity| Some((entity, rate(entity)?)))?;
@@ -166,10 +225,8 @@ impl Quotas {
             Some(SpentQuota { rate, meter: self.meter(now, Some(kind), own) })
         };
         let quotas = QuotaKind::ALL.map(quota);
-        let known = ClientQuotas { changed_at, principal, client_id: client_id.to_owned(), quotas };
-        let known = Arc::new(known);
-        connection.remember_quotas(Arc::clone(&known));
-        Some(known)
+        let changed_at = image.client_quotas_changed_at();
+        ClientQuotas { changed_at, principal, client_id: client_id.to_owned(), quotas }
     }
 
     fn meter(&self, now: MonotonicMs, kind: Option<QuotaKind>, whose: QuotaEntity) -> Arc<QuotaMeter> {
@@ -186,16 +243,26 @@ impl Quotas {
     }
 }
 
-/// How long a client has to wait for the time that its requests have taken, in milliseconds.
-fn request_throttle_ms(now: MonotonicMs, quotas: &ClientQuotas) -> u64 {
-    let debt_ms = quotas.of(QuotaKind::Request).map_or(0, |quota| quota.meter.debt_ms(now.0, BURST_MS));
-    debt_ms.min(REQUEST_THROTTLE_MS_MAX)
+/// How long a client has to wait for its debt of one kind, in milliseconds.
+fn debt_ms(now: MonotonicMs, quotas: &ClientQuotas, kind: QuotaKind) -> u64 {
+    let Some(SpentQuota { rate, meter }) = quotas.of(kind) else { return 0 };
+    match kind {
+        QuotaKind::Produce | QuotaKind::Fetch => meter.debt_ms(now.0, *rate, BURST_MS),
+        QuotaKind::Request => meter.debt_ms(now.0, *rate, BURST_MS).min(REQUEST_THROTTLE_MS_MAX),
+        QuotaKind::Mutation => meter.debt_ms(now.0, *rate, MUTATION_BURST_MS),
+    }
 }
 
-fn mute(connection: &Connection, now: MonotonicMs, throttle_ms: u64) {
-    if throttle_ms != 0 {
-        connection.mute(now.plus_ms(throttle_ms));
-    }
+/// Whether a quota is set for the entity of a meter, by name or as a default.
+fn has_quota(image: &MetadataImage, (kind, entity): &MeterKey) -> bool {
+    let key = kind.map_or(CONNECTION_RATE, QuotaKind::key);
+    let names = |name: &Option<QuotaName>| [name.clone(), name.as_ref().map(|_| QuotaName::Default)];
+    names(&entity.user).into_iter().any(|user| {
+        names(&entity.client_id).into_iter().zip(names(&entity.ip)).any(|(client_id, ip)| {
+            let entity = QuotaEntity { user: user.clone(), client_id, ip };
+            image.client_quotas(&entity).is_some_and(|quotas| quotas.contains_key(key))
+        })
+    })
 }
 
 #[expect(clippy::cast_precision_loss, reason = "nobody counts the single bytes of petabytes")]

@@ -7,7 +7,7 @@ use chronik_controller::Refusal;
 use chronik_security::{MUTATION_BURST_MS, QuotaKind};
 use chronik_types::{ErrorCode, MonotonicMs};
 
-use super::{Quotas, mute, number};
+use super::{MutedConnections, Quotas, number};
 use crate::connection::{ClientQuotas, Connection, SpentQuota};
 use crate::context::{Quota, RequestContext};
 
@@ -15,6 +15,7 @@ use crate::context::{Quota, RequestContext};
 pub(crate) struct Mutations {
     quotas: Option<Arc<ClientQuotas>>,
     connection: Arc<Connection>,
+    muted: Arc<MutedConnections>,
     now: MonotonicMs,
     is_told: bool,
 }
@@ -26,7 +27,13 @@ impl Quotas {
             Quota::Mutation { told_from } => (self.of(context), told_from <= context.version()),
             Quota::Request | Quota::Produce | Quota::Fetch => (None, false),
         };
-        Mutations { quotas, connection: Arc::clone(&context.connection), now: context.now.monotonic, is_told }
+        Mutations {
+            quotas,
+            connection: Arc::clone(&context.connection),
+            muted: Arc::clone(&self.muted),
+            now: context.now.monotonic,
+            is_told,
+        }
     }
 }
 
@@ -35,15 +42,15 @@ impl Mutations {
     pub(crate) fn take(&self, partition_count: usize) -> Result<(), Refusal> {
         let quota = self.quotas.as_ref().and_then(|quotas| quotas.of(QuotaKind::Mutation));
         let Some(SpentQuota { rate, meter }) = quota else { return Ok(()) };
-        let debt_ms = meter.debt_ms(self.now.0, MUTATION_BURST_MS);
+        let debt_ms = meter.debt_ms(self.now.0, *rate, MUTATION_BURST_MS);
         if self.is_told && debt_ms != 0 {
-            mute(&self.connection, self.now, debt_ms);
+            self.muted.mute(&self.connection, self.now, debt_ms);
             let message = "The throttling quota has been exceeded.";
             return Err(Refusal::new(ErrorCode::ThrottlingQuotaExceeded, message));
         }
         let throttle_ms = meter.spend(self.now.0, number(partition_count), *rate, MUTATION_BURST_MS);
         if !self.is_told {
-            mute(&self.connection, self.now, throttle_ms);
+            self.muted.mute(&self.connection, self.now, throttle_ms);
         }
         Ok(())
     }

@@ -17,10 +17,11 @@ use chronik_protocol::messages::{
 use chronik_protocol::records::BatchOptions;
 use chronik_security::{CONNECTION_RATE, Mechanism, Principal, QuotaEntity, QuotaName};
 use chronik_types::{ErrorCode, MonotonicMs, NodeId};
+use parking_lot::Mutex;
 
 use super::rights::{be, come, fetch, fetched, produce};
 use super::{Fixture, code};
-use crate::connection::Access;
+use crate::connection::{Access, ConnectionId, Connections};
 
 fn fixture() -> Fixture {
     let fixture = Fixture::new();
@@ -313,4 +314,114 @@ fn an_empty_request_costs_what_it_weighs() {
     let waits = (0..100).map(|_| fixture.call::<_, ProduceResponse>(9, &empty).throttle_time_ms);
     assert!(waits.max() > Some(0));
     assert_eq!(bo.muted_until(), MonotonicMs(0));
+}
+
+/// Records the connections that the broker wakes.
+#[derive(Default)]
+struct Resumed(Mutex<Vec<ConnectionId>>);
+
+impl Connections for Resumed {
+    fn end(&self, _connection: ConnectionId) {}
+
+    fn resume(&self, connection: ConnectionId) {
+        self.0.lock().push(connection);
+    }
+}
+
+/// The connection of user `al` is muted for more than a minute by the default user quota.
+fn throttled_producer() -> Fixture {
+    let mut fixture = fixture();
+    set(&fixture, &user(None), "producer_byte_rate", 1.0);
+    be(&mut fixture, "al");
+    assert!(60_000 < throttled(&fixture.call(9, &produce(1))));
+    fixture
+}
+
+fn muted_ms(fixture: &Fixture) -> u64 {
+    fixture.connection.muted_until().since_ms(fixture.broker.cluster.clock.now().monotonic)
+}
+
+#[test]
+fn raising_removing_or_overriding_a_quota_unmutes_the_connection_and_clears_the_debt() {
+    let (default, al) = (("user", None), ("user", Some("al")));
+    for (entity, rate) in [
+        (&[default][..], Some(1e8)),
+        (&[default], None),
+        (&[al], Some(1e8)),
+        (&[al, ("client-id", None)], Some(1e8)),
+    ] {
+        let mut fixture = throttled_producer();
+        let resumed = Arc::new(Resumed::default());
+        fixture.broker.cluster.set_connections(Arc::clone(&resumed) as Arc<dyn Connections>);
+        let producer = Arc::clone(&fixture.connection);
+        be(&mut fixture, "admin");
+        assert_eq!(alter(&fixture, entity, "producer_byte_rate", rate).0, ErrorCode::None);
+        fixture.connection = producer;
+        assert_eq!(muted_ms(&fixture), 0, "{entity:?} {rate:?}");
+        assert_eq!(*resumed.0.lock(), [fixture.connection.id]);
+        assert_eq!(throttled(&fixture.call(9, &produce(1))), 0, "{entity:?} {rate:?}");
+    }
+}
+
+#[test]
+fn lowering_a_quota_or_changing_another_keeps_the_throttle_and_doubling_halves_the_debt() {
+    let fixture = throttled_producer();
+    let before_ms = muted_ms(&fixture);
+    set(&fixture, &user(Some("bo")), "producer_byte_rate", 1e8);
+    set(&fixture, &user(None), "consumer_byte_rate", 1e8);
+    assert_eq!(muted_ms(&fixture), before_ms);
+    set(&fixture, &user(None), "producer_byte_rate", 2.0);
+    let halved_ms = (before_ms + 10_000) / 2 - 10_000;
+    assert_eq!(muted_ms(&fixture), halved_ms);
+    set(&fixture, &user(None), "producer_byte_rate", 1.0);
+    assert_eq!(muted_ms(&fixture), halved_ms);
+}
+
+#[test]
+fn a_quota_that_is_removed_and_set_again_starts_without_debt() {
+    let mut fixture = throttled_producer();
+    let first_ms = muted_ms(&fixture);
+    be(&mut fixture, "al");
+    alter(&fixture, &[("user", None)], "producer_byte_rate", None);
+    set(&fixture, &user(None), "producer_byte_rate", 1.0);
+    let _: ProduceResponse = fixture.call(9, &produce(1));
+    assert_eq!(muted_ms(&fixture), first_ms);
+}
+
+#[test]
+fn raising_the_fetch_mutation_request_or_connection_quota_releases_the_client() {
+    let mut fixture = fixture();
+    fixture.append("orders", 0, &[1], BatchOptions::default());
+    be(&mut fixture, "al");
+    let now = fixture.broker.cluster.clock.now().monotonic;
+    let check = |key: &str, exceed: &dyn Fn()| {
+        set(&fixture, &user(None), key, 1.0);
+        exceed();
+        assert!(0 < muted_ms(&fixture), "{key}");
+        set(&fixture, &user(None), key, 1e8);
+        assert_eq!(muted_ms(&fixture), 0, "{key}");
+        exceed();
+        assert_eq!(muted_ms(&fixture), 0, "{key}");
+    };
+    check("consumer_byte_rate", &|| drop::<FetchResponse>(fixture.call(12, &fetch(0, -1))));
+    check("controller_mutation_rate", &|| {
+        let count = fixture.image().topic("orders").unwrap().partitions().count();
+        grow(&fixture, 2, i32::try_from(count).unwrap() + 20, false);
+    });
+    check("request_percentage", &|| {
+        let _: HeartbeatResponse = fixture.call(4, &HeartbeatRequest::default());
+        fixture.broker.spend_time(now, &fixture.connection, 5.0);
+        let _: HeartbeatResponse = fixture.call(4, &HeartbeatRequest::default());
+    });
+
+    let addresses = QuotaEntity { ip: Some(QuotaName::Default), ..QuotaEntity::default() };
+    let accepted = || {
+        let is_accepted =
+            |_: &u32| fixture.broker.connection_delay_ms(now, IpAddr::from([127, 0, 0, 1])).is_none();
+        (0..100).filter(is_accepted).count()
+    };
+    set(&fixture, &addresses, CONNECTION_RATE, 1.0);
+    assert_eq!(accepted(), 10);
+    set(&fixture, &addresses, CONNECTION_RATE, 1_000.0);
+    assert_eq!(accepted(), 100);
 }

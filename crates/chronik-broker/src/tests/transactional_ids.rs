@@ -288,6 +288,8 @@ impl Connections for Ended {
     fn end(&self, connection: ConnectionId) {
         self.0.lock().push(connection);
     }
+
+    fn resume(&self, _connection: ConnectionId) {}
 }
 
 /// Whatever the producer waits for, it looks around then.

@@ -116,6 +116,13 @@ impl Connections for Registry {
             outbox.end();
         }
     }
+
+    fn resume(&self, connection: ConnectionId) {
+        let outbox = self.state.lock().connections.get(&connection.0).cloned();
+        if let Some(outbox) = outbox {
+            outbox.poke();
+        }
+    }
 }
 
 /// One connection's entry in the registry; dropping it takes it out.
