@@ -4,18 +4,31 @@ use std::fmt;
 
 /// Why somebody was not let in. It is for the log; clients hear the same words for every reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Failure(&'static str);
+pub struct Failure {
+    reason: &'static str,
+    is_temporary: bool,
+}
 
 impl Failure {
     /// The reason, in words that show nothing of what the client has sent.
     pub const fn new(reason: &'static str) -> Self {
-        Self(reason)
+        Self { reason, is_temporary: false }
+    }
+
+    /// The broker cannot check the credentials at the moment. They may be valid, so the client must be able to retry.
+    pub const fn temporary(reason: &'static str) -> Self {
+        Self { reason, is_temporary: true }
+    }
+
+    /// Whether the credentials were not checked.
+    pub const fn is_temporary(self) -> bool {
+        self.is_temporary
     }
 }
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.0)
+        f.write_str(self.reason)
     }
 }
 

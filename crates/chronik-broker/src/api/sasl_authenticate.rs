@@ -49,6 +49,7 @@ impl Api for SaslAuthenticate {
             let (auth_bytes, session_lifetime_ms) = match verdict {
                 Verdict::GoesOn(bytes) => (bytes, 0),
                 Verdict::In { answer, lifetime_ms } => (answer, lifetime_ms),
+                Verdict::Disconnect(reason) => return context.close_because(reason),
                 Verdict::Out(text) => {
                     // Whoever guesses passwords waits between two.
                     let response = SaslAuthenticateResponse {
@@ -93,6 +94,7 @@ pub(super) fn take_bare(
                 client.expect_token(false);
                 answer
             }
+            Verdict::Disconnect(reason) => return responder(Reply::Close(reason)),
             Verdict::Out(_) => {
                 let delay_ms = cluster.config.security.failed_login_delay_ms;
                 let finish = |responder: Responder, _now| responder(Reply::Close(NOT_LET_IN.to_owned()));

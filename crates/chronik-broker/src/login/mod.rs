@@ -4,6 +4,7 @@
 //! cluster is never locked out by what is stored.
 
 mod bearer;
+mod hash_queue;
 mod passwords;
 
 use std::collections::BTreeMap;
@@ -26,7 +27,7 @@ const SHOWN_CHARS: usize = 64;
 /// What a client is told whose token is not taken; it answers with one byte, and hears then that it failed.
 const TOKEN_REFUSED: &[u8] = br#"{"status":"invalid_token"}"#;
 
-/// Runs what keeps a processor busy for milliseconds away from the threads that serve clients; `false` where too much of it waits.
+/// Runs what keeps a processor busy for milliseconds away from the threads that serve clients; `false` if it has stopped.
 pub type Worker = Box<dyn Fn(Box<dyn FnOnce() + Send>) -> bool + Send + Sync>;
 
 /// Says whose token it is and until when it holds.
@@ -47,6 +48,9 @@ pub(crate) enum Verdict {
     },
     /// It is not, and is told this.
     Out(String),
+    /// The credentials could not be checked, and the connection is closed without a response; the text is for the log. Kafka's Java
+    /// client treats every error code in a SASL response as fatal, and retries after a disconnect.
+    Disconnect(String),
 }
 
 /// Hears the verdict, at once or later.
@@ -159,14 +163,14 @@ impl Logins {
         };
         attempt.connection.with_login(|login| login.step = Step::Wait(attempt.mechanism));
         let logins = Arc::clone(self);
-        let user = login.user.clone();
+        let (user, connection) = (login.user.clone(), Arc::clone(&attempt.connection));
         let checked = move |outcome: Result<(), Failure>| {
             told(match outcome {
                 Ok(()) => logins.let_in(&attempt, Principal::user(user), None, Vec::new()),
                 Err(failure) => logins.refuse(&attempt, Some(&user), failure),
             });
         };
-        self.passwords.check(&self.cluster.metadata.image(), login, Box::new(checked));
+        self.passwords.check(&self.cluster.metadata.image(), login, connection, Box::new(checked));
     }
 
     fn take_token(&self, attempt: &Attempt, message: &[u8]) -> Verdict {
@@ -180,6 +184,7 @@ impl Logins {
         });
         match outcome {
             Ok((principal, ends_at)) => self.let_in(attempt, principal, Some(ends_at), Vec::new()),
+            Err(failure) if failure.is_temporary() => self.refuse(attempt, None, failure),
             Err(failure) => {
                 self.tell(attempt, None, failure);
                 attempt.connection.with_login(|login| login.step = Step::Wait(attempt.mechanism));
@@ -232,6 +237,12 @@ impl Logins {
 
     /// What a client hears who is not let in. The reason is for the log alone: it would tell who there is.
     fn refuse(&self, attempt: &Attempt, user: Option<&str>, failure: Failure) -> Verdict {
+        if failure.is_temporary() {
+            let mechanism = attempt.mechanism;
+            return Verdict::Disconnect(format!(
+                "cannot authenticate by {mechanism} now, and the client will retry: {failure}"
+            ));
+        }
         self.tell(attempt, user, failure);
         attempt.failed()
     }

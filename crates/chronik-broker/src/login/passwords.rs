@@ -15,14 +15,13 @@ use chronik_types::CollectTree as _;
 use parking_lot::Mutex;
 
 use super::Worker;
+use super::hash_queue::{Added, CheckId, Checked, HashQueue, WAITER_BYTES, Waiter};
+use crate::connection::Connection;
 
 /// How many users are known again. Past it the memory begins anew.
 const REMEMBERED_MAX: usize = 10_000;
 /// What is told where the user or the password is wrong.
 const WRONG: Failure = Failure::new("the user is unknown, or the password is another");
-
-/// Hears whether it was the password.
-type Checked = Box<dyn FnOnce(Result<(), Failure>) + Send>;
 
 /// The users of the configuration, and what is known of others.
 pub(crate) struct Passwords {
@@ -30,6 +29,7 @@ pub(crate) struct Passwords {
     /// Ends with the process.
     memory_key: [u8; 32],
     remembered: Mutex<BTreeMap<String, [u8; 32]>>,
+    queue: Mutex<HashQueue>,
     worker: OnceLock<Worker>,
 }
 
@@ -57,6 +57,7 @@ impl Passwords {
             configured: configured.collect_tree(),
             memory_key,
             remembered: Mutex::default(),
+            queue: Mutex::default(),
             worker: OnceLock::new(),
         }
     }
@@ -96,7 +97,13 @@ impl Passwords {
     }
 
     /// Checks a password that has come as it is.
-    pub(super) fn check(self: &Arc<Self>, image: &MetadataImage, login: PlainLogin, checked: Checked) {
+    pub(super) fn check(
+        self: &Arc<Self>,
+        image: &MetadataImage,
+        login: PlainLogin,
+        connection: Arc<Connection>,
+        checked: Checked,
+    ) {
         let PlainLogin { user, password } = login;
         if let Some(known) = self.configured.get(&user) {
             // Hashes of the same length take the same time to compare, whatever is in them.
@@ -123,26 +130,41 @@ impl Passwords {
             (mechanism, self.decoy(image, &user, mechanism))
         };
         let candidates = if stored.is_empty() { vec![nobody()] } else { stored };
-        let told = Arc::new(Mutex::new(Some(checked)));
-        let late = Arc::clone(&told);
+        let mut parts = vec![user.as_bytes(), password.expose().as_bytes()];
+        let size_bytes = parts.iter().map(|part| part.len()).sum::<usize>().saturating_add(WAITER_BYTES);
+        parts.extend(candidates.iter().map(|(_, credential)| &*credential.stored_key));
+        let id = keyed_hash(&memory_key, &parts);
+        let added = self.queue.lock().add(id, Waiter { connection, size_bytes, checked });
+        match added {
+            Added::First => {}
+            Added::Shared => return,
+            Added::Refused(waiter) => {
+                return (waiter.checked)(Err(Failure::temporary("too many passwords wait to be checked")));
+            }
+        }
         let hash: Box<dyn FnOnce() + Send> = Box::new(move || {
+            let abandoned = passwords.queue.lock().take_if_abandoned(&id);
+            if abandoned.is_some() {
+                return;
+            }
             let right =
                 candidates.iter().find(|(mechanism, stored)| stored.is_of(*mechanism, password.expose()));
             if let Some((_, credential)) = right {
                 passwords.remember(user, tag(credential, &password));
             }
-            if let Some(checked) = told.lock().take() {
-                checked(if right.is_some() { Ok(()) } else { Err(WRONG) });
-            }
+            passwords.complete(&id, if right.is_some() { Ok(()) } else { Err(WRONG) });
         });
-        let is_taken = if let Some(worker) = self.worker.get() {
-            worker(hash)
-        } else {
-            hash();
-            true
-        };
-        if !is_taken && let Some(checked) = late.lock().take() {
-            checked(Err(Failure::new("too many passwords wait to be checked")));
+        let Some(worker) = self.worker.get() else { return hash() };
+        if !worker(hash) {
+            self.complete(&id, Err(Failure::temporary("the node is shutting down")));
+        }
+    }
+
+    /// Gives the result of a hash to all authentications that wait for it.
+    fn complete(&self, id: &CheckId, result: Result<(), Failure>) {
+        let waiters = self.queue.lock().take(id);
+        for waiter in waiters {
+            (waiter.checked)(result);
         }
     }
 

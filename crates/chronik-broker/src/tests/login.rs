@@ -16,6 +16,7 @@ use chronik_protocol::messages::{
 };
 use chronik_security::{Failure, Mechanism, Principal, ScramClient, ScramMechanism};
 use chronik_types::{ErrorCode, TimestampMs};
+use parking_lot::Mutex;
 
 use super::{Fixture, LOCAL, Pending, code, connection};
 use crate::config::{BrokerConfig, SecurityConfig};
@@ -284,4 +285,76 @@ fn salts_tell_nothing_of_configured_users_and_their_passwords() {
     };
     assert_eq!(salt("admin", "pencil"), salt("admin", "pen"));
     assert_eq!(salt("admin", "pencil"), salt("other", "pencil"));
+}
+
+/// Password hashes that wait for the test to run them.
+type Hashes = Arc<Mutex<Vec<Box<dyn FnOnce() + Send>>>>;
+
+/// A broker with the stored user `al`, whose password is `tea`.
+fn with_held_hashes() -> (Fixture, Hashes) {
+    let fixture = secured(0);
+    let credential =
+        chronik_security::ScramCredential::of_password(ScramMechanism::Sha256, "tea", b"salt", 4096);
+    let set = chronik_metadata::SetScramCredential::new("al", ScramMechanism::Sha256, &credential);
+    let batch = CommandBatch::new(vec![SetFormatVersion::new(4).into(), set.into()]);
+    fixture.broker.cluster.metadata.propose(batch, Box::new(|outcome| assert!(outcome.is_ok())));
+    let hashes = Hashes::default();
+    let queue = Arc::clone(&hashes);
+    fixture.broker.set_password_worker(Box::new(move |hash| {
+        queue.lock().push(hash);
+        true
+    }));
+    (fixture, hashes)
+}
+
+/// Runs the waiting hashes and returns their number.
+fn run_hashes(hashes: &Hashes) -> usize {
+    let taken = std::mem::take(&mut *hashes.lock());
+    taken.into_iter().map(|hash| hash()).count()
+}
+
+fn send_plain(fixture: &mut Fixture, user: &str, password: &str) -> Pending {
+    connect(fixture);
+    assert_eq!(choose(fixture, 1, "PLAIN"), ErrorCode::None);
+    let auth_bytes = format!("\0{user}\0{password}").into_bytes().into();
+    fixture.send(2, &SaslAuthenticateRequest { auth_bytes })
+}
+
+#[test]
+fn concurrent_plain_authentications_share_a_hash_only_if_their_credentials_are_equal() {
+    let (mut fixture, hashes) = with_held_hashes();
+    let right: Vec<_> = (0..1_000).map(|_| send_plain(&mut fixture, "al", "tea")).collect();
+    let wrong = [send_plain(&mut fixture, "al", "coffee"), send_plain(&mut fixture, "bo", "tea")];
+    assert_eq!(run_hashes(&hashes), 3);
+    fixture.pass(100);
+    let error = |pending| code(last::<SaslAuthenticateResponse>(pending, 2).error_code);
+    assert!(right.iter().all(|pending| error(pending) == ErrorCode::None));
+    assert!(wrong.iter().all(|pending| error(pending) == ErrorCode::SaslAuthenticationFailed));
+}
+
+#[test]
+fn a_full_password_queue_disconnects_without_an_error_and_skips_clients_that_have_left() {
+    let (mut fixture, hashes) = with_held_hashes();
+    let padding = "x".repeat(60_000);
+    let mut disconnected_count = 0;
+    for number in 0..200 {
+        let pending = send_plain(&mut fixture, "al", &format!("{number}{padding}"));
+        disconnected_count += usize::from(matches!(&*pending.lock(), Some(Reply::Close(_))));
+        fixture.broker.connection_closed(&fixture.connection);
+    }
+    assert!(0 < disconnected_count);
+    assert_eq!(run_hashes(&hashes) + disconnected_count, 200);
+    assert!(fixture.broker.login_counts().is_empty(), "no password was checked");
+    send_plain(&mut fixture, "al", &padding);
+    assert_eq!(run_hashes(&hashes), 1, "the queue has capacity again");
+}
+
+#[test]
+fn a_token_that_cannot_be_checked_yet_disconnects_without_an_error() {
+    let fixture = secured(0);
+    fixture.broker.set_token_check(Box::new(|_, _| Err(Failure::temporary("no keys"))));
+    assert_eq!(choose(&fixture, 1, "OAUTHBEARER"), ErrorCode::None);
+    let auth_bytes = Bytes::from_static(b"n,,\x01auth=Bearer good\x01\x01");
+    let pending = fixture.send(2, &SaslAuthenticateRequest { auth_bytes });
+    assert!(matches!(&*pending.lock(), Some(Reply::Close(_))));
 }

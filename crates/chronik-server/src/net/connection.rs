@@ -47,6 +47,9 @@ const BEFORE_LOGIN: [i16; 3] = [17, 18, SASL_AUTHENTICATE];
 /// The API key of `SaslAuthenticate`, under which its messages count without a header too.
 const SASL_AUTHENTICATE: i16 = 36;
 
+/// The authentication timeout is extended to this time for as long as the broker owes the client a response.
+const NEXT_LOGIN_REQUEST: Duration = Duration::from_secs(1);
+
 /// What all connections share.
 pub(crate) struct Shared {
     pub(crate) service: Arc<dyn Service>,
@@ -291,6 +294,10 @@ impl Task {
         };
         if unproved.sent_away.as_mut().poll(cx).is_ready() {
             return Err(CloseReason::Displaced);
+        }
+        if self.outbox.open_count() > 0 {
+            // The client waits for the broker, for example for a password hash, and needs time to send its next request.
+            unproved.until = unproved.until.max(Instant::now() + NEXT_LOGIN_REQUEST);
         }
         let is_late = unproved.until <= Instant::now();
         if is_late { Err(CloseReason::Unproved(self.shared.limits.proof_ms_max)) } else { Ok(()) }

@@ -1,16 +1,13 @@
 //! The thread that hashes passwords, which takes milliseconds each time.
 
 use std::io;
-use std::sync::mpsc::sync_channel;
+use std::sync::mpsc::channel;
 
 use super::{OnPanic, Worker};
 
-/// Log-ins that wait for it. More are refused, and come again: a second's worth.
-const WAITING_MAX: usize = 512;
-
-/// Starts the thread, and gives the way to it.
+/// Starts the thread, and gives the way to it. The broker bounds the work that it queues.
 pub(crate) fn start_passwords(on_panic: OnPanic) -> io::Result<(chronik_broker::Worker, Worker)> {
-    let (sender, waiting) = sync_channel::<Option<Box<dyn FnOnce() + Send>>>(WAITING_MAX);
+    let (sender, waiting) = channel::<Option<Box<dyn FnOnce() + Send>>>();
     let ending = sender.clone();
     let body = move || {
         while let Ok(Some(work)) = waiting.recv() {
@@ -23,5 +20,5 @@ pub(crate) fn start_passwords(on_panic: OnPanic) -> io::Result<(chronik_broker::
         drop(ending.send(None));
     };
     let worker = Worker::run("passwords", body, stop, on_panic)?;
-    Ok((Box::new(move |work| sender.try_send(Some(work)).is_ok()), worker))
+    Ok((Box::new(move |work| sender.send(Some(work)).is_ok()), worker))
 }

@@ -1,5 +1,6 @@
 //! The keys by which tokens of OAUTHBEARER are checked: read when the node starts, each hour, and when a token names one that is not
-//! known. No client waits for that; a token whose key is not there yet is refused, and its client comes again.
+//! known. No client waits for that; a token with an unknown key is refused. Until the first keys have been read, clients are
+//! disconnected without an error, so that they retry.
 
 use std::io;
 use std::sync::Arc;
@@ -44,7 +45,9 @@ pub(crate) fn start_token_keys(settings: TokenSettings) -> io::Result<TokenCheck
         .spawn(move || keep_reading(&settings, &read, &woken))?;
     Ok(Box::new(move |token, now| {
         let known: Option<Arc<TokenKeys>> = keys.read().clone();
-        let known = known.ok_or(Failure::new("the keys of its issuer have not been read yet"))?;
+        let known = known.ok_or(Failure::temporary(
+            "the signing keys have not been read yet; check sasl.oauthbearer.jwks.endpoint.url",
+        ))?;
         known.check(token, &rules, now).map_err(|error| {
             if error == TokenError::UnknownKey {
                 ask_for_more(&wake);

@@ -124,6 +124,9 @@ impl Logins {
         }
         let credentials = self.credentials(&claimed);
         let proved = password::check(&node.broker, clock, &login, caller.address).await;
+        let proved = proved.map_err(|password::Unchecked| {
+            Answer::refusal(503, "This node is too busy to check the password; try again.")
+        })?;
         let is_right = proved.as_ref() == Some(&claimed.principal);
         self.failures.lock().note(claimed.clone(), is_right, clock.monotonic());
         if is_right {

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use chronik_broker::{Access, Broker, Connection, ConnectionId};
+use chronik_broker::{Access, Broker, Connection, ConnectionId, Reply};
 use chronik_protocol::frame::{FRAME_LENGTH_BYTES, encode_request};
 use chronik_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use chronik_security::{Mechanism, PlainLogin, Principal};
@@ -18,13 +18,16 @@ const LISTENER: &str = "the console";
 /// No client has this number.
 const CONNECTION: ConnectionId = ConnectionId(u64::MAX - 1);
 
+/// The broker could not check the password, which may be right.
+pub(super) struct Unchecked;
+
 /// The principal that has logged in; `None` where the user or the password is wrong.
 pub(super) async fn check(
     broker: &Arc<Broker>,
     clock: &Clock,
     login: &PlainLogin,
     from: IpAddr,
-) -> Option<Principal> {
+) -> Result<Option<Principal>, Unchecked> {
     let peer = SocketAddr::new(from, 0);
     let access = Access { mechanisms: [Mechanism::Plain].into(), is_encrypted: true, ..Access::default() };
     let connection = Arc::new(
@@ -33,17 +36,19 @@ pub(super) async fn check(
     let mechanism = Mechanism::Plain.name().to_owned();
     let auth_bytes = format!("\0{}\0{}", login.user, login.password.expose()).into_bytes().into();
     let frames = [
-        encode_request(0, None, &SaslHandshakeRequest { mechanism }, 1).ok()?,
-        encode_request(1, None, &SaslAuthenticateRequest { auth_bytes }, 1).ok()?,
+        encode_request(0, None, &SaslHandshakeRequest { mechanism }, 1),
+        encode_request(1, None, &SaslAuthenticateRequest { auth_bytes }, 1),
     ];
+    let mut is_checked = true;
     for frame in frames {
+        let frame = frame.map_err(|_| Unchecked)?;
         let (sender, answer) = oneshot::channel();
-        let request = BytesMut::from(frame.get(FRAME_LENGTH_BYTES..)?);
+        let request = BytesMut::from(frame.get(FRAME_LENGTH_BYTES..).ok_or(Unchecked)?);
         // The connection tells the outcome.
         broker.handle(clock.now(), &connection, request, Box::new(move |reply| drop(sender.send(reply))));
-        drop(answer.await);
+        is_checked &= matches!(answer.await, Ok(Reply::Response(_) | Reply::Last(..)));
     }
     let principal = connection.is_open(clock.monotonic()).then(|| Principal::clone(&connection.principal()));
     broker.connection_closed(&connection);
-    principal
+    if is_checked { Ok(principal) } else { Err(Unchecked) }
 }
