@@ -163,6 +163,13 @@ def all_in_sync(cluster: Cluster, topics: list[str]) -> None:
         eventually(f"node {node.node_id} sees all in sync", is_so)
 
 
+def await_return(node: Node, topics: list[str]) -> None:
+    """Wait for a restarted node as the manual says."""
+    if probes.await_in_sync(node):
+        lagging = [state for topic in topics for state in node.describe(topic) if node.node_id not in state.isr]
+        expect("a node that reports in sync is in every ISR", lagging, [])
+
+
 def led_by(cluster: Cluster, topics: list[str]) -> Counter[int]:
     """How many partitions each node leads."""
     told = next(cluster.running()).metadata(topics).topics
@@ -196,9 +203,7 @@ def a_rolling_restart_is_noticed_by_no_application() -> None:
             # Two nodes have decided that, and the third may hear it a moment later.
             eventually("it leads nothing", lambda node=node: led_by(cluster, topics)[node.node_id] == 0)  # type: ignore[misc]
             node.spawn()
-            if probes.await_in_sync(node):
-                lagging = [state for topic in topics for state in node.describe(topic) if node.node_id not in state.isr]
-                expect("a node that reports in sync is in every ISR", lagging, [])
+            await_return(node, topics)
             all_in_sync(cluster, [*topics, "__consumer_offsets"])
         eventually(
             "leaders are where they are preferred",

@@ -47,7 +47,7 @@ def metric(node: Node, name: str) -> float | None:
 
 
 def await_in_sync(node: Node, timeout_s: float = 90.0) -> bool:
-    """Wait until `/health/in-sync` is 200. A release without that route is only awaited until ready; the result is false then."""
+    """Wait until `/health/in-sync` is 200. Returns false, once the node is ready, if it lacks that route."""
     node.wait_until_ready()
     if get(node, "/health/in-sync")[0] == 404:
         return False
