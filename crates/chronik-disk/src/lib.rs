@@ -7,7 +7,9 @@
 //! All calls are synchronous and may be made from any thread. No call retries: a failed sync in particular is
 //! reported once, and the caller must never take a later success for the earlier data (LOG-3).
 
+mod health;
 mod layer;
+mod monitored;
 #[cfg(target_os = "linux")]
 mod page_cache;
 mod real;
@@ -18,6 +20,7 @@ use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+pub use health::{DISK_CHECK_MS, DiskHealth, DiskHealthOptions, DiskState};
 pub use layer::{DiskLayer, FileLayer};
 pub use real::{LockHolder, RealDisk};
 pub use room::{KeptRoom, is_disk_full};

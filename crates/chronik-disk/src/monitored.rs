@@ -1,0 +1,185 @@
+//! A disk that counts what [`DiskHealth`](crate::DiskHealth) needs: operations in flight, completed syncs, and writes that failed for
+//! lack of space. It reads no clock and takes no lock.
+
+use std::io::{self, IoSlice};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use crate::{DirEntry, Disk, DiskFile, DiskLock, DiskSpace, FileSystem, OpenMode, is_disk_full};
+
+/// Operations in flight, in two generations. New operations join the current generation, so the previous one drains unless an
+/// operation hangs.
+#[derive(Debug, Default)]
+pub(crate) struct InFlight {
+    is_odd: AtomicBool,
+    even_count: AtomicU64,
+    odd_count: AtomicU64,
+}
+
+impl InFlight {
+    const fn count(&self, is_odd: bool) -> &AtomicU64 {
+        if is_odd { &self.odd_count } else { &self.even_count }
+    }
+
+    fn during<T>(&self, operation: impl FnOnce() -> T) -> T {
+        let count = self.count(self.is_odd.load(Ordering::Relaxed));
+        count.fetch_add(1, Ordering::Relaxed);
+        let outcome = operation();
+        count.fetch_sub(1, Ordering::Relaxed);
+        outcome
+    }
+
+    /// Begins a new generation if the previous one has drained, and returns whether it has. Called by one thread.
+    pub(crate) fn advance(&self) -> bool {
+        let previous = !self.is_odd.load(Ordering::Relaxed);
+        let has_drained = self.count(previous).load(Ordering::Relaxed) == 0;
+        if has_drained {
+            self.is_odd.store(previous, Ordering::Relaxed);
+        }
+        has_drained
+    }
+}
+
+/// The counters of a [`MonitoredDisk`].
+#[derive(Debug, Default)]
+pub(crate) struct Activity {
+    /// Reads, writes and operations on single names. A working disk completes each within seconds.
+    pub(crate) short: InFlight,
+    /// Syncs, truncations and removals. Their duration grows with the amount of data.
+    pub(crate) long: InFlight,
+    pub(crate) sync_count: AtomicU64,
+    pub(crate) no_space_count: AtomicU64,
+}
+
+impl Activity {
+    fn short<T>(&self, operation: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        self.short.during(operation).inspect_err(|error| self.count_error(error))
+    }
+
+    fn long<T>(&self, operation: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        self.long.during(operation).inspect_err(|error| self.count_error(error))
+    }
+
+    fn sync(&self, operation: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        let outcome = self.long(operation);
+        self.sync_count.fetch_add(1, Ordering::Relaxed);
+        outcome
+    }
+
+    fn count_error(&self, error: &io::Error) {
+        if is_disk_full(error) {
+            self.no_space_count.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+}
+
+/// A disk, a file or a file system whose operations are counted.
+pub(crate) struct Monitored<T: ?Sized> {
+    pub(crate) below: Arc<T>,
+    pub(crate) activity: Arc<Activity>,
+}
+
+/// See the module's description.
+pub(crate) type MonitoredDisk = Monitored<dyn Disk>;
+
+impl MonitoredDisk {
+    fn wrap<T: ?Sized>(&self, below: Arc<T>) -> Arc<Monitored<T>> {
+        Arc::new(Monitored { below, activity: Arc::clone(&self.activity) })
+    }
+}
+
+impl Disk for MonitoredDisk {
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(self.wrap(self.activity.short(|| self.below.open(path, mode))?))
+    }
+
+    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.activity.short(|| self.below.create_dir_all(path))
+    }
+
+    fn read_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+        self.activity.long(|| self.below.read_dir(path))
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        // Some file systems flush a file that replaces another.
+        self.activity.long(|| self.below.rename(from, to))
+    }
+
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.activity.long(|| self.below.remove_file(path))
+    }
+
+    fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.activity.long(|| self.below.remove_dir_all(path))
+    }
+
+    fn exists(&self, path: &Path) -> io::Result<bool> {
+        self.activity.short(|| self.below.exists(path))
+    }
+
+    fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        self.activity.sync(|| self.below.sync_dir(path))
+    }
+
+    fn file_system(&self, path: &Path) -> io::Result<Arc<dyn FileSystem>> {
+        Ok(self.wrap(self.activity.short(|| self.below.file_system(path))?))
+    }
+
+    fn space(&self, path: &Path) -> io::Result<DiskSpace> {
+        self.activity.short(|| self.below.space(path))
+    }
+
+    fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>> {
+        self.activity.short(|| self.below.lock(path))
+    }
+}
+
+impl FileSystem for Monitored<dyn FileSystem> {
+    fn sync(&self) -> io::Result<()> {
+        self.activity.sync(|| self.below.sync())
+    }
+}
+
+impl DiskFile for Monitored<dyn DiskFile> {
+    fn read_at(&self, buffer: &mut [u8], offset_bytes: u64) -> io::Result<usize> {
+        self.activity.short(|| self.below.read_at(buffer, offset_bytes))
+    }
+
+    fn write_all_at(&self, bytes: &[u8], offset_bytes: u64) -> io::Result<()> {
+        self.activity.short(|| self.below.write_all_at(bytes, offset_bytes))
+    }
+
+    fn write_all_vectored_at(&self, slices: &mut [IoSlice<'_>], offset_bytes: u64) -> io::Result<()> {
+        self.activity.short(|| self.below.write_all_vectored_at(slices, offset_bytes))
+    }
+
+    fn truncate(&self, len_bytes: u64) -> io::Result<()> {
+        self.activity.long(|| self.below.truncate(len_bytes))
+    }
+
+    fn reserve(&self, len_bytes: u64) -> io::Result<()> {
+        self.activity.long(|| self.below.reserve(len_bytes))
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.activity.sync(|| self.below.sync_data())
+    }
+
+    fn len_bytes(&self) -> io::Result<u64> {
+        self.activity.short(|| self.below.len_bytes())
+    }
+
+    fn forget(&self, offset_bytes: u64, len_bytes: u64) {
+        self.below.forget(offset_bytes, len_bytes);
+    }
+
+    fn read_ahead(&self, offset_bytes: u64, len_bytes: u64) {
+        self.below.read_ahead(offset_bytes, len_bytes);
+    }
+
+    fn raw_fd(&self) -> Option<i32> {
+        self.below.raw_fd()
+    }
+}
