@@ -10,7 +10,7 @@ use chronik_metadata::{Command, MetadataImage, PartitionImage, SetPartitionLeade
 use chronik_types::{CollectTree as _, MonotonicMs, NodeId, PartitionEpoch, PartitionIndex, TopicId};
 
 /// The most partitions that one proposal changes. What is left is seen to by the next.
-const PARTITIONS_PER_PROPOSAL_MAX: usize = 20_000;
+pub(crate) const PARTITIONS_PER_PROPOSAL_MAX: usize = 20_000;
 
 /// What the configs of a topic say about its leaders.
 #[derive(Clone, Copy, Debug)]

@@ -15,6 +15,7 @@ mod refusal;
 mod removal;
 mod requested_elections;
 mod topics;
+mod withdrawal;
 
 pub use elections::{BrokerChanges, TopicRules, elections, preferred_elections};
 pub use fencing::fencing_commands;
@@ -31,3 +32,4 @@ pub use topics::{
     META_TOPIC, NewTopic, OFFSETS_TOPIC, PARTITIONS_PER_REQUEST_MAX, PlannedTopic, TRANSACTIONS_TOPIC,
     TopicDefaults, check_configs, is_internal_topic, is_listed_topic, plan_topic,
 };
+pub use withdrawal::{Withdrawal, controller_successor};

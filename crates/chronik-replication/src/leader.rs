@@ -53,6 +53,10 @@ impl<F: Fn(NodeId) -> Option<BrokerEpoch>> Membership for F {
     }
 }
 
+/// The broker epoch with which a follower fetches while its disk is full, to stay out of the ISR (ADR 33). No registration has it, so a
+/// leader that does not know it takes the fetch for an earlier incarnation's and does not admit the follower either.
+pub const INELIGIBLE_EPOCH: BrokerEpoch = BrokerEpoch(0);
+
 /// A fetch of a follower, as far as it tells how far the follower has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FollowerFetch {
@@ -123,6 +127,8 @@ struct Progress {
     log_start_offset: Option<Offset>,
     /// What its last fetch said.
     broker_epoch: Option<BrokerEpoch>,
+    /// Whether its last fetch had [`INELIGIBLE_EPOCH`].
+    has_withdrawn: bool,
     /// Its registration while it is in service.
     live_epoch: Option<BrokerEpoch>,
     caught_up_at: Option<MonotonicMs>,
@@ -139,6 +145,7 @@ impl Progress {
             log_end_offset: None,
             log_start_offset: None,
             broker_epoch: None,
+            has_withdrawn: false,
             live_epoch: None,
             caught_up_at: is_in_sync.then_some(now),
             fetched_at: now,
@@ -149,7 +156,8 @@ impl Progress {
     /// Whether the registration under which it fetches is the one that is in service. A replica that was fenced, is
     /// about to stop, or fetches for an earlier life of its broker must not enter the ISR (KIP-841, KIP-903).
     fn is_eligible(&self) -> bool {
-        self.live_epoch.is_some_and(|live| self.broker_epoch.is_none_or(|told| told == live))
+        !self.has_withdrawn
+            && self.live_epoch.is_some_and(|live| self.broker_epoch.is_none_or(|told| told == live))
     }
 
     /// Whether a fetch comes from an earlier life of the broker than the last one that is known here. Later lives have
@@ -344,9 +352,18 @@ impl Leader {
     pub fn fetched(&mut self, now: MonotonicMs, fetch: FollowerFetch) -> Effects {
         let leader_end = self.log_end_offset;
         let Some(progress) = self.followers.get_mut(&fetch.node) else { return Effects::default() };
+        if fetch.broker_epoch == Some(INELIGIBLE_EPOCH) {
+            // The fetch names no incarnation, so it acknowledges nothing. DeleteRecords still waits for this replica's log start.
+            progress.has_withdrawn = true;
+            progress.caught_up_at = None;
+            progress.leader_end_then = Offset(i64::MAX);
+            progress.log_start_offset = Some(fetch.log_start_offset);
+            return self.advanced(now);
+        }
         if progress.is_before(fetch.broker_epoch) {
             return Effects::default();
         }
+        progress.has_withdrawn = false;
         if fetch.fetch_offset >= leader_end {
             progress.caught_up_at = progress.caught_up_at.max(Some(now));
         } else if fetch.fetch_offset >= progress.leader_end_then {

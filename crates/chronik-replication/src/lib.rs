@@ -14,6 +14,6 @@ mod leader;
 
 pub use fetcher::{FetchPlan, FetchPosition, Fetcher};
 pub use leader::{
-    Effects, FollowerFetch, IsrCause, IsrProposal, Leader, LeaderSettings, LeaderTerm, Membership,
-    ReplicaState,
+    Effects, FollowerFetch, INELIGIBLE_EPOCH, IsrCause, IsrProposal, Leader, LeaderSettings, LeaderTerm,
+    Membership, ReplicaState,
 };

@@ -10,6 +10,7 @@ use std::fmt;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
 
+use chronik_disk::DiskState;
 use chronik_metadata::MetadataLog as _;
 use chronik_types::MonotonicMs;
 use serde_json::{Value, json};
@@ -190,6 +191,18 @@ pub struct Readiness {
 /// Why clients must not be sent to a node that runs, if so: a word for machines and a sentence for people.
 fn not_in_service(node: &NodeSources) -> Option<(&'static str, String)> {
     let image = node.metadata.image();
+    match node.broker.cluster.disk_state() {
+        DiskState::Stalled => {
+            let message = "the disk makes no progress; check the device and its mount";
+            return Some(("disk_stalled", message.to_owned()));
+        }
+        // A single node stays ready: clients have no other node to read from, or to delete data through.
+        DiskState::Full if 1 < image.brokers().count() => {
+            let message = "the disk is full, or its quota is exceeded; free or add disk space";
+            return Some(("disk_full", message.to_owned()));
+        }
+        DiskState::Full | DiskState::Healthy => {}
+    }
     let quorum = node.metadata.quorum();
     if quorum.leader.is_none() {
         let message = "no controller is known: no majority of the cluster's voters is reached";

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use chronik_controller::is_listed_topic;
+use chronik_disk::DiskState;
 use chronik_log::LogDirDescription;
 use chronik_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -54,10 +55,13 @@ impl Api for DescribeLogDirs {
         };
         let dirs = broker.partitions.logs.describe_dirs();
         let mut without_files = partitions_without_files(broker, &dirs, &is_wanted);
+        // A quota does not show in the file system's free space.
+        let is_full = broker.cluster.disk_state() == DiskState::Full;
         let mut results = Vec::with_capacity(dirs.len());
         for dir in dirs {
             let mut by_topic = BTreeMap::<Arc<str>, Sizes>::new();
             let is_online = dir.offline_reason.is_none();
+            let usable_bytes = if is_full { 0 } else { dir.usable_bytes };
             if is_online {
                 for (partition, size_bytes) in
                     std::mem::take(&mut without_files).into_iter().chain(dir.partitions)
@@ -72,7 +76,7 @@ impl Api for DescribeLogDirs {
                 log_dir: dir.path.to_string_lossy().into_owned(),
                 topics: by_topic.into_iter().map(|(name, sizes)| topic(&name, sizes)).collect(),
                 total_bytes: if is_online { dir.total_bytes } else { -1 },
-                usable_bytes: if is_online { dir.usable_bytes } else { -1 },
+                usable_bytes: if is_online { usable_bytes } else { -1 },
                 ..Default::default()
             });
         }

@@ -10,9 +10,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use chronik_controller::{META_TOPIC, TopicRules};
+use chronik_disk::DiskState;
 use chronik_log::LogConfig;
 use chronik_metadata::{ConfigResource, MetadataImage, MetadataLog, PartitionImage, TopicImage};
+use chronik_replication::INELIGIBLE_EPOCH;
 use chronik_types::{BrokerEpoch, MonotonicMs, NodeId, Now};
+use parking_lot::Mutex;
 
 use crate::audit::Audit;
 use crate::clock::SharedClock;
@@ -54,6 +57,7 @@ pub struct Cluster {
     connections: OnceLock<Arc<dyn Connections>>,
     next_parked_id: AtomicU64,
     is_stopping: AtomicBool,
+    disk_state: Mutex<DiskState>,
 }
 
 impl Cluster {
@@ -74,6 +78,7 @@ impl Cluster {
             timers: Timers::default(),
             next_parked_id: AtomicU64::new(1),
             is_stopping: AtomicBool::new(false),
+            disk_state: Mutex::default(),
             random,
             config,
             configs,
@@ -141,6 +146,20 @@ impl Cluster {
     /// Whether this broker is about to end.
     pub(crate) fn is_stopping(&self) -> bool {
         self.is_stopping.load(Ordering::SeqCst)
+    }
+
+    /// The state of this broker's disk at its last check.
+    pub fn disk_state(&self) -> DiskState {
+        *self.disk_state.lock()
+    }
+
+    pub(crate) fn set_disk_state(&self, state: DiskState) {
+        *self.disk_state.lock() = state;
+    }
+
+    /// The broker epoch for the fetches of a broker that is registered under `epoch`.
+    pub fn fetch_epoch(&self, epoch: BrokerEpoch) -> BrokerEpoch {
+        if self.disk_state() == DiskState::Full { INELIGIBLE_EPOCH } else { epoch }
     }
 
     pub(crate) fn next_parked_id(&self) -> u64 {

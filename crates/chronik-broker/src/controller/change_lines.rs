@@ -37,6 +37,8 @@ const LINES_KEPT_MAX: usize = 64 << 10;
 enum Cause {
     Fenced(NodeId),
     Stopping(NodeId),
+    /// It has given up its leadership and left the ISR while it stays in service.
+    DiskFull(NodeId),
     /// It has registered again after an end that may have taken records (KIP-966).
     MayHaveLost(NodeId),
     /// Of those that may lead none is in service.
@@ -61,6 +63,7 @@ impl fmt::Display for Cause {
         match self {
             Self::Fenced(node) => write!(f, "broker {node} is fenced"),
             Self::Stopping(node) => write!(f, "broker {node} is stopping"),
+            Self::DiskFull(node) => write!(f, "the disk of broker {node} is full"),
             Self::MayHaveLost(node) => write!(f, "broker {node} may have lost records"),
             Self::NobodyIsLeft => f.write_str("no replica that may lead is in service"),
             Self::Unclean => f.write_str("unclean election, records may be lost"),
@@ -387,6 +390,7 @@ fn leader_cause(
     match (left, old.leader, new.leader) {
         (Some(cause), _, _) => cause,
         (None, None, Some(leader)) => Cause::Returned(leader),
+        (None, Some(former), Some(_)) if !new.isr.contains(&former) => Cause::DiskFull(former),
         (None, Some(_), Some(leader)) if new.replicas.first() == Some(&leader) => Cause::Preferred,
         (None, _, Some(_)) => Cause::Moved,
         (None, _, None) => Cause::NobodyIsLeft,
@@ -413,7 +417,11 @@ fn isr_causes(
     };
     let why_left = |node: NodeId| {
         if new.replicas.contains(&node) {
-            away(node).unwrap_or(Cause::Lagging(node))
+            away(node).unwrap_or(if old.leader == Some(node) {
+                Cause::DiskFull(node)
+            } else {
+                Cause::Lagging(node)
+            })
         } else {
             Cause::GaveAway(node)
         }

@@ -43,7 +43,7 @@ impl Controller {
     }
 
     /// What this broker leads and others that stay in service have in sync.
-    fn led_with_others(&self) -> Vec<Arc<Partition>> {
+    pub(super) fn led_with_others(&self) -> Vec<Arc<Partition>> {
         let image = self.cluster.metadata.image();
         let others: BTreeSet<NodeId> = image
             .active_brokers()

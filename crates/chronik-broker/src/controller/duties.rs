@@ -62,6 +62,7 @@ impl Controller {
             return noted;
         }
         let minded = self.mind_registration(now, &self.cluster.metadata.image());
+        let withdrawn = self.withdraw_if_disk_is_full(now);
         let initialized = self.initialize(now);
         let overseen = self.oversee(now);
         let returned = self.return_coordinators(now);
@@ -69,7 +70,7 @@ impl Controller {
         let balanced = self.balance(now);
         let members = self.mind_members(now);
         let kept = self.keep_quorum(now);
-        [noted, minded, initialized, overseen, returned, moved, balanced, members, kept]
+        [noted, minded, withdrawn, initialized, overseen, returned, moved, balanced, members, kept]
             .into_iter()
             .flatten()
             .min()

@@ -5,6 +5,7 @@ mod balance;
 mod change_lines;
 mod controlled_shutdown;
 mod coordinator_return;
+mod disk_failover;
 mod duties;
 mod fencing;
 mod holding;
@@ -34,6 +35,7 @@ use balance::Balance;
 pub use balance::BalanceStatus;
 use change_lines::ChangeLines;
 pub use controlled_shutdown::HandedOver;
+use disk_failover::DiskFailover;
 use duties::Duties;
 use leader_election::LeaderElection;
 use log_lines::AssignmentLines;
@@ -59,6 +61,7 @@ pub struct Controller {
     groups: Arc<Groups>,
     followers: Arc<Followers>,
     past: Past,
+    disk_failover: DiskFailover,
     duties: Duties,
     leader_election: LeaderElection,
     moves: Moves,
@@ -85,6 +88,7 @@ impl Controller {
             groups,
             followers,
             past,
+            disk_failover: DiskFailover::default(),
             duties: Duties::default(),
             leader_election: LeaderElection::default(),
             moves: Moves::default(),

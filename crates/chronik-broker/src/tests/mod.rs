@@ -11,6 +11,7 @@ mod coordination;
 mod coordinator_return;
 mod copies;
 mod disk;
+mod disk_failover;
 mod duties;
 mod features;
 mod fetch;
@@ -126,6 +127,8 @@ struct HeldMetadata {
     quorum_changes: Mutex<Vec<QuorumChange>>,
     /// That of the node that was started last.
     liveness_listener: Mutex<Option<LivenessListener>>,
+    /// The incarnation that sends heartbeats.
+    incarnation: Mutex<Option<u128>>,
 }
 
 impl HeldMetadata {
@@ -140,6 +143,7 @@ impl HeldMetadata {
             quorum: Mutex::new(None),
             quorum_changes: Mutex::default(),
             liveness_listener: Mutex::default(),
+            incarnation: Mutex::default(),
         }
     }
 
@@ -211,6 +215,10 @@ impl MetadataLog for HeldMetadata {
             return;
         }
         self.inner.barrier(done);
+    }
+
+    fn set_broker_incarnation(&self, incarnation: u128) {
+        *self.incarnation.lock() = Some(incarnation);
     }
 
     fn contact_until(&self) -> MonotonicMs {

@@ -404,3 +404,33 @@ fn a_replica_that_is_being_copied_holds_nothing_up_until_it_has_caught_up() {
     assert_eq!(fetch(&mut leader, 11, 4, 30), moved(30));
     assert!(leader.replica(NodeId(2)).is_none() && leader.replica(NodeId(4)).is_some());
 }
+
+#[test]
+fn a_follower_with_a_full_disk_is_neither_awaited_nor_admitted_but_reports_its_log_start() {
+    let ineligible = |leader: &mut Leader, now_ms: u64, offset: i64| {
+        let fetch = FollowerFetch {
+            node: NodeId(3),
+            broker_epoch: Some(INELIGIBLE_EPOCH),
+            fetch_offset: Offset(offset),
+            log_start_offset: Offset(4),
+        };
+        leader.fetched(at(now_ms), fetch)
+    };
+    let mut leader = leader(&[1, 2, 3], 5, 5, 2);
+    fetch(&mut leader, 1, 3, 5);
+    leader.appended(at(2), Offset(9));
+    fetch(&mut leader, 3, 2, 9);
+    assert_eq!(
+        change(&mut leader, at(4), &[1, 2], &[], 8),
+        Effects::default(),
+        "replica 3 was caught up just now"
+    );
+    assert_eq!(ineligible(&mut leader, 5, 5), moved(9));
+    assert_eq!(ineligible(&mut leader, 6, 9), Effects::default());
+    assert_eq!(leader.replica(NodeId(3)).unwrap().log_start_offset, Some(Offset(4)));
+
+    leader.appended(at(7), Offset(12));
+    fetch(&mut leader, 8, 3, 7);
+    assert_eq!(fetch(&mut leader, 9, 2, 12), moved(12), "it is not awaited while it catches up");
+    assert_eq!(fetch(&mut leader, 10, 3, 12).propose.unwrap().isr, nodes(&[1, 2, 3]));
+}

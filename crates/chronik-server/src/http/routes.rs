@@ -5,10 +5,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_console::Console;
+use chronik_disk::DiskState;
 use hyper::body::Incoming;
 use hyper::header::{ACCEPT, ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderMap};
 use hyper::{Method, Request, Response, StatusCode};
 use serde_json::{Value, json};
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
 
 use super::api;
 use super::body::AnswerBody;
@@ -18,12 +21,19 @@ use super::strangers;
 use super::transport::Caller;
 use crate::health::{Readiness, Step};
 use crate::metrics::{OPENMETRICS, PLAIN, Telemetry};
+use crate::race::{Either, race};
 
 /// How long the metadata thread may take for a turn before the node counts as dead. A turn waits for a disk that syncs,
 /// and a slow one may take seconds.
 pub(super) const TURN_MS_MAX: u64 = 10_000;
 /// How often to look whether it has turned.
 const TURN_CHECK_MS: u64 = 5;
+
+/// How often a request that may wait for the disk checks whether that has stalled.
+const STALL_CHECK_MS: u64 = 100;
+
+/// The requests that may wait for the disk at once, each on a thread. Further ones queue.
+static DISK_WAITERS: Semaphore = Semaphore::const_new(4);
 
 const JSON: &str = "application/json";
 pub(super) const TEXT: &str = "text/plain; charset=utf-8";
@@ -117,21 +127,46 @@ async fn of_node(telemetry: &Arc<Telemetry>, request: &Request<Incoming>) -> Opt
         "/health/live" => live(telemetry).await,
         "/health/ready" => ready(telemetry),
         "/health/in-sync" => in_sync(telemetry).await,
-        "/cluster" => cluster(telemetry),
-        "/metrics" => {
-            telemetry.ask_leaders().await;
-            metrics(telemetry, request.headers())
-        }
+        "/cluster" => unless_stalled(telemetry, |telemetry| cluster(telemetry)).await.unwrap_or_else(|| {
+            respond_json(StatusCode::SERVICE_UNAVAILABLE, &json!({ "reason": "disk_stalled" }))
+        }),
+        "/metrics" => metrics(telemetry, request.headers()).await,
         _ => return None,
     })
 }
 
-/// Whether the metadata thread turns. Before there is one the process has only just started, and lives.
+/// Runs `work` on another thread, because it takes locks that are held during disk operations, and this thread must keep serving the
+/// health routes. `None` if the disk has stalled, before or meanwhile.
+async fn unless_stalled<T: Send + 'static>(
+    telemetry: &Arc<Telemetry>,
+    work: impl FnOnce(&Arc<Telemetry>) -> T + Send + 'static,
+) -> Option<T> {
+    let stalled = async {
+        while telemetry.disk_state() != DiskState::Stalled {
+            tokio::time::sleep(Duration::from_millis(STALL_CHECK_MS)).await;
+        }
+    };
+    let working = async {
+        let (permit, telemetry) = (DISK_WAITERS.acquire().await.ok()?, Arc::clone(telemetry));
+        let thread = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            work(&telemetry)
+        });
+        thread.await.ok()
+    };
+    match race(stalled, working).await {
+        Either::First(()) => None,
+        Either::Second(outcome) => outcome,
+    }
+}
+
+/// Whether the metadata thread turns. Before there is one the process has only just started, and lives. A node whose disk has stalled
+/// lives too: a restart would not help, and it recovers by itself.
 async fn live(telemetry: &Telemetry) -> Answer {
     let health = &telemetry.health;
     let asked_at = telemetry.clock().monotonic();
     if health.step() != Step::Stopping && health.ask_metadata() {
-        while !health.has_turned_since(asked_at) {
+        while !health.has_turned_since(asked_at) && telemetry.disk_state() != DiskState::Stalled {
             if TURN_MS_MAX <= telemetry.clock().monotonic().since_ms(asked_at) {
                 let message = format!("the metadata thread has not turned for {TURN_MS_MAX} ms");
                 let body = json!({ "status": "dead", "reason": "metadata_thread", "message": message });
@@ -163,11 +198,15 @@ fn respond_readiness(readiness: &Readiness) -> Answer {
     respond_json(status, &readiness.body)
 }
 
-fn metrics(telemetry: &Arc<Telemetry>, headers: &HeaderMap) -> Answer {
+async fn metrics(telemetry: &Arc<Telemetry>, headers: &HeaderMap) -> Answer {
     let as_openmetrics = headers.get_all(ACCEPT).iter().any(|accepted| {
         accepted.to_str().is_ok_and(|accepted| accepted.contains("application/openmetrics-text"))
     });
-    match telemetry.expose(as_openmetrics) {
+    let complete = unless_stalled(telemetry, move |telemetry| {
+        Handle::current().block_on(telemetry.ask_leaders());
+        telemetry.expose(as_openmetrics)
+    });
+    match complete.await.unwrap_or_else(|| telemetry.expose_process(as_openmetrics)) {
         Ok(text) => respond(StatusCode::OK, if as_openmetrics { OPENMETRICS } else { PLAIN }, text),
         Err(error) => {
             tracing::error!("cannot write the metrics down: {error}");

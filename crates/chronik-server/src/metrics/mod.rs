@@ -30,6 +30,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use chronik_broker::{Broker, DenialCounts};
+use chronik_disk::DiskState;
 use chronik_log::LogManager;
 use chronik_raft::RaftHandle;
 use chronik_security::Secret;
@@ -157,6 +158,11 @@ impl Telemetry {
         self.node.get()
     }
 
+    /// The state of the node's disk.
+    pub fn disk_state(&self) -> DiskState {
+        self.node().map(|node| node.broker.cluster.disk_state()).unwrap_or_default()
+    }
+
     /// The clock of the process.
     pub fn clock(&self) -> &Clock {
         &self.clock
@@ -175,8 +181,17 @@ impl Telemetry {
 
     /// Writes everything down, in the `OpenMetrics` format or in the older one.
     pub fn expose(self: &Arc<Self>, as_openmetrics: bool) -> Result<String, fmt::Error> {
+        Self::encode(NodeCollector { telemetry: Arc::clone(self), has_broker_series: true }, as_openmetrics)
+    }
+
+    /// The same without the series of the broker and its logs, whose locks a stalled disk can hold.
+    pub(crate) fn expose_process(self: &Arc<Self>, as_openmetrics: bool) -> Result<String, fmt::Error> {
+        Self::encode(NodeCollector { telemetry: Arc::clone(self), has_broker_series: false }, as_openmetrics)
+    }
+
+    fn encode(collector: NodeCollector, as_openmetrics: bool) -> Result<String, fmt::Error> {
         let mut registry = Registry::default();
-        registry.register_collector(Box::new(NodeCollector(Arc::clone(self))));
+        registry.register_collector(Box::new(collector));
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &registry)?;
         Ok(if as_openmetrics { text } else { exposition::plain(&text) })
@@ -184,11 +199,14 @@ impl Telemetry {
 }
 
 #[derive(Debug)]
-struct NodeCollector(Arc<Telemetry>);
+struct NodeCollector {
+    telemetry: Arc<Telemetry>,
+    has_broker_series: bool,
+}
 
 impl Collector for NodeCollector {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let telemetry = &*self.0;
+        let telemetry = &*self.telemetry;
         let mut into = Exposition::new(encoder);
         process::tell(&mut into, telemetry)?;
         if let Some((host, idle)) = telemetry.host.get() {
@@ -202,7 +220,7 @@ impl Collector for NodeCollector {
             telemetry.sockets.get(),
             telemetry.certificates.get().map_or(&[], Vec::as_slice),
         )?;
-        let Some(node) = telemetry.node() else { return Ok(()) };
+        let Some(node) = telemetry.node().filter(|_| self.has_broker_series) else { return Ok(()) };
         let mut omitted = Omitted::default();
         cluster::tell(&mut into, node)?;
         rights::tell(&mut into, node)?;

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use chronik_disk::DiskState;
+
 use super::Telemetry;
 use super::exposition::Exposition;
 use crate::health::Step;
@@ -13,6 +15,12 @@ pub(super) fn tell(into: &mut Exposition<'_>, telemetry: &Telemetry) -> fmt::Res
     })?;
     let is_serving = telemetry.health.step() == Step::Serving;
     into.gauge("chronik_serving", "1 once clients are served.", u64::from(is_serving))?;
+    for (name, help, state) in [
+        ("chronik_disk_full", "1 while writes fail for lack of disk space.", DiskState::Full),
+        ("chronik_disk_stalled", "1 while the disk makes no progress.", DiskState::Stalled),
+    ] {
+        into.gauge(name, help, u64::from(telemetry.disk_state() == state))?;
+    }
     let (recovered, to_recover) = telemetry.health.recovery();
     into.gauge("chronik_recovery_partitions", "Partitions that had to be recovered at start.", to_recover)?;
     into.gauge("chronik_recovery_partitions_done", "Those of them that have been.", recovered)?;

@@ -1,0 +1,176 @@
+//! How this broker lets others take over while its disk is full or has stalled, and returns afterwards (ADR 33).
+//!
+//! | disk | the broker | it returns by |
+//! |---|---|---|
+//! | full | stays in service, withdraws from its partitions, and fetches as ineligible for the ISR | fetching with its epoch again |
+//! | stalled | stops its heartbeats and fences itself | sending heartbeats again |
+//!
+//! If a stalled disk blocks the metadata thread too, the broker falls silent and the controller fences it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use chronik_controller::{BrokerChanges, Withdrawal, controller_successor, elections};
+use chronik_disk::DiskState;
+use chronik_metadata::{Command, CommandBatch, FenceBroker, MetadataImage, ProposeError};
+use chronik_types::{CollectTree as _, MonotonicMs, NodeId, Now};
+use parking_lot::Mutex;
+
+use super::Controller;
+use super::holding::{self, Held};
+use crate::cluster::Planned;
+use crate::partition::Partition;
+
+/// The pause between two attempts to withdraw, in milliseconds.
+const WITHDRAWAL_RETRY_MS: u64 = 200;
+/// The pause between two attempts of a broker to fence itself, in milliseconds.
+const FENCING_RETRY_MS: u64 = 1_000;
+/// How long producers wait for a withdrawal at most, in milliseconds. It takes longer if the metadata log has no space either.
+const HOLD_MS_MAX: u64 = 1_000;
+
+/// The progress of a failover.
+#[derive(Debug, Default)]
+pub(super) struct DiskFailover {
+    is_withdrawing: AtomicBool,
+    next_withdrawal_at: Mutex<MonotonicMs>,
+    next_fencing_at: Mutex<MonotonicMs>,
+    /// From the moment that heartbeats stop until the broker is back in service.
+    is_silenced: AtomicBool,
+}
+
+/// Whether the next attempt is due. If so, the one after it is due in `pause_ms`.
+fn is_due(next_at: &Mutex<MonotonicMs>, now: MonotonicMs, pause_ms: u64) -> bool {
+    let mut next_at = next_at.lock();
+    let is_due = *next_at <= now;
+    if is_due {
+        *next_at = now.plus_ms(pause_ms);
+    }
+    is_due
+}
+
+impl Controller {
+    /// Acts on the state of this broker's disk. Called at each check of the disk; it takes no lock that is held during a disk
+    /// operation. After a change to [`DiskState::Full`] the controller's duty is due.
+    pub fn follow_disk(&self, state: DiskState) {
+        let (cluster, failover) = (&self.cluster, &self.disk_failover);
+        cluster.set_disk_state(state);
+        if state == DiskState::Stalled {
+            self.fence_self();
+        } else if failover.is_silenced.load(Ordering::Acquire) {
+            // Repeated, because a busy metadata thread can drop it.
+            cluster.metadata.set_broker_incarnation(cluster.incarnation);
+            failover.is_silenced.store(!cluster.is_in_service(), Ordering::Release);
+        }
+    }
+
+    /// Whether a stalled disk has taken this broker out of service, so that its clients should go elsewhere.
+    pub fn is_out_for_stalled_disk(&self) -> bool {
+        self.cluster.disk_state() == DiskState::Stalled
+            && self.disk_failover.is_silenced.load(Ordering::Acquire)
+    }
+
+    /// The node that should become the controller, if this node is the controller and its disk has failed.
+    pub fn successor_for_failed_disk(&self) -> Option<NodeId> {
+        if self.cluster.disk_state() == DiskState::Healthy {
+            return None;
+        }
+        let quorum = Some(self.cluster.metadata.quorum()).filter(|quorum| quorum.is_leader)?;
+        controller_successor(&self.cluster.metadata.image(), self.cluster.node_id(), &quorum.voters)
+    }
+
+    /// Waits for no callback: the thread that runs them may hang on the disk.
+    fn fence_self(&self) {
+        let (cluster, failover) = (&self.cluster, &self.disk_failover);
+        let (node, image, now) = (cluster.node_id(), cluster.metadata.image(), cluster.clock.now().monotonic);
+        if !image.active_brokers().any(|broker| broker.id != node) {
+            return;
+        }
+        let is_first = !failover.is_silenced.swap(true, Ordering::AcqRel);
+        // Without contact the metadata thread is blocked or cut off, and the controller fences this broker.
+        let must_fence = cluster.registration(&image) == Some(false)
+            && cluster.is_in_contact(now)
+            && is_due(&failover.next_fencing_at, now, FENCING_RETRY_MS);
+        if is_first || must_fence {
+            // Only the registered incarnation sends heartbeats.
+            cluster.metadata.set_broker_incarnation(!cluster.incarnation);
+        }
+        if !must_fence {
+            return;
+        }
+        let mut commands = vec![FenceBroker::new(node, cluster.epoch_in(&image)).into()];
+        // A concurrent change of a partition refuses the batch. A retry leaves the elections to the controller.
+        if is_first {
+            let changes = BrokerChanges { fenced: BTreeSet::from([node]), ..BrokerChanges::default() };
+            commands.extend(elections(&image, &changes, &|topic| cluster.topic_rules(&image, topic)));
+        }
+        let done = Box::new(|outcome: Result<_, ProposeError>| {
+            if let Err(error) = outcome {
+                tracing::debug!("Fencing this broker for its stalled disk has failed: {error}");
+            }
+        });
+        cluster.metadata.propose(CommandBatch::new(commands), done);
+    }
+
+    /// Withdraws from partitions while the disk is full, also from those that the broker gets meanwhile. Returns when to run again
+    /// unless the metadata changes before.
+    pub(super) fn withdraw_if_disk_is_full(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
+        if self.cluster.disk_state() != DiskState::Full {
+            return None;
+        }
+        let failover = &self.disk_failover;
+        let is_due = is_due(&failover.next_withdrawal_at, now.monotonic, WITHDRAWAL_RETRY_MS);
+        let again = *failover.next_withdrawal_at.lock();
+        if !is_due || failover.is_withdrawing.load(Ordering::Acquire) {
+            return Some(again);
+        }
+        let image = self.cluster.metadata.image();
+        if self.plan_withdrawal(&image, &[]).is_empty() {
+            return None;
+        }
+        failover.is_withdrawing.store(true, Ordering::Release);
+        let controller = Arc::clone(self);
+        let propose = move |held: Held| controller.propose_withdrawal(Arc::new(held));
+        holding::hold(&self.cluster, self.led_with_others(), Box::new(propose));
+        Some(again)
+    }
+
+    fn propose_withdrawal(self: Arc<Self>, held: Arc<Held>) {
+        held.release_in(HOLD_MS_MAX);
+        let (planner, planned, cluster) = (Arc::clone(&self), Arc::clone(&held), Arc::clone(&self.cluster));
+        let plan = move |image: &MetadataImage, _is_last: bool| {
+            let commands = planner.plan_withdrawal(image, &planned.partitions);
+            let count = |name: &str| commands.iter().filter(|command| command.name() == name).count();
+            Planned { outcome: (count("SetPartitionLeader"), count("UpdateIsr")), commands }
+        };
+        let done = move |outcome: Result<(usize, usize), ProposeError>| {
+            held.release();
+            match outcome {
+                Ok((_, 0)) => {}
+                Ok((leadership_count, isr_count)) => tracing::warn!(
+                    "The disk is full: this node has handed over {leadership_count} leaderships and left {isr_count} ISRs"
+                ),
+                Err(error) => {
+                    tracing::debug!("Withdrawing from partitions for the full disk is retried: {error}")
+                }
+            }
+            self.disk_failover.is_withdrawing.store(false, Ordering::Release);
+        };
+        cluster.propose_planned(None, &cluster.metadata.image(), Box::new(plan), Box::new(done));
+    }
+
+    /// Of the `led` partitions, those with uncommitted records stay: a follower may lack records that were acknowledged with `acks=1`.
+    fn plan_withdrawal(&self, image: &MetadataImage, led: &[Arc<Partition>]) -> Vec<Command> {
+        if self.cluster.disk_state() != DiskState::Full || self.cluster.epoch_in(image).is_none() {
+            return Vec::new();
+        }
+        let uncommitted = led.iter().filter(|partition| !partition.is_all_committed());
+        let withdrawal = Withdrawal {
+            node: self.cluster.node_id(),
+            uncommitted: &uncommitted.map(|partition| (partition.topic_id, partition.index)).collect_tree(),
+            returned: &self.just_returned(),
+            min_insync: &|topic| self.cluster.min_insync_replicas(image, topic),
+        };
+        withdrawal.commands(image)
+    }
+}

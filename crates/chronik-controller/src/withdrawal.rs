@@ -1,0 +1,187 @@
+//! How a broker with a full disk withdraws from its partitions while it stays in service (ADR 33).
+//!
+//! | the broker | outcome |
+//! |---|---|
+//! | follows | it leaves the ISR |
+//! | leads, and no other active broker is in the ISR | it keeps leading: the partition stays readable |
+//! | leads, and the ISR has shrunk so far that it would fall below `min.insync.replicas` | the same: a successor could commit nothing |
+//! | leads, and has records that a follower in the ISR lacks | the same, until that follower has them or leaves the ISR |
+//! | leads otherwise | another replica of the ISR is elected, and the broker leaves the ISR |
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use chronik_metadata::{Command, MetadataImage, PartitionImage, SetPartitionLeader, UpdateIsr};
+use chronik_types::{CollectTree as _, MonotonicMs, NodeId, PartitionEpoch, PartitionIndex, TopicId};
+
+use crate::elections::PARTITIONS_PER_PROPOSAL_MAX;
+
+/// A broker that cannot write.
+pub struct Withdrawal<'a> {
+    /// The broker.
+    pub node: NodeId,
+    /// The partitions that it leads and whose records are not all committed.
+    pub uncommitted: &'a BTreeSet<(TopicId, PartitionIndex)>,
+    /// The brokers that have just returned to service, and when. They are elected last.
+    pub returned: &'a BTreeMap<NodeId, MonotonicMs>,
+    /// `min.insync.replicas` of a topic.
+    pub min_insync: &'a dyn Fn(&Arc<str>) -> usize,
+}
+
+impl Withdrawal<'_> {
+    /// The commands that move the broker's leaderships and remove it from ISRs.
+    pub fn commands(&self, image: &MetadataImage) -> Vec<Command> {
+        let others: BTreeSet<NodeId> =
+            image.active_brokers().map(|broker| broker.id).filter(|node| *node != self.node).collect_tree();
+        let changes = image.topics().flat_map(|topic| {
+            let (others, min_insync) = (&others, (self.min_insync)(&topic.name));
+            let in_sync = topic.partitions().filter(|(_, state)| state.isr.contains(&self.node));
+            in_sync.filter_map(move |(index, state)| self.leave((topic.id, index), state, others, min_insync))
+        });
+        changes.take(PARTITIONS_PER_PROPOSAL_MAX).flatten().collect()
+    }
+
+    fn leave(
+        &self,
+        (topic_id, index): (TopicId, PartitionIndex),
+        state: &PartitionImage,
+        others: &BTreeSet<NodeId>,
+        min_insync: usize,
+    ) -> Option<Vec<Command>> {
+        let remains = |node: &NodeId| state.isr.contains(node) && others.contains(node);
+        let isr: Vec<NodeId> = state.replicas.iter().copied().filter(remains).collect();
+        let (mut commands, mut epoch) = (Vec::new(), state.partition_epoch);
+        if state.leader == Some(self.node) {
+            let has_shrunk = isr.len().saturating_add(1) < state.settled_count();
+            if has_shrunk && isr.len() < min_insync || self.uncommitted.contains(&(topic_id, index)) {
+                return None;
+            }
+            let successor = isr.iter().copied().min_by_key(|node| self.returned.get(node))?;
+            let election = SetPartitionLeader::new(topic_id, index, Some(successor));
+            commands.push(SetPartitionLeader { partition_epoch: Some(epoch.get()), ..election }.into());
+            epoch = PartitionEpoch(epoch.get().saturating_add(1));
+        } else if !isr.contains(&state.leader?) {
+            // The controller's election comes first.
+            return None;
+        }
+        let update =
+            UpdateIsr::new(topic_id, index, &isr, Some(epoch)).with_elr(&state.elr_after(&isr, min_insync));
+        commands.push(update.with_broker_epochs(isr.iter().map(|_| None)).into());
+        Some(commands)
+    }
+}
+
+/// The voter that should lead the metadata log instead of `node`, whose disk has failed.
+///
+/// The metadata does not say which other disks are full, but those brokers have left most ISRs. So it is the active voter that is in
+/// the most ISRs, if that is more than `node` is in. Brokers that are all full do not pass the role around.
+pub fn controller_successor(image: &MetadataImage, node: NodeId, voters: &[NodeId]) -> Option<NodeId> {
+    let mut isr_counts = BTreeMap::<NodeId, usize>::new();
+    for (_, state) in image.topics().flat_map(|topic| topic.partitions()) {
+        for member in state.isr.iter().filter(|_| 1 < state.replicas.len()) {
+            *isr_counts.entry(*member).or_default() += 1;
+        }
+    }
+    let isr_count = |node: &NodeId| isr_counts.get(node).copied().unwrap_or(0);
+    let candidates = image.active_brokers().map(|broker| broker.id).filter(|node| voters.contains(node));
+    candidates.max_by_key(isr_count).filter(|best| isr_count(&node) < isr_count(best))
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_metadata::{
+        AssignPartition, CommandBatch, CreateTopic, Endpoint, FenceBroker, InMemoryMetadata,
+        MetadataLog as _, RegisterBroker, UnfenceBroker,
+    };
+
+    use super::*;
+
+    const TOPIC: TopicId = TopicId(7);
+    const VOTERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+
+    struct World(InMemoryMetadata);
+
+    impl World {
+        /// Three brokers, and one partition for each list of replicas, all in sync and led by the first.
+        fn new(assignment: &[&[i32]]) -> Self {
+            let world = Self(InMemoryMetadata::new(NodeId(1)));
+            for id in VOTERS {
+                let endpoint = Endpoint { host: "h".to_owned(), port: 1, ..Endpoint::default() };
+                world.apply(vec![
+                    RegisterBroker::new(id, 1, vec![endpoint]).into(),
+                    UnfenceBroker::new(id, None).into(),
+                ]);
+            }
+            let mut commands =
+                vec![CreateTopic::new("t", TOPIC, assignment.len().try_into().unwrap(), 3).into()];
+            for (index, replicas) in (0..).map(PartitionIndex).zip(assignment) {
+                let replicas: Vec<NodeId> = replicas.iter().copied().map(NodeId).collect();
+                commands.push(AssignPartition::new(TOPIC, index, &replicas).into());
+                commands.push(SetPartitionLeader::new(TOPIC, index, Some(replicas[0])).into());
+                commands.push(UpdateIsr::new(TOPIC, index, &replicas, None).into());
+            }
+            world.apply(commands);
+            world
+        }
+
+        fn apply(&self, commands: Vec<Command>) {
+            if !commands.is_empty() {
+                self.0.propose(CommandBatch::new(commands), Box::new(|outcome| drop(outcome.unwrap())));
+            }
+        }
+
+        /// The ISR of each partition afterwards, with the leader first.
+        fn withdraw(&self, node: i32, min_insync: usize, uncommitted: &[i32]) -> Vec<Vec<i32>> {
+            let withdrawal = Withdrawal {
+                node: NodeId(node),
+                uncommitted: &uncommitted.iter().map(|index| (TOPIC, PartitionIndex(*index))).collect(),
+                returned: &BTreeMap::new(),
+                min_insync: &|_| min_insync,
+            };
+            self.apply(withdrawal.commands(&self.0.image()));
+            let image = self.0.image();
+            assert!(withdrawal.commands(&image).is_empty());
+            let isr = |state: &PartitionImage| {
+                let followers = state.isr.iter().copied().filter(|node| Some(*node) != state.leader);
+                state.leader.into_iter().chain(followers).map(NodeId::get).collect()
+            };
+            image.topic_by_id(TOPIC).unwrap().partitions().map(|(_, state)| isr(state)).collect()
+        }
+
+        fn successor_of(&self, node: i32) -> Option<i32> {
+            controller_successor(&self.0.image(), NodeId(node), &VOTERS).map(NodeId::get)
+        }
+    }
+
+    #[test]
+    fn a_full_broker_leaves_every_partition_that_has_another_in_sync_replica() {
+        let world = World::new(&[&[1, 2, 3], &[2, 3, 1], &[1, 3], &[1]]);
+        assert_eq!(world.withdraw(1, 2, &[]), [vec![2, 3], vec![2, 3], vec![3], vec![1]]);
+        assert_eq!((world.successor_of(1), world.successor_of(3)), (Some(3), None));
+    }
+
+    #[test]
+    fn a_leader_keeps_a_partition_whose_records_are_not_all_committed() {
+        let world = World::new(&[&[1, 2, 3], &[1, 2, 3]]);
+        assert_eq!(world.withdraw(1, 1, &[0]), [vec![1, 2, 3], vec![2, 3]]);
+    }
+
+    #[test]
+    fn every_partition_keeps_a_leader_if_all_disks_are_full() {
+        for (min_insync, expected) in [(1, [[3], [3], [3]]), (2, [[2], [2], [3]])] {
+            let world = World::new(&[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]]);
+            world.withdraw(1, min_insync, &[]);
+            world.withdraw(2, min_insync, &[]);
+            assert_eq!(world.withdraw(3, min_insync, &[]), expected);
+            assert_eq!(world.successor_of(expected[0][0]), None, "the controller role comes to rest");
+        }
+    }
+
+    #[test]
+    fn a_fenced_broker_gets_no_leadership() {
+        let world = World::new(&[&[1, 2], &[2, 1]]);
+        world.apply(vec![FenceBroker::new(NodeId(2), None).into()]);
+        assert_eq!(world.withdraw(1, 1, &[]), [[1, 2], [2, 1]]);
+        assert_eq!(world.successor_of(1), None);
+    }
+}
