@@ -67,7 +67,15 @@ pub struct FileRegion {
     pub position: u64,
     /// How long it is, in bytes.
     pub len_bytes: u64,
-    key: FileKey,
+    /// Names the file in the file cache, if it came from there.
+    key: Option<FileKey>,
+}
+
+impl FileRegion {
+    /// A region of a file that the caller has opened.
+    pub fn new(file: Arc<dyn DiskFile>, position: u64, len_bytes: u64) -> Self {
+        Self { file, position, len_bytes, key: None }
+    }
 }
 
 impl fmt::Debug for FileRegion {
@@ -287,7 +295,7 @@ impl Log {
             }
         }
         let len_bytes = end_position - first.position;
-        let key = FileKey { log: target.file_number, base_offset, kind: FileKind::Log };
+        let key = Some(FileKey { log: target.file_number, base_offset, kind: FileKind::Log });
         result.data = ReadData::File(FileRegion { file, position: first.position, len_bytes, key });
         result.len_bytes = len_bytes;
         result.first_offset = first.header.base_offset;

@@ -16,9 +16,9 @@ impl Log {
     /// Prepares a region of this log to be held until a client has read it. If too many files are held open already, the region
     /// releases its file, and reading it fails once the segment is deleted or replaced.
     pub fn hold_for_response(self: &Arc<Self>, region: &mut FileRegion) {
-        let pinned = self.dir.shared.files.pin(region.key, &region.file);
-        region.file =
-            pinned.unwrap_or_else(|| Arc::new(ReopenedFile { log: Arc::downgrade(self), key: region.key }));
+        let Some(key) = region.key else { return };
+        let pinned = self.dir.shared.files.pin(key, &region.file);
+        region.file = pinned.unwrap_or_else(|| Arc::new(ReopenedFile { log: Arc::downgrade(self), key }));
     }
 }
 

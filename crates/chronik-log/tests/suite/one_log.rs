@@ -1,8 +1,8 @@
 //! Appending and reading, on a disk without faults.
 
 use crate::common::*;
-use chronik_disk::Crash;
-use chronik_log::{AppendOrigin, LogConfig, LogError, ReadData, ReadRequest};
+use chronik_disk::{Crash, SimDisk};
+use chronik_log::{AppendOrigin, LogConfig, LogError, ManagerOptions, ReadData, ReadRequest, ReadSource};
 use chronik_types::{ErrorCode, LeaderEpoch, Offset};
 
 #[test]
@@ -67,4 +67,40 @@ fn segments_roll_and_are_read_across_a_restart() {
     let appended =
         log.append(now_at(0), batch(BASE_MS, &[b"after"]), AppendOrigin::Client, LeaderEpoch(1)).unwrap();
     assert_eq!(appended.first_offset, Offset(400));
+}
+
+#[test]
+fn regions_beyond_the_open_files_are_reopened_until_their_segment_is_replaced() {
+    let options = ManagerOptions { open_files_max: 4, ..options("boot") };
+    let node =
+        Node::with_options(SimDisk::new(), LogConfig { segment_bytes: 100, ..LogConfig::default() }, options);
+    let log = node.log();
+    let fill = |value: &[u8]| {
+        for _ in 0..20 {
+            append(&log, batch(BASE_MS, &[value])).unwrap();
+        }
+    };
+    fill(b"old");
+    let hold = |offset| {
+        let request = ReadRequest {
+            start_offset: Offset(offset),
+            max_bytes: 1_000,
+            at_least_one_batch: true,
+            upper_bound_offset: Offset(20),
+        };
+        let mut read = log.read_from(request, ReadSource::File).unwrap();
+        let ReadData::File(region) = &mut read.data else { panic!("read from the tail ring") };
+        log.hold_for_response(region);
+        read
+    };
+    let held: Vec<_> = (0..20).map(hold).collect();
+    for (offset, read) in (0..).zip(&held) {
+        assert_eq!(records_of(&bytes_of(read)), [(offset, b"old".to_vec())]);
+    }
+    // The same file names now hold other records.
+    log.truncate_to(now_at(0), Offset(0)).unwrap();
+    fill(b"new");
+    let is_readable =
+        |data: &ReadData| matches!(data, ReadData::File(region) if region.file.read_at(&mut [0], 0).is_ok());
+    assert_eq!(held.iter().filter(|read| is_readable(&read.data)).count(), 2, "only the pinned files");
 }

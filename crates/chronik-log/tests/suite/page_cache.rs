@@ -80,12 +80,12 @@ fn a_copy_has_the_next_megabytes_read_ahead_and_the_last_ones_forgotten() {
     let disk = NotingDisk(SimDisk::new(), Arc::clone(&wishes));
     let file = Disk::open(&disk, Path::new("/segment"), OpenMode::Create).unwrap();
     let after = |position: u64| {
-        FileRegion { file: Arc::clone(&file), position, len_bytes: MIB }.copy_through();
+        FileRegion::new(Arc::clone(&file), position, MIB).copy_through();
         std::mem::take(&mut *wishes.lock())
     };
     assert_eq!(after(0), [Wish::ReadAhead(MIB..7 * MIB), Wish::Forget(0..0)]);
     assert_eq!(after(20 * MIB), []);
     assert_eq!(after(21 * MIB), [Wish::ReadAhead(22 * MIB..28 * MIB), Wish::Forget(5 * MIB..21 * MIB)]);
-    FileRegion { file: Arc::clone(&file), position: 0, len_bytes: 10 * MIB }.copy_through();
+    FileRegion::new(Arc::clone(&file), 0, 10 * MIB).copy_through();
     assert_eq!(wishes.lock()[0], Wish::ReadAhead(10 * MIB..30 * MIB), "all of the next fetch");
 }
