@@ -92,6 +92,7 @@ pub struct Connection {
     /// Until when the client is not listened to, on the monotonic clock in milliseconds.
     muted_until: AtomicU64,
     introduction: OnceLock<Introduction>,
+    is_frame_released: AtomicBool,
     closed: AtomicBool,
     parked: Mutex<BTreeMap<u64, Arc<dyn Parked>>>,
 }
@@ -125,6 +126,7 @@ impl Connection {
             quotas: ArcSwapOption::empty(),
             muted_until: AtomicU64::new(0),
             introduction: OnceLock::new(),
+            is_frame_released: AtomicBool::new(false),
             closed: AtomicBool::new(false),
             parked: Mutex::default(),
         }
@@ -222,6 +224,16 @@ impl Connection {
     #[must_use]
     pub fn by_listener(self, listener: Option<Arc<str>>) -> Self {
         Self { listener, ..self }
+    }
+
+    /// Reports that the request being handled no longer holds its frame, although it may still wait for replicas.
+    pub fn note_frame_released(&self) {
+        self.is_frame_released.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether that was reported since the last call.
+    pub fn take_frame_released(&self) -> bool {
+        self.is_frame_released.swap(false, Ordering::Relaxed)
     }
 
     /// Says that the client is gone; nothing is parked for it from now on.

@@ -15,8 +15,8 @@ use chronik_server::net::{
 use proptest::prelude::{Rng as _, RngExt as _};
 use proptest::test_runner::{RngAlgorithm, TestRng};
 use toy::{
-    CLOSE, Client, DROP, ECHO, LARGE, LAST, LATER, MUTE, NODE, NOTHING, PANIC, PARK, RELEASE, SWALLOW,
-    Server, eventually, frame, pattern, pause,
+    APPEND, CLOSE, Client, DESCRIBE, DROP, ECHO, LARGE, LAST, LATER, MUTE, NODE, NOTHING, PANIC, PARK,
+    RELEASE, SWALLOW, Server, eventually, frame, pattern, pause,
 };
 
 const MIB: usize = 1024 * 1024;
@@ -382,22 +382,118 @@ fn a_client_that_goes_on_reading_nothing_is_cut_off() {
     server.assert_alive();
 }
 
-#[test]
-fn a_client_that_reads_nothing_while_others_wait_for_its_memory_is_cut_off_sooner() {
-    let server = Server::start(Limits {
-        bytes_in_flight_max: 1024 * 1024,
-        slow_reader_contended_ms_max: 100,
-        ..Limits::default()
-    });
-    let mut sleeper = server.connect();
-    // Nobody reads it, and a pattern of that length takes seconds to make.
+/// Connects clients that each request 50 MB and read nothing.
+fn stalled_readers(server: &Server, count: usize) -> Vec<Client> {
+    // A pattern of that length takes seconds to make.
     server.toy.large.lock().insert(50_000_000, vec![0; 50_000_000].into());
-    sleeper.send(LARGE, 1, &50_000_000_i32.to_be_bytes());
-    eventually("its answer fills the memory", || server.listener().bytes_in_flight() > 1024 * 1024);
+    let handled = server.toy.handled();
+    let mut clients: Vec<Client> = (0..count).map(|_| server.connect()).collect();
+    for client in &mut clients {
+        client.send(LARGE, 1, &50_000_000_i32.to_be_bytes());
+    }
+    eventually("all requests ran", || server.toy.handled() == handled + count);
+    clients
+}
+
+#[test]
+fn unread_responses_take_no_request_memory() {
+    let server = Server::start(Limits { bytes_in_flight_max: 1024 * 1024, ..Limits::default() });
+    let _readers = stalled_readers(&server, 4);
+    let gauges = server.listener().gauges();
+    eventually("only responses count", || {
+        gauges.response_bytes() > 200_000_000 && gauges.bytes_in_flight() == 0
+    });
+    let mut producer = server.connect();
+    producer.send(SWALLOW, 1, &vec![0; 400_000]);
+    assert_eq!(producer.receive().0, 1);
+    assert_eq!(server.toy.closed.load(Ordering::SeqCst), 0);
+}
+
+#[test]
+fn a_spent_response_budget_delays_large_responses_but_no_producer_or_node() {
+    let limits = Limits {
+        response_bytes_max: 1024 * 1024,
+        slow_reader_contended_ms_max: 600_000,
+        ..Limits::default()
+    };
+    let server = Server::start(limits);
+    let readers = stalled_readers(&server, 6);
+    eventually("the budget is spent", || server.listener().gauges().response_bytes() == 6 * 256 * 1024);
     let mut client = server.connect();
-    client.send(SWALLOW, 1, &vec![0; 400_000]);
-    assert_eq!(client.receive().0, 1);
-    assert_eq!(server.toy.closed.load(Ordering::SeqCst), 1);
+    client.send(DESCRIBE, 1, &10_i32.to_be_bytes());
+    eventually("the request waits", || server.listener().waiting_count() == 1);
+    let mut producer = server.connect();
+    producer.send(SWALLOW, 1, &vec![0; 400_000]);
+    assert_eq!(producer.receive().0, 1);
+    let mut node = connect_as(&server, NODE);
+    node.send(DESCRIBE, 2, &10_i32.to_be_bytes());
+    assert_eq!(node.receive().0, 2);
+    assert_eq!(server.listener().waiting_count(), 1);
+    drop(readers);
+    assert_eq!(client.receive(), (1, pattern(0, 10)));
+}
+
+#[test]
+fn stalled_readers_are_closed_sooner_if_the_response_budget_is_spent() {
+    let limits =
+        Limits { response_bytes_max: 1024 * 1024, slow_reader_contended_ms_max: 100, ..Limits::default() };
+    let server = Server::start(limits);
+    let _readers = stalled_readers(&server, 6);
+    eventually("the excess is closed", || server.toy.closed.load(Ordering::SeqCst) >= 2);
+    server.assert_alive();
+}
+
+#[test]
+fn nodes_and_heartbeats_pass_if_client_requests_have_spent_their_budget() {
+    let server = Server::start(Limits { bytes_in_flight_max: 64 * 1024, ..Limits::default() });
+    // Small frames, which spend the reserve too.
+    let mut client = server.connect();
+    for n in 0..6 {
+        client.send(PARK, n, &vec![0; 16 * 1024 - 8]);
+    }
+    eventually("the sixth waits", || server.listener().waiting_count() == 1);
+    server.assert_alive();
+    // Longer than a client's first frame may be.
+    let fetch = pattern(0, 600_000);
+    let mut node = server.connect();
+    for n in 0..2 {
+        node.send(NODE, n, &fetch);
+        assert!(node.receive() == (n, fetch.clone()));
+    }
+    assert_eq!(server.listener().waiting_count(), 1);
+}
+
+#[test]
+fn parked_requests_of_nodes_delay_no_other_node() {
+    let server = Server::start(Limits { node_request_bytes_max: 64 * 1024, ..Limits::default() });
+    let mut nodes: Vec<Client> = (0..4).map(|_| connect_as(&server, NODE)).collect();
+    for node in &mut nodes {
+        node.send(PARK, 1, &vec![0; 30_000]);
+    }
+    eventually("all are parked", || server.toy.parked.lock().len() == 4);
+}
+
+#[test]
+fn appended_requests_free_their_memory_and_limit_only_their_own_connection() {
+    let server = Server::start(Limits { bytes_in_flight_max: 100_000, ..Limits::default() });
+    let gauges = server.listener().gauges();
+    let body = vec![0; 20_000 - 8];
+    let mut producer = server.connect();
+    for n in 0..8 {
+        producer.send(APPEND, n, &body);
+    }
+    eventually("the sixth exceeds the bound", || gauges.uncommitted_bytes() == 120_000);
+    let mut other = server.connect();
+    other.send(APPEND, 0, &body);
+    eventually("another producer is served", || gauges.uncommitted_bytes() == 140_000);
+    assert_eq!((server.toy.handled(), gauges.bytes_in_flight(), gauges.waiting_count()), (7, 0, 0));
+    server.toy.release();
+    eventually("the rest is read", || server.toy.handled() == 9);
+    server.toy.release();
+    for n in 0..8 {
+        assert_eq!(producer.receive().0, n);
+    }
+    eventually("nothing is uncommitted", || gauges.uncommitted_bytes() == 0);
 }
 
 #[test]
@@ -763,10 +859,10 @@ fn a_frame_that_has_waited_for_memory_begins_with_its_first_byte() {
         let mut client = server.connect();
         client.send(ECHO, 1, b"");
         assert_eq!(client.receive().0, 1);
-        // Each takes half of the memory.
+        // Each takes almost half of the memory.
         let mut others = [server.connect(), server.connect()];
         for other in &mut others {
-            other.send(PARK, 1, &pattern(0, 60_000));
+            other.send(PARK, 1, &pattern(0, 45_000));
         }
         eventually("both are parked", || server.toy.handled() == 3);
         let bytes = frame(ECHO, 2, &pattern(0, 30_000));

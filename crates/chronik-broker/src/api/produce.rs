@@ -11,6 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::{Bytes, BytesMut};
 use chronik_controller::{Refusal, is_internal_topic};
@@ -183,6 +184,7 @@ impl Api for Produce {
             broker.controller.auto_create_topics(missing, AskedBy::Produce, Box::new(|_| ()));
         }
         let now = context.now;
+        let connection = Arc::clone(&context.connection);
         let answering = Arc::clone(broker);
         let finish = move |context, outcomes: Vec<Option<ProducePartitionResponse>>| {
             for ((topic_at, partition_at), outcome) in places.into_iter().zip(outcomes) {
@@ -196,22 +198,28 @@ impl Api for Produce {
         let outcomes = Outcomes::outliving_client(broker, context, accepted.len(), Box::new(finish));
         let confirmation = if acks == ACKS_ALL { Confirmation::Committed } else { Confirmation::Appended };
         let mut transactional = Vec::new();
+        // Batches that may still wait in memory: for their transaction's coordinator, or in a partition's queue.
+        let unwritten_count = Arc::new(AtomicUsize::new(accepted.len()));
         for (position, Accepted { partition, records, sequence }) in accepted.into_iter().enumerate() {
             let (broker, outcomes) = (Arc::clone(broker), outcomes.clone());
             let batch = UnderWay { broker, outcomes, position, partition, sequence, version };
             let Some(header) = transaction.as_ref().and_then(|_| transactional_header(&records)) else {
-                batch.append(now, records, AppendOrigin::Client, confirmation);
+                batch.append(now, records, AppendOrigin::Client, confirmation, &unwritten_count);
                 continue;
             };
             let partition = Arc::clone(&batch.partition);
+            let unwritten_count = Arc::clone(&unwritten_count);
             let append = move |now: Now, decided: Result<AppendOrigin, NotAdmitted>| match decided {
-                Ok(origin) => batch.append(now, records, origin, confirmation),
+                Ok(origin) => batch.append(now, records, origin, confirmation, &unwritten_count),
                 Err(why) => batch.refuse(now, why),
             };
             transactional.push(TransactionalBatch { partition, header, append: Box::new(append) });
         }
         if let Some(transactional_id) = transaction {
             broker.admissions.admit(now, Asker::Produce(version), &transactional_id, transactional);
+        }
+        if unwritten_count.load(Ordering::Relaxed) == 0 {
+            connection.note_frame_released();
         }
         // Replicas are waited for no longer than the client waits; the leader's own log for as long as it takes.
         outcomes.wait_until((acks == ACKS_ALL).then(|| now.monotonic.plus_ms(timeout_ms)));
@@ -443,7 +451,15 @@ fn fill(
 }
 
 impl UnderWay {
-    fn append(self, now: Now, records: BytesMut, origin: AppendOrigin, confirmation: Confirmation) {
+    /// Appends the batch, and counts it off `unwritten_count` unless it may have stayed in the queue.
+    fn append(
+        self,
+        now: Now,
+        records: BytesMut,
+        origin: AppendOrigin,
+        confirmation: Confirmation,
+        unwritten_count: &AtomicUsize,
+    ) {
         let partition = Arc::clone(&self.partition);
         let done = move |now: Now, result: Result<Appended, AppendError>| {
             if let Err(error) = &result {
@@ -462,6 +478,9 @@ impl UnderWay {
             self.outcomes.set(self.position, outcome);
         };
         partition.append_with(now, records, origin, confirmation, Box::new(done));
+        if !partition.has_queued_appends() {
+            unwritten_count.fetch_sub(1, Ordering::Relaxed);
+        }
     }
 
     /// The coordinator of the transaction has refused the batch.

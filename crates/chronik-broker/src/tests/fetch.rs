@@ -8,6 +8,8 @@ use chronik_types::{ErrorCode, NodeId, PartitionIndex, TopicId};
 
 use super::leadership::apply;
 use super::{Fixture, NODE, Pending, code, response};
+use crate::config::BrokerConfig;
+use crate::reply::{Reply, ResponsePart};
 
 fn partition(index: i32, fetch_offset: i64) -> FetchPartition {
     FetchPartition {
@@ -164,4 +166,22 @@ fn only_what_does_not_exist_waits_with_the_others() {
     let missing: FetchResponse = response(&missing, 11);
     let codes: Vec<_> = places(&missing).iter().map(|place| place.2).collect();
     assert_eq!(codes, [ErrorCode::None, ErrorCode::UnknownTopicOrPartition]);
+}
+
+#[test]
+fn records_come_from_files_while_unsent_responses_hold_the_record_memory() {
+    // Enough for one batch.
+    let fixture =
+        Fixture::with_config(BrokerConfig { response_record_bytes_max: 300, ..BrokerConfig::default() });
+    fixture.create_topic("a", 1, &[]);
+    fixture.append("a", 0, &[1], BatchOptions::default());
+    let fetch = || fixture.send(11, &FetchRequest { session_epoch: -1, ..request(0, &[("a", &[(0, 0)])]) });
+    let is_from_file = |pending: &Pending| {
+        let Some(Reply::Response(unsent)) = &*pending.lock() else { panic!("no response") };
+        unsent.parts.iter().any(|part| matches!(part, ResponsePart::File { .. }))
+    };
+    let (first, second) = (fetch(), fetch());
+    assert_eq!((is_from_file(&first), is_from_file(&second)), (false, true));
+    assert_eq!(response::<FetchResponse>(&first, 11), response::<FetchResponse>(&second, 11));
+    assert!(!is_from_file(&fetch()), "the first response has released its memory");
 }

@@ -429,3 +429,17 @@ fn acks_0_with_a_refused_batch_closes_the_connection() {
     let pending = fixture.send(8, &request(0, &[("a", 0, &bad)]));
     assert!(matches!(&*pending.lock(), Some(Reply::Close(_))), "{:?}", pending.lock());
 }
+
+#[test]
+fn the_frame_is_released_only_if_no_batch_waits_in_a_queue() {
+    let fixture = Fixture::new();
+    fixture.create_topic("a", 1, &[]);
+    fixture.create_topic("b", 1, &[]);
+    assert_eq!(produce(&fixture, 9, &keyed(1)).error_code, 0);
+    assert!(fixture.connection.take_frame_released());
+    // The first batch of a log waits for a sync.
+    fixture.hold_syncs();
+    let pending = fixture.send(9, &request(-1, &[("a", 0, &keyed(2)), ("b", 0, &keyed(2))]));
+    assert!(pending.lock().is_none());
+    assert!(!fixture.connection.take_frame_released());
+}

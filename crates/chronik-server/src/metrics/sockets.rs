@@ -39,7 +39,7 @@ pub(super) fn tell(into: &mut Exposition<'_>, stats: &RequestStats, sockets: Opt
         }
         into.gauge(
             "chronik_request_memory_bytes",
-            "Bytes of requests and unsent answers of all connections.",
+            "Bytes of client requests in memory.",
             sockets.bytes_in_flight(),
         )?;
         into.gauge(
@@ -49,8 +49,19 @@ pub(super) fn tell(into: &mut Exposition<'_>, stats: &RequestStats, sockets: Opt
         )?;
         into.gauge(
             "chronik_request_memory_waiting",
-            "Connections that wait for that memory.",
+            "Connections that wait for request or response memory.",
             sockets.waiting_count(),
+        )?;
+        into.gauge(
+            "chronik_request_uncommitted_bytes",
+            "Bytes of requests that wait for replication.",
+            sockets.uncommitted_bytes(),
+        )?;
+        into.gauge("chronik_response_memory_bytes", "Memory of unsent responses.", sockets.response_bytes())?;
+        into.gauge(
+            "chronik_response_memory_max_bytes",
+            "The budget for unsent responses.",
+            sockets.response_bytes_max(),
         )?;
     }
     tell_libraries(into, stats)?;

@@ -1,11 +1,7 @@
-//! The memory of requests in flight, over all connections.
+//! A number of bytes that all connections share. `budgets.rs` lists what is counted.
 //!
-//! A frame takes its length out of the budget before it is allocated and gives it back once its answer has been
-//! sent. Whoever finds the budget spent stops reading its socket and waits in line: the client feels a full send
-//! buffer, never an error. Answers are counted too but never wait, because only sending them frees memory.
-//!
-//! Small frames may use a reserve on top and do not stand in line: among them are the fetches of followers, which
-//! release parked produce requests, so that a broker full of those still moves.
+//! A frame takes its length out of the budget before it is allocated. If the budget is spent, its connection stops reading and waits
+//! in a queue: the client sees a full send buffer, never an error. Small frames skip the queue and may use a reserve on top.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,7 +16,7 @@ pub const SMALL_FRAME_BYTES_MAX: u64 = 16 * 1024;
 /// The reserve is this part of the budget.
 const RESERVE_DIVISOR: u64 = 4;
 
-/// A frame costs at most this part of the budget, so that one larger than the rest still gets its turn.
+/// A frame costs at most one byte more than this part of the budget. So the largest frames get their turn, but only one at a time.
 const LARGEST_DIVISOR: u64 = 2;
 
 /// The bytes in flight of all connections.
@@ -69,6 +65,11 @@ impl Budget {
         self.capacity_bytes
     }
 
+    /// Whether more than its capacity is in use.
+    pub fn is_spent(&self) -> bool {
+        self.capacity_bytes < self.used_bytes()
+    }
+
     /// How many connections wait for memory.
     pub fn waiting_count(&self) -> usize {
         self.waiting_count.load(Ordering::SeqCst)
@@ -76,7 +77,7 @@ impl Budget {
 
     /// Asks for the memory of a frame.
     pub fn acquire(self: &Arc<Self>, frame_bytes: u64) -> Admission {
-        let bytes = frame_bytes.min(self.capacity_bytes / LARGEST_DIVISOR);
+        let bytes = frame_bytes.min(self.capacity_bytes / LARGEST_DIVISOR + 1);
         let may_pass = frame_bytes <= SMALL_FRAME_BYTES_MAX || self.waiting_count() == 0;
         if may_pass && let Some(lease) = self.admit(bytes) {
             return Admission::Granted(lease);
@@ -94,8 +95,10 @@ impl Budget {
 
     /// Counts bytes that exist already; never waits.
     pub fn count(self: &Arc<Self>, bytes: u64) -> Lease {
-        self.used_bytes.fetch_add(bytes, Ordering::SeqCst);
-        Lease { budget: Arc::clone(self), bytes }
+        if bytes > 0 {
+            self.used_bytes.fetch_add(bytes, Ordering::SeqCst);
+        }
+        Lease { budget: Arc::clone(self), bytes, bytes_max: u64::MAX }
     }
 
     fn admit(self: &Arc<Self>, bytes: u64) -> Option<Lease> {
@@ -107,7 +110,7 @@ impl Budget {
                 (used == 0 || after <= limit).then_some(after)
             })
             .ok()
-            .map(|_| Lease { budget: Arc::clone(self), bytes })
+            .map(|_| Lease { budget: Arc::clone(self), bytes, bytes_max: u64::MAX })
     }
 
     fn release(self: &Arc<Self>, bytes: u64) {
@@ -144,11 +147,20 @@ impl Budget {
 pub struct Lease {
     budget: Arc<Budget>,
     bytes: u64,
+    bytes_max: u64,
 }
 
 impl Lease {
+    /// The same lease, which never grows beyond `bytes_max`.
+    #[must_use]
+    pub fn capped(mut self, bytes_max: u64) -> Self {
+        self.bytes_max = bytes_max;
+        self
+    }
+
     /// Makes the lease stand for `bytes` from now on; never waits.
     pub fn resize(&mut self, bytes: u64) {
+        let bytes = bytes.min(self.bytes_max);
         if self.bytes < bytes {
             self.budget.used_bytes.fetch_add(bytes - self.bytes, Ordering::SeqCst);
             self.bytes = bytes;
@@ -157,12 +169,6 @@ impl Lease {
             self.bytes = bytes;
             self.give_back(back);
         }
-    }
-
-    /// Takes another lease of the same budget into this one.
-    pub fn absorb(&mut self, mut other: Self) {
-        self.bytes = self.bytes.saturating_add(other.bytes);
-        other.bytes = 0;
     }
 
     /// What it stands for.
@@ -226,7 +232,8 @@ mod tests {
         let mut huge = waiting(budget.acquire(u64::MAX));
         drop(small);
         let huge = huge.try_recv().expect("served");
-        assert_eq!(huge.bytes(), 50 * KIB);
+        assert_eq!(huge.bytes(), 50 * KIB + 1);
+        let _second = waiting(budget.acquire(u64::MAX));
     }
 
     #[test]

@@ -19,7 +19,8 @@ use chronik_types::MonotonicMs;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-use super::budget::Budget;
+use super::budget::Admission;
+use super::budgets::{Budgets, Peer};
 use super::close_reason::CloseReason;
 use super::creation_rate;
 use super::entrance::Entrance;
@@ -55,7 +56,7 @@ pub(crate) struct Shared {
     pub(crate) service: Arc<dyn Service>,
     pub(crate) limits: Limits,
     pub(crate) live: Arc<LiveLimits>,
-    pub(crate) budget: Arc<Budget>,
+    pub(crate) budgets: Arc<Budgets>,
     pub(crate) clock: Clock,
     pub(crate) stats: Arc<RequestStats>,
     /// Who has yet to prove who he is.
@@ -140,7 +141,9 @@ pub(crate) async fn run_admitted(
     let patience = Duration::from_millis(shared.limits.proof_ms_max);
     let connection = Arc::new(origin.connection(place.id()).with_access(access));
     let mut task = Task::new(shared, place, seat, stream, connection);
-    task.has_spoken = task.connection.access.node.is_some();
+    if task.connection.access.node.is_some() {
+        task.peer = Peer::Node;
+    }
     task.believes_nodes = origin.entrance.believes_nodes();
     if task.is_unproved()
         && let Some((guest, begun_at)) = guest
@@ -205,8 +208,7 @@ struct Task {
     shared: Arc<Shared>,
     place: Place,
     seat: Seat,
-    /// Whether the first request has come, which shows who is there.
-    has_spoken: bool,
+    peer: Peer,
     /// Whether words alone make somebody a node.
     believes_nodes: bool,
     /// Whether the client may come in without a log-in, and has not been told of for that.
@@ -255,13 +257,13 @@ impl Task {
         connection: Arc<Connection>,
     ) -> Self {
         let now = Instant::now();
-        let sender = Sender::new(Arc::clone(&shared.budget), shared.limits.file_send);
+        let sender = Sender::new(Arc::clone(&shared.budgets.file_chunks), shared.limits.file_send);
         let idle = Duration::from_millis(shared.limits.idle_ms_max);
         Self {
             outbox: Arc::clone(place.outbox()),
             place,
             seat,
-            has_spoken: false,
+            peer: Peer::Unknown,
             believes_nodes: true,
             is_noted_without_login: !connection.access.is_login_optional,
             unproved: None,
@@ -317,7 +319,7 @@ impl Task {
             if turn.is_over() {
                 return Poll::Ready(Ok(()));
             }
-            self.run_held()?;
+            self.run_held(cx)?;
             // Read once for the socket and the timer: a mute that ended between the two would leave neither to wake the task.
             let muted_ms = self.muted_ms();
             let received = muted_ms == 0
@@ -414,6 +416,16 @@ impl Task {
         unsent_bytes < limits.unsent_bytes_max
             && self.outbox.open_count() < limits.requests_in_flight_max
             && self.receiver.held.is_none()
+            && !self.waits_for_replication()
+    }
+
+    /// Whether the next request must wait for this connection's earlier ones, because too much is uncommitted. A frame that has
+    /// begun is read to its end, since it holds request memory.
+    fn waits_for_replication(&self) -> bool {
+        self.outbox.open_count() > 0
+            && self.receiver.frame.is_none()
+            && self.receiver.waiting.is_none()
+            && self.shared.budgets.uncommitted.is_spent()
     }
 
     /// For how long nothing is read, since the client has spent more than its quotas, in milliseconds.
@@ -428,15 +440,9 @@ impl Task {
         self.deadlines.frame_since = None;
         self.deadlines.active_at = Instant::now();
         turn.requests += 1;
-        if !self.has_spoken {
-            self.has_spoken = true;
-            if self.believes_nodes && self.shared.service.is_from_node(&frame.bytes) == Some(true) {
-                self.seat.pass_to_node();
-                self.place.pass_to_node();
-            }
-        }
         if self.outbox.open_count() > 0
             && self.shared.service.waits_for_earlier(&self.connection, &frame.bytes)
+            || self.may_be_delayed(&frame)
         {
             self.receiver.held = Some(frame);
             return Ok(());
@@ -459,17 +465,35 @@ impl Task {
         }
     }
 
-    /// Runs what has waited for those before it, once they have been answered.
-    fn run_held(&mut self) -> Result<(), CloseReason> {
+    /// Whether a request may have to wait until other clients have read their responses. Authentication never does.
+    fn may_be_delayed(&self, frame: &PartialFrame) -> bool {
+        self.shared.budgets.may_delay(self.peer, api_key_of(&frame.bytes)) && !self.connection.expects_token()
+    }
+
+    /// Runs the held request once those before it have their responses, and there is memory for its own.
+    fn run_held(&mut self, cx: &mut Context<'_>) -> Result<(), CloseReason> {
         if self.closing.is_some() || self.outbox.open_count() > 0 {
             return Ok(());
         }
+        // All waiting connections are woken at once, so each checks again: those before it may have spent the budget.
+        while self.receiver.held.as_ref().is_some_and(|frame| self.may_be_delayed(frame)) {
+            if let Some(waiting) = &mut self.receiver.response_wait
+                && Pin::new(waiting).poll(cx).is_pending()
+            {
+                return Ok(());
+            }
+            match self.shared.budgets.responses.acquire(0) {
+                Admission::Granted(_) => break,
+                Admission::Waiting(waiting) => self.receiver.response_wait = Some(waiting),
+            }
+        }
+        self.receiver.response_wait = None;
         self.receiver.held.take().map_or(Ok(()), |frame| self.run(frame, Instant::now()))
     }
 
     fn run(
         &mut self,
-        PartialFrame { bytes, lease, .. }: PartialFrame,
+        PartialFrame { bytes, lease, length }: PartialFrame,
         began_at: Instant,
     ) -> Result<(), CloseReason> {
         if let Some(unproved) = &mut self.unproved {
@@ -479,7 +503,7 @@ impl Task {
         if !self.is_noted_without_login {
             self.note_without_login(api_key_of(&bytes));
         }
-        let ticket = self.outbox.open(lease);
+        let ticket = self.outbox.open(self.shared.budgets.response_lease(self.peer));
         let now = self.shared.clock.now_at(began_at.into_std());
         let has_quotas = self.shared.service.has_quotas();
         let ran = catch_unwind(AssertUnwindSafe(|| {
@@ -497,6 +521,13 @@ impl Task {
             });
             self.shared.service.handle(now, &self.connection, bytes, responder);
         }));
+        // A node's request may wait for another node's, as a transaction marker does for a fetch, so it keeps no request memory either.
+        if self.connection.take_frame_released() || self.peer == Peer::Node {
+            drop(lease);
+            self.outbox.hold_until_response(self.shared.budgets.uncommitted.count(length as u64));
+        } else {
+            self.outbox.hold_until_response(lease);
+        }
         if has_quotas {
             self.shared.service.spent(now, &self.connection, began_at.elapsed());
         }

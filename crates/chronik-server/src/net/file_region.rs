@@ -13,8 +13,8 @@ use rustix::fd::BorrowedFd;
 /// The largest piece of a file that is read at once.
 pub(crate) const CHUNK_BYTES_MAX: usize = 256 * 1024;
 
-/// Pieces up to this length have a buffer of their own length instead of one from the pool.
-const OWN_BUFFER_BYTES_MAX: usize = 16 * 1024;
+/// The smallest piece, used if many connections hold one: a TLS record.
+pub(crate) const CHUNK_BYTES_MIN: usize = 16 * 1024;
 
 /// Buffers that are kept for the next reader; more than this are freed.
 const POOL_COUNT_MAX: usize = 16;
@@ -29,7 +29,8 @@ pub(crate) struct ChunkBuffer(Vec<u8>);
 impl ChunkBuffer {
     /// A buffer of at least `len_bytes`, or of [`CHUNK_BYTES_MAX`].
     pub(crate) fn new(len_bytes: usize) -> Self {
-        if len_bytes <= OWN_BUFFER_BYTES_MAX {
+        // A pooled buffer would be mostly unused.
+        if len_bytes <= CHUNK_BYTES_MAX / 2 {
             return Self(vec![0; len_bytes]);
         }
         let pooled = POOL.lock().pop();

@@ -8,7 +8,7 @@ pub const REQUESTS_IN_FLIGHT_MAX: usize = 128;
 /// Answered but unsent bytes of one connection, past which its socket is not read. One answer may be larger.
 pub const UNSENT_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// The longest first frame of a connection, unless it is a Produce. Whatever speaks another protocol is cut off
+/// The longest first frame of a connection, unless it is a Produce or a node's. Whatever speaks another protocol is cut off
 /// here instead of being given the memory that its first bytes happen to ask for. Produce is let through because
 /// clients with a pinned API version open a connection and produce on it without asking anything before.
 pub const FIRST_FRAME_BYTES_MAX: usize = 512 * 1024;
@@ -26,7 +26,7 @@ pub const SLOW_SENDER_BYTES_PER_S: u64 = 16 * 1024;
 /// polls, so this is generous as long as nobody waits for the memory.
 pub const SLOW_READER_MS_MAX: u64 = 120_000;
 
-/// The same while other connections wait for memory.
+/// The same while unsent responses exceed their budget.
 pub const SLOW_READER_CONTENDED_MS_MAX: u64 = 10_000;
 
 /// Requests that one connection is given before others have their turn on the thread.
@@ -83,7 +83,7 @@ pub struct Limits {
     pub creation_rate_max: u32,
     /// `socket.request.max.bytes`: a longer frame closes the connection.
     pub frame_bytes_max: usize,
-    /// `queued.max.request.bytes`: requests and unsent answers of all connections; sockets are not read past it.
+    /// `queued.max.request.bytes`: the requests of all clients; sockets are not read past it.
     pub bytes_in_flight_max: u64,
     /// The same for the requests of other nodes.
     pub node_request_bytes_max: u64,

@@ -11,7 +11,7 @@ use thiserror::Error;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::JoinHandle;
 
-use super::budget::Budget;
+use super::budgets::Budgets;
 use super::connection::{self, Accepted, Origin, Shared};
 use super::entrance::Entrance;
 use super::limits::{Limits, THROTTLED_MAX};
@@ -214,7 +214,7 @@ impl From<TcpListener> for Socket {
 #[derive(Clone, Debug)]
 pub struct Gauges {
     registry: Arc<Registry>,
-    budget: Arc<Budget>,
+    budgets: Arc<Budgets>,
     unsecured_count: Arc<AtomicU64>,
 }
 
@@ -229,19 +229,34 @@ impl Gauges {
         self.unsecured_count.load(Ordering::Relaxed)
     }
 
-    /// Bytes of requests and unsent answers of all connections.
+    /// Bytes of the requests of all clients.
     pub fn bytes_in_flight(&self) -> u64 {
-        self.budget.used_bytes()
+        self.budgets.requests.used_bytes()
     }
 
     /// What those bytes may come to.
     pub fn bytes_in_flight_max(&self) -> u64 {
-        self.budget.capacity_bytes()
+        self.budgets.requests.capacity_bytes()
+    }
+
+    /// The memory of unsent responses to clients, and of the buffers for file regions.
+    pub fn response_bytes(&self) -> u64 {
+        self.budgets.responses.used_bytes() + self.budgets.file_chunks.used_bytes()
+    }
+
+    /// The budget for that memory.
+    pub fn response_bytes_max(&self) -> u64 {
+        self.budgets.responses.capacity_bytes() + self.budgets.file_chunks.capacity_bytes()
+    }
+
+    /// Bytes of requests that are appended and wait for replication.
+    pub fn uncommitted_bytes(&self) -> u64 {
+        self.budgets.uncommitted.used_bytes()
     }
 
     /// How many connections wait for memory.
     pub fn waiting_count(&self) -> usize {
-        self.budget.waiting_count()
+        self.budgets.waiting_count()
     }
 }
 
@@ -250,7 +265,7 @@ impl Gauges {
 pub struct Listener {
     addresses: Vec<SocketAddr>,
     registry: Arc<Registry>,
-    budget: Arc<Budget>,
+    budgets: Arc<Budgets>,
     unsecured_count: Arc<AtomicU64>,
     live: Arc<LiveLimits>,
     /// All places where connections wait before they are served.
@@ -270,13 +285,13 @@ impl Listener {
         let live = LiveLimits::new(&limits);
         let registry = Registry::new(Arc::clone(&live));
         service.connections(Arc::clone(&registry) as Arc<dyn Connections>);
-        let budget = Budget::new(limits.bytes_in_flight_max);
+        let budgets = Budgets::new(&limits);
         let unproved = Lobby::new(limits.unproved_max);
         let unsecured_count = Arc::default();
         let shared = Arc::new(Shared {
             service,
             limits,
-            budget: Arc::clone(&budget),
+            budgets: Arc::clone(&budgets),
             clock,
             stats,
             unproved,
@@ -296,7 +311,7 @@ impl Listener {
             })
             .collect();
         let lobbies = [lobby, Arc::clone(&shared.throttled), Arc::clone(&shared.unproved)];
-        Self { addresses, registry, budget, unsecured_count, live, lobbies, accepting }
+        Self { addresses, registry, budgets, unsecured_count, live, lobbies, accepting }
     }
 
     /// The limits that can be changed from now on.
@@ -313,7 +328,7 @@ impl Listener {
     pub fn gauges(&self) -> Gauges {
         Gauges {
             registry: Arc::clone(&self.registry),
-            budget: Arc::clone(&self.budget),
+            budgets: Arc::clone(&self.budgets),
             unsecured_count: Arc::clone(&self.unsecured_count),
         }
     }
@@ -325,12 +340,13 @@ impl Listener {
 
     /// Bytes of requests and unsent answers of all connections.
     pub fn bytes_in_flight(&self) -> u64 {
-        self.budget.used_bytes()
+        let gauges = self.gauges();
+        gauges.bytes_in_flight() + gauges.response_bytes()
     }
 
     /// How many connections wait for memory.
     pub fn waiting_count(&self) -> usize {
-        self.budget.waiting_count()
+        self.budgets.waiting_count()
     }
 
     /// Stops accepting and reading, lets the requests that have been read finish for up to `drain`, and ends all

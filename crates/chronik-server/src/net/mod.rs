@@ -4,6 +4,7 @@
 //! to completion, write the answers that are ready. Nothing is handed to another task on the way.
 
 mod budget;
+mod budgets;
 mod close_reason;
 mod connection;
 mod creation_rate;

@@ -9,10 +9,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::task::Waker;
 
-use chronik_broker::{Reply, Response, ResponsePart};
+use chronik_broker::{Reply, Response};
 use parking_lot::Mutex;
 
 use super::budget::Lease;
+use super::sender::memory_bytes;
 
 /// Where the answers of one connection meet.
 #[derive(Debug, Default)]
@@ -40,7 +41,8 @@ struct State {
 
 #[derive(Debug)]
 enum Slot {
-    Pending,
+    /// With the lease of the request, once its handler has returned.
+    Pending(Option<Lease>),
     Answered(Reply, Lease),
     Dropped,
 }
@@ -61,20 +63,32 @@ pub(crate) enum Taken {
 }
 
 impl Outbox {
-    /// Opens the next slot.
+    /// Opens the next slot. `lease` will stand for the response.
     pub(crate) fn open(self: &Arc<Self>, lease: Lease) -> Ticket {
         let mut state = self.state.lock();
         let sequence = state.first.wrapping_add(state.slots.len() as u64);
-        state.slots.push_back(Slot::Pending);
+        state.slots.push_back(Slot::Pending(None));
         self.open_count.store(state.slots.len(), Ordering::Relaxed);
         Ticket { outbox: Arc::clone(self), sequence, lease: Some(lease) }
+    }
+
+    /// Keeps the lease of the newest request until that gets its response.
+    pub(crate) fn hold_until_response(&self, lease: Lease) {
+        let mut state = self.state.lock();
+        if let Some(Slot::Pending(held)) = state.slots.back_mut() {
+            *held = Some(lease);
+        } else {
+            // Outside the lock, since dropping a lease may wake others.
+            drop(state);
+            drop(lease);
+        }
     }
 
     /// Takes the answer at the front, if it is there.
     pub(crate) fn take_front(&self) -> Option<Taken> {
         let mut state = self.state.lock();
         state.waker = None;
-        if matches!(state.slots.front(), None | Some(Slot::Pending)) {
+        if matches!(state.slots.front(), None | Some(Slot::Pending(_))) {
             return None;
         }
         state.first = state.first.wrapping_add(1);
@@ -82,7 +96,7 @@ impl Outbox {
         self.open_count.store(state.slots.len(), Ordering::Relaxed);
         drop(state);
         match slot {
-            None | Some(Slot::Pending) => None,
+            None | Some(Slot::Pending(_)) => None,
             Some(Slot::Dropped) => Some(Taken::Dropped),
             Some(Slot::Answered(Reply::Nothing, _)) => Some(Taken::Nothing),
             Some(Slot::Answered(Reply::Close(reason), _)) => Some(Taken::Close(reason)),
@@ -110,7 +124,7 @@ impl Outbox {
     /// is that only for a task that `can_take` it.
     pub(crate) fn sleep(&self, waker: &Waker, can_take: bool) -> bool {
         let mut state = self.state.lock();
-        let is_ready = !matches!(state.slots.front(), None | Some(Slot::Pending));
+        let is_ready = !matches!(state.slots.front(), None | Some(Slot::Pending(_)));
         if state.poked || can_take && is_ready {
             state.poked = false;
             return false;
@@ -149,28 +163,33 @@ impl Outbox {
             state.closed = true;
             state.waker = None;
             self.open_count.store(0, Ordering::Relaxed);
-            std::mem::take(&mut state.slots)
+            // A request that is still parked keeps its memory, and so its lease.
+            let answered = state.slots.iter_mut().filter(|slot| !matches!(slot, Slot::Pending(_)));
+            answered.map(|slot| std::mem::replace(slot, Slot::Dropped)).collect::<Vec<_>>()
         };
         // Outside the lock, since dropping a lease may wake others.
         drop(slots);
     }
 
-    fn fill(&self, sequence: u64, slot: Slot) {
+    fn fill(&self, sequence: u64, mut slot: Slot) {
         let mut state = self.state.lock();
-        if state.closed {
-            drop(state);
-            drop(slot);
-            return;
-        }
+        let is_closed = state.closed;
         let place = sequence.wrapping_sub(state.first);
+        let mut request = None;
         if let Some(open) = usize::try_from(place).ok().and_then(|place| state.slots.get_mut(place)) {
-            if let Slot::Answered(Reply::Response(response), _) = &slot {
-                self.answered_bytes.fetch_add(response.len_bytes(), Ordering::Relaxed);
+            if let Slot::Pending(held) = open {
+                request = held.take();
             }
-            *open = slot;
+            if !is_closed {
+                if let Slot::Answered(Reply::Response(response), _) = &slot {
+                    self.answered_bytes.fetch_add(response.len_bytes(), Ordering::Relaxed);
+                }
+                std::mem::swap(open, &mut slot);
+            }
         }
         let waker = if place == 0 { state.waker.take() } else { None };
         drop(state);
+        drop((request, slot));
         if let Some(waker) = waker {
             waker.wake();
         }
@@ -190,7 +209,9 @@ impl Ticket {
     pub(crate) fn answer(mut self, reply: Reply) {
         if let Some(mut lease) = self.lease.take() {
             lease.resize(match &reply {
-                Reply::Response(response) | Reply::Last(response, _) => memory_bytes(response),
+                Reply::Response(response) | Reply::Last(response, _) => {
+                    response.parts.iter().map(memory_bytes).sum()
+                }
                 Reply::Nothing | Reply::Close(_) => 0,
             });
             self.outbox.fill(self.sequence, Slot::Answered(reply, lease));
@@ -206,25 +227,15 @@ impl Drop for Ticket {
     }
 }
 
-/// The part of a response that is held in memory.
-fn memory_bytes(response: &Response) -> u64 {
-    response
-        .parts
-        .iter()
-        .map(|part| match part {
-            ResponsePart::Bytes(bytes) => bytes.len() as u64,
-            ResponsePart::File { .. } => 0,
-        })
-        .sum()
-}
-
 #[cfg(test)]
 mod tests {
     use std::task::Wake;
 
     use bytes::Bytes;
+    use chronik_broker::ResponsePart;
 
     use super::super::budget::{Admission, Budget};
+    use super::super::sender::PART_BYTES;
     use super::*;
 
     fn lease(budget: &Arc<Budget>, bytes: u64) -> Lease {
@@ -280,10 +291,11 @@ mod tests {
     fn the_lease_follows_the_request_then_the_answer() {
         let budget = Budget::new(1000);
         let outbox = Arc::new(Outbox::default());
-        let ticket = outbox.open(lease(&budget, 100));
+        let ticket = outbox.open(lease(&budget, 0));
+        outbox.hold_until_response(lease(&budget, 100));
         assert_eq!(budget.used_bytes(), 100);
         ticket.answer(response("12345"));
-        assert_eq!((budget.used_bytes(), outbox.answered_bytes()), (5, 5));
+        assert_eq!((budget.used_bytes(), outbox.answered_bytes()), (5 + PART_BYTES, 5));
         drop(outbox.take_front());
         assert_eq!((budget.used_bytes(), outbox.answered_bytes()), (0, 0));
     }
@@ -329,8 +341,10 @@ mod tests {
     fn after_the_end_answers_go_nowhere_and_hold_no_memory() {
         let budget = Budget::new(1000);
         let outbox = Arc::new(Outbox::default());
-        let ticket = outbox.open(lease(&budget, 100));
-        outbox.open(lease(&budget, 100)).answer(response("x"));
+        let ticket = outbox.open(lease(&budget, 0));
+        outbox.hold_until_response(lease(&budget, 100));
+        outbox.open(lease(&budget, 0)).answer(response("x"));
+        outbox.hold_until_response(lease(&budget, 100));
         outbox.close();
         assert_eq!(budget.used_bytes(), 100, "the parked request still holds its frame");
         ticket.answer(response("late"));

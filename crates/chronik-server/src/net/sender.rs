@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 
 use super::budget::{Budget, Lease};
-use super::file_region::{self, CHUNK_BYTES_MAX, ChunkBuffer, Reading};
+use super::file_region::{self, CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, ChunkBuffer, Reading};
 use super::limits::FileSend;
 use crate::tls::Stream;
 
@@ -25,10 +25,23 @@ const SLICES_MAX: usize = 64;
 /// Parts that have no more than this together are copied into one, such as the answers to five produce requests.
 const JOINED_BYTES_MAX: usize = 1024;
 
+/// The memory of a part's entry in the queue.
+pub(super) const PART_BYTES: u64 = size_of::<Part>() as u64;
+
+/// A chunk takes at most this fraction of the unused chunk budget. So chunks get smaller as more connections hold one.
+const CHUNK_DIVISOR: u64 = 32;
+
+/// The capacity that an empty queue keeps.
+const IDLE_PARTS_MAX: usize = 64;
+
 /// What is on its way to one client.
 #[derive(Debug)]
 pub(crate) struct Sender {
-    budget: Arc<Budget>,
+    chunk_budget: Arc<Budget>,
+    /// Stands for `memory_bytes` while the queue is not empty.
+    lease: Option<Lease>,
+    /// The sum over the parts in the queue.
+    memory_bytes: u64,
     file_send: FileSend,
     queue: VecDeque<Part>,
     queued_bytes: u64,
@@ -36,16 +49,33 @@ pub(crate) struct Sender {
     cold_read: Option<JoinHandle<io::Result<(ChunkBuffer, usize)>>>,
 }
 
-/// Something to send. The last part of an answer carries the answer's lease.
+/// Something to send.
 #[derive(Debug)]
 struct Part {
     data: Data,
-    lease: Option<Lease>,
+    /// Its share of the response budget.
+    memory_bytes: u64,
+}
+
+/// The memory that a part of a response holds until it is sent.
+pub(super) fn memory_bytes(part: &ResponsePart) -> u64 {
+    match part {
+        ResponsePart::Bytes(bytes) => PART_BYTES + bytes.len() as u64,
+        ResponsePart::File { .. } => PART_BYTES,
+    }
+}
+
+/// A piece of a file region in memory, of which `start..end` is unsent.
+struct Chunk {
+    buffer: ChunkBuffer,
+    start: usize,
+    end: usize,
+    _lease: Lease,
 }
 
 enum Data {
     Bytes(Bytes),
-    Chunk { buffer: ChunkBuffer, start: usize, end: usize },
+    Chunk(Box<Chunk>),
     File { file: Arc<dyn DiskFile>, position: u64, len_bytes: u64 },
 }
 
@@ -53,7 +83,7 @@ impl std::fmt::Debug for Data {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Bytes(bytes) => write!(f, "Bytes({})", bytes.len()),
-            Self::Chunk { start, end, .. } => write!(f, "Chunk({start}..{end})"),
+            Self::Chunk(chunk) => write!(f, "Chunk({}..{})", chunk.start, chunk.end),
             Self::File { position, len_bytes, .. } => write!(f, "File({position}+{len_bytes})"),
         }
     }
@@ -64,15 +94,23 @@ impl Data {
     fn bytes(&self) -> &[u8] {
         match self {
             Self::Bytes(bytes) => bytes,
-            Self::Chunk { buffer, start, end } => buffer.bytes().get(*start..*end).unwrap_or_default(),
+            Self::Chunk(chunk) => chunk.buffer.bytes().get(chunk.start..chunk.end).unwrap_or_default(),
             Self::File { .. } => &[],
         }
     }
 }
 
 impl Sender {
-    pub(crate) fn new(budget: Arc<Budget>, file_send: FileSend) -> Self {
-        Self { budget, file_send, queue: VecDeque::new(), queued_bytes: 0, cold_read: None }
+    pub(crate) fn new(chunk_budget: Arc<Budget>, file_send: FileSend) -> Self {
+        Self {
+            chunk_budget,
+            lease: None,
+            memory_bytes: 0,
+            file_send,
+            queue: VecDeque::new(),
+            queued_bytes: 0,
+            cold_read: None,
+        }
     }
 
     /// Bytes still to be sent, file regions included.
@@ -85,25 +123,40 @@ impl Sender {
         self.queue.is_empty()
     }
 
-    /// Puts an answer at the end of the queue. `lease` is held until its last byte has been written.
+    /// Puts an answer at the end of the queue. Its memory is released part by part.
     pub(crate) fn push(&mut self, response: Response, lease: Lease) {
+        self.queue.reserve(response.parts.len());
         for part in response.parts {
             let len_bytes = part.len_bytes();
             if len_bytes == 0 {
                 continue;
             }
             self.queued_bytes = self.queued_bytes.saturating_add(len_bytes);
+            let memory_bytes = memory_bytes(&part);
+            self.memory_bytes += memory_bytes;
             let data = match part {
                 ResponsePart::Bytes(bytes) => Data::Bytes(bytes),
                 ResponsePart::File { file, position, len_bytes } => Data::File { file, position, len_bytes },
             };
-            self.queue.push_back(Part { data, lease: None });
+            self.queue.push_back(Part { data, memory_bytes });
         }
-        if let Some(last) = self.queue.back_mut()
-            && last.lease.is_none()
-        {
-            last.lease = Some(lease);
+        self.lease.get_or_insert(lease);
+        self.update_lease();
+    }
+
+    fn update_lease(&mut self) {
+        if self.queue.is_empty() {
+            self.lease = None;
+            self.queue.shrink_to(IDLE_PARTS_MAX);
+        } else if let Some(lease) = &mut self.lease {
+            lease.resize(self.memory_bytes);
         }
+    }
+
+    /// How much of a file region is read at once.
+    fn chunk_bytes(&self) -> usize {
+        let unused_bytes = self.chunk_budget.capacity_bytes().saturating_sub(self.chunk_budget.used_bytes());
+        clamp_chunk(unused_bytes / CHUNK_DIVISOR).max(CHUNK_BYTES_MIN)
     }
 
     /// Sends what the socket takes. `Ready` tells how many bytes went out, `Pending` that none did and the task
@@ -164,13 +217,14 @@ impl Sender {
             self.queue.iter().take(SLICES_MAX).position(|part| matches!(part.data, Data::File { .. }));
         let Some(index) = first_file else { return Poll::Ready(Ok(())) };
         let before_bytes: usize = self.queue.iter().take(index).map(|part| part.data.bytes().len()).sum();
-        if self.file_send == FileSend::Sendfile && before_bytes > 0 || before_bytes >= CHUNK_BYTES_MAX {
+        let chunk_bytes = self.chunk_bytes();
+        if self.file_send == FileSend::Sendfile && before_bytes > 0 || before_bytes >= chunk_bytes {
             return Poll::Ready(Ok(()));
         }
         let Some(Part { data: Data::File { file, position, len_bytes }, .. }) = self.queue.get(index) else {
             return Poll::Ready(Ok(()));
         };
-        let (position, wanted) = (*position, clamp_chunk(*len_bytes));
+        let (position, wanted) = (*position, clamp_chunk(*len_bytes).min(chunk_bytes));
 
         let (buffer, read) = if let Some(reading) = &mut self.cold_read {
             match Pin::new(reading).poll(cx) {
@@ -184,7 +238,12 @@ impl Sender {
         } else {
             let mut buffer = ChunkBuffer::new(wanted);
             let into = buffer.bytes_mut().get_mut(..wanted).unwrap_or_default();
-            match file_region::read_now(file.as_ref(), into, position)? {
+            // Without a descriptor, there is no read that is sure not to wait.
+            let reading = match file.raw_fd() {
+                Some(_) => file_region::read_now(file.as_ref(), into, position)?,
+                None => Reading::Cold,
+            };
+            match reading {
                 Reading::Read(read) => (buffer, read),
                 Reading::Cold => {
                     drop(buffer);
@@ -204,22 +263,18 @@ impl Sender {
 
     /// Puts a chunk before the file region that it is the beginning of, or in its place if it is all of it.
     fn put_chunk(&mut self, index: usize, buffer: ChunkBuffer, read: usize) {
-        let memory = self.budget.count(buffer.bytes().len() as u64);
-        let data = Data::Chunk { buffer, start: 0, end: read };
+        let lease = self.chunk_budget.count(buffer.bytes().len() as u64);
+        let data = Data::Chunk(Box::new(Chunk { buffer, start: 0, end: read, _lease: lease }));
         let Some(region) = self.queue.get_mut(index) else { return };
         if let Data::File { position, len_bytes, .. } = &mut region.data {
             *position = position.saturating_add(read as u64);
             *len_bytes = len_bytes.saturating_sub(read as u64);
             if *len_bytes == 0 {
                 region.data = data;
-                match &mut region.lease {
-                    Some(lease) => lease.absorb(memory),
-                    none => *none = Some(memory),
-                }
                 return;
             }
         }
-        self.queue.insert(index, Part { data, lease: Some(memory) });
+        self.queue.insert(index, Part { data, memory_bytes: 0 });
     }
 
     fn advance(&mut self, mut written: usize) {
@@ -234,11 +289,11 @@ impl Sender {
                     written -= taken;
                     bytes.len() as u64
                 }
-                Data::Chunk { start, end, .. } => {
-                    let taken = written.min(*end - *start);
-                    *start += taken;
+                Data::Chunk(chunk) => {
+                    let taken = written.min(chunk.end - chunk.start);
+                    chunk.start += taken;
                     written -= taken;
-                    (*end - *start) as u64
+                    (chunk.end - chunk.start) as u64
                 }
                 Data::File { position, len_bytes, .. } => {
                     let taken = (written as u64).min(*len_bytes);
@@ -251,8 +306,10 @@ impl Sender {
             if left > 0 {
                 break;
             }
+            self.memory_bytes -= part.memory_bytes;
             self.queue.pop_front();
         }
+        self.update_lease();
     }
 }
 

@@ -49,6 +49,12 @@ pub const NODE: i16 = 12;
 /// Echoes, and has the connection muted for as many milliseconds as the body's i32 says.
 pub const MUTE: i16 = 13;
 
+/// Like [`PARK`], but reports that the frame is released, as a produce does that waits for replicas.
+pub const APPEND: i16 = 14;
+
+/// Like [`LARGE`], under a key that is not exempt from the response budget.
+pub const DESCRIBE: i16 = 15;
+
 /// How long a test waits for something that must happen.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -105,7 +111,10 @@ impl Service for Toy {
         let api_key = frame.get_i16();
         let _version = frame.get_i16();
         let correlation = frame.get_i32();
-        if api_key == PARK {
+        if api_key == APPEND {
+            connection.note_frame_released();
+        }
+        if api_key == PARK || api_key == APPEND {
             // Counted only then: whoever sees that it has been handled may release it at once.
             self.parked.lock().push_back((correlation, frame, responder));
             self.handled.fetch_add(1, Ordering::SeqCst);
@@ -127,7 +136,7 @@ impl Service for Toy {
             DROP => drop(responder),
             NOTHING => responder(Reply::Nothing),
             CLOSE => responder(Reply::Close("the client asked for it".to_owned())),
-            LARGE => {
+            LARGE | DESCRIBE => {
                 let len = usize::try_from(frame.get_i32()).unwrap();
                 let mut head = BytesMut::new();
                 head.put_i32(i32::try_from(len + 4).unwrap());

@@ -51,7 +51,7 @@ impl Task {
 
         if !self.sender.is_empty() {
             let contended_ms = limits.slow_reader_contended_ms_max;
-            let contended = self.shared.budget.waiting_count() > 0;
+            let contended = self.shared.budgets.responses.is_spent();
             let allowed_ms = if contended { contended_ms } else { limits.slow_reader_ms_max };
             if self.deadlines.sent_at + Duration::from_millis(allowed_ms) <= now {
                 return Err(CloseReason::SlowReader(allowed_ms));
@@ -79,7 +79,7 @@ impl Task {
             return if deadline <= now { Err(CloseReason::SlowSender) } else { Ok(deadline) };
         }
         self.deadlines.frame_since = None;
-        if self.receiver.waiting.is_some() || self.outbox.open_count() > 0 {
+        if self.receiver.waiting.is_some() || self.receiver.held.is_some() || self.outbox.open_count() > 0 {
             // A client that waits for the broker is not idle, however long it takes.
             self.deadlines.active_at = now;
         }

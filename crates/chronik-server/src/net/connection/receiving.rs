@@ -19,6 +19,7 @@ use tokio_util::io::poll_read_buf;
 use super::{Task, Turn};
 use crate::allocator;
 use crate::net::budget::{Admission, Lease};
+use crate::net::budgets::Peer;
 use crate::net::close_reason::CloseReason;
 use crate::net::entrance::TLS_BEGINNING;
 use crate::net::limits::{FIRST_FRAME_BYTES_MAX, FRAME_BYTES_MIN, UNPROVED_FRAME_BYTES_MAX};
@@ -51,8 +52,10 @@ pub(super) struct Receiver {
     /// Bytes that have arrived and are not yet part of a frame. Empty while a frame is being read.
     pub(super) stash: BytesMut,
     pub(super) frame: Option<PartialFrame>,
-    /// A whole frame that waits until all before it have been answered. Nothing is read meanwhile.
+    /// A whole frame that waits until all before it have been answered, or for response memory. Nothing is read meanwhile.
     pub(super) held: Option<PartialFrame>,
+    /// Ready when the response budget may admit the held frame.
+    pub(super) response_wait: Option<oneshot::Receiver<Lease>>,
     /// A frame of so many bytes waits for memory.
     pub(super) waiting: Option<(usize, oneshot::Receiver<Lease>)>,
     /// A request of this connection has been answered, so it is a Kafka client.
@@ -154,7 +157,7 @@ impl Task {
     ) -> Result<bool, CloseReason> {
         let stashed = self.receiver.stash.len();
         let end = if self.receiver.after_large { stashed + AFTER_LARGE_BYTES } else { shared.len() };
-        let Some(room) = shared.get_mut(..end) else {
+        let Some(room) = shared.get_mut(..end).filter(|room| stashed < room.len()) else {
             // More is stashed than the buffer holds, which waits for room or memory and not for the socket.
             return Ok(false);
         };
@@ -203,11 +206,11 @@ impl Task {
             rest.advance(LENGTH_BYTES);
             if self.unproved.is_some() {
                 // Bounded by their number, so that strangers cannot take what clients need.
-                let lease = self.shared.budget.count(0);
+                let lease = self.shared.budgets.requests.count(0);
                 self.begin_frame(length, lease);
                 continue;
             }
-            match self.shared.budget.acquire(length as u64) {
+            match self.shared.budgets.admit_frame(self.peer, length as u64, self.outbox.open_count() == 0) {
                 Admission::Granted(lease) => self.begin_frame(length, lease),
                 Admission::Waiting(receiver) => self.receiver.waiting = Some((length, receiver)),
             }
@@ -216,7 +219,7 @@ impl Task {
     }
 
     /// The length of the frame that `input` begins with, or `None` if more must be seen.
-    fn frame_length(&self, mut input: &[u8]) -> Result<Option<usize>, CloseReason> {
+    fn frame_length(&mut self, mut input: &[u8]) -> Result<Option<usize>, CloseReason> {
         let Ok(length) = input.try_get_i32() else { return Ok(None) };
         let announced = i64::from(length);
         let max = self.shared.limits.frame_bytes_max;
@@ -232,13 +235,34 @@ impl Task {
         if length > max {
             return Err(CloseReason::FrameTooLong { length: announced, max });
         }
-        if !self.receiver.proved && length > FIRST_FRAME_BYTES_MAX {
+        if self.peer == Peer::Unknown && !self.identify_peer(input, length) {
+            return Ok(None);
+        }
+        if !self.receiver.proved && self.peer != Peer::Node && length > FIRST_FRAME_BYTES_MAX {
             let Ok(api_key) = input.try_get_i16() else { return Ok(None) };
             if api_key != PRODUCE {
                 return Err(CloseReason::FirstFrameTooLong { length: announced });
             }
         }
         Ok(Some(length))
+    }
+
+    /// Decides from the beginning of the first frame whether a node or a client sends it, and so which budget pays for it. Returns
+    /// false if more of the frame is needed.
+    fn identify_peer(&mut self, input: &[u8], length: usize) -> bool {
+        let beginning = input.get(..length).unwrap_or(input);
+        let is_node =
+            if self.believes_nodes { self.shared.service.is_from_node(beginning) } else { Some(false) };
+        match is_node {
+            None if beginning.len() < length => return false,
+            None | Some(false) => self.peer = Peer::Client,
+            Some(true) => {
+                self.peer = Peer::Node;
+                self.seat.pass_to_node();
+                self.place.pass_to_node();
+            }
+        }
+        true
     }
 
     fn begin_frame(&mut self, length: usize, lease: Lease) {
