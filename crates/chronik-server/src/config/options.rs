@@ -166,7 +166,7 @@ options! {
         /// before the port, `NAME:10.0.0.1:port=host:port`, is listened on instead of `bind`; without `=host:port` clients are
         /// told the address that they have dialled.
         "external.listeners" external_listeners: Option<ExternalListeners> = "";
-        /// The port for operators: the console, `/cluster`, `/health/live`, `/health/ready` and `/metrics` over HTTP. Unset, it is
+        /// The port for operators: the console, `/cluster`, the `/health` routes and `/metrics` over HTTP. Unset, it is
         /// 9644 of this machine's own address 127.0.0.1, or the next that is free up to 9653; 0 has the system choose one, which the
         /// log then shows.
         "http.port" http_port: Option<u16> = "" in 0..=65_535, shown "9644 on 127.0.0.1 alone";
@@ -398,6 +398,9 @@ options! {
         "log.retention.bytes" log_retention_bytes: i64 = "-1" in -1..=LONG;
         /// How often to look for data that is kept no longer, in milliseconds.
         "log.retention.check.interval.ms" log_retention_check_interval_ms: u64 = "300000" in 1..=LONG;
+        /// How long a disk operation may make no progress before the disk counts as stalled, in milliseconds. The node then reports
+        /// not ready, and other in-sync replicas take over its partitions until the disk responds again.
+        "disk.stall.timeout.ms" disk_stall_timeout_ms: u64 = "10000" in 1_000..=LONG;
         /// A segment file of this many bytes is followed by a new one.
         "log.segment.bytes" log_segment_bytes: i32 = "1073741824" in 1_048_576..=INT;
         /// A segment with records is followed by a new one after this time, in milliseconds. Comes before the same in
