@@ -66,6 +66,18 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} has {{ $value | humanizePercentage }} left"
           runbook: docs/troubleshooting.md#disks
+      - alert: DiskFull
+        expr: chronik_disk_full == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write: its disk is full, or its quota is exceeded"
+          runbook: docs/troubleshooting.md#disks
+      - alert: DiskStalled
+        expr: chronik_disk_stalled == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} makes no progress"
+          runbook: docs/troubleshooting.md#disk-stalled
       - alert: DiskFailed
         expr: kafka_log_logmanager_offlinelogdirectorycount > 0 or kafka_server_replicamanager_offlinereplicacount > 0
         labels: {severity: critical}

@@ -13,7 +13,6 @@ use chronik_broker::{
     Broker, Connection, Connections, ControllerLink, NoPeerClient, Recovery, Responder, is_from_node,
     waits_for_earlier,
 };
-use chronik_disk::{Disk, RealDisk};
 use chronik_log::{Cleaner, CleanerOptions, ManagerOptions};
 use chronik_metadata::{FORMAT_VERSION_MAX, MetadataImage, MetadataLog as _, ProposeError};
 use chronik_node::{
@@ -24,6 +23,7 @@ use chronik_types::{DiskId, MonotonicMs, Now};
 use tokio::time::sleep;
 
 use crate::clock::Clock;
+use crate::config::ExternalListeners;
 use crate::health::{Health, Step};
 use crate::metrics::NodeSources;
 use crate::net::{LiveLimits, Service};
@@ -32,9 +32,9 @@ use crate::peers::{Disagreement, Identity, PeerLinks, PeerNetwork};
 use crate::process::{self, ClusterContext, Context, NotReady, OnFailure};
 use crate::race::{Either, race};
 use crate::replica_client::{Prover, ReplicaClient, Timeouts};
-use crate::runtime_disk::RuntimeDisk;
 use crate::threads::{
-    MetadataThread, OnPanic, Waker, Worker, start_cleaner, start_metadata, start_passwords, start_token_keys,
+    DiskWatch, MetadataThread, OnPanic, Waker, Worker, monitor_disk, start_cleaner, start_disk_watch,
+    start_metadata, start_passwords, start_token_keys,
 };
 use crate::{idle_cores, system};
 
@@ -115,7 +115,8 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
         cluster,
         loggers,
     } = context;
-    let disk: Arc<dyn Disk> = Arc::new(RuntimeDisk(RealDisk));
+    let disk_health = monitor_disk(&config);
+    let disk = disk_health.disk();
     let data_dir = config.data_dir.clone();
     let mut broker_config = config.broker(kafka_port);
 
@@ -194,6 +195,17 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
         metadata: raft.clone(),
     });
 
+    let external_ports =
+        config.external_listeners.iter().flat_map(ExternalListeners::as_slice).map(|listener| listener.port);
+    let disk_watch = DiskWatch {
+        disk: disk_health,
+        broker: Arc::clone(&broker),
+        raft: raft.clone(),
+        controller: wakers.get(Duty::Controller as usize).cloned().unwrap_or_default(),
+        client_ports: external_ports.chain([kafka_port]).collect(),
+    };
+    let disk_workers = start_disk_watch(disk_watch, clock, &on_panic)?;
+
     let metadata = raft.clone();
     let is_secured = move || metadata.image().is_secured();
 
@@ -236,6 +248,7 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
         broker.set_token_check(start_token_keys(settings)?);
     }
     let mut workers = vec![password_worker];
+    workers.extend(disk_workers);
     for (duty, waker) in Duty::ALL.into_iter().zip(wakers.iter()) {
         let node = Arc::clone(&node);
         let run = move |now| node.run(duty, now);

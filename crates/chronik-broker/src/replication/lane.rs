@@ -206,7 +206,7 @@ impl Followers {
             };
             state.asked_at = now.monotonic;
             bounds.max_bytes = bounds.max_bytes.min(state.copied_bytes_max().unwrap_or(i32::MAX));
-            match encode(self.cluster.node_id(), own.epoch, bounds, &plan) {
+            match encode(self.cluster.node_id(), self.cluster.fetch_epoch(own.epoch), bounds, &plan) {
                 Ok(frame) => frame,
                 Err(error) => {
                     tracing::error!("cannot ask broker {leader} for records: {error}");

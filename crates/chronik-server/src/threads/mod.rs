@@ -1,12 +1,14 @@
 //! The threads beside those that serve connections: one for each duty of the node, those of the cleaner, and the metadata log's.
 
 mod cleaner;
+mod disk_health;
 mod metadata;
 mod passwords;
 mod token_keys;
 mod worker;
 
 pub use cleaner::start_cleaner;
+pub(crate) use disk_health::{DiskWatch, monitor_disk, start_disk_watch};
 pub use metadata::{MetadataThread, start_metadata};
 pub(crate) use passwords::start_passwords;
 pub(crate) use token_keys::{TokenSettings, start_token_keys};
