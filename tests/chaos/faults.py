@@ -300,7 +300,7 @@ def topics_come_and_go(world: World) -> None:
 
 
 def disk_full(world: World) -> None:
-    """A node has no room left: it lives on, serves what it has, and writes again when there is room."""
+    """A node has no disk space left: it lives on, hands over its leaderships, and returns when there is space."""
     if world.disk is None:
         raise AssertionError("this fault needs a disk of its own")
     node, disk = world.disk
@@ -310,14 +310,11 @@ def disk_full(world: World) -> None:
         partitions = node.metadata([world.topic]).topics[world.topic]
         return [index for index, partition in enumerate(partitions) if partition.leader == node.node_id]
 
-    def serves() -> bool:
-        return any(values_of(node, world.topic, index) for index in led())
-
     eventually(f"node {node.node_id} leads something", led, LEADS_AGAIN_S)
     disk.fill()
     try:
         world.wait(LONG_S)
-        eventually(f"node {node.node_id} serves records without room", serves)
+        eventually(f"node {node.node_id} hands over its leaderships", lambda: not led())
     finally:
         disk.empty()
     if not node.alive():
