@@ -32,6 +32,7 @@ pub struct RequestedReassignments<'a> {
     /// Whether a partition may get more or fewer replicas than it has (KIP-860).
     is_factor_free: bool,
     min_insync_of: &'a dyn Fn(&str) -> usize,
+    active: BTreeSet<NodeId>,
     planned: BTreeSet<(TopicId, PartitionIndex)>,
     commands: Vec<Command>,
 }
@@ -43,7 +44,8 @@ impl<'a> RequestedReassignments<'a> {
         is_factor_free: bool,
         min_insync_of: &'a dyn Fn(&str) -> usize,
     ) -> Self {
-        Self { image, is_factor_free, min_insync_of, planned: BTreeSet::new(), commands: Vec::new() }
+        let active = image.active_brokers().map(|broker| broker.id).collect_tree();
+        Self { image, is_factor_free, min_insync_of, active, planned: BTreeSet::new(), commands: Vec::new() }
     }
 
     /// What is to be proposed.
@@ -102,9 +104,8 @@ impl<'a> RequestedReassignments<'a> {
     ) {
         let begun = PartitionImage { wanted, ..begin(state, moving) };
         // Where nobody has to catch up and the leader stays, it is done at once.
-        if let Some(end) =
-            end_of_move((topic_id, index), &begun, (self.min_insync_of)(topic), &BTreeSet::new())
-        {
+        let end = end_of_move((topic_id, index), &begun, (self.min_insync_of)(topic), &self.active);
+        if let Some(end) = end.filter(|end| !end.is_led_by_another) {
             self.commands.extend(end.commands);
         } else if state.replicas != begun.replicas || state.moving != begun.moving {
             let moving = begun.moving.as_deref();
@@ -203,6 +204,21 @@ fn is_due(state: &PartitionImage, min_insync: usize) -> bool {
             && 0 < staying_count
 }
 
+/// Whether completing the reassignment now would drop a replica that the remaining ones may still need. The ISR does not tell: a
+/// replica that has just left it still has the committed records, and the leader repairs a corrupt batch from it.
+fn drops_needed_replica(state: &PartitionImage, min_insync: usize, active: &BTreeSet<NodeId>) -> bool {
+    let target = state.target();
+    // The ISR and the ELR have every committed record.
+    let complete = || state.isr.iter().chain(state.elr.iter());
+    let staying_count = complete().filter(|node| target.contains(node)).count();
+    let is_below_minimum = staying_count < min_insync.min(target.len()).min(complete().count());
+    // With `min.insync.replicas=1` there is no ELR.
+    let is_catching_up = |node: &NodeId| active.contains(node) && !state.isr.contains(node);
+    let is_dropped = |node: &NodeId| active.contains(node) && !target.contains(node);
+    is_below_minimum
+        || staying_count == 1 && target.iter().any(is_catching_up) && state.replicas.iter().any(is_dropped)
+}
+
 /// How a move ends.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EndOfMove {
@@ -212,14 +228,17 @@ pub struct EndOfMove {
     pub is_led_by_another: bool,
 }
 
-/// The end of a partition's move, if it is time. Where its leader goes, the next is taken from `candidates`.
+/// The end of a partition's move, if it is time. Where its leader goes, the next is one of the `active` brokers.
 pub fn end_of_move(
     (topic_id, index): (TopicId, PartitionIndex),
     state: &PartitionImage,
     min_insync: usize,
-    candidates: &BTreeSet<NodeId>,
+    active: &BTreeSet<NodeId>,
 ) -> Option<EndOfMove> {
     let moving = state.moving.as_ref().filter(|_| is_due(state, min_insync))?;
+    if !state.is_new() && drops_needed_replica(state, min_insync, active) {
+        return None;
+    }
     let staying = |nodes: &[NodeId]| -> Vec<NodeId> {
         moving.target.iter().copied().filter(|node| nodes.contains(node)).collect()
     };
@@ -232,7 +251,7 @@ pub fn end_of_move(
     };
     let is_led_by_another = state.leader.is_some_and(|leader| !moving.target.contains(&leader));
     if is_led_by_another {
-        let next = isr.iter().copied().find(|node| candidates.contains(node))?;
+        let next = isr.iter().copied().find(|node| active.contains(node))?;
         let mut command = SetPartitionLeader::new(topic_id, index, Some(next));
         command.partition_epoch = Some(state.partition_epoch.get());
         commands.push(command.into());

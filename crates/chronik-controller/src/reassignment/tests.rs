@@ -10,8 +10,8 @@ use super::*;
 const TOPIC: TopicId = TopicId(7);
 const FIRST: PartitionIndex = PartitionIndex(0);
 
-/// Five nodes, and a topic whose one partition is on nodes 1, 2 and 3.
-struct World(InMemoryMetadata);
+/// Five nodes, and a topic whose one partition is on nodes 1, 2 and 3, with its `min.insync.replicas`.
+struct World(InMemoryMetadata, usize);
 
 fn nodes(ids: &[i32]) -> Vec<NodeId> {
     ids.iter().copied().map(NodeId).collect()
@@ -19,7 +19,7 @@ fn nodes(ids: &[i32]) -> Vec<NodeId> {
 
 impl World {
     fn new() -> Self {
-        let world = Self(InMemoryMetadata::new(NodeId(1)));
+        let world = Self(InMemoryMetadata::new(NodeId(1)), 2);
         for id in 1..=5 {
             let endpoint = Endpoint {
                 listener: "PLAINTEXT".to_owned(),
@@ -66,7 +66,7 @@ impl World {
 
     fn ask(&self, target: Option<&[i32]>, is_factor_free: bool) -> Result<(), Refusal> {
         let image = self.0.image();
-        let min_insync = |_: &str| 2;
+        let min_insync = |_: &str| self.1;
         let mut requested = RequestedReassignments::new(&image, is_factor_free, &min_insync);
         requested.reassign("t", FIRST, target)?;
         self.apply(requested.into_commands());
@@ -84,7 +84,7 @@ impl World {
     fn due(&self) -> Option<EndOfMove> {
         let image = self.0.image();
         let active = image.active_brokers().map(|broker| broker.id).collect();
-        end_of_move((TOPIC, FIRST), &self.state(), 2, &active)
+        end_of_move((TOPIC, FIRST), &self.state(), self.1, &active)
     }
 
     /// What the partition's leader does when it looks; whether there was anything to do.
@@ -213,6 +213,42 @@ fn a_dead_node_in_both_lists_holds_up_no_move() {
     world.in_sync(&[1, 3, 4]);
     assert!(world.end());
     assert_eq!(world.told(), (vec![1, 2, 4], vec![1, 4], Some(1)));
+}
+
+/// Node 3 is the only other replica with the newest committed records. If one of them is corrupt on the leader, node 2 can only
+/// catch up after the leader has repaired it from node 3.
+fn cancelled_while_only_the_added_replica_is_in_sync(min_insync: usize) -> World {
+    let world = World(World::new().0, min_insync);
+    world.reassign(&[1, 2]);
+    world.in_sync(&[1]);
+    world.reassign(&[2, 3]);
+    world.in_sync(&[1, 3]);
+    world.ask(None, true).unwrap();
+    assert_eq!(world.told(), (vec![1, 2, 3], vec![1, 3], Some(1)));
+    world
+}
+
+#[test]
+fn an_eligible_leader_replica_is_not_dropped_below_the_minimum() {
+    let world = cancelled_while_only_the_added_replica_is_in_sync(2);
+    world.apply(vec![UpdateIsr::new(TOPIC, FIRST, &nodes(&[1]), None).with_elr(&nodes(&[3])).into()]);
+    assert!(!world.end());
+    world.apply(vec![FenceBroker::new(NodeId(2), None).into(), FenceBroker::new(NodeId(3), None).into()]);
+    assert!(!world.end(), "it has the records while it is offline too");
+    world.apply(vec![UnfenceBroker::new(NodeId(2), None).into()]);
+    world.in_sync(&[1, 2]);
+    assert!(world.end());
+    assert_eq!(world.told(), (vec![1, 2], vec![1, 2], Some(1)));
+}
+
+#[test]
+fn the_second_replica_is_not_dropped_while_a_target_replica_catches_up() {
+    let world = cancelled_while_only_the_added_replica_is_in_sync(1);
+    assert!(!world.end());
+    world.in_sync(&[1]);
+    assert!(!world.end(), "with a minimum of 1 there is no ELR, but node 3 still has the records");
+    world.apply(vec![FenceBroker::new(NodeId(2), None).into()]);
+    assert!(world.end(), "an offline target replica is not waited for");
 }
 
 #[test]
