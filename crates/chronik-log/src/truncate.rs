@@ -21,6 +21,15 @@ use crate::{LogError, names};
 /// How often the place of a cut is looked for again until it is found where it was the last time.
 const CUT_READS_MAX: usize = 4;
 
+/// Where a log ends after a truncation.
+struct NewEnd {
+    /// The last segment that stays, and its file.
+    segment: Segment,
+    file: Arc<dyn DiskFile>,
+    end_bytes: u64,
+    end_offset: i64,
+}
+
 impl Log {
     /// Cuts the log so that it ends at or before `offset`, and forgets the leader epochs that begin at or after its new
     /// end. False where it ended there already.
@@ -49,22 +58,14 @@ impl Log {
             self.close_hole(offset.get())?;
             return Ok(true);
         }
-        let last = {
-            let view = self.view.lock();
-            let keep = view.segments.partition_point(|segment| segment.base_offset < offset.get());
-            keep.checked_sub(1).and_then(|last| view.segments.get(last).cloned())
-        };
-        let Some(mut last) = last else { return Err(LogError::Closed) };
-        let path = self.file_path(last.base_offset, names::LOG);
-        let opened = self.dir.open(&path, OpenMode::ReadWrite);
-        let file = opened.map_err(|source| LogError::io("open", &path, source))?;
-        let (end_bytes, end_offset) = self.find_cut(&*file, &last, offset.get())?;
-        if end_offset < log_start_offset.get() {
-            // The batch that goes reaches below the start of the log. Nothing is left.
+        let Some(NewEnd { segment: mut last, file, end_bytes, end_offset }) =
+            self.find_new_end(offset.get())?
+        else {
+            // No batch is left.
             self.clear(&mut writer, now, log_start_offset.get())?;
             self.close_hole(log_start_offset.get())?;
             return Ok(true);
-        }
+        };
         // Before anything changes: a log that is cut and remembers what it has lost takes that for duplicates.
         let producers = self.producers_at(&mut writer, end_offset)?;
         // Whatever is appended after the cut is under the same note.
@@ -99,7 +100,7 @@ impl Log {
         self.end_at(&mut writer, end_offset)?;
         self.renew_transactions(&producers);
         writer.producers = producers;
-        self.close_hole(offset.get())?;
+        self.close_hole(end_offset)?;
         self.dir.mark_changed();
         Ok(true)
     }
@@ -212,6 +213,36 @@ impl Log {
             }
         }
         Ok(())
+    }
+
+    /// Finds the end of the last batch below `offset`. `None` if no batch at or above the log start offset is left.
+    ///
+    /// The log must not end in a gap that compaction has left: a fetch from within that gap would be below the log end offset and
+    /// still return nothing. So a segment that is left empty only stays if the batch before it ends at its base offset.
+    fn find_new_end(&self, offset: i64) -> Result<Option<NewEnd>, LogError> {
+        let mut emptied: Option<NewEnd> = None;
+        let mut below = offset;
+        let end = loop {
+            let previous = {
+                let view = self.view.lock();
+                let count = view.segments.partition_point(|segment| segment.base_offset < below);
+                count.checked_sub(1).and_then(|last| view.segments.get(last).cloned())
+            };
+            let Some(segment) = previous else {
+                break emptied.filter(|emptied| emptied.end_offset <= self.log_start_offset().get());
+            };
+            let path = self.file_path(segment.base_offset, names::LOG);
+            let opened = self.dir.open(&path, OpenMode::ReadWrite);
+            let file = opened.map_err(|source| LogError::io("open", &path, source))?;
+            let (end_bytes, end_offset) = self.find_cut(&*file, &segment, below)?;
+            below = segment.base_offset;
+            let found = NewEnd { segment, file, end_bytes, end_offset };
+            if 0 < end_bytes {
+                break emptied.filter(|emptied| emptied.end_offset == end_offset).or(Some(found));
+            }
+            emptied.get_or_insert(found);
+        };
+        Ok(end.filter(|end| self.log_start_offset().get() <= end.end_offset))
     }
 
     /// Where a segment ends, in bytes and as an offset, once what holds `offset` or more is cut off.
