@@ -52,7 +52,7 @@ mod validate;
 pub use append::{
     Admission, AppendOrigin, Appended, PendingBatch, ReplicaAppended, TransactionNumber, UNKNOWN_OFFSET,
 };
-pub use cleaner::{Cleaner, CleanerOptions, CleanerWorker};
+pub use cleaner::{Cleaner, CleanerOptions, CleanerWorker, CompactedOffsetDone, OtherReplicas};
 pub use config::{CleanupPolicy, LogConfig, ManagerOptions};
 pub use error::{AppendError, LogError, RefusedRecords};
 pub use flush::{FlushDone, FlushQueue, IdentifyDone, SyncedBatch};

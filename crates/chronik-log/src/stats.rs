@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 macro_rules! counters {
     ($($(#[$doc:meta])* $name:ident),* $(,)?) => {
-        /// Counters that only grow; read them at any time.
+        /// Counters that only grow, and two gauges; read them at any time.
         #[derive(Debug, Default)]
         pub struct LogCounters {
             $($(#[$doc])* pub(crate) $name: AtomicU64,)*
@@ -46,8 +46,10 @@ counters! {
     clean_count,
     /// Bytes that compaction has read and written.
     clean_io_bytes,
-    /// Logs that compaction gave up until the next start.
+    /// Gauge: logs whose last compaction failed.
     uncleanable_count,
+    /// Gauge: logs that keep expired tombstones or transaction markers for another replica.
+    retaining_count,
     /// Bytes that the scrubber has looked through.
     scrubbed_bytes,
     /// Batches that it has found damaged.

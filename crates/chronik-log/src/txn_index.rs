@@ -21,7 +21,7 @@ use crate::file_cache::FileKind;
 use crate::index::{IndexEntry, partition_point_on_disk};
 use crate::log::Log;
 use crate::reader::ATTEMPTS_MAX;
-use crate::{LogError, ReadRequest, ReadResult, names};
+use crate::{LogError, ReadRequest, ReadResult};
 
 const VERSION: i16 = 0;
 /// How many entries are read at a time.
@@ -186,23 +186,5 @@ impl Log {
                 tail: segment.txn_index.unwritten().to_vec(),
             })
             .collect()
-    }
-
-    /// All entries of a closed segment.
-    pub(crate) fn aborted_in(
-        &self,
-        base_offset: i64,
-        count: u32,
-    ) -> Result<Vec<AbortedTransaction>, LogError> {
-        if count == 0 {
-            return Ok(Vec::new());
-        }
-        let path = self.file_path(base_offset, names::TXN_INDEX);
-        let entries = self
-            .dir
-            .open(&path, chronik_disk::OpenMode::Read)
-            .and_then(|file| read_entries(&*file, 0..count))
-            .map_err(|source| LogError::io("read", &path, source))?;
-        Ok(entries)
     }
 }

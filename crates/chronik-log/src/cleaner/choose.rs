@@ -19,12 +19,17 @@ pub(super) struct Dirt {
     pub(super) ratio: f64,
     /// Whether `max.compaction.lag.ms` asks for it whatever the ratio is.
     pub(super) is_overdue: bool,
+    /// Whether the last pass stopped within a segment because its key map was full. That segment counts as both clean and dirty,
+    /// so the ratio might never ask for the rest of it.
+    pub(super) is_unfinished: bool,
 }
 
 impl Dirt {
     /// Whether the log is to be cleaned.
     pub(super) fn is_due(&self, config: &LogConfig) -> bool {
-        (self.is_overdue && self.dirty_bytes > 0) || self.ratio > config.min_cleanable_dirty_ratio
+        (self.is_overdue && self.dirty_bytes > 0)
+            || self.is_unfinished
+            || self.ratio > config.min_cleanable_dirty_ratio
     }
 }
 
@@ -45,7 +50,7 @@ impl Log {
         let uncleanable = closed.iter().find(|segment| stable < segment.next_offset || is_young(segment));
         let upper_bound = uncleanable.map_or(active.base_offset, |segment| segment.base_offset);
         // A segment that was begun behind a gap may lie ahead of the end.
-        let upper_bound = upper_bound.min(self.log_end_offset().get()).max(first_dirty_offset);
+        let upper_bound = upper_bound.min(self.log_end_offset().get());
         let cleanable = || closed.iter().take_while(|segment| segment.base_offset < upper_bound);
         let is_dirty = |segment: &&Segment| first_dirty_offset < segment.next_offset;
         let dirty_bytes: u64 = cleanable().filter(is_dirty).map(|segment| segment.size_bytes).sum();
@@ -62,12 +67,15 @@ impl Log {
         let is_overdue = config.max_compaction_lag_ms.is_some_and(|lag_ms| {
             oldest.is_some_and(|oldest| oldest < now.wall.get().saturating_sub_unsigned(lag_ms))
         });
+        let is_unfinished = self.log_start_offset().get() < first_dirty_offset
+            && cleanable().find(is_dirty).is_some_and(|segment| segment.base_offset < first_dirty_offset);
         (total_bytes > 0).then(|| Dirt {
             first_dirty_offset,
             upper_bound,
             dirty_bytes,
             ratio: ratio(dirty_bytes, total_bytes),
             is_overdue,
+            is_unfinished,
         })
     }
 

@@ -9,7 +9,8 @@
 //!
 //! A record stays when it lies beyond what the key map covers, or when it is the last of its key and is no tombstone
 //! whose time has come. The first clean that meets a tombstone which stays, or a marker of a transaction of which
-//! nothing is left, writes into its batch when it may go (KIP-534).
+//! nothing is left, writes into its batch when it may go (KIP-534). After that time it still stays until every replica
+//! has compacted past it (`replicas.rs`).
 
 use std::collections::BTreeMap;
 
@@ -56,20 +57,28 @@ pub(super) struct Filter<'a> {
     pub(super) now_ms: i64,
     pub(super) delete_retention_ms: u64,
     pub(super) last_batches: &'a BTreeMap<i64, LastBatches>,
+    /// Expired tombstones and markers are only removed below this offset.
+    pub(super) removal_bound: i64,
+    /// The last offset of the first batch that stays only because of `removal_bound`.
+    pub(super) first_retained: &'a mut Option<i64>,
 }
 
 impl Filter<'_> {
     /// Decides about a batch whose CRC was checked. `is_discardable` says of data that its transaction was aborted, and
     /// of a marker that nothing of its transaction is left.
     pub(super) fn apply(
-        &self,
+        &mut self,
         header: &BatchHeader,
         batch: &[u8],
         is_discardable: bool,
     ) -> Result<Filtered, FilterError> {
         let is_control = header.attributes.is_control();
         let horizon = header.attributes.has_delete_horizon().then_some(header.base_timestamp.get());
-        let is_due = horizon.is_some_and(|horizon| horizon <= self.now_ms);
+        let last_offset = header
+            .last_offset()
+            .ok_or(FilterError::Read(BatchError::Inconsistent("its last offset is not an offset")))?;
+        let is_expired = horizon.is_some_and(|horizon| horizon <= self.now_ms);
+        let is_due = is_expired && last_offset.get() < self.removal_bound;
         let discarded = is_discardable && (!is_control || is_due);
         if discarded {
             return Ok(self.without_records(header));
@@ -85,7 +94,12 @@ impl Filter<'_> {
         if !kept.contains(&true) {
             return Ok(self.without_records(header));
         }
-        let sets_horizon = horizon.is_none() && (has_tombstones || (is_control && is_discardable));
+        // Beyond the key map, older values of a tombstone's key are still in the log, so its time has not started.
+        let expires = last_offset.get() <= self.latest_offset && (has_tombstones || is_discardable);
+        if expires && is_expired {
+            self.first_retained.get_or_insert(last_offset.get());
+        }
+        let sets_horizon = expires && horizon.is_none();
         if !sets_horizon && !kept.contains(&false) {
             return Ok(Filtered::Verbatim);
         }
@@ -102,9 +116,6 @@ impl Filter<'_> {
                 builder.append_record(&record)?;
             }
         }
-        let last_offset = header
-            .last_offset()
-            .ok_or(FilterError::Read(BatchError::Inconsistent("its last offset is not an offset")))?;
         Ok(Filtered::Rewritten(builder.finish_at(last_offset)?))
     }
 

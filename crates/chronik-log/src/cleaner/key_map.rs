@@ -47,16 +47,6 @@ impl KeyMap {
         [hash.h1, hash.h2]
     }
 
-    /// Keys in the map.
-    pub(super) fn len(&self) -> usize {
-        self.len
-    }
-
-    /// The most keys that it takes.
-    pub(super) fn len_max(&self) -> usize {
-        self.len_max
-    }
-
     /// Bytes that the map holds.
     pub(super) fn size_bytes(&self) -> usize {
         self.words.len() * 8
@@ -136,12 +126,12 @@ mod tests {
     #[test]
     fn the_last_offset_of_each_key_is_kept() {
         let mut keys = map(24 * 1000, u64::MAX);
-        assert_eq!(keys.len_max(), 900);
+        assert_eq!(keys.len_max, 900);
         for offset in 0..2000_i64 {
             let hash = keys.hash(format!("key {}", offset % 900).as_bytes());
             assert!(keys.put(hash, offset));
         }
-        assert_eq!(keys.len(), 900);
+        assert_eq!(keys.len, 900);
         for key in 0..900_i64 {
             let hash = keys.hash(format!("key {key}").as_bytes());
             let last = (0..2000).rev().find(|offset| offset % 900 == key);
@@ -164,7 +154,7 @@ mod tests {
         let mut keys = map(24 * 10, u64::MAX);
         let hashes: Vec<KeyHash> = (0..20_u8).map(|key| keys.hash(&[key])).collect();
         let taken: Vec<bool> = hashes.iter().map(|&hash| keys.put(hash, 5)).collect();
-        assert_eq!(taken.iter().filter(|&&taken| taken).count(), keys.len_max());
+        assert_eq!(taken.iter().filter(|&&taken| taken).count(), keys.len_max);
         assert!(keys.put(hashes[0], 9));
         assert_eq!((keys.get(hashes[0]), keys.get(hashes[19])), (Some(9), None));
     }

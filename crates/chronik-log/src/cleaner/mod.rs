@@ -5,20 +5,23 @@
 //! that an append or a read could want is held while the disk works.
 //!
 //! Split by role: `choose` says which log and how far, `key_map` knows the last offset of each key, `transactions` what
-//! was aborted, `filter` decides about a batch, `output` writes, `swap` puts in place, `pass` leads from one to the next.
+//! was aborted, `replicas` what other replicas still need, `filter` decides about a batch, `output` writes,
+//! `swap` puts in place, `pass` leads from one to the next.
 
 mod choose;
 mod filter;
 mod key_map;
 mod output;
 mod pass;
+mod replicas;
 mod swap;
 mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use chronik_types::{MonotonicMs, Now, TopicId, TopicPartition};
+use chronik_types::{MonotonicMs, Now, Offset, TopicId, TopicPartition};
 use parking_lot::{Mutex, RwLock};
 
 use crate::stats::add;
@@ -26,6 +29,15 @@ use crate::throttle::Throttle;
 use crate::{Log, LogError, LogManager};
 use choose::Dirt;
 use pass::{CleanError, Pass};
+pub use replicas::{CompactedOffsetDone, OtherReplicas};
+use replicas::{QUERY_WAIT_MS, RemovalBound, Retained};
+
+/// How often a pass that waits for other replicas checks for their responses, in milliseconds.
+const POLL_MS: u64 = 2;
+
+/// The shortest and the longest pause before an uncleanable log is tried again, in milliseconds. It doubles with each failure.
+const RETRY_MS_MIN: u64 = 5_000;
+const RETRY_MS_MAX: u64 = 600_000;
 
 /// The broker's settings for compaction. They may change at any time; a clean that is under way goes on with the memory
 /// that it has.
@@ -77,6 +89,7 @@ impl CleanerOptions {
 /// Cleans the compacted logs of a manager.
 pub struct Cleaner {
     manager: Arc<LogManager>,
+    replicas: Option<Arc<dyn OtherReplicas>>,
     options: RwLock<Arc<CleanerOptions>>,
     state: Mutex<State>,
     throttle: Mutex<Throttle>,
@@ -85,17 +98,41 @@ pub struct Cleaner {
 #[derive(Default)]
 struct State {
     in_progress: BTreeSet<TopicPartition>,
-    /// Logs that hold something which cannot be cleaned, until the next start or until they are deleted.
-    uncleanable: BTreeMap<TopicPartition, TopicId>,
+    /// Logs whose last pass failed, until one succeeds or they are deleted.
+    uncleanable: BTreeMap<TopicPartition, Failures>,
+    retained: BTreeMap<TopicPartition, Retained>,
     /// Logs of which nothing could be cleaned for the moment, and until when they are left alone.
     deferred: BTreeMap<TopicPartition, MonotonicMs>,
 }
 
+struct Failures {
+    topic_id: TopicId,
+    count: u32,
+}
+
 impl Cleaner {
-    /// A cleaner that does nothing until a worker of it is driven.
+    /// A cleaner of logs that have no other replicas. It does nothing until a worker of it is driven.
     pub fn new(manager: Arc<LogManager>, options: CleanerOptions) -> Arc<Self> {
+        Self::build(manager, options, None)
+    }
+
+    /// A cleaner that keeps tombstones and transaction markers for as long as another replica may need them.
+    pub fn with_replicas(
+        manager: Arc<LogManager>,
+        options: CleanerOptions,
+        replicas: Arc<dyn OtherReplicas>,
+    ) -> Arc<Self> {
+        Self::build(manager, options, Some(replicas))
+    }
+
+    fn build(
+        manager: Arc<LogManager>,
+        options: CleanerOptions,
+        replicas: Option<Arc<dyn OtherReplicas>>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             manager,
+            replicas,
             options: RwLock::new(Arc::new(options)),
             state: Mutex::default(),
             throttle: Mutex::default(),
@@ -125,9 +162,28 @@ impl Cleaner {
         true
     }
 
-    /// The logs that are left alone because they hold something which cannot be cleaned.
+    /// The logs whose last pass failed. They are retried at growing intervals.
     pub fn uncleanable(&self) -> Vec<TopicPartition> {
         self.state.lock().uncleanable.keys().cloned().collect()
+    }
+
+    /// Requests new removal bounds for the logs that wait for a replica, once per backoff. Returns whether responses are pending.
+    fn refresh_removal_bounds(&self, now: MonotonicMs, backoff_ms: u64) -> bool {
+        let mut is_pending = false;
+        self.state.lock().retained.retain(|partition, retained| {
+            let is_current =
+                |log: &Arc<Log>| log.topic_id() == retained.topic_id && log.config().cleanup_policy.compact;
+            let Some(log) = self.manager.get(partition).filter(is_current) else { return false };
+            let is_stale = |bound: &RemovalBound| {
+                bound.offset() <= retained.offset && backoff_ms.max(QUERY_WAIT_MS) <= bound.age_ms(now)
+            };
+            if retained.bound.as_ref().is_none_or(is_stale) {
+                retained.bound = Some(RemovalBound::request(self.replicas.as_ref(), &log, now));
+            }
+            is_pending |= retained.bound.as_ref().is_some_and(|bound| bound.is_pending(now));
+            true
+        });
+        is_pending
     }
 
     /// Takes the dirtiest log that is to be cleaned.
@@ -135,9 +191,12 @@ impl Cleaner {
         let logs = self.manager.logs();
         let mut state = self.state.lock();
         state.deferred.retain(|_, until| now.monotonic < *until);
-        state.uncleanable.retain(|partition, topic_id| {
-            self.manager.get(partition).is_some_and(|log| log.topic_id() == *topic_id)
+        state.uncleanable.retain(|partition, failures| {
+            self.manager.get(partition).is_some_and(|log| log.topic_id() == failures.topic_id)
         });
+        let counters = &self.manager.shared.counters;
+        counters.uncleanable_count.store(state.uncleanable.len() as u64, Ordering::Relaxed);
+        counters.retaining_count.store(state.retained.len() as u64, Ordering::Relaxed);
         let mut dirtiest: Option<(Arc<Log>, Dirt)> = None;
         for log in logs {
             let config = log.config();
@@ -146,7 +205,6 @@ impl Cleaner {
                 || log.is_unclaimed()
                 || log.check_usable().is_err()
                 || state.in_progress.contains(partition)
-                || state.uncleanable.contains_key(partition)
                 || state.deferred.contains_key(partition);
             if is_left_alone {
                 continue;
@@ -154,7 +212,14 @@ impl Cleaner {
             if let Err(error) = log.roll_overdue(&config, now) {
                 tracing::warn!(%partition, %error, "cannot close a segment that is to be cleaned");
             }
-            let Some(dirt) = log.dirt(&config, now).filter(|dirt| dirt.is_due(&config)) else { continue };
+            let is_removable = |dirt: &Dirt| {
+                state.retained.get(partition).is_some_and(|retained| {
+                    let bound = retained.bound.as_ref().map_or(0, RemovalBound::offset);
+                    retained.offset < bound.min(dirt.upper_bound)
+                })
+            };
+            let due = log.dirt(&config, now).filter(|dirt| dirt.is_due(&config) || is_removable(dirt));
+            let Some(dirt) = due else { continue };
             if dirtiest.as_ref().is_none_or(|(_, best)| best.ratio < dirt.ratio) {
                 dirtiest = Some((log, dirt));
             }
@@ -173,14 +238,12 @@ impl Cleaner {
         let counters = &self.manager.shared.counters;
         let Err(error) = outcome else {
             add(&counters.clean_count, 1);
+            state.uncleanable.remove(partition);
             return;
         };
         let until = now.monotonic.plus_ms(self.options().backoff_ms);
         match error {
             CleanError::Changed => {}
-            CleanError::OpenTransaction => {
-                state.deferred.insert(partition.clone(), until);
-            }
             // The disk is full, or its directory is offline and was reported; neither is the log's fault.
             CleanError::Log(LogError::DiskFull { .. } | LogError::Offline { .. } | LogError::Closed) => {
                 tracing::warn!(%partition, %error, "cannot clean the log; it is tried again");
@@ -189,16 +252,36 @@ impl Cleaner {
             CleanError::Batch { .. }
             | CleanError::Read { .. }
             | CleanError::TooLarge(_)
-            | CleanError::MapTooSmall
+            | CleanError::TransactionIndex { .. }
             | CleanError::Log(_) => {
-                add(&counters.uncleanable_count, 1);
-                state.uncleanable.insert(partition.clone(), log.topic_id());
+                let first = Failures { topic_id: log.topic_id(), count: 0 };
+                let failures = state.uncleanable.entry(partition.clone()).or_insert(first);
+                let retry_ms = (RETRY_MS_MIN << failures.count.min(8)).min(RETRY_MS_MAX);
+                failures.count = failures.count.saturating_add(1);
+                state.deferred.insert(partition.clone(), now.monotonic.plus_ms(retry_ms));
                 tracing::error!(
-                    %partition, %error,
-                    "the log is not compacted any more and grows from now on; the others are: restore the named file \
-                     from another replica, or delete its records, and restart"
+                    %partition, %error, retry_ms,
+                    "the log is not compacted any more and grows until a retry succeeds; a corrupt batch is repaired \
+                     from another replica. If the error persists, rebuild this replica or delete the affected records"
                 );
             }
+        }
+    }
+
+    /// Notes the first expired tombstone or marker that a completed pass has kept for another replica.
+    fn note_retained(&self, log: &Log, first_retained: Option<i64>) {
+        let partition = log.topic_partition();
+        let mut state = self.state.lock();
+        let Some(offset) = first_retained else {
+            state.retained.remove(partition);
+            return;
+        };
+        let retained = Retained { topic_id: log.topic_id(), offset, bound: None };
+        if state.retained.insert(partition.clone(), retained).is_none() {
+            tracing::info!(
+                %partition, offset,
+                "keeping expired tombstones and transaction markers until every replica has compacted past them"
+            );
         }
     }
 }
@@ -214,12 +297,18 @@ impl CleanerWorker {
     pub fn step(&mut self, now: Now) -> MonotonicMs {
         let options = self.cleaner.options();
         let Some(mut pass) = self.pass.take() else {
-            let delay_ms = if self.begin(now, &options) { 0 } else { options.backoff_ms };
+            let is_pending = self.cleaner.refresh_removal_bounds(now.monotonic, options.backoff_ms);
+            let idle_ms = if is_pending { options.backoff_ms.min(QUERY_WAIT_MS) } else { options.backoff_ms };
+            let delay_ms = if self.begin(now, &options) { 0 } else { idle_ms };
             return now.monotonic.plus_ms(delay_ms);
         };
         let outcome = pass.step(now, options.step_bytes());
         let counters = &self.cleaner.manager.shared.counters;
         match outcome {
+            Ok(progress) if progress.is_waiting => {
+                self.pass = Some(pass);
+                now.monotonic.plus_ms(POLL_MS)
+            }
             Ok(progress) => {
                 add(&counters.clean_io_bytes, progress.io_bytes);
                 if progress.is_done {
@@ -231,9 +320,12 @@ impl CleanerWorker {
                 self.cleaner.throttle.lock().spend(now.monotonic, progress.io_bytes, limit)
             }
             Err(error) => {
-                let log = Arc::clone(&pass.log);
-                pass.abandon();
-                self.cleaner.release(&log, now, Err(&error));
+                pass.discard_output();
+                if matches!(error, CleanError::Batch { .. }) {
+                    // The scrubber has it repaired.
+                    pass.log.suspect(Offset(pass.next_offset));
+                }
+                self.cleaner.release(&pass.log, now, Err(&error));
                 now.monotonic
             }
         }
@@ -252,9 +344,8 @@ impl CleanerWorker {
     /// Gives up the clean that is under way; a later one begins it anew.
     pub fn abandon(&mut self, now: Now) {
         if let Some(pass) = self.pass.take() {
-            let log = Arc::clone(&pass.log);
-            pass.abandon();
-            self.cleaner.release(&log, now, Err(&CleanError::Changed));
+            pass.discard_output();
+            self.cleaner.release(&pass.log, now, Err(&CleanError::Changed));
         }
     }
 
@@ -264,7 +355,8 @@ impl CleanerWorker {
         }
         let Some((log, dirt)) = self.cleaner.choose(now) else { return false };
         let config = log.config();
-        match Pass::begin(Arc::clone(&log), config, dirt, options, now) {
+        let bound = RemovalBound::request(self.cleaner.replicas.as_ref(), &log, now.monotonic);
+        match Pass::begin(Arc::clone(&log), config, dirt, bound, options, now) {
             Ok(pass) => self.pass = Some(pass),
             Err(error) => self.cleaner.release(&log, now, Err(&error)),
         }
@@ -287,6 +379,7 @@ impl CleanerWorker {
             freed_bytes = pass.replaced_bytes,
             "cleaned the log"
         );
+        self.cleaner.note_retained(log, pass.first_retained);
         self.cleaner.release(log, now, Ok(()));
     }
 }

@@ -10,26 +10,26 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use chronik_disk::{DiskFile, OpenMode};
-use chronik_protocol::records::{BatchHeader, RecordIter};
-use chronik_types::{CollectTree as _, Now, Offset};
+use chronik_protocol::records::{BatchError, BatchHeader, RecordIter};
+use chronik_types::{Now, Offset};
 
 use super::CleanerOptions;
 use super::choose::{Dirt, group};
 use super::filter::{Filter, FilterError, Filtered, INFLATED_BYTES_MAX};
 use super::key_map::KeyMap;
 use super::output::{Output, discard};
-use super::transactions::{DirtyTransactions, MetTransactions, control_type};
+use super::replicas::RemovalBound;
+use super::transactions::{AbortedTransactions, ExpectedMarkers, MetTransactions, control_type};
 use crate::log::Log;
 use crate::producer_state::LastBatches;
 use crate::scan::{BatchWalker, SavedWalk, ScanError};
 use crate::segment::Segment;
-use crate::txn_index::AbortedTransaction;
 use crate::{LogConfig, LogError, names};
 
 /// Why a pass ended early.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CleanError {
-    /// The log was cut, deleted or is not compacted any more, or retention took a segment.
+    /// The log was cut, deleted or is not compacted any more.
     #[error("the log has changed")]
     Changed,
     #[error("{path} holds a batch at byte {position} that cannot be cleaned: {source}")]
@@ -38,10 +38,8 @@ pub(super) enum CleanError {
     Read { path: PathBuf, source: std::io::Error },
     #[error("the cleaned segment of {0} would be larger than a segment can be")]
     TooLarge(PathBuf),
-    #[error("its first transaction has more keys than the map holds; raise log.cleaner.dedupe.buffer.size")]
-    MapTooSmall,
-    #[error("nothing can be cleaned before a transaction ends")]
-    OpenTransaction,
+    #[error("the transaction marker at byte {position} of {path} contradicts the transaction index")]
+    TransactionIndex { path: PathBuf, position: u64 },
     #[error(transparent)]
     Log(#[from] LogError),
 }
@@ -53,19 +51,22 @@ pub(super) struct Progress {
     pub(super) io_bytes: u64,
     /// Whether the pass is at its end.
     pub(super) is_done: bool,
+    /// Whether it waits for the responses of other replicas.
+    pub(super) is_waiting: bool,
 }
 
 /// A segment that is being read.
 struct Reader {
     file: Arc<dyn DiskFile>,
     walk: SavedWalk,
-    /// What its index has of aborted transactions, by the offsets of their markers; only where it is written anew.
-    aborts: BTreeMap<i64, AbortedTransaction>,
+    aborted: AbortedTransactions,
 }
 
 enum Phase {
     /// Reading the dirty part.
     Index,
+    /// Waiting for the removal bound.
+    Wait,
     /// Writing.
     Rewrite {
         /// What is left to do, the next one last; indexes of `segments`.
@@ -92,12 +93,19 @@ pub(super) struct Pass {
     segments: Vec<Segment>,
     /// The segment that is being read.
     at: usize,
+    /// The first segment that is still to be replaced.
+    first_unwritten: usize,
+    /// The offset after the last batch that was read.
+    pub(super) next_offset: i64,
     reader: Option<Reader>,
     map: KeyMap,
-    dirty_transactions: DirtyTransactions,
+    expected_markers: ExpectedMarkers,
     met_transactions: MetTransactions,
     /// The last offset that the map covers.
     latest_offset: i64,
+    removal_bound: RemovalBound,
+    /// The first expired tombstone or marker that stays for another replica.
+    pub(super) first_retained: Option<i64>,
     phase: Phase,
     pub(super) read_bytes: u64,
     pub(super) written_bytes: u64,
@@ -106,15 +114,17 @@ pub(super) struct Pass {
 
 impl Pass {
     /// Begins a clean. Everything that it will look at is made durable first: a record must not go because of a later
-    /// one that a power loss could still take.
+    /// one that a power loss could still take. That includes the markers of its transactions, which may lie anywhere below the high
+    /// watermark.
     pub(super) fn begin(
         log: Arc<Log>,
         config: Arc<LogConfig>,
         dirt: Dirt,
+        removal_bound: RemovalBound,
         options: &CleanerOptions,
         now: Now,
     ) -> Result<Self, CleanError> {
-        log.sync_up_to(Offset(dirt.upper_bound))?;
+        log.sync_up_to(Offset(dirt.upper_bound).max(log.high_watermark()))?;
         let (cut_count, segments): (u64, Vec<Segment>) = {
             let view = log.view.lock();
             let below = view.segments.iter().take_while(|segment| segment.base_offset < dirt.upper_bound);
@@ -144,11 +154,15 @@ impl Pass {
             cut_count,
             segments,
             at,
+            first_unwritten: 0,
+            next_offset: dirt.first_dirty_offset,
             reader: None,
             map,
-            dirty_transactions: DirtyTransactions::default(),
+            expected_markers: ExpectedMarkers::default(),
             met_transactions: MetTransactions::default(),
             latest_offset: dirt.upper_bound.saturating_sub(1),
+            removal_bound,
+            first_retained: None,
             phase: Phase::Index,
             read_bytes: 0,
             written_bytes: 0,
@@ -158,7 +172,7 @@ impl Pass {
 
     /// The offset up to which the log is clean once the pass is done.
     pub(super) fn end_offset(&self) -> i64 {
-        self.latest_offset.saturating_add(1)
+        self.latest_offset.saturating_add(1).max(self.dirt.first_dirty_offset)
     }
 
     /// Bytes of the key map.
@@ -169,21 +183,54 @@ impl Pass {
     /// Goes on for about `step_bytes`.
     pub(super) fn step(&mut self, now: Now, step_bytes: u64) -> Result<Progress, CleanError> {
         self.check_unchanged()?;
+        self.skip_deleted_segments();
         let before = self.read_bytes + self.written_bytes;
         let result = match &self.phase {
             Phase::Index => self.index(step_bytes).map(|()| false),
+            Phase::Wait if self.removal_bound.is_pending(now.monotonic) => {
+                return Ok(Progress { is_waiting: true, ..Progress::default() });
+            }
+            Phase::Wait => {
+                self.plan_rewrite();
+                Ok(false)
+            }
             Phase::Rewrite { .. } => self.rewrite(now, step_bytes),
         };
-        match result {
-            Ok(is_done) => Ok(Progress { io_bytes: self.read_bytes + self.written_bytes - before, is_done }),
+        let is_done = result.or_else(|error| {
             // What was read may be of a segment that is being cut or removed.
-            Err(error) => self.check_unchanged().and(Err(error)),
+            self.check_unchanged()?;
+            if self.skip_deleted_segments() { Ok(false) } else { Err(error) }
+        })?;
+        Ok(Progress { io_bytes: self.read_bytes + self.written_bytes - before, is_done, is_waiting: false })
+    }
+
+    /// Continues with the first remaining segment if retention has deleted the one in progress, and returns whether it has. Starting
+    /// over would never finish on a log that loses a segment more often than a pass takes.
+    fn skip_deleted_segments(&mut self) -> bool {
+        let first = self.log.view.lock().segments.first().map_or(i64::MAX, |segment| segment.base_offset);
+        let remaining = self.segments.partition_point(|segment| segment.base_offset < first);
+        if remaining <= self.first_unwritten {
+            return false;
+        }
+        self.first_unwritten = remaining;
+        match &self.phase {
+            Phase::Index if self.at < remaining => {
+                (self.at, self.reader) = (remaining, None);
+                self.expected_markers = ExpectedMarkers::default();
+                true
+            }
+            Phase::Index | Phase::Wait => false,
+            Phase::Rewrite { .. } => {
+                self.discard_output();
+                self.plan_rewrite();
+                true
+            }
         }
     }
 
-    /// Gives up, and leaves nothing of what was written.
-    pub(super) fn abandon(self) {
-        if let Phase::Rewrite { current: Some(current), .. } = self.phase {
+    /// Removes the files of the group that is being written.
+    pub(super) fn discard_output(&self) {
+        if let Phase::Rewrite { current: Some(current), .. } = &self.phase {
             discard(&self.log, current.output.segment.base_offset);
         }
     }
@@ -198,12 +245,13 @@ impl Pass {
     /// Reads on in the dirty part.
     fn index(&mut self, step_bytes: u64) -> Result<(), CleanError> {
         let Some(segment) = self.segments.get(self.at) else {
-            return self.end_index();
+            self.phase = Phase::Wait;
+            return Ok(());
         };
         let (base_offset, size_bytes) = (segment.base_offset, segment.size_bytes);
         let mut reader = match self.reader.take() {
             Some(reader) => reader,
-            None => self.open(base_offset, self.first_dirty_position(base_offset, size_bytes))?,
+            None => self.open(segment, self.first_dirty_position(base_offset, size_bytes))?,
         };
         let file = Arc::clone(&reader.file);
         let begun_at = reader.walk.position;
@@ -215,9 +263,22 @@ impl Pass {
             else {
                 break true;
             };
-            let indexed = self.index_batch(&found.header, batch);
-            full_at =
-                indexed.map_err(|source| batch_failed(&self.log, base_offset, found.position, source))?;
+            let (header, position) = (&found.header, found.position);
+            let failed = |error: BatchError| batch_failed(&self.log, base_offset, position, error.into());
+            if header.attributes.is_control() {
+                if !self.expected_markers.control(header, control_type(batch).map_err(failed)?) {
+                    let path = self.log.file_path(base_offset, names::LOG);
+                    return Err(CleanError::TransactionIndex { path, position });
+                }
+            } else {
+                let is_aborted = reader.aborted.contains(header);
+                self.expected_markers.data(header, is_aborted);
+                if !is_aborted {
+                    full_at =
+                        index_keys(&mut self.map, batch, self.dirt.first_dirty_offset).map_err(failed)?;
+                }
+            }
+            self.next_offset = found.last_offset().saturating_add(1);
             if full_at.is_some() || found.end_position().saturating_sub(begun_at) >= step_bytes {
                 break false;
             }
@@ -226,9 +287,8 @@ impl Pass {
         self.read_bytes += reader.walk.position.saturating_sub(begun_at);
         if let Some(offset) = full_at {
             self.latest_offset = offset.saturating_sub(1);
-            return self.end_index();
-        }
-        if at_end {
+            self.phase = Phase::Wait;
+        } else if at_end {
             self.at += 1;
         } else {
             self.reader = Some(reader);
@@ -236,58 +296,22 @@ impl Pass {
         Ok(())
     }
 
-    /// Takes a batch's keys into the map. Gives the offset of the first record that found no room.
-    fn index_batch(&mut self, header: &BatchHeader, batch: &[u8]) -> Result<Option<i64>, FilterError> {
-        if header.attributes.is_control() {
-            if let Some(control_type) = control_type(batch)? {
-                self.dirty_transactions.end(header, control_type, &mut self.map);
-            }
-            return Ok(None);
-        }
-        let is_transactional = header.attributes.is_transactional() && header.record_count > 0;
-        if is_transactional {
-            self.dirty_transactions.begin_batch(header);
-        }
-        let mut records = RecordIter::new(batch, INFLATED_BYTES_MAX)?;
-        while let Some(record) = records.next_record()? {
-            let offset = record.offset.get();
-            let (Some(key), false) = (record.key, offset < self.dirt.first_dirty_offset) else { continue };
-            let hash = self.map.hash(key);
-            let waiting = self.dirty_transactions.len();
-            if is_transactional {
-                if self.map.len() + waiting >= self.map.len_max() {
-                    return Ok(Some(offset));
-                }
-                self.dirty_transactions.add(header.producer_id.get(), hash, offset);
-            } else if !(self.map.len() + waiting < self.map.len_max() || self.map.get(hash).is_some())
-                || !self.map.put(hash, offset)
-            {
-                return Ok(Some(offset));
-            }
-        }
-        Ok(None)
-    }
-
-    /// The map is as it will be: plans what is written.
-    fn end_index(&mut self) -> Result<(), CleanError> {
-        let open = self.dirty_transactions.first_open_offset();
-        let before_open = open.map_or(i64::MAX, |offset| offset.saturating_sub(1));
-        let was_full = self.latest_offset < self.dirt.upper_bound.saturating_sub(1);
-        self.latest_offset = self.latest_offset.min(before_open);
-        if self.end_offset() <= self.dirt.first_dirty_offset {
-            return Err(if was_full { CleanError::MapTooSmall } else { CleanError::OpenTransaction });
-        }
-        let count = self.segments.partition_point(|segment| segment.base_offset < self.end_offset());
-        let ends = group(self.segments.get(..count).unwrap_or_default(), &self.config, self.next_base(count));
+    /// Plans the rewrite of the segments that the map covers, from the first one that is left.
+    fn plan_rewrite(&mut self) {
+        let first = self.first_unwritten;
+        let count = self.segments.partition_point(|segment| segment.base_offset <= self.latest_offset);
+        let segments = self.segments.get(first..count).unwrap_or_default();
+        let ends = group(segments, &self.config, self.next_base(count));
         let mut groups: Vec<Range<usize>> = Vec::with_capacity(ends.len());
         for end in ends {
-            let start = groups.last().map_or(0, |last| last.end);
-            groups.push(start..end);
+            let start = groups.last().map_or(first, |last| last.end);
+            groups.push(start..first + end);
         }
         groups.reverse();
         self.reader = None;
+        self.met_transactions = MetTransactions::default();
+        self.first_retained = None;
         self.phase = Phase::Rewrite { groups, current: None };
-        Ok(())
     }
 
     /// The base offset of the segment at `at`, or of the first one that is not cleaned.
@@ -301,7 +325,7 @@ impl Pass {
         let Some(mut rewriting) = current.take() else {
             let Some(range) = groups.pop() else { return Ok(true) };
             let Some(first) = self.segments.get(range.start) else { return Ok(true) };
-            self.at = range.start;
+            (self.at, self.next_offset) = (range.start, first.base_offset);
             let output = Output::create(&self.log, first, self.config.index_interval_bytes)?;
             let last_batches = self.log.writer.lock().producers.last_batches();
             if let Phase::Rewrite { current, .. } = &mut self.phase {
@@ -311,6 +335,7 @@ impl Pass {
         };
         if self.at == rewriting.range.end {
             self.put_in_place(now, *rewriting)?;
+            self.first_unwritten = self.at;
             return Ok(false);
         }
         let result = self.rewrite_segment(&mut rewriting, step_bytes);
@@ -323,21 +348,19 @@ impl Pass {
     fn rewrite_segment(&mut self, rewriting: &mut Rewriting, step_bytes: u64) -> Result<(), CleanError> {
         let Some(segment) = self.segments.get(self.at) else { return Err(CleanError::Changed) };
         let (base_offset, size_bytes) = (segment.base_offset, segment.size_bytes);
-        let txn_index_count = segment.txn_index.on_disk_count();
-        let mut reader = if let Some(reader) = self.reader.take() {
-            reader
-        } else {
-            let aborts = self.log.aborted_in(base_offset, txn_index_count)?;
-            let aborts = aborts.into_iter().map(|abort| (abort.marker_offset.get(), abort)).collect_tree();
-            Reader { aborts, ..self.open(base_offset, 0)? }
+        let mut reader = match self.reader.take() {
+            Some(reader) => reader,
+            None => self.open(segment, 0)?,
         };
-        let filter = Filter {
+        let mut filter = Filter {
             map: &self.map,
             latest_offset: self.latest_offset,
             upper_bound: self.dirt.upper_bound,
             now_ms: self.started.wall.get(),
             delete_retention_ms: self.config.delete_retention_ms,
             last_batches: &rewriting.last_batches,
+            removal_bound: self.removal_bound.offset(),
+            first_retained: &mut self.first_retained,
         };
         let file = Arc::clone(&reader.file);
         let begun_at = reader.walk.position;
@@ -356,9 +379,9 @@ impl Pass {
                 self.met_transactions.control(header, control_type)
             } else {
                 self.met_transactions.data(header);
-                self.dirty_transactions.is_aborted(header)
+                reader.aborted.contains(header)
             };
-            if !is_discardable && let Some(abort) = reader.aborts.remove(&header.base_offset.get()) {
+            if !is_discardable && let Some(abort) = reader.aborted.ended_by(header) {
                 // Its marker stays as long as anything of the transaction does.
                 rewriting.output.segment.txn_index.push(abort);
             }
@@ -376,6 +399,7 @@ impl Pass {
             };
             let path = || self.log.file_path(rewriting.output.segment.base_offset, names::LOG);
             self.written_bytes += written.ok_or_else(|| CleanError::TooLarge(path()))?;
+            self.next_offset = found.last_offset().saturating_add(1);
             if found.end_position().saturating_sub(begun_at) >= step_bytes {
                 break false;
             }
@@ -424,14 +448,16 @@ impl Pass {
         }
     }
 
-    fn open(&self, base_offset: i64, position: u64) -> Result<Reader, CleanError> {
-        let path = self.log.file_path(base_offset, names::LOG);
-        match self.log.dir.open(&path, OpenMode::Read) {
-            Ok(file) => Ok(Reader { file, walk: SavedWalk::at(position), aborts: BTreeMap::new() }),
-            // Retention was here.
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Err(CleanError::Changed),
-            Err(source) => Err(CleanError::Read { path, source }),
-        }
+    fn open(&self, segment: &Segment, position: u64) -> Result<Reader, CleanError> {
+        let path = self.log.file_path(segment.base_offset, names::LOG);
+        let file =
+            self.log.dir.open(&path, OpenMode::Read).map_err(|source| CleanError::Read { path, source })?;
+        let file_number = self.log.view.lock().file_number;
+        let aborted = self
+            .log
+            .aborted_between(file_number, Offset(segment.base_offset), Offset(segment.next_offset))
+            .map_err(|source| LogError::io("read the transaction index of", &self.log.path(), source))?;
+        Ok(Reader { file, walk: SavedWalk::at(position), aborted: AbortedTransactions::new(aborted) })
     }
 
     /// A position in the segment at or before the first dirty offset.
@@ -443,6 +469,20 @@ impl Pass {
         let offset = self.dirt.first_dirty_offset;
         self.log.position_before(file_number, base_offset, size_bytes, offset).unwrap_or(0)
     }
+}
+
+/// Adds a batch's keys from `first_offset` on to the map. Returns the offset of the first record whose key does not fit.
+fn index_keys(map: &mut KeyMap, batch: &[u8], first_offset: i64) -> Result<Option<i64>, BatchError> {
+    let mut records = RecordIter::new(batch, INFLATED_BYTES_MAX)?;
+    while let Some(record) = records.next_record()? {
+        let offset = record.offset.get();
+        if let Some(key) = record.key.filter(|_| first_offset <= offset)
+            && !map.put(map.hash(key), offset)
+        {
+            return Ok(Some(offset));
+        }
+    }
+    Ok(None)
 }
 
 fn read_failed(log: &Log, base_offset: i64, error: ScanError) -> CleanError {

@@ -1,15 +1,16 @@
 //! Transactions, as far as compaction must know how they ended.
 //!
-//! A record of a transaction that was aborted must not take the place of an older one, and one of a transaction that
-//! is still open may yet be aborted. So what a transaction wrote waits beside the key map until its marker comes, and
-//! a pass ends before the first transaction whose marker it has not seen.
+//! A record of an aborted transaction must not replace an older one. A pass only covers offsets below the last stable offset, so
+//! every transaction in it has ended, and the transaction index lists those that were aborted. All other records go straight into
+//! the key map, however large their transaction is and wherever its marker lies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_protocol::records::{BatchError, BatchHeader, ControlType, RecordIter};
+use chronik_types::CollectTree as _;
 
 use super::filter::INFLATED_BYTES_MAX;
-use super::key_map::{KeyHash, KeyMap};
+use crate::txn_index::AbortedTransaction;
 
 /// How a transaction ended, or that a control batch says nothing about it.
 pub(super) fn control_type(batch: &[u8]) -> Result<Option<ControlType>, BatchError> {
@@ -21,78 +22,54 @@ pub(super) fn control_type(batch: &[u8]) -> Result<Option<ControlType>, BatchErr
     }
 }
 
-/// A transaction that is open at the place which the walk has reached.
+/// The aborted transactions that overlap one segment, by producer id and marker offset.
 #[derive(Debug)]
-struct Open {
-    first_offset: i64,
-    keys: Vec<(KeyHash, i64)>,
-}
+pub(super) struct AbortedTransactions(BTreeMap<(i64, i64), AbortedTransaction>);
 
-/// The transactions of the dirty part of a log, while it is walked from its beginning.
-#[derive(Debug, Default)]
-pub(super) struct DirtyTransactions {
-    open: BTreeMap<i64, Open>,
-    open_key_count: usize,
-    /// By producer: the first offset and the marker's offset of each transaction that was aborted.
-    aborted: BTreeMap<i64, Vec<(i64, i64)>>,
-    aborted_count: usize,
-}
-
-impl DirtyTransactions {
-    /// Entries held, which count like keys of the map.
-    pub(super) fn len(&self) -> usize {
-        self.open_key_count + self.aborted_count
+impl AbortedTransactions {
+    pub(super) fn new(entries: Vec<AbortedTransaction>) -> Self {
+        let keyed = |entry: AbortedTransaction| ((entry.producer_id.get(), entry.marker_offset.get()), entry);
+        Self(entries.into_iter().map(keyed).collect_tree())
     }
 
-    /// Notes a data batch of a transaction.
-    pub(super) fn begin_batch(&mut self, header: &BatchHeader) {
-        self.open
-            .entry(header.producer_id.get())
-            .or_insert_with(|| Open { first_offset: header.base_offset.get(), keys: Vec::new() });
-    }
-
-    /// Notes a record of such a batch.
-    pub(super) fn add(&mut self, producer_id: i64, hash: KeyHash, offset: i64) {
-        if let Some(open) = self.open.get_mut(&producer_id) {
-            open.keys.push((hash, offset));
-            self.open_key_count += 1;
-        }
-    }
-
-    /// Notes the end of a transaction. What was committed goes into the map; there is room, as what waited was counted.
-    pub(super) fn end(&mut self, header: &BatchHeader, control_type: ControlType, map: &mut KeyMap) {
+    /// Whether a data batch belongs to one of them.
+    pub(super) fn contains(&self, header: &BatchHeader) -> bool {
         let producer_id = header.producer_id.get();
-        let Some(open) = self.open.remove(&producer_id) else { return };
-        self.open_key_count -= open.keys.len();
-        match control_type {
-            ControlType::Abort => {
-                self.aborted
-                    .entry(producer_id)
-                    .or_default()
-                    .push((open.first_offset, header.base_offset.get()));
-                self.aborted_count += 1;
-            }
-            ControlType::Commit | ControlType::Other(_) => {
-                for (hash, offset) in open.keys {
-                    map.put(hash, offset);
-                }
-            }
+        let mut later = self.0.range((producer_id, header.base_offset.get())..=(producer_id, i64::MAX));
+        header.attributes.is_transactional()
+            && later.next().is_some_and(|(_, entry)| entry.first_offset <= header.base_offset)
+    }
+
+    /// The one that a marker ends.
+    pub(super) fn ended_by(&self, marker: &BatchHeader) -> Option<AbortedTransaction> {
+        self.0.get(&(marker.producer_id.get(), marker.base_offset.get())).copied()
+    }
+}
+
+/// Verifies the transaction index against the markers in the dirty part. The index has no checksum, and a wrong entry would make
+/// compaction delete committed records.
+#[derive(Debug, Default)]
+pub(super) struct ExpectedMarkers {
+    /// By producer id, whether the index lists its current transaction as aborted.
+    is_aborted: BTreeMap<i64, bool>,
+}
+
+impl ExpectedMarkers {
+    /// Notes a data batch.
+    pub(super) fn data(&mut self, header: &BatchHeader, is_aborted: bool) {
+        if header.attributes.is_transactional() && header.record_count > 0 {
+            self.is_aborted.insert(header.producer_id.get(), is_aborted);
         }
     }
 
-    /// Where the oldest transaction begins that has not ended.
-    pub(super) fn first_open_offset(&self) -> Option<i64> {
-        self.open.values().map(|open| open.first_offset).min()
-    }
-
-    /// Whether a data batch belongs to a transaction that was aborted.
-    pub(super) fn is_aborted(&self, header: &BatchHeader) -> bool {
-        let offset = header.base_offset.get();
-        header.attributes.is_transactional()
-            && self.aborted.get(&header.producer_id.get()).is_some_and(|transactions| {
-                let after = transactions.partition_point(|&(_, marker)| marker < offset);
-                transactions.get(after).is_some_and(|&(first, _)| first <= offset)
-            })
+    /// Notes a control batch. False if it contradicts the index.
+    pub(super) fn control(&mut self, header: &BatchHeader, control_type: Option<ControlType>) -> bool {
+        let is_aborted = self.is_aborted.remove(&header.producer_id.get());
+        match control_type {
+            Some(ControlType::Abort) => is_aborted != Some(false),
+            Some(ControlType::Commit) => is_aborted != Some(true),
+            Some(ControlType::Other(_)) | None => true,
+        }
     }
 }
 

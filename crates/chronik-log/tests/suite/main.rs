@@ -4,8 +4,10 @@
 mod common;
 mod compaction;
 mod compaction_crash;
+mod compaction_progress;
 mod compaction_races;
 mod compaction_repair;
+mod compaction_replicas;
 mod concurrent;
 mod crash;
 mod deleted_records;

@@ -287,3 +287,37 @@ pub(crate) fn control_batch(options: BatchOptions, timestamp: i64, commit: bool)
         .unwrap();
     builder.finish().unwrap()
 }
+
+/// Appends and commits one batch that gives each key the same value, in the producer's transaction if there is a producer.
+pub(crate) fn append_keyed(log: &Log, producer: Option<i64>, keys: &[impl AsRef<[u8]>], value: Option<&str>) {
+    let mut builder = BatchBuilder::new(producer.map_or_else(BatchOptions::default, transactional));
+    for key in keys {
+        builder.append(TimestampMs(BASE_MS), Some(key.as_ref()), value.map(str::as_bytes), &[]).unwrap();
+    }
+    append_committed(log, builder.finish().unwrap());
+}
+
+/// Ends the producer's transaction.
+pub(crate) fn append_marker(log: &Log, producer: i64, commit: bool) {
+    append_committed(log, control_batch(transactional(producer), BASE_MS, commit));
+}
+
+/// Appends a filler record that is too large to share a segment, so everything before it can be compacted.
+pub(crate) fn roll_segment(log: &Log) {
+    let len = usize::try_from(log.config().segment_bytes).unwrap() - 100;
+    append_keyed(log, None, &["filler"], Some(&"x".repeat(len)));
+}
+
+fn transactional(producer: i64) -> BatchOptions {
+    BatchOptions {
+        producer_id: ProducerId(producer),
+        producer_epoch: ProducerEpoch(0),
+        is_transactional: true,
+        ..BatchOptions::default()
+    }
+}
+
+fn append_committed(log: &Log, batch: BytesMut) {
+    log.append(now_at(0), batch, AppendOrigin::Coordinator, LeaderEpoch(0)).unwrap();
+    log.set_high_watermark(log.log_end_offset());
+}

@@ -1,0 +1,82 @@
+//! When the replicas of a partition allow a tombstone or a transaction marker to be removed.
+//!
+//! A replica that has k=A and never receives the tombstone keeps the key. One that never receives a marker applies the producer's
+//! next marker to the wrong transaction, or leaves the transaction open. So `delete.retention.ms` is not enough: both stay until
+//! every replica has compacted past them. Then each replica has them on its disk, and none has an older value left to give to a
+//! new replica (ADR 34).
+//!
+//! The result is valid for one pass only, because replicas are added and rebuilt. Nothing is stored.
+
+use std::sync::{Arc, OnceLock};
+
+use chronik_types::{MonotonicMs, Offset, TopicId};
+
+use crate::Log;
+
+/// How long the cleaner waits for the other replicas, in milliseconds. Without their responses a pass still compacts, but removes
+/// no tombstone or marker.
+pub(super) const QUERY_WAIT_MS: u64 = 250;
+
+/// Called once with the lowest [`Log::compacted_offset`] of the other replicas: 0 if one of them is unknown, and the largest
+/// offset if there are none.
+pub type CompactedOffsetDone = Box<dyn FnOnce(Offset) + Send + Sync>;
+
+/// The other replicas of this broker's partitions.
+pub trait OtherReplicas: Send + Sync {
+    /// Requests how far they have compacted a log, with requests that are sent after this call. Never blocks.
+    fn query_compacted_offset(self: Arc<Self>, log: &Log, done: CompactedOffsetDone);
+}
+
+impl Log {
+    /// Below this offset the log is complete, durable and compacted.
+    pub fn compacted_offset(&self) -> Offset {
+        let cleaned = self.cleaned_up_to().filter(|cleaned| *cleaned <= self.log_end_offset());
+        let offset = cleaned.unwrap_or(Offset::ZERO).max(self.log_start_offset());
+        self.hole().map_or(offset, |hole| hole.min(offset))
+    }
+}
+
+/// The offset below which every replica has compacted a log, once it is known.
+pub(super) struct RemovalBound {
+    offset: Arc<OnceLock<i64>>,
+    requested_at: MonotonicMs,
+}
+
+impl RemovalBound {
+    pub(super) fn request(replicas: Option<&Arc<dyn OtherReplicas>>, log: &Log, now: MonotonicMs) -> Self {
+        let Some(replicas) = replicas else {
+            return Self { offset: Arc::new(i64::MAX.into()), requested_at: now };
+        };
+        let offset = Arc::new(OnceLock::new());
+        // This replica counts too: a batch that it has fetched may have expired before its older values are removed here.
+        let (result, own) = (Arc::clone(&offset), log.compacted_offset());
+        let done = move |others: Offset| {
+            result.get_or_init(|| others.min(own).get());
+        };
+        Arc::clone(replicas).query_compacted_offset(log, Box::new(done));
+        Self { offset, requested_at: now }
+    }
+
+    /// The bound; 0 while it is unknown.
+    pub(super) fn offset(&self) -> i64 {
+        self.offset.get().copied().unwrap_or(0)
+    }
+
+    /// Whether the responses are still worth waiting for.
+    pub(super) fn is_pending(&self, now: MonotonicMs) -> bool {
+        self.offset.get().is_none() && now.since_ms(self.requested_at) < QUERY_WAIT_MS
+    }
+
+    pub(super) fn age_ms(&self, now: MonotonicMs) -> u64 {
+        now.since_ms(self.requested_at)
+    }
+}
+
+/// A log with expired tombstones or markers that wait for a replica. It is cleaned again as soon as they may go, dirty or not.
+pub(super) struct Retained {
+    pub(super) topic_id: TopicId,
+    /// The first of them.
+    pub(super) offset: i64,
+    /// The latest query since the pass that retained them.
+    pub(super) bound: Option<RemovalBound>,
+}
