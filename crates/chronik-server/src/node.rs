@@ -256,7 +256,8 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
     }
     workers.push(metadata_worker);
     let cleaners_at_start = config.cleaner_options(hash_secret()?);
-    let cleaner = Cleaner::new(Arc::clone(&node.logs), cleaners_at_start.clone());
+    let replicas = Arc::clone(&node.broker.followers);
+    let cleaner = Cleaner::with_replicas(Arc::clone(&node.logs), cleaners_at_start.clone(), replicas);
     let cleaners = start_cleaners(&config, &cleaner, clock, &on_panic)?;
     let cleaner_wakers: Vec<Waker> = cleaners.iter().map(|worker| worker.waker().clone()).collect();
     workers.extend(cleaners);

@@ -21,6 +21,7 @@ use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::partition::Partition;
+use crate::replication::{COMPACTED_OFFSET, metadata_stamp};
 
 /// The replica id of a consumer.
 const CONSUMER: i32 = -1;
@@ -149,6 +150,9 @@ fn find(
     wanted: &ListOffsetsPartition,
     version: i16,
 ) -> Result<Option<TimestampAndOffset>, ErrorCode> {
+    if asker.replica_id == DEBUGGING && wanted.timestamp == COMPACTED_OFFSET {
+        return compacted_offset(broker, topic, PartitionIndex(wanted.partition_index)).map(Some);
+    }
     let place = Place::of(wanted.timestamp, version).ok_or(ErrorCode::UnsupportedVersion)?;
     let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition)?;
     if let Some(leader_epoch) = epoch_without_log(broker, image, topic, wanted) {
@@ -173,6 +177,24 @@ fn find(
         });
     }
     Ok(found)
+}
+
+/// How far this broker has compacted its replica, for the cleaners of the other replicas. It does not open the partition.
+fn compacted_offset(
+    broker: &Broker,
+    topic: Option<&Arc<TopicImage>>,
+    index: PartitionIndex,
+) -> Result<TimestampAndOffset, ErrorCode> {
+    let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let state = topic.partition(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let log =
+        broker.partitions.logs.get(&TopicPartition { topic: Arc::clone(&topic.name), partition: index });
+    let log = log.filter(|log| log.topic_id() == topic.id && log.check_usable().is_ok());
+    Ok(TimestampAndOffset {
+        timestamp: TimestampMs(metadata_stamp(topic.id, state)),
+        offset: log.map_or(Offset::ZERO, |log| log.compacted_offset()),
+        leader_epoch: state.leader_epoch,
+    })
 }
 
 /// The leader epoch of a partition that this broker leads as its only replica, and that has no log yet. Such a partition is empty, and

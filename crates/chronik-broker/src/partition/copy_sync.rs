@@ -4,11 +4,14 @@
 //! three disks so far, would be in the memory of new machines alone. So that fetch waits until the whole copy is on the disk. Earlier
 //! pieces are synced beside the fetches, one at a time, which keeps the last sync short.
 
+mod restart;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use chronik_log::LogError;
-use chronik_types::Offset;
+use chronik_types::{NodeId, Offset};
+use parking_lot::Mutex;
 
 use super::Partition;
 
@@ -28,6 +31,8 @@ pub(super) struct CopySync {
     is_piece_syncing: AtomicBool,
     /// The syncs under way that the next fetch waits for.
     awaited_count: AtomicUsize,
+    /// The leader that this process last fetched the copy from.
+    source: Mutex<Option<NodeId>>,
 }
 
 impl CopySync {

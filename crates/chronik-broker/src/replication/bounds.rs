@@ -14,7 +14,7 @@ use super::request::CLIENT_ID;
 use super::{Followers, Lane, PeerError, endpoint_of};
 
 /// Flexible, and known to every build.
-const VERSION: i16 = 7;
+pub(super) const VERSION: i16 = 7;
 /// The replica id of a consumer, who hears of committed records only.
 const CONSUMER: i32 = -1;
 /// Stands for the end of a partition.
@@ -62,7 +62,7 @@ impl Followers {
 
     fn ask_offsets(&self, leader: NodeId, partitions: &[TopicPartition], place: i64, done: OffsetsTold) {
         let address = endpoint_of(&self.cluster.metadata.image(), leader);
-        let (Some(address), Ok(frame)) = (address, encode(partitions, place)) else {
+        let (Some(address), Ok(frame)) = (address, encode(CONSUMER, partitions, place)) else {
             done(BTreeMap::new());
             return;
         };
@@ -78,7 +78,11 @@ impl Followers {
     }
 }
 
-fn encode(partitions: &[TopicPartition], place: i64) -> Result<Bytes, FrameError> {
+pub(super) fn encode(
+    replica_id: i32,
+    partitions: &[TopicPartition],
+    place: i64,
+) -> Result<Bytes, FrameError> {
     let topic = |of_topic: &[TopicPartition]| ListOffsetsTopic {
         name: of_topic.first().map(|first| first.topic.to_string()).unwrap_or_default(),
         partitions: of_topic
@@ -91,7 +95,7 @@ fn encode(partitions: &[TopicPartition], place: i64) -> Result<Bytes, FrameError
             .collect(),
     };
     let topics = partitions.chunk_by(|one, other| one.topic == other.topic).map(topic).collect();
-    let request = ListOffsetsRequest { replica_id: CONSUMER, topics, ..ListOffsetsRequest::default() };
+    let request = ListOffsetsRequest { replica_id, topics, ..ListOffsetsRequest::default() };
     encode_request(0, Some(CLIENT_ID), &request, VERSION)
 }
 

@@ -339,7 +339,11 @@ impl Followers {
                 Applied::At(asked)
             } else {
                 match self.partitions.partition_of(topic, index) {
-                    Ok(partition) => partition.apply_answer(now, answer),
+                    Ok(partition) => {
+                        let node = self.cluster.node_id();
+                        let is_added = topic.partition(index).is_some_and(|state| state.is_copying(node));
+                        partition.apply_from(now, leader, is_added, answer)
+                    }
                     Err(error) => {
                         tracing::debug!("cannot follow {}-{index}: {error}", topic.name);
                         let delay_ms = follower::STORAGE_BACKOFF_MS;
@@ -397,6 +401,7 @@ impl Followers {
                         Lane::Main
                         | Lane::Repairs
                         | Lane::Bounds
+                        | Lane::Compaction
                         | Lane::Disks
                         | Lane::Markers
                         | Lane::LateMarkers

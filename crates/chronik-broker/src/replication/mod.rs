@@ -1,6 +1,7 @@
 //! This broker as a follower: whom it fetches from, over which connections, and what it does with the answers.
 
 mod bounds;
+mod compacted_offsets;
 mod copies;
 mod disk_use;
 mod headroom;
@@ -29,6 +30,8 @@ pub use bounds::{BoundsTold, PartitionBounds};
 pub use headroom::IdleGauge;
 pub use peer::{Lane, NoPeerClient, PeerAnswer, PeerClient, PeerError};
 
+use compacted_offsets::CompactedOffsetQueries;
+pub(crate) use compacted_offsets::{COMPACTED_OFFSET, metadata_stamp};
 use copies::{Copies, Entry};
 use headroom::Headroom;
 use lane::LaneState;
@@ -67,6 +70,7 @@ pub struct Followers {
     throttle: Throttle,
     headroom: Headroom,
     copies: Copies,
+    compacted_offset_queries: CompactedOffsetQueries,
 }
 
 /// The lanes of one leader over which partitions are followed.
@@ -91,6 +95,7 @@ impl Followers {
             throttle: Throttle::default(),
             headroom: Headroom::default(),
             copies: Copies::default(),
+            compacted_offset_queries: CompactedOffsetQueries::default(),
         }
     }
 

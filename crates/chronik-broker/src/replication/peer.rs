@@ -17,6 +17,8 @@ pub enum Lane {
     Repairs,
     /// Questions where partitions begin and end, of whoever leads them. Nothing is followed over it.
     Bounds,
+    /// Requests for how far the other broker has compacted its replicas.
+    Compaction,
     /// The question how full the other broker's disk is, of the controller.
     Disks,
     /// The ends of transactions, for the partitions that the other broker leads.

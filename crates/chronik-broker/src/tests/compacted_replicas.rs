@@ -1,13 +1,20 @@
 //! Replicas of compacted logs, of which each may lack other records: what a leader tells a follower, and what a cut leaves.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, mpsc};
 
 use bytes::{Bytes, BytesMut};
-use chronik_metadata::{ConfigResource, SetConfig};
+use chronik_disk::Crash;
+use chronik_log::OtherReplicas as _;
+use chronik_metadata::{ConfigResource, FenceBroker, SetConfig};
+use chronik_protocol::frame::{FRAME_LENGTH_BYTES, RequestHeader, decode_request, encode_response};
 use chronik_protocol::messages::fetch_request::ReplicaState;
+use chronik_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use chronik_protocol::records::{BatchBuilder, BatchHeader, BatchIter, BatchOptions, RecordIter};
+use chronik_protocol::wire::Reader;
 use chronik_replication::follower::EpochEnd;
-use chronik_types::{ErrorCode, LeaderEpoch, Offset, TimestampMs};
+use chronik_types::{ErrorCode, LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, TimestampMs};
+use parking_lot::Mutex;
 
 use super::followers::{
     answer, contents, follower_request, only, restart_with_hole, stamped, take, update_isr, write,
@@ -16,6 +23,7 @@ use super::leadership::{apply, lead, three_brokers};
 use super::{Fixture, code};
 use crate::clock::Clock as _;
 use crate::partition::LeaderAnswer;
+use crate::{Lane, PeerAnswer, PeerClient};
 
 /// A batch of one record with a key; without a value it deletes that.
 fn keyed(key: &str, value: Option<&str>) -> BytesMut {
@@ -185,4 +193,115 @@ fn a_replica_that_is_cut_where_records_are_missing_brings_no_deleted_key_back() 
     update_isr(&follower, &[2, 3]);
     follow_to_the_end(&follower, &leader, 2);
     assert_eq!(state(&follower), state(&leader), "REPL-3");
+}
+
+/// Keeps the cleaner's requests until a test responds to them.
+#[derive(Default)]
+struct CompactionPeers(Mutex<BTreeMap<NodeId, (ListOffsetsRequest, PeerAnswer)>>);
+
+impl PeerClient for CompactionPeers {
+    fn call(&self, to: NodeId, lane: Lane, _address: (String, u16), frame: Bytes, done: PeerAnswer) {
+        if lane == Lane::Compaction {
+            let frame = frame.slice(FRAME_LENGTH_BYTES..);
+            let mut reader = Reader::new(&frame);
+            let header = RequestHeader::decode(&mut reader).unwrap();
+            let earlier = self.0.lock().insert(to, (decode_request(&mut reader, &header).unwrap(), done));
+            assert!(earlier.is_none(), "one request is in flight per broker");
+        }
+    }
+}
+
+/// A follower that has compacted `count` records.
+fn compacted_up_to(count: i64) -> Fixture {
+    let fixture = compacted();
+    lead(&fixture, 2);
+    let records: Vec<Bytes> = (0..count).map(|offset| stamped(keyed("k", Some("v")), offset, 1)).collect();
+    take(&fixture, LeaderAnswer { records: records.concat().into(), ..answer(1, 0, count) });
+    fixture.pass(1_000);
+    fixture.clean_logs();
+    fixture
+}
+
+#[test]
+fn the_removal_bound_is_the_lowest_compacted_offset_and_zero_if_a_replica_is_unknown() {
+    let peers = Arc::new(CompactionPeers::default());
+    let reached = Arc::clone(&peers) as Arc<dyn PeerClient>;
+    let own = compacted_up_to(9).crash(Crash::Process).begin_with(None, reached).entered();
+    let (second, third) = (compacted_up_to(7), compacted_up_to(4));
+    let query = || {
+        let (sender, receiver) = mpsc::channel();
+        let done = Box::new(move |offset: Offset| sender.send(offset.get()).unwrap());
+        Arc::clone(&own.broker.followers).query_compacted_offset(own.partition("shared", 0).log(), done);
+        receiver
+    };
+    let respond = |node: i32, replica: &Fixture, change: fn(&mut ListOffsetsRequest)| {
+        let (mut request, done) = peers.0.lock().remove(&NodeId(node)).unwrap();
+        change(&mut request);
+        let response: ListOffsetsResponse = replica.call(7, &request);
+        done(Ok(encode_response(0, &response, 7).unwrap().slice(FRAME_LENGTH_BYTES..)));
+    };
+    let (first, next) = (query(), query());
+    respond(2, &second, |_| ());
+    assert!(first.try_recv().is_err(), "broker 3 has not responded");
+    respond(3, &third, |_| ());
+    assert_eq!(first.try_recv(), Ok(4));
+    assert!(next.try_recv().is_err(), "a response to an earlier request does not count");
+    // An earlier release does not know the timestamp.
+    respond(2, &second, |request| request.topics[0].partitions[0].timestamp -= 1);
+    respond(3, &third, |_| ());
+    assert_eq!(next.try_recv(), Ok(0));
+
+    update_isr(&third, &[2, 3]);
+    let other_metadata = query();
+    respond(2, &second, |_| ());
+    respond(3, &third, |_| ());
+    assert_eq!(other_metadata.try_recv(), Ok(0));
+
+    apply(&own, vec![FenceBroker::new(NodeId(3), None).into()]);
+    assert_eq!(query().try_recv(), Ok(0));
+    assert!(peers.0.lock().is_empty(), "nothing is sent while a replica is offline");
+}
+
+/// An empty replica outside the ISR that has fetched one batch from broker 2, of 10 offsets.
+fn initial_sync_from_broker_2(fixture: Fixture, first: BytesMut) -> Fixture {
+    lead(&fixture, 2);
+    update_isr(&fixture, &[2, 3]);
+    let response = LeaderAnswer { records: stamped(first, 0, 1), ..answer(1, 0, 10) };
+    fixture.partition("shared", 0).apply_from(fixture.clock.now(), NodeId(2), true, response);
+    fixture
+}
+
+/// Applies a response with the batch at offset 5, and returns the log end offset.
+fn continue_from(fixture: &Fixture, leader: i32, is_added: bool) -> i64 {
+    let partition = fixture.partition("shared", 0);
+    let epoch = partition.leader_epoch().get();
+    let response = LeaderAnswer { records: stamped(keyed("other", Some("v")), 5, 1), ..answer(epoch, 1, 10) };
+    partition.apply_from(fixture.clock.now(), NodeId(leader), is_added, response);
+    partition.log().log_end_offset().get()
+}
+
+#[test]
+fn an_initial_sync_starts_over_if_the_leader_changes_within_a_transaction() {
+    let transactional = || {
+        let mut builder = BatchBuilder::new(BatchOptions {
+            producer_id: ProducerId(5),
+            producer_epoch: ProducerEpoch(0),
+            base_sequence: 0,
+            is_transactional: true,
+            ..BatchOptions::default()
+        });
+        builder.append(TimestampMs(1_000_000), Some(b"k"), Some(b"v"), &[]).unwrap();
+        builder.finish().unwrap()
+    };
+    for (what, fixture, first, leader, end) in [
+        ("another leader", compacted(), transactional(), 3, 0),
+        ("the same leader", compacted(), transactional(), 2, 6),
+        ("no transaction", compacted(), keyed("k", Some("v")), 3, 6),
+        ("no compaction", three_brokers(), transactional(), 3, 6),
+    ] {
+        let fixture = initial_sync_from_broker_2(fixture, first);
+        lead(&fixture, leader);
+        update_isr(&fixture, &[2, 3]);
+        assert_eq!(continue_from(&fixture, leader, true), end, "{what}");
+    }
 }

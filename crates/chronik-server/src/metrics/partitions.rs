@@ -163,7 +163,7 @@ fn tell_logs(
         node.logs.tail_memory_bytes(),
     )?;
     let stats = node.logs.stats();
-    let counters: [(&str, &str, u64); 14] = [
+    let counters: [(&str, &str, u64); 15] = [
         ("chronik_log_appended_batches", "Batches appended.", stats.appended_batch_count),
         ("chronik_log_appended_bytes", "Bytes appended.", stats.appended_bytes),
         ("chronik_log_append_writes", "Writes that appended them.", stats.append_write_count),
@@ -176,12 +176,23 @@ fn tell_logs(
         ("chronik_log_scrubbed_bytes", "Bytes held against their checksums.", stats.scrubbed_bytes),
         ("chronik_log_damaged_batches", "Batches found damaged on the disk.", stats.damaged_batch_count),
         ("chronik_log_repairs", "Damaged places repaired from another replica.", stats.repaired_batch_count),
+        ("chronik_log_compactions", "Completed passes of the log cleaner.", stats.clean_count),
         ("chronik_log_checkpoints", "Checkpoints written.", stats.checkpoint_count),
         ("chronik_log_disk_full", "Appends refused because the disk was full.", stats.disk_full_count),
     ];
     for (name, help, value) in counters {
         into.counter(name, help, value)?;
     }
+    into.gauge(
+        "kafka_log_logcleanermanager_uncleanable_partitions_count",
+        "Partitions whose last compaction failed.",
+        stats.uncleanable_count,
+    )?;
+    into.gauge(
+        "chronik_log_cleaner_retaining_partitions",
+        "Partitions that keep expired tombstones or transaction markers for another replica.",
+        stats.retaining_count,
+    )?;
     let dirs = node.logs.describe_dirs();
     into.gauges("chronik_log_dir_usable_bytes", "Free bytes of the disk under a log directory.", |sample| {
         dirs.iter().try_for_each(|dir| sample(&[("log_dir", &dir.path.to_string_lossy())], dir.usable_bytes))

@@ -47,6 +47,8 @@ impl Clock for NodeClock {
 /// happens to a process happens to it in the middle of a log.
 const CLEANER_PAUSE_MS: u64 = 200;
 const CLEANER_READS_BYTES: usize = 2 << 10;
+/// Shorter than most outages, so that transaction markers expire while a replica is offline.
+const DELETE_RETENTION_MS: u64 = 300;
 /// How old a record becomes in a compacted log before it is looked at.
 const COMPACTION_LAG_MS: u64 = 700;
 /// How long a node is away until others get its replicas, and is in service until it gets its share, where that is soon.
@@ -285,7 +287,8 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
         backoff_ms: CLEANER_PAUSE_MS,
         ..CleanerOptions::default()
     };
-    let cleaner = Cleaner::new(Arc::clone(&running.logs), cleaner_options).worker();
+    let replicas = Arc::clone(&running.broker.followers);
+    let cleaner = Cleaner::with_replicas(Arc::clone(&running.logs), cleaner_options, replicas).worker();
     let cleans = plan.is_compacted.then_some(Duty::Clean);
     let duties = [
         Duty::Raft,
@@ -342,6 +345,7 @@ fn broker_config(id: NodeId, plan: &Plan) -> BrokerConfig {
         let policy = if plan.admin.deletes_records { "compact,delete" } else { "compact" };
         give("log.cleanup.policy", policy.to_owned());
         give("log.cleaner.min.cleanable.ratio", "0.01".to_owned());
+        give("log.cleaner.delete.retention.ms", DELETE_RETENTION_MS.to_string());
         // The log of the groups has segments of a megabyte at least, which are closed for this.
         give("log.cleaner.max.compaction.lag.ms", COMPACTION_LAG_MS.to_string());
     }
