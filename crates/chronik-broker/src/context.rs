@@ -2,14 +2,19 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use chronik_protocol::api::ApiKey;
 use chronik_protocol::frame::{self, RequestHeader};
 use chronik_protocol::messages::Message;
-use chronik_types::Now;
+use chronik_protocol::produce::ProduceRequest;
+use chronik_protocol::wire::{DecodeError, Reader};
+use chronik_types::{Limit, LimitReached, Now};
 
 use crate::connection::Connection;
 use crate::reply::{Reply, Responder, Response};
+
+/// Processing a Produce request takes about this multiple of its decoded lists of topics and partitions.
+const PRODUCE_COST_FACTOR: usize = 8;
 
 /// What a client's quota counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +44,8 @@ pub(crate) struct RequestContext {
     pub(crate) frame_bytes: usize,
     /// What the row of its API says.
     pub(crate) quota: Quota,
+    /// `max.request.memory.bytes`.
+    memory_limit: Arc<Limit>,
     responder: Responder,
 }
 
@@ -49,9 +56,10 @@ impl RequestContext {
         header: RequestHeader,
         frame_bytes: usize,
         quota: Quota,
+        memory_limit: Arc<Limit>,
         responder: Responder,
     ) -> Self {
-        Self { now, connection, header, frame_bytes, quota, responder }
+        Self { now, connection, header, frame_bytes, quota, memory_limit, responder }
     }
 
     /// The version of the request.
@@ -59,16 +67,73 @@ impl RequestContext {
         self.header.api_version
     }
 
-    /// Reads the body; a malformed one closes the connection, as Kafka does.
+    /// Reads the body; a malformed one closes the connection, as Kafka does. So does one that exceeds the memory limit.
     pub(crate) fn decode<M: Message>(self, body: &Bytes) -> Option<(Self, M)> {
-        let mut reader = chronik_protocol::wire::Reader::new(body);
+        self.decode_or(body, |context, _, reached| context.close_too_large(reached))
+    }
+
+    /// Reads the body. If it exceeds the memory limit, `refuse` gets the parts of it that fit.
+    pub(crate) fn decode_or<M: Message>(
+        self,
+        body: &Bytes,
+        refuse: impl FnOnce(Self, M, LimitReached),
+    ) -> Option<(Self, M)> {
+        let mut reader = Reader::with_cost_limit(body, self.memory_bytes_max());
         match frame::decode_request(&mut reader, &self.header) {
-            Ok(message) => Some((self, message)),
-            Err(error) => {
-                self.close(&error);
-                None
+            Ok(message) if reader.is_cost_exceeded() => {
+                let reached = self.count_too_large();
+                refuse(self, message, reached);
             }
+            Ok(message) => {
+                self.memory_limit.record_peak(reader.cost_bytes() as u64);
+                return Some((self, message));
+            }
+            Err(error) => self.close(&error),
         }
+        None
+    }
+
+    /// The same as [`Self::decode`] for the body of a Produce request, whose records count nothing.
+    pub(crate) fn decode_produce(self, body: BytesMut) -> Option<(Self, ProduceRequest)> {
+        let limit_bytes = self.memory_bytes_max() / PRODUCE_COST_FACTOR;
+        match ProduceRequest::parse_within(body, self.version(), limit_bytes) {
+            Ok(request) => return Some((self, request)),
+            Err(DecodeError::Budget { budget_bytes, .. }) if budget_bytes == limit_bytes => {
+                let reached = self.count_too_large();
+                self.close_too_large(reached);
+            }
+            Err(error) => self.close(&error),
+        }
+        None
+    }
+
+    /// The most memory that processing this request may take, in bytes.
+    pub(crate) fn memory_bytes_max(&self) -> usize {
+        usize::try_from(self.memory_limit.max()).unwrap_or(usize::MAX)
+    }
+
+    /// Closes the connection if a handler needs more than the memory limit for what decoding could not foresee.
+    pub(crate) fn within_memory(self, bytes: usize) -> Option<Self> {
+        if bytes <= self.memory_bytes_max() {
+            return Some(self);
+        }
+        let reached = self.count_too_large();
+        self.close_too_large(reached);
+        None
+    }
+
+    /// Counts and logs that this request exceeds the memory limit.
+    pub(crate) fn count_too_large(&self) -> LimitReached {
+        self.memory_limit.refuse(self.now.monotonic, |reached| {
+            let (api, bytes, peer) = (self.api_key(), self.frame_bytes, self.connection.peer);
+            tracing::warn!("Refused a {api} request of {bytes} bytes from {peer}: {reached}");
+        })
+    }
+
+    /// Closes the connection of a request that exceeds the memory limit.
+    pub(crate) fn close_too_large(self, reached: LimitReached) {
+        let reason = format!("its {} request is too large: {reached}", self.api_key());
+        self.close_because(reason);
     }
 
     /// Answers with a message of the request's version.

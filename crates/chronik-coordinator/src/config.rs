@@ -1,5 +1,7 @@
 //! The settings of the group coordinator, under Kafka's names and with Kafka's defaults.
 
+use crate::limits::GroupLimits;
+
 /// Limits and delays of the group coordinator. Each field names the broker config that it carries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupConfig {
@@ -22,6 +24,8 @@ pub struct GroupConfig {
     /// How long a new member may wait in its first rebalance before it is taken for gone. Kafka fixes it at
     /// five minutes: a client that gave up during a long rebalance must not hold its place for ever.
     pub new_member_join_timeout_ms: u64,
+    /// The limits that all group coordinators of the node share.
+    pub limits: GroupLimits,
 }
 
 impl Default for GroupConfig {
@@ -36,6 +40,7 @@ impl Default for GroupConfig {
             offsets_retention_ms: 10_080 * 60_000,
             offsets_retention_check_interval_ms: 600_000,
             new_member_join_timeout_ms: 300_000,
+            limits: GroupLimits::default(),
         }
     }
 }

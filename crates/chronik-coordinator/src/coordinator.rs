@@ -12,7 +12,7 @@ use crate::config::{GroupConfig, PENDING_WRITES_MAX};
 use crate::env::{Change, Changes, Effects, Env, PendingWrite};
 use crate::group::{Group, State, complete_join, complete_sync_error};
 use crate::member_id::MemberIds;
-use crate::offsets::{OffsetKey, Offsets, Value};
+use crate::offsets::{Offsets, Value};
 use crate::records::{ReplayError, Replayed, read_record};
 use crate::response::Response;
 use crate::runtime::{Coordinator, Phase, Producer, Record, Timers, Waiter, WriteId, Writes, append_error};
@@ -60,9 +60,9 @@ impl Coordinator for GroupCoordinator {
     fn new(config: GroupConfig, seed: u64) -> Self {
         Self {
             phase: Phase::Loading,
-            config,
             groups: BTreeMap::new(),
-            offsets: Offsets::default(),
+            offsets: Offsets::counted_toward(&config.limits.offsets),
+            config,
             timers: Timers::default(),
             writes: Writes::default(),
             member_ids: MemberIds::new(seed),
@@ -98,7 +98,8 @@ impl Coordinator for GroupCoordinator {
                 };
                 self.offsets.replay(&key, offset, value);
             }
-            Replayed::Group(group) => {
+            Replayed::Group(mut group) => {
+                group.update_usage(&self.config.limits);
                 self.groups.insert(Arc::clone(&group.id), *group);
             }
             Replayed::GroupTombstone(id) => {
@@ -189,7 +190,12 @@ impl Coordinator for GroupCoordinator {
             fx.completions.append(&mut pending.held);
         }
         for change in std::mem::take(&mut pending.changes.groups) {
+            let group = Arc::clone(change.group());
             self.roll_back(now, write, change, refusal, &mut fx);
+            self.update_usage(&group);
+        }
+        if let Some(last) = pending.changes.last_part {
+            self.refuse_last_part(now, last, refusal, &mut fx);
         }
         env!(self, now, fx).refuse_held(&mut pending, refusal);
         fx
@@ -252,7 +258,9 @@ impl GroupCoordinator {
             }
         }
         for change in pending.changes.groups {
+            let group = Arc::clone(change.group());
             self.apply(now, id, change, fx);
+            self.update_usage(&group);
         }
         fx.completions.extend(pending.held);
     }
@@ -366,6 +374,14 @@ impl GroupCoordinator {
     pub(crate) fn ensure_group(&mut self, id: &Arc<str>) {
         if !self.groups.contains_key(id) {
             self.groups.insert(Arc::clone(id), Group::new(Arc::clone(id), None));
+            self.update_usage(id);
+        }
+    }
+
+    /// Counts a group toward the limits as it is now.
+    pub(crate) fn update_usage(&mut self, id: &str) {
+        if let Some(group) = self.groups.get_mut(id) {
+            group.update_usage(&self.config.limits);
         }
     }
 
@@ -376,18 +392,6 @@ impl GroupCoordinator {
         }
     }
 
-    /// Stages what `id` carries in the slots of the offsets.
-    pub(crate) fn stage(&mut self, id: WriteId, values: Vec<(OffsetKey, Value)>) {
-        let mut keys = Vec::with_capacity(values.len());
-        for (key, value) in values {
-            self.offsets.stage(&key, id, value);
-            keys.push(key);
-        }
-        if let Some(pending) = self.writes.pending.get_mut(&id) {
-            pending.changes.offsets.extend(keys);
-        }
-    }
-
     // --- time -------------------------------------------------------------------------------------------------
 
     fn fire(&mut self, now: Now, timer: Timer, fx: &mut Effects) {
@@ -395,16 +399,19 @@ impl GroupCoordinator {
             Timer::Session { group, member } => {
                 if let Some(group) = self.groups.get_mut(&group) {
                     group.session_timeout(&mut env!(self, now, *fx), &member);
+                    group.update_usage(&self.config.limits);
                 }
             }
             Timer::Join { group } => {
                 if let Some(group) = self.groups.get_mut(&group) {
                     group.join_timeout(&mut env!(self, now, *fx));
+                    group.update_usage(&self.config.limits);
                 }
             }
             Timer::Sync { group } => {
                 if let Some(group) = self.groups.get_mut(&group) {
                     group.sync_timeout(&mut env!(self, now, *fx));
+                    group.update_usage(&self.config.limits);
                 }
             }
             Timer::EmptyMetadata { group } => {
@@ -478,7 +485,8 @@ pub(crate) fn join_refusal(member_id: &str, error: ErrorCode) -> JoinGroupRespon
     JoinGroupResponse { error_code: error.code(), member_id: member_id.to_owned(), ..Default::default() }
 }
 
-fn refuse_assignment(group: &mut Group, env: &mut Env<'_>, error: ErrorCode) {
+/// Ends a generation without an assignment, and starts the next rebalance.
+pub(crate) fn refuse_assignment(group: &mut Group, env: &mut Env<'_>, error: ErrorCode) {
     group.abandon_assignment(env, error);
     group.prepare_rebalance(env, &format!("{error} when the group's assignment was stored"));
 }

@@ -8,6 +8,7 @@ use chronik_types::ProducerId;
 
 use crate::group::Member;
 use crate::offsets::OffsetKey;
+use crate::runtime::WriteId;
 use crate::timers::Timer;
 use crate::{GroupConfig, GroupCoordinator, Response, runtime};
 
@@ -35,6 +36,8 @@ pub(crate) struct Changes {
     /// Whose transaction ends in this partition, and whether it is committed.
     pub(crate) ends: Option<(ProducerId, bool)>,
     pub(crate) groups: Vec<Change>,
+    /// The write that holds the reply, if this is an earlier part of the same request.
+    pub(crate) last_part: Option<WriteId>,
 }
 
 impl From<Vec<Change>> for Changes {
@@ -58,4 +61,18 @@ pub(crate) enum Change {
     Assigned { group: Arc<str>, generation: i32, assignments: BTreeMap<Arc<str>, Bytes> },
     /// A static member has a new id. `before` is the member under its old id, and `leader` the id of the group's leader then.
     Replaced { group: Arc<str>, generation: i32, new_id: Arc<str>, before: Box<Member>, leader: String },
+}
+
+impl Change {
+    /// The group that it changes.
+    pub(crate) fn group(&self) -> &Arc<str> {
+        match self {
+            Self::Created { group, .. }
+            | Self::Emptied { group }
+            | Self::Departed { group }
+            | Self::Deleted { group }
+            | Self::Assigned { group, .. }
+            | Self::Replaced { group, .. } => group,
+        }
+    }
 }

@@ -9,9 +9,16 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use chronik_types::{Offset, ProducerId, TimestampMs, TopicId};
+use chronik_types::{Limit, Offset, ProducerId, TimestampMs, TopicId, Usage};
 
 use crate::runtime::WriteId;
+
+/// The estimated memory of a slot beside names and metadata, in bytes.
+const SLOT_BYTES: usize = 280;
+/// The same for the maps that hold the slots of one topic of one group.
+const TOPIC_BYTES: u64 = 1_600;
+/// Metadata up to this length may replace shorter metadata whatever the limit, in bytes. Kafka Streams commits about 20.
+const FREE_METADATA_BYTES: usize = 128;
 
 /// An offset that a group has committed for a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +40,13 @@ pub(crate) struct OffsetKey {
     pub(crate) group: Arc<str>,
     pub(crate) topic: Arc<str>,
     pub(crate) partition: i32,
+}
+
+impl OffsetKey {
+    /// What the slot counts without its values, in bytes. Its names are shared in memory, but each record of it repeats them.
+    fn slot_bytes(&self) -> u64 {
+        (SLOT_BYTES + self.group.len() + self.topic.len()) as u64
+    }
 }
 
 /// What a record makes of a slot.
@@ -57,6 +71,12 @@ struct Slot {
 }
 
 impl Slot {
+    /// The memory of the committed metadata and of offsets in open transactions, in bytes.
+    fn value_bytes(&self) -> u64 {
+        let open: usize = self.open.iter().map(|(.., offset)| SLOT_BYTES + offset.metadata.len()).sum();
+        (open + self.committed.as_ref().map_or(0, |offset| offset.metadata.len())) as u64
+    }
+
     fn is_vacant(&self) -> bool {
         self.committed.is_none() && self.is_stable()
     }
@@ -74,9 +94,27 @@ pub(crate) struct Offsets {
     groups: BTreeMap<Arc<str>, BTreeMap<Arc<str>, Partitions>>,
     /// The slots in which a producer's transaction has an offset.
     open: BTreeMap<ProducerId, BTreeSet<OffsetKey>>,
+    /// The memory of all slots, in bytes.
+    usage: Usage,
 }
 
 impl Offsets {
+    /// No slots; those that are added count toward `limit`.
+    pub(crate) fn counted_toward(limit: &Arc<Limit>) -> Self {
+        let mut offsets = Self::default();
+        offsets.usage.attach(limit);
+        offsets
+    }
+
+    /// How much more memory a commit with `metadata` needs, in bytes.
+    pub(crate) fn growth_bytes(&self, key: &OffsetKey, metadata: &str) -> u64 {
+        let Some(slot) = self.slot(&key.group, &key.topic, key.partition) else {
+            return key.slot_bytes() + metadata.len() as u64;
+        };
+        let stored = slot.committed.as_ref().map_or(0, |offset| offset.metadata.len());
+        metadata.len().saturating_sub(stored.max(FREE_METADATA_BYTES)) as u64
+    }
+
     fn slot(&self, group: &str, topic: &str, partition: i32) -> Option<&Slot> {
         self.groups.get(group)?.get(topic)?.get(&partition)
     }
@@ -86,9 +124,29 @@ impl Offsets {
         let exists = self.groups.get(&key.group).is_some_and(|topics| topics.contains_key(&key.topic));
         if !exists {
             self.groups.entry(Arc::clone(&key.group)).or_default().entry(Arc::clone(&key.topic)).or_default();
+            self.usage.change(0, TOPIC_BYTES);
         }
         let topics = self.groups.get_mut(&key.group).expect("the group was put there above");
-        topics.get_mut(&key.topic).expect("the topic was put there above").entry(key.partition).or_default()
+        let partitions = topics.get_mut(&key.topic).expect("the topic was put there above");
+        partitions.entry(key.partition).or_insert_with(|| {
+            self.usage.change(0, key.slot_bytes());
+            Slot::default()
+        })
+    }
+
+    /// Changes the values of a slot, and counts the difference.
+    fn change_values<R>(&mut self, key: &OffsetKey, change: impl FnOnce(&mut Slot) -> R) -> R {
+        let slot = self.slot_mut(key);
+        let before = slot.value_bytes();
+        let result = change(slot);
+        let after = slot.value_bytes();
+        // Empty queues would keep their buffers, which are larger than the slot.
+        if slot.is_stable() {
+            slot.staged.shrink_to_fit();
+            slot.open.shrink_to_fit();
+        }
+        self.usage.change(before, after);
+        result
     }
 
     fn drop_if_vacant(&mut self, key: &OffsetKey) {
@@ -96,9 +154,11 @@ impl Offsets {
         let Some(partitions) = topics.get_mut(&key.topic) else { return };
         if partitions.get(&key.partition).is_some_and(Slot::is_vacant) {
             partitions.remove(&key.partition);
+            self.usage.change(key.slot_bytes(), 0);
         }
         if partitions.is_empty() {
             topics.remove(&key.topic);
+            self.usage.change(TOPIC_BYTES, 0);
         }
         if topics.is_empty() {
             self.groups.remove(&key.group);
@@ -182,20 +242,24 @@ impl Offsets {
     }
 
     fn place(&mut self, key: &OffsetKey, at: Offset, value: Value) {
-        let slot = self.slot_mut(key);
         match value {
             Value::Plain(value) => {
-                // What is deleted does not come back with the end of a transaction.
-                let dropped = if value.is_none() { std::mem::take(&mut slot.open) } else { Vec::new() };
-                slot.committed = value;
-                slot.committed_at = at;
+                let dropped = self.change_values(key, |slot| {
+                    // What is deleted does not come back with the end of a transaction.
+                    let dropped = if value.is_none() { std::mem::take(&mut slot.open) } else { Vec::new() };
+                    slot.committed = value;
+                    slot.committed_at = at;
+                    dropped
+                });
                 for (producer, ..) in dropped {
                     self.forget_open(producer, key);
                 }
             }
             Value::Open(producer, value) => {
-                slot.open.retain(|(other, ..)| *other != producer);
-                slot.open.push((producer, at, value));
+                self.change_values(key, |slot| {
+                    slot.open.retain(|(other, ..)| *other != producer);
+                    slot.open.push((producer, at, value));
+                });
                 self.open.entry(producer).or_default().insert(key.clone());
             }
         }
@@ -214,14 +278,15 @@ impl Offsets {
     pub(crate) fn end_transaction(&mut self, producer: ProducerId, commits: bool) -> BTreeSet<OffsetKey> {
         let keys = self.open.remove(&producer).unwrap_or_default();
         for key in &keys {
-            let slot = self.slot_mut(key);
-            if let Some(index) = slot.open.iter().position(|(other, ..)| *other == producer) {
-                let (_, at, value) = slot.open.swap_remove(index);
-                if commits && (slot.committed.is_none() || slot.committed_at < at) {
-                    slot.committed = Some(value);
-                    slot.committed_at = at;
+            self.change_values(key, |slot| {
+                if let Some(index) = slot.open.iter().position(|(other, ..)| *other == producer) {
+                    let (_, at, value) = slot.open.swap_remove(index);
+                    if commits && (slot.committed.is_none() || slot.committed_at < at) {
+                        slot.committed = Some(value);
+                        slot.committed_at = at;
+                    }
                 }
-            }
+            });
             self.drop_if_vacant(key);
         }
         keys
@@ -231,6 +296,7 @@ impl Offsets {
     pub(crate) fn clear(&mut self) {
         self.groups.clear();
         self.open.clear();
+        self.usage.set(0);
     }
 }
 

@@ -393,6 +393,12 @@ impl<'a> Appending<'a> {
             }
         };
         if let Some(entry) = entry {
+            if check_sequence {
+                let (limits, producers) = (&self.log.dir.shared.producer_limits, &mut self.writer.producers);
+                limits
+                    .admit(self.now.monotonic, &self.log.partition, producers, header.producer_id)
+                    .map_err(AppendError::TooManyProducers)?;
+            }
             let applied = self.writer.producers.apply(header.producer_id, *entry, facts.base_offset, marker);
             self.note_applied(applied);
         }
@@ -474,6 +480,7 @@ impl<'a> Appending<'a> {
     }
 
     fn note_applied(&mut self, applied: Applied) {
+        self.log.dir.shared.producer_limits.count(&mut self.writer.producers);
         self.group.undo.push(applied.undo);
         self.group.ended.extend(applied.ended);
     }

@@ -17,6 +17,7 @@ use crate::error::is_out_of_files;
 use crate::file_cache::FileCache;
 use crate::journal::{Journal, Note, NoteKind};
 use crate::names;
+use crate::producer_state::limits::ProducerLimits;
 use crate::removal::RemovalQueue;
 use crate::stats::{LogCounters, add};
 use crate::tail_ring::MemoryBudget;
@@ -39,6 +40,7 @@ pub(crate) struct Shared {
     pub(crate) active_files: ActiveFiles,
     pub(crate) tail_memory: Arc<MemoryBudget>,
     pub(crate) counters: LogCounters,
+    pub(crate) producer_limits: ProducerLimits,
     pub(crate) waker: OnceLock<Waker>,
     pub(crate) offline_listener: OnceLock<Waker>,
     pub(crate) loss_listener: OnceLock<Waker>,
@@ -59,6 +61,7 @@ impl Shared {
             tail_memory: Arc::new(MemoryBudget::new(options.tail_memory_bytes_max)),
             options,
             counters: LogCounters::default(),
+            producer_limits: ProducerLimits::default(),
             waker: OnceLock::new(),
             offline_listener: OnceLock::new(),
             loss_listener: OnceLock::new(),

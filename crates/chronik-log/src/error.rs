@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use chronik_disk::is_disk_full;
 use chronik_protocol::records::{BatchError, CompressError, RecordFault, RecordFaultKind};
-use chronik_types::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs, TopicId};
+use chronik_types::{
+    ErrorCode, LeaderEpoch, LimitReached, Offset, ProducerEpoch, ProducerId, TimestampMs, TopicId,
+};
 
 /// Why a batch was not appended.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -53,6 +55,9 @@ pub enum AppendError {
         /// The last one that was appended, −1 where there is none.
         last_sequence: i32,
     },
+    /// The producer is new to the partition, and no more producers may be remembered.
+    #[error("cannot accept a new producer id: {0}")]
+    TooManyProducers(LimitReached),
     /// The producer has a newer epoch.
     #[error("producer {producer_id} has epoch {current_epoch} and the batch {epoch}")]
     InvalidProducerEpoch {
@@ -140,6 +145,7 @@ impl AppendError {
             Self::Records(refused) => refused.error_code(),
             Self::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,
             Self::SequenceAhead { .. } => ErrorCode::LeaderNotAvailable,
+            Self::TooManyProducers(reached) => reached.error_code(),
             Self::InvalidProducerEpoch { .. } => ErrorCode::InvalidProducerEpoch,
             Self::InvalidTxnState { .. } => ErrorCode::InvalidTxnState,
             // The transaction has just ended. The coordinator says why when the batch comes again.

@@ -145,6 +145,7 @@ impl Log {
     fn expire_producers(&self, now: Now) {
         let expiration_ms = self.dir.shared.options.producer_id_expiration_ms;
         let mut writer = self.writer.lock();
+        self.dir.shared.producer_limits.count(&mut writer.producers);
         if !writer.producers.is_empty() && writer.producers.expire(now.wall, expiration_ms) > 0 {
             self.dir.mark_changed();
         }

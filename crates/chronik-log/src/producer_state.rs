@@ -13,10 +13,15 @@
 //! | any | none | any sequence is taken |
 //! | same epoch | last sequence `s` | sequence must be `s + 1`, or 0 after 2147483647 |
 
+pub(crate) mod limits;
+
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use chronik_protocol::records::{BatchHeader, ControlType, EndTxnMarker, TimestampType};
-use chronik_types::{CollectTree as _, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
+use chronik_types::{
+    CollectTree as _, LeaderEpoch, Limit, Offset, ProducerEpoch, ProducerId, TimestampMs, Usage,
+};
 
 use crate::AppendError;
 use crate::append::{Admission, AppendOrigin, TransactionNumber};
@@ -314,6 +319,8 @@ pub(crate) struct ProducerState {
     entries: BTreeMap<i64, ProducerEntry>,
     open: OpenTransactions,
     ended: EndedTransactions,
+    /// The number of `entries`.
+    usage: Usage,
 }
 
 impl ProducerState {
@@ -323,6 +330,15 @@ impl ProducerState {
 
     pub(crate) fn len(&self) -> usize {
         self.entries.len()
+    }
+
+    pub(crate) fn contains(&self, producer_id: ProducerId) -> bool {
+        self.entries.contains_key(&producer_id.get())
+    }
+
+    /// Counts the producers toward `limit` for as long as this state exists.
+    pub(crate) fn count_toward(&mut self, limit: &Arc<Limit>) {
+        self.usage.attach(limit);
     }
 
     pub(crate) fn clear(&mut self) {
@@ -335,7 +351,9 @@ impl ProducerState {
         for (&producer_id, entry) in &entries {
             open.change(producer_id, None, entry.current_txn_first_offset);
         }
-        Self { entries, open, ended: EndedTransactions::default() }
+        let mut usage = Usage::default();
+        usage.set(entries.len() as u64);
+        Self { entries, open, ended: EndedTransactions::default(), usage }
     }
 
     /// Replaces what is known of a producer, and gives what was known before.
@@ -347,6 +365,7 @@ impl ProducerState {
             None => self.entries.remove(&producer_id),
         };
         self.open.change(producer_id, previous.as_ref().and_then(first_offset), after);
+        self.usage.set(self.entries.len() as u64);
         previous
     }
 
@@ -595,6 +614,7 @@ impl ProducerState {
     pub(crate) fn expire(&mut self, now: TimestampMs, expiration_ms: u64) -> usize {
         let before = self.entries.len();
         self.entries.retain(|_, entry| !entry.is_expired(now, expiration_ms));
+        self.usage.set(self.entries.len() as u64);
         before - self.entries.len()
     }
 

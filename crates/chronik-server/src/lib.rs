@@ -4,6 +4,7 @@
 //! clocks and ends in good order. What a request means is decided below it.
 
 mod allocator;
+mod client_limits;
 pub mod clock;
 pub mod config;
 pub mod events;

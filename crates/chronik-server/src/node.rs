@@ -22,6 +22,7 @@ use chronik_raft::{NoPeers, RaftConfig, Transport};
 use chronik_types::{DiskId, MonotonicMs, Now};
 use tokio::time::sleep;
 
+use crate::client_limits::ClientLimits;
 use crate::clock::Clock;
 use crate::config::ExternalListeners;
 use crate::health::{Health, Step};
@@ -263,9 +264,11 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
     workers.extend(cleaners);
 
     let at_start = config.limits(open_files_max);
+    let client_limits = ClientLimits::new(&config, broker.limits());
     let listening = move |limits: Arc<LiveLimits>| {
         broker.set_values_listener(Box::new(move |values| {
             limits.follow(&at_start, values);
+            client_limits.follow(values);
             if cleaner.update_options(cleaner_options_in_force(&cleaners_at_start, values)) {
                 cleaner_wakers.iter().for_each(Waker::wake);
             }

@@ -7,6 +7,7 @@
 mod collect;
 mod error_code;
 mod ids;
+mod limit;
 mod time;
 mod topic;
 
@@ -16,5 +17,6 @@ pub use ids::{
     BrokerEpoch, LeaderEpoch, LogIndex, NodeId, Offset, PartitionEpoch, PartitionIndex, ProducerEpoch,
     ProducerId, Term,
 };
+pub use limit::{Limit, LimitKind, LimitReached, Usage};
 pub use time::{MonotonicMs, Now, TimestampMs};
 pub use topic::{DiskId, TOPIC_NAME_BYTES_MAX, TopicId, TopicNameError, TopicPartition, validate_topic_name};

@@ -36,10 +36,9 @@ struct Detail {
 /// How much of a name that makes no sense is repeated to the client.
 const NAME_SHOWN_CHARS_MAX: usize = 249;
 
-/// The most configs in one answer; what lies beyond is refused. Each takes some two hundred bytes, and as much again with
-/// synonyms and with documentation: all that there is to say of the topics of a large cluster, 15,000 with 32 configs, is 1.4
-/// million.
-const CONFIGS_PER_ANSWER_MAX: usize = 2_000_000;
+/// What a config in a response counts toward `max.request.memory.bytes`, in bytes. Its synonyms and its documentation each count as
+/// much again. The default limit allows 10,000 topics with all three.
+const CONFIG_COST_BYTES: usize = 128;
 
 /// The row of this API.
 pub(super) struct DescribeConfigs;
@@ -69,6 +68,8 @@ impl Api for DescribeConfigs {
         // A resource that is named again would only be described again; answers must not grow with repetition.
         let mut seen = BTreeSet::new();
         let mut described_cost = 0_usize;
+        let cost_max = context.memory_bytes_max() / CONFIG_COST_BYTES;
+        let mut limit_reached = None;
         let rights = broker.guard.rights(&context);
         let results = request
             .resources
@@ -77,10 +78,13 @@ impl Api for DescribeConfigs {
             .map(|resource| {
                 let described = match &unknown {
                     Some(refusal) => Err(refusal.clone()),
-                    None if CONFIGS_PER_ANSWER_MAX <= described_cost => Err(Refusal::new(
-                        ErrorCode::InvalidRequest,
-                        "One request asks for too many configs; ask for fewer resources at once.".to_owned(),
-                    )),
+                    None if cost_max <= described_cost => {
+                        let reached = *limit_reached.get_or_insert_with(|| context.count_too_large());
+                        Err(Refusal::new(
+                            reached.error_code(),
+                            format!("The request asks for too many configs: {reached}."),
+                        ))
+                    }
                     None => check_rights(
                         &rights,
                         Operation::DescribeConfigs,

@@ -1,6 +1,6 @@
 //! `DescribeProducers` (key 61, version 0): who has written to a partition with a producer id (KIP-664).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use chronik_controller::Refusal;
@@ -29,13 +29,14 @@ impl Api for DescribeProducers {
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: DescribeProducersRequest) {
         let rights = broker.guard.rights(&context);
+        // A partition is described once, however often it or its topic is named: each description may be long.
+        let mut described_by_topic: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
         let topics = request
             .topics
             .into_iter()
             .map(|topic| {
                 let topic_error = topic_error(broker, &rights, &topic.name);
-                // A partition is described once, however often it is named: each description may be long.
-                let mut described = BTreeSet::new();
+                let described = described_by_topic.entry(topic.name.clone()).or_default();
                 let partitions = topic
                     .partition_indexes
                     .iter()

@@ -1,5 +1,6 @@
 //! `DescribeTransactions` (key 65, version 0): the state of transactional ids (KIP-664).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chronik_protocol::messages::describe_transactions_response::TransactionState;
@@ -37,7 +38,10 @@ impl Api for DescribeTransactions {
             state.topics.retain(|topic| rights.shows(Operation::Describe, Secured::topic(&topic.topic)));
             state
         };
-        let transaction_states = request.transactional_ids.iter().map(describe).collect();
+        // An id is described once, however often it is named: a transaction may have many partitions.
+        let mut named = BTreeSet::new();
+        let transaction_states =
+            request.transactional_ids.iter().filter(|id| named.insert(*id)).map(describe).collect();
         context.reply(&DescribeTransactionsResponse { transaction_states, ..Default::default() });
     }
 }

@@ -46,6 +46,7 @@ mod init_producer_id;
 mod join_group;
 mod leader_hints;
 mod leave_group;
+mod limits;
 mod list_config_resources;
 mod list_groups;
 mod list_offsets;
@@ -229,8 +230,9 @@ pub(crate) fn dispatch(
     }
     // The body is the frame's only owner, so that Produce can stamp batches where they lie.
     frame.advance(header_bytes);
+    let (connection, memory_limit) = (Arc::clone(connection), Arc::clone(&broker.quotas.request_memory));
     let context =
-        RequestContext::new(now, Arc::clone(connection), header, frame_bytes, row.offer.quota, responder);
+        RequestContext::new(now, connection, header, frame_bytes, row.offer.quota, memory_limit, responder);
     broker.quotas.charge_request(&context, frame.len());
     (row.run)(broker, context, frame);
 }

@@ -7,7 +7,7 @@ use chronik_protocol::messages::offset_commit_response::{
 };
 use chronik_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
 use chronik_security::Resource as Secured;
-use chronik_types::ErrorCode;
+use chronik_types::{ErrorCode, TOPIC_NAME_BYTES_MAX};
 
 use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
@@ -26,6 +26,10 @@ impl Api for OffsetCommit {
     const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Read, resource: Resource::Group });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: OffsetCommitRequest) {
+        let topics = request.topics.iter().map(|topic| (topic.name.as_str(), topic.partitions.len()));
+        let Some(context) = context.within_memory(record_key_bytes(&request.group_id, topics)) else {
+            return;
+        };
         let rights = broker.guard.rights(&context);
         if !rights.may(Operation::Read, Secured::group(&request.group_id)) {
             context.reply(&refused(&request, ErrorCode::GroupAuthorizationFailed));
@@ -38,6 +42,17 @@ impl Api for OffsetCommit {
             coordinator.offset_commit(now, asked, &request, &topics)
         });
     }
+}
+
+/// The memory for the keys of a commit's records, each of which repeats the group id and the topic name. `topics` gives the name,
+/// which is empty if the topic is named by id, and the number of partitions.
+pub(super) fn record_key_bytes<'a>(group_id: &str, topics: impl Iterator<Item = (&'a str, usize)>) -> usize {
+    let topic_bytes = |(name, partition_count): (&str, usize)| {
+        let name_bytes = if name.is_empty() { TOPIC_NAME_BYTES_MAX } else { name.len() };
+        // The record, its batch, and the copy that is validated.
+        partition_count.saturating_mul(3 * (group_id.len() + name_bytes))
+    };
+    topics.map(topic_bytes).fold(0, usize::saturating_add)
 }
 
 fn refused(request: &OffsetCommitRequest, error: ErrorCode) -> OffsetCommitResponse {

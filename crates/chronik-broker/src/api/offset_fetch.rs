@@ -14,6 +14,9 @@ use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::groups::AllowedTopics;
 
+/// The first version with an error code for a whole group.
+const GROUP_ERROR_FROM: i16 = 2;
+
 /// The row of this API.
 pub(super) struct OffsetFetch;
 
@@ -24,10 +27,19 @@ impl Api for OffsetFetch {
     const VERSIONS: (i16, i16) = (1, 10);
     const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Describe, resource: Resource::Group });
 
+    fn too_large(request: OffsetFetchRequest, version: i16, error: ErrorCode) -> Option<OffsetFetchResponse> {
+        let groups = offset_fetch_groups(request, version);
+        (GROUP_ERROR_FROM <= version && !groups.is_empty()).then(|| {
+            let refused = groups.iter().map(|group| refuse_offset_fetch(group, version, error));
+            offset_fetch_response(refused.collect(), version)
+        })
+    }
+
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: OffsetFetchRequest) {
         let version = context.version();
+        let require_stable = request.require_stable;
         let mut named = BTreeSet::new();
-        let groups = offset_fetch_groups(&request, version)
+        let groups = offset_fetch_groups(request, version)
             .iter()
             // A group that is named again is answered once: names cost a client little, and offsets a lot.
             .filter(|group| named.insert(group.group_id.clone()))
@@ -44,7 +56,7 @@ impl Api for OffsetFetch {
                 };
                 let shard = broker.groups.shard_of(context.now, &group.group_id);
                 shard.read(context.now, |coordinator| {
-                    coordinator.offset_fetch(version, group, request.require_stable, &topics)
+                    coordinator.offset_fetch(version, group, require_stable, &topics)
                 })
             })
             .collect();

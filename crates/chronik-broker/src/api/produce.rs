@@ -19,7 +19,7 @@ use chronik_log::{AppendError, AppendOrigin, Appended, RefusedRecords, UNKNOWN_O
 use chronik_metadata::MetadataImage;
 use chronik_protocol::messages;
 use chronik_protocol::produce::{
-    NodeEndpoint, ProducePartition, ProducePartitionResponse, ProduceRequest, ProduceResponse, ProduceTopic,
+    NodeEndpoint, ProducePartition, ProducePartitionResponse, ProduceResponse, ProduceTopic,
     ProduceTopicResponse, RecordError, TOPIC_ID_VERSION, TopicRef,
 };
 use chronik_protocol::records::{BatchHeader, parse_client_batch};
@@ -89,13 +89,7 @@ impl Api for Produce {
         // Nobody else holds the frame by now, so this costs nothing; a copy is the fallback of the type, not of the path.
         let body = body.try_into_mut().unwrap_or_else(|shared| BytesMut::from(shared.as_ref()));
         let version = context.version();
-        let request = match ProduceRequest::parse(body, version) {
-            Ok(request) => request,
-            Err(error) => {
-                context.close(&error);
-                return;
-            }
-        };
+        let Some((context, request)) = context.decode_produce(body) else { return };
         let image = broker.cluster.metadata.image();
         let timeout_ms = u64::try_from(request.timeout_ms).unwrap_or(0);
         let acks = request.acks;

@@ -7,7 +7,7 @@ use chronik_protocol::api::ApiKey;
 use chronik_protocol::messages::Message;
 pub use chronik_security::Operation;
 use chronik_security::ResourceType;
-use chronik_types::ErrorCode;
+use chronik_types::{ErrorCode, LimitReached};
 
 use crate::broker::Broker;
 pub use crate::context::Quota;
@@ -43,6 +43,12 @@ pub(super) trait Api {
         None
     }
 
+    /// The response to a request that exceeds `max.request.memory.bytes`; without one the connection is closed. The lists that did not
+    /// fit are empty in `request`.
+    fn too_large(_request: Self::Request, _version: i16, _error: ErrorCode) -> Option<Self::Response> {
+        None
+    }
+
     /// Runs a request to its answer, or parks it.
     fn handle(_broker: &Arc<Broker>, context: RequestContext, _request: Self::Request) {
         context.close_because(format!("{} has no handler", Self::Request::NAME));
@@ -50,7 +56,15 @@ pub(super) trait Api {
 
     /// The same for a body that is not read yet. What reads it in its own way does that here.
     fn run(broker: &Arc<Broker>, context: RequestContext, body: Bytes) {
-        if let Some((context, request)) = context.decode(&body) {
+        let refuse = |context: RequestContext, request, reached: LimitReached| match Self::too_large(
+            request,
+            context.version(),
+            reached.error_code(),
+        ) {
+            Some(response) => context.reply(&response),
+            None => context.close_too_large(reached),
+        };
+        if let Some((context, request)) = context.decode_or(&body, refuse) {
             // The message owns what it needs; the frame's memory goes back now.
             drop(body);
             if let Some(Needs { operation, resource: Resource::Cluster }) = Self::NEEDS

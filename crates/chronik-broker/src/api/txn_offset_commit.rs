@@ -12,6 +12,7 @@ use chronik_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse
 use chronik_security::Resource as Secured;
 use chronik_types::{ErrorCode, Now, ProducerEpoch, ProducerId};
 
+use crate::api::offset_commit::record_key_bytes;
 use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
@@ -29,6 +30,10 @@ impl Api for TxnOffsetCommit {
     const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Read, resource: Resource::Group });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: TxnOffsetCommitRequest) {
+        let topics = request.topics.iter().map(|topic| (topic.name.as_str(), topic.partitions.len()));
+        let Some(context) = context.within_memory(record_key_bytes(&request.group_id, topics)) else {
+            return;
+        };
         let rights = broker.guard.rights(&context);
         let refusal = if !rights.may(Operation::Write, Secured::transactional_id(&request.transactional_id)) {
             Some(ErrorCode::TransactionalIdAuthorizationFailed)

@@ -18,7 +18,7 @@ use chronik_security::{
     BURST_MS, CONNECTION_RATE, MUTATION_BURST_MS, Principal, QuotaEntity, QuotaKind, QuotaMeter, QuotaName,
     entities_of,
 };
-use chronik_types::{LogIndex, MonotonicMs};
+use chronik_types::{Limit, LimitKind, LogIndex, MonotonicMs};
 use parking_lot::Mutex;
 
 use crate::cluster::Cluster;
@@ -45,6 +45,8 @@ pub(crate) struct Quotas {
     /// Whether anybody has one. Where nobody has, nothing else is looked at.
     are_set: AtomicBool,
     meters: Mutex<BTreeMap<MeterKey, Arc<QuotaMeter>>>,
+    /// `max.request.memory.bytes`, which applies to every client.
+    pub(crate) request_memory: Arc<Limit>,
     muted: Arc<MutedConnections>,
     /// The last change of quotas that meters and muted connections have followed.
     changed_at: Mutex<LogIndex>,
@@ -58,6 +60,7 @@ impl Quotas {
             cluster: Arc::clone(cluster),
             are_set: AtomicBool::new(false),
             meters: Mutex::default(),
+            request_memory: Limit::new(LimitKind::RequestMemory),
             muted: Arc::default(),
             changed_at: Mutex::new(image.client_quotas_changed_at()),
         };

@@ -23,6 +23,7 @@ mod group_meetings;
 mod group_shards;
 mod groups;
 pub(crate) mod leadership;
+mod limits;
 mod log_dirs;
 mod login;
 mod lost_brokers;

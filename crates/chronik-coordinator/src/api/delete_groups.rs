@@ -9,12 +9,11 @@ use chronik_protocol::messages::delete_groups_response::DeletableGroupResult;
 use chronik_types::{ErrorCode, Now};
 
 use crate::coordinator::{GroupCoordinator, env};
-use crate::env::{Change, Effects};
+use crate::env::Effects;
 use crate::group::State;
 use crate::offsets::{OffsetKey, Value};
-use crate::records::{group_tombstone, offset_tombstone};
 use crate::response::Response;
-use crate::runtime::{RequestContext, WriteId};
+use crate::runtime::{BATCH_BYTES_MAX, RequestContext, WriteId};
 
 impl GroupCoordinator {
     /// Handles this shard's share of a `DeleteGroups`.
@@ -37,7 +36,7 @@ impl GroupCoordinator {
         if !deleted.is_empty() {
             tracing::info!(groups = ?deleted, offsets = offsets.len(), "deleting groups");
         }
-        let write = self.write_tombstones(now, offsets, deleted, &mut fx);
+        let write = self.write_tombstones(now, offsets, deleted, BATCH_BYTES_MAX, &mut fx);
         env!(self, now, fx).reply_after(write, context.waiter(), Response::DeleteGroups(results));
         fx
     }
@@ -60,29 +59,23 @@ impl GroupCoordinator {
             .collect()
     }
 
-    /// Sends tombstones of offsets and then of groups to the log, as one batch. Nothing changes until they are
+    /// Sends tombstones of offsets and then of groups to the log. Nothing changes until they are
     /// committed; a group that is used again before lives on.
     pub(crate) fn write_tombstones(
         &mut self,
         now: Now,
         offsets: Vec<OffsetKey>,
         groups: Vec<Arc<str>>,
+        batch_bytes_max: usize,
         fx: &mut Effects,
     ) -> Option<WriteId> {
-        let mut records: Vec<_> = offsets.iter().map(offset_tombstone).collect();
-        records.extend(groups.iter().map(|id| group_tombstone(id)));
-        if records.is_empty() {
-            return None;
-        }
-        let changes: Vec<Change> =
-            groups.iter().map(|id| Change::Deleted { group: Arc::clone(id) }).collect();
-        let write = env!(self, now, *fx).write(records, changes);
-        for id in groups {
-            if let Some(group) = self.groups.get_mut(&id) {
-                group.tombstone_write = Some(write);
-            }
-        }
-        self.stage(write, offsets.into_iter().map(|key| (key, Value::Plain(None))).collect());
-        Some(write)
+        self.write_offsets(
+            now,
+            None,
+            offsets.into_iter().map(|key| (key, Value::Plain(None))),
+            groups,
+            batch_bytes_max,
+            fx,
+        )
     }
 }

@@ -15,7 +15,9 @@ use chronik_types::{ErrorCode, Now};
 use crate::config::{PENDING_MEMBERS_MAX, REASON_CHARS_MAX};
 use crate::coordinator::{GroupCoordinator, env, join_refusal};
 use crate::env::{Change, Effects, Env};
-use crate::group::{Group, Member, Protocol, State, complete_join, join_answer};
+use crate::group::{
+    Group, Member, Protocol, State, complete_join, join_answer, member_bytes, protocols_bytes,
+};
 use crate::member_id::MemberIds;
 use crate::records::{group_metadata_record, new_group_record};
 use crate::runtime::RequestContext;
@@ -39,6 +41,10 @@ impl GroupCoordinator {
             complete_join(&mut fx, context.waiter(), refusal);
             return fx;
         }
+        if is_new && let Err(error) = self.config.limits.admit_group(now.monotonic, &id) {
+            complete_join(&mut fx, context.waiter(), join_refusal("", error));
+            return fx;
+        }
         let mut env = env!(self, now, fx);
         let group =
             self.groups.entry(Arc::clone(&id)).or_insert_with(|| Group::new(Arc::clone(&id), Some(now.wall)));
@@ -51,6 +57,7 @@ impl GroupCoordinator {
             // Nobody got in, so there is no group.
             self.groups.remove(&id);
         }
+        self.update_usage(&id);
         fx
     }
 
@@ -101,12 +108,33 @@ impl Join<'_> {
             self.refuse(env, "", ErrorCode::GroupMaxSizeReached);
         } else if !group.supports(&self.request.protocol_type, &self.protocols) {
             self.refuse(env, member_id, ErrorCode::InconsistentGroupProtocol);
+        } else if let Err(error) =
+            env.config.limits.admit_members(env.now.monotonic, &group.id, self.growth_bytes(group))
+        {
+            self.refuse(env, member_id, error);
         } else if member_id.is_empty() {
             self.join_unknown(group, env, ids);
         } else if group.is_pending(member_id) {
             self.join_pending(group, env);
         } else {
             self.join_known(group, env);
+        }
+    }
+
+    /// How much more memory the group's members take after this request, in bytes.
+    fn growth_bytes(&self, group: &Group) -> u64 {
+        let instance_id = self.request.group_instance_id.as_deref();
+        let static_id = instance_id.and_then(|id| group.static_member_id(id));
+        let member_id = static_id.map_or(self.request.member_id.as_str(), |id| id);
+        let bytes = protocols_bytes(&self.protocols);
+        match group.member(member_id) {
+            Some(member) => bytes.saturating_sub(protocols_bytes(&member.protocols)),
+            None if member_id.is_empty() => {
+                bytes + member_bytes(instance_id.unwrap_or(&self.context.client_id))
+            }
+            None if group.is_pending(member_id) => bytes,
+            // It is refused with `UNKNOWN_MEMBER_ID`.
+            None => 0,
         }
     }
 

@@ -46,6 +46,7 @@ impl GroupCoordinator {
         };
         let response = Response::LeaveGroup(in_form(context.api_version, members));
         env.reply_after(write, context.waiter(), response);
+        self.update_usage(&request.group_id);
         fx
     }
 

@@ -16,12 +16,12 @@ use chronik_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
 use chronik_types::{ErrorCode, Now, TimestampMs, TopicId};
 
 use crate::coordinator::{GroupCoordinator, env};
-use crate::env::{Changes, Effects, Env};
+use crate::env::{Effects, Env};
 use crate::group::{Group, State};
-use crate::offsets::{CommittedOffset, OffsetKey, Value};
-use crate::records::offset_record;
+use crate::limits::GroupLimits;
+use crate::offsets::{CommittedOffset, OffsetKey, Offsets, Value};
 use crate::response::Response;
-use crate::runtime::{Batch, Producer, RequestContext, WriteId};
+use crate::runtime::{BATCH_BYTES_MAX, Producer, RequestContext, WriteId};
 use crate::topics::Topics;
 
 /// The first version that names topics by id.
@@ -40,11 +40,22 @@ impl GroupCoordinator {
     ) -> Effects {
         let mut fx = Effects::default();
         let group = self.groups.get(request.group_id.as_str());
-        let checked = self.check_writing().and_then(|()| check_commit(group, context, request));
+        let checked = self
+            .check_writing()
+            .and_then(|()| {
+                self.admit_simple_group(now, &request.group_id, request.generation_id_or_member_epoch)
+            })
+            .and_then(|()| check_commit(group, context, request));
         let by_id = context.api_version >= TOPIC_ID_VERSION;
         let (response, write) = self.commit_offsets(now, request, checked, None, by_id, topics, &mut fx);
         env!(self, now, fx).reply_after(write, context.waiter(), Response::OffsetCommit(response));
         fx
+    }
+
+    /// Checks the limits if a commit would create its group.
+    pub(super) fn admit_simple_group(&self, now: Now, id: &str, generation: i32) -> Result<(), ErrorCode> {
+        let is_new = generation < 0 && !self.groups.contains_key(id) && !self.offsets.has_any(id);
+        if is_new { self.config.limits.admit_group(now.monotonic, id) } else { Ok(()) }
     }
 
     /// Writes offsets that are allowed to their group, and has them wait for the end of a transaction if they belong to one.
@@ -66,7 +77,7 @@ impl GroupCoordinator {
         {
             refresh_committer(group, &mut env, request);
         }
-        let commit = Commit {
+        let mut commit = Commit {
             group: self
                 .groups
                 .get_key_value(request.group_id.as_str())
@@ -76,6 +87,9 @@ impl GroupCoordinator {
             metadata_max: env.config.offset_metadata_bytes_max,
             by_id,
             topics,
+            offsets: &self.offsets,
+            limits: &self.config.limits,
+            growth_bytes: 0,
         };
         let answer = |topic| match (commit.name_of(topic), checked) {
             (Err(error), _) | (_, Err(error)) => refuse_topic(topic, error),
@@ -85,19 +99,12 @@ impl GroupCoordinator {
             topics: request.topics.iter().map(answer).collect(),
             ..Default::default()
         };
-        let write = if staged.is_empty() {
-            None
-        } else {
-            let records = staged.iter().map(|(key, value)| offset_record(key, value)).collect();
-            Some(env.write(Batch::Records { producer, records }, Changes::default()))
+        let value = |value| match producer {
+            Some(producer) => Value::Open(producer.id, value),
+            None => Value::Plain(Some(value)),
         };
-        if let Some(write) = write {
-            let value = |value| match producer {
-                Some(producer) => Value::Open(producer.id, value),
-                None => Value::Plain(Some(value)),
-            };
-            self.stage(write, staged.into_iter().map(|(key, committed)| (key, value(committed))).collect());
-        }
+        let offsets = staged.into_iter().map(|(key, committed)| (key, value(committed)));
+        let write = self.write_offsets(now, producer, offsets, Vec::new(), BATCH_BYTES_MAX, fx);
         (response, write)
     }
 }
@@ -171,6 +178,10 @@ struct Commit<'a> {
     metadata_max: usize,
     by_id: bool,
     topics: &'a dyn Topics,
+    offsets: &'a Offsets,
+    limits: &'a GroupLimits,
+    /// The additional memory of the offsets that have been accepted so far.
+    growth_bytes: u64,
 }
 
 impl Commit<'_> {
@@ -185,7 +196,7 @@ impl Commit<'_> {
     }
 
     fn topic(
-        &self,
+        &mut self,
         name: &Arc<str>,
         topic: &OffsetCommitRequestTopic,
         staged: &mut Vec<(OffsetKey, CommittedOffset)>,
@@ -197,8 +208,14 @@ impl Commit<'_> {
             } else if self.is_too_long(partition.committed_metadata.as_deref()) {
                 ErrorCode::OffsetMetadataTooLarge
             } else {
-                staged.push(self.offset(name, topic, partition));
-                ErrorCode::None
+                let (key, committed) = self.offset(name, topic, partition);
+                match self.admit(&key, &committed) {
+                    Ok(()) => {
+                        staged.push((key, committed));
+                        ErrorCode::None
+                    }
+                    Err(error) => error,
+                }
             };
             OffsetCommitResponsePartition {
                 partition_index: partition.partition_index,
@@ -210,6 +227,16 @@ impl Commit<'_> {
             topic_id: topic.topic_id,
             name: topic.name.clone(),
         }
+    }
+
+    /// Checks the limit on offsets. An offset that needs no more memory than the one it replaces is always accepted.
+    fn admit(&mut self, key: &OffsetKey, committed: &CommittedOffset) -> Result<(), ErrorCode> {
+        let bytes = self.offsets.growth_bytes(key, &committed.metadata);
+        if bytes != 0 {
+            self.limits.admit_offsets(self.now.monotonic, &self.group, self.growth_bytes + bytes)?;
+            self.growth_bytes += bytes;
+        }
+        Ok(())
     }
 
     fn is_too_long(&self, metadata: Option<&str>) -> bool {

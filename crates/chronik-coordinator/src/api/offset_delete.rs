@@ -1,5 +1,7 @@
 //! `OffsetDelete` (47), version 0 (KIP-496): deletes committed offsets of topics that the group does not consume.
 
+use std::collections::BTreeSet;
+
 use chronik_protocol::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
@@ -14,7 +16,7 @@ use crate::env::Effects;
 use crate::group::{Group, State};
 use crate::offsets::OffsetKey;
 use crate::response::Response;
-use crate::runtime::RequestContext;
+use crate::runtime::{BATCH_BYTES_MAX, RequestContext};
 use crate::topics::Topics;
 
 impl GroupCoordinator {
@@ -35,7 +37,8 @@ impl GroupCoordinator {
                 return fx;
             }
         };
-        let mut deleted: Vec<OffsetKey> = Vec::new();
+        // A set, so that a partition that is named many times gets one tombstone.
+        let mut deleted: BTreeSet<OffsetKey> = BTreeSet::new();
         let mut answer = |topic: &OffsetDeleteRequestTopic| {
             let is_allowed = topics.is_allowed(&topic.name);
             let partition_count = topics.partition_count(&topic.name);
@@ -51,7 +54,7 @@ impl GroupCoordinator {
                 } else {
                     if self.offsets.is_known(&group.id, &topic.name, index) {
                         let topic = topic.name.as_str().into();
-                        deleted.push(OffsetKey { group: group.id.clone(), topic, partition: index });
+                        deleted.insert(OffsetKey { group: group.id.clone(), topic, partition: index });
                     }
                     ErrorCode::None
                 };
@@ -64,7 +67,8 @@ impl GroupCoordinator {
         };
         let topics = request.topics.iter().map(&mut answer).collect();
         let response = OffsetDeleteResponse { topics, ..Default::default() };
-        let write = self.write_tombstones(now, deleted, Vec::new(), &mut fx);
+        let write =
+            self.write_tombstones(now, deleted.into_iter().collect(), Vec::new(), BATCH_BYTES_MAX, &mut fx);
         env!(self, now, fx).reply_after(write, context.waiter(), Response::OffsetDelete(response));
         fx
     }

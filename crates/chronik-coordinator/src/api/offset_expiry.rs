@@ -19,11 +19,8 @@ use crate::coordinator::GroupCoordinator;
 use crate::env::Effects;
 use crate::group::{Group, State};
 use crate::offsets::{CommittedOffset, OffsetKey};
+use crate::runtime::EXPIRY_BATCH_BYTES_MAX;
 use crate::timers::Timer;
-
-/// Tombstones that go into one batch, so that a sweep over a large shard makes no batch above the size that the
-/// log takes (about 100 bytes each, 1 MiB).
-const TOMBSTONES_PER_WRITE_MAX: usize = 2_000;
 
 impl GroupCoordinator {
     pub(crate) fn schedule_expiry(&mut self, now: Now) {
@@ -59,7 +56,7 @@ impl GroupCoordinator {
                 groups.push(Arc::clone(&group.id));
             }
         }
-        self.write_in_batches(now, &offsets, &groups, fx);
+        self.write_tombstones(now, offsets, groups, EXPIRY_BATCH_BYTES_MAX, fx);
     }
 
     /// Writes tombstones for the offsets of deleted topics, which mean nothing any more.
@@ -68,17 +65,7 @@ impl GroupCoordinator {
         if !offsets.is_empty() {
             tracing::info!(topics = ?names, offsets = offsets.len(), "deleting offsets of deleted topics");
         }
-        self.write_in_batches(now, &offsets, &[], fx);
-    }
-
-    /// Offsets first, so that a group never goes before what it has committed.
-    fn write_in_batches(&mut self, now: Now, offsets: &[OffsetKey], groups: &[Arc<str>], fx: &mut Effects) {
-        for batch in offsets.chunks(TOMBSTONES_PER_WRITE_MAX) {
-            self.write_tombstones(now, batch.to_vec(), Vec::new(), fx);
-        }
-        for batch in groups.chunks(TOMBSTONES_PER_WRITE_MAX) {
-            self.write_tombstones(now, Vec::new(), batch.to_vec(), fx);
-        }
+        self.write_tombstones(now, offsets, Vec::new(), EXPIRY_BATCH_BYTES_MAX, fx);
     }
 }
 

@@ -4,9 +4,12 @@
 //! with [`offset_fetch_groups`], asks each group's shard, and puts the answer together with
 //! [`offset_fetch_response`].
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use chronik_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use chronik_protocol::messages::offset_fetch_request::{
+    OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
+};
 use chronik_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
@@ -26,21 +29,19 @@ const TOPIC_ID_VERSION: i16 = 10;
 const GROUP_ERROR_VERSION: i16 = 2;
 
 /// The groups that a request asks for, in the form of its latest version.
-pub fn offset_fetch_groups(request: &OffsetFetchRequest, api_version: i16) -> Vec<OffsetFetchRequestGroup> {
+pub fn offset_fetch_groups(request: OffsetFetchRequest, api_version: i16) -> Vec<OffsetFetchRequestGroup> {
     if api_version >= BATCH_VERSION {
-        return request.groups.clone();
+        return request.groups;
     }
-    let topics = request.topics.as_ref().map(|topics| {
-        let topic = |topic: &chronik_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic| {
-            OffsetFetchRequestTopics {
-                name: topic.name.clone(),
-                partition_indexes: topic.partition_indexes.clone(),
-                ..Default::default()
-            }
+    let topics = request.topics.map(|topics| {
+        let topic = |topic: OffsetFetchRequestTopic| OffsetFetchRequestTopics {
+            name: topic.name,
+            partition_indexes: topic.partition_indexes,
+            ..Default::default()
         };
-        topics.iter().map(topic).collect()
+        topics.into_iter().map(topic).collect()
     });
-    vec![OffsetFetchRequestGroup { group_id: request.group_id.clone(), topics, ..Default::default() }]
+    vec![OffsetFetchRequestGroup { group_id: request.group_id, topics, ..Default::default() }]
 }
 
 /// The answer of `groups` in the form of a version. Below version 8 there is one group.
@@ -84,7 +85,17 @@ impl GroupCoordinator {
         let by_id = api_version >= TOPIC_ID_VERSION;
         let topics = match &request.topics {
             Some(asked) => {
-                let topic = |topic| self.fetch_topic(&request.group_id, topic, by_id, require_stable, topics);
+                let mut with_metadata = BTreeSet::new();
+                let topic = |topic| {
+                    self.fetch_topic(
+                        &request.group_id,
+                        topic,
+                        by_id,
+                        require_stable,
+                        topics,
+                        &mut with_metadata,
+                    )
+                };
                 asked.iter().map(topic).collect()
             }
             None => self.fetch_all(&request.group_id, by_id, require_stable, topics),
@@ -92,6 +103,8 @@ impl GroupCoordinator {
         OffsetFetchResponseGroup { group_id: request.group_id.clone(), topics, ..Default::default() }
     }
 
+    /// An offset with metadata is returned once however often it is named: 4 bytes of a request must not become 4 kB of its response.
+    /// `with_metadata` has those that were returned.
     fn fetch_topic(
         &self,
         group: &str,
@@ -99,6 +112,7 @@ impl GroupCoordinator {
         by_id: bool,
         require_stable: bool,
         topics: &dyn Topics,
+        with_metadata: &mut BTreeSet<(Arc<str>, i32)>,
     ) -> OffsetFetchResponseTopics {
         let name: Option<Arc<str>> =
             if by_id { topics.name_of(asked.topic_id) } else { Some(asked.name.as_str().into()) };
@@ -116,11 +130,15 @@ impl GroupCoordinator {
                 _ => none(*index, ErrorCode::None),
             }
         };
-        OffsetFetchResponseTopics {
-            topic_id: asked.topic_id,
-            partitions: asked.partition_indexes.iter().map(partition).collect(),
-            name: asked.name.clone(),
-        }
+        let mut partitions = Vec::with_capacity(asked.partition_indexes.len());
+        partitions.extend(asked.partition_indexes.iter().map(partition).filter(
+            |found: &OffsetFetchResponsePartitions| {
+                let has_metadata = found.metadata.as_ref().is_some_and(|metadata| !metadata.is_empty());
+                let name = name.as_ref().filter(|_| has_metadata);
+                name.is_none_or(|name| with_metadata.insert((Arc::clone(name), found.partition_index)))
+            },
+        ));
+        OffsetFetchResponseTopics { topic_id: asked.topic_id, partitions, name: asked.name.clone() }
     }
 
     fn fetch_all(

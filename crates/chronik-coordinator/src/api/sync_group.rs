@@ -9,7 +9,7 @@ use bytes::Bytes;
 use chronik_protocol::messages::SyncGroupRequest;
 use chronik_types::{ErrorCode, Now};
 
-use crate::coordinator::{GroupCoordinator, env};
+use crate::coordinator::{GroupCoordinator, env, refuse_assignment};
 use crate::env::{Change, Effects, Env};
 use crate::group::{Group, State, complete_sync_error};
 use crate::records::group_metadata_record;
@@ -115,6 +115,14 @@ fn write_assignment(group: &mut Group, env: &mut Env<'_>, request: &SyncGroupReq
             );
         }
         assignments.insert(Arc::clone(&member.id), assignment.unwrap_or_default());
+    }
+    let new_bytes: usize = assignments.values().map(Bytes::len).sum();
+    let old_bytes: usize = group.members().map(|member| member.assignment.len()).sum();
+    let growth_bytes = new_bytes.saturating_sub(old_bytes) as u64;
+    if let Err(error) = env.config.limits.admit_members(env.now.monotonic, &group.id, growth_bytes) {
+        refuse_assignment(group, env, error);
+        group.update_usage(&env.config.limits);
+        return;
     }
     let record = group_metadata_record(group, &assignments);
     let generation = group.generation;

@@ -44,7 +44,10 @@ impl GroupCoordinator {
             return fx;
         }
         let group = self.groups.get(request.group_id.as_str());
-        let checked = self.check_writing().and_then(|()| check_commit(group, request));
+        let checked = self
+            .check_writing()
+            .and_then(|()| self.admit_simple_group(now, &request.group_id, request.generation_id))
+            .and_then(|()| check_commit(group, request));
         let plain = plain(request);
         let (response, write) =
             self.commit_offsets(now, &plain, checked, Some(producer), false, topics, &mut fx);

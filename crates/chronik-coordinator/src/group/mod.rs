@@ -22,6 +22,7 @@ mod departures;
 mod join_phase;
 mod member;
 mod subscription;
+mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -35,6 +36,8 @@ use chronik_types::{CollectTree as _, ErrorCode, MonotonicMs, TimestampMs};
 use departures::Departures;
 pub(crate) use member::{Member, Protocol};
 pub(crate) use subscription::CONSUMER_PROTOCOL_TYPE;
+use usage::GroupUsage;
+pub(crate) use usage::{member_bytes, protocols_bytes};
 
 use crate::config::REST_MS;
 use crate::env::{Effects, Env};
@@ -106,6 +109,7 @@ pub(crate) struct Group {
     initial_delay: Option<InitialDelay>,
     new_member_added: bool,
     departures: Departures,
+    usage: GroupUsage,
     /// The write that is to make the group exist. Until then it is not listed.
     pub(crate) creation_write: Option<WriteId>,
     /// The write of the leader's assignment in this generation.
@@ -135,6 +139,7 @@ impl Group {
             initial_delay: None,
             new_member_added: false,
             departures: Departures::default(),
+            usage: GroupUsage::default(),
             creation_write: None,
             assignment_write: None,
             tombstone_write: None,

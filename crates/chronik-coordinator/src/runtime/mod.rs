@@ -24,6 +24,13 @@ pub(crate) use request::Waiter;
 pub use request::{RequestContext, RequestId};
 pub(crate) use timers::Timers;
 
+/// The size at which the records of a request are split into batches, in bytes: just below the default `max.message.bytes`.
+pub(crate) const BATCH_BYTES_MAX: usize = 1_040_000;
+/// The same for the tombstones of an expiry, which must also succeed with a much lower `max.message.bytes`.
+pub(crate) const EXPIRY_BATCH_BYTES_MAX: usize = 100_000;
+/// The most that a record takes in a batch beside its key and value, in bytes.
+pub(crate) const RECORD_OVERHEAD_BYTES: usize = 15;
+
 /// The coordinator of one partition of an internal topic.
 ///
 /// # One way to hold state

@@ -1,5 +1,9 @@
 //! The settings of the transaction coordinator, under Kafka's names and with Kafka's defaults.
 
+use std::sync::Arc;
+
+use chronik_types::{Limit, LimitKind};
+
 /// Limits of the transaction coordinator. Each field names the broker config that it carries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionConfig {
@@ -9,6 +13,8 @@ pub struct TransactionConfig {
     pub transactional_id_expiration_ms: i64,
     /// `transaction.remove.expired.transaction.cleanup.interval.ms`: how often such ids are looked for.
     pub expiration_check_interval_ms: u64,
+    /// `max.transactional.ids`, which all transaction coordinators of the node share.
+    pub id_limit: Arc<Limit>,
 }
 
 impl Default for TransactionConfig {
@@ -17,6 +23,7 @@ impl Default for TransactionConfig {
             transaction_max_timeout_ms: 900_000,
             transactional_id_expiration_ms: 604_800_000,
             expiration_check_interval_ms: 3_600_000,
+            id_limit: Limit::new(LimitKind::TransactionalIds),
         }
     }
 }
@@ -36,6 +43,3 @@ pub(crate) const WRITE_TIMEOUT_MS: u64 = 5_000;
 
 /// How long after a failed write the coordinator tries again what no client asks for: to end a transaction.
 pub(crate) const RETRY_MS: u64 = 500;
-
-/// The most tombstones in one write. Each takes up to some hundred bytes, and a batch must fit into `max.message.bytes`.
-pub(crate) const TOMBSTONES_MAX: usize = 1_000;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use chronik_protocol::records::EndTxnMarker;
-use chronik_types::{ErrorCode, MonotonicMs, Now, Offset, ProducerId};
+use chronik_types::{ErrorCode, Limit, MonotonicMs, Now, Offset, ProducerId, Usage};
 
 use crate::runtime::{
     self, Coordinator, Phase, Producer, Record, RequestContext, Timers, Waiter, WriteId, Writes, append_error,
@@ -137,6 +137,8 @@ pub(super) struct Entry {
     unmarked: Partitions,
     /// The newest connection over which its producer has asked something.
     connection: u64,
+    /// What it counts toward `max.transactional.ids`.
+    usage: Usage,
 }
 
 impl Entry {
@@ -210,7 +212,9 @@ impl Coordinator for TransactionCoordinator {
     ) -> Result<(), TransactionReplayError> {
         let (id, transaction) = read_record(record)?;
         if transaction.is_some() {
-            self.entries.insert(id, Entry { transaction, recorded_at: offset, ..Entry::default() });
+            let entry = self.entry(&id);
+            entry.transaction = transaction;
+            entry.recorded_at = offset;
         } else {
             self.entries.remove(&id);
         }
@@ -400,6 +404,7 @@ impl TransactionCoordinator {
         let checked = match self.check_serving() {
             Ok(()) if id.is_empty() => Err(ErrorCode::InvalidRequest),
             Ok(()) if is_full => Err(ErrorCode::CoordinatorNotAvailable),
+            Ok(()) if matches!(request.event, Event::Init { .. }) => self.admit(now, id),
             other => other,
         };
         if let Err(error) = checked {
@@ -409,6 +414,27 @@ impl TransactionCoordinator {
         let id = self.entries.get_key_value(id).map_or_else(|| id.into(), |(id, _)| Arc::clone(id));
         self.decide(now, &id, Cause::Request(request), None, &mut fx);
         fx
+    }
+
+    /// Checks that a transactional id is known, or may be created.
+    fn admit(&self, now: Now, id: &str) -> Result<(), ErrorCode> {
+        let limit = &self.config.id_limit;
+        if self.entries.contains_key(id) || limit.allows(Limit::count_of_id(id)) {
+            return Ok(());
+        }
+        let log =
+            |reached| tracing::warn!(transactional_id = id, "Refused a new transactional id: {reached}");
+        Err(limit.refuse(now.monotonic, log).error_code())
+    }
+
+    /// The entry of an id, which is created if there is none.
+    fn entry(&mut self, id: &Arc<str>) -> &mut Entry {
+        self.entries.entry(Arc::clone(id)).or_insert_with(|| {
+            let mut entry = Entry::default();
+            entry.usage.attach(&self.config.id_limit);
+            entry.usage.set(Limit::count_of_id(id));
+            entry
+        })
     }
 
     pub(super) fn env<'a>(&'a mut self, now: Now, fx: &'a mut Effects) -> runtime::Env<'a, Self> {
@@ -479,7 +505,7 @@ impl TransactionCoordinator {
             (Step::NeedsProducerId, cause) => {
                 let ticket = self.next_ticket;
                 self.next_ticket = ticket.wrapping_add(1);
-                self.entries.entry(Arc::clone(id)).or_default().pending = Some(Pending::ProducerId);
+                self.entry(id).pending = Some(Pending::ProducerId);
                 self.awaiting.insert(ticket, (Arc::clone(id), cause));
                 self.errands.push(Errand::ProducerId { ticket });
             }
@@ -489,7 +515,7 @@ impl TransactionCoordinator {
     /// Writes down what ids become, which are pending until that is decided.
     pub(super) fn write(&mut self, now: Now, changes: Vec<Change>, fx: &mut Effects) -> WriteId {
         for change in &changes {
-            self.entries.entry(Arc::clone(&change.id)).or_default().pending = Some(Pending::Write);
+            self.entry(&change.id).pending = Some(Pending::Write);
         }
         let records: Vec<Record> =
             changes.iter().map(|change| record(&change.id, change.next.as_ref())).collect();
@@ -498,7 +524,7 @@ impl TransactionCoordinator {
 
     /// Has a request wait for the transition that is under way.
     fn park(&mut self, id: &Arc<str>, request: Request, is_first: bool, fx: &mut Effects) {
-        let entry = self.entries.entry(Arc::clone(id)).or_default();
+        let entry = self.entry(id);
         if entry.parked.len() >= PARKED_MAX {
             answer(id, request, Err(ErrorCode::ConcurrentTransactions), fx);
             return;
@@ -536,9 +562,9 @@ impl TransactionCoordinator {
         first_offset: Offset,
         fx: &mut Effects,
     ) {
-        let entry = self.entries.entry(Arc::clone(&id)).or_default();
-        entry.connection = taken_over.unwrap_or(entry.connection);
         self.errands.extend(timed_out.filter(|connection| *connection != 0).map(Errand::EndConnection));
+        let entry = self.entry(&id);
+        entry.connection = taken_over.unwrap_or(entry.connection);
         let was_open = entry.status() == Some(Status::Ongoing);
         entry.pending = None;
         entry.transaction = next;

@@ -4,8 +4,12 @@ use std::sync::Arc;
 
 use chronik_types::Now;
 
-use super::config::TOMBSTONES_MAX;
+use crate::runtime::{EXPIRY_BATCH_BYTES_MAX, RECORD_OVERHEAD_BYTES};
+
 use super::coordinator::{Change, Effects, Entry, Timer, TransactionCoordinator};
+
+/// The key of a tombstone beside its transactional id, in bytes: a version and a length.
+const KEY_OVERHEAD_BYTES: usize = 4;
 
 impl TransactionCoordinator {
     pub(super) fn schedule_expiry(&mut self, now: Now) {
@@ -30,7 +34,9 @@ impl TransactionCoordinator {
         if !changes.is_empty() {
             tracing::info!(count = changes.len(), "forgetting transactional ids that have not been used");
         }
-        for changes in changes.chunks(TOMBSTONES_MAX) {
+        let longest_id = changes.iter().map(|change| change.id.len()).max().unwrap_or(0);
+        let batch_len = EXPIRY_BATCH_BYTES_MAX / (RECORD_OVERHEAD_BYTES + KEY_OVERHEAD_BYTES + longest_id);
+        for changes in changes.chunks(batch_len.max(1)) {
             self.write(now, changes.to_vec(), fx);
         }
     }

@@ -158,9 +158,9 @@ fn a_large_sweep_is_written_in_parts() {
     harness.commits_at_once = false;
     harness.advance(7 * DAY_MS + 600_000);
     let sizes: Vec<usize> = harness.appended.iter().map(|write| write.records().len()).collect();
-    assert_eq!(sizes, [2_000, 2_000, 500, 1], "the group goes last");
+    assert_eq!(sizes, [3_464, 1_037], "4,500 offsets and the group, in batches of up to 100 kB");
     // A part that fails keeps its offsets, and the group that they need to expire with.
-    let failed = harness.appended.remove(1).unwrap();
+    let failed = harness.appended.remove(0).unwrap();
     let effects = harness.coordinator.failed(harness.now, failed.id, ErrorCode::NotEnoughReplicas);
     harness.carry_out(effects);
     harness.commit_all();

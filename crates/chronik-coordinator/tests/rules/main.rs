@@ -7,6 +7,7 @@ mod admin;
 mod commits;
 mod expiry;
 mod join;
+mod limits;
 mod members;
 mod moves;
 mod offsets;

@@ -226,7 +226,7 @@ fn every_version_of_a_fetch_means_the_same() {
             }]),
             ..Default::default()
         };
-        let groups = offset_fetch_groups(&request, api_version);
+        let groups = offset_fetch_groups(request.clone(), api_version);
         assert_eq!(groups.len(), 1);
         let answer = harness.coordinator.offset_fetch(api_version, &groups[0], false, &TestTopics);
         let response = offset_fetch_response(vec![answer], api_version);
@@ -236,13 +236,13 @@ fn every_version_of_a_fetch_means_the_same() {
         assert_eq!(offsets, [3, -1], "version {api_version}");
     }
     let request = OffsetFetchRequest { group_id: "g".to_owned(), topics: None, ..Default::default() };
-    let groups = offset_fetch_groups(&request, 2);
+    let groups = offset_fetch_groups(request, 2);
     let all = harness.coordinator.offset_fetch(2, &groups[0], false, &TestTopics);
     let names: Vec<&str> = all.topics.iter().map(|topic| topic.name.as_str()).collect();
     assert_eq!(names, ["t0", "t1"]);
     let batched =
         OffsetFetchRequest { groups: vec![fetch_of("g", "t0"), fetch_of("h", "t0")], ..Default::default() };
-    assert_eq!(offset_fetch_groups(&batched, 8).len(), 2);
+    assert_eq!(offset_fetch_groups(batched, 8).len(), 2);
 }
 
 #[test]

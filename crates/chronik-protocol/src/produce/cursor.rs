@@ -26,6 +26,11 @@ impl<'a> Cursor<'a> {
         Self { bytes, position: 0, budget_bytes, spent_bytes: 0 }
     }
 
+    /// The same cursor with a budget of at most `budget_bytes`.
+    pub(super) fn within(self, budget_bytes: usize) -> Self {
+        Self { budget_bytes: self.budget_bytes.min(budget_bytes), ..self }
+    }
+
     pub(super) const fn position(&self) -> usize {
         self.position
     }

@@ -72,8 +72,13 @@ impl ProduceRequest {
     }
 
     /// Reads the body of a request, which is all of `body`.
-    pub fn parse(mut body: BytesMut, version: i16) -> Result<Self, DecodeError> {
-        let (mut request, spans) = parse_body(&body, version)?;
+    pub fn parse(body: BytesMut, version: i16) -> Result<Self, DecodeError> {
+        Self::parse_within(body, version, usize::MAX)
+    }
+
+    /// The same, with [`DecodeError::Budget`] if the lists of topics and partitions take more than `budget_bytes`.
+    pub fn parse_within(mut body: BytesMut, version: i16, budget_bytes: usize) -> Result<Self, DecodeError> {
+        let (mut request, spans) = parse_body(&body, version, budget_bytes)?;
         let partitions = request.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
         let mut passed = 0_usize;
         for (partition, span) in partitions.zip(&spans) {
@@ -109,12 +114,16 @@ fn parse_header(frame: &[u8]) -> Result<(RequestHeader, usize), FrameError> {
 }
 
 /// Everything but the record data, and for each partition, in order, where that lies.
-fn parse_body(body: &[u8], version: i16) -> Result<(ProduceRequest, Spans), DecodeError> {
+fn parse_body(
+    body: &[u8],
+    version: i16,
+    budget_bytes: usize,
+) -> Result<(ProduceRequest, Spans), DecodeError> {
     if !messages::ProduceRequest::has_version(version) {
         return Err(DecodeError::Version { message: <messages::ProduceRequest as Message>::NAME, version });
     }
     let flexible = messages::ProduceRequest::is_flexible(version);
-    let mut cursor = Cursor::new(body);
+    let mut cursor = Cursor::new(body).within(budget_bytes);
     let mut request = ProduceRequest {
         transactional_id: cursor.string_opt(flexible)?,
         acks: cursor.i16()?,
@@ -150,7 +159,13 @@ fn parse_topic(
     } else {
         TopicRef::Name(cursor.string(flexible)?)
     };
-    let count = cursor.array_count(flexible, if flexible { 6 } else { 8 }, PARTITION_BYTES)?;
+    // A part of the name is charged for each partition, whose error message may repeat it.
+    let name_bytes = if let TopicRef::Name(name) = &topic { name.len() / 4 } else { 0 };
+    let count = cursor.array_count(
+        flexible,
+        if flexible { 6 } else { 8 },
+        PARTITION_BYTES.saturating_add(name_bytes),
+    )?;
     let mut partitions = Vec::with_capacity(count.min(ARRAY_PREALLOCATED_COUNT_MAX));
     for _ in 0..count {
         let index = PartitionIndex(cursor.i32()?);

@@ -16,6 +16,15 @@ pub const BUDGET_FLOOR_BYTES: usize = 4 << 20;
 pub const BUDGET_FRAME_MULTIPLE: usize = 4;
 /// What an allocation costs the allocator beyond the bytes asked for.
 const ALLOCATION_OVERHEAD_BYTES: usize = 16;
+/// The estimated memory for processing an array element that is a number, such as a partition index: its entry in the response,
+/// decoded and encoded.
+const NUMBER_COST_BYTES: usize = 128;
+/// The same for a name or a structure, beside its own size.
+const ELEMENT_COST_BYTES: usize = 384;
+/// How many copies of a string processing makes: the decoded one, a key, and the decoded and the encoded response.
+const STRING_COPY_COUNT: usize = 4;
+/// A reader with a cost limit may spend this fraction of it beyond the default budget. Many short names exceed the default.
+const BUDGET_SHARE_OF_COST: usize = 8;
 
 /// Walks one frame. Every method either advances past one value or fails; after a failure the position is of no
 /// use. See the [module](super) for what it guards against.
@@ -26,6 +35,20 @@ pub struct Reader<'a> {
     end: usize,
     budget_bytes: usize,
     spent_bytes: usize,
+    cost: Option<Cost>,
+}
+
+/// The estimated memory for processing a request; see [`Reader::with_cost_limit`].
+#[derive(Debug)]
+struct Cost {
+    bytes: usize,
+    bytes_max: usize,
+    /// The length of the last string. It usually names the topic of the list that follows, and keys and error messages may repeat it
+    /// for each element.
+    name_bytes: usize,
+    is_exceeded: bool,
+    /// Whether the elements of an array are being discarded.
+    is_discarding: bool,
 }
 
 impl<'a> Reader<'a> {
@@ -37,7 +60,45 @@ impl<'a> Reader<'a> {
 
     /// Reads `frame`; what is decoded may occupy `budget_bytes` of memory beside the frame itself.
     pub const fn with_budget(frame: &'a Bytes, budget_bytes: usize) -> Self {
-        Self { frame, position: 0, end: frame.len(), budget_bytes, spent_bytes: 0 }
+        Self { frame, position: 0, end: frame.len(), budget_bytes, spent_bytes: 0, cost: None }
+    }
+
+    /// Reads a request and estimates the memory for processing it. Arrays and strings that would raise the estimate above
+    /// `bytes_max` are checked and read as empty, so that the rest of the request can address an error response. The caller must
+    /// check [`is_cost_exceeded`](Self::is_cost_exceeded).
+    pub fn with_cost_limit(frame: &'a Bytes, bytes_max: usize) -> Self {
+        let mut reader = Self::new(frame);
+        reader.budget_bytes = reader.budget_bytes.saturating_add(bytes_max / BUDGET_SHARE_OF_COST);
+        reader.cost =
+            Some(Cost { bytes: 0, bytes_max, name_bytes: 0, is_exceeded: false, is_discarding: false });
+        reader
+    }
+
+    /// Whether a part of the message was left out because of the cost limit.
+    pub fn is_cost_exceeded(&self) -> bool {
+        self.cost.as_ref().is_some_and(|cost| cost.is_exceeded)
+    }
+
+    /// The estimated memory for processing what has been read, in bytes; 0 without a cost limit.
+    pub fn cost_bytes(&self) -> usize {
+        self.cost.as_ref().map_or(0, |cost| cost.bytes)
+    }
+
+    /// Adds the cost of a value. Returns `false` if the value is to be left out.
+    fn add_cost(&mut self, bytes: usize) -> bool {
+        let Some(cost) = &mut self.cost else { return true };
+        let total = cost.bytes.saturating_add(bytes);
+        if cost.is_discarding || cost.bytes_max < total {
+            cost.is_exceeded = true;
+            return false;
+        }
+        cost.bytes = total;
+        true
+    }
+
+    /// Starts or stops discarding values, and returns the previous state.
+    fn set_discarding(&mut self, is_discarding: bool) -> bool {
+        self.cost.as_mut().is_some_and(|cost| std::mem::replace(&mut cost.is_discarding, is_discarding))
     }
 
     /// Bytes before the next value.
@@ -233,6 +294,12 @@ impl<'a> Reader<'a> {
         match self.str_opt(compact, nullable)? {
             Some("") => Ok(Some(String::new())),
             Some(text) => {
+                if let Some(cost) = &mut self.cost {
+                    cost.name_bytes = text.len();
+                }
+                if !self.add_cost(text.len().saturating_mul(STRING_COPY_COUNT)) {
+                    return Ok(Some(String::new()));
+                }
                 self.charge(text.len())?;
                 Ok(Some(text.to_owned()))
             }
@@ -331,6 +398,16 @@ impl<'a> Reader<'a> {
         if count == 0 {
             return Ok(Some(Vec::new()));
         }
+        let element_cost = if size_of::<T>() <= size_of::<i64>() {
+            NUMBER_COST_BYTES
+        } else {
+            size_of::<T>().saturating_add(ELEMENT_COST_BYTES)
+        };
+        let name_cost = self.cost.as_ref().map_or(0, |cost| cost.name_bytes.saturating_mul(2));
+        if !self.add_cost(count.saturating_mul(element_cost.saturating_add(name_cost))) {
+            self.discard(count, &mut |reader| read(reader).map(drop))?;
+            return Ok(Some(Vec::new()));
+        }
         // The whole array is charged before its first element: either all of it turns up, or the message is
         // refused anyway.
         self.charge(count.saturating_mul(size_of::<T>()))?;
@@ -344,6 +421,21 @@ impl<'a> Reader<'a> {
             elements.push(read(self)?);
         }
         Ok(Some(elements))
+    }
+
+    /// Reads `count` elements and keeps none.
+    #[cold]
+    fn discard(
+        &mut self,
+        count: usize,
+        read: &mut dyn FnMut(&mut Self) -> Result<(), DecodeError>,
+    ) -> Result<(), DecodeError> {
+        let was_discarding = self.set_discarding(true);
+        for _ in 0..count {
+            read(self)?;
+        }
+        self.set_discarding(was_discarding);
+        Ok(())
     }
 
     /// A structure that may be null when `nullable`: then a byte stands before it, negative for null.

@@ -87,6 +87,7 @@ impl Config {
                 transaction_max_timeout_ms: self.transaction_max_timeout_ms,
                 transactional_id_expiration_ms: self.transactional_id_expiration_ms.into(),
                 expiration_check_interval_ms: self.transaction_remove_expired_transaction_cleanup_interval_ms,
+                ..TransactionConfig::default()
             },
             transaction_state_log_num_partitions: self.transaction_state_log_num_partitions,
             transaction_state_log_replication_factor: self.transaction_state_log_replication_factor,

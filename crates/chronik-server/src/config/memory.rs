@@ -9,6 +9,13 @@ const FETCHES_PER_LEADER: u64 = 3;
 /// A cleaner thread needs more than 1 MiB, as in Kafka.
 const DEDUPE_BYTES_PER_THREAD_MIN: u64 = 2 * MIB;
 
+/// A group takes up to 2 KiB beside its members and offsets, so groups get up to 1/16 of the memory.
+const MEMORY_PER_GROUP: u64 = 32 << 10;
+/// A transactional id takes about 512 bytes: 1/32 of the memory.
+const MEMORY_PER_TRANSACTIONAL_ID: u64 = 16 << 10;
+/// A producer takes about 384 bytes in each partition: 1/8 of the memory.
+const MEMORY_PER_PRODUCER_STATE: u64 = 3 << 10;
+
 impl Config {
     /// The shares of `memory.bytes`. Without the setting they are the largest, until the process has detected its limit at start.
     pub fn memory(&self) -> MemoryShares {
@@ -27,6 +34,22 @@ impl Config {
         let largest_request =
             shares.largest_request.max(2 * u64::from(self.message_max_bytes.unsigned_abs()));
         let values = &mut self.values;
+        lower(values, "max.request.memory.bytes", &mut self.max_request_memory_bytes, (total / 8).max(MIB));
+        lower(values, "max.groups", &mut self.max_groups, total / MEMORY_PER_GROUP);
+        lower(values, "max.group.members.bytes", &mut self.max_group_members_bytes, total / 16);
+        lower(values, "max.group.offsets.bytes", &mut self.max_group_offsets_bytes, total / 16);
+        lower(
+            values,
+            "max.transactional.ids",
+            &mut self.max_transactional_ids,
+            total / MEMORY_PER_TRANSACTIONAL_ID,
+        );
+        lower(
+            values,
+            "max.producer.states",
+            &mut self.max_producer_states,
+            total / MEMORY_PER_PRODUCER_STATE,
+        );
         lower(values, "queued.max.request.bytes", &mut self.queued_max_request_bytes, shares.client_requests);
         lower(values, "socket.request.max.bytes", &mut self.socket_request_max_bytes, largest_request);
         lower(values, "log.cleaner.dedupe.buffer.size", &mut self.log_cleaner_dedupe_buffer_size, dedupe);

@@ -216,6 +216,31 @@ options! {
         /// How many partitions one answer to `DescribeTopicPartitions` holds at most (KIP-966).
         "max.request.partition.size.limit" max_request_partition_size_limit: i32 = "2000" in 1..=INT;
     }
+    "Limits" {
+        /// The most memory that processing one request may take, in bytes. It is estimated from the request's lists: about 130
+        /// bytes for each partition of an `OffsetFetch`, and 450 for each other entry. Records do not count. A larger request is refused.
+        /// The default is lowered to 1/8 of `memory.bytes`.
+        "max.request.memory.bytes" max_request_memory_bytes: u64 = "134217728" in 1_048_576..=LONG;
+        /// The most groups that this node coordinates. New groups are refused beyond it. The default is lowered to one per 32 KiB of
+        /// `memory.bytes`.
+        "max.groups" max_groups: u64 = "200000" in 1..=LONG;
+        /// The memory of group members with their metadata and assignments, in bytes, at which new groups are refused. Existing groups
+        /// can grow up to twice this value. The default is lowered to 1/16 of `memory.bytes`.
+        "max.group.members.bytes" max_group_members_bytes: u64 = "1073741824" in 1..=LONG;
+        /// The memory of committed offsets, in bytes, at which new groups are refused. An offset counts about 300 bytes and its metadata.
+        /// Existing groups can add offsets up to twice this value, and can always update the ones that they have. The default is lowered
+        /// to 1/16 of `memory.bytes`.
+        "max.group.offsets.bytes" max_group_offsets_bytes: u64 = "2147483648" in 1..=LONG;
+        /// The most transactional ids that this node coordinates. New ids are refused beyond it. The default is lowered to one per 16 KiB
+        /// of `memory.bytes`.
+        "max.transactional.ids" max_transactional_ids: u64 = "200000" in 1..=LONG;
+        /// The most producer ids that one partition remembers. Its leader refuses batches of new producers beyond it.
+        "max.producers.per.partition" max_producers_per_partition: u64 = "200000" in 1..=LONG;
+        /// The most producer ids that all replicas on this node remember together; a producer counts once for each partition that it
+        /// writes to. Beyond it, leaders refuse producers that are new to a partition. The default is lowered to one per 3 KiB of
+        /// `memory.bytes`.
+        "max.producer.states" max_producer_states: u64 = "20000000" in 1..=LONG;
+    }
     "Security" {
         /// What the nodes of a cluster know and nobody else: at least 32 characters, such as `openssl rand -base64 32` prints, the same on
         /// all. It alone secures a cluster: nodes prove it to each other, clients log in, and may do what ACLs allow. Several may stand
@@ -493,6 +518,13 @@ const CHANGED_AT_ONCE: &[&str] = &[
     "max.connection.creation.rate",
     "max.connections",
     "max.connections.per.ip",
+    "max.group.members.bytes",
+    "max.group.offsets.bytes",
+    "max.groups",
+    "max.producer.states",
+    "max.producers.per.partition",
+    "max.request.memory.bytes",
+    "max.transactional.ids",
 ];
 
 impl OptionSpec {

@@ -10,6 +10,7 @@
 //! the others by the controller. So the nodes of a cluster together tell each thing once.
 
 mod bounds;
+mod client_limits;
 mod cluster;
 mod exposition;
 mod groups;
@@ -224,6 +225,7 @@ impl Collector for NodeCollector {
         let mut omitted = Omitted::default();
         cluster::tell(&mut into, node)?;
         rights::tell(&mut into, node)?;
+        client_limits::tell(&mut into, node)?;
         security::tell_logins(&mut into, node)?;
         traffic::tell(&mut into, node, &telemetry.limits, &mut omitted)?;
         partitions::tell(&mut into, node, &telemetry.limits, &mut omitted)?;

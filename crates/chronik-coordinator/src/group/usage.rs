@@ -1,0 +1,58 @@
+//! The memory that a group counts toward the limits of its node. The constants are estimates that include the maps and timers that
+//! hold each item.
+
+use chronik_types::{Limit, Usage};
+
+use super::{Group, Member, Protocol};
+use crate::limits::GroupLimits;
+
+/// A group that has members, beside them, in bytes.
+const ACTIVE_GROUP_BYTES: usize = 2_048;
+/// A member or a pending member id, beside its strings and metadata, in bytes.
+const MEMBER_BYTES: usize = 768;
+/// A protocol or a subscribed topic, beside its name and metadata, in bytes.
+const ITEM_BYTES: usize = 80;
+/// Copies of a member id: its own, and those in timers.
+const ID_COPY_COUNT: usize = 3;
+
+/// A group's part of `max.groups` and `max.group.members.bytes`.
+#[derive(Clone, Debug, Default)]
+pub(super) struct GroupUsage {
+    count: Usage,
+    members: Usage,
+}
+
+/// The memory of a member without its protocols and assignment, in bytes.
+pub(crate) fn member_bytes(id: &str) -> u64 {
+    (MEMBER_BYTES + ID_COPY_COUNT * id.len()) as u64
+}
+
+/// The memory of a member's protocols, in bytes.
+pub(crate) fn protocols_bytes(protocols: &[Protocol]) -> u64 {
+    protocols.iter().map(|protocol| (ITEM_BYTES + protocol.name.len() + protocol.metadata.len()) as u64).sum()
+}
+
+fn total_bytes(member: &Member) -> u64 {
+    let instance_bytes = member.instance_id.as_deref().map_or(0, str::len);
+    let other_bytes = instance_bytes + member.client_id.len() + member.assignment.len();
+    member_bytes(&member.id) + protocols_bytes(&member.protocols) + other_bytes as u64
+}
+
+impl Group {
+    /// Updates the usage after the group was created or its members have changed. Dropping the group returns it.
+    pub(crate) fn update_usage(&mut self, limits: &GroupLimits) {
+        let members: u64 = self.members().map(total_bytes).sum();
+        let pending: u64 = self.pending_ids().map(|id| member_bytes(id)).sum();
+        let topics: usize =
+            self.subscribed_topics.iter().flatten().map(|topic| ITEM_BYTES + topic.len()).sum();
+        let base = if self.members.is_empty() { 0 } else { ACTIVE_GROUP_BYTES };
+        let GroupUsage { count, members: bytes } = &mut self.usage;
+        count.attach(&limits.groups);
+        // An empty group keeps its protocol type, which may be as long as an id.
+        count.set(
+            Limit::count_of_id(&self.id) + self.protocol_type.as_deref().map_or(1, Limit::count_of_id) - 1,
+        );
+        bytes.attach(&limits.members);
+        bytes.set(members + pending + (topics + base) as u64);
+    }
+}

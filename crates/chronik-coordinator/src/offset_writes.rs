@@ -1,0 +1,96 @@
+//! Writes of offsets and tombstones. A request whose records exceed one batch is written in several, and its reply waits for all.
+
+use std::sync::Arc;
+
+use chronik_types::{ErrorCode, Now};
+
+use crate::coordinator::{GroupCoordinator, env};
+use crate::env::{Change, Changes, Effects};
+use crate::offsets::{OffsetKey, Value};
+use crate::records::{group_tombstone, offset_record, offset_tombstone};
+use crate::runtime::{Batch, Producer, RECORD_OVERHEAD_BYTES, Record, WriteId};
+
+/// The contents of one batch.
+#[derive(Default)]
+struct Part {
+    records: Vec<Record>,
+    size_bytes: usize,
+    offsets: Vec<(OffsetKey, Value)>,
+    deleted_groups: Vec<Arc<str>>,
+}
+
+/// Adds a record to the last part, or to a new one if that would exceed `bytes_max`. Returns the part.
+fn add_record(parts: &mut Vec<Part>, record: Record, bytes_max: usize) -> &mut Part {
+    let size_bytes =
+        RECORD_OVERHEAD_BYTES + record.key.len() + record.value.as_ref().map_or(0, bytes::Bytes::len);
+    if parts.last().is_none_or(|part| bytes_max < part.size_bytes + size_bytes) {
+        parts.push(Part::default());
+    }
+    let part = parts.last_mut().expect("a part was added above");
+    part.size_bytes += size_bytes;
+    part.records.push(record);
+    part
+}
+
+impl GroupCoordinator {
+    /// Writes values of offsets and then tombstones of groups. Nothing changes until they are committed. Returns the last write,
+    /// which fails the reply if any other fails. The offsets of a `producer`'s transaction are admitted as one batch, and not split.
+    pub(crate) fn write_offsets(
+        &mut self,
+        now: Now,
+        producer: Option<Producer>,
+        offsets: impl IntoIterator<Item = (OffsetKey, Value)>,
+        deleted_groups: Vec<Arc<str>>,
+        batch_bytes_max: usize,
+        fx: &mut Effects,
+    ) -> Option<WriteId> {
+        let bytes_max = if producer.is_some() { usize::MAX } else { batch_bytes_max };
+        let mut parts = Vec::new();
+        for (key, value) in offsets {
+            let record = match &value {
+                Value::Plain(Some(committed)) | Value::Open(_, committed) => offset_record(&key, committed),
+                Value::Plain(None) => offset_tombstone(&key),
+            };
+            add_record(&mut parts, record, bytes_max).offsets.push((key, value));
+        }
+        for id in deleted_groups {
+            add_record(&mut parts, group_tombstone(&id), bytes_max).deleted_groups.push(id);
+        }
+        let mut writes: Vec<WriteId> =
+            parts.into_iter().map(|part| self.write_part(now, producer, part, fx)).collect();
+        let last = writes.pop()?;
+        for write in writes {
+            if let Some(pending) = self.writes.pending.get_mut(&write) {
+                pending.changes.last_part = Some(last);
+            }
+        }
+        Some(last)
+    }
+
+    fn write_part(&mut self, now: Now, producer: Option<Producer>, part: Part, fx: &mut Effects) -> WriteId {
+        let changes = Changes {
+            offsets: part.offsets.iter().map(|(key, _)| key.clone()).collect(),
+            groups: part.deleted_groups.iter().map(|id| Change::Deleted { group: Arc::clone(id) }).collect(),
+            ..Changes::default()
+        };
+        let write = env!(self, now, *fx).write(Batch::Records { producer, records: part.records }, changes);
+        for (key, value) in part.offsets {
+            self.offsets.stage(&key, write, value);
+        }
+        for id in part.deleted_groups {
+            if let Some(group) = self.groups.get_mut(&id) {
+                group.tombstone_write = Some(write);
+            }
+        }
+        write
+    }
+
+    /// Refuses the reply that waits for `last`, because an earlier part of its request has failed (GROUP-1).
+    pub(crate) fn refuse_last_part(&mut self, now: Now, last: WriteId, error: ErrorCode, fx: &mut Effects) {
+        let mut env = env!(self, now, *fx);
+        if let Some(mut pending) = env.writes.pending.remove(&last) {
+            env.refuse_held(&mut pending, error);
+            env.writes.pending.insert(last, pending);
+        }
+    }
+}

@@ -1,0 +1,34 @@
+//! The limits on requests and on the state that clients create, by the name of their setting.
+
+use std::fmt;
+
+use super::NodeSources;
+use super::exposition::Exposition;
+
+pub(super) fn tell(into: &mut Exposition<'_>, node: &NodeSources) -> fmt::Result {
+    let limits = node.broker.limits();
+    let gauge = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
+    into.gauges(
+        "chronik_limit_max",
+        "The value of each limit on clients, in the unit of its setting.",
+        |sample| {
+            limits
+                .iter()
+                .try_for_each(|limit| sample(&[("setting", limit.kind().setting())], gauge(limit.max())))
+        },
+    )?;
+    into.gauges(
+        "chronik_limit_used",
+        "How much of each limit is in use; for limits per request or per partition, the highest value since the start.",
+        |sample| limits.iter().try_for_each(|limit| sample(&[("setting", limit.kind().setting())], gauge(limit.used()))),
+    )?;
+    into.counters(
+        "chronik_limit_refusals",
+        "Requests, batches and offsets that each limit has refused.",
+        |sample| {
+            limits
+                .iter()
+                .try_for_each(|limit| sample(&[("setting", limit.kind().setting())], limit.refused_count()))
+        },
+    )
+}
