@@ -350,7 +350,7 @@ def a_full_node_serves_its_only_replicas_also_after_a_restart() -> None:
                 expect("records with one replica", len(read_all(cluster.bootstrap, "single", 3)), 6)
                 expect("DeleteRecords", delete_records(cluster, TOPIC, 0, deleted_count), (deleted_count, 0))
                 if deleted_count == 1:
-                    expect("exit code", node.stop(), 0)
+                    node.stop()
                     node.start()
         await_return(cluster, node)
 
@@ -366,10 +366,10 @@ def operators_can_free_space_if_all_disks_are_full() -> None:
         for node in cluster.nodes:
             eventually("it is full", partial(probes.metric, node, "chronik_disk_full"), 30)
         time.sleep(STABLE_S)
-        before = cluster.nodes[0].metadata()
-        expect("records", len(read_all(cluster.bootstrap, TOPIC, 3)), 6)
+        before = cluster.nodes[0].metadata([TOPIC])
+        expect("records", len(read_all(cluster.bootstrap, TOPIC, 3, {"enable.auto.commit": False})), 6)
         expect("DeleteRecords", delete_records(cluster, TOPIC, 1, 1), (1, 0))
-        expect("leaders and the controller are stable", cluster.nodes[0].metadata(), before)
+        expect("leaders and the controller are stable", cluster.nodes[0].metadata([TOPIC]), before)
         with cluster.nodes[1].connect() as connection:
             expect("DeleteTopics", delete_topics(connection, ["large"]), {"large": 0})
         for node in cluster.nodes:

@@ -26,8 +26,6 @@ use crate::partition::Partition;
 const WITHDRAWAL_RETRY_MS: u64 = 200;
 /// The pause between two attempts of a broker to fence itself, in milliseconds.
 const FENCING_RETRY_MS: u64 = 1_000;
-/// How long producers wait for a withdrawal at most, in milliseconds. It takes longer if the metadata log has no space either.
-const HOLD_MS_MAX: u64 = 1_000;
 
 /// The progress of a failover.
 #[derive(Debug, Default)]
@@ -136,7 +134,7 @@ impl Controller {
     }
 
     fn propose_withdrawal(self: Arc<Self>, held: Arc<Held>) {
-        held.release_in(HOLD_MS_MAX);
+        // Held until the outcome is known: if the metadata log has no space either, others lead without this broker learning of it.
         let (planner, planned, cluster) = (Arc::clone(&self), Arc::clone(&held), Arc::clone(&self.cluster));
         let plan = move |image: &MetadataImage, _is_last: bool| {
             let commands = planner.plan_withdrawal(image, &planned.partitions);

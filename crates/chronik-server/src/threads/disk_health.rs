@@ -17,7 +17,10 @@ use crate::runtime_disk::RuntimeDisk;
 use disconnect::disconnect_clients;
 
 /// The pause between two rounds of disconnecting clients from a node whose disk has stalled, in milliseconds.
-const DISCONNECT_INTERVAL_MS: u64 = 500;
+const STALLED_DISCONNECT_MS: u64 = 500;
+/// The same for a node whose disk is full and that has lost its quorum lease. Its metadata log cannot be written, so its metadata is
+/// stale, and clients that keep asking it never find the new leaders. It still serves reads in between: all nodes may be in that state.
+const FULL_DISCONNECT_MS: u64 = 3_000;
 /// The pause between two attempts to transfer the controller role, in milliseconds. An attempt blocks proposals for up to an
 /// election timeout.
 const TRANSFER_INTERVAL_MS: u64 = 3_000;
@@ -100,9 +103,14 @@ impl Duty for Watchdog {
             raft.transfer_leadership(successor);
             self.next_transfer_at = now.plus_ms(TRANSFER_INTERVAL_MS);
         }
-        if self.next_disconnect_at <= now && broker.controller.is_out_for_stalled_disk() {
+        let disconnect_ms = match state {
+            DiskState::Stalled if broker.controller.is_out_for_stalled_disk() => Some(STALLED_DISCONNECT_MS),
+            DiskState::Full if !broker.cluster.is_in_contact(now) => Some(FULL_DISCONNECT_MS),
+            DiskState::Healthy | DiskState::Full | DiskState::Stalled => None,
+        };
+        if let Some(pause_ms) = disconnect_ms.filter(|_| self.next_disconnect_at <= now) {
             disconnect_clients(client_ports);
-            self.next_disconnect_at = now.plus_ms(DISCONNECT_INTERVAL_MS);
+            self.next_disconnect_at = now.plus_ms(pause_ms);
         }
         Some(now.plus_ms(DISK_CHECK_MS))
     }
