@@ -16,6 +16,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_protocol::fetch::TOPIC_ID_VERSION;
 use chronik_protocol::messages::{FetchRequest, FetchResponse};
+use chronik_replication::INELIGIBLE_EPOCH;
 use chronik_types::{BrokerEpoch, ErrorCode, LogIndex, MonotonicMs, NodeId, TopicId};
 
 use crate::api::repeats::may_repeat;
@@ -211,7 +212,10 @@ fn replica_of(request: &FetchRequest) -> Option<Replica> {
 fn known_follower(broker: &Broker, replica: Replica) -> Option<NodeId> {
     let image = broker.cluster.metadata.image();
     let known = image.broker(replica.node).filter(|known| known.id != broker.cluster.node_id())?;
-    replica.broker_epoch.is_none_or(|epoch| epoch == known.epoch).then_some(known.id)
+    replica
+        .broker_epoch
+        .is_none_or(|epoch| epoch == known.epoch || epoch == INELIGIBLE_EPOCH)
+        .then_some(known.id)
 }
 
 /// Reads again and answers with what there is now.
