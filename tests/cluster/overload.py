@@ -214,9 +214,12 @@ class SlowConsumers:
         self.connections.append(connection)
 
     def read(self) -> None:
+        read_bytes = Counter[int]()
         while not self.ended.wait(0.1):
             for number, connection in enumerate(self.connections[:]):
-                if number % 4 != 3:
+                # On a slow machine a response would end before the test.
+                if number % 4 != 3 and read_bytes[number] < FETCH_BYTES // 2:
+                    read_bytes[number] += SLOW_READ_BYTES
                     data = self.received if number == 0 else bytearray()
                     receive(connection, data, len(data) + SLOW_READ_BYTES)
 
@@ -323,6 +326,23 @@ def a_produce_burst_causes_no_error_and_no_isr_change() -> None:
             expect(f"ISR shrinks on node {node.node_id}", [float(count) for count in shrinks], [0])
 
 
+def mixed_load_stays_within_the_memory_setting() -> None:
+    memory_bytes, partitions, consumer_count = (512 * MIB, 10_000, 40) if OPTIONS.long else (128 * MIB, 500, 20)
+    with three_nodes({"CHRONIK_MEMORY_BYTES": str(memory_bytes)}) as cluster:
+        node = cluster.nodes[0]
+        with node.connect(wire.TIMEOUT_S) as client, SlowConsumers(node.connect) as consumers:
+            create_topic(client, "wide", partitions, [1, 2, 3])
+            fill(client, "wide", partitions, FETCH_BYTES // partitions)
+            for _ in range(consumer_count):
+                consumers.add("wide", partitions, 0)
+            producers = 120 if OPTIONS.long else 30
+            expect("produce errors", burst(node, "wide", partitions, (producers, 20, MB // 20)), Counter())
+            expect("the last partition", wire.fetch(client, "wide", partitions - 1)[0], 0)
+        peaks = [peak_rss(each) for each in cluster.nodes]
+        print(f"# peak RSS {[peak // MIB for peak in peaks]} MiB of {memory_bytes // MIB}", flush=True)
+        expect("peak RSS is within the setting", max(peaks) <= memory_bytes, True)
+
+
 def fetch_old_records(partitions: int, open_files: int) -> None:
     """Write to all partitions, restart, and read all of them in one fetch while another response is unread."""
     size = 8 * MB // partitions
@@ -379,6 +399,7 @@ CASES: list[Callable[[], None]] = [
     slow_consumers_block_no_other_client,
     slow_consumers_over_tls_stay_within_the_memory_setting,
     a_produce_burst_causes_no_error_and_no_isr_change,
+    mixed_load_stays_within_the_memory_setting,
     one_fetch_reads_more_partitions_than_files_may_be_open,
     one_fetch_reads_thousands_of_partitions_under_20000_files,
     an_address_space_limit_sizes_the_caches,
