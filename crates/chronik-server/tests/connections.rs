@@ -419,17 +419,24 @@ fn a_spent_response_budget_delays_large_responses_but_no_producer_or_node() {
     let server = Server::start(limits);
     let readers = stalled_readers(&server, 6);
     eventually("the budget is spent", || server.listener().gauges().response_bytes() == 6 * 256 * 1024);
+    let mut wide = server.connect();
+    wide.send(ECHO, 1, &vec![0; 20_000]);
+    eventually("a large request waits", || server.listener().waiting_count() == 1);
+    server.assert_alive();
+    let more_readers = stalled_readers(&server, 3);
+    eventually("it is spent twice", || server.listener().gauges().response_bytes() == 9 * 256 * 1024);
     let mut client = server.connect();
     client.send(DESCRIBE, 1, &10_i32.to_be_bytes());
-    eventually("the request waits", || server.listener().waiting_count() == 1);
+    eventually("a small request waits too", || server.listener().waiting_count() == 2);
     let mut producer = server.connect();
     producer.send(SWALLOW, 1, &vec![0; 400_000]);
     assert_eq!(producer.receive().0, 1);
     let mut node = connect_as(&server, NODE);
     node.send(DESCRIBE, 2, &10_i32.to_be_bytes());
     assert_eq!(node.receive().0, 2);
-    assert_eq!(server.listener().waiting_count(), 1);
-    drop(readers);
+    assert_eq!(server.listener().waiting_count(), 2);
+    drop((readers, more_readers));
+    assert_eq!(wide.receive().0, 1);
     assert_eq!(client.receive(), (1, pattern(0, 10)));
 }
 

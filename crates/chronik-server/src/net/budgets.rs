@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use chronik_protocol::api::ApiKey;
 
-use super::budget::{Admission, Budget, Lease};
+use super::budget::{Admission, Budget, Lease, SMALL_FRAME_BYTES_MAX};
 use super::limits::Limits;
 
 /// A frame up to this length never waits if it is its connection's only request. Heartbeats, offset commits and metadata requests fit.
@@ -13,6 +13,9 @@ const ALWAYS_ADMITTED_BYTES_MAX: u64 = 1024;
 
 /// One connection is charged at most this fraction of the response budget, so that a single client cannot spend it.
 const CONNECTION_DIVISOR: u64 = 4;
+
+/// Small requests run until unsent responses take this multiple of their budget.
+const SMALL_REQUEST_FACTOR: u64 = 2;
 
 /// Requests that run even if unread responses have filled their budget. Their responses are small, and clients fail if they are late.
 const SMALL_RESPONSE_APIS: [ApiKey; 10] = [
@@ -75,8 +78,11 @@ impl Budgets {
     }
 
     /// Whether a request may have to wait until clients have read their responses.
-    pub(crate) fn may_delay(&self, peer: Peer, api_key: i16) -> bool {
-        self.responses.is_spent()
+    ///
+    /// Fetches that name many partitions wait first, since their responses fill the budget. That keeps it below the limit for small requests.
+    pub(crate) fn may_delay(&self, peer: Peer, api_key: i16, frame_bytes: u64) -> bool {
+        let factor = if frame_bytes <= SMALL_FRAME_BYTES_MAX { SMALL_REQUEST_FACTOR } else { 1 };
+        self.responses.capacity_bytes().saturating_mul(factor) < self.responses.used_bytes()
             && peer != Peer::Node
             && !SMALL_RESPONSE_APIS.iter().any(|api| *api as i16 == api_key)
     }

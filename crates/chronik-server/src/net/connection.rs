@@ -467,7 +467,8 @@ impl Task {
 
     /// Whether a request may have to wait until other clients have read their responses. Authentication never does.
     fn may_be_delayed(&self, frame: &PartialFrame) -> bool {
-        self.shared.budgets.may_delay(self.peer, api_key_of(&frame.bytes)) && !self.connection.expects_token()
+        self.shared.budgets.may_delay(self.peer, api_key_of(&frame.bytes), frame.length as u64)
+            && !self.connection.expects_token()
     }
 
     /// Runs the held request once those before it have their responses, and there is memory for its own.
