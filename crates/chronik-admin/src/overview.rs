@@ -52,6 +52,8 @@ pub struct NodeSummary {
 pub enum NodeState {
     /// In service, and it answers.
     Ready,
+    /// In service, and its disk is full.
+    Full,
     /// In service, and it does not answer this client.
     Silent,
     /// Out of service.
@@ -63,6 +65,7 @@ impl NodeState {
     pub const fn word(self) -> &'static str {
         match self {
             Self::Ready => "ready",
+            Self::Full => "full",
             Self::Silent => "silent",
             Self::Away => "away",
         }
@@ -156,6 +159,7 @@ fn nodes(snapshot: &Snapshot) -> Vec<NodeSummary> {
                 node: id,
                 address,
                 state: match disks {
+                    Some(Ok(disks)) if disks.free_bytes == Some(0) => NodeState::Full,
                     Some(Ok(_)) => NodeState::Ready,
                     Some(Err(_)) => NodeState::Silent,
                     None => NodeState::Away,

@@ -7,7 +7,7 @@ import { button, deletion } from "./forms.js";
 import { messages } from "./browse.js";
 
 const state = (node) =>
-  node.state === "ready" ? good("ready") : node.state === "silent" ? warned("silent") : failed("away");
+  node.state === "ready" ? good("ready") : node.state === "silent" ? warned("silent") : failed(node.state);
 
 const free = (node) => {
   if (!node.disk_bytes) return "–";

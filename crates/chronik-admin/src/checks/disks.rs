@@ -21,7 +21,12 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
             let sentence = format!("node {id} has given up a log directory: {failed}");
             findings.push(Finding::error(CHECK, sentence).about(Subject::Node(*id)));
         }
-        if let Some(percent) = disks.free_percent()
+        if disks.free_bytes == Some(0) {
+            let sentence =
+                format!("the disk of node {id} is full: the node takes no records until space is freed");
+            let finding = Finding::error(CHECK, sentence).advise("chronik topic list --sort size");
+            findings.push(finding.about(Subject::Node(*id)));
+        } else if let Some(percent) = disks.free_percent()
             && percent < FREE_PERCENT_MIN
         {
             let sentence = format!("the disk of node {id} has {percent} % left");

@@ -128,6 +128,17 @@ fn disk(free_mb: u64, sizes_mb: &[u64]) -> BTreeMap<i32, Result<NodeDisks, Strin
 }
 
 #[test]
+fn a_node_with_a_full_disk_is_not_ready() {
+    let mut snapshot = cluster(&[1, 2, 3], &[]);
+    snapshot.disks.extend(disk(0, &[]));
+    assert_eq!(
+        sentences(&snapshot),
+        ["the disk of node 1 is full: the node takes no records until space is freed"]
+    );
+    assert_eq!(Overview::of(&snapshot).verdict, "2 of 3 nodes are ready: node 1 is full. 1 thing is wrong.");
+}
+
+#[test]
 fn only_logs_that_may_grow_fill_a_disk() {
     let mut snapshot = Snapshot { disks: disk(90_000, &[100]), ..cluster(&[1], &["orders 1 1/1"]) };
     let look = |snapshot: &Snapshot, disks| {
