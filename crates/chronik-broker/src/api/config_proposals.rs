@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use chronik_controller::Refusal;
 use chronik_metadata::{Command, CommandBatch, CommandError, ProposeError, SetConfig};
+use chronik_types::ErrorCode;
 
 use crate::broker::Broker;
 use crate::config::{PlannedConfigs, WantedConfigs};
@@ -99,7 +100,15 @@ impl Proposal {
             Some(ProposeError::Refused { command_position, error }) => {
                 let owner = self.owner_of(command_position);
                 let has_changed = matches!(error, CommandError::ConfigChanged { .. });
-                let refusal = Refusal::from(&ProposeError::Refused { command_position, error });
+                let refusal = if has_changed {
+                    // The change may be valid, so the error must be retriable.
+                    Refusal::new(
+                        ErrorCode::RequestTimedOut,
+                        "Other requests kept changing these configs; try again.",
+                    )
+                } else {
+                    Refusal::from(&ProposeError::Refused { command_position, error })
+                };
                 // A request that changed one of these resources may have changed all: each is planned again at once.
                 for (at, mut member) in std::mem::take(&mut self.members).into_iter().enumerate() {
                     if at == owner {

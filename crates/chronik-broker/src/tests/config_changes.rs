@@ -711,6 +711,33 @@ fn changes_at_the_same_time_do_not_undo_each_other() {
     assert_eq!(value(&fixture, TOPIC, "a", "max.compaction.lag.ms").as_deref(), Some("9"));
 }
 
+#[test]
+fn a_change_that_keeps_losing_to_concurrent_changes_gets_a_retriable_error() {
+    let fixture = fixture();
+    fixture.metadata.hold();
+    let append = |broker: i32| {
+        let replica = format!("0:{broker}");
+        let resources =
+            vec![resource(TOPIC, "a", &[(APPEND, "leader.replication.throttled.replicas", Some(&replica))])];
+        fixture.send(1, &IncrementalAlterConfigsRequest { resources, validate_only: false })
+    };
+    let changes: Vec<_> = (0..20).map(append).collect();
+    // In each round one change is applied, and all others are planned again.
+    let apply = |batch, done| {
+        if fixture.metadata.held.lock().is_none() {
+            fixture.metadata.hold();
+        }
+        fixture.metadata.inner.propose(batch, done);
+    };
+    while 0 < fixture.metadata.end_hold(apply) {}
+    let error = |pending| {
+        code(super::response::<IncrementalAlterConfigsResponse>(pending, 1).responses[0].error_code)
+    };
+    let mut errors: Vec<_> = changes.iter().map(error).collect();
+    errors.dedup();
+    assert_eq!(errors, [ErrorCode::None, ErrorCode::RequestTimedOut]);
+}
+
 /// What a topic's configs are after any changes, in a few lines.
 fn model(configs: &mut BTreeMap<String, String>, ops: &[(i8, usize, usize)]) -> bool {
     let mut next = configs.clone();

@@ -170,7 +170,8 @@ impl Join<'_> {
     /// Gives a member an id to come back with.
     fn hand_out(&self, group: &mut Group, env: &mut Env<'_>, member_id: Arc<str>) {
         if group.pending_member_count() >= PENDING_MEMBERS_MAX {
-            self.refuse(env, "", ErrorCode::GroupMaxSizeReached);
+            // Retriable, because pending ids are used or expire within a session timeout.
+            self.refuse(env, "", ErrorCode::CoordinatorLoadInProgress);
             return;
         }
         let timeout_ms = u64::try_from(self.request.session_timeout_ms).unwrap_or(0);
