@@ -16,7 +16,7 @@ use crate::runtime::WriteId;
 /// The estimated memory of a slot beside names and metadata, in bytes.
 const SLOT_BYTES: usize = 280;
 /// The same for the maps that hold the slots of one topic of one group.
-const TOPIC_BYTES: u64 = 1_600;
+const TOPIC_BYTES: u64 = 700;
 /// Metadata up to this length may replace shorter metadata whatever the limit, in bytes. Kafka Streams commits about 20.
 const FREE_METADATA_BYTES: usize = 128;
 
@@ -86,7 +86,8 @@ impl Slot {
     }
 }
 
-type Partitions = BTreeMap<i32, Slot>;
+/// Slots are boxed because a map allocates eleven values at a time, and many groups have few partitions of a topic.
+type Partitions = BTreeMap<i32, Box<Slot>>;
 
 /// Every slot of a shard.
 #[derive(Clone, Debug, Default)]
@@ -116,7 +117,7 @@ impl Offsets {
     }
 
     fn slot(&self, group: &str, topic: &str, partition: i32) -> Option<&Slot> {
-        self.groups.get(group)?.get(topic)?.get(&partition)
+        self.groups.get(group)?.get(topic)?.get(&partition).map(Box::as_ref)
     }
 
     fn slot_mut(&mut self, key: &OffsetKey) -> &mut Slot {
@@ -130,7 +131,7 @@ impl Offsets {
         let partitions = topics.get_mut(&key.topic).expect("the topic was put there above");
         partitions.entry(key.partition).or_insert_with(|| {
             self.usage.change(0, key.slot_bytes());
-            Slot::default()
+            Box::default()
         })
     }
 
@@ -152,7 +153,7 @@ impl Offsets {
     fn drop_if_vacant(&mut self, key: &OffsetKey) {
         let Some(topics) = self.groups.get_mut(&key.group) else { return };
         let Some(partitions) = topics.get_mut(&key.topic) else { return };
-        if partitions.get(&key.partition).is_some_and(Slot::is_vacant) {
+        if partitions.get(&key.partition).is_some_and(|slot| slot.is_vacant()) {
             partitions.remove(&key.partition);
             self.usage.change(key.slot_bytes(), 0);
         }

@@ -225,10 +225,6 @@ impl Group {
         is_settled && self.pending_members.is_empty() && self.members().all(|member| member.is_heard)
     }
 
-    pub(crate) fn add_pending(&mut self, member_id: Arc<str>) {
-        self.pending_members.insert(member_id);
-    }
-
     pub(crate) fn has_all_joined(&self) -> bool {
         self.members.len() == self.awaiting_join_count && self.pending_members.is_empty()
     }
@@ -349,7 +345,7 @@ impl Group {
         if self.leader.is_none() {
             self.leader = Some(Arc::clone(&member.id));
         }
-        self.pending_members.remove(&member.id);
+        self.remove_pending(&member.id);
         self.awaiting_join_count += usize::from(member.awaiting_join.is_some());
         if let Some(previous) = self.members.insert(Arc::clone(&member.id), member) {
             self.awaiting_join_count -= usize::from(previous.awaiting_join.is_some());
@@ -359,7 +355,7 @@ impl Group {
     /// Puts a member or a pending id out, with `error` for whoever waits in its name, and forgets its timers.
     pub(crate) fn remove(&mut self, env: &mut Env<'_>, member_id: &str, error: ErrorCode) {
         env.timers.cancel(&self.session_timer(member_id));
-        self.pending_members.remove(member_id);
+        self.remove_pending(member_id);
         self.pending_sync.remove(member_id);
         let Some(mut member) = self.members.remove(member_id) else { return };
         self.awaiting_join_count -= usize::from(member.awaiting_join.is_some());

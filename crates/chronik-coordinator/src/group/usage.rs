@@ -1,6 +1,8 @@
 //! The memory that a group counts toward the limits of its node. The constants are estimates that include the maps and timers that
 //! hold each item.
 
+use std::sync::Arc;
+
 use chronik_types::{Limit, Usage};
 
 use super::{Group, Member, Protocol};
@@ -20,6 +22,8 @@ const ID_COPY_COUNT: usize = 3;
 pub(super) struct GroupUsage {
     count: Usage,
     members: Usage,
+    /// The memory of pending member ids. It is kept as a sum, because a burst of joins may create thousands.
+    pending_bytes: u64,
 }
 
 /// The memory of a member without its protocols and assignment, in bytes.
@@ -39,14 +43,29 @@ fn total_bytes(member: &Member) -> u64 {
 }
 
 impl Group {
+    /// Remembers a member id that was handed out.
+    pub(crate) fn add_pending(&mut self, member_id: Arc<str>) {
+        let bytes = member_bytes(&member_id);
+        if self.pending_members.insert(member_id) {
+            self.usage.pending_bytes += bytes;
+        }
+    }
+
+    /// Forgets a member id that was handed out, if it is one.
+    pub(super) fn remove_pending(&mut self, member_id: &str) {
+        if self.pending_members.remove(member_id) {
+            self.usage.pending_bytes -= member_bytes(member_id);
+        }
+    }
+
     /// Updates the usage after the group was created or its members have changed. Dropping the group returns it.
     pub(crate) fn update_usage(&mut self, limits: &GroupLimits) {
         let members: u64 = self.members().map(total_bytes).sum();
-        let pending: u64 = self.pending_ids().map(|id| member_bytes(id)).sum();
+        let pending = self.usage.pending_bytes;
         let topics: usize =
             self.subscribed_topics.iter().flatten().map(|topic| ITEM_BYTES + topic.len()).sum();
         let base = if self.members.is_empty() { 0 } else { ACTIVE_GROUP_BYTES };
-        let GroupUsage { count, members: bytes } = &mut self.usage;
+        let GroupUsage { count, members: bytes, .. } = &mut self.usage;
         count.attach(&limits.groups);
         // An empty group keeps its protocol type, which may be as long as an id.
         count.set(
