@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use super::node::Node;
 
-/// How long handing over may take, in milliseconds. It takes one entry of the metadata log; where that has no majority
+/// How long handing over may take by default, in milliseconds. It takes one entry of the metadata log; where that has no majority
 /// there is nobody to hand over to.
 const HAND_OVER_MS_MAX: u64 = 1_500;
 /// How long a successor in the lead of the metadata log is awaited, in milliseconds: an election's time.
@@ -25,7 +25,16 @@ type Outcome = Arc<Mutex<Option<Result<usize, ProposeError>>>>;
 /// How far a node has come on its way out.
 pub struct Exit {
     began: MonotonicMs,
+    hand_over_ms_max: u64,
     stage: Stage,
+}
+
+impl Exit {
+    /// Sets how long the handover may take, in milliseconds.
+    #[must_use]
+    pub fn with_hand_over_limit(self, hand_over_ms_max: u64) -> Self {
+        Self { hand_over_ms_max, ..self }
+    }
 }
 
 enum Stage {
@@ -40,7 +49,7 @@ impl Node {
         let outcome = Outcome::default();
         let told = Arc::clone(&outcome);
         self.broker.controller.hand_over(Box::new(move |handed_over| *told.lock() = Some(handed_over)));
-        Exit { began: now.monotonic, stage: Stage::HandingOver(outcome) }
+        Exit { began: now.monotonic, hand_over_ms_max: HAND_OVER_MS_MAX, stage: Stage::HandingOver(outcome) }
     }
 
     /// Takes the node a step further, and says when the next one is due; `None` when its clients may be sent away. `connected`
@@ -52,9 +61,10 @@ impl Node {
             Stage::HandingOver(outcome) => {
                 let took_ms = now.since_ms(exit.began);
                 match outcome.lock().take() {
-                    None if took_ms < HAND_OVER_MS_MAX => return Some(now.plus_ms(CHECK_MS)),
+                    None if took_ms < exit.hand_over_ms_max => return Some(now.plus_ms(CHECK_MS)),
                     None => tracing::warn!(
-                        "Stopping without handing over: no majority of nodes within {HAND_OVER_MS_MAX} ms"
+                        "Stopping without handing over: no majority of nodes within {} ms",
+                        exit.hand_over_ms_max
                     ),
                     Some(Ok(0)) => {
                         tracing::info!("Handed over everything that this node led in {took_ms} ms");

@@ -19,5 +19,8 @@ mod node;
 pub use duty::{Duty, Wake};
 pub use entry::Entry;
 pub use exit::Exit;
-pub use metadata::{METADATA_DIR, METADATA_LOCK, OpenMetadata, OpenMetadataError, Quorum, open_metadata};
+pub use metadata::{
+    METADATA_DIR, METADATA_LOCK, OpenMetadata, OpenMetadataError, Quorum, open_metadata,
+    open_metadata_with_timeouts,
+};
 pub use node::{Node, NodeParts, ShutDownError};

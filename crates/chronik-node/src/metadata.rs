@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use chronik_disk::{Disk, DiskLock};
 use chronik_metadata::{LivenessListener, MetadataLog};
-use chronik_raft::{RaftConfig, RaftDriver, RaftError, RaftHandle, Transport};
+use chronik_raft::{RaftConfig, RaftDriver, RaftError, RaftHandle, RaftTimeouts, Transport};
 use chronik_types::{LogIndex, MonotonicMs, NodeId, Term};
 use thiserror::Error;
 
@@ -87,6 +87,18 @@ pub fn open_metadata(
     transport: Box<dyn Transport>,
     now: MonotonicMs,
 ) -> Result<OpenMetadata, OpenMetadataError> {
+    open_metadata_with_timeouts(disk, data_dir, config, RaftTimeouts::default(), transport, now)
+}
+
+/// As [`open_metadata`], with other timeouts than the defaults.
+pub fn open_metadata_with_timeouts(
+    disk: &Arc<dyn Disk>,
+    data_dir: &Path,
+    config: RaftConfig,
+    timeouts: RaftTimeouts,
+    transport: Box<dyn Transport>,
+    now: MonotonicMs,
+) -> Result<OpenMetadata, OpenMetadataError> {
     let dir = data_dir.join(METADATA_DIR);
     let path = data_dir.to_owned();
     disk.create_dir_all(&dir).map_err(|source| OpenMetadataError::Directory { path: dir.clone(), source })?;
@@ -97,7 +109,8 @@ pub fn open_metadata(
             OpenMetadataError::Lock { path, source }
         }
     })?;
-    let mut driver = RaftDriver::open(config, Arc::clone(disk), &dir, transport).map_err(Arc::new)?;
+    let mut driver = RaftDriver::open_with_timeouts(config, timeouts, Arc::clone(disk), &dir, transport)
+        .map_err(Arc::new)?;
     driver.poll(now)?;
     let handle = driver.handle();
     let replayed_to = log_end(&driver);

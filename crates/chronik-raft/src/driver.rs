@@ -21,9 +21,10 @@ use parking_lot::{Condvar, Mutex};
 
 use crate::metrics::RaftMetrics;
 use crate::node::{Observer, RaftConfig, RaftError, RaftNode, StepError};
+use crate::timeouts::RaftTimeouts;
 use crate::transport::Transport;
 
-/// How long a tick is: with ten of them without a leader an election starts.
+/// How long a tick is: by default, an election starts after ten of them without a leader.
 pub const TICK_MS: u64 = 50;
 
 /// Proposals that wait for the Raft thread; more are refused with [`ProposeError::Busy`].
@@ -141,6 +142,17 @@ impl RaftDriver {
         dir: &Path,
         transport: Box<dyn Transport>,
     ) -> Result<Self, RaftError> {
+        Self::open_with_timeouts(config, RaftTimeouts::default(), disk, dir, transport)
+    }
+
+    /// As [`RaftDriver::open`], with other timeouts than the defaults.
+    pub fn open_with_timeouts(
+        config: RaftConfig,
+        timeouts: RaftTimeouts,
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        transport: Box<dyn Transport>,
+    ) -> Result<Self, RaftError> {
         let shared = Arc::new(Shared {
             node_id: config.node_id,
             disk_id: OnceLock::new(),
@@ -156,7 +168,7 @@ impl RaftDriver {
             arrived: Condvar::new(),
         });
         let publisher = Box::new(Publisher(Arc::clone(&shared)));
-        let node = RaftNode::open(config, disk, dir, transport, publisher)?;
+        let node = RaftNode::open_with_timeouts(config, timeouts, disk, dir, transport, publisher)?;
         shared.image.store(Arc::clone(node.image()));
         shared.quorum.store(Arc::new(node.quorum()));
         *shared.cluster_id.lock() = node.cluster_id().cloned();

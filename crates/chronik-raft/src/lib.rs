@@ -10,6 +10,7 @@ mod metrics;
 mod node;
 mod slog_bridge;
 mod store;
+mod timeouts;
 mod transport;
 mod wire;
 
@@ -22,5 +23,6 @@ pub use node::{
     SESSION_TIMEOUT_MS, StepError,
 };
 pub use store::{StoreError, is_store_file};
+pub use timeouts::{RaftTimeouts, TimeoutError, TimeoutSettings};
 pub use transport::{Dropped, NoPeers, PeerMessage, PeerQueue, Transport};
 pub use wire::{MESSAGE_BYTES_MAX, WireError};

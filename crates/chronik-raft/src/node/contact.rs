@@ -15,12 +15,16 @@ use chronik_types::MonotonicMs;
 
 use super::RaftNode;
 
-/// How long an answer counts. Shorter than what it takes to be given up on, so that of two leaders of a partition the
+/// How long an answer counts by default. Shorter than what it takes to be given up on, so that of two leaders of a partition the
 /// first has fallen silent when the second begins.
 pub const CONTACT_TIMEOUT_MS: u64 = 1_500;
 
 /// How often this node asks. Several questions fit into the timeout: one that is lost costs nothing.
 pub const CONTACT_INTERVAL_MS: u64 = 250;
+
+/// A short lease is renewed more often. A long one is not renewed less often: each request counts as a heartbeat, which keeps
+/// this broker unfenced by a controller that has a shorter session timeout.
+const REQUESTS_PER_LEASE_MIN: u64 = 6;
 
 /// What is known of this node's contact with the cluster.
 #[derive(Default)]
@@ -37,7 +41,7 @@ impl RaftNode {
         if self.is_only_voter() {
             return MonotonicMs(u64::MAX);
         }
-        self.contact.confirmed_at.map_or(MonotonicMs(0), |at| at.plus_ms(CONTACT_TIMEOUT_MS))
+        self.contact.confirmed_at.map_or(MonotonicMs(0), |at| at.plus_ms(self.timeouts.lease_ms()))
     }
 
     /// Whether it is time for another question.
@@ -45,9 +49,11 @@ impl RaftNode {
         if self.is_only_voter() {
             return false;
         }
+        let lease_ms = self.timeouts.lease_ms();
+        let interval_ms = CONTACT_INTERVAL_MS.min(lease_ms / REQUESTS_PER_LEASE_MIN);
         let since = self.contact.asking_since;
-        let is_open = since.is_some_and(|since| now.since_ms(since) < CONTACT_TIMEOUT_MS);
-        let is_recent = self.contact.confirmed_at.is_some_and(|at| now.since_ms(at) < CONTACT_INTERVAL_MS);
+        let is_open = since.is_some_and(|since| now.since_ms(since) < lease_ms);
+        let is_recent = self.contact.confirmed_at.is_some_and(|at| now.since_ms(at) < interval_ms);
         if is_open || is_recent {
             return false;
         }

@@ -15,17 +15,16 @@ use chronik_metadata::{BrokerImage, LivenessChange};
 use chronik_types::{BrokerEpoch, MonotonicMs, NodeId, Term};
 
 use super::RaftNode;
-use super::contact::CONTACT_TIMEOUT_MS;
 use crate::frame::Body;
 use crate::store::{node_id, raft_id};
 
-/// How often a broker in service is heard of; a sixth of the session timeout, so that five may be lost.
+/// How often a broker in service is heard of by default; a sixth of the session timeout, so that five may be lost.
 pub const HEARTBEAT_MS: u64 = 300;
 
 /// How often a broker is heard of that is not in service yet and wants to be.
 pub const FENCED_HEARTBEAT_MS: u64 = 100;
 
-/// How long a broker may be silent before it is told to be. With what comes after it, a client that waits a second for each
+/// How long a broker may be silent by default before it is told to be. With what comes after it, a client that waits a second for each
 /// answer finds the next leader with its third request.
 pub const SESSION_TIMEOUT_MS: u64 = 1_800;
 
@@ -33,7 +32,7 @@ pub const SESSION_TIMEOUT_MS: u64 = 1_800;
 pub const LIVENESS_CHECK_MS: u64 = 500;
 
 /// How long the leader before has, from when the next one is in force, until it is told to be silent as a broker; but
-/// never less than [`CONTACT_TIMEOUT_MS`] from when it was heard of last. It was silent for an election's time already,
+/// never less than the longest possible lease from when it was heard of last. It was silent for an election's time already,
 /// and whoever lives makes itself heard by a new leader at once.
 pub const FORMER_LEADER_MS: u64 = 1_000;
 
@@ -127,8 +126,8 @@ impl RaftNode {
 
     /// When the next heartbeat is due, after one that was sent.
     fn heartbeat_due(&self) -> Option<MonotonicMs> {
-        let fenced = self.own_registration()?.fenced;
-        let interval_ms = if fenced { FENCED_HEARTBEAT_MS } else { HEARTBEAT_MS };
+        let (fenced, heartbeat_ms) = (self.own_registration()?.fenced, self.timeouts.heartbeat_ms());
+        let interval_ms = if fenced { FENCED_HEARTBEAT_MS.min(heartbeat_ms) } else { heartbeat_ms };
         self.liveness.last_heartbeat.map(|last| last.plus_ms(interval_ms))
     }
 
@@ -173,7 +172,8 @@ impl RaftNode {
     /// When the leader before this one is silent for too long, if that is this broker.
     fn former_leader_silent_at(&self, node: NodeId, since: MonotonicMs) -> Option<MonotonicMs> {
         let (_, heard_at) = self.liveness.former_leader.filter(|(former, _)| *former == node)?;
-        Some(since.plus_ms(FORMER_LEADER_MS).max(heard_at.plus_ms(CONTACT_TIMEOUT_MS)))
+        let lease_ms_max = self.timeouts.session_ms().saturating_sub(self.timeouts.heartbeat_ms());
+        Some(since.plus_ms(FORMER_LEADER_MS.min(lease_ms_max)).max(heard_at.plus_ms(lease_ms_max)))
     }
 
     /// The image has changed: brokers may have come or gone.
@@ -204,7 +204,8 @@ impl RaftNode {
                 self.liveness.heard.clear();
                 self.liveness.told.clear();
                 // Whoever ended before was the earlier leader's to find out, and may have been taken for gone by mistake.
-                self.liveness.gone.retain(|_, (_, at)| now.since_ms(*at) < SESSION_TIMEOUT_MS);
+                let session_ms = self.timeouts.session_ms();
+                self.liveness.gone.retain(|_, (_, at)| now.since_ms(*at) < session_ms);
                 self.liveness.stale = true;
                 now
             }
@@ -253,7 +254,7 @@ impl RaftNode {
     ) -> (BTreeSet<LivenessChange>, Option<MonotonicMs>) {
         let mut differences = BTreeSet::new();
         let mut next_silence: Option<MonotonicMs> = None;
-        let image = &self.image;
+        let (image, session_ms) = (&self.image, self.timeouts.session_ms());
         self.liveness.heard.retain(|node, _| image.broker(*node).is_some());
         self.liveness
             .gone
@@ -270,7 +271,7 @@ impl RaftNode {
                 let is_back = heard.is_some_and(|heard| {
                     heard.fenced
                         && heard.catching_up_to.is_none()
-                        && now.since_ms(heard.at) < SESSION_TIMEOUT_MS
+                        && now.since_ms(heard.at) < session_ms
                         && !self.liveness.gone.contains_key(&node)
                 });
                 if own_lives || is_back {
@@ -286,10 +287,10 @@ impl RaftNode {
                 continue;
             }
             let silent_at = match heard {
-                Some(heard) => heard.at.plus_ms(SESSION_TIMEOUT_MS),
-                None => self
-                    .former_leader_silent_at(node, since)
-                    .unwrap_or_else(|| since.plus_ms(SESSION_TIMEOUT_MS)),
+                Some(heard) => heard.at.plus_ms(session_ms),
+                None => {
+                    self.former_leader_silent_at(node, since).unwrap_or_else(|| since.plus_ms(session_ms))
+                }
             };
             if silent_at <= now {
                 differences.insert(LivenessChange::Silent { node });

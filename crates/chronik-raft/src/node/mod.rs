@@ -30,11 +30,13 @@ use raft::eraftpb::{ConfChangeV2, ConfState, Entry, EntryType, Message, MessageT
 use raft::{GetEntriesContext, RawNode, Ready, SnapshotStatus, StateRole};
 use thiserror::Error;
 
+use crate::driver::TICK_MS;
 use crate::frame::{Body, Frame};
 use crate::membership::{self, MembershipError};
 use crate::metrics::RaftMetrics;
 use crate::slog_bridge;
 use crate::store::{LogStore, StoreError, node_id, raft_id};
+use crate::timeouts::RaftTimeouts;
 use crate::transport::{PeerMessage, Transport};
 use crate::wire::{self, WireError};
 use compaction::Compaction;
@@ -64,9 +66,8 @@ const APPEND_BYTES_MAX: u64 = 1 << 20;
 /// Appends under way to one follower.
 const APPENDS_IN_FLIGHT_MAX: usize = 64;
 
-/// Ticks between heartbeats and until an election, as many as raft recommends.
+/// Ticks between the leader's heartbeats.
 const HEARTBEAT_TICKS: usize = 2;
-const ELECTION_TICKS: usize = 10;
 
 /// How much later each further voter, by rank, starts an election. Distinct timeouts make elections deterministic
 /// and collisions rare; two ticks are longer than a vote takes.
@@ -207,16 +208,27 @@ struct Leadership {
     term: u64,
 }
 
+/// Ticks without a leader until the first voter starts an election.
+fn election_ticks(timeouts: &RaftTimeouts) -> usize {
+    usize::try_from(timeouts.election_ms().div_ceil(TICK_MS)).unwrap_or(usize::MAX)
+}
+
 /// Raft itself, on top of a store.
-fn raw_node(config: &RaftConfig, store: LogStore, image: &MetadataImage) -> raft::Result<RawNode<LogStore>> {
+fn raw_node(
+    config: &RaftConfig,
+    timeouts: &RaftTimeouts,
+    store: LogStore,
+    image: &MetadataImage,
+) -> raft::Result<RawNode<LogStore>> {
     let rank_ticks_max = ELECTION_RANK_MAX.saturating_mul(ELECTION_STAGGER_TICKS);
+    let election_tick = election_ticks(timeouts);
     let raft_config = raft::Config {
         id: raft_id(config.node_id),
         applied: image.applied_index().get(),
         heartbeat_tick: HEARTBEAT_TICKS,
-        election_tick: ELECTION_TICKS,
-        min_election_tick: ELECTION_TICKS,
-        max_election_tick: ELECTION_TICKS.saturating_add(rank_ticks_max).saturating_add(1),
+        election_tick,
+        min_election_tick: election_tick,
+        max_election_tick: election_tick.saturating_add(rank_ticks_max).saturating_add(1),
         max_size_per_msg: APPEND_BYTES_MAX,
         max_inflight_msgs: APPENDS_IN_FLIGHT_MAX,
         max_uncommitted_size: UNCOMMITTED_BYTES_MAX,
@@ -230,6 +242,7 @@ fn raw_node(config: &RaftConfig, store: LogStore, image: &MetadataImage) -> raft
 /// One node of the metadata quorum.
 pub struct RaftNode {
     config: RaftConfig,
+    timeouts: RaftTimeouts,
     raw: RawNode<LogStore>,
     image: Arc<MetadataImage>,
     conf_state: ConfState,
@@ -272,6 +285,18 @@ impl RaftNode {
         transport: Box<dyn Transport>,
         observer: Box<dyn Observer>,
     ) -> Result<Self, RaftError> {
+        Self::open_with_timeouts(config, RaftTimeouts::default(), disk, dir, transport, observer)
+    }
+
+    /// As [`RaftNode::open`], with other timeouts than the defaults.
+    pub fn open_with_timeouts(
+        config: RaftConfig,
+        timeouts: RaftTimeouts,
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        transport: Box<dyn Transport>,
+        observer: Box<dyn Observer>,
+    ) -> Result<Self, RaftError> {
         let (mut store, mut image) = LogStore::open(disk, dir, config.node_id, &config.voters)?;
         if config.voters != [config.node_id] {
             store.give_disk_id(config.new_disk_id)?;
@@ -284,11 +309,12 @@ impl RaftNode {
         }
         let recovery = Recovery::of(config.recovery.as_ref(), &store)?;
         let state = raft::Storage::initial_state(&store)?;
-        let raw = raw_node(&config, store, &image)?;
+        let raw = raw_node(&config, &timeouts, store, &image)?;
         let seen_term = state.hard_state.term;
         let proposals = Proposals::new(config.incarnation);
         let mut node = Self {
             config,
+            timeouts,
             raw,
             image: Arc::new(image),
             conf_state: state.conf_state,
@@ -395,7 +421,9 @@ impl RaftNode {
         let own = raft_id(self.config.node_id);
         let rank = self.conf_state.voters.iter().filter(|voter| **voter < own).count();
         let delay_ticks = rank.min(ELECTION_RANK_MAX).saturating_mul(ELECTION_STAGGER_TICKS);
-        self.raw.raft.set_randomized_election_timeout(ELECTION_TICKS.saturating_add(delay_ticks));
+        self.raw
+            .raft
+            .set_randomized_election_timeout(election_ticks(&self.timeouts).saturating_add(delay_ticks));
     }
 
     /// The leader's connection is closed, and its port refuses another: the first of the other voters starts an

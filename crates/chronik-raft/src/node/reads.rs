@@ -13,7 +13,6 @@ use chronik_metadata::{BarrierDone, ProposeError};
 use chronik_types::{LogIndex, MonotonicMs};
 use raft::ReadState;
 
-use super::contact::CONTACT_TIMEOUT_MS;
 use super::{Leadership, RaftNode};
 use crate::frame::Body;
 use crate::store::raft_id;
@@ -94,7 +93,7 @@ impl RaftNode {
             let waiting = std::mem::take(&mut self.reads.gathered);
             // Where nobody waits, an answer is of no use for longer.
             let wait_ms =
-                if waiting.is_empty() { CONTACT_TIMEOUT_MS } else { self.config.proposal_timeout_ms };
+                if waiting.is_empty() { self.timeouts.lease_ms() } else { self.config.proposal_timeout_ms };
             let deadline = now.plus_ms(wait_ms);
             let stage = Stage::Asking { of: Leadership::default(), retry_at: now };
             self.reads.rounds.insert(round, Round { waiting, begun_at: now, deadline, stage });

@@ -139,7 +139,7 @@ impl RaftNode {
         let image = self.image_of_all()?;
         let mut store = self.raw.mut_store().take();
         store.recover(&image)?;
-        self.raw = raw_node(&self.config, store, &image)?;
+        self.raw = raw_node(&self.config, &self.timeouts, store, &image)?;
         let conf_state = raft::Storage::initial_state(self.raw.store())?.conf_state;
         self.follow_quorum(conf_state);
         self.tell_waiting(&image);

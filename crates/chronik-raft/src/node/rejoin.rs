@@ -115,7 +115,7 @@ impl RaftNode {
     fn begin_anew(&mut self) -> Result<(), RaftError> {
         let mut store = self.raw.mut_store().take();
         let image = store.begin_anew();
-        self.raw = raw_node(&self.config, store, &image)?;
+        self.raw = raw_node(&self.config, &self.timeouts, store, &image)?;
         self.conf_state = ConfState::default();
         self.image = Arc::new(image);
         Ok(())

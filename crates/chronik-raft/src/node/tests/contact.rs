@@ -3,6 +3,7 @@
 use chronik_metadata::LivenessChange;
 
 use super::*;
+use crate::TimeoutSettings;
 
 /// Three nodes with brokers in service.
 fn in_service() -> Cluster {
@@ -20,7 +21,7 @@ fn has_contact(cluster: &Cluster, at: usize) -> bool {
 
 /// Lets time pass until a node is told to be silent; when that is.
 fn told_silent_at(cluster: &mut Cluster, silent: usize) -> MonotonicMs {
-    for _ in 0..5_000 / TICK_MS {
+    for _ in 0..15_000 / TICK_MS {
         let now = cluster.now;
         for at in (0..3).filter(|at| *at != silent) {
             let told = cluster.node_mut(at).liveness_changes(now);
@@ -90,6 +91,53 @@ fn a_leader_that_falls_silent_is_told_before_others_would_be() {
     // An election, and the time that the one before has left.
     let most_ms = 700 + FORMER_LEADER_MS + 2 * TICK_MS;
     assert!((CONTACT_TIMEOUT_MS - TICK_MS..=most_ms).contains(&took_ms), "{took_ms} ms");
+}
+
+/// Three brokers in service, of which the nodes `changed` have Kafka's default timeouts.
+fn with_kafka_timeouts(changed: &[usize]) -> Cluster {
+    let mut cluster = Cluster::new();
+    let (session_ms, heartbeat_ms, election_ms) = (Some(9_000), Some(2_000), Some(1_000));
+    let settings = TimeoutSettings { session_ms, heartbeat_ms, lease_ms: None, election_ms };
+    cluster.timeouts = RaftTimeouts::derive(settings).unwrap();
+    for at in changed {
+        cluster.nodes[*at] = None;
+        cluster.start(*at).unwrap();
+    }
+    cluster.pass_ms(900);
+    assert_eq!(cluster.leaders().is_empty(), changed.contains(&0), "the election timeout applies");
+    cluster.pass_ms(600);
+    assert_eq!(cluster.leaders(), [0]);
+    for at in 0..3 {
+        cluster.register(at, 10 + at as u128, true);
+    }
+    cluster.pass_ms(2_000);
+    cluster
+}
+
+#[test]
+fn with_a_longer_session_the_lease_is_longer_and_ends_before_fencing() {
+    for at in 0..3 {
+        let mut cluster = with_kafka_timeouts(&[0, 1, 2]);
+        let begun = cluster.now;
+        cluster.isolate(at);
+        let fenced_at = told_silent_at(&mut cluster, at);
+        let lease_end = cluster.node(at).contact_until();
+        assert!(
+            (6_500..=7_000).contains(&lease_end.since_ms(begun)),
+            "node {at}: {lease_end:?} after {begun:?}"
+        );
+        assert!(lease_end <= fenced_at && fenced_at <= begun.plus_ms(9_000), "node {at}: {fenced_at:?}");
+    }
+}
+
+#[test]
+fn a_broker_with_rare_heartbeats_is_not_fenced_by_a_controller_with_the_default_session() {
+    let mut cluster = with_kafka_timeouts(&[2]);
+    for _ in 0..10_000 / TICK_MS {
+        let now = cluster.now;
+        assert_eq!(cluster.node_mut(0).liveness_changes(now), []);
+        cluster.pass_ms(TICK_MS);
+    }
 }
 
 #[test]

@@ -24,7 +24,6 @@ use chronik_types::{LogIndex, MonotonicMs, NodeId, TopicId};
 use parking_lot::Mutex;
 
 use super::*;
-use crate::driver::TICK_MS;
 use crate::inspect::{MessageKind, summarize_message};
 use crate::transport::Dropped;
 
@@ -87,6 +86,8 @@ struct Cluster {
     carried: Vec<(usize, usize, MessageKind)>,
     incarnations: u64,
     config: fn(&mut RaftConfig),
+    /// For the nodes that start from now on.
+    timeouts: RaftTimeouts,
     /// Why a node has stopped.
     stopped: Vec<Option<RaftError>>,
 }
@@ -109,6 +110,7 @@ impl Cluster {
             carried: Vec::new(),
             incarnations: 0,
             config,
+            timeouts: RaftTimeouts::default(),
             stopped: vec![None, None, None],
         };
         for at in 0..3 {
@@ -138,7 +140,14 @@ impl Cluster {
         let wire =
             Wire { from: at, wires: Arc::clone(&self.wires), full_queues: Arc::clone(&self.full_queues) };
         let disk: Arc<dyn Disk> = Arc::new(self.disks[at].clone());
-        let node = RaftNode::open(config, disk, Path::new(DIR), Box::new(wire), Box::new(Ignored))?;
+        let node = RaftNode::open_with_timeouts(
+            config,
+            self.timeouts,
+            disk,
+            Path::new(DIR),
+            Box::new(wire),
+            Box::new(Ignored),
+        )?;
         self.nodes[at] = Some(node);
         self.stopped[at] = None;
         Ok(())

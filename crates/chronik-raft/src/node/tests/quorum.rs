@@ -300,7 +300,7 @@ fn elections_are_staggered_by_who_votes_now() {
     }
     cluster.pass_ms(500);
     let timeout = |at: usize| cluster.node(at).raw.raft.randomized_election_timeout();
-    assert_eq!([2, 3, 4].map(timeout), [0, 1, 2].map(|rank| ELECTION_TICKS + rank * ELECTION_STAGGER_TICKS));
+    assert_eq!([2, 3, 4].map(timeout), [0, 1, 2].map(|rank| 10 + rank * ELECTION_STAGGER_TICKS));
 }
 
 /// From one node to five and back to one, whatever was acknowledged stays; and a node alone decides at once again.
