@@ -16,9 +16,9 @@ use chronik_broker::{
 use chronik_log::{Cleaner, CleanerOptions, ManagerOptions};
 use chronik_metadata::{FORMAT_VERSION_MAX, MetadataImage, MetadataLog as _, ProposeError};
 use chronik_node::{
-    Duty, Entry, METADATA_DIR, Node, NodeParts, OpenMetadata, OpenMetadataError, open_metadata,
+    Duty, Entry, METADATA_DIR, Node, NodeParts, OpenMetadata, OpenMetadataError, open_metadata_with_timeouts,
 };
-use chronik_raft::{NoPeers, RaftConfig, Transport};
+use chronik_raft::{NoPeers, RaftConfig, RaftTimeouts, Transport};
 use chronik_types::{DiskId, MonotonicMs, Now};
 use tokio::time::sleep;
 
@@ -50,6 +50,9 @@ const FOUNDING_MS_MAX: u64 = 1_000;
 /// The longest answer of a leader that a follower takes, in bytes: a batch may be as large as a request, and comes whole
 /// however little was asked for.
 const REPLICA_RESPONSE_BYTES_MAX: usize = 256 << 20;
+
+/// A proposal waits for at least this many election timeouts, so that it outlasts a change of the controller.
+const ELECTIONS_PER_PROPOSAL: u64 = 4;
 
 /// The broker, as the listener calls it.
 struct BrokerService {
@@ -129,7 +132,15 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
         Some(links) => Box::new(links.transport()),
         None => Box::new(NoPeers),
     };
-    let opened = open_metadata(&disk, &data_dir, raft_config(&config)?, transport, clock.monotonic());
+    let timeouts = config.raft_timeouts()?;
+    let opened = open_metadata_with_timeouts(
+        &disk,
+        &data_dir,
+        raft_config(&config, &timeouts)?,
+        timeouts,
+        transport,
+        clock.monotonic(),
+    );
     let OpenMetadata { driver, handle: raft, replayed_to, lock } = opened.map_err(in_words)?;
     if let Some(text) = config.is_open_by_accident().filter(|_| raft.image().is_secured()) {
         return Err(text.into());
@@ -240,7 +251,7 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
         is_secured,
     ));
     let removed = Box::pin(removed(network.clone()));
-    let leaving = Box::pin(leave(Arc::clone(&node), clock, network));
+    let leaving = Box::pin(leave(Arc::clone(&node), clock, network, config.controlled_shutdown_timeout_ms));
 
     let (passwords, password_worker) = start_passwords(Arc::clone(&on_panic))?;
     broker.set_password_worker(passwords);
@@ -327,7 +338,10 @@ fn start_cleaners(
 }
 
 /// What this node of the metadata quorum is told.
-fn raft_config(config: &crate::config::Config) -> Result<RaftConfig, Box<dyn Error>> {
+fn raft_config(
+    config: &crate::config::Config,
+    timeouts: &RaftTimeouts,
+) -> Result<RaftConfig, Box<dyn Error>> {
     let voters = match (&config.place, &config.cluster_peers) {
         (None, _) => vec![config.node_id],
         // A cluster is founded by those of a list. Whoever joins one is told who votes.
@@ -338,11 +352,14 @@ fn raft_config(config: &crate::config::Config) -> Result<RaftConfig, Box<dyn Err
     };
     let seed = system::random_seed()?;
     let incarnation = seed.first_chunk().copied().map_or(0, u64::from_le_bytes);
+    let defaults = RaftConfig::new(config.node_id, voters, incarnation);
+    let for_elections_ms = timeouts.election_ms().saturating_mul(ELECTIONS_PER_PROPOSAL);
     Ok(RaftConfig {
+        proposal_timeout_ms: defaults.proposal_timeout_ms.max(for_elections_ms),
         new_disk_id: DiskId(seed.last_chunk().copied().map_or(0, u128::from_le_bytes)),
         votes_after_loss: config.vote_after_loss,
         recovery: config.quorum_recover.as_deref().and_then(|word| word.parse().ok()),
-        ..RaftConfig::new(config.node_id, voters, incarnation)
+        ..defaults
     })
 }
 
@@ -468,9 +485,9 @@ fn is_founded(image: &MetadataImage) -> bool {
 }
 
 /// Hands over what this node leads. A single node has nobody to hand over to.
-async fn leave(node: Arc<Node>, clock: Clock, network: Option<Arc<PeerNetwork>>) {
+async fn leave(node: Arc<Node>, clock: Clock, network: Option<Arc<PeerNetwork>>, hand_over_ms_max: u64) {
     let Some(network) = network else { return };
-    let mut exit = node.begin_to_leave(clock.now());
+    let mut exit = node.begin_to_leave(clock.now()).with_hand_over_limit(hand_over_ms_max);
     while let Some(next) = node.leave(&mut exit, &network.connected(), clock.now()) {
         sleep(Duration::from_millis(next.since_ms(clock.monotonic()))).await;
     }

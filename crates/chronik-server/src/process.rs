@@ -40,11 +40,7 @@ const EXTERNAL_LISTENERS: &str = "CHRONIK_EXTERNAL_LISTENERS";
 /// What sets the port of the metadata log: all nodes must know of another.
 const RAFT_PORT: &str = "CHRONIK_CLUSTER_PEERS on every node";
 
-/// How long after it was told to end a process closes its logs, in milliseconds. Docker and others kill one after 10 s, and a sync
-/// that is under way holds up the end for another second or two.
-pub const STOP_MS_MAX: u64 = 8_000;
-
-/// What a process has beyond [`STOP_MS_MAX`] for its last words, in milliseconds.
+/// What a process has beyond `shutdown.timeout.ms` for its last words, in milliseconds.
 const LAST_MS: u64 = 500;
 
 /// The exit code when the process cannot start or go on.
@@ -385,6 +381,7 @@ fn start_and_wait(
         }
     };
     let limits = config.limits(open_files_max);
+    let stop_ms_max = config.shutdown_timeout_ms;
     let start_up = StartUp::of(&config, &addresses, console_url, data_dir);
     let node = open(Context {
         config,
@@ -428,7 +425,7 @@ fn start_and_wait(
         Stop::Failed => EXIT_FAILURE,
     };
     if reason != Stop::Removed {
-        end_at_last(ended, code)?;
+        end_at_last(ended, code, stop_ms_max)?;
         telemetry.health.enter(Step::Stopping);
     }
     tracing::info!("Shutting down: {reason}");
@@ -445,8 +442,8 @@ fn start_and_wait(
             );
         }
     }
-    let time_left_ms = STOP_MS_MAX.saturating_sub(clock.monotonic().since_ms(told_to_stop));
-    let ended = end_within(time_left_ms, node.workers, node.shut_down, clock);
+    let time_left_ms = stop_ms_max.saturating_sub(clock.monotonic().since_ms(told_to_stop));
+    let ended = end_within(time_left_ms, stop_ms_max, node.workers, node.shut_down, clock);
     ended.map_err(|error| -> Box<dyn Error> { error })?;
     if reason == Stop::Removed {
         // Whoever supervises the process would start it again and again.
@@ -471,10 +468,10 @@ fn fit_to_memory(config: &mut Config) -> &'static str {
     source
 }
 
-/// Ends the process if it has not ended by itself soon after [`STOP_MS_MAX`]: threads that stand still in a write to the disk keep
+/// Ends the process if it has not ended by itself soon after `stop_ms_max`: threads that stand still in a write to the disk keep
 /// requests, and with them the time limits of the network, from their end.
-fn end_at_last(ended: std::sync::mpsc::Receiver<()>, code: u8) -> io::Result<()> {
-    let patience = Duration::from_millis(STOP_MS_MAX.saturating_add(LAST_MS));
+fn end_at_last(ended: std::sync::mpsc::Receiver<()>, code: u8, stop_ms_max: u64) -> io::Result<()> {
+    let patience = Duration::from_millis(stop_ms_max.saturating_add(LAST_MS));
     std::thread::Builder::new().name("last-resort".to_owned()).spawn(move || {
         if ended.recv_timeout(patience) == Err(RecvTimeoutError::Timeout) {
             tracing::warn!("The disk keeps this process from ending in good order; it ends without");
@@ -489,6 +486,7 @@ fn end_at_last(ended: std::sync::mpsc::Receiver<()>, code: u8) -> io::Result<()>
 /// without: the next one takes this one for killed, and loses nothing by that.
 fn end_within(
     time_left_ms: u64,
+    stop_ms_max: u64,
     workers: Vec<Worker>,
     shut_down: ShutDown,
     clock: Clock,
@@ -506,7 +504,7 @@ fn end_within(
         Err(RecvTimeoutError::Disconnected) => Err("a panic has kept the logs from being closed".into()),
         Err(RecvTimeoutError::Timeout) => {
             tracing::warn!(
-                "The logs could not be closed within {STOP_MS_MAX} ms: the next start checks what was written last"
+                "The logs could not be closed within {stop_ms_max} ms: the next start checks what was written last"
             );
             Ok(())
         }

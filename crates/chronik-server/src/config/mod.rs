@@ -17,6 +17,7 @@ mod peers;
 mod properties;
 mod secured;
 mod security;
+mod timeouts;
 mod tokens;
 mod value;
 
@@ -93,6 +94,7 @@ pub fn load(
         return config.client_properties().map(Command::Print);
     }
     config.check()?;
+    config.derive_timeouts()?;
     config.take_place(read)?;
     config.check_secured()?;
     config.check_security()?;

@@ -150,6 +150,29 @@ options! {
         /// whose cores are busy takes in less. A throttle of `kafka-reassign-partitions.sh` takes its place. Set it for all brokers alike.
         "cluster.move.bytes.per.second" cluster_move_bytes_per_second: u64 = "50000000" in 1..=LONG;
     }
+    "Timeouts" {
+        /// How long the controller waits for a broker's heartbeat before it fences the broker, in milliseconds. A killed
+        /// process is detected sooner, by its closed port. Set the same value on all nodes. If unset, it grows with the next three
+        /// settings. Kafka's default is 9000.
+        "broker.session.timeout.ms" broker_session_timeout_ms: u64 = "1800" in 500..=INT;
+        /// How often a broker sends a heartbeat to the controller, in milliseconds; at most half of `broker.session.timeout.ms`. If
+        /// unset, it is at most a sixth of that. Kafka's default is 2000.
+        "broker.heartbeat.interval.ms" broker_heartbeat_interval_ms: u64 = "300" in 10..=INT;
+        /// How long a node without contact with a majority keeps leading replicated partitions, in milliseconds. It must end before the
+        /// controller fences the node: the maximum, and the value if unset, is `broker.session.timeout.ms` minus
+        /// `broker.heartbeat.interval.ms`.
+        "quorum.lease.ms" quorum_lease_ms: u64 = "1500" in 250..=INT;
+        /// How long a voter waits for the controller before it starts an election, in milliseconds; less than `quorum.lease.ms`. If
+        /// unset, it is at most a third of that, and at least 200. Kafka's default is 1000.
+        "controller.quorum.election.timeout.ms" controller_quorum_election_timeout_ms: u64 = "500" in 200..=INT;
+        /// How long a node that shuts down waits for the handover of its leaderships, in milliseconds; less than
+        /// `shutdown.timeout.ms`. If unset, it is at most half of that.
+        "controlled.shutdown.timeout.ms" controlled_shutdown_timeout_ms: u64 = "1500" in 100..=INT;
+        /// How long a graceful shutdown may take, in milliseconds. After that the process exits without closing its logs, and the
+        /// next start validates them. Keep it two seconds below the supervisor's limit, which is 10 s in Docker. If unset, it grows
+        /// with `controlled.shutdown.timeout.ms`.
+        "shutdown.timeout.ms" shutdown_timeout_ms: u64 = "8000" in 1_000..=INT;
+    }
     "Network" {
         /// The address or host name to listen on. `::` stands for all addresses, IPv4 and IPv6.
         "bind" bind: Host = "::";

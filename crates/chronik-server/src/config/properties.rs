@@ -12,6 +12,7 @@ use super::load::{ConfigError, Origin, Values, Written, translated_names};
 use super::options::option;
 use super::secured::is_jaas;
 use super::security::{is_for_listener, refuse_code, refuse_for_listener};
+use super::timeouts::{KAFKA_TIMEOUTS, check_kafka_timeouts};
 
 /// Defaults of Kafka's that whoever writes a file for Kafka counts on, where Chronik's are others.
 const KAFKAS_DEFAULTS: [(&str, &str); 1] = [("num.partitions", "1")];
@@ -36,7 +37,17 @@ pub(super) fn read_properties(values: &mut Values, path: &Path, text: &str) -> R
             written("broker.id"),
         )));
     }
+    let timeouts = check_kafka_timeouts(&properties);
+    if let Err(reason) = &timeouts {
+        values.warn(format!(
+            "The session, heartbeat and election timeouts of {} are ignored: {reason}",
+            path.display()
+        ));
+    }
     for (name, value) in &properties {
+        if timeouts.is_err() && KAFKA_TIMEOUTS.contains(&name.as_str()) {
+            continue;
+        }
         let value = value.trim();
         // Kafka's newer name for the same thing comes first where both are there.
         let newer = match name.as_str() {

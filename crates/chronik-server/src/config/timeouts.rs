@@ -1,0 +1,174 @@
+//! The timeouts of failure detection and of a graceful shutdown: settings that depend on each other.
+
+use std::collections::BTreeMap;
+
+use chronik_raft::{RaftTimeouts, TimeoutSettings};
+
+use super::load::ConfigError;
+use super::options::{Config, option};
+
+const SESSION: &str = "broker.session.timeout.ms";
+const HEARTBEAT: &str = "broker.heartbeat.interval.ms";
+const LEASE: &str = "quorum.lease.ms";
+const ELECTION: &str = "controller.quorum.election.timeout.ms";
+const HANDOVER: &str = "controlled.shutdown.timeout.ms";
+const SHUTDOWN: &str = "shutdown.timeout.ms";
+
+/// The timeouts that a `server.properties` written for Kafka may hold.
+pub(super) const KAFKA_TIMEOUTS: [&str; 3] = [SESSION, HEARTBEAT, ELECTION];
+
+/// The time that a shutdown has after the handover if only one of the two limits is set, in milliseconds: the difference of
+/// the defaults.
+const AFTER_HANDOVER_MS: u64 = 6_500;
+
+impl Config {
+    /// The timeouts of failure detection.
+    pub fn raft_timeouts(&self) -> Result<RaftTimeouts, ConfigError> {
+        let given = |name: &str, value: u64| self.values.is_set(name).then_some(value);
+        let settings = TimeoutSettings {
+            session_ms: given(SESSION, self.broker_session_timeout_ms),
+            heartbeat_ms: given(HEARTBEAT, self.broker_heartbeat_interval_ms),
+            lease_ms: given(LEASE, self.quorum_lease_ms),
+            election_ms: given(ELECTION, self.controller_quorum_election_timeout_ms),
+        };
+        RaftTimeouts::derive(settings).map_err(|error| ConfigError::Contradiction(error.to_string()))
+    }
+
+    /// Replaces the defaults of unset timeouts by the values that follow from the set ones.
+    pub(super) fn derive_timeouts(&mut self) -> Result<(), ConfigError> {
+        let timeouts = self.raft_timeouts()?;
+        let (handover_ms, shutdown_ms) = self.shutdown_limits()?;
+        for (name, field, value) in [
+            (SESSION, &mut self.broker_session_timeout_ms, timeouts.session_ms()),
+            (HEARTBEAT, &mut self.broker_heartbeat_interval_ms, timeouts.heartbeat_ms()),
+            (LEASE, &mut self.quorum_lease_ms, timeouts.lease_ms()),
+            (ELECTION, &mut self.controller_quorum_election_timeout_ms, timeouts.election_ms()),
+            (HANDOVER, &mut self.controlled_shutdown_timeout_ms, handover_ms),
+            (SHUTDOWN, &mut self.shutdown_timeout_ms, shutdown_ms),
+        ] {
+            if *field != value {
+                *field = value;
+                self.values.choose(name, value.to_string());
+            }
+        }
+        Ok(())
+    }
+
+    /// The time limits of the handover and of the whole shutdown, in milliseconds.
+    fn shutdown_limits(&self) -> Result<(u64, u64), ConfigError> {
+        let (handover_ms, shutdown_ms) = (self.controlled_shutdown_timeout_ms, self.shutdown_timeout_ms);
+        if !self.values.is_set(SHUTDOWN) {
+            return Ok((handover_ms, shutdown_ms.max(handover_ms.saturating_add(AFTER_HANDOVER_MS))));
+        }
+        if !self.values.is_set(HANDOVER) {
+            return Ok((handover_ms.min(shutdown_ms / 2), shutdown_ms));
+        }
+        if shutdown_ms <= handover_ms {
+            return Err(ConfigError::Contradiction(format!(
+                "{} is '{handover_ms}', but {} is '{shutdown_ms}'; the handover is part of the shutdown, so give it less time",
+                self.values.written(HANDOVER),
+                self.values.written(SHUTDOWN),
+            )));
+        }
+        Ok((handover_ms, shutdown_ms))
+    }
+}
+
+/// Checks the [`KAFKA_TIMEOUTS`] of a property file, and returns the reason if they cannot be used. Earlier releases ignored
+/// them, so such a file must not stop the start.
+pub(super) fn check_kafka_timeouts(properties: &BTreeMap<String, String>) -> Result<(), String> {
+    let number = |name: &str| {
+        let (Some(text), Some(spec)) = (properties.get(name), option(name)) else { return Ok(None) };
+        let (min, max) = spec.range;
+        let value = text.trim().parse::<i64>().ok().filter(|value| (min..=max).contains(value));
+        let value = value.and_then(|value| u64::try_from(value).ok());
+        value.map(Some).ok_or_else(|| format!("{name} is '{}', but should be {}", text.trim(), spec.form()))
+    };
+    let settings = TimeoutSettings {
+        session_ms: number(SESSION)?,
+        heartbeat_ms: number(HEARTBEAT)?,
+        lease_ms: None,
+        election_ms: number(ELECTION)?,
+    };
+    RaftTimeouts::derive(settings).map(drop).map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ffi::OsString;
+
+    use super::super::{Command, load};
+    use super::*;
+
+    fn loaded(flags: &str, properties: &str) -> Result<Config, ConfigError> {
+        let arguments = format!("chronik-server --properties server.properties {flags}");
+        let read = |path: &std::path::Path| {
+            let is_properties = path.ends_with("server.properties");
+            is_properties.then(|| properties.as_bytes().to_vec()).ok_or(std::io::ErrorKind::NotFound.into())
+        };
+        match load(arguments.split_whitespace().map(OsString::from), [], read)? {
+            Command::Run(config) => Ok(*config),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn the_default_settings_are_the_default_timeouts() {
+        let config = loaded("", "").unwrap();
+        assert_eq!(config.raft_timeouts().unwrap(), RaftTimeouts::default());
+        assert!(
+            [SESSION, HEARTBEAT, LEASE, ELECTION, HANDOVER, SHUTDOWN]
+                .iter()
+                .all(|name| !config.values.is_set(name))
+        );
+    }
+
+    #[test]
+    fn timeouts_of_a_kafka_file_take_effect_and_the_lease_follows() {
+        let config = loaded("", "broker.session.timeout.ms=9000\nbroker.heartbeat.interval.ms=2000").unwrap();
+        let timeouts = config.raft_timeouts().unwrap();
+        assert_eq!(
+            (timeouts.session_ms(), timeouts.heartbeat_ms(), timeouts.lease_ms()),
+            (9_000, 2_000, 7_000)
+        );
+        assert_eq!(config.values.text(option(LEASE).unwrap()), Some("7000"));
+        assert!(config.values.warnings().is_empty());
+    }
+
+    #[test]
+    fn unusable_timeouts_of_a_kafka_file_are_ignored_with_a_warning() {
+        for text in [
+            "broker.session.timeout.ms=2000\nbroker.heartbeat.interval.ms=2000",
+            "broker.session.timeout.ms=1",
+            "broker.session.timeout.ms=",
+        ] {
+            let config = loaded("", text).unwrap();
+            assert_eq!(config.raft_timeouts().unwrap(), RaftTimeouts::default());
+            let [warning] = config.values.warnings() else { panic!("{:?}", config.values.warnings()) };
+            assert!(warning.contains(SESSION) && warning.contains("ignored"), "{warning}");
+        }
+    }
+
+    #[test]
+    fn contradictory_flags_are_refused() {
+        for (flags, name) in [
+            ("--broker-session-timeout-ms 2000 --quorum-lease-ms 2000", LEASE),
+            ("--broker-session-timeout-ms 2000 --broker-heartbeat-interval-ms 2000", HEARTBEAT),
+            ("--shutdown-timeout-ms 2000 --controlled-shutdown-timeout-ms 2000", "--shutdown-timeout-ms"),
+        ] {
+            let error = loaded(flags, "").unwrap_err().to_string();
+            assert!(error.contains(name), "{error}");
+        }
+    }
+
+    #[test]
+    fn one_shutdown_limit_moves_the_other() {
+        let limits = |flags: &str| {
+            let config = loaded(flags, "").unwrap();
+            (config.controlled_shutdown_timeout_ms, config.shutdown_timeout_ms)
+        };
+        assert_eq!(limits("--controlled-shutdown-timeout-ms 20000"), (20_000, 26_500));
+        assert_eq!(limits("--shutdown-timeout-ms 1000"), (500, 1_000));
+        assert_eq!(limits("--shutdown-timeout-ms 60000"), (1_500, 60_000));
+    }
+}
