@@ -15,7 +15,11 @@ use crate::timers::Expire;
 
 /// How long the others may take to get what they lack, in milliseconds. It takes them a fetch; one that is in sync and stands
 /// still keeps nobody longer.
-const CATCH_UP_MS_MAX: u64 = 50;
+const CATCH_UP_MS: u64 = 50;
+/// A fetch takes longer with more partitions, so they get one more millisecond for this many,
+const PARTITIONS_PER_MS: u64 = 10;
+/// up to this time in all: a third of the default time limit of a handover.
+const CATCH_UP_MS_MAX: u64 = 500;
 /// How often that is looked at, in milliseconds.
 const CATCH_UP_CHECK_MS: u64 = 1;
 
@@ -68,7 +72,8 @@ pub(super) fn hold(cluster: &Arc<Cluster>, partitions: Vec<Arc<Partition>>, read
         partition.hold_appends();
     }
     let now = cluster.clock.now();
-    let until = now.monotonic.plus_ms(CATCH_UP_MS_MAX);
+    let catch_up_ms = CATCH_UP_MS.saturating_add(partitions.len() as u64 / PARTITIONS_PER_MS);
+    let until = now.monotonic.plus_ms(catch_up_ms.min(CATCH_UP_MS_MAX));
     let held = Held { partitions, cluster: Arc::clone(cluster), is_released: AtomicBool::new(false) };
     let waiting = Mutex::new(Some((held, ready)));
     Arc::new(CatchingUp { cluster: Arc::downgrade(cluster), until, waiting }).expire(now);

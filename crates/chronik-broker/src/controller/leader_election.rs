@@ -20,6 +20,13 @@ use super::coordinator_return::CoordinatorReturns;
 /// How often partitions go back to their preferred leaders, in milliseconds.
 const PREFERRED_LEADERS_MS: u64 = 5_000;
 
+/// The most partitions that go back to their preferred leaders in one step. Each pauses until its clients and followers have
+/// found the new leader, which takes longer the more partitions move together.
+const PREFERRED_PER_STEP_MAX: usize = 500;
+
+/// The time between two such steps, in milliseconds.
+const PREFERRED_STEP_MS: u64 = 250;
+
 /// How long a broker that has returned is in service at least before partitions go back to it, in milliseconds. Clients that could
 /// not reach it leave it alone for longer each time they try, and would find their leader gone there: librdkafka for up to 2 s
 /// after half a second of failures, and for 10 s at the most. So one that was away for longer settles for longer.
@@ -173,13 +180,18 @@ impl Controller {
         if now.monotonic < due {
             return Some(due);
         }
-        let next = settled_at.unwrap_or_else(|| now.monotonic.plus_ms(PREFERRED_LEADERS_MS));
-        state.preferred_at = Some(next);
         let unsettled = state.unsettled(now.monotonic);
         let may_return = |node: NodeId| !unsettled.contains(&node);
         let others = image.topics().filter(|topic| &*topic.name != OFFSETS_TOPIC);
         let elections = preferred_elections(&image, others, &may_return);
-        let mut commands: Vec<Command> = elections.into_iter().map(Command::from).collect();
+        let next = if PREFERRED_PER_STEP_MAX < elections.len() {
+            now.monotonic.plus_ms(PREFERRED_STEP_MS)
+        } else {
+            settled_at.unwrap_or_else(|| now.monotonic.plus_ms(PREFERRED_LEADERS_MS))
+        };
+        state.preferred_at = Some(next);
+        let mut commands: Vec<Command> =
+            elections.into_iter().take(PREFERRED_PER_STEP_MAX).map(Command::from).collect();
         commands.extend(state.coordinators.overdue(now.monotonic, &image, &may_return));
         if !commands.is_empty() {
             tracing::debug!("Giving {} partitions back to their preferred leaders", commands.len());
