@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use chronik_disk::Disk;
 use chronik_log::{LogError, LogManager, ManagerOptions, StartingLogManager};
-use chronik_metadata::{MetadataImage, MetadataLog};
+use chronik_metadata::{MetadataImage, MetadataLog as _};
 use chronik_types::{BrokerEpoch, LogIndex, Now, Term};
 
 use crate::broker::{Broker, BrokerParts};
@@ -16,6 +16,7 @@ use crate::clock::SharedClock;
 use crate::config::{BrokerConfig, topic_log_config};
 use crate::controller::Past;
 use crate::last_life::{self, LastLife, PreviousLife};
+use crate::partitions::MetadataQueue;
 use crate::replication::PeerClient;
 
 /// Logs on their way to a broker: locked, listed and not yet recovered.
@@ -41,7 +42,7 @@ pub struct Recovered {
 /// What a broker reaches the world by.
 pub struct Surroundings {
     /// The metadata log, with an image that is up to date with this node's disk.
-    pub metadata: Arc<dyn MetadataLog>,
+    pub metadata: Arc<MetadataQueue>,
     /// The last entry that the metadata log had when the process started, and its term: what follows is new.
     pub replayed_to: (LogIndex, Term),
     /// Called after every change of the metadata: the controller may have something to do.
@@ -136,6 +137,7 @@ impl Recovered {
                 image_changed();
             }
         }));
+        broker.apply_metadata();
         broker
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use chronik_log::LogManager;
-use chronik_metadata::{Delta, MetadataImage, MetadataLog};
+use chronik_metadata::{Delta, MetadataImage};
 use chronik_security::Mechanism;
 use chronik_types::{CollectTree as _, LogIndex, MonotonicMs, Now, PartitionIndex, Term, TopicId};
 
@@ -20,7 +20,7 @@ use crate::controller::{BalanceStatus, Controller, Past};
 use crate::fetch_session::FetchSessions;
 use crate::groups::Groups;
 use crate::login::{Logins, TokenCheck, Worker};
-use crate::partitions::Partitions;
+use crate::partitions::{MetadataQueue, Partitions};
 use crate::producer_ids::ProducerIds;
 use crate::quotas::Quotas;
 use crate::random::Random;
@@ -34,12 +34,15 @@ use crate::transactions::orphans::{Orphans, Witnesses};
 use crate::transactions::peers::Peers;
 use crate::transactions::receiver::MarkerReceiver;
 
+/// How soon the apply thread tries a postponed role change again, in milliseconds.
+const ROLE_CHANGE_RETRY_MS: u64 = 20;
+
 /// What a broker is made of. Everything that touches the world comes in here.
 pub(crate) struct BrokerParts {
     /// Its settings.
     pub(crate) config: BrokerConfig,
     /// The metadata log, with an image that is up to date with this node's disk.
-    pub(crate) metadata: Arc<dyn MetadataLog>,
+    pub(crate) metadata: Arc<MetadataQueue>,
     /// The logs, recovered.
     pub(crate) logs: Arc<LogManager>,
     /// The way to other brokers.
@@ -84,6 +87,7 @@ pub struct Broker {
     pub(crate) marker_receiver: Arc<MarkerReceiver>,
     pub(crate) contact: Contact,
     changes: PartitionChangeCounters,
+    metadata_queue: Arc<MetadataQueue>,
 }
 
 impl Broker {
@@ -92,6 +96,7 @@ impl Broker {
         let BrokerParts { config, metadata, logs, peers, clock, past, seed } = parts;
         let random = Random::new(seed);
         let session_seed = random.next_u32();
+        let metadata_queue = Arc::clone(&metadata);
         let cluster = Arc::new(Cluster::new(config, metadata, clock, random));
         let partitions = Arc::new(Partitions::new(Arc::clone(&cluster), logs));
         let groups = Arc::new(Groups::new(&partitions, cluster.config.groups.clone()));
@@ -129,6 +134,7 @@ impl Broker {
             producer_ids,
             contact: Contact::default(),
             changes: PartitionChangeCounters::default(),
+            metadata_queue,
             groups,
             partitions,
             cluster,
@@ -225,7 +231,8 @@ impl Broker {
     }
 
     /// The metadata image has changed. Called by the metadata log's listener, in order, before any proposal that
-    /// is part of the change is answered.
+    /// is part of the change is answered. This is the Raft thread: all that touches a partition is left to
+    /// [`apply_metadata`](Self::apply_metadata).
     pub(crate) fn metadata_changed(&self, image: &Arc<MetadataImage>, delta: &Delta) {
         let now = self.cluster.clock.now().monotonic;
         let is_replayed = self.controller.is_replayed(image);
@@ -235,11 +242,25 @@ impl Broker {
         self.quotas.follow_image(image);
         self.cluster.lost_brokers.note(image, delta, self.cluster.clock.now().monotonic);
         let broker_configs_changed = self.cluster.configs.apply(image, delta);
-        self.partitions.apply(image, delta, broker_configs_changed);
-        self.followers.follow_image(image, delta);
-        self.groups.apply(delta);
-        self.transactions.apply(delta);
+        self.partitions.note_removals(delta);
         self.controller.follow_image(image, delta);
+        self.metadata_queue.push(self.cluster.node_id(), image, delta, broker_configs_changed);
+    }
+
+    /// Applies the queued metadata changes to partitions, fetchers and coordinators, and completes the proposals and barriers
+    /// that waited for them. Returns when to call it again if it is not woken before.
+    pub fn apply_metadata(&self) -> Option<MonotonicMs> {
+        self.metadata_queue.drain(|changes| {
+            let delta = &changes.delta;
+            self.partitions.apply(delta, changes.broker_configs_changed);
+            self.followers.follow_image(&changes.image, delta);
+            self.groups.apply(delta, &changes.deleted_names);
+            self.transactions.apply(delta, &changes.deleted_names);
+            // Last, because it takes longest and no other partition waits for it.
+            self.partitions.remove(delta);
+        });
+        let has_postponed = self.partitions.retry_postponed();
+        has_postponed.then(|| self.cluster.clock.now().monotonic.plus_ms(ROLE_CHANGE_RETRY_MS))
     }
 
     /// From now on this broker looks for replicas that have fallen behind, and for transactions that nobody ends, on all partitions

@@ -53,7 +53,7 @@ pub use controller::{BalanceStatus, Controller, HandedOver};
 pub use groups::Groups;
 pub use last_life::{LastLife, PreviousLife};
 pub use login::{TokenCheck, Worker};
-pub use partitions::Partitions;
+pub use partitions::{MetadataQueue, Partitions};
 pub use replication::{
     BoundsTold, Followers, IdleGauge, Lane, NoPeerClient, PartitionBounds, PeerAnswer, PeerClient, PeerError,
     is_from_node,

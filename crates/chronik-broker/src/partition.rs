@@ -5,12 +5,14 @@
 //! it looks at the high watermark a last time; an append moves the high watermark before it looks at the waiters.
 //! So one of the two always sees the other, and no wake-up is lost.
 //!
-//! Locks are taken in this order: `appending`, then `replicas`. Nobody is called with either held.
+//! Locks are taken in this order: `changing_role`, `appending`, `replicas`. No callback runs with any of them held.
 
 mod copy_sync;
+mod isr_batcher;
 mod readers;
 mod replicas;
 mod replication;
+mod role;
 mod transactions;
 
 use std::collections::BTreeMap;
@@ -29,7 +31,9 @@ use smallvec::SmallVec;
 use crate::clock::SharedClock;
 use crate::stats::TrafficCounters;
 
+pub(crate) use isr_batcher::IsrBatcher;
 pub(crate) use replication::{Applied, LeaderAnswer, Standing, position_in};
+pub(crate) use role::RoleChangeError;
 pub(crate) use transactions::{MarkerDone, TransactionEnd, marker_batch};
 
 use copy_sync::CopySync;
@@ -52,8 +56,9 @@ pub(crate) trait Watcher: Send + Sync {
 /// What partitions share with the broker.
 pub(crate) struct PartitionServices {
     pub(crate) node_id: NodeId,
-    /// Takes changes of the ISR.
     pub(crate) metadata: Arc<dyn MetadataLog>,
+    /// Takes changes of the ISR.
+    pub(crate) isr_batcher: Arc<IsrBatcher>,
     pub(crate) flush_queue: Arc<FlushQueue>,
     pub(crate) clock: SharedClock,
 }
@@ -78,6 +83,9 @@ pub(crate) struct Partition {
     is_in_sync: AtomicBool,
     /// The disk has kept it from becoming what the image says.
     pub(crate) is_behind: AtomicBool,
+    /// The last role change found the partition locked for too long.
+    is_role_change_postponed: AtomicBool,
+    changing_role: Mutex<()>,
     /// This replica is in neither ISR nor ELR, so truncating its log loses nothing that was committed.
     may_cut: AtomicBool,
     /// While this broker leads, appends stay in the queue: another is about to take over. Counts who holds them.
@@ -148,6 +156,8 @@ impl Partition {
             copy_sync: CopySync::default(),
             is_in_sync: AtomicBool::new(false),
             is_behind: AtomicBool::new(false),
+            is_role_change_postponed: AtomicBool::new(false),
+            changing_role: Mutex::new(()),
             may_cut: AtomicBool::new(false),
             holds_appends: AtomicUsize::new(0),
             is_disk_full: AtomicBool::new(false),
@@ -563,6 +573,8 @@ impl Partition {
         self.is_leader.store(false, Ordering::Release);
         // An append that is under way finishes before the log goes; those that queued up meanwhile are refused.
         let begin = || {
+            // A role change may have been in flight.
+            self.is_leader.store(false, Ordering::Release);
             let mut replicas = self.replicas.lock();
             let waiting = replicas.begin(replicas::Role::None, self.log.log_end_offset());
             (waiting, replicas.take_all_trimming())

@@ -3,9 +3,11 @@
 //! The metadata image says what exists. A partition's log is opened when someone first asks for it, so that
 //! thousands of idle partitions cost nothing but their place in the image.
 
+mod metadata_queue;
+
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
 use chronik_log::{Log, LogError, LogManager};
 use chronik_metadata::{ConfigResource, Delta, MetadataImage, PartitionChange, PartitionImage, TopicImage};
@@ -17,8 +19,21 @@ use crate::cluster::Cluster;
 use crate::config::topic_log_config;
 use crate::deleted_topics::DeletedTopics;
 use crate::first_batches::FirstBatches;
-use crate::partition::{Partition, PartitionServices, Standing, position_in};
+use crate::partition::{IsrBatcher, Partition, PartitionServices, RoleChangeError, Standing, position_in};
 use crate::stats::{TopicTraffic, Traffic};
+
+pub use metadata_queue::MetadataQueue;
+
+/// The logs that the metadata has removed from this broker, and that may still exist.
+#[derive(Default)]
+struct Removals {
+    /// Deleted topics that the apply thread has not removed yet.
+    deleted_topics: BTreeSet<TopicId>,
+    /// The image has been as new as the cluster's: a topic that it does not have is no topic any more.
+    knows_strays: bool,
+    /// The partitions that this broker has seen go to other nodes before that.
+    given_away: BTreeSet<(TopicId, PartitionIndex)>,
+}
 
 /// The partitions that have been asked for.
 pub struct Partitions {
@@ -26,16 +41,13 @@ pub struct Partitions {
     pub(crate) logs: Arc<LogManager>,
     pub(crate) deleted_topics: DeletedTopics,
     pub(crate) first_batches: FirstBatches,
-    /// The image has been as new as the cluster's: a topic that it does not have is no topic any more.
-    knows_strays: AtomicBool,
-    /// The partitions that this broker has seen go to other nodes before that.
-    given_away: Mutex<BTreeSet<(TopicId, PartitionIndex)>>,
+    removals: Mutex<Removals>,
+    /// The partitions whose role changes the apply thread has to try again.
+    postponed: Mutex<BTreeSet<(TopicId, PartitionIndex)>>,
     services: Arc<PartitionServices>,
     open: RwLock<HashMap<(TopicId, PartitionIndex), Arc<Partition>>>,
-    /// Held while a partition is opened or retired, so that none is opened for a topic that has just gone.
-    ///
-    /// Its holder may come for it again. A partition that takes up a smaller ISR commits records, say the end of a transaction,
-    /// whose markers are appended on the same thread to partitions that may have to be opened.
+    /// Held while one partition is opened or one log is deleted, so that none is opened for a topic that has just gone. Role
+    /// changes do not take it. Its holder may take it again.
     changing: ReentrantMutex<()>,
     /// What the partitions that are gone have done, so that the broker's sums never go back.
     gone: Mutex<Traffic>,
@@ -43,7 +55,18 @@ pub struct Partitions {
 
 impl Partitions {
     pub(crate) fn new(cluster: Arc<Cluster>, logs: Arc<LogManager>) -> Self {
+        let timers_of = Arc::downgrade(&cluster);
+        let isr_batcher = Arc::new(IsrBatcher::new(
+            Arc::clone(&cluster.metadata),
+            Arc::clone(&cluster.clock),
+            Box::new(move |deadline, target| {
+                if let Some(cluster) = timers_of.upgrade() {
+                    cluster.timers.arm(deadline, target);
+                }
+            }),
+        ));
         let services = Arc::new(PartitionServices {
+            isr_batcher,
             node_id: cluster.node_id(),
             metadata: Arc::clone(&cluster.metadata),
             flush_queue: Arc::clone(logs.flush_queue()),
@@ -54,8 +77,8 @@ impl Partitions {
             logs,
             deleted_topics: DeletedTopics::default(),
             first_batches: FirstBatches::default(),
-            knows_strays: AtomicBool::new(false),
-            given_away: Mutex::default(),
+            removals: Mutex::default(),
+            postponed: Mutex::default(),
             services,
             open: RwLock::default(),
             changing: ReentrantMutex::new(()),
@@ -84,16 +107,31 @@ impl Partitions {
         self.open.read().get(&(topic_id, index)).cloned()
     }
 
-    /// Follows a change of the image; `all_configs` where the broker's own values are different too.
-    pub(crate) fn apply(&self, image: &MetadataImage, delta: &Delta, all_configs: bool) {
-        let now = self.cluster.clock.now();
-        let _changing = self.changing.lock();
-        for topic in &delta.topics_deleted {
-            self.retire(now, topic);
+    /// Records which logs an entry removes from this broker. Called on the Raft thread, so it takes no lock that is held
+    /// during IO.
+    pub(crate) fn note_removals(&self, delta: &Delta) {
+        let mut removals = self.removals.lock();
+        removals.deleted_topics.extend(delta.topics_deleted.iter().map(|topic| topic.id));
+        if !removals.knows_strays && !self.cluster.config.recovers_quorum {
+            let given_away = delta.partitions_changed.iter().filter(|change| self.is_given_away_by(change));
+            removals.given_away.extend(given_away.map(|change| (change.topic_id, change.partition)));
         }
+    }
+
+    fn is_given_away_by(&self, change: &PartitionChange) -> bool {
+        let holds = |state: &PartitionImage| state.replicas.contains(&self.cluster.node_id());
+        change.old.as_deref().is_some_and(holds) && !holds(&change.new)
+    }
+
+    /// Brings the partitions that `delta` names in line with the newest image; `all_configs` if the broker's own values have
+    /// changed too. Called on the apply thread.
+    pub(crate) fn apply(&self, delta: &Delta, all_configs: bool) {
+        // A partition that is being opened by an older image is in `open` after this.
+        drop(self.changing.lock());
+        let image = self.cluster.metadata.image();
         // A log may be there without anybody having asked for its partition since the start.
         if all_configs {
-            self.update_configs(image, image.topics());
+            self.update_configs(&image, image.topics());
         } else {
             let changed = delta.configs_changed.iter().filter_map(|resource| match resource {
                 ConfigResource::Topic(name) => image.topic(name),
@@ -102,28 +140,56 @@ impl Partitions {
                 | ConfigResource::ClientMetrics(_)
                 | ConfigResource::Group(_) => None,
             });
-            self.update_configs(image, changed);
+            self.update_configs(&image, changed);
         }
         for change in &delta.partitions_changed {
             if let Some(partition) = self.get(change.topic_id, change.partition) {
-                take_up(&partition, now, &change.new, &self.standing(image, &change.topic));
-            }
-            let holds = |state: &PartitionImage| state.replicas.contains(&self.cluster.node_id());
-            if change.old.as_deref().is_some_and(holds) && !holds(&change.new) {
-                self.give_away(now, change);
+                self.take_up_or_postpone(&partition);
             }
         }
         let is_own = delta.brokers_changed.contains(&self.cluster.node_id());
         if !delta.brokers_changed.is_empty() {
             for partition in self.open_partitions() {
-                let state = image.topic_by_id(partition.topic_id);
-                let state = state.and_then(|topic| topic.partition(partition.index));
-                if let Some(state) = state.filter(|_| is_own) {
+                if is_own {
                     // Once it is registered it may lead.
-                    take_up(&partition, now, state, &self.standing(image, &partition.topic));
+                    self.take_up_or_postpone(&partition);
+                } else if partition.is_replicated() {
+                    let image = self.cluster.metadata.image();
+                    partition.membership_changed(
+                        self.cluster.clock.now(),
+                        &self.standing(&image, &partition.topic),
+                    );
                 }
-                partition.membership_changed(now, &self.standing(image, &partition.topic));
             }
+        }
+    }
+
+    /// Closes the partitions that `delta` removes from this broker, and deletes their logs. Called on the apply thread.
+    pub(crate) fn remove(&self, delta: &Delta) {
+        for topic in &delta.topics_deleted {
+            for (index, _) in topic.partitions() {
+                let name = TopicPartition { topic: Arc::clone(&topic.name), partition: index };
+                self.retire(topic.id, &name);
+            }
+            self.removals.lock().deleted_topics.remove(&topic.id);
+        }
+        for change in delta.partitions_changed.iter().filter(|change| self.is_given_away_by(change)) {
+            self.give_away(change);
+        }
+    }
+
+    /// Tries the postponed role changes again; returns whether some are left. Called on the apply thread.
+    pub(crate) fn retry_postponed(&self) -> bool {
+        let postponed = std::mem::take(&mut *self.postponed.lock());
+        for partition in postponed.into_iter().filter_map(|(topic_id, index)| self.get(topic_id, index)) {
+            self.take_up_or_postpone(&partition);
+        }
+        !self.postponed.lock().is_empty()
+    }
+
+    fn take_up_or_postpone(&self, partition: &Arc<Partition>) {
+        if !self.take_up_again(self.cluster.clock.now(), partition) {
+            self.postponed.lock().insert((partition.topic_id, partition.index));
         }
     }
 
@@ -139,47 +205,73 @@ impl Partitions {
         let values = self.cluster.configs.values();
         for topic in topics {
             let config = topic_log_config(image, &values, &topic.name);
-            let standing = self.standing(image, &topic.name);
-            for (index, state) in topic.partitions() {
+            for (index, _) in topic.partitions() {
                 let name = TopicPartition { topic: Arc::clone(&topic.name), partition: index };
-                let opened = self.get(topic.id, index).map(|partition| Arc::clone(partition.log()));
-                if let Some(log) = opened.or_else(|| self.logs.get(&name)) {
+                // A newer topic of the same name may have been opened meanwhile.
+                let is_own = |log: &Arc<Log>| log.topic_id() == topic.id || log.topic_id() == TopicId::ZERO;
+                if let Some(log) = self.logs.get(&name).filter(is_own) {
                     log.update_config(Arc::clone(&config));
                 }
                 if let Some(partition) = self.get(topic.id, index) {
-                    take_up(&partition, self.cluster.clock.now(), state, &standing);
+                    self.take_up_or_postpone(&partition);
                 }
             }
         }
     }
 
-    fn retire(&self, now: Now, topic: &TopicImage) {
-        for (index, _) in topic.partitions() {
-            self.close((topic.id, index), |partition| partition.retire(now));
-            let name = TopicPartition { topic: Arc::clone(&topic.name), partition: index };
-            self.delete_log(now, topic.id, &name);
+    /// Closes a partition of a deleted topic, and deletes its log.
+    fn retire(&self, topic_id: TopicId, name: &TopicPartition) {
+        let now = self.cluster.clock.now();
+        if let Some(partition) = self.get(topic_id, name.partition) {
+            partition.retire(now);
         }
+        let _changing = self.changing.lock();
+        self.close((topic_id, name.partition));
+        self.delete_log(now, topic_id, name);
     }
 
     /// The partition is on other nodes now. What is replayed at a start says so too of partitions that came back later: then their
     /// logs stay until the image is up to date, and [`retire_strays`](Self::retire_strays) looks at them.
-    fn give_away(&self, now: Now, change: &PartitionChange) {
-        self.close((change.topic_id, change.partition), |partition| partition.give_away(now));
-        if self.knows_strays.load(Ordering::Acquire) {
+    fn give_away(&self, change: &PartitionChange) {
+        let (now, key) = (self.cluster.clock.now(), (change.topic_id, change.partition));
+        // A later entry may have assigned the partition to this broker again, and the ISR may count on its log by now.
+        let is_back = || {
+            let image = self.cluster.metadata.image();
+            let state = image.topic_by_id(key.0).and_then(|topic| topic.partition(key.1));
+            state.is_some_and(|state| state.replicas.contains(&self.cluster.node_id()))
+        };
+        let partition = {
+            let _changing = self.changing.lock();
+            if is_back() {
+                return;
+            }
+            self.get(key.0, key.1)
+        };
+        if let Some(partition) = &partition {
+            partition.give_away(now);
+        }
+        let _changing = self.changing.lock();
+        if partition.is_some() {
+            self.close(key);
+        }
+        let knows_strays = self.removals.lock().knows_strays;
+        if knows_strays && !is_back() && self.get(key.0, key.1).is_none() {
             let name = TopicPartition { topic: Arc::clone(&change.topic), partition: change.partition };
             self.delete_log(now, change.topic_id, &name);
-        } else if !self.cluster.config.recovers_quorum {
-            self.given_away.lock().insert((change.topic_id, change.partition));
         }
     }
 
     /// Forgets a partition; what it has done stays in the broker's sums.
-    fn close(&self, key: (TopicId, PartitionIndex), end: impl FnOnce(&Arc<Partition>)) {
+    fn close(&self, key: (TopicId, PartitionIndex)) {
         let partition = self.open.write().remove(&key);
         if let Some(partition) = partition {
-            end(&partition);
             *self.gone.lock() += partition.traffic.read();
         }
+    }
+
+    /// Whether a topic was deleted, and the apply thread has not removed its logs yet.
+    fn awaits_deletion(&self, topic_id: TopicId) -> bool {
+        self.removals.lock().deleted_topics.contains(&topic_id)
     }
 
     fn delete_log(&self, now: Now, topic_id: TopicId, name: &TopicPartition) {
@@ -197,19 +289,6 @@ impl Partitions {
     }
 }
 
-/// Becomes what the image says; a disk that keeps it from that is told to the operator, and the partition is tried
-/// again with its next change.
-fn take_up(partition: &Arc<Partition>, now: Now, state: &PartitionImage, standing: &Standing<'_>) {
-    if let Err(error) = partition.take_up(now, state, standing) {
-        tracing::error!(
-            topic = &*partition.topic,
-            partition = partition.index.get(),
-            leader_epoch = state.leader_epoch.get(),
-            "cannot take the lead: {error}"
-        );
-    }
-}
-
 impl Partitions {
     /// Looks at the logs that the image does not give this broker. Called once at start, before the first request.
     ///
@@ -221,9 +300,9 @@ impl Partitions {
     /// | no topic that the image has: this node may have lost its metadata, or an operator has put it there | left alone |
     pub fn retire_strays(&self) {
         let given_away = {
-            let _changing = self.changing.lock();
-            self.knows_strays.store(true, Ordering::Release);
-            std::mem::take(&mut *self.given_away.lock())
+            let mut removals = self.removals.lock();
+            removals.knows_strays = true;
+            std::mem::take(&mut removals.given_away)
         };
         let now = self.cluster.clock.now();
         for log in self.logs.logs() {
@@ -234,6 +313,9 @@ impl Partitions {
                 continue;
             }
             let image = self.cluster.metadata.image();
+            if self.awaits_deletion(log.topic_id()) {
+                continue;
+            }
             // A directory whose id was lost belongs to whoever has its name now.
             let is_same = |id: TopicId| log.topic_id() == id || log.topic_id() == TopicId::ZERO;
             let named = image.topic(&name.topic);
@@ -271,17 +353,17 @@ impl Partitions {
         }
     }
 
-    /// Makes a partition what the image says now: a disk has kept it from that before, or it has not been told yet.
-    pub(crate) fn take_up_again(&self, now: Now, partition: &Arc<Partition>) {
-        // What is looked at here must not be older than what the partition has been told.
-        let _changing = self.changing.lock();
-        let image = self.cluster.metadata.image();
-        let state = image
-            .topic_by_id(partition.topic_id)
-            .and_then(|topic| topic.partition(partition.index))
-            .map(Arc::clone);
-        if let Some(state) = state {
-            take_up(partition, now, &state, &self.standing(&image, &partition.topic));
+    /// Gives a partition the role that the newest image has for it. Returns false if that is postponed, because another thread
+    /// holds the partition. A disk failure is logged, and the partition is tried again with the next replica check.
+    pub(crate) fn take_up_again(&self, now: Now, partition: &Arc<Partition>) -> bool {
+        match partition.take_up(now, |image| self.standing(image, &partition.topic)) {
+            Ok(()) => true,
+            Err(RoleChangeError::Postponed) => false,
+            Err(RoleChangeError::Log(error)) => {
+                let (topic, partition) = (&*partition.topic, partition.index.get());
+                tracing::error!(topic, partition, "cannot take the lead: {error}");
+                true
+            }
         }
     }
 
@@ -362,8 +444,7 @@ impl Partitions {
         if let Some(partition) = self.get(topic.id, index) {
             let is_news =
                 topic.partition(index).is_some_and(|state| partition.leader_epoch() < state.leader_epoch);
-            // The image is there a moment before the partitions have taken it up, one after the other. Whoever comes in
-            // that moment has been sent here by the same news.
+            // The image is ahead of the apply thread. A new leader must serve at once, and a deposed one must not acknowledge.
             if is_news && !partition.is_behind.load(Ordering::Acquire) {
                 self.take_up_again(self.cluster.clock.now(), &partition);
             }
@@ -388,9 +469,16 @@ impl Partitions {
         let config = self.cluster.log_config_of(&image, &topic.name);
         let open = || self.logs.get_or_create(&name, topic.id, Arc::clone(&config));
         let mut opened = open();
+        // The topic was deleted and created again, and the apply thread is behind. It closes the old partition later.
+        if let Err(LogError::InconsistentTopicId { found, .. }) = &opened
+            && self.awaits_deletion(*found)
+        {
+            self.delete_log(self.cluster.clock.now(), *found, &name);
+            opened = open();
+        }
         // A full disk has kept it from being recovered when the others of its kind were set aside.
         if let Err(LogError::InconsistentTopicId { found, .. }) = &opened
-            && self.knows_strays.load(Ordering::Acquire)
+            && self.removals.lock().knows_strays
             && image.topic_by_id(*found).is_none()
         {
             tracing::warn!(
@@ -404,8 +492,11 @@ impl Partitions {
             let services = Arc::clone(&self.services);
             let name = Arc::clone(&topic.name);
             let partition = Arc::new(Partition::new(name, topic.id, index, log, services));
-            partition.take_up(self.cluster.clock.now(), state, &self.standing(&image, &topic.name))?;
-            Ok(partition)
+            match partition.take_up(self.cluster.clock.now(), |image| self.standing(image, &topic.name)) {
+                // No other thread knows the partition yet, so nothing is postponed.
+                Ok(()) | Err(RoleChangeError::Postponed) => Ok(partition),
+                Err(RoleChangeError::Log(error)) => Err(error),
+            }
         });
         match opened {
             Ok(partition) => {

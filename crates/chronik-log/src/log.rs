@@ -93,6 +93,8 @@ pub(crate) struct Writer {
     pub(crate) dir_unsynced: bool,
     /// Whether the file of the leader epochs lacks what readers see of them. It is written before the next append.
     pub(crate) epochs_unwritten: bool,
+    /// Whether the file lacks an epoch that has no records yet. Only an append needs it there: recovery drops such an epoch.
+    pub(crate) is_new_epoch_unwritten: bool,
     /// Records appended since the last sync was asked for.
     pub(crate) unsynced_record_count: u64,
     /// When the oldest append that is not synced was made.
@@ -509,18 +511,16 @@ impl Log {
     }
 
     /// Notes that `leader_epoch` begins at the log's end, before its leader appends anything. An epoch below the
-    /// newest that the log holds changes nothing. A full disk keeps nobody from leading, and from telling others what is
-    /// committed.
+    /// newest that the log holds changes nothing. It does no IO: the file of the epochs is written before the first append, so
+    /// that an election of thousands of leaders, or one on a full disk, takes effect at once.
     pub fn begin_epoch(&self, leader_epoch: LeaderEpoch) -> Result<(), LogError> {
         let mut writer = self.writer.lock();
         self.check_usable()?;
         if self.latest_epoch().is_some_and(|latest| leader_epoch < latest) {
             return Ok(());
         }
-        let mut epochs = self.view.lock().epochs.clone();
-        if epochs.assign(leader_epoch.get(), self.log_end_offset().get()) {
-            self.store_or_owe_epochs(&mut writer, epochs)?;
-        }
+        let end_offset = self.log_end_offset().get();
+        writer.is_new_epoch_unwritten |= self.view.lock().epochs.assign(leader_epoch.get(), end_offset);
         Ok(())
     }
 
@@ -610,6 +610,7 @@ impl Log {
     /// Notes in the journal that batches are about to be appended, unless that was done since the last checkpoint.
     pub(crate) fn note_append(&self, writer: &mut Writer) -> Result<(), LogError> {
         self.identify()?;
+        writer.epochs_unwritten |= writer.is_new_epoch_unwritten;
         self.write_owed_epochs(writer)?;
         if writer.noted_generation != Some(self.dir.generation()) {
             writer.noted_generation = Some(self.note(NoteKind::Append, 0)?);
@@ -670,6 +671,7 @@ impl Log {
         replace_unsynced(&self.dir, &path, epochs.to_file().as_bytes())?;
         writer.dir_unsynced = true;
         writer.epochs_unwritten = false;
+        writer.is_new_epoch_unwritten = false;
         self.dir.mark_changed();
         self.view.lock().epochs = epochs;
         Ok(())

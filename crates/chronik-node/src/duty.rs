@@ -25,11 +25,14 @@ pub enum Duty {
     Scrub,
     /// Syncs logs to disk: all that have asked since its last turn, each file once.
     Sync,
+    /// Applies metadata changes to the partitions, and completes the requests that waited for the metadata log.
+    Apply,
 }
 
 impl Duty {
     /// All duties, in the order in which a server stops them.
-    pub const ALL: [Self; 5] = [Self::Timers, Self::Controller, Self::Maintenance, Self::Scrub, Self::Sync];
+    pub const ALL: [Self; 6] =
+        [Self::Timers, Self::Controller, Self::Maintenance, Self::Scrub, Self::Sync, Self::Apply];
 
     /// The name of the duty's thread.
     pub const fn name(self) -> &'static str {
@@ -39,6 +42,7 @@ impl Duty {
             Self::Maintenance => "maintenance",
             Self::Scrub => "scrubber",
             Self::Sync => "fsync",
+            Self::Apply => "metadata-apply",
         }
     }
 }
@@ -60,6 +64,7 @@ impl Node {
                     wanted.clamp(ended.plus_ms(MAINTENANCE_PAUSE_MS), ended.plus_ms(MAINTENANCE_INTERVAL_MS)),
                 )
             }
+            Duty::Apply => self.broker.apply_metadata(),
             Duty::Scrub => Some(self.broker.followers.scrub(now)),
             Duty::Sync => {
                 self.logs.flush_queue().sync_batch();

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use chronik_metadata::ProposeError;
+use chronik_metadata::{MetadataLog as _, ProposeError};
 use chronik_types::Now;
 use parking_lot::Mutex;
 

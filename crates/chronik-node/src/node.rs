@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use chronik_broker::{Broker, BrokerConfig, LastLife, PeerClient, Recovered, SharedClock, Surroundings};
+use chronik_broker::{
+    Broker, BrokerConfig, LastLife, MetadataQueue, PeerClient, Recovered, SharedClock, Surroundings,
+};
 use chronik_log::{LogError, LogManager};
 use chronik_metadata::{MetadataImage, MetadataLog};
 use chronik_types::{LogIndex, MonotonicMs, Now, Term};
@@ -40,7 +42,7 @@ pub struct Node {
     /// Its logs.
     pub logs: Arc<LogManager>,
     pub(super) raft: Arc<dyn Quorum>,
-    pub(super) metadata: Arc<dyn MetadataLog>,
+    pub(super) metadata: Arc<MetadataQueue>,
     pub(super) clock: SharedClock,
     last_life: LastLife,
 }
@@ -54,6 +56,12 @@ pub enum ShutDownError {
     /// The record of the registration cannot be written.
     #[error("cannot note that this node has ended in good order")]
     Record(#[from] std::io::Error),
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        self.metadata.close();
+    }
 }
 
 impl Node {
@@ -70,6 +78,7 @@ impl Node {
             let wake = Arc::clone(&wake);
             move || wake(duty, MonotonicMs(0))
         };
+        let metadata = Arc::new(MetadataQueue::new(metadata, Box::new(waker(Duty::Apply))));
         logs.flush_queue().set_waker(Box::new(waker(Duty::Sync)));
         // A topic may keep more by now than it did when this node last heard of it.
         logs.hold_deletions();
@@ -100,6 +109,8 @@ impl Node {
 
     /// The last thing that a node does, once no request is left: syncs, writes the checkpoint, closes what is open.
     pub fn shut_down(&self, now: Now) -> Result<(), ShutDownError> {
+        // The next process would not know of the deletions that are still queued.
+        self.broker.apply_metadata();
         // Where a sync has failed, the directory is offline, and whoever listens to that has given up the record.
         self.logs.shutdown(now)?;
         Ok(self.last_life.end(self.broker.cluster.registered_epoch())?)

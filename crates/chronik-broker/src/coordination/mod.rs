@@ -19,7 +19,7 @@ use std::sync::{Arc, Weak};
 
 use chronik_coordinator::{Coordinator, RequestContext as CoordinatorContext, RequestId, partition_for};
 use chronik_metadata::{Delta, MetadataImage, PartitionImage};
-use chronik_types::{CollectTree as _, ErrorCode, NodeId, Now, PartitionIndex, TopicId};
+use chronik_types::{ErrorCode, NodeId, Now, PartitionIndex, TopicId};
 use parking_lot::{Mutex, RwLock};
 
 use crate::cluster::Cluster;
@@ -176,7 +176,7 @@ impl<C: Coordinator> Shards<C> {
 
     /// Follows a change of the image: shards are made and retired as their partitions change leaders, and all coordinators
     /// hear of deleted topics.
-    pub(crate) fn apply(&self, partitions: &Partitions, delta: &Delta) {
+    pub(crate) fn apply(&self, partitions: &Partitions, delta: &Delta, deleted_names: &BTreeSet<String>) {
         let now = partitions.cluster.clock.now();
         for topic in delta.topics_deleted.iter().filter(|topic| &*topic.name == C::TOPIC) {
             self.retire_where(now, |(topic_id, _)| topic_id == topic.id);
@@ -184,18 +184,9 @@ impl<C: Coordinator> Shards<C> {
         for change in delta.partitions_changed.iter().filter(|change| &*change.topic == C::TOPIC) {
             self.follow_image(partitions, now, change.topic_id, change.partition);
         }
-        // A snapshot may tell of a topic's deletion together with a new topic of the same name. What coordinators keep under
-        // that name belongs to the new topic by now.
-        let image = partitions.cluster.metadata.image();
-        let names: BTreeSet<String> = delta
-            .topics_deleted
-            .iter()
-            .filter(|topic| image.topic(&topic.name).is_none())
-            .map(|topic| topic.name.to_string())
-            .collect_tree();
-        if !names.is_empty() {
+        if !deleted_names.is_empty() {
             for shard in self.all() {
-                shard.topics_deleted(now, &names);
+                shard.topics_deleted(now, deleted_names);
             }
         }
     }

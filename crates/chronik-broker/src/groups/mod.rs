@@ -5,6 +5,7 @@
 
 mod reply;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chronik_coordinator::{
@@ -92,8 +93,8 @@ impl Groups {
     }
 
     /// Follows a change of the image.
-    pub(crate) fn apply(&self, delta: &Delta) {
-        self.shards.apply(&self.partitions, delta);
+    pub(crate) fn apply(&self, delta: &Delta, deleted_names: &BTreeSet<String>) {
+        self.shards.apply(&self.partitions, delta, deleted_names);
     }
 
     /// Sends away the members of groups that another broker may coordinate by now, since this one has no contact with the

@@ -5,16 +5,15 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use chronik_log::{AppendError, Log, LogError};
-use chronik_metadata::{CommandBatch, MetadataImage, PartitionImage, ProposeError, UpdateIsr};
+use chronik_metadata::MetadataImage;
 use chronik_protocol::records::BatchHeader;
 use chronik_replication::follower::{self, Answer, BACKOFF_MS, EpochEnd, OwnLog, STORAGE_BACKOFF_MS, Step};
 use chronik_replication::{
-    Effects, FetchPosition, FollowerFetch, IsrCause, IsrProposal, Leader, LeaderSettings, LeaderTerm,
-    Membership,
+    Effects, FetchPosition, FollowerFetch, IsrProposal, Leader, LeaderSettings, Membership,
 };
 use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Now, Offset};
 
-use super::replicas::{Committing, FailedProposal, Replicas, Role, TrimmedDone, Trimming, fail};
+use super::replicas::{Committing, FailedProposal, Replicas, Role, TrimmedDone, Trimming};
 use super::{Partition, wake};
 
 /// What is left to do once the lock on the replicas is let go.
@@ -103,172 +102,7 @@ impl OwnLog for Own<'_> {
 }
 
 impl Partition {
-    /// Becomes what the metadata image says, and takes up its changes.
-    pub(crate) fn take_up(
-        self: &Arc<Self>,
-        now: Now,
-        state: &PartitionImage,
-        standing: &Standing<'_>,
-    ) -> Result<(), LogError> {
-        self.is_shared.store(state.replicas.len() > 1, Ordering::Release);
-        let leaves_isr =
-            self.leaves_isr(standing.is_registered && state.isr.contains(&self.services.node_id));
-        let outcome = match state.leader {
-            Some(leader) if leader == self.services.node_id && standing.is_registered => {
-                self.lead(now, state, standing)
-            }
-            // An earlier process was elected. Whether this one still has what that one had, the cluster decides when it
-            // registers; until then it must add nothing to that epoch, not even its beginning.
-            Some(leader) if leader == self.services.node_id => {
-                self.follow(now, None, state.leader_epoch, false)
-            }
-            leader => {
-                // While the image still counts on what is here, this process has told nobody yet that it lacks records.
-                let node = self.services.node_id;
-                let is_counted_on = state.isr.contains(&node) || state.elr.contains(&node);
-                let is_empty = self.log.log_end_offset() <= self.log.log_start_offset();
-                // After a restart in the middle of a copy too.
-                let is_copied = !is_counted_on && is_empty || state.is_copying(node);
-                self.copy_sync.owe_if(is_copied);
-                self.follow(now, leader, state.leader_epoch, standing.is_registered && !is_counted_on)
-            }
-        };
-        self.is_behind.store(outcome.is_err(), Ordering::Release);
-        if leaves_isr {
-            self.readers.wake_all(now);
-        }
-        outcome
-    }
-
-    /// Takes the lead, or takes up a change of the ISR while it leads. The epoch is in the log before anything is
-    /// appended under it.
-    fn lead(
-        self: &Arc<Self>,
-        now: Now,
-        state: &PartitionImage,
-        standing: &Standing<'_>,
-    ) -> Result<(), LogError> {
-        let term = LeaderTerm {
-            replicas: state.replicas.to_vec(),
-            isr: state.isr.to_vec(),
-            elr: state.elr.to_vec(),
-            copying: state.replicas.iter().copied().filter(|node| state.is_copying(*node)).collect(),
-            is_recovering: state.is_recovering,
-            leader_epoch: state.leader_epoch,
-            partition_epoch: state.partition_epoch,
-        };
-        // An append that stands still before a slow disk must not keep the metadata waiting.
-        if let Some(deferred) = self.take_up_changes(now, &term, standing) {
-            self.run(now, deferred);
-            return Ok(());
-        }
-        let begin = || {
-            if state.leader_epoch < self.leader_epoch() {
-                return Ok(None);
-            }
-            // From here on this log is what the others are to have, and what it lacks is gone.
-            self.log.forget_hole()?;
-            self.log.begin_epoch(state.leader_epoch)?;
-            if LeaderEpoch(0) < state.leader_epoch && state.replicas.len() > 1 {
-                self.log.note_election(now);
-            }
-            let end = self.log.log_end_offset();
-            let mut leader = Leader::new(
-                now.monotonic,
-                self.services.node_id,
-                &term,
-                standing,
-                end,
-                self.high_watermark(),
-                standing.settings,
-            );
-            // Alone in sync, it has committed what it has.
-            let appended = leader.appended(now.monotonic, end);
-            let configured = leader.configure(now.monotonic, standing.settings);
-            let effects = Effects {
-                high_watermark: configured.high_watermark.or(appended.high_watermark),
-                propose: configured.propose,
-            };
-            let mut replicas = self.replicas.lock();
-            let waiting = replicas.begin(Role::Leader(Box::new(leader)), end);
-            self.leader_epoch.store(state.leader_epoch.get(), Ordering::Release);
-            self.is_leader.store(true, Ordering::Release);
-            Ok(Some((self.follow_up(&mut replicas, effects), waiting)))
-        };
-        self.without_appends(now, begin, |begun| {
-            if let Some((deferred, waiting)) = begun? {
-                fail(now, waiting, Vec::new());
-                self.run(now, deferred);
-            }
-            Ok(())
-        })
-    }
-
-    /// Takes up what has changed within the epoch in which this broker leads; nothing, where it does not lead in it.
-    fn take_up_changes(&self, now: Now, term: &LeaderTerm, standing: &Standing<'_>) -> Option<Deferred> {
-        let mut replicas = self.replicas.lock();
-        let leader = replicas.leader().filter(|leader| leader.leader_epoch() == term.leader_epoch)?;
-        let changed = leader.changed(now.monotonic, term);
-        let entered = leader.membership_changed(now.monotonic, standing);
-        let configured = leader.configure(now.monotonic, standing.settings);
-        let high_watermark = configured.high_watermark.or(entered.high_watermark).or(changed.high_watermark);
-        let effects = Effects { high_watermark, propose: changed.propose.or(configured.propose) };
-        Some(self.follow_up(&mut replicas, effects))
-    }
-
-    /// Follows `leader`, or nobody, from now on. Everyone who waits for this broker as the leader is told so.
-    ///
-    /// It goes on from its log's end, which must have nothing missing before it: what the leader counts as copied is all
-    /// that lies below. So a log with a hole is cut there first, and the leader's records take the place of its own; one that
-    /// only begins later than it did, once the leader says that it still has what came before.
-    fn follow(
-        self: &Arc<Self>,
-        now: Now,
-        leader: Option<NodeId>,
-        leader_epoch: LeaderEpoch,
-        may_cut: bool,
-    ) -> Result<(), LogError> {
-        if self.goes_on_following(leader, leader_epoch, may_cut) {
-            return Ok(());
-        }
-        let begin = || {
-            if leader_epoch < self.leader_epoch() {
-                return None;
-            }
-            self.may_cut.store(may_cut, Ordering::Release);
-            let hole = self.log.hole_within().filter(|_| may_cut && leader.is_some());
-            let outcome = hole.map_or(Ok(()), |hole| self.cut_at_hole(now, hole));
-            // Without the cut it must not follow; it is tried again.
-            let leader = leader.filter(|_| outcome.is_ok());
-            let mut replicas = self.replicas.lock();
-            if replicas.follows(leader, leader_epoch) {
-                return None;
-            }
-            self.is_leader.store(false, Ordering::Release);
-            self.leader_epoch.store(leader_epoch.get(), Ordering::Release);
-            let role = leader.map_or(Role::None, |leader| Role::Follower { leader, leader_epoch });
-            Some((replicas.begin(role, self.log.log_end_offset()), replicas.take_all_trimming(), outcome))
-        };
-        self.without_appends(now, begin, |begun| {
-            let Some((waiting, trimming, outcome)) = begun else { return Ok(()) };
-            fail(now, waiting, trimming);
-            self.wake_everyone(now);
-            outcome
-        })
-    }
-
-    /// Whether it follows in this way already and has nothing to cut. What it writes for its leader meanwhile must not keep
-    /// the metadata waiting.
-    fn goes_on_following(&self, leader: Option<NodeId>, leader_epoch: LeaderEpoch, may_cut: bool) -> bool {
-        let is_to_be_cut = may_cut && self.log.hole_within().is_some();
-        let goes_on = !is_to_be_cut && self.replicas.lock().follows(leader, leader_epoch);
-        if goes_on {
-            self.may_cut.store(may_cut, Ordering::Release);
-        }
-        goes_on
-    }
-
-    fn cut_at_hole(&self, now: Now, hole: Offset) -> Result<(), LogError> {
+    pub(super) fn cut_at_hole(&self, now: Now, hole: Offset) -> Result<(), LogError> {
         tracing::warn!(
             "{}-{} is cut from offset {} to {hole}: records are missing from there, which the leader has",
             self.topic,
@@ -326,7 +160,7 @@ impl Partition {
             done(Ok(low_watermark));
         }
         if let Some(proposal) = propose {
-            self.propose(proposal);
+            self.services.isr_batcher.add(now, self, proposal);
         }
     }
 
@@ -453,48 +287,13 @@ impl Partition {
         self.replicas.lock().leader().is_some_and(|leader| leader.is_replicated())
     }
 
-    /// Asks the metadata log for another ISR.
-    fn propose(self: &Arc<Self>, proposal: IsrProposal) {
-        let mut command =
-            UpdateIsr::new(self.topic_id, self.index, &proposal.isr, Some(proposal.partition_epoch))
-                .with_elr(&proposal.elr)
-                .with_recovery(proposal.cause == IsrCause::Recovered)
-                .with_broker_epochs(proposal.broker_epochs.iter().copied());
-        command.leader_epoch = Some(proposal.leader_epoch.get());
-        let partition = Arc::downgrade(self);
-        self.services.metadata.propose(
-            CommandBatch::new(vec![command.into()]),
-            Box::new(move |outcome| {
-                let Some(partition) = partition.upgrade() else { return };
-                if let Err(error) = outcome {
-                    partition.isr_change_failed(&proposal, &error);
-                }
-            }),
-        );
-    }
-
-    fn isr_change_failed(self: &Arc<Self>, proposal: &IsrProposal, error: &ProposeError) {
-        tracing::debug!(
-            topic = &*self.topic,
-            partition = self.index.get(),
-            "an ISR was not changed: {error}"
-        );
-        let now = self.services.clock.now();
-        let outcome = match error {
-            ProposeError::Refused { .. } => FailedProposal::Refused,
-            ProposeError::NotLeader { .. }
-            | ProposeError::Busy
-            | ProposeError::DiskFull
-            | ProposeError::TooLarge { .. }
-            | ProposeError::UnknownFormat { .. }
-            | ProposeError::FormatNotInForce { .. } => FailedProposal::NotTaken,
-            // Of these it cannot be said that no leader of the metadata log has taken it.
-            ProposeError::Unacceptable { .. }
-            | ProposeError::LeadershipLost
-            | ProposeError::TimedOut { .. }
-            | ProposeError::CannotApply(_)
-            | ProposeError::Stopped { .. } => FailedProposal::Unknown,
-        };
+    /// Handles a proposal of this leader that was not applied, or may not have been.
+    pub(super) fn isr_change_failed(
+        self: &Arc<Self>,
+        now: Now,
+        proposal: &IsrProposal,
+        outcome: FailedProposal,
+    ) {
         if self.replicas.lock().may_take_effect(proposal.partition_epoch, outcome) {
             return;
         }

@@ -100,6 +100,7 @@ fn a_snapshot_that_tells_of_a_topic_made_anew_takes_none_of_its_offsets() {
         Arc::new(before.apply(index, before.applied_term(), &election).unwrap().image);
     *fixture.metadata.ahead.lock() = Some(Arc::clone(&image));
     fixture.broker.metadata_changed(&image, &Delta::between(&seen, &image));
+    fixture.broker.apply_metadata();
     for _ in 0..20 {
         fixture.pass(10);
     }

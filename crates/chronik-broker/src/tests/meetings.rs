@@ -83,14 +83,23 @@ fn a_producer_that_comes_while_a_follower_writes_is_sent_away() {
 }
 
 #[test]
-fn a_producer_that_comes_while_a_lead_begins_is_answered() {
+fn a_batch_that_is_queued_during_a_role_change_gets_a_response() {
     let fixture = three_brokers();
+    let outcome = Outcome::default();
+    let (partition, slot) = (fixture.partition("shared", 0), Arc::clone(&outcome));
+    partition.hold_appends();
+    let done = Box::new(move |_, appended| *slot.lock() = Some(appended));
+    partition.append_with(
+        fixture.clock.now(),
+        batch("late"),
+        AppendOrigin::Client,
+        Confirmation::Appended,
+        done,
+    );
+    assert!(outcome.lock().is_none());
     lead(&fixture, 2);
-    let outcome = send_within_next_write(&fixture);
-    lead(&fixture, 1);
-    assert!(!fixture.disk.awaits_write());
-    let appended = outcome.lock().take().expect("it is answered once the lead has begun");
-    assert_eq!(appended.unwrap().first_offset, Offset(0));
+    let refused = outcome.lock().take().expect("the role change drains the queue");
+    assert_eq!(refused.unwrap_err().error_code(), ErrorCode::NotLeaderOrFollower);
 }
 
 #[test]

@@ -27,6 +27,7 @@ mod limits;
 mod log_dirs;
 mod login;
 mod lost_brokers;
+mod many_partitions;
 mod markers;
 mod meetings;
 // A dependency on `chronik-node` would bring a second copy of this crate, whose insides no test here could see.
@@ -64,7 +65,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, Weak, mpsc};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -128,6 +129,8 @@ struct HeldMetadata {
     quorum_changes: Mutex<Vec<QuorumChange>>,
     /// That of the node that was started last.
     liveness_listener: Mutex<Option<LivenessListener>>,
+    /// The broker whose apply duty runs after each proposal and barrier; none while a test runs that duty itself.
+    applying: Arc<Mutex<Weak<Broker>>>,
     /// The incarnation that sends heartbeats.
     incarnation: Mutex<Option<u128>>,
 }
@@ -144,6 +147,7 @@ impl HeldMetadata {
             quorum: Mutex::new(None),
             quorum_changes: Mutex::default(),
             liveness_listener: Mutex::default(),
+            applying: Arc::default(),
             incarnation: Mutex::default(),
         }
     }
@@ -151,6 +155,18 @@ impl HeldMetadata {
     /// The leader of the first term has heard this of a broker.
     fn hear(&self, change: LivenessChange) {
         self.liveness_listener.lock().as_ref().expect("a node listens")(Term(1), &[change]);
+    }
+
+    /// Calls `done`, and then does the work of the apply thread.
+    fn then_apply<T: 'static>(&self, done: Box<dyn FnOnce(T) + Send>) -> Box<dyn FnOnce(T) + Send> {
+        let applying = Arc::clone(&self.applying);
+        Box::new(move |outcome| {
+            done(outcome);
+            let broker = applying.lock().upgrade();
+            if let Some(broker) = broker {
+                broker.apply_metadata();
+            }
+        })
     }
 
     fn hold(&self) {
@@ -194,6 +210,7 @@ impl HeldMetadata {
 
 impl MetadataLog for HeldMetadata {
     fn propose(&self, batch: CommandBatch, done: ProposalDone) {
+        let done = self.then_apply(done);
         if let Some(held) = &mut *self.held.lock() {
             held.push((batch, done));
             return;
@@ -207,10 +224,11 @@ impl MetadataLog for HeldMetadata {
         if let Some(first) = first {
             self.inner.propose(first, Box::new(|applied| assert!(applied.is_ok(), "{applied:?}")));
         }
-        self.inner.propose_as_leader(term, batch, done);
+        self.inner.propose_as_leader(term, batch, self.then_apply(done));
     }
 
     fn barrier(&self, done: BarrierDone) {
+        let done = self.then_apply(done);
         if let Some(held) = &mut *self.held_barriers.lock() {
             held.push(done);
             return;
@@ -327,6 +345,7 @@ impl Remains {
             wake: Arc::new(wake),
         });
         let broker = Arc::clone(&node.broker);
+        *metadata.applying.lock() = Arc::downgrade(&broker);
         Fixture { broker, node, are_syncs_held, metadata, clock, connection: connection(1), disk }
     }
 }
@@ -405,6 +424,11 @@ impl Fixture {
     /// From now on nothing is synced until the test runs [`Duty::Sync`], not even before the first record of a log.
     fn hold_syncs(&self) {
         self.are_syncs_held.store(true, Ordering::Relaxed);
+    }
+
+    /// From now on metadata changes reach the partitions only when the test runs [`Duty::Apply`].
+    fn hold_applies(&self) {
+        *self.metadata.applying.lock() = Weak::new();
     }
 
     /// Gives a duty of the node a turn.

@@ -90,6 +90,7 @@ fn kip_966_a_broker_with_an_empty_disk_says_so_though_it_has_led_groups() {
     let fixture = remains.begin(Some(unknown));
     let image = fixture.image();
     fixture.broker.metadata_changed(&image, &Delta::between(&MetadataImage::default(), &image));
+    fixture.run(Duty::Apply);
     fixture.run(Duty::Timers);
     let image = fixture.registered().image();
     let state = image.topic_by_id(TOPIC).and_then(|topic| topic.partition(INDEX)).unwrap();

@@ -30,7 +30,7 @@ pub(super) enum Duty {
 }
 
 impl Duty {
-    pub(super) const COUNT: usize = 9;
+    pub(super) const COUNT: usize = 10;
 
     /// Its number among all duties.
     pub(super) const fn number(self) -> usize {
@@ -44,6 +44,7 @@ impl Duty {
             Self::Node(NodeDuty::Sync) => 6,
             Self::Ready => 7,
             Self::Leave => 8,
+            Self::Node(NodeDuty::Apply) => 9,
         }
     }
 }

@@ -353,7 +353,8 @@ impl World {
 
     pub(super) fn schedule_duty(&mut self, life: Life, duty: Duty, at_ms: u64) {
         let mut at_ms = at_ms.max(self.now_ms);
-        if duty == Duty::Node(NodeDuty::Sync) {
+        // Both wait for the disk. So the partitions lag behind the metadata image.
+        if matches!(duty, Duty::Node(NodeDuty::Sync | NodeDuty::Apply)) {
             at_ms += self.rng.below(self.plan.sync_ms_max + 1);
         }
         let Some(process) = self.nodes[life.node].process.as_mut().filter(|process| process.life == life)

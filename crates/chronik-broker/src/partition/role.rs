@@ -1,0 +1,276 @@
+//! Changes a partition's role to what the newest metadata image says.
+//!
+//! The apply thread does so for each changed partition, and a network thread for a partition that it needs earlier. Each reads
+//! the image under the partition's `changing_role` lock, so an older state never replaces a newer one. Requests that wait for the
+//! partition are completed after that lock is released.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use chronik_log::LogError;
+use chronik_metadata::{MetadataImage, PartitionImage};
+use chronik_replication::{Effects, Leader, LeaderTerm};
+use chronik_types::{LeaderEpoch, NodeId, Now};
+use parking_lot::{Mutex, MutexGuard};
+
+use super::Partition;
+use super::replicas::{Committing, Role, Trimming, fail};
+use super::replication::{Deferred, Standing};
+
+/// How long a role change waits for a write to the partition before it is postponed. A write that hangs must not delay the
+/// other partitions.
+const ROLE_CHANGE_WAIT: Duration = Duration::from_millis(100);
+
+/// Why a partition does not have the role that the image gives it.
+#[derive(Debug)]
+pub(crate) enum RoleChangeError {
+    /// Another thread holds the partition. The caller tries again later.
+    Postponed,
+    /// The log has failed.
+    Log(LogError),
+}
+
+impl From<LogError> for RoleChangeError {
+    fn from(error: LogError) -> Self {
+        Self::Log(error)
+    }
+}
+
+/// What a role change leaves to be done with no lock held.
+#[derive(Default)]
+struct Completions {
+    /// Requests that waited for the earlier role.
+    waiting: Vec<Committing>,
+    trimming: Vec<Trimming>,
+    deferred: Deferred,
+    wake: Wake,
+    /// Appends may have been queued while `appending` was held.
+    drains: bool,
+}
+
+/// Which parked fetches are woken.
+#[derive(Clone, Copy, Default)]
+enum Wake {
+    #[default]
+    None,
+    Consumers,
+    All,
+}
+
+impl Partition {
+    /// Takes the role that the newest image gives this partition, or applies the changes within its role.
+    pub(crate) fn take_up(
+        self: &Arc<Self>,
+        now: Now,
+        standing_in: impl FnOnce(&MetadataImage) -> Standing<'_>,
+    ) -> Result<(), RoleChangeError> {
+        let mut completions = Completions::default();
+        let outcome = self.lock_for_role_change(&self.changing_role).and_then(|_changing_role| {
+            let image = self.services.metadata.image();
+            let Some(state) = self.state_in(&image).filter(|_| !self.is_deleted.load(Ordering::Acquire))
+            else {
+                return Ok(());
+            };
+            let outcome = self.change_role(now, state, &standing_in(&image), &mut completions);
+            if !matches!(outcome, Err(RoleChangeError::Postponed)) {
+                self.is_behind.store(outcome.is_err(), Ordering::Release);
+            }
+            outcome
+        });
+        let is_postponed = matches!(outcome, Err(RoleChangeError::Postponed));
+        self.is_role_change_postponed.store(is_postponed, Ordering::Release);
+        if is_postponed {
+            self.resign_if_deposed(&mut completions);
+        }
+        let Completions { waiting, trimming, deferred, wake, drains } = completions;
+        fail(now, waiting, trimming);
+        self.run(now, deferred);
+        match wake {
+            Wake::None => {}
+            Wake::Consumers => self.readers.wake_all(now),
+            Wake::All => self.wake_everyone(now),
+        }
+        if drains {
+            self.drain(now);
+        }
+        outcome
+    }
+
+    fn state_in<'a>(&self, image: &'a MetadataImage) -> Option<&'a Arc<PartitionImage>> {
+        image.topic_by_id(self.topic_id)?.partition(self.index)
+    }
+
+    /// Only the first attempt waits for the lock.
+    fn lock_for_role_change<'a>(&self, lock: &'a Mutex<()>) -> Result<MutexGuard<'a, ()>, RoleChangeError> {
+        let may_wait = || !self.is_role_change_postponed.load(Ordering::Acquire);
+        let guard = lock.try_lock().or_else(|| may_wait().then(|| lock.try_lock_for(ROLE_CHANGE_WAIT))?);
+        guard.ok_or(RoleChangeError::Postponed)
+    }
+
+    /// Stops leading if the leader epoch has ended, without waiting for the write in flight.
+    fn resign_if_deposed(&self, completions: &mut Completions) {
+        let image = self.services.metadata.image();
+        let mut replicas = self.replicas.lock();
+        let has_ended = self.state_in(&image).is_some_and(|state| self.leader_epoch() < state.leader_epoch);
+        if has_ended && replicas.leader().is_some() {
+            self.is_leader.store(false, Ordering::Release);
+            completions.waiting = replicas.begin(Role::None, self.log.log_end_offset());
+            completions.trimming = replicas.take_all_trimming();
+            completions.wake = Wake::All;
+        }
+    }
+
+    fn change_role(
+        &self,
+        now: Now,
+        state: &PartitionImage,
+        standing: &Standing<'_>,
+        completions: &mut Completions,
+    ) -> Result<(), RoleChangeError> {
+        let node = self.services.node_id;
+        self.is_shared.store(state.replicas.len() > 1, Ordering::Release);
+        if self.leaves_isr(standing.is_registered && state.isr.contains(&node)) {
+            completions.wake = Wake::Consumers;
+        }
+        match state.leader {
+            Some(leader) if leader == node && standing.is_registered => {
+                self.lead(now, state, standing, completions)
+            }
+            // An earlier process was elected. Whether this one still has what that one had, the cluster decides when it
+            // registers; until then it must add nothing to that epoch, not even its beginning.
+            Some(leader) if leader == node => self.follow(now, None, state.leader_epoch, false, completions),
+            leader => {
+                // While the image still counts on what is here, this process has told nobody yet that it lacks records.
+                let is_counted_on = state.isr.contains(&node) || state.elr.contains(&node);
+                let is_empty = self.log.log_end_offset() <= self.log.log_start_offset();
+                // After a restart in the middle of a copy too.
+                let is_copied = !is_counted_on && is_empty || state.is_copying(node);
+                self.copy_sync.owe_if(is_copied);
+                let may_cut = standing.is_registered && !is_counted_on;
+                self.follow(now, leader, state.leader_epoch, may_cut, completions)
+            }
+        }
+    }
+
+    /// Takes the lead, or takes up a change of the ISR while it leads. The epoch is in the log before anything is
+    /// appended under it.
+    fn lead(
+        &self,
+        now: Now,
+        state: &PartitionImage,
+        standing: &Standing<'_>,
+        completions: &mut Completions,
+    ) -> Result<(), RoleChangeError> {
+        let term = LeaderTerm {
+            replicas: state.replicas.to_vec(),
+            isr: state.isr.to_vec(),
+            elr: state.elr.to_vec(),
+            copying: state.replicas.iter().copied().filter(|node| state.is_copying(*node)).collect(),
+            is_recovering: state.is_recovering,
+            leader_epoch: state.leader_epoch,
+            partition_epoch: state.partition_epoch,
+        };
+        // An append that stands still before a slow disk must not keep the metadata waiting.
+        if let Some(deferred) = self.take_up_changes(now, &term, standing) {
+            completions.deferred = deferred;
+            return Ok(());
+        }
+        let _appending = self.lock_for_role_change(&self.appending)?;
+        completions.drains = true;
+        if state.leader_epoch < self.leader_epoch() || self.is_deleted.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        // From here on this log is what the others are to have, and what it lacks is gone.
+        self.log.forget_hole()?;
+        self.log.begin_epoch(state.leader_epoch)?;
+        if LeaderEpoch(0) < state.leader_epoch && state.replicas.len() > 1 {
+            self.log.note_election(now);
+        }
+        let end = self.log.log_end_offset();
+        let mut leader = Leader::new(
+            now.monotonic,
+            self.services.node_id,
+            &term,
+            standing,
+            end,
+            self.high_watermark(),
+            standing.settings,
+        );
+        // Alone in sync, it has committed what it has.
+        let appended = leader.appended(now.monotonic, end);
+        let configured = leader.configure(now.monotonic, standing.settings);
+        let effects = Effects {
+            high_watermark: configured.high_watermark.or(appended.high_watermark),
+            propose: configured.propose,
+        };
+        let mut replicas = self.replicas.lock();
+        completions.waiting = replicas.begin(Role::Leader(Box::new(leader)), end);
+        self.leader_epoch.store(state.leader_epoch.get(), Ordering::Release);
+        self.is_leader.store(true, Ordering::Release);
+        completions.deferred = self.follow_up(&mut replicas, effects);
+        Ok(())
+    }
+
+    /// Takes up what has changed within the epoch in which this broker leads; nothing, where it does not lead in it.
+    fn take_up_changes(&self, now: Now, term: &LeaderTerm, standing: &Standing<'_>) -> Option<Deferred> {
+        let mut replicas = self.replicas.lock();
+        let leader = replicas.leader().filter(|leader| leader.leader_epoch() == term.leader_epoch)?;
+        let changed = leader.changed(now.monotonic, term);
+        let entered = leader.membership_changed(now.monotonic, standing);
+        let configured = leader.configure(now.monotonic, standing.settings);
+        let high_watermark = configured.high_watermark.or(entered.high_watermark).or(changed.high_watermark);
+        let effects = Effects { high_watermark, propose: changed.propose.or(configured.propose) };
+        Some(self.follow_up(&mut replicas, effects))
+    }
+
+    /// Follows `leader`, or nobody, from now on. Everyone who waits for this broker as the leader is told so.
+    ///
+    /// It goes on from its log's end, which must have nothing missing before it: what the leader counts as copied is all
+    /// that lies below. So a log with a hole is cut there first, and the leader's records take the place of its own; one that
+    /// only begins later than it did, once the leader says that it still has what came before.
+    fn follow(
+        &self,
+        now: Now,
+        leader: Option<NodeId>,
+        leader_epoch: LeaderEpoch,
+        may_cut: bool,
+        completions: &mut Completions,
+    ) -> Result<(), RoleChangeError> {
+        if self.goes_on_following(leader, leader_epoch, may_cut) {
+            return Ok(());
+        }
+        let _appending = self.lock_for_role_change(&self.appending)?;
+        completions.drains = true;
+        if leader_epoch < self.leader_epoch() {
+            return Ok(());
+        }
+        self.may_cut.store(may_cut, Ordering::Release);
+        let hole = self.log.hole_within().filter(|_| may_cut && leader.is_some());
+        let outcome = hole.map_or(Ok(()), |hole| self.cut_at_hole(now, hole));
+        // Without the cut it must not follow; it is tried again.
+        let leader = leader.filter(|_| outcome.is_ok());
+        let mut replicas = self.replicas.lock();
+        if replicas.follows(leader, leader_epoch) {
+            return Ok(());
+        }
+        self.is_leader.store(false, Ordering::Release);
+        self.leader_epoch.store(leader_epoch.get(), Ordering::Release);
+        let role = leader.map_or(Role::None, |leader| Role::Follower { leader, leader_epoch });
+        completions.waiting = replicas.begin(role, self.log.log_end_offset());
+        completions.trimming = replicas.take_all_trimming();
+        completions.wake = Wake::All;
+        Ok(outcome?)
+    }
+
+    /// Whether it follows in this way already and has nothing to cut. What it writes for its leader meanwhile must not keep
+    /// the metadata waiting.
+    fn goes_on_following(&self, leader: Option<NodeId>, leader_epoch: LeaderEpoch, may_cut: bool) -> bool {
+        let is_to_be_cut = may_cut && self.log.hole_within().is_some();
+        let goes_on = !is_to_be_cut && self.replicas.lock().follows(leader, leader_epoch);
+        if goes_on {
+            self.may_cut.store(may_cut, Ordering::Release);
+        }
+        goes_on
+    }
+}
