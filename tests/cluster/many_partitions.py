@@ -1,0 +1,272 @@
+"""Three nodes with many partitions: a kill, a rejoin, a rolling restart, and the timeouts that govern them.
+
+many_partitions.py --binary target/release/chronik-server [--long]
+"""
+
+from __future__ import annotations
+
+import argparse
+import re
+import signal
+import sys
+import threading
+import time
+import urllib.request
+from collections import Counter, defaultdict
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+import report
+import wire
+from cluster import Cluster, Node, Partition, create_topics, eventually, reassign
+from ports import free_ports
+from report import expect
+
+TOPIC = "many"
+PROBE = "probe"
+LOST_CONTACT = "has no contact with a majority"
+FENCED = re.compile(r"broker (\d+) is fenced")
+RECORD = wire.batch(b"value").encode()
+
+
+@dataclass
+class Options:
+    """What the command line says."""
+
+    binary: Path = Path("target/release/chronik-server")
+    # The cluster starts with this one, and the rolling restart upgrades it.
+    old_binary: Path | None = None
+    partition_count: int = 900
+
+
+OPTIONS = Options()
+
+
+def partitions(node: Node, topic: str = TOPIC) -> list[Partition]:
+    """The partitions of a topic in this node's metadata."""
+    return node.metadata([topic]).topics[topic]
+
+
+def await_all(node: Node, what: str, preferred: bool = False) -> None:
+    """Wait until every partition has three in-sync replicas, and if `preferred` its preferred leader."""
+
+    def is_reached() -> bool:
+        # Each check costs the node a response with all partitions.
+        time.sleep(0.2)
+        return all(len(it.isr) == 3 and (not preferred or it.leader == it.replicas[0]) for it in partitions(node))
+
+    began = time.monotonic()
+    eventually(what, is_reached, timeout_s=180)
+    print(f"# {what}: {time.monotonic() - began:.1f} s", flush=True)
+
+
+def commit_index(node: Node) -> int:
+    """The number of committed entries of the metadata log."""
+    with urllib.request.urlopen(f"http://localhost:{node.settings['CHRONIK_HTTP_PORT']}/metrics", timeout=30) as page:
+        found = re.search(r"^chronik_raft_commit_index (\d+)", page.read().decode(), re.M)
+    if found is None:
+        raise AssertionError("the metrics have no commit index")
+    return int(found[1])
+
+
+def produce(node: Node, indexes: list[int]) -> dict[int, int]:
+    """Write one record to each of these partitions with acks=all; the offsets of the acknowledged ones."""
+    data = [wire.i32(index) + wire.i32(len(RECORD)) + RECORD for index in indexes]
+    body = wire.string(None) + wire.i16(-1) + wire.i32(30_000) + wire.array(wire.string(TOPIC) + wire.array(*data))
+    with node.connect(timeout_s=60) as connection:
+        reader = connection.ask(wire.PRODUCE, 3, body)
+    reader.i32(), reader.string()
+    outcomes = [(reader.i32(), reader.i16(), reader.i64(), reader.i64()) for _ in range(reader.i32())]
+    return {index: offset for index, error, offset, _ in outcomes if error == 0}
+
+
+class Writer:
+    """Writes to all partitions, and checks that no acknowledged offset is given out again."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self.cluster = cluster
+        self.last = dict.fromkeys(range(OPTIONS.partition_count), -1)
+
+    def write_everywhere(self, what: str) -> None:
+        """Get one more record acknowledged in every partition."""
+        left, lost = set(self.last), list[int]()
+
+        def attempt() -> bool:
+            by_leader = defaultdict[int, list[int]](list)
+            for index, partition in enumerate(partitions(next(self.cluster.running()))):
+                if index in left:
+                    by_leader[partition.leader].append(index)
+            for node in (node for node in self.cluster.running() if node.node_id in by_leader):
+                for index, offset in produce(node, by_leader[node.node_id]).items():
+                    if offset <= self.last[index]:
+                        lost.append(index)
+                    self.last[index] = offset
+                    left.remove(index)
+            return not left
+
+        began = time.monotonic()
+        eventually(what, attempt, timeout_s=180)
+        expect("partitions that have lost an acknowledged record", lost, [])
+        print(f"# {what}: {time.monotonic() - began:.1f} s", flush=True)
+
+
+@contextmanager
+def probing(survivors: list[Node]) -> Iterator[None]:
+    """Write to a partition that only these nodes hold, and expect every request to succeed."""
+    ids = [node.node_id for node in survivors]
+    with survivors[0].connect() as connection:
+        create_topics(connection, {PROBE: (1, 2)})
+        expect("the probe is reassigned", reassign(connection, PROBE, 0, ids), 0)
+
+        def has_moved() -> bool:
+            return partitions(survivors[0], PROBE) == [Partition(0, ids[0], ids, ids)]
+
+        eventually("the probe is led by its preferred leader", has_moved)
+        eventually("the probe is written to", lambda: wire.produce(connection, PROBE, RECORD)[0] == 0)
+        stop, errors, pauses = threading.Event(), Counter[object](), [0.0]
+
+        def write() -> None:
+            while not stop.wait(0.05):
+                began = time.monotonic()
+                try:
+                    errors[wire.produce(connection, PROBE, RECORD)[0]] += 1
+                except (OSError, wire.Closed) as error:
+                    errors[repr(error)] += 1
+                    return
+                pauses.append(time.monotonic() - began)
+
+        thread = threading.Thread(target=write)
+        thread.start()
+        try:
+            yield
+        finally:
+            stop.set()
+            thread.join()
+    print(f"# longest pause of an unrelated partition: {max(pauses):.2f} s", flush=True)
+    expect("error codes of an unrelated partition", set(errors), {0})
+
+
+@contextmanager
+def staying_in_service(cluster: Cluster, stopped: Node) -> Iterator[None]:
+    """Expect that no node but `stopped` loses its quorum lease or is fenced."""
+    positions = {node: node.log_size() for node in cluster.nodes if node is not stopped}
+    yield
+    for node, position in positions.items():
+        log = node.log_since(position)
+        expect(f"node {node.node_id} has lost quorum contact", LOST_CONTACT in log, False)
+        expect("healthy nodes that were fenced", set(FENCED.findall(log)) - {str(stopped.node_id)}, set())
+
+
+@contextmanager
+def loaded_cluster(binary: Path) -> Iterator[tuple[Cluster, Writer]]:
+    """Three nodes with default settings, and a record in each of the partitions."""
+    with Cluster(binary) as cluster:
+        for node, port in zip(cluster.nodes, free_ports(3), strict=True):
+            node.settings["CHRONIK_HTTP_PORT"] = str(port)
+        cluster.start()
+        with cluster.nodes[0].connect(timeout_s=60) as connection:
+            created = create_topics(connection, {TOPIC: (OPTIONS.partition_count, 3)})
+        expect("the topic is created", created, {TOPIC: (0, None)})
+        cluster.catch_up()
+        writer = Writer(cluster)
+        writer.write_everywhere("first records")
+        await_all(cluster.nodes[0], "all replicas are in sync", preferred=True)
+        yield cluster, writer
+
+
+def survivors_keep_serving_through_a_kill_and_the_rejoin_is_batched() -> None:
+    """A node that is not the controller is killed and restarted; then the controller is killed."""
+    with loaded_cluster(OPTIONS.binary) as (cluster, writer):
+        killed = cluster.followers()[0]
+        survivors = [node for node in cluster.nodes if node is not killed]
+        with probing(survivors), staying_in_service(cluster, killed):
+            killed.kill()
+            writer.write_everywhere("all partitions are written to after a kill")
+            before = commit_index(survivors[0])
+            killed.spawn()
+            await_all(survivors[0], "the killed node is back in all ISRs")
+            entry_count = commit_index(survivors[0]) - before
+            print(f"# entries of the rejoin: {entry_count}", flush=True)
+            await_all(survivors[0], "the preferred leaders are back", preferred=True)
+        expect(f"{entry_count} entries are under one per ten partitions", entry_count * 10 < len(writer.last), True)
+        controller = cluster.leader()
+        with staying_in_service(cluster, controller):
+            controller.kill()
+            writer.write_everywhere("all partitions are written to after a kill of the controller")
+
+
+def a_rolling_restart_hands_over_all_partitions() -> None:
+    """Each node shuts down gracefully within its time limits, and no other node is disturbed."""
+    with loaded_cluster(OPTIONS.old_binary or OPTIONS.binary) as (cluster, writer):
+        for node in cluster.nodes:
+            other = next(it for it in cluster.nodes if it is not node)
+            with staying_in_service(cluster, node):
+                position, began = node.log_size(), time.monotonic()
+                expect(f"the exit code of node {node.node_id}", node.stop(), 0)
+                log = node.log_since(position)
+                handover = re.search(r"Handed over everything that this node led in (\d+) ms", log)
+                if handover is None:
+                    raise AssertionError(f"node {node.node_id} has not handed over\n{node.log_tail()}")
+                print(f"# handover: {handover[1]} ms; shutdown: {time.monotonic() - began:.1f} s", flush=True)
+                expect("the logs were left unclosed", "could not be closed" in log, False)
+                writer.write_everywhere(f"all partitions are written to without node {node.node_id}")
+                node.binary = OPTIONS.binary
+                node.spawn()
+                await_all(other, f"node {node.node_id} is back in all ISRs")
+                node.wait_until_ready()
+        writer.write_everywhere("all partitions are written to after the rolling restart")
+
+
+def a_longer_session_timeout_delays_fencing() -> None:
+    """A pause of twice the default session timeout fences no node and ends no lease; a longer one does."""
+    with Cluster(OPTIONS.binary, settings={"CHRONIK_BROKER_SESSION_TIMEOUT_MS": "9000"}) as cluster:
+        cluster.start()
+        controller, (paused, other) = cluster.leader(), cluster.followers()
+        for node in (paused, other):
+            node.fall_asleep()
+        time.sleep(3.6)
+        expect("the controller has lost its lease", LOST_CONTACT in controller.log(), False)
+        assert other.process is not None
+        other.process.send_signal(signal.SIGCONT)
+        cluster_ids = [node.node_id for node in cluster.nodes]
+        expect("nodes in service", controller.in_service(), cluster_ids)
+        cluster_ids.remove(paused.node_id)
+        eventually("the paused node is fenced", lambda: controller.in_service() == cluster_ids)
+
+
+def a_lease_that_outlasts_the_session_is_refused() -> None:
+    """The process exits with the code for unusable settings, and names both."""
+    settings = {"CHRONIK_BROKER_SESSION_TIMEOUT_MS": "3000", "CHRONIK_QUORUM_LEASE_MS": "3000"}
+    with Cluster(OPTIONS.binary, settings=settings) as cluster:
+        node = cluster.nodes[0]
+        node.spawn()
+        eventually("the node exits", lambda: not node.alive())
+        expect("the exit code", node.stop(), 2)
+        expect("the error", "quorum.lease.ms is 3000, but broker.session.timeout.ms is 3000" in node.log(), True)
+
+
+def main() -> int:
+    """Run the cases."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--binary", default=str(OPTIONS.binary))
+    parser.add_argument("--old-binary", help="an earlier release, which the rolling restart upgrades")
+    parser.add_argument("--long", action="store_true", help="use 10,000 partitions")
+    parser.add_argument("--only", default="", help="a part of the name of the cases to run")
+    options = parser.parse_args()
+    OPTIONS.binary = Path(options.binary).resolve()
+    OPTIONS.old_binary = Path(options.old_binary).resolve() if options.old_binary else None
+    if options.long:
+        OPTIONS.partition_count = 10_000
+    cases = [
+        survivors_keep_serving_through_a_kill_and_the_rejoin_is_batched,
+        a_rolling_restart_hands_over_all_partitions,
+        a_longer_session_timeout_delays_fencing,
+        a_lease_that_outlasts_the_session_is_refused,
+    ]
+    return report.run([(case.__name__.replace("_", " "), case) for case in cases], options.only)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
