@@ -186,6 +186,16 @@ impl Cleaner {
         is_pending
     }
 
+    /// The removal bound for a pass that begins. One that has made the pass due is reused: a replica that always responds too late
+    /// for a pass would otherwise cause one useless pass after the other.
+    fn removal_bound(&self, log: &Log, now: MonotonicMs) -> RemovalBound {
+        let known = self.state.lock().retained.get_mut(log.topic_partition()).and_then(|retained| {
+            let offset = retained.offset;
+            retained.bound.take_if(|bound| offset < bound.offset())
+        });
+        known.unwrap_or_else(|| RemovalBound::request(self.replicas.as_ref(), log, now))
+    }
+
     /// Takes the dirtiest log that is to be cleaned.
     fn choose(&self, now: Now) -> Option<(Arc<Log>, Dirt)> {
         let logs = self.manager.logs();
@@ -355,7 +365,7 @@ impl CleanerWorker {
         }
         let Some((log, dirt)) = self.cleaner.choose(now) else { return false };
         let config = log.config();
-        let bound = RemovalBound::request(self.cleaner.replicas.as_ref(), &log, now.monotonic);
+        let bound = self.cleaner.removal_bound(&log, now.monotonic);
         match Pass::begin(Arc::clone(&log), config, dirt, bound, options, now) {
             Ok(pass) => self.pass = Some(pass),
             Err(error) => self.cleaner.release(&log, now, Err(&error)),

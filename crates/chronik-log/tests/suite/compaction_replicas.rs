@@ -11,13 +11,14 @@ use chronik_protocol::records::BatchHeader;
 use chronik_types::{LeaderEpoch, Offset};
 use parking_lot::Mutex;
 
-/// The other replicas' lowest compacted offset. `None` if they do not respond.
-struct Others(Mutex<Option<i64>>);
+/// The other replicas' lowest compacted offset. With `None` the queries wait in the list.
+struct Others(Mutex<Option<i64>>, Mutex<Vec<CompactedOffsetDone>>);
 
 impl OtherReplicas for Others {
     fn query_compacted_offset(self: Arc<Self>, _log: &Log, done: CompactedOffsetDone) {
-        if let Some(offset) = *self.0.lock() {
-            done(Offset(offset));
+        match *self.0.lock() {
+            Some(offset) => done(Offset(offset)),
+            None => self.1.lock().push(done),
         }
     }
 }
@@ -39,7 +40,7 @@ impl Replica {
             retention_ms: None,
             ..LogConfig::default()
         });
-        let others = Arc::new(Others(Mutex::new(others)));
+        let others = Arc::new(Others(Mutex::new(others), Mutex::default()));
         let replicas = Arc::clone(&others) as Arc<dyn OtherReplicas>;
         let cleaner = Cleaner::with_replicas(Arc::clone(&node.manager), small_steps(), replicas);
         Self { node, others, worker: cleaner.worker(), now_ms: 0 }
@@ -114,6 +115,19 @@ fn a_replica_that_is_added_later_holds_back_removal_again() {
     *replica.others.0.lock() = Some(0);
     replica.run_passes();
     assert!(replica.offsets().contains(&1));
+}
+
+#[test]
+fn a_response_that_is_too_late_for_one_pass_counts_for_the_next() {
+    let mut replica = Replica::new(None);
+    write_history(&replica.node.log());
+    replica.run_passes();
+    assert!(replica.offsets().contains(&1));
+    for done in std::mem::take(&mut *replica.others.1.lock()) {
+        done(Offset(i64::MAX));
+    }
+    replica.run();
+    assert!(!replica.offsets().contains(&1));
 }
 
 /// A follower fetches the tombstone with the leader's delete horizon, which may have passed.
