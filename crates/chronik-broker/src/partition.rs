@@ -407,6 +407,11 @@ impl Partition {
         self.drain(now);
     }
 
+    /// Whether batches wait in memory to be written.
+    pub(crate) fn has_queued_appends(&self) -> bool {
+        !self.appends.lock().is_empty()
+    }
+
     /// Whether nobody writes, and all replicas in sync have everything.
     pub(crate) fn is_all_committed(&self) -> bool {
         self.appending.try_lock().is_some() && self.log.log_end_offset() <= self.high_watermark()

@@ -103,11 +103,6 @@ pub(super) struct SentReaders {
 }
 
 impl Partition {
-    /// Whether batches wait in memory to be written.
-    pub(crate) fn has_queued_appends(&self) -> bool {
-        !self.appends.lock().is_empty()
-    }
-
     /// Takes in whether the cluster counts on what this broker has; says whether that has ended now.
     pub(super) fn leaves_isr(&self, is_in_sync: bool) -> bool {
         self.is_in_sync.swap(is_in_sync, Ordering::AcqRel) && !is_in_sync
