@@ -44,6 +44,8 @@ pub struct QuorumView<'a> {
 pub enum MemberWish {
     /// It belongs to the cluster.
     Stays,
+    /// It was admitted and has never registered. It receives the metadata, and no voter waits for it.
+    Joins,
     /// It is about to leave. It is to vote as long as it lives and holds partitions.
     Leaves {
         /// Whether some partition has a replica on it.
@@ -113,7 +115,7 @@ impl Judge<'_> {
             Some(MemberWish::Leaves { has_replicas }) => {
                 *has_replicas && self.health(node).silent_ms < VOTER_OUT_MS
             }
-            None => false,
+            Some(MemberWish::Joins) | None => false,
         }
     }
 
@@ -183,7 +185,9 @@ impl Judge<'_> {
     fn new_learner(&self) -> Option<QuorumChange> {
         let is_known =
             |node: &NodeId| self.quorum.voters.contains(node) || self.quorum.learners.contains(node);
-        let mut new = self.members.keys().filter(|node| self.counts(**node) && !is_known(node));
+        let is_wanted =
+            |node: &NodeId| self.counts(*node) || self.members.get(node) == Some(&MemberWish::Joins);
+        let mut new = self.members.keys().filter(|node| is_wanted(node) && !is_known(node));
         new.next().copied().map(QuorumChange::AddLearner)
     }
 

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use chronik_metadata::{
     Command, ConfigResource, ForgetNode, MetadataImage, NODES_LEAVING_CONFIG, PartitionImage,
 };
-use chronik_types::{CollectTree as _, ErrorCode, NodeId, PartitionIndex};
+use chronik_types::{CollectTree as _, DiskId, ErrorCode, NodeId, PartitionIndex};
 
 use crate::RequestedReassignments;
 use crate::refusal::Refusal;
@@ -38,6 +38,18 @@ fn ids(value: &str) -> impl Iterator<Item = NodeId> {
     value.split(',').filter_map(|id| id.trim().parse().ok()).map(NodeId)
 }
 
+/// Whether a node was admitted and has never registered. It may never do so, so no removal counts on it. A node of the first peer
+/// list is different: it votes from the beginning, and has no known disk until it starts.
+fn has_never_started(image: &MetadataImage, node: NodeId) -> bool {
+    image.broker(node).is_none() && image.member(node).is_some_and(|member| member.disk_id != DiskId::UNKNOWN)
+}
+
+/// The members that can take over from those that leave.
+fn staying(image: &MetadataImage, leaving: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    let members = image.members().map(|member| member.id);
+    members.filter(|node| !leaving.contains(node) && !has_never_started(image, *node)).collect_tree()
+}
+
 /// All that keeps these nodes from leaving together.
 pub fn reasons_to_stay(image: &MetadataImage, leaving: &BTreeSet<NodeId>) -> Vec<String> {
     if image.members().len() == 0 {
@@ -52,8 +64,7 @@ pub fn reasons_to_stay(image: &MetadataImage, leaving: &BTreeSet<NodeId>) -> Vec
     for node in leaving.iter().filter(|node| image.member(**node).is_none()) {
         reasons.push(format!("node {node} does not belong to the cluster"));
     }
-    let staying: BTreeSet<NodeId> =
-        image.members().map(|member| member.id).filter(|node| !leaving.contains(node)).collect_tree();
+    let staying = staying(image, leaving);
     if staying.is_empty() {
         reasons.push("no node would remain".to_owned());
         return reasons;
@@ -147,7 +158,7 @@ pub fn next_removal(
     if let Some(member) = left.filter(|_| 1 < image.members().len()) {
         return vec![ForgetNode::new(member.id, member.disk_id).into()];
     }
-    let staying = image.members().filter(|member| !leaving.contains(&member.id)).count();
+    let staying = staying(image, &leaving).len();
     let mut requested = RequestedReassignments::new(image, true, min_insync_of);
     for (topic, index, state) in image.moving().filter(|(_, _, state)| waits_in_vain(image, &leaving, state))
     {

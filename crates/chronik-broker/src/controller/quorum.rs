@@ -79,6 +79,8 @@ impl Controller {
         let wish = |node: NodeId| {
             if leaving.contains(&node) {
                 MemberWish::Leaves { has_replicas: holds_replicas(&image, node) }
+            } else if image.broker(node).is_none() && !quorum.voters.contains(&node) {
+                MemberWish::Joins
             } else {
                 MemberWish::Stays
             }

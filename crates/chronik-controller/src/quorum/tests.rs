@@ -245,3 +245,13 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_node_that_never_started_becomes_a_learner_and_no_voter_waits_for_it() {
+    let silent = NodeHealth { silent_ms: LIVING_MS, has_all: false, served_ms: 0 };
+    let mut cluster = Cluster::new(&[1, 2, 3], &[1, 2, 3], &[]).with(4, silent);
+    cluster.members.insert(NodeId(4), MemberWish::Joins);
+    assert_eq!(cluster.next(), Some(QuorumChange::AddLearner(NodeId(4))));
+    cluster.take(QuorumChange::AddLearner(NodeId(4)));
+    assert_eq!(cluster.leaving(3, false).next(), Some(QuorumChange::AddLearner(NodeId(3))));
+}

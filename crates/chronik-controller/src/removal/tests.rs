@@ -77,6 +77,31 @@ fn all_reasons_are_told_at_once() {
 }
 
 #[test]
+fn a_node_that_never_started_neither_takes_replicas_nor_blocks_a_removal() {
+    let log = cluster(3);
+    topic(&log, META_TOPIC, &[1, 2, 3], &[1, 2, 3]);
+    for id in [4, 5] {
+        let disk_id = DiskId(u128::from(id) + 10);
+        let member = MemberImage {
+            id: NodeId(id.into()),
+            disk_id,
+            host: "new".to_owned(),
+            kafka_port: id,
+            raft_port: 9,
+        };
+        apply(&log, vec![AdmitNode::new(&member).into()]);
+    }
+    leave(&log, "3");
+    apply(&log, next_removal(&log.image(), &[NodeId(1), NodeId(2)], &|_| 1));
+    let image = log.image();
+    let meta = image.topic(META_TOPIC).and_then(|topic| topic.partition(PartitionIndex(0))).unwrap();
+    assert_eq!(*meta.replicas, [1, 2].map(NodeId));
+    topic(&log, "pair", &[1, 2], &[1, 2]);
+    let reasons = reasons_to_stay(&log.image(), &[2, 3].map(NodeId).into());
+    assert!(reasons.iter().any(|reason| reason.contains("1 nodes would remain")), "{reasons:?}");
+}
+
+#[test]
 fn a_node_is_forgotten_when_it_holds_nothing_and_does_not_vote() {
     let log = cluster(3);
     topic(&log, "t", &[1, 3], &[1, 3]);
