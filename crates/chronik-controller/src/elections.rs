@@ -31,6 +31,8 @@ pub struct BrokerChanges {
     /// Back in service since a moment ago, by their time: some clients do not try to reach them yet. They lead what nobody else
     /// can.
     pub returned: BTreeMap<NodeId, MonotonicMs>,
+    /// Active in the image, but not heard from since this controller was elected. They may be dead, so no ISR shrinks to them alone.
+    pub unheard: BTreeSet<NodeId>,
 }
 
 /// Who can be elected, and who goes on leading.
@@ -39,6 +41,7 @@ struct Candidates<'a> {
     active: BTreeSet<NodeId>,
     stopping: BTreeSet<NodeId>,
     returned: &'a BTreeMap<NodeId, MonotonicMs>,
+    unheard: &'a BTreeSet<NodeId>,
 }
 
 impl<'a> Candidates<'a> {
@@ -48,7 +51,7 @@ impl<'a> Candidates<'a> {
             let is_active = broker.is_active() && !news.stopping.contains(&broker.id);
             if is_active { &mut active } else { &mut stopping }.insert(broker.id);
         }
-        Self { image, active, stopping, returned: &news.returned }
+        Self { image, active, stopping, returned: &news.returned, unheard: &news.unheard }
     }
 }
 
@@ -115,7 +118,8 @@ fn elect(
             epoch = PartitionEpoch(epoch.get().saturating_add(1));
         }
     }
-    if !in_service.is_empty() && in_service.len() < state.isr.len() {
+    let is_one_alive = in_service.iter().any(|node| !candidates.unheard.contains(node));
+    if is_one_alive && in_service.len() < state.isr.len() {
         // Whoever was put into the ISR or taken out of it meanwhile must not be forgotten, so that the proposal meets
         // the state that it was planned on or is planned again; and nobody in it may have been fenced meanwhile.
         let elr = state.elr_after(&in_service, rules.min_insync);
@@ -256,6 +260,17 @@ mod tests {
                 })
                 .collect()
         }
+    }
+
+    #[test]
+    fn restarted_brokers_stay_in_the_isr_while_its_other_members_are_unheard() {
+        let world = World::new();
+        world.apply([2, 3].map(|id| FenceBroker::new(NodeId(id), None).into()).into());
+        let news = BrokerChanges { unheard: BTreeSet::from([NodeId(1)]), ..BrokerChanges::default() };
+        world.apply(elections(&world.image(), &news, &|_| CLEAN));
+        world.fence(1);
+        world.unfence(2);
+        assert_eq!(world.state(), vec![(Some(2), vec![2]); 3]);
     }
 
     #[test]

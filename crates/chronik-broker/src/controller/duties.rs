@@ -64,7 +64,13 @@ impl Controller {
         let minded = self.mind_registration(now, &self.cluster.metadata.image());
         let withdrawn = self.withdraw_if_disk_is_full(now);
         let initialized = self.initialize(now);
-        let overseen = self.oversee(now);
+        // After a full outage, the broker that has not returned is the only one that still looks active. Elections wait until it is
+        // heard or fenced, or they would leave it alone in every ISR.
+        let overseen = if self.unheard_brokers(&self.cluster.metadata.image()).is_empty() {
+            self.oversee(now)
+        } else {
+            Some(now.monotonic.plus_ms(CHECK_MS))
+        };
         let returned = self.return_coordinators(now);
         let moved = self.end_moves(now);
         let balanced = self.balance(now);

@@ -37,6 +37,14 @@ impl Controller {
         self.cluster.propose_planned(Some(term), &image, Box::new(plan), Box::new(done));
     }
 
+    /// The active brokers that this controller has not heard from in its term. Each is heard or fenced within the session timeout.
+    pub(super) fn unheard_brokers(&self, image: &MetadataImage) -> BTreeSet<NodeId> {
+        let replicas = self.cluster.metadata.quorum().replicas;
+        let unheard =
+            replicas.iter().filter(|replica| replica.last_fetch.is_none()).map(|replica| replica.node);
+        unheard.filter(|node| image.broker(*node).is_some_and(|broker| !broker.fenced)).collect_tree()
+    }
+
     /// At the last attempt brokers are fenced alone, and the controller's next election moves their partitions.
     fn plan_fencing(&self, image: &MetadataImage, changes: &[LivenessChange], is_last: bool) -> Vec<Command> {
         let mut commands = fencing_commands(image, changes);
@@ -49,7 +57,12 @@ impl Controller {
             .map(|change| change.node())
             .collect_tree();
         // Before anybody is back in service: a broker that was away leaves the ISRs first, whatever it has lost.
-        let news = BrokerChanges { fenced, returned: self.just_returned(), ..BrokerChanges::default() };
+        let news = BrokerChanges {
+            fenced,
+            returned: self.just_returned(),
+            unheard: self.unheard_brokers(image),
+            ..BrokerChanges::default()
+        };
         let moves = elections(image, &news, &|topic| self.cluster.topic_rules(image, topic));
         if !moves.is_empty() {
             tracing::debug!("Moving partitions to brokers in service: {} changes", moves.len());
