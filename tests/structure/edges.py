@@ -18,7 +18,7 @@ CRATES = [
     ["types", "disk", "protocol-gen"],
     ["protocol", "security", "replication"],
     ["metadata"],
-    ["log", "raft", "controller", "coordinator", "client"],
+    ["log", "raft", "controller", "coordinator", "identity", "client"],
     ["broker", "admin", "bench"],
     ["node", "cli", "console"],
     ["server", "sim"],

@@ -13,6 +13,7 @@ use chronik_broker::{
     Broker, Connection, Connections, ControllerLink, NoPeerClient, Recovery, Responder, is_from_node,
     waits_for_earlier,
 };
+use chronik_identity::Process;
 use chronik_log::{Cleaner, CleanerOptions, ManagerOptions};
 use chronik_metadata::{FORMAT_VERSION_MAX, MetadataImage, MetadataLog as _, ProposeError};
 use chronik_node::{
@@ -29,7 +30,7 @@ use crate::health::{Health, Step};
 use crate::metrics::NodeSources;
 use crate::net::{LiveLimits, Service};
 use crate::open_files::FileShares;
-use crate::peers::{Disagreement, Identity, PeerLinks, PeerNetwork};
+use crate::peers::{Disagreement, Identity, PeerLinks, PeerNetwork, ReplicaGuard};
 use crate::process::{self, ClusterContext, Context, NotReady, OnFailure};
 use crate::race::{Either, race};
 use crate::replica_client::{Prover, ReplicaClient, Timeouts};
@@ -124,10 +125,9 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
     let data_dir = config.data_dir.clone();
     let mut broker_config = config.broker(kafka_port);
 
-    let links = config
-        .place
-        .as_ref()
-        .map(|own| PeerLinks::new(own.id, config.known_nodes(), config.cluster_peers.as_ref()));
+    let found_cluster_id = cluster.as_ref().and_then(|cluster| cluster.found_cluster_id.clone());
+    let open_links = |own| PeerLinks::open(&data_dir, own, config.cluster_peers.as_ref(), found_cluster_id);
+    let links = config.place.as_ref().map(open_links).transpose()?;
     let transport: Box<dyn Transport> = match &links {
         Some(links) => Box::new(links.transport()),
         None => Box::new(NoPeers),
@@ -136,7 +136,7 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
     let opened = open_metadata_with_timeouts(
         &disk,
         &data_dir,
-        raft_config(&config, &timeouts)?,
+        raft_config(&config, &timeouts, links.as_ref())?,
         timeouts,
         transport,
         clock.monotonic(),
@@ -144,6 +144,9 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
     let OpenMetadata { driver, handle: raft, replayed_to, lock } = opened.map_err(in_words)?;
     if let Some(text) = config.is_open_by_accident().filter(|_| raft.image().is_secured()) {
         return Err(text.into());
+    }
+    if let Some(links) = &links {
+        links.add_known_nodes(config.remembered.as_ref(), &raft.image());
     }
     // It holds what is kept of passwords.
     system::keep_private(&data_dir.join(METADATA_DIR))?;
@@ -159,7 +162,13 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
     let recovery =
         Recovery::begin(Arc::clone(&disk), data_dir, options, &broker_config, raft.image(), clock.now())?;
     recover(&recovery, config.num_recovery_threads_per_data_dir, clock, &telemetry.health);
-    let recovered = recovery.finish(clock.now(), offline_listener(cluster.is_some(), on_failure));
+    let recovered =
+        recovery.finish(clock.now(), offline_listener(cluster.is_some(), Arc::clone(&on_failure)));
+    let process = Process {
+        id: system::random_seed()?.first_chunk().copied().map_or(0, u128::from_le_bytes),
+        registration: recovered.disk_epoch,
+        incarnations: recovered.previous_life.iter().flat_map(|life| life.incarnations.clone()).collect(),
+    };
 
     let wakers: Arc<[Waker]> = Duty::ALL.iter().map(|_| Waker::new()).collect();
     let woken = Arc::clone(&wakers);
@@ -170,18 +179,23 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
         raft: Arc::new(raft.clone()),
         metadata: Arc::new(raft.clone()),
         replayed_to,
-        peers: match &cluster {
-            Some(cluster) => Arc::new(ReplicaClient::new(
+        peers: match cluster.as_ref().zip(links.as_ref()) {
+            Some((cluster, links)) => Arc::new(ReplicaGuard::new(
+                Arc::new(ReplicaClient::new(
+                    cluster.runtime.clone(),
+                    REPLICA_RESPONSE_BYTES_MAX,
+                    Timeouts {
+                        fetch_wait: Duration::from_millis(
+                            u64::try_from(config.replica_fetch_wait_max_ms).unwrap_or(0),
+                        ),
+                        socket: Duration::from_millis(config.replica_socket_timeout_ms),
+                    },
+                    Prover { own_id: config.node_id, proof: config.node_proof()? },
+                    Arc::clone(&on_panic),
+                )),
+                links,
+                raft.clone(),
                 cluster.runtime.clone(),
-                REPLICA_RESPONSE_BYTES_MAX,
-                Timeouts {
-                    fetch_wait: Duration::from_millis(
-                        u64::try_from(config.replica_fetch_wait_max_ms).unwrap_or(0),
-                    ),
-                    socket: Duration::from_millis(config.replica_socket_timeout_ms),
-                },
-                Prover { own_id: config.node_id, proof: config.node_proof()? },
-                Arc::clone(&on_panic),
             )),
             None => Arc::new(NoPeerClient),
         },
@@ -231,10 +245,10 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
                 peers: config.cluster_peers.clone(),
                 contacts: config.cluster_join.clone().map_or_else(Vec::new, |contacts| contacts.0),
                 peer_count: config.peer_count(),
-                data_dir: config.data_dir.clone(),
+                process,
                 proof: config.node_proof()?,
             };
-            Some(Arc::new(PeerNetwork::start(sockets, &links, identity, raft, clock)))
+            Some(Arc::new(PeerNetwork::start(sockets, &links, identity, raft, clock, on_failure)))
         }
         _ => None,
     };
@@ -341,12 +355,15 @@ fn start_cleaners(
 fn raft_config(
     config: &crate::config::Config,
     timeouts: &RaftTimeouts,
+    links: Option<&PeerLinks>,
 ) -> Result<RaftConfig, Box<dyn Error>> {
-    let voters = match (&config.place, &config.cluster_peers) {
+    let voters = match (links, &config.cluster_peers) {
         (None, _) => vec![config.node_id],
         // A cluster is founded by those of a list. Whoever joins one is told who votes.
-        (Some(_), Some(peers)) if config.cluster_join.is_none() && peers.get(config.node_id).is_some() => {
-            peers.as_slice().iter().map(|peer| peer.id).collect()
+        (Some(links), Some(peers))
+            if config.cluster_join.is_none() && peers.get(config.node_id).is_some() =>
+        {
+            links.first_voters()
         }
         (Some(_), _) => Vec::new(),
     };
@@ -476,7 +493,27 @@ async fn enter_service(node: &Node, clock: Clock, network: Option<&PeerNetwork>)
     while is_new && !is_founded(&node.image()) && clock.monotonic() < deadline {
         sleep(Duration::from_millis(READY_CHECK_MS)).await;
     }
+    if let Some(network) = network {
+        network.checked().await;
+        hide_former_addresses(node, network).await;
+    }
     Ok(())
+}
+
+/// Waits until no client would be sent to an address from before the whole cluster moved. The cluster that this one was copied
+/// from may run there. Each such broker either registers at its new address or is fenced.
+async fn hide_former_addresses(node: &Node, network: &PeerNetwork) {
+    loop {
+        let image = node.image();
+        let former: Vec<_> = image.brokers().filter(|broker| network.is_at_former_address(broker)).collect();
+        if former.iter().all(|broker| broker.fenced) {
+            for broker in former {
+                node.broker.cluster.stop_naming(broker.id);
+            }
+            return;
+        }
+        sleep(Duration::from_millis(READY_CHECK_MS)).await;
+    }
 }
 
 /// Whether a new cluster takes users, ACLs and changes of its members. It has its first topic a few entries before that.

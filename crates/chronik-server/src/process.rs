@@ -29,7 +29,7 @@ use crate::race::{Either, race};
 use crate::signals::{self, Stop};
 use crate::threads::{OnPanic, Worker};
 use crate::tls::{LiveTls, TlsError};
-use crate::{allocator, foreign, logging, quorum, system};
+use crate::{allocator, foreign, logging, peers, quorum, system};
 
 /// How long requests that have been read may take to finish once the process is to end. Kafka clients' fetches
 /// wait for half a second by default.
@@ -81,6 +81,8 @@ pub struct ClusterContext {
     pub runtime: tokio::runtime::Handle,
     /// What runs the connections of the Raft port.
     pub peer_runtime: tokio::runtime::Handle,
+    /// The existing cluster that was found for an empty data directory.
+    pub found_cluster_id: Option<String>,
 }
 
 /// Ends when a node may serve its first request, or when it is clear that it never will.
@@ -297,11 +299,12 @@ fn start_and_wait(
                 sockets,
                 runtime: replica_runtime.handle().clone(),
                 peer_runtime: peer_runtime.handle().clone(),
+                found_cluster_id: None,
             };
             Some((context, [peer_runtime, replica_runtime]))
         }
     };
-    let (cluster, cluster_runtimes) = cluster.unzip();
+    let (mut cluster, cluster_runtimes) = cluster.unzip();
     let listener_settings = config.listener_settings()?;
     let mut certificates = Vec::new();
     let proof = config.node_proof()?;
@@ -380,6 +383,14 @@ fn start_and_wait(
             Some(worker)
         }
     };
+    if let Some(cluster) = &mut cluster {
+        let finding = peers::find_cluster(&config, &cluster.sockets, &proof);
+        match runtime.block_on(race(finding, stopped.recv())) {
+            Either::First(found) => cluster.found_cluster_id = found,
+            Either::Second(Some(Stop::Signal(_))) => return Ok(ExitCode::SUCCESS),
+            Either::Second(_) => return Ok(ExitCode::from(EXIT_FAILURE)),
+        }
+    }
     let limits = config.limits(open_files_max);
     let stop_ms_max = config.shutdown_timeout_ms;
     let start_up = StartUp::of(&config, &addresses, console_url, data_dir);

@@ -58,6 +58,13 @@ impl LostBrokers {
 }
 
 impl Cluster {
+    /// Leaves a fenced broker out of Metadata responses at once, instead of after the usual delay.
+    pub fn stop_naming(&self, node: NodeId) {
+        let mut seen = self.lost_brokers.seen.lock();
+        seen.in_service.remove(&node);
+        seen.fenced_at.remove(&node);
+    }
+
     /// Whether a broker in service may have ended, of which the controller has not heard yet.
     pub(crate) fn awaits_fencing(&self) -> bool {
         let Some(link) = self.controller_link.get().filter(|_| !self.is_stopping()) else { return false };

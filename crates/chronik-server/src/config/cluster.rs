@@ -108,7 +108,7 @@ impl Config {
         }
         let remembered = read(&self.data_dir.join(REMEMBERED)).ok();
         let remembered = remembered.and_then(|text| String::from_utf8(text).ok());
-        self.remembered = remembered.and_then(|text| text.trim().parse().ok());
+        self.remembered = remembered.and_then(|text| Peers::of_members(text.trim()));
         let machine = || read(Path::new(HOST_NAME)).ok().and_then(|name| String::from_utf8(name).ok());
         let own = self.find_place(machine)?;
         // Checked before: where it is set, it is the same, or the list has a listener of its own.

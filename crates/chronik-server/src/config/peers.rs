@@ -5,50 +5,22 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
+pub use chronik_identity::Peer;
+use chronik_identity::{format_peers, parse_peers};
 use chronik_types::NodeId;
 use thiserror::Error;
 
 use super::advertise::parse_host;
 
-/// One node of the list.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Peer {
-    /// Its number: its place in the list, from 1, unless the list names another.
-    pub id: NodeId,
-    /// A name or an address; an IPv6 address without brackets.
-    pub host: String,
-    /// The port for clients and for replication.
-    pub kafka_port: u16,
-    /// The port for the metadata log.
-    pub raft_port: u16,
-}
-
 /// The first nodes of a cluster, in the order of their ids.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peers(Vec<Peer>);
-
-impl fmt::Display for Peer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { id, host, kafka_port, raft_port } = self;
-        if host.contains(':') {
-            write!(f, "{id}@[{host}]:{kafka_port}:{raft_port}")
-        } else {
-            write!(f, "{id}@{host}:{kafka_port}:{raft_port}")
-        }
-    }
-}
 
 impl fmt::Display for Peers {
     /// The list as it can be written in a configuration, with every id named, in one form for all lists that mean
     /// the same.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (place, peer) in self.0.iter().enumerate() {
-            if 0 < place {
-                f.write_str(",")?;
-            }
-            write!(f, "{peer}")?;
-        }
-        Ok(())
+        f.write_str(&format_peers(&self.0))
     }
 }
 
@@ -61,6 +33,11 @@ impl From<Vec<Peer>> for Peers {
 }
 
 impl Peers {
+    /// Reads the members of a cluster as a node has written them. Two of them may share an address.
+    pub(crate) fn of_members(text: &str) -> Option<Self> {
+        parse_peers(text).map(Self::from)
+    }
+
     /// The nodes by id.
     pub fn as_slice(&self) -> &[Peer] {
         &self.0

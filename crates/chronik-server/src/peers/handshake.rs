@@ -10,16 +10,19 @@
 //! id and cluster id; where it refuses, a text that says what to do. Whoever knows version 1 only answers a 2 with its number, and is asked again.
 //! Every later version begins with the same ten bytes.
 //!
+//! A node that accepts a probe sends one more frame, its [`chronik_identity::NodeStatus`]. Older builds neither send nor read it.
+//!
 //! Version 3 is those ten bytes alone. Where the other side answers with the same, TLS follows, in which both prove that they know the
 //! cluster's secret, and in it the words of version 2.
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+pub(crate) use chronik_identity::{About, Refusal, RefusalKind};
 use chronik_types::{DiskId, NodeId};
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 use super::frame::{FrameError, read_frame, write_frame};
-use crate::config::{Peer, Peers};
+use crate::config::Peers;
 
 const MAGIC: [u8; 8] = *b"CHRONIKR";
 
@@ -66,15 +69,6 @@ pub(crate) struct Hello {
     pub(crate) about: Option<About>,
 }
 
-/// What a node says of itself.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct About {
-    /// The disk of its metadata log.
-    pub(crate) disk_id: DiskId,
-    /// Where the others reach it.
-    pub(crate) place: Peer,
-}
-
 /// What a node that agrees says of itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Greeting {
@@ -91,49 +85,17 @@ impl Hello {
     }
 }
 
-/// Why a node does not speak with another. The text tells both what to do.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Refusal {
-    pub(crate) kind: RefusalKind,
-    pub(crate) text: String,
-}
-
-/// What is at odds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RefusalKind {
-    /// The lists of peers.
-    Peers,
-    /// The clusters.
-    Cluster,
-    /// The connection has come to a node other than the one meant.
-    Node,
-    /// There is no answer yet: it is to be asked again soon.
-    NotYet,
-    /// The node is no member of the cluster, and may ask to be one.
-    Stranger,
-    /// Another node is to be asked: the text is its address.
-    Elsewhere,
-    /// The node's disk was removed from the cluster.
-    Removed,
-    /// The node cannot be taken in as it is.
-    Unfit,
-    /// The other node does not know this one's secret. That is found out here, and told to nobody.
-    Secret,
-}
-
-impl RefusalKind {
-    /// By the numbers that stand for them, from 1. Version 1 knows the first three.
-    const ALL: [Self; 8] = [
-        Self::Peers,
-        Self::Cluster,
-        Self::Node,
-        Self::NotYet,
-        Self::Stranger,
-        Self::Elsewhere,
-        Self::Removed,
-        Self::Unfit,
-    ];
-}
+/// The kinds of refusal by their numbers on the wire, from 1. Version 1 knows the first three.
+const REFUSAL_KINDS: [RefusalKind; 8] = [
+    RefusalKind::Peers,
+    RefusalKind::Cluster,
+    RefusalKind::Node,
+    RefusalKind::NotYet,
+    RefusalKind::Stranger,
+    RefusalKind::Elsewhere,
+    RefusalKind::Removed,
+    RefusalKind::Unfit,
+];
 
 /// Why there is no conversation.
 #[derive(Debug, Error)]
@@ -141,6 +103,9 @@ pub(crate) enum HandshakeError {
     /// There is no connection.
     #[error(transparent)]
     NotReached(std::io::Error),
+    /// The connection is open, and there is no response.
+    #[error("timed out")]
+    Unresponsive,
     /// The connection failed.
     #[error(transparent)]
     Frame(#[from] FrameError),
@@ -291,7 +256,7 @@ fn encode_verdict(verdict: &Result<Greeting, Refusal>, version: u16) -> BytesMut
             }
         }
         Err(refusal) => {
-            let number = (1..).zip(RefusalKind::ALL).find(|(_, kind)| *kind == refusal.kind);
+            let number = (1..).zip(REFUSAL_KINDS).find(|(_, kind)| *kind == refusal.kind);
             out.put_u8(number.map_or(u8::MAX, |(number, _)| number));
             put_text(&mut out, &refusal.text);
         }
@@ -308,7 +273,7 @@ fn decode_verdict(mut bytes: Bytes) -> Option<Result<Greeting, Refusal>> {
         }
         return bytes.is_empty().then_some(Ok(greeting));
     };
-    let kind = *RefusalKind::ALL.get(usize::from(kind))?;
+    let kind = *REFUSAL_KINDS.get(usize::from(kind))?;
     let text = take_text(&mut bytes)?;
     bytes.is_empty().then_some(Err(Refusal { kind, text }))
 }
@@ -329,6 +294,7 @@ fn take_text(bytes: &mut Bytes) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::Peer;
 
     fn hello() -> Hello {
         let place = Peer { id: NodeId(0), host: "a".to_owned(), kafka_port: 1, raft_port: 2 };
@@ -352,7 +318,7 @@ mod tests {
                 }
             }
         }
-        for kind in RefusalKind::ALL {
+        for kind in REFUSAL_KINDS {
             let refusal = Refusal { kind, text: "do this".to_owned() };
             let told = encode_verdict(&Err(refusal.clone()), VERSION);
             assert_eq!(decode_verdict(told.freeze()), Some(Err(refusal)));

@@ -13,18 +13,18 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 
-use super::frame::{FrameError, read_frame};
+use super::frame::{FrameError, read_frame, write_frame};
 use super::handshake::{
     self, Greeting, HandshakeError, Hello, Refusal, RefusalKind, Stream, VERSION_OF_LISTS, VERSION_OF_TLS,
 };
-use super::meeting::{judge, mind_address};
 use super::outgoing::{SNAPSHOT_TAKEN, set_up};
-use super::{Shared, join, requests};
+use super::validation::{record_address, validate};
+use super::{Shared, checks, join, requests};
 use crate::race::{Either, race};
-use crate::tls;
+use crate::tls::{self, NodeProof};
 
 /// How long whoever connects may take to say who it is, in milliseconds.
-const HELLO_MS_MAX: u64 = 2_000;
+pub(super) const HELLO_MS_MAX: u64 = 2_000;
 /// Connections for each peer: its messages, a snapshot, a few requests, and as many that are about to be replaced.
 pub(crate) const CONNECTIONS_PER_PEER_MAX: usize = 16;
 /// Connections beside those, for whoever has not said yet who it is.
@@ -34,7 +34,7 @@ const FRAME_BYTES_MAX: usize = 2 * PROPOSAL_BYTES_MAX;
 /// Messages smaller than this share a system call.
 const READ_BUFFER_BYTES: usize = 64 << 10;
 /// The pause after an accept that failed for want of descriptors or memory.
-const ACCEPT_PAUSE_MS: u64 = 100;
+pub(super) const ACCEPT_PAUSE_MS: u64 = 100;
 
 /// One listening socket.
 pub(super) struct Socket {
@@ -71,9 +71,12 @@ impl Socket {
 }
 
 /// Who has connected, and whether he has proved that he knows the secret.
-async fn hear(shared: &Shared, mut socket: TcpStream) -> Result<(tls::Stream, Hello, bool), HandshakeError> {
+pub(super) async fn hear(
+    proof: &NodeProof,
+    mut socket: TcpStream,
+) -> Result<(tls::Stream, Hello, bool), HandshakeError> {
     let found = handshake::read_opening(&mut socket).await?;
-    let Some(keys) = shared.proof.keys().filter(|_| found == VERSION_OF_TLS) else {
+    let Some(keys) = proof.keys().filter(|_| found == VERSION_OF_TLS) else {
         let hello = handshake::hear(&mut socket, found).await?;
         return Ok((tls::Stream::Plain(socket), hello, false));
     };
@@ -90,7 +93,7 @@ async fn run(shared: Arc<Shared>, socket: TcpStream, permit: OwnedSemaphorePermi
         tracing::debug!("Setting up the connection from {from} failed: {error}");
     }
     let meeting = async {
-        let (mut stream, hello, is_proved) = hear(&shared, socket).await?;
+        let (mut stream, hello, is_proved) = hear(&shared.proof, socket).await?;
         if !is_proved && shared.proof.is_wanted_of_all() {
             let text = format!(
                 "the cluster of node {} is secured, and node {} has not proved that it belongs to it; set CHRONIK_CLUSTER_SECRET there \
@@ -109,18 +112,18 @@ async fn run(shared: Arc<Shared>, socket: TcpStream, permit: OwnedSemaphorePermi
             return Ok((stream, hello, Ok(Greeting::default())));
         }
         let address = stream.socket().peer_addr()?;
-        if hello.from == shared.own_id && shared.is_own_end(address) {
+        if hello.stream != Stream::Probe && hello.from == shared.own_id && shared.is_own_end(address) {
             shared.reached_itself_as(hello.to);
         }
-        let verdict = judge(&shared, &hello).await;
+        let verdict = validate(&shared, &hello, address.ip()).await;
         if verdict.is_ok() && hello.stream != Stream::Probe {
-            mind_address(&shared, &hello, address.ip());
+            record_address(&shared, &hello, address.ip());
         }
         let verdict = verdict.map(|()| shared.greeting());
         handshake::answer(&mut stream, &hello, &verdict).await?;
         Ok::<_, HandshakeError>((stream, hello, verdict))
     };
-    let (stream, hello, verdict) = match timeout(Duration::from_millis(HELLO_MS_MAX), meeting).await {
+    let (mut stream, hello, verdict) = match timeout(Duration::from_millis(HELLO_MS_MAX), meeting).await {
         Ok(Ok(met)) => met,
         Ok(Err(error)) => {
             tracing::debug!("A connection from {from} to the Raft port ended: {error}");
@@ -133,6 +136,9 @@ async fn run(shared: Arc<Shared>, socket: TcpStream, permit: OwnedSemaphorePermi
     };
     if let Err(refusal) = verdict {
         shared.note_refusal(hello.from, &refusal);
+        if let Some(about) = hello.about.filter(|_| refusal.kind == RefusalKind::Cluster) {
+            checks::other_cluster(&shared, &about.place, hello.to == shared.own_id).await;
+        }
         return;
     }
     if hello.stream == Stream::Join {
@@ -140,6 +146,14 @@ async fn run(shared: Arc<Shared>, socket: TcpStream, permit: OwnedSemaphorePermi
         return;
     }
     if hello.stream == Stream::Probe {
+        let Some(about) = &hello.about else { return };
+        let status = shared.decide(|local| local.status_for(&about.place)).encode();
+        let sending = async {
+            write_frame(&mut stream, status.as_bytes()).await?;
+            stream.flush().await
+        };
+        // An older build has closed the connection already.
+        drop(timeout(Duration::from_millis(HELLO_MS_MAX), sending).await);
         return;
     }
     if hello.stream == Stream::Request {

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_identity::check_admission;
 use chronik_metadata::{AdmitNode, CommandBatch, CommandError, MemberImage, MetadataLog as _, ProposeError};
 use chronik_types::DiskId;
 use tokio::io::AsyncWriteExt as _;
@@ -20,8 +21,8 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Shared;
 use super::frame::{read_frame, write_frame};
 use super::handshake::{self, About, HandshakeError, Hello, Refusal, RefusalKind};
-use super::meeting::{is_elsewhere, removed, taken};
-use super::outgoing::{ADMISSION_MS_MAX, NotConnected, ask_to_join, probe};
+use super::outgoing::{ADMISSION_MS_MAX, NotConnected, ask_to_join};
+use super::probe::{probe, try_probe};
 use crate::config::{Contact, Peer, Peers};
 use crate::tls::Stream;
 
@@ -51,7 +52,7 @@ impl Welcome {
 
     fn decode(bytes: &[u8]) -> Option<Self> {
         let (cluster_id, members) = std::str::from_utf8(bytes).ok()?.split_once('\n')?;
-        Some(Self { cluster_id: cluster_id.to_owned(), members: members.parse().ok()? })
+        Some(Self { cluster_id: cluster_id.to_owned(), members: Peers::of_members(members)? })
     }
 }
 
@@ -189,7 +190,7 @@ async fn admit(shared: &Arc<Shared>, hello: &Hello) -> Result<Welcome, Refusal> 
         );
     }
     if image.is_removed(about.disk_id) {
-        return refuse(RefusalKind::Removed, removed(hello.from));
+        return Err(Refusal::removed(hello.from));
     }
     if !quorum.is_leader {
         let leader = quorum.leader.and_then(|leader| image.member(leader));
@@ -203,7 +204,7 @@ async fn admit(shared: &Arc<Shared>, hello: &Hello) -> Result<Welcome, Refusal> 
     let known = image.member(hello.from).cloned();
     if known.is_none() && hello.cluster_id.is_some() {
         // It was forgotten before it had said which disk it has.
-        return refuse(RefusalKind::Removed, removed(hello.from));
+        return Err(Refusal::removed(hello.from));
     }
     let member = MemberImage {
         id: hello.from,
@@ -213,12 +214,15 @@ async fn admit(shared: &Arc<Shared>, hello: &Hello) -> Result<Welcome, Refusal> 
         raft_port: about.place.raft_port,
     };
     if known.as_deref() != Some(&member) {
-        if let Some(known) = &known
-            && known.disk_id != member.disk_id
-            && let Some(place) = is_elsewhere(shared, known, member.disk_id).await
-        {
-            return refuse(RefusalKind::Unfit, taken(shared, hello.from, &place));
-        }
+        // The links follow the metadata a moment later: a member that has just been admitted has none yet.
+        let address = |known: &MemberImage| {
+            shared.links.get(known.id).map_or_else(|| Peer::of(known), |link| link.place())
+        };
+        let probed = match known.as_deref().filter(|known| known.disk_id != member.disk_id).map(address) {
+            Some(address) => Some((probe(shared, &address).await, address)),
+            None => None,
+        };
+        check_admission(&image, about, probed.as_ref().map(|(probe, address)| (address, probe)))?;
         reach(shared, about).await?;
         let replaced = known.map_or(DiskId::UNKNOWN, |known| known.disk_id);
         write_down(shared, quorum.term, &member, replaced).await?;
@@ -234,8 +238,8 @@ async fn reach(shared: &Shared, about: &About) -> Result<(), Refusal> {
     let deadline = Instant::now() + Duration::from_millis(REACH_MS_MAX);
     loop {
         let began = Instant::now();
-        let why = match probe(shared, &about.place).await {
-            Ok(found) if found == about.disk_id => return Ok(()),
+        let why = match try_probe(shared, &about.place).await {
+            Ok((greeting, _)) if greeting.disk_id == about.disk_id => return Ok(()),
             Ok(_) => "another node is there".to_owned(),
             Err(error) => error.to_string(),
         };
@@ -272,7 +276,7 @@ async fn write_down(
         Ok(Err(ProposeError::Refused { error: CommandError::OtherDisk { node, .. }, .. })) => {
             let place = shared.members().into_iter().find(|peer| peer.id == node);
             match place {
-                Some(place) => refuse(RefusalKind::Unfit, taken(shared, node, &place)),
+                Some(place) => Err(Refusal::id_in_use(&shared.raft.image(), &place)),
                 None => not_yet("another node has joined under its id"),
             }
         }

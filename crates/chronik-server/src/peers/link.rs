@@ -6,6 +6,7 @@
 use std::os::fd::OwnedFd;
 
 use bytes::Bytes;
+use chronik_identity::Route;
 use chronik_raft::{Dropped, PeerMessage, PeerQueue};
 use chronik_types::{MonotonicMs, NodeId};
 use parking_lot::Mutex;
@@ -142,6 +143,14 @@ impl Link {
         let places = way.places();
         let turn = way.failed_count.checked_rem(places.len()).unwrap_or(0);
         (places.get(turn).map_or_else(|| way.listed.clone(), |place| (*place).clone()), turn == 0)
+    }
+
+    /// Where the peer is expected, and where it is connected.
+    pub(crate) fn route(&self) -> Route {
+        let is_connected = self.is_connected();
+        let way = self.way.lock();
+        let expected = way.told.as_ref().unwrap_or(&way.listed).clone();
+        Route { expected, connected: way.reached.clone().filter(|_| is_connected) }
     }
 
     /// Where the peer says that it is, if this node knows it elsewhere.

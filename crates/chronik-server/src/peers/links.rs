@@ -1,10 +1,11 @@
 //! The ways to all other nodes: they come and go with the members of the cluster.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use chronik_raft::{Dropped, PeerMessage, Transport};
-use chronik_types::{CollectTree as _, NodeId};
+use chronik_types::NodeId;
 use parking_lot::RwLock;
 
 use super::link::Link;
@@ -15,10 +16,12 @@ use crate::config::Peer;
 pub(crate) struct Links(RwLock<BTreeMap<NodeId, Arc<Link>>>);
 
 impl Links {
-    /// Ways to these nodes, each at the address that the metadata has, and at that of the list where it is another.
-    pub(crate) fn new(peers: impl Iterator<Item = (Peer, Option<Peer>)>) -> Self {
-        let link = |(peer, listed): (Peer, _)| (peer.id, Arc::new(Link::new(peer, listed)));
-        Self(RwLock::new(peers.map(link).collect_tree()))
+    /// Adds a link to a node that has none, and returns it. `listed` is the node's address in the peer list.
+    pub(crate) fn add(&self, peer: Peer, listed: Option<Peer>) -> Option<Arc<Link>> {
+        match self.0.write().entry(peer.id) {
+            Entry::Occupied(_) => None,
+            Entry::Vacant(slot) => Some(Arc::clone(slot.insert(Arc::new(Link::new(peer, listed))))),
+        }
     }
 
     /// The way to one node.
@@ -78,7 +81,9 @@ mod tests {
     fn ways_come_and_go_with_the_members() {
         let at =
             |id: i32, host: &str| Peer { id: NodeId(id), host: host.to_owned(), kafka_port: 1, raft_port: 2 };
-        let links = Links::new([(at(2, "b"), None), (at(3, "c"), None)].into_iter());
+        let links = Links::default();
+        let added = [at(2, "b"), at(3, "c"), at(3, "again")].map(|peer| links.add(peer, None).is_some());
+        assert_eq!(added, [true, true, false]);
         let ids = |links: &[Arc<Link>]| links.iter().map(|link| link.id.get()).collect::<Vec<_>>();
         let (second, third) = (links.get(NodeId(2)).unwrap(), links.get(NodeId(3)).unwrap());
         let new = links.follow([at(2, "moved"), at(4, "d")].into_iter(), &BTreeSet::from([NodeId(3)]));

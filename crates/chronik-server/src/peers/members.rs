@@ -5,41 +5,38 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_metadata::{MemberImage, MetadataLog as _};
+use chronik_identity::LocalNode;
+use chronik_metadata::MetadataLog as _;
 use chronik_types::{CollectTree as _, MonotonicMs, NodeId};
 use tokio::sync::Notify;
 
-use super::handshake::{Greeting, Refusal, RefusalKind};
+use super::handshake::{Greeting, Refusal};
 use super::join::{self, Welcome};
 use super::link::Link;
-use super::{Shared, meeting, outgoing};
-use crate::config::{Contact, Peer, Peers};
+use super::{Shared, outgoing};
+use crate::config::{Contact, Peer, Peers, REMEMBERED};
 use crate::race::race;
 
 /// How soon a node looks whether the quorum has changed without the metadata, in milliseconds.
 const FOLLOW_MS_MAX: u64 = 1_000;
 
 /// Keeps ways to the members of the cluster, and remembers where they are, for as long as the runtime runs.
-pub(super) async fn follow(shared: Arc<Shared>, changed: Arc<Notify>, remembered: PathBuf) {
+pub(super) async fn follow(shared: Arc<Shared>, changed: Arc<Notify>) {
     let mut last = None;
     loop {
         if shared.has_members() {
             let members = shared.members();
             let quorum = shared.raft.quorum();
             // One that was forgotten has yet to be told so.
-            let kept: BTreeSet<NodeId> = quorum.voters.iter().chain(&quorum.learners).copied().collect_tree();
-            let others = members.iter().filter(|peer| peer.id != shared.own_id).cloned();
-            for link in shared.links.follow(others, &kept) {
-                shared.open(link);
-            }
+            let kept = quorum.voters.iter().chain(&quorum.learners).copied().collect_tree();
+            shared.follow_members(&members, kept);
             let told = Peers::from(members).to_string();
             if last.as_ref() != Some(&told) {
-                remember(remembered.clone(), told.clone()).await;
+                remember(shared.addresses.path(REMEMBERED), told.clone()).await;
                 last = Some(told);
             }
             if shared.raft.image().is_removed(shared.disk_id) {
-                let text = meeting::removed(shared.own_id);
-                shared.give_up(Refusal { kind: RefusalKind::Removed, text });
+                shared.give_up(Refusal::removed(shared.own_id));
             }
         }
         // The time is up, or there is news: both are reasons to look.
@@ -58,16 +55,6 @@ async fn remember(path: PathBuf, members: String) {
     }
 }
 
-/// Where the metadata says that a member is.
-pub(super) fn place_of(member: &MemberImage) -> Peer {
-    Peer {
-        id: member.id,
-        host: member.host.clone(),
-        kafka_port: member.kafka_port,
-        raft_port: member.raft_port,
-    }
-}
-
 impl Shared {
     /// The cluster that this node belongs to.
     pub(super) fn cluster_id(&self) -> Option<String> {
@@ -75,9 +62,30 @@ impl Shared {
         known.or_else(|| self.taken_in_by.lock().clone())
     }
 
-    /// Whether a cluster has taken this node in.
-    pub(super) fn is_taken_in(&self) -> bool {
-        self.taken_in_by.lock().is_some()
+    /// Calls a decision of `chronik_identity` with this node's current state.
+    pub(super) fn decide<T>(&self, decision: impl FnOnce(&LocalNode<'_>) -> T) -> T {
+        let (stored, admitted_to) = (self.raft.cluster_id(), self.taken_in_by.lock().clone());
+        decision(&LocalNode {
+            place: &self.place,
+            process: &self.process,
+            list: self.peers.as_ref().map_or(&[], Peers::as_slice),
+            remembered: self.addresses.remembered(),
+            stored_cluster_id: stored.as_deref(),
+            admitted_to: admitted_to.as_deref(),
+            image: &self.raft.image(),
+            quorum: &self.raft.quorum(),
+        })
+    }
+
+    /// Keeps links to these members and to the `kept` nodes, and to no others.
+    fn follow_members(self: &Arc<Self>, members: &[Peer], mut kept: BTreeSet<NodeId>) {
+        let others = || members.iter().filter(|peer| peer.id != self.own_id);
+        // A member without a known address keeps the link that its own connection has made.
+        kept.extend(others().map(|peer| peer.id));
+        let routed: Vec<Peer> = others().filter_map(|peer| self.addresses.route(peer)).collect();
+        for link in self.links.follow(routed.into_iter(), &kept) {
+            self.open(link);
+        }
     }
 
     /// Whether the metadata says who belongs to the cluster, as it does from format 3 on.
@@ -87,7 +95,7 @@ impl Shared {
 
     /// The members by the metadata, ascending.
     pub(super) fn members(&self) -> Vec<Peer> {
-        self.raft.image().members().map(|member| place_of(member)).collect()
+        self.raft.image().members().map(|member| Peer::of(member)).collect()
     }
 
     /// The list of peers in its one form; empty where there is none.
@@ -117,10 +125,7 @@ impl Shared {
     /// A cluster has taken this node in.
     pub(super) fn taken_in(self: &Arc<Self>, welcome: Welcome) {
         *self.taken_in_by.lock() = Some(welcome.cluster_id);
-        let others = welcome.members.as_slice().iter().filter(|peer| peer.id != self.own_id).cloned();
-        for link in self.links.follow(others, &BTreeSet::new()) {
-            self.open(link);
-        }
+        self.follow_members(welcome.members.as_slice(), BTreeSet::new());
     }
 
     /// Connects to a peer from now on, for as long as it belongs to the cluster.

@@ -8,24 +8,30 @@
 //! A connection that closes is tried again at once. If that is refused, the process at the other end is gone: a
 //! follower of it need not wait for its election timeout, and a leader can fence it.
 
+mod addresses;
+mod bootstrap;
+mod checks;
 mod frame;
 mod handshake;
 mod incoming;
 mod join;
 mod link;
 mod links;
-mod meeting;
 mod members;
 mod outgoing;
+mod probe;
+mod replica_guard;
 mod requests;
+mod validation;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use chronik_metadata::MetadataLog as _;
+use chronik_identity::{AddressChange, Process};
+use chronik_metadata::{MetadataImage, MetadataLog as _};
 use chronik_raft::RaftHandle;
 use chronik_types::{BrokerEpoch, DiskId, NodeId};
 use parking_lot::Mutex;
@@ -33,13 +39,17 @@ use tokio::net::TcpListener;
 use tokio::sync::{Notify, watch};
 
 use crate::clock::Clock;
-use crate::config::{Contact, Peer, Peers, REMEMBERED};
+use crate::config::{Contact, Peer, Peers};
 use crate::net::{Service, canonical};
+use crate::process::OnFailure;
 use crate::tls::NodeProof;
+use addresses::Addresses;
+pub(crate) use bootstrap::find_cluster;
 use handshake::{Refusal, RefusalKind, Stream};
 pub(crate) use incoming::{CONNECTIONS_PER_PEER_MAX, STRANGERS_MAX};
 use links::Links;
 pub use links::PeerTransport;
+pub(crate) use replica_guard::ReplicaGuard;
 
 /// After a peer has refused this node, how long others have to agree with it, in milliseconds. A node that a majority
 /// agrees with is right, and goes on.
@@ -53,16 +63,37 @@ const CAMPAIGN_DELAY_MS: u64 = 30;
 #[derive(Clone, Debug)]
 pub struct PeerLinks {
     links: Arc<Links>,
+    addresses: Arc<Addresses>,
     members_changed: Arc<Notify>,
 }
 
 impl PeerLinks {
-    /// Queues to all other nodes that this one knows of when it starts, each where it was last, or where the list has it.
-    pub fn new(own_id: NodeId, known: Vec<Peer>, list: Option<&Peers>) -> Self {
-        let listed = |id| list.and_then(|peers| peers.get(id)).cloned();
-        let others = known.into_iter().filter(|peer| peer.id != own_id);
-        let links = Links::new(others.map(|peer| (peer.clone(), listed(peer.id))));
-        Self { links: Arc::new(links), members_changed: Arc::default() }
+    /// Reads what the data directory has stored about this node's identity. `found_cluster_id` is the cluster that was found for
+    /// an empty directory. Fails if the directory belongs to a second cluster that was stopped.
+    pub fn open(
+        data_dir: &std::path::Path,
+        own: &Peer,
+        list: Option<&Peers>,
+        found_cluster_id: Option<String>,
+    ) -> Result<Self, String> {
+        let addresses = Arc::new(Addresses::read(data_dir, own, list, found_cluster_id)?);
+        Ok(Self { links: Arc::default(), addresses, members_changed: Arc::default() })
+    }
+
+    /// The nodes that vote if the metadata log is empty.
+    pub fn first_voters(&self) -> Vec<NodeId> {
+        self.addresses.first_voters()
+    }
+
+    /// Adds a queue for every other node that is known at the start, once the metadata log is open.
+    pub fn add_known_nodes(&self, remembered: Option<&Peers>, image: &MetadataImage) {
+        let members = match remembered {
+            Some(remembered) => remembered.as_slice().to_vec(),
+            None => image.members().map(|member| Peer::of(member)).collect(),
+        };
+        for (peer, listed) in self.addresses.start(&members) {
+            self.links.add(peer, listed);
+        }
     }
 
     /// What the Raft thread sends through.
@@ -89,8 +120,8 @@ pub struct Identity {
     pub contacts: Vec<Contact>,
     /// For how many others there is room.
     pub peer_count: usize,
-    /// Where it keeps what it needs to know before its metadata is read.
-    pub data_dir: PathBuf,
+    /// What tells its process from another with the same id.
+    pub process: Process,
     /// How it proves that it belongs to the cluster.
     pub proof: NodeProof,
 }
@@ -121,7 +152,17 @@ struct Shared {
     contacts: Vec<Contact>,
     peer_count: usize,
     proof: NodeProof,
+    process: Process,
     links: Arc<Links>,
+    addresses: Arc<Addresses>,
+    /// False while a node that has moved looks for its original. It neither opens nor accepts connections meanwhile.
+    is_connecting: AtomicBool,
+    /// Whether the checks of the start have passed.
+    is_checked: watch::Sender<bool>,
+    /// Whether a conflict with another cluster ends the process.
+    is_stopping: AtomicBool,
+    /// Ends the process.
+    on_failure: OnFailure,
     /// This node wants to be taken into a cluster.
     join_wanted: Notify,
     /// The cluster that has taken it in, until its metadata says so.
@@ -151,9 +192,10 @@ impl PeerNetwork {
         identity: Identity,
         raft: RaftHandle,
         clock: Clock,
+        on_failure: OnFailure,
     ) -> Self {
         let (disagreement, disagreed) = watch::channel(None);
-        let Identity { place, disk_id, peers, contacts, peer_count, data_dir, proof } = identity;
+        let Identity { place, disk_id, peers, contacts, peer_count, process, proof } = identity;
         let is_new = raft.cluster_id().is_none();
         let shared = Arc::new(Shared {
             own_id: place.id,
@@ -164,8 +206,14 @@ impl PeerNetwork {
             peer_count,
             proof,
             links: Arc::clone(&links.links),
+            process,
+            addresses: Arc::clone(&links.addresses),
+            is_connecting: AtomicBool::new(!matches!(links.addresses.change(), AddressChange::Node(_))),
+            is_checked: watch::Sender::new(false),
+            is_stopping: AtomicBool::new(false),
+            on_failure,
             join_wanted: Notify::new(),
-            taken_in_by: Mutex::default(),
+            taken_in_by: Mutex::new(links.addresses.admitted_to().filter(|_| is_new)),
             raft,
             incoming: Mutex::default(),
             receiving: Mutex::default(),
@@ -176,21 +224,27 @@ impl PeerNetwork {
             service: OnceLock::new(),
             clock,
         });
+        // Links that are added from now on are opened by the task that adds them.
+        let known = links.links.all();
         for socket in incoming::sockets(sockets, &shared) {
             tokio::spawn(socket.accept());
         }
-        for link in links.links.all() {
-            shared.open(link);
-        }
-        tokio::spawn(members::follow(
-            Arc::clone(&shared),
-            Arc::clone(&links.members_changed),
-            data_dir.join(REMEMBERED),
-        ));
-        tokio::spawn(join::run(Arc::clone(&shared)));
-        if is_new && !shared.contacts.is_empty() {
-            shared.join_wanted.notify_one();
-        }
+        let members_changed = Arc::clone(&links.members_changed);
+        let starting = Arc::clone(&shared);
+        tokio::spawn(async move {
+            if !checks::before_connecting(&starting).await {
+                return;
+            }
+            for link in known {
+                starting.open(link);
+            }
+            tokio::spawn(members::follow(Arc::clone(&starting), members_changed));
+            tokio::spawn(join::run(Arc::clone(&starting)));
+            if is_new && !starting.contacts.is_empty() {
+                starting.join_wanted.notify_one();
+            }
+            checks::before_serving(&starting).await;
+        });
         Self { shared, runtime: tokio::runtime::Handle::current(), disagreed }
     }
 
@@ -205,6 +259,20 @@ impl PeerNetwork {
     /// to do. A node that serves already goes on where its configuration is at odds; one that is starting should stop.
     pub async fn disagreement(&self) -> Disagreement {
         self.disagreed_if(|_| true).await
+    }
+
+    /// Waits until the checks of the start have passed. If one fails, [`PeerNetwork::disagreement`] returns instead.
+    pub async fn checked(&self) {
+        // The sender lives as long as `self`.
+        drop(self.shared.is_checked.subscribe().wait_for(|is_checked| *is_checked).await);
+    }
+
+    /// Whether a broker is registered at an address that it had before the whole cluster moved.
+    pub fn is_at_former_address(&self, broker: &chronik_metadata::BrokerImage) -> bool {
+        broker.endpoints.iter().any(|endpoint| {
+            let port = u16::try_from(endpoint.port).unwrap_or(0);
+            self.shared.addresses.is_former_endpoint(broker.id, &endpoint.host, port)
+        })
     }
 
     /// Waits until this node has been removed from its cluster, and says what to do.

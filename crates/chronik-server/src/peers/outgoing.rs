@@ -16,22 +16,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chronik_types::{DiskId, NodeId};
+use chronik_types::NodeId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufWriter};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use super::Shared;
 use super::frame::{FrameError, write_frame};
 use super::handshake::{
     self, About, Greeting, HandshakeError, Hello, Refusal, RefusalKind, Stream, VERSION_OF_LISTS,
     VERSION_OF_TLS,
 };
 use super::link::Link;
+use super::{Shared, checks};
 use crate::config::{Contact, Peer};
 use crate::net::canonical;
 use crate::race::{Either, race};
-use crate::tls::{self, is_of_another_secret};
+use crate::tls::{self, NodeProof, is_of_another_secret};
 
 /// The pause after the first attempt that failed; it doubles up to [`PAUSE_MS_MAX`].
 const PAUSE_MS_MIN: u64 = 20;
@@ -45,8 +45,6 @@ const DIAL_MS_MAX: u64 = 1_000;
 /// The same for the first attempt after a connection was lost; it doubles up to [`DIAL_MS_MAX`]. Linux drops what comes to a
 /// port in the instant in which its process ends, and would send the next packet, which is refused, a second later.
 const DIAL_MS_MIN: u64 = 100;
-/// How long a node may take to say which disk it has, in milliseconds: another node's hello waits for it.
-const PROBE_MS_MAX: u64 = 800;
 /// How long a cluster may take to take a node in, in milliseconds: its leader looks first whether it reaches the node.
 pub(super) const ADMISSION_MS_MAX: u64 = 15_000;
 /// How long one snapshot may take to be taken by its peer, in milliseconds.
@@ -143,7 +141,15 @@ pub(super) async fn keep_connected(shared: Arc<Shared>, link: Arc<Link>) {
             // The peer is at none of its addresses: so it is there, and this node has the wrong directory.
             shared.refused(link.id, refusal);
         }
-        let pause_ms = match connect(&shared, &peer, Stream::Messages, pauses.dial_ms).await {
+        let mut connected = connect(&shared, &peer, Stream::Messages, pauses.dial_ms).await;
+        if let Err(NotConnected::Refused(refusal)) = &mut connected
+            && refusal.kind == RefusalKind::Cluster
+            && !checks::other_cluster(&shared, &peer, false).await
+        {
+            shared.note_refusal(link.id, refusal);
+            refusal.kind = RefusalKind::NotYet;
+        }
+        let pause_ms = match connected {
             Ok(stream) => {
                 let connected_at = shared.clock.monotonic();
                 of_another_cluster = None;
@@ -229,7 +235,7 @@ fn address(peer: &Peer) -> String {
 }
 
 /// What this node says of itself to another.
-fn hello(shared: &Shared, to: NodeId, stream: Stream) -> Hello {
+pub(super) fn hello(shared: &Shared, to: NodeId, stream: Stream) -> Hello {
     Hello {
         stream,
         from: shared.own_id,
@@ -266,7 +272,7 @@ async fn connect(
 }
 
 /// Connects and says hello; gives the connection and what whoever is there says of itself.
-pub(super) async fn meet(
+async fn meet(
     shared: &Shared,
     contact: &Contact,
     hello: &Hello,
@@ -274,7 +280,7 @@ pub(super) async fn meet(
     patience_ms: u64,
 ) -> Result<(tls::Stream, Greeting), NotConnected> {
     let connecting = async {
-        let mut socket = prove(shared, contact, dial_ms).await?;
+        let mut socket = prove(&shared.proof, contact, dial_ms).await?;
         let own_end = socket.socket().local_addr().ok();
         if let Some(own_end) = own_end {
             shared.introduces(own_end);
@@ -316,9 +322,13 @@ async fn dial(contact: &Contact, dial_ms: u64) -> Result<TcpStream, NotConnected
 }
 
 /// Connects, and has both sides prove that they know the secret, if this one has one.
-async fn prove(shared: &Shared, contact: &Contact, dial_ms: u64) -> Result<tls::Stream, NotConnected> {
+pub(super) async fn prove(
+    proof: &NodeProof,
+    contact: &Contact,
+    dial_ms: u64,
+) -> Result<tls::Stream, NotConnected> {
     let mut socket = dial(contact, dial_ms).await?;
-    let Some(keys) = shared.proof.keys() else { return Ok(tls::Stream::Plain(socket)) };
+    let Some(keys) = proof.keys() else { return Ok(tls::Stream::Plain(socket)) };
     if handshake::ask_for_tls(&mut socket).await.map_err(NotConnected::Other)? == VERSION_OF_TLS {
         return keys.connect(socket).await.map_err(|error| {
             if is_of_another_secret(&error) {
@@ -328,7 +338,7 @@ async fn prove(shared: &Shared, contact: &Contact, dial_ms: u64) -> Result<tls::
             }
         });
     }
-    if shared.proof.is_wanted_of_all() {
+    if proof.is_wanted_of_all() {
         let text = format!(
             "the node at {contact} does not prove that it belongs to the cluster; set CHRONIK_CLUSTER_SECRET there to what it is on \
              the others"
@@ -344,12 +354,6 @@ fn other_secret(contact: &Contact) -> NotConnected {
         "CHRONIK_CLUSTER_SECRET is another on the node at {contact} than here; set the same on every node"
     );
     NotConnected::Refused(Refusal { kind: RefusalKind::Secret, text })
-}
-
-/// The disk of the node that is at this address, if it is there.
-pub(super) async fn probe(shared: &Shared, place: &Peer) -> io::Result<DiskId> {
-    let hello = hello(shared, place.id, Stream::Probe);
-    Ok(meet(shared, &Contact::of(place), &hello, PROBE_MS_MAX, PROBE_MS_MAX).await?.1.disk_id)
 }
 
 /// Asks a node to be taken into its cluster; gives the connection on which it welcomes this one.

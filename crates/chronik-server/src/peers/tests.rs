@@ -5,6 +5,7 @@ use std::path::Path;
 use bytes::BytesMut;
 use chronik_broker::{Connection, Reply, Responder, Response, ResponsePart};
 use chronik_disk::SimDisk;
+use chronik_identity::Probe;
 use chronik_metadata::{AdmitNode, Command, CommandBatch, ForgetNode, MemberImage, SetClusterId};
 use chronik_raft::{NoPeers, RaftConfig, RaftDriver};
 use chronik_types::{MonotonicMs, Now};
@@ -64,18 +65,20 @@ async fn node_that_proves(peers: &str, driver: RaftDriver, proof: NodeProof) -> 
     let peers: Peers = peers.parse().unwrap();
     let sockets = bind("127.0.0.1", 0, SocketOptions::default()).await.unwrap();
     let port = sockets[0].local_addr().unwrap().port();
-    let links = PeerLinks::new(NodeId(1), peers.as_slice().to_vec(), Some(&peers));
     let data_dir = std::env::temp_dir().join(format!("chronik-peers-{port}"));
+    let links = PeerLinks::open(&data_dir, peers.get(NodeId(1)).unwrap(), Some(&peers), None).unwrap();
+    links.add_known_nodes(Some(&peers), &MetadataImage::default());
     let identity = Identity {
         place: peers.get(NodeId(1)).unwrap().clone(),
         disk_id: DiskId(1),
         peers: Some(peers),
         contacts: Vec::new(),
         peer_count: 4,
-        data_dir,
+        process: Process::default(),
         proof,
     };
-    let network = PeerNetwork::start(sockets, &links, identity, driver.handle(), Clock::start());
+    let network =
+        PeerNetwork::start(sockets, &links, identity, driver.handle(), Clock::start(), Arc::new(|| ()));
     Fixture { network, port, _driver: driver }
 }
 
@@ -244,14 +247,16 @@ fn members_are_known_by_their_disks() {
     });
 }
 
-/// The fixture stands for the member too: it answers probes as node 1 with disk 1, and has no link to that id.
 #[test]
-fn a_member_without_a_link_is_looked_for_at_its_address_in_the_metadata() {
+fn a_probe_returns_the_status_of_the_node_that_was_dialled() {
     run(async {
         let node = node_with_members().await;
-        let living = MemberImage { host: "127.0.0.1".to_owned(), raft_port: node.port, ..member(1, 1) };
-        let found = meeting::is_elsewhere(&node.network.shared, &living, DiskId(9)).await;
-        assert_eq!(found.map(|place| place.raft_port), Some(node.port));
+        let place = Peer { id: NodeId(1), host: "127.0.0.1".to_owned(), kafka_port: 1, raft_port: node.port };
+        let found = probe::probe(&node.network.shared, &place).await;
+        let Probe::Found { disk_id, cluster_id, status: Some(status) } = found else { panic!("{found:?}") };
+        assert_eq!((disk_id, cluster_id.as_deref(), status.member_count), (DiskId(1), Some("c"), 3));
+        let other = Peer { id: NodeId(2), ..place };
+        assert_eq!(probe::probe(&node.network.shared, &other).await, Probe::Absent);
     });
 }
 

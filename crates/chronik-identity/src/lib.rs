@@ -1,0 +1,35 @@
+//! Decides which cluster a node belongs to, and which process is a member of it (ADR 32).
+//!
+//! Every decision is a function of what the node has stored and what other nodes have reported. The server supplies sockets,
+//! files and time; the simulator supplies its own.
+//!
+//! | Question | Answered by |
+//! |---|---|
+//! | May a node with an empty directory bootstrap a cluster? | [`Survey`] |
+//! | Can it rejoin the cluster that it has found? | [`check_rejoin`] |
+//! | Has one node moved, or the whole cluster? Where are the members dialled? | [`IdentityFile`] |
+//! | Is another process running as this node? | [`check_duplicate`] |
+//! | Is a connection accepted? | [`validate`], then [`verify`] |
+//! | May a node join? | [`check_admission`] |
+//! | Two clusters have met: which one stops? | [`resolve_conflict`] |
+
+mod addresses;
+mod admission;
+mod bootstrap;
+mod conflict;
+mod peer;
+mod refusal;
+mod status;
+mod validation;
+
+pub use addresses::{AddressChange, IdentityFile};
+pub use admission::check_admission;
+pub use bootstrap::{Bootstrap, LISTEN_MS, Survey, check_rejoin};
+pub use conflict::{CONFLICT_FILE, Resolution, resolve_conflict};
+pub use peer::{Peer, format_peers, parse_peers};
+pub use refusal::{Refusal, RefusalKind};
+pub use status::{LocalNode, Membership, NodeStatus, Probe, Process};
+pub use validation::{About, Caller, Route, Verdict, check_duplicate, validate, verify};
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,91 @@
+//! Why a node refuses another.
+
+use chronik_metadata::MetadataImage;
+use chronik_types::NodeId;
+
+use crate::Peer;
+
+/// Why a node refuses another. The text gives the cause and the remedy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refusal {
+    /// How the refused node reacts.
+    pub kind: RefusalKind,
+    /// What both nodes log.
+    pub text: String,
+}
+
+/// The kinds of refusal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RefusalKind {
+    /// The peer lists differ.
+    Peers,
+    /// The cluster ids differ.
+    Cluster,
+    /// The connection has reached another node than the one that was dialled.
+    Node,
+    /// There is no decision yet: retry soon.
+    NotYet,
+    /// The node is not a member, and may request admission.
+    Stranger,
+    /// Another node decides: the text is its address.
+    Elsewhere,
+    /// The node's disk was removed from the cluster.
+    Removed,
+    /// The node cannot be a member with its present settings or directory.
+    Unfit,
+    /// The other node has another secret. This is detected locally and never sent.
+    Secret,
+}
+
+impl Refusal {
+    /// A refusal of this kind.
+    pub fn new(kind: RefusalKind, text: impl Into<String>) -> Self {
+        Self { kind, text: text.into() }
+    }
+
+    /// The node's disk was removed from the cluster.
+    pub fn removed(node: NodeId) -> Self {
+        let text = format!(
+            "node {node} was removed from its cluster with this disk; empty its data directory to have it join again as a new node"
+        );
+        Self::new(RefusalKind::Removed, text)
+    }
+
+    /// A running member with another disk has the node's id.
+    pub fn id_in_use(image: &MetadataImage, member: &Peer) -> Self {
+        let free = (1..).map(NodeId).filter(|id| image.member(*id).is_none() && image.broker(*id).is_none());
+        let free = free.take(3).map(|id| id.to_string()).collect::<Vec<_>>().join(", ");
+        let text = format!(
+            "CHRONIK_NODE_ID is '{id}' here, but the cluster's node {id} lives at {}; set it to a number that is free, such as \
+             {free}",
+            member.raft_address(),
+            id = member.id,
+        );
+        Self::new(RefusalKind::Unfit, text)
+    }
+
+    /// The node runs on a copy of the directory of a running member.
+    pub(crate) fn duplicate(member: &Peer) -> Self {
+        let text = format!(
+            "node {} cannot start: another process runs as this node at {}, so one of the data directories is a copy; \
+             {COPY_REMEDY}",
+            member.id,
+            member.raft_address(),
+        );
+        Self::new(RefusalKind::Unfit, text)
+    }
+
+    /// The node runs on a copy of a directory that the member has used since.
+    pub(crate) fn outdated_copy(caller: &Peer, member: &Peer) -> Self {
+        let text = format!(
+            "node {} cannot start at {}: its data directory is an outdated copy, and the node has since run at {}; {COPY_REMEDY}",
+            caller.id,
+            caller.raft_address(),
+            member.raft_address(),
+        );
+        Self::new(RefusalKind::Unfit, text)
+    }
+}
+
+const COPY_REMEDY: &str = "to replace the node, stop it and start this one with an empty data directory; to run copies as a \
+                           separate cluster, give each a CHRONIK_CLUSTER_PEERS that lists all nodes at new addresses";

@@ -1,0 +1,378 @@
+//! Each decision, on metadata of a cluster `c` with the members 1 to 3 at `n1` to `n3`.
+
+use std::sync::Arc;
+
+use chronik_metadata::{
+    AdmitNode, Command, CommandBatch, Endpoint, FenceBroker, InMemoryMetadata, MemberImage, MetadataImage,
+    MetadataLog as _, QuorumState, RegisterBroker, SetFormatVersion, UnfenceBroker,
+};
+use chronik_types::{BrokerEpoch, DiskId, NodeId};
+
+use super::*;
+
+const INCARNATION: u128 = 77;
+
+fn at(id: i32, host: &str) -> Peer {
+    Peer { id: NodeId(id), host: host.to_owned(), kafka_port: 1, raft_port: 2 }
+}
+
+/// Nodes 1 to 3 on hosts with this prefix.
+fn three(prefix: &str) -> Vec<Peer> {
+    (1..=3).map(|id| at(id, &format!("{prefix}{id}"))).collect()
+}
+
+fn disk(id: i32) -> DiskId {
+    DiskId(id.unsigned_abs().into())
+}
+
+/// A node with its metadata.
+struct Node {
+    place: Peer,
+    process: Process,
+    list: Vec<Peer>,
+    cluster_id: Option<&'static str>,
+    admitted_to: Option<&'static str>,
+    log: InMemoryMetadata,
+    quorum: QuorumState,
+}
+
+impl Node {
+    /// Node `id` of a cluster with these members, of which those in `registered` have run.
+    fn new(id: i32, cluster_id: &'static str, members: &[i32], registered: &[i32]) -> Self {
+        let node = Self {
+            place: at(id, &format!("n{id}")),
+            process: Process::default(),
+            list: three("n"),
+            cluster_id: Some(cluster_id),
+            admitted_to: None,
+            log: InMemoryMetadata::new(NodeId(id)),
+            quorum: QuorumState::default(),
+        };
+        node.apply(SetFormatVersion::new(3));
+        for &member in members {
+            let (id, host) = (NodeId(member), format!("n{member}"));
+            let disk_id = disk(member);
+            node.apply(AdmitNode::new(&MemberImage {
+                id,
+                disk_id,
+                host: host.clone(),
+                kafka_port: 1,
+                raft_port: 2,
+            }));
+            if registered.contains(&member) {
+                let endpoint =
+                    Endpoint { listener: "PLAINTEXT".to_owned(), host, port: 1, security_protocol: 0 };
+                node.apply(RegisterBroker::new(id, INCARNATION, vec![endpoint]));
+                node.apply(UnfenceBroker::new(id, None));
+            }
+        }
+        node
+    }
+
+    fn member(id: i32) -> Self {
+        Self::new(id, "c", &[1, 2, 3], &[1, 2, 3])
+    }
+
+    fn apply(&self, command: impl Into<Command>) {
+        let batch = CommandBatch::new(vec![command.into()]);
+        self.log.propose(batch, Box::new(|outcome| assert!(outcome.is_ok(), "{outcome:?}")));
+    }
+
+    fn image(&self) -> Arc<MetadataImage> {
+        self.log.image()
+    }
+
+    fn decide<T>(&self, decision: impl FnOnce(&LocalNode<'_>) -> T) -> T {
+        decision(&LocalNode {
+            place: &self.place,
+            process: &self.process,
+            list: &self.list,
+            remembered: &[],
+            stored_cluster_id: self.cluster_id,
+            admitted_to: self.admitted_to,
+            image: &self.image(),
+            quorum: &self.quorum,
+        })
+    }
+
+    fn status_for(&self, requester: &Self) -> NodeStatus {
+        self.decide(|local| local.status_for(&requester.place))
+    }
+
+    fn probed_by(&self, requester: &Self) -> Probe {
+        self.found(Some(self.status_for(requester)))
+    }
+
+    fn found(&self, status: Option<NodeStatus>) -> Probe {
+        Probe::Found {
+            disk_id: disk(self.place.id.get()),
+            cluster_id: self.cluster_id.map(str::to_owned),
+            status,
+        }
+    }
+
+    fn resolve(&self, other: &Self) -> Resolution {
+        self.decide(|local| resolve_conflict(local, &other.place, &other.probed_by(self), false))
+    }
+}
+
+fn caller<'a>(about: &'a About, cluster_id: Option<&'a str>, list: &'a str) -> Caller<'a> {
+    let id = about.place.id;
+    let route = Some(Route { expected: at(id.get(), &format!("n{id}")), connected: None });
+    Caller { id, to: NodeId(1), cluster_id, list, about: Some(about), is_address_usable: true, route }
+}
+
+fn empty_node() -> Probe {
+    Probe::Found { disk_id: DiskId::UNKNOWN, cluster_id: None, status: None }
+}
+
+#[test]
+fn a_node_that_is_alone_in_its_list_listens_before_it_bootstraps() {
+    let mut survey = Survey::new(NodeId(1), &[at(1, "n1")]);
+    survey.record_call(NodeId(1), None);
+    survey.record_call(NodeId(7), Some("dialled-by-mistake"));
+    assert_eq!(
+        (survey.decide(LISTEN_MS - 1), survey.decide(LISTEN_MS)),
+        (Bootstrap::Wait, Bootstrap::Proceed)
+    );
+    survey.record_call(NodeId(1), Some("c"));
+    assert_eq!(survey.decide(0), Bootstrap::Join("c".to_owned()));
+}
+
+#[test]
+fn a_list_is_bootstrapped_once_no_listed_node_has_a_cluster() {
+    let mut survey = Survey::new(NodeId(1), &three("n"));
+    survey.record_probe(NodeId(2), empty_node());
+    assert_eq!(survey.decide(u64::MAX), Bootstrap::Wait, "node 3 has not been probed");
+    survey.record_probe(NodeId(3), Probe::Absent);
+    assert_eq!(survey.decide(0), Bootstrap::Proceed);
+    survey.record_probe(NodeId(3), Probe::Unresponsive);
+    assert_eq!((survey.decide(5_000), survey.decide(60_000)), (Bootstrap::Wait, Bootstrap::Proceed));
+    survey.record_probe(NodeId(3), Node::member(3).found(None));
+    survey.record_probe(NodeId(3), Probe::Absent);
+    assert_eq!(survey.decide(0), Bootstrap::Join("c".to_owned()));
+}
+
+#[test]
+fn a_standalone_node_is_awaited_through_its_restart() {
+    let mut survey = Survey::new(NodeId(2), &three("n"));
+    survey.record_probe(NodeId(3), empty_node());
+    for probe in [Probe::Standalone, Probe::Absent, Probe::Unresponsive] {
+        survey.record_probe(NodeId(1), probe);
+        assert_eq!(survey.decide(u64::MAX), Bootstrap::WaitForStandalone(at(1, "n1")));
+    }
+    survey.record_probe(NodeId(1), empty_node());
+    assert_eq!(survey.decide(0), Bootstrap::Proceed, "it has come back with an empty directory");
+}
+
+#[test]
+fn a_directory_that_found_a_cluster_has_no_first_voters_after_a_restart() {
+    let mut file = IdentityFile::default();
+    assert_eq!(file.first_voters(&three("n")), [1, 2, 3].map(NodeId));
+    file.found_cluster_id = Some("c".to_owned());
+    let file = IdentityFile::decode(&file.encode());
+    assert_eq!(file.first_voters(&three("n")), []);
+    assert_eq!(
+        (file.admitted_to(&[at(1, "n1")]).as_deref(), file.admitted_to(&three("n"))),
+        (Some("c"), None)
+    );
+}
+
+#[test]
+fn an_empty_node_is_refused_if_every_member_reports_it_as_the_only_voter() {
+    let wiped = Node::member(1);
+    let probe = |voters: &[i32]| {
+        let mut member = Node::member(2);
+        member.quorum.voters = voters.iter().copied().map(NodeId).collect();
+        member.probed_by(&wiped)
+    };
+    let may_rejoin = |members: &[Probe]| check_rejoin(NodeId(1), members).is_ok();
+    assert!(!may_rejoin(&[Probe::Absent, probe(&[1])]));
+    assert!(may_rejoin(&[probe(&[1]), probe(&[1, 2])]) && may_rejoin(&[Probe::Absent]));
+}
+
+#[test]
+fn a_moved_cluster_never_dials_former_addresses_even_after_a_restart() {
+    let members = [three("n"), vec![at(4, "n4")]].concat();
+    let mut file = IdentityFile::default();
+    for _ in 0..2 {
+        assert_eq!(file.start(&at(1, "m1"), &three("m"), &members), AddressChange::Cluster(at(1, "n1")));
+        assert_eq!((file.route(&at(2, "n2")), file.route(&at(4, "n4"))), (Some(at(2, "m2")), None));
+        assert_eq!(file.route(&at(2, "later")), Some(at(2, "later")));
+        assert_eq!(["n2", "m2"].map(|host| file.is_former_endpoint(NodeId(2), host, 1)), [true, false]);
+        file = IdentityFile::decode(&file.encode());
+    }
+    assert_eq!(
+        [at(2, "m2"), at(4, "n4"), at(4, "n4")].map(|place| file.confirm(&place)),
+        [false, true, false]
+    );
+    assert_eq!(file.route(&at(4, "n4")), Some(at(4, "n4")));
+    // The new list was a mistake.
+    assert_eq!(file.start(&at(1, "n1"), &three("n"), &members), AddressChange::None);
+    assert!(!file.is_former_endpoint(NodeId(2), "n2", 1));
+}
+
+#[test]
+fn a_node_that_moves_alone_keeps_the_addresses_of_its_metadata() {
+    let moved = AddressChange::Node(at(1, "n1"));
+    let list = [at(1, "m1"), at(2, "n2"), at(3, "n3")];
+    for list in [&list[..], &list[..1], &[]] {
+        assert_eq!(IdentityFile::default().start(&at(1, "m1"), list, &three("n")), moved);
+    }
+    // Nodes 2 and 3 have moved earlier, and this node's list was never updated.
+    let mut file = IdentityFile::default();
+    file.start(&at(1, "n1"), &three("n"), &three("n"));
+    assert_eq!(file.start(&at(1, "m1"), &list, &[at(1, "n1"), at(2, "m2"), at(3, "m3")]), moved);
+    assert_eq!(file.route(&at(2, "m2")), Some(at(2, "m2")));
+}
+
+#[test]
+fn only_a_member_with_another_disk_or_address_is_probed() {
+    let node = Node::member(1);
+    let verdict = |disk_id, host| {
+        let about = About { disk_id, place: at(3, host) };
+        node.decide(|local| validate(local, &caller(&about, Some("c"), "")))
+    };
+    let probes = |host| Ok(Verdict::Verify { member: at(3, "n3"), caller: at(3, host) });
+    assert_eq!(verdict(disk(3), "n3"), Ok(Verdict::Accept));
+    assert_eq!(verdict(disk(3), "m3"), probes("m3"));
+    assert_eq!(verdict(disk(9), "n3"), probes("n3"));
+}
+
+#[test]
+fn a_new_address_is_accepted_unless_the_member_runs_or_has_run_since() {
+    let (node, original) = (Node::member(1), Node::member(3));
+    let about = About { disk_id: disk(3), place: at(3, "m3") };
+    let check = |at_member: &Probe, at_caller: &Probe| {
+        let verified =
+            node.decide(|local| verify(local, &caller(&about, Some("c"), ""), at_member, at_caller));
+        verified.map_err(|refusal| (refusal.kind, refusal.text.contains("outdated")))
+    };
+    let status = NodeStatus { place: about.place.clone(), ..original.status_for(&node) };
+    let current = original.found(Some(status.clone()));
+    assert_eq!(check(&Probe::Absent, &current), Ok(()));
+    assert_eq!(check(&current, &Probe::Absent), Ok(()), "both names lead to one process");
+    assert_eq!(check(&original.probed_by(&node), &current), Err((RefusalKind::Unfit, false)));
+    assert_eq!(check(&Probe::Absent, &Probe::Absent), Err((RefusalKind::NotYet, false)));
+    assert_eq!(check(&Probe::Unresponsive, &current), Err((RefusalKind::NotYet, false)));
+    node.apply(FenceBroker::new(NodeId(3), None));
+    assert_eq!(check(&Probe::Unresponsive, &current), Ok(()));
+
+    let outdated = NodeStatus { registration: Some(BrokerEpoch(1)), ..status };
+    assert_eq!(
+        check(&Probe::Absent, &original.found(Some(outdated.clone()))),
+        Err((RefusalKind::Unfit, true))
+    );
+    let crashed = NodeStatus { incarnations: vec![INCARNATION], ..outdated };
+    assert_eq!(
+        check(&Probe::Absent, &original.found(Some(crashed))),
+        Ok(()),
+        "it never recorded its registration"
+    );
+    assert_eq!(check(&Probe::Absent, &original.found(None)), Ok(()), "an older version");
+}
+
+#[test]
+fn a_node_without_metadata_admits_no_one_and_stops_no_member() {
+    let about = About { disk_id: disk(2), place: at(2, "n2") };
+    let list = format_peers(&three("n"));
+    let kind = |node: &Node, cluster_id, list: &str| {
+        node.decide(|local| validate(local, &caller(&about, cluster_id, list)))
+            .map_err(|refusal| refusal.kind)
+    };
+    let mut node = Node { cluster_id: None, ..Node::new(1, "", &[], &[]) };
+    assert_eq!(
+        (kind(&node, None, &list), kind(&node, None, "")),
+        (Ok(Verdict::Accept), Err(RefusalKind::Peers))
+    );
+    assert_eq!(kind(&node, Some("c"), ""), Err(RefusalKind::NotYet));
+    node.admitted_to = Some("c");
+    assert_eq!(
+        (kind(&node, Some("c"), ""), kind(&node, None, &list)),
+        (Ok(Verdict::Accept), Err(RefusalKind::NotYet))
+    );
+    let mut single = Node::new(1, "c", &[], &[1]);
+    single.quorum.voters = vec![NodeId(1)];
+    assert_eq!(kind(&single, None, &list), Err(RefusalKind::NotYet));
+}
+
+#[test]
+fn a_start_is_refused_if_another_process_has_the_id_in_the_same_cluster() {
+    let node = Node::member(3);
+    let twin = Node { process: Process { id: 1, ..Process::default() }, ..Node::member(3) };
+    let check = |probe: Probe| node.decide(|local| check_duplicate(local, &node.place, &probe)).is_ok();
+    assert!(!check(twin.probed_by(&node)) && !check(twin.found(None)));
+    assert!(check(node.probed_by(&node)) && check(Probe::Absent) && check(empty_node()));
+    assert!(check(Node { cluster_id: Some("d"), ..twin }.probed_by(&node)));
+}
+
+#[test]
+fn admission_needs_a_free_id_and_free_ports() {
+    let node = Node::member(1);
+    let admit = |place: Peer, member: Option<(&Peer, &Probe)>| {
+        check_admission(&node.image(), &About { disk_id: disk(9), place }, member)
+            .map_err(|refusal| refusal.text)
+    };
+    assert_eq!(admit(at(4, "n4"), None), Ok(()));
+    assert_eq!(admit(Peer { kafka_port: 3, raft_port: 4, ..at(4, "n3") }, None), Ok(()));
+    for place in [at(4, "N3"), Peer { raft_port: 4, ..at(4, "n3") }] {
+        assert!(admit(place, None).unwrap_err().contains("CHRONIK_NODE_ID=3"));
+    }
+    let third = Node::member(3);
+    assert_eq!(admit(at(3, "n3"), Some((&third.place, &Probe::Absent))), Ok(()));
+    assert!(
+        admit(at(3, "m3"), Some((&third.place, &third.found(None)))).unwrap_err().contains("such as 4, 5, 6")
+    );
+}
+
+#[test]
+fn of_two_clusters_only_the_second_stops() {
+    let first = Node::member(3);
+    // A wiped node that was alone in its list, and a wiped majority.
+    for second in [Node::new(1, "d", &[1], &[1]), Node::new(1, "d", &[1, 2, 3], &[1, 2])] {
+        assert!(matches!(second.resolve(&first), Resolution::StopPermanently(_)));
+        assert_eq!(first.resolve(&second), Resolution::Continue);
+    }
+    let (single, others) = (Node::new(1, "c", &[1], &[1]), Node::new(2, "d", &[1, 2, 3], &[2, 3]));
+    assert!(matches!(single.resolve(&others), Resolution::Stop(_)));
+    assert_eq!(others.resolve(&single), Resolution::Continue);
+    assert_eq!(first.resolve(&Node::member(1)), Resolution::NoConflict);
+}
+
+#[test]
+fn a_stray_node_does_not_stop_a_complete_cluster() {
+    let rebuilt = Node::new(1, "d", &[1, 2], &[1, 2]);
+    let mut stray = Node::member(3);
+    assert_eq!(
+        (rebuilt.resolve(&stray), stray.resolve(&rebuilt)),
+        (Resolution::Undecided, Resolution::Undecided)
+    );
+    assert_eq!(Node::new(1, "d", &[1, 2, 3], &[1, 2, 3]).resolve(&stray), Resolution::Undecided);
+    stray.quorum.leader = Some(NodeId(3));
+    assert!(matches!(rebuilt.resolve(&stray), Resolution::StopPermanently(_)), "both clusters serve");
+}
+
+#[test]
+fn a_single_node_stops_if_an_older_version_dials_it_as_a_member() {
+    let second = Node { list: vec![at(1, "n1")], ..Node::new(1, "d", &[1], &[1]) };
+    let old = Node::member(2);
+    let resolve = |has_dialled| {
+        second.decide(|local| resolve_conflict(local, &old.place, &old.found(None), has_dialled))
+    };
+    assert!(matches!(resolve(true), Resolution::StopPermanently(_)));
+    assert_eq!(resolve(false), Resolution::Undecided);
+}
+
+#[test]
+fn a_status_round_trips_and_damaged_text_never_panics() {
+    let node = Node::member(1);
+    let status =
+        NodeStatus { place: at(1, "::1"), incarnations: vec![0, u128::MAX], ..node.status_for(&node) };
+    let text = status.encode();
+    assert_eq!(NodeStatus::decode(format!("later=key\n{text}").as_bytes()), Some(status));
+    for length in 0..text.len() - 1 {
+        assert_eq!(NodeStatus::decode(&text.as_bytes()[..length]), None, "{length}");
+    }
+    assert_eq!(parse_peers("3@a:1:2,4@a:1:2"), Some(vec![at(3, "a"), at(4, "a")]));
+    assert_eq!(["", "1@:1:2", "1@a:2", "x@a:1:2"].map(parse_peers), [None, None, None, None]);
+}

@@ -1,0 +1,275 @@
+//! Whether a node accepts a connection from another.
+//!
+//! Nodes that bootstrap a cluster compare their peer lists (ADR 7). Afterwards the metadata says who is a member (ADR 21).
+//!
+//! | Caller | This node | Accepted if |
+//! |---|---|---|
+//! | no cluster | no cluster | the lists are equal |
+//! | a cluster | no cluster | this node was admitted, or the lists are equal |
+//! | a member with its known disk and address | its cluster | always |
+//! | a member with another disk or address | its cluster | [`verify`] finds no other process, and no outdated copy |
+//! | not a member | a cluster | never: it requests admission |
+//! | a cluster | another cluster | never |
+
+use chronik_metadata::{BrokerImage, MemberImage};
+use chronik_types::{DiskId, NodeId};
+
+use crate::peer::{format_peers, parse_peers};
+use crate::{LocalNode, NodeStatus, Peer, Probe, Refusal, RefusalKind};
+
+/// What a caller reports about itself from handshake version 2 on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct About {
+    /// The disk of its metadata log.
+    pub disk_id: DiskId,
+    /// Where the others reach it.
+    pub place: Peer,
+}
+
+/// Where this node dials a member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Route {
+    /// The address that the member reported last, or else the one in the metadata.
+    pub expected: Peer,
+    /// The address of the open connection, if there is one.
+    pub connected: Option<Peer>,
+}
+
+/// A node that has connected.
+#[derive(Clone, Debug)]
+pub struct Caller<'a> {
+    /// Its id.
+    pub id: NodeId,
+    /// The node that it has dialled.
+    pub to: NodeId,
+    /// Its cluster, if it belongs to one.
+    pub cluster_id: Option<&'a str>,
+    /// Its peer list in normal form; empty if it has none.
+    pub list: &'a str,
+    /// Its disk and address.
+    pub about: Option<&'a About>,
+    /// Whether that address can lead to it from here. A loopback address of another machine cannot.
+    pub is_address_usable: bool,
+    /// Where this node dials the member with its id.
+    pub route: Option<Route>,
+}
+
+impl Caller<'_> {
+    /// Whether it reports another address than this node expects.
+    fn has_moved(&self, about: &About) -> bool {
+        self.is_address_usable
+            && self.route.as_ref().is_none_or(|route| !route.expected.has_address_of(&about.place))
+    }
+}
+
+/// The result of [`validate`] if the caller is not refused.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// The connection is accepted.
+    Accept,
+    /// Probe these addresses, then call [`verify`].
+    Verify {
+        /// Where the member has been so far.
+        member: Peer,
+        /// Where the caller says that it is.
+        caller: Peer,
+    },
+}
+
+fn refuse<T>(kind: RefusalKind, text: String) -> Result<T, Refusal> {
+    Err(Refusal { kind, text })
+}
+
+/// Decides on a connection for Raft messages, a snapshot or a forwarded request.
+pub fn validate(local: &LocalNode<'_>, caller: &Caller<'_>) -> Result<Verdict, Refusal> {
+    let own_id = local.place.id;
+    let verdict = match (caller.about, caller.cluster_id, local.cluster_id()) {
+        (_, Some(theirs), Some(ours)) if theirs != ours => {
+            let text = format!(
+                "the data directory of node {} belongs to cluster {theirs}, and that of node {own_id} to cluster {ours}; set \
+                 CHRONIK_DATA_DIR on one of them to the directory of the other's cluster, or to an empty one",
+                caller.id
+            );
+            return refuse(RefusalKind::Cluster, text);
+        }
+        (Some(about), _, Some(_)) if local.image.members().len() != 0 => {
+            validate_member(local, caller, about)?
+        }
+        // This node was admitted, and has yet to receive the metadata.
+        (Some(_), Some(_), Some(_)) if local.admitted_to.is_some() => Verdict::Accept,
+        _ => validate_list(local, caller).map(|()| Verdict::Accept)?,
+    };
+    if caller.to != own_id {
+        return Err(Refusal::wrong_node(caller.to, own_id));
+    }
+    if caller.id == own_id {
+        return Err(same_id(own_id));
+    }
+    Ok(verdict)
+}
+
+impl Refusal {
+    /// A connection for node `dialled` has reached node `reached`.
+    pub fn wrong_node(dialled: NodeId, reached: NodeId) -> Self {
+        let text = format!(
+            "the address that CHRONIK_CLUSTER_PEERS gives node {dialled} leads to a node with CHRONIK_NODE_ID={reached}; set it \
+             to {dialled} there, or correct the list"
+        );
+        Self::new(RefusalKind::Node, text)
+    }
+
+    /// The peer lists of two nodes differ.
+    pub fn different_lists(caller: NodeId, theirs: &str, own_id: NodeId, ours: &str) -> Self {
+        let text = format!(
+            "CHRONIK_CLUSTER_PEERS is '{theirs}' on node {caller}, and '{ours}' on node {own_id}; write the same list on every \
+             node"
+        );
+        Self::new(RefusalKind::Peers, text)
+    }
+}
+
+fn same_id(id: NodeId) -> Refusal {
+    let text =
+        format!("CHRONIK_NODE_ID is {id} on two nodes, or none of the list; give each node its own id");
+    Refusal::new(RefusalKind::Node, text)
+}
+
+/// Nodes that bootstrap a cluster, or whose metadata has no members yet.
+fn validate_list(local: &LocalNode<'_>, caller: &Caller<'_>) -> Result<(), Refusal> {
+    let (own_id, list) = (local.place.id, format_peers(local.list));
+    let voters = &local.quorum.voters;
+    let cannot_decide = caller.route.is_none()
+        || local.list.is_empty()
+        // A former single node lists nodes that are not its members. Accepted here, they would never request admission.
+        || (!voters.is_empty() && !voters.contains(&caller.id))
+        // The caller would take the response for its own admission.
+        || (local.admitted_to.is_some() && local.stored_cluster_id.is_none())
+        // The list of an empty node must not stop a member of a cluster.
+        || (caller.cluster_id.is_some() && local.cluster_id().is_none() && caller.list != list);
+    if caller.about.is_some() && caller.id != own_id && cannot_decide {
+        let text = format!(
+            "node {} cannot be taken in yet: the cluster of node {own_id} has not begun, or has nodes of an older version",
+            caller.id
+        );
+        return refuse(RefusalKind::NotYet, text);
+    }
+    if caller.list != list && !is_same_cluster(local, caller) {
+        return Err(Refusal::different_lists(caller.id, caller.list, own_id, &list));
+    }
+    if caller.to == own_id && caller.route.is_none() {
+        return Err(same_id(caller.id));
+    }
+    Ok(())
+}
+
+/// Whether two nodes with different lists have the same cluster id and the same node ids in their lists (ADR 19).
+fn is_same_cluster(local: &LocalNode<'_>, caller: &Caller<'_>) -> bool {
+    let ids = |peers: &[Peer]| peers.iter().map(|peer| peer.id).collect::<Vec<_>>();
+    let are_same_nodes = parse_peers(caller.list).is_some_and(|theirs| ids(&theirs) == ids(local.list));
+    are_same_nodes && caller.cluster_id.is_some() && caller.cluster_id == local.cluster_id()
+}
+
+fn validate_member(local: &LocalNode<'_>, caller: &Caller<'_>, about: &About) -> Result<Verdict, Refusal> {
+    if local.image.is_removed(about.disk_id) {
+        return Err(Refusal::removed(caller.id));
+    }
+    let Some(member) = local.image.member(caller.id) else {
+        return refuse(RefusalKind::Stranger, format!("node {} is no member of the cluster", caller.id));
+    };
+    // A node of the first list that starts late.
+    if member.disk_id == DiskId::UNKNOWN && caller.cluster_id.is_none() {
+        let list = format_peers(local.list);
+        if caller.list != list {
+            return Err(Refusal::different_lists(caller.id, caller.list, local.place.id, &list));
+        }
+    }
+    if [DiskId::UNKNOWN, about.disk_id].contains(&member.disk_id) && !caller.has_moved(about) {
+        return Ok(Verdict::Accept);
+    }
+    Ok(Verdict::Verify { member: member_address(caller, member), caller: about.place.clone() })
+}
+
+fn member_address(caller: &Caller<'_>, member: &MemberImage) -> Peer {
+    match &caller.route {
+        Some(route) => route.connected.as_ref().unwrap_or(&route.expected).clone(),
+        None => Peer::of(member),
+    }
+}
+
+/// Whether a probe has found the member running on another disk than `disk_id`.
+pub(crate) fn runs_on_other_disk(member: &MemberImage, disk_id: DiskId, probe: &Probe) -> bool {
+    matches!(probe, Probe::Found { disk_id: found, .. } if *found != disk_id && [DiskId::UNKNOWN, *found].contains(&member.disk_id))
+}
+
+/// Decides on a member with another disk or address, from the probes that [`Verdict::Verify`] asked for.
+pub fn verify(
+    local: &LocalNode<'_>,
+    caller: &Caller<'_>,
+    at_member: &Probe,
+    at_caller: &Probe,
+) -> Result<(), Refusal> {
+    let (Some(about), Some(member)) = (caller.about, local.image.member(caller.id)) else {
+        return refuse(RefusalKind::NotYet, format!("the membership of node {} has just changed", caller.id));
+    };
+    let address = member_address(caller, member);
+    if runs_on_other_disk(member, about.disk_id, at_member) {
+        return Err(Refusal::id_in_use(local.image, &address));
+    }
+    if !caller.has_moved(about) {
+        return Ok(());
+    }
+    let broker = local.image.broker(caller.id);
+    match at_member {
+        Probe::Found { cluster_id, status, .. } if cluster_id.as_deref() == local.cluster_id() => {
+            // The two addresses may be two names of one host.
+            let is_caller = match status {
+                Some(status) => status.place.has_address_of(&about.place),
+                None => address.raft_port == about.place.raft_port,
+            };
+            return if is_caller { Ok(()) } else { Err(Refusal::duplicate(&address)) };
+        }
+        Probe::Unresponsive if broker.is_some_and(|broker| !broker.fenced) => {
+            let text = format!("node {} is still active at {}", caller.id, address.raft_address());
+            return refuse(RefusalKind::NotYet, text);
+        }
+        Probe::Found { .. } | Probe::Unresponsive | Probe::Absent | Probe::Standalone => {}
+    }
+    // A new disk has no history that could be outdated.
+    let Some(broker) = broker.filter(|_| member.disk_id == about.disk_id) else { return Ok(()) };
+    match at_caller {
+        Probe::Found { status: Some(status), .. } if is_outdated(status, broker) => {
+            Err(Refusal::outdated_copy(&about.place, &address))
+        }
+        Probe::Found { .. } => Ok(()),
+        Probe::Absent | Probe::Unresponsive | Probe::Standalone => {
+            let text = format!(
+                "node {} does not reach node {} at its new address {}",
+                local.place.id,
+                caller.id,
+                about.place.raft_address()
+            );
+            refuse(RefusalKind::NotYet, text)
+        }
+    }
+}
+
+/// Whether the broker's current registration was made from another copy of the directory.
+fn is_outdated(status: &NodeStatus, broker: &BrokerImage) -> bool {
+    // The caller may not have applied its own registration yet.
+    let is_at_new_address = broker.endpoints.iter().any(|endpoint| {
+        endpoint.host == status.place.host && endpoint.port == u32::from(status.place.kafka_port)
+    });
+    status.registration < Some(broker.epoch)
+        && !status.incarnations.contains(&broker.incarnation)
+        && !is_at_new_address
+}
+
+/// Refuses the start if a probe of this node's own id at `address` has found another process of the same cluster.
+pub fn check_duplicate(local: &LocalNode<'_>, address: &Peer, probe: &Probe) -> Result<(), Refusal> {
+    let Probe::Found { cluster_id: Some(cluster_id), status, .. } = probe else { return Ok(()) };
+    let is_own_process = status.as_ref().is_some_and(|status| status.process_id == local.process.id);
+    if is_own_process || local.stored_cluster_id != Some(cluster_id.as_str()) {
+        return Ok(());
+    }
+    Err(Refusal::duplicate(address))
+}

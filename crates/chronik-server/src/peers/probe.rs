@@ -1,0 +1,59 @@
+//! Asks the node at an address for its disk, cluster and status. A probe changes nothing on that node.
+
+use std::io;
+use std::time::Duration;
+
+use chronik_identity::{NodeStatus, Probe};
+use tokio::time::timeout;
+
+use super::Shared;
+use super::frame::read_frame;
+use super::handshake::{self, Greeting, HandshakeError, Hello, Stream};
+use super::outgoing::{NotConnected, hello, prove};
+use crate::config::{Contact, Peer};
+use crate::tls::NodeProof;
+
+/// How long a probe may take, in milliseconds. Another node's handshake may wait for two of them.
+pub(super) const PROBE_MS_MAX: u64 = 800;
+/// How much of that time connecting may take. An open connection without a response means that a process is there.
+const DIAL_MS_MAX: u64 = 700;
+/// The longest status. The incarnations that it lists take less than 3 KB.
+const STATUS_BYTES_MAX: usize = 16 << 10;
+
+/// The response to a probe. An older build sends no status.
+type Response = (Greeting, Option<NodeStatus>);
+
+/// Probes a node.
+pub(super) async fn probe(shared: &Shared, place: &Peer) -> Probe {
+    classify(request(&shared.proof, &hello(shared, place.id, Stream::Probe), place).await)
+}
+
+/// Probes a node, and returns the cause if it does not respond.
+pub(super) async fn try_probe(shared: &Shared, place: &Peer) -> io::Result<Response> {
+    Ok(request(&shared.proof, &hello(shared, place.id, Stream::Probe), place).await?)
+}
+
+/// Sends the `hello` of a probe.
+pub(super) async fn request(
+    proof: &NodeProof,
+    hello: &Hello,
+    place: &Peer,
+) -> Result<Response, NotConnected> {
+    let requesting = async {
+        let mut stream = prove(proof, &Contact::of(place), DIAL_MS_MAX).await?;
+        let verdict = handshake::introduce(&mut stream, hello).await.map_err(NotConnected::Other)?;
+        let greeting = verdict.map_err(NotConnected::Refused)?;
+        let status = read_frame(&mut stream, STATUS_BYTES_MAX).await.ok();
+        Ok((greeting, status.and_then(|bytes| NodeStatus::decode(&bytes))))
+    };
+    let response = timeout(Duration::from_millis(PROBE_MS_MAX), requesting).await;
+    response.unwrap_or(Err(NotConnected::Other(HandshakeError::Unresponsive)))
+}
+
+pub(super) fn classify(response: Result<Response, NotConnected>) -> Probe {
+    match response {
+        Ok((Greeting { disk_id, cluster_id }, status)) => Probe::Found { disk_id, cluster_id, status },
+        Err(NotConnected::Other(HandshakeError::Unresponsive)) => Probe::Unresponsive,
+        Err(_) => Probe::Absent,
+    }
+}

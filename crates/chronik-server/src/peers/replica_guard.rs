@@ -1,0 +1,75 @@
+//! Keeps a copied directory from sending replica fetches and transaction markers to the original cluster.
+//!
+//! A broker acts on its stored metadata from its start, and that names the Kafka ports of the original. So its requests wait until
+//! a quorum has accepted this node, and never go to an address from before the whole cluster moved.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_broker::{Lane, PeerAnswer, PeerClient, PeerError};
+use chronik_metadata::MetadataLog as _;
+use chronik_raft::RaftHandle;
+use chronik_types::{MonotonicMs, NodeId};
+use tokio::runtime::Handle;
+use tokio::time::{sleep, timeout};
+
+use super::PeerLinks;
+use super::addresses::Addresses;
+
+/// How long a request waits for the quorum before it fails and the broker retries, in milliseconds.
+const WAIT_MS_MAX: u64 = 1_000;
+/// How often it checks meanwhile, in milliseconds.
+const CHECK_MS: u64 = 10;
+
+/// Wraps the client for other brokers.
+pub(crate) struct ReplicaGuard {
+    client: Arc<dyn PeerClient>,
+    addresses: Arc<Addresses>,
+    raft: RaftHandle,
+    runtime: Handle,
+}
+
+impl ReplicaGuard {
+    pub(crate) fn new(
+        client: Arc<dyn PeerClient>,
+        links: &PeerLinks,
+        raft: RaftHandle,
+        runtime: Handle,
+    ) -> Self {
+        Self { client, addresses: Arc::clone(&links.addresses), raft, runtime }
+    }
+}
+
+/// Whether this process has ever had a quorum lease.
+fn is_accepted(raft: &RaftHandle) -> bool {
+    raft.contact_until() != MonotonicMs(0)
+}
+
+impl PeerClient for ReplicaGuard {
+    fn call(&self, to: NodeId, lane: Lane, address: (String, u16), frame: Bytes, done: PeerAnswer) {
+        let (host, port) = &address;
+        if self.addresses.is_former_endpoint(to, host, *port) {
+            let error =
+                PeerError(format!("{host}:{port} is the broker's address from before the cluster moved"));
+            self.runtime.spawn(async move { done(Err(error)) });
+            return;
+        }
+        if is_accepted(&self.raft) {
+            self.client.call(to, lane, address, frame, done);
+            return;
+        }
+        let (client, raft) = (Arc::clone(&self.client), self.raft.clone());
+        self.runtime.spawn(async move {
+            let accepted = async {
+                while !is_accepted(&raft) {
+                    sleep(Duration::from_millis(CHECK_MS)).await;
+                }
+            };
+            match timeout(Duration::from_millis(WAIT_MS_MAX), accepted).await {
+                Ok(()) => client.call(to, lane, address, frame, done),
+                Err(_) => done(Err(PeerError("this node has not reached a controller yet".to_owned()))),
+            }
+        });
+    }
+}

@@ -1,0 +1,86 @@
+//! Validates an incoming connection: runs the probes that `chronik_identity` asks for, and records the caller's address.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use chronik_identity::{Caller, Verdict};
+
+use super::Shared;
+use super::handshake::{Hello, Refusal, RefusalKind, Stream};
+use super::probe::probe;
+use crate::config::{Peer, Peers, is_loopback};
+
+/// Whether this node accepts the connection. `from` is the address that it comes from.
+pub(super) async fn validate(shared: &Arc<Shared>, hello: &Hello, from: IpAddr) -> Result<(), Refusal> {
+    if hello.stream == Stream::Probe {
+        return if hello.to == shared.own_id {
+            Ok(())
+        } else {
+            Err(Refusal::wrong_node(hello.to, shared.own_id))
+        };
+    }
+    if !shared.is_connecting.load(Ordering::Acquire) {
+        return Err(Refusal::new(
+            RefusalKind::NotYet,
+            format!("node {} is checking its former address", shared.own_id),
+        ));
+    }
+    let caller = Caller {
+        id: hello.from,
+        to: hello.to,
+        cluster_id: hello.cluster_id.as_deref(),
+        list: &hello.peers,
+        about: hello.about.as_ref(),
+        is_address_usable: hello.about.as_ref().is_some_and(|about| is_usable(&about.place, from)),
+        route: shared.links.get(hello.from).map(|link| link.route()),
+    };
+    let verdict = shared.decide(|local| chronik_identity::validate(local, &caller))?;
+    let Verdict::Verify { member, caller: place } = verdict else { return Ok(()) };
+    // Without a link, the member's address may be that of the cluster which this one was copied from.
+    let at_member =
+        match caller.route.is_some().then(|| member.clone()).or_else(|| shared.addresses.route(&member)) {
+            Some(member) => probe(shared, &member).await,
+            None => chronik_identity::Probe::Absent,
+        };
+    let at_caller = if place == member { at_member.clone() } else { probe(shared, &place).await };
+    shared.decide(|local| chronik_identity::verify(local, &caller, &at_member, &at_caller))
+}
+
+/// Whether an address can lead to a node that connects from `from`. The loopback address of another machine cannot.
+fn is_usable(place: &Peer, from: IpAddr) -> bool {
+    !is_loopback(&place.host) || from.to_canonical().is_loopback()
+}
+
+/// Records the address that an accepted peer reports.
+pub(super) fn record_address(shared: &Arc<Shared>, hello: &Hello, from: IpAddr) {
+    if let Some(about) = &hello.about {
+        if !is_usable(&about.place, from) {
+            return;
+        }
+        shared.addresses.confirm(&about.place);
+        // A node that has lost its metadata, or has moved with its cluster, may have no address for a member.
+        if let Some(link) = shared.links.add(about.place.clone(), None) {
+            shared.open(link);
+        }
+        if let Some(link) = shared.links.get(hello.from) {
+            link.is_at(&about.place);
+        }
+        return;
+    }
+    let Some(link) = shared.links.get(hello.from) else { return };
+    if hello.peers == shared.list() {
+        link.is_at(&link.peer());
+        return;
+    }
+    let text = Refusal::different_lists(hello.from, &hello.peers, shared.own_id, &shared.list()).text;
+    if shared.is_new(hello.from, &text) {
+        tracing::warn!("Nodes {} and {} speak, but {text}", shared.own_id, hello.from);
+    }
+    let theirs = hello.peers.parse::<Peers>().ok();
+    if let Some(told) =
+        theirs.as_ref().and_then(|theirs| theirs.get(hello.from)).filter(|told| is_usable(told, from))
+    {
+        link.is_at(told);
+    }
+}
