@@ -6,11 +6,12 @@
 //! that the checker finds it.
 //!
 //! `cargo run --release -p chronik-sim -- cluster --seeds 0..100000` lives through any range of seeds, and tells the
-//! first history that breaks an invariant; `groups` and `transactions` are the other worlds.
+//! first history that breaks an invariant; `groups`, `transactions` and `identity` are the other worlds.
 
 pub mod clock;
 pub mod cluster;
 pub mod groups;
+pub mod identity;
 mod log_lines;
 pub mod rng;
 pub mod trace;

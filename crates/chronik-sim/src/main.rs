@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use chronik_sim::{cluster, groups, transactions};
+use chronik_sim::{cluster, groups, identity, transactions};
 use clap::{Parser, ValueEnum};
 
 /// How many lines of a failed history are shown; what led to the end is near it.
@@ -25,6 +25,8 @@ enum World {
     Transactions,
     /// Whole clusters and their clients.
     Cluster,
+    /// Nodes that are wiped, copied and given other addresses.
+    Identity,
 }
 
 /// Lives through the histories of a world, one for each seed. A seed always tells the same history.
@@ -101,9 +103,11 @@ impl Arguments {
 
     fn live(&self, seed: u64, is_traced: bool) -> (Told, cluster::Counts) {
         match self.world {
-            World::Groups | World::Transactions => {
+            World::Groups | World::Transactions | World::Identity => {
                 let run = if self.world == World::Groups {
                     groups::run(seed, None, is_traced)
+                } else if self.world == World::Identity {
+                    identity::run(seed, None, is_traced)
                 } else {
                     transactions::run(seed, None, is_traced)
                 };

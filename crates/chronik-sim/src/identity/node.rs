@@ -1,0 +1,348 @@
+//! One machine: its settings, its data directory and its process, as `chronik-server` puts them together.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use chronik_controller::{MemberWish, NodeHealth, QuorumView, next_change};
+use chronik_disk::SimDisk;
+use chronik_identity::{
+    AddressChange, Bootstrap, IdentityFile, LocalNode, Peer, Process, Survey, check_duplicate,
+};
+use chronik_metadata::{
+    AdmitNode, Command, CommandBatch, Endpoint, MemberImage, MetadataLog as _, RegisterBroker, SetClusterId,
+};
+use chronik_raft::{Dropped, PeerMessage, RaftConfig, RaftDriver, RaftHandle, Transport};
+use chronik_types::{BrokerEpoch, CollectTree as _, DiskId, MonotonicMs, NodeId};
+use parking_lot::Mutex;
+
+use super::network::Link;
+use super::world::{Checked, PlantedBug, World};
+
+/// How often a broker repeats what it has to propose, in milliseconds.
+const PROPOSE_MS: u64 = 200;
+/// The first metadata format that has members.
+const MEMBERS_FORMAT: u32 = 3;
+
+/// What the operator means a machine to be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    /// A member of the first cluster.
+    Member,
+    /// A node of a cluster that was restored from copies.
+    Restored,
+    /// A node that must be refused.
+    Intruder,
+}
+
+/// A data directory.
+pub(super) struct Directory {
+    disk: SimDisk,
+    has_log: bool,
+    pub(super) identity: IdentityFile,
+    members: Vec<Peer>,
+    registration: Option<BrokerEpoch>,
+    incarnations: Vec<u128>,
+    pub(super) has_conflict: bool,
+}
+
+impl Directory {
+    pub(super) fn empty() -> Self {
+        Self {
+            disk: SimDisk::new(),
+            has_log: false,
+            identity: IdentityFile::default(),
+            members: Vec::new(),
+            registration: None,
+            incarnations: Vec::new(),
+            has_conflict: false,
+        }
+    }
+
+    pub(super) fn copy(&self) -> Self {
+        Self {
+            disk: self.disk.durable_copy(),
+            identity: IdentityFile::decode(&self.identity.encode()),
+            members: self.members.clone(),
+            incarnations: self.incarnations.clone(),
+            ..*self
+        }
+    }
+}
+
+pub(super) struct Machine {
+    pub(super) role: Role,
+    pub(super) place: Peer,
+    /// Its peer list. A machine without one joins through the members.
+    pub(super) list: Vec<Peer>,
+    pub(super) votes_after_loss: bool,
+    pub(super) directory: Directory,
+    pub(super) state: State,
+    pub(super) is_paused: bool,
+}
+
+pub(super) enum State {
+    Stopped,
+    /// It has exited by itself, for this reason.
+    Refused(String),
+    /// It has looked for a cluster since this time.
+    Surveying(Survey, u64),
+    Running(Box<Running>),
+}
+
+pub(super) struct Running {
+    driver: RaftDriver,
+    pub(super) raft: RaftHandle,
+    pub(super) outbox: Outbox,
+    pub(super) process: Process,
+    /// The peer list that it was started with.
+    pub(super) list: Vec<Peer>,
+    remembered: Vec<Peer>,
+    pub(super) admitted_to: Option<String>,
+    pub(super) links: BTreeMap<NodeId, Link>,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Outbox(pub(super) Arc<Mutex<Vec<(NodeId, PeerMessage)>>>);
+
+impl Transport for Outbox {
+    fn send(&mut self, to: NodeId, message: PeerMessage) -> Result<(), Dropped> {
+        self.0.lock().push((to, message));
+        Ok(())
+    }
+}
+
+impl Machine {
+    pub(super) fn new(role: Role, place: Peer, list: Vec<Peer>) -> Self {
+        let directory = Directory::empty();
+        Self {
+            role,
+            place,
+            list,
+            votes_after_loss: false,
+            directory,
+            state: State::Stopped,
+            is_paused: false,
+        }
+    }
+
+    pub(super) fn running(&self) -> Option<&Running> {
+        if let State::Running(running) = &self.state { Some(running) } else { None }
+    }
+
+    pub(super) fn running_mut(&mut self) -> Option<&mut Running> {
+        if let State::Running(running) = &mut self.state { Some(running) } else { None }
+    }
+
+    /// Calls a decision with the state of its process, if that runs.
+    pub(super) fn decide<T>(&self, decision: impl FnOnce(&LocalNode<'_>) -> T) -> Option<T> {
+        let running = self.running()?;
+        Some(decision(&LocalNode {
+            place: &self.place,
+            process: &running.process,
+            list: &running.list,
+            remembered: &running.remembered,
+            stored_cluster_id: running.raft.cluster_id().as_deref(),
+            admitted_to: running.admitted_to.as_deref(),
+            image: &running.raft.image(),
+            quorum: &running.raft.quorum(),
+        }))
+    }
+
+    /// The cluster in which it would acknowledge records now.
+    pub(super) fn serves(&self, now_ms: u64) -> Option<String> {
+        let running = self.running().filter(|running| now_ms < running.raft.contact_until().0)?;
+        let image = running.raft.image();
+        image.broker(self.place.id).filter(|broker| broker.incarnation == running.process.id)?;
+        image.cluster_id().map(str::to_owned)
+    }
+}
+
+pub(super) fn member(place: &Peer, disk_id: DiskId) -> MemberImage {
+    let Peer { id, host, kafka_port, raft_port } = place.clone();
+    MemberImage { id, disk_id, host, kafka_port, raft_port }
+}
+
+impl World {
+    pub(super) fn start(&mut self, index: usize) -> Checked {
+        self.note(index, "starts");
+        let (now_ms, skips_survey) = (self.now_ms, self.has_bug(PlantedBug::SkipSurvey));
+        let machine = &mut self.machines[index];
+        let Directory { has_log, identity, has_conflict, .. } = &machine.directory;
+        if *has_conflict {
+            self.refuse(index, "its directory belongs to a second cluster");
+        } else if *has_log || identity.found_cluster_id.is_some() || machine.list.is_empty() || skips_survey {
+            self.open(index)?;
+        } else {
+            machine.state = State::Surveying(Survey::new(machine.place.id, &machine.list), now_ms);
+        }
+        Ok(())
+    }
+
+    pub(super) fn stop(&mut self, index: usize) {
+        self.note(index, "stops");
+        self.machines[index].state = State::Stopped;
+    }
+
+    pub(super) fn refuse(&mut self, index: usize, reason: &str) {
+        self.note(index, &format!("exits: {reason}"));
+        self.machines[index].state = State::Refused(reason.to_owned());
+    }
+
+    pub(super) fn survey(&mut self, index: usize) -> Checked {
+        if !matches!(self.machines[index].state, State::Surveying(..)) {
+            return Ok(());
+        }
+        let probes: Vec<_> =
+            self.machines[index].list.iter().map(|peer| (peer.id, self.probe(index, peer))).collect();
+        let machine = &mut self.machines[index];
+        let State::Surveying(survey, since_ms) = &mut machine.state else { return Ok(()) };
+        for (node, probe) in probes {
+            survey.record_probe(node, probe);
+        }
+        match survey.decide(self.now_ms - *since_ms) {
+            Bootstrap::Wait | Bootstrap::WaitForStandalone(_) => return Ok(()),
+            Bootstrap::Join(cluster_id) => machine.directory.identity.found_cluster_id = Some(cluster_id),
+            Bootstrap::Proceed => {}
+        }
+        self.open(index)
+    }
+
+    fn open(&mut self, index: usize) -> Checked {
+        let (random, dials_former) = (self.rng.next_u64(), self.has_bug(PlantedBug::DialFormerAddresses));
+        let Machine { place, list, directory, votes_after_loss, .. } = &mut self.machines[index];
+        let voters = directory.identity.first_voters(list);
+        let config =
+            RaftConfig { votes_after_loss: *votes_after_loss, ..RaftConfig::new(place.id, voters, random) };
+        let outbox = Outbox::default();
+        let disk = Arc::new(directory.disk.clone());
+        let mut driver = RaftDriver::open(config, disk, Path::new("/raft"), Box::new(outbox.clone()))
+            .map_err(|error| format!("LIVENESS: {place} cannot open its metadata log: {error}"))?;
+        driver.poll(MonotonicMs(self.now_ms)).map_err(|error| format!("LIVENESS: {place}: {error}"))?;
+        let raft = driver.handle();
+        let process = Process {
+            id: random.into(),
+            registration: directory.registration,
+            incarnations: directory.incarnations.clone(),
+        };
+        directory.incarnations.push(process.id);
+        raft.set_broker_incarnation(process.id);
+        let change = if dials_former {
+            AddressChange::None
+        } else {
+            directory.identity.start(place, list, &directory.members)
+        };
+        let known = if directory.members.is_empty() { &*list } else { &directory.members };
+        let routed =
+            known.iter().filter(|peer| peer.id != place.id).filter_map(|peer| directory.identity.route(peer));
+        let listed = |id| list.iter().find(|peer| peer.id == id).cloned();
+        let links = routed.map(|peer| (peer.id, Link::new(peer.clone(), listed(peer.id)))).collect_tree();
+        let admitted_to = directory.identity.admitted_to(list).filter(|_| raft.cluster_id().is_none());
+        let running = Running {
+            driver,
+            raft,
+            outbox,
+            process,
+            list: list.clone(),
+            remembered: directory.members.clone(),
+            admitted_to,
+            links,
+        };
+        self.machines[index].state = State::Running(Box::new(running));
+        self.note(index, &format!("has opened its metadata log: {change:?}"));
+        if let AddressChange::Node(former) = change
+            && !self.has_bug(PlantedBug::TrustNewAddress)
+        {
+            let probe = self.probe(index, &former);
+            if let Some(Err(refusal)) =
+                self.machines[index].decide(|local| check_duplicate(local, &former, &probe))
+            {
+                self.refuse(index, &refusal.text);
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs the metadata log and the broker of a machine for one tick.
+    pub(super) fn poll(&mut self, index: usize) -> Checked {
+        let Machine { place, directory, state: State::Running(running), .. } = &mut self.machines[index]
+        else {
+            return Ok(());
+        };
+        if self.now_ms.is_multiple_of(PROPOSE_MS) {
+            running.propose(place, self.now_ms);
+        }
+        running
+            .driver
+            .poll(MonotonicMs(self.now_ms))
+            .map_err(|error| format!("LIVENESS: {place}: {error}"))?;
+        let image = running.raft.image();
+        directory.has_log |= running.raft.cluster_id().is_some();
+        if let Some(broker) = image.broker(place.id).filter(|broker| broker.incarnation == running.process.id)
+        {
+            directory.registration = Some(broker.epoch);
+        }
+        if image.members().len() != 0 {
+            directory.members = image.members().map(|member| Peer::of(member)).collect();
+            let others = directory.members.iter().filter(|peer| peer.id != place.id);
+            running.follow(others.filter_map(|peer| directory.identity.route(peer)));
+        }
+        self.deliver(index);
+        Ok(())
+    }
+}
+
+impl Running {
+    /// Keeps a link to each of these members.
+    pub(super) fn follow(&mut self, members: impl Iterator<Item = Peer>) {
+        for peer in members {
+            self.links.entry(peer.id).or_insert_with(|| Link::new(peer.clone(), None)).is_listed_at(peer);
+        }
+    }
+
+    /// Proposes what a broker and its controller would: registration, members and changes of the quorum.
+    fn propose(&self, place: &Peer, now_ms: u64) {
+        let (image, quorum) = (self.raft.image(), self.raft.quorum());
+        let propose = |commands: Vec<Command>| self.raft.propose(CommandBatch::new(commands), Box::new(drop));
+        if quorum.leader.is_none() {
+            return;
+        }
+        if image.cluster_id().is_none() {
+            if quorum.is_leader {
+                propose(vec![SetClusterId::new(format!("cluster-{:x}", self.process.id)).into()]);
+            }
+            return;
+        }
+        if image.broker(place.id).is_none_or(|broker| broker.incarnation != self.process.id) {
+            let (host, port) = (place.host.clone(), place.kafka_port.into());
+            let endpoint = Endpoint { listener: "PLAINTEXT".to_owned(), host, port, security_protocol: 0 };
+            propose(vec![RegisterBroker::new(place.id, self.process.id, vec![endpoint]).into()]);
+        }
+        if let Some(known) = image.member(place.id) {
+            let disk_id =
+                Some(self.raft.disk_id()).filter(|id| *id != DiskId::UNKNOWN).unwrap_or(known.disk_id);
+            if member(place, disk_id) != **known {
+                propose(vec![AdmitNode::new(&member(place, disk_id)).replacing(known.disk_id).into()]);
+            }
+        }
+        if !quorum.is_leader || image.format_version() < MEMBERS_FORMAT {
+            return;
+        }
+        if image.members().len() == 0 {
+            propose(
+                self.list.iter().map(|peer| AdmitNode::new(&member(peer, DiskId::UNKNOWN)).into()).collect(),
+            );
+            return;
+        }
+        let members = image.members().map(|member| (member.id, MemberWish::Stays)).collect_tree();
+        let health = quorum.replicas.iter().map(|replica| {
+            let has_all =
+                replica.last_caught_up.is_some_and(|at| MonotonicMs(now_ms).since_ms(at) < PROPOSE_MS * 2);
+            (replica.node, NodeHealth { silent_ms: 0, has_all, served_ms: u64::MAX })
+        });
+        let view = QuorumView { leader: place.id, voters: &quorum.voters, learners: &quorum.learners };
+        if let Some(change) = next_change(&members, 3, view, &health.collect_tree()) {
+            self.raft.change_quorum(quorum.term, change, Box::new(drop));
+        }
+    }
+}
