@@ -12,7 +12,7 @@ use tokio::runtime::Handle;
 
 use crate::net::{Reading, read_now};
 
-/// A disk whose syncs and cold reads hold up only the worker that asks for them.
+/// A disk whose syncs, renames and cold reads hold up only the worker that asks for them.
 pub(crate) struct RuntimeDisk<D>(pub(crate) D);
 
 struct RuntimeFile(Arc<dyn DiskFile>);
@@ -40,6 +40,12 @@ impl<D: Disk> DiskLayer for RuntimeDisk<D> {
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         waiting(|| self.0.sync_dir(path))
+    }
+
+    // Creating a log and the first append of a leader epoch each rename a file. After a failover one request may do so for
+    // thousands of partitions.
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        waiting(|| self.0.rename(from, to))
     }
 }
 
@@ -116,6 +122,10 @@ mod tests {
         fn sync_dir(&self, _path: &Path) -> io::Result<()> {
             self.wait_for_echo()
         }
+
+        fn rename(&self, _from: &Path, _to: &Path) -> io::Result<()> {
+            self.wait_for_echo()
+        }
     }
 
     impl FileLayer for SlowFile {
@@ -162,6 +172,8 @@ mod tests {
             file.sync_data().unwrap();
             rest().await;
             Disk::sync_dir(&disk, dir.path()).unwrap();
+            rest().await;
+            Disk::rename(&disk, dir.path(), dir.path()).unwrap();
             rest().await;
             // The kernel answers a read past the end as it does one into a cold page: with fewer bytes.
             if matches!(read_now(&*file, &mut [0; 9], 2), Ok(Reading::Read(4) | Reading::Cold)) {
