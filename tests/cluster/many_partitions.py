@@ -18,10 +18,11 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from ports import free_ports
+
 import report
 import wire
 from cluster import Cluster, Node, Partition, create_topics, eventually, reassign
-from ports import free_ports
 from report import expect
 
 TOPIC = "many"
