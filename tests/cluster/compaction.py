@@ -1,8 +1,8 @@
 """Compaction on three nodes: replicas that were offline, and transactions that are larger than the dedupe buffer.
 
-compaction.py --binary target/release/chronik-server [--long] [--earlier BINARY] [CASE]
+compaction.py --binary target/release/chronik-server [--long] [--old-binary BINARY] [CASE]
 
-With `--earlier`, one more case runs a node of that release beside two of this one.
+With `--old-binary`, one more case runs a node of that release beside two of this one.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class Options:
     """What the command line has set."""
 
     binary: Path = Path("target/release/chronik-server")
-    earlier: Path | None = None
+    old_binary: Path | None = None
     is_long: bool = False
 
 
@@ -291,10 +291,10 @@ def a_transaction_larger_than_the_dedupe_buffer_is_compacted() -> None:
 
 def tombstones_stay_beside_an_earlier_release_until_it_is_upgraded() -> None:
     """That release does not report how far it has compacted."""
-    assert OPTIONS.earlier is not None
+    assert OPTIONS.old_binary is not None
     with Cluster(OPTIONS.binary, settings=SETTINGS) as cluster:
         earlier = cluster.nodes[2]
-        earlier.binary = OPTIONS.earlier.resolve()
+        earlier.binary = OPTIONS.old_binary.resolve()
         scene = Scene(cluster)
         value, tombstone = scene.commit("k", "A"), scene.commit("k", None)
         scene.await_removal([value], cluster.nodes)
@@ -318,12 +318,12 @@ def main() -> int:
     """Run the requested cases."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--binary", type=Path, default=OPTIONS.binary)
-    parser.add_argument("--earlier", type=Path)
+    parser.add_argument("--old-binary", type=Path)
     parser.add_argument("--long", action="store_true")
     parser.add_argument("only", nargs="?", default="")
     options = parser.parse_args()
-    OPTIONS.binary, OPTIONS.earlier, OPTIONS.is_long = options.binary, options.earlier, options.long
-    cases = CASES + ([tombstones_stay_beside_an_earlier_release_until_it_is_upgraded] if options.earlier else [])
+    OPTIONS.binary, OPTIONS.old_binary, OPTIONS.is_long = options.binary, options.old_binary, options.long
+    cases = CASES + ([tombstones_stay_beside_an_earlier_release_until_it_is_upgraded] if options.old_binary else [])
     named = [(case.__name__.replace("_", " "), case) for case in cases]
     return report.run(named, options.only.replace("_", " "), CLUSTERS_AT_ONCE)
 
