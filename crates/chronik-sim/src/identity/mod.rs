@@ -5,9 +5,9 @@
 //!
 //! | Checker | Holds that |
 //! |---|---|
-//! | SPLIT | no node serves a second cluster while a member of the first is running |
-//! | DISPLACED | no member is refused, the metadata never names a copy, and no two members share an address |
-//! | ISOLATED | a cluster restored from copies never dials the original |
+//! | SPLIT | no node serves a second cluster while a member of the first is running (ID-1) |
+//! | DISPLACED | no member is refused, the metadata never names a copy, and no two members share an address (ID-2) |
+//! | ISOLATED | a cluster restored from copies never dials the original (ID-3) |
 //! | LIVENESS | after each episode all nodes serve the first cluster at their addresses, and restored copies serve their own |
 //!
 //! A [`PlantedBug`] shows that each checker detects what it is for.
