@@ -47,6 +47,8 @@ pub(super) struct Liveness {
     last_heartbeat: Option<MonotonicMs>,
     /// Whom the last heartbeat went to.
     heartbeat_to: u64,
+    /// The current term, and when this node learned of it.
+    term_since: (Term, MonotonicMs),
     heard: BTreeMap<NodeId, Heard>,
     /// The registrations whose processes have ended. A process that comes after is another registration, so that what was
     /// heard long ago, while others led, says nothing of it. With when that was heard.
@@ -99,6 +101,9 @@ impl RaftNode {
 
     /// Tells the leader that this node's broker lives, when it is time to.
     pub(super) fn pump_heartbeat(&mut self, now: MonotonicMs) -> bool {
+        if self.liveness.term_since.0 != self.term() {
+            self.liveness.term_since = (self.term(), now);
+        }
         let leader = self.leadership().leader;
         let Some(broker) = self.own_registration() else { return false };
         let (broker_epoch, incarnation) = (broker.epoch.get(), broker.incarnation);
@@ -126,9 +131,16 @@ impl RaftNode {
 
     /// When the next heartbeat is due, after one that was sent.
     fn heartbeat_due(&self) -> Option<MonotonicMs> {
-        let (fenced, heartbeat_ms) = (self.own_registration()?.fenced, self.timeouts.heartbeat_ms());
-        let interval_ms = if fenced { FENCED_HEARTBEAT_MS.min(heartbeat_ms) } else { heartbeat_ms };
-        self.liveness.last_heartbeat.map(|last| last.plus_ms(interval_ms))
+        let (fenced, last) = (self.own_registration()?.fenced, self.liveness.last_heartbeat?);
+        let interval_ms_max = if fenced {
+            FENCED_HEARTBEAT_MS
+        } else if last < self.liveness.term_since.1.plus_ms(SESSION_TIMEOUT_MS) {
+            // A new controller may have the default session timeout, and counts lease requests only after a heartbeat.
+            HEARTBEAT_MS
+        } else {
+            u64::MAX
+        };
+        Some(last.plus_ms(self.timeouts.heartbeat_ms().min(interval_ms_max)))
     }
 
     /// A broker lives.

@@ -107,10 +107,12 @@ fn with_kafka_timeouts(changed: &[usize]) -> Cluster {
     assert_eq!(cluster.leaders().is_empty(), changed.contains(&0), "the election timeout applies");
     cluster.pass_ms(600);
     assert_eq!(cluster.leaders(), [0]);
+    let now = cluster.now;
+    assert_eq!(cluster.node_mut(0).liveness_changes(now), [], "the controller begins to listen");
     for at in 0..3 {
         cluster.register(at, 10 + at as u128, true);
     }
-    cluster.pass_ms(2_000);
+    cluster.pass_ms(400);
     cluster
 }
 
@@ -133,9 +135,14 @@ fn with_a_longer_session_the_lease_is_longer_and_ends_before_fencing() {
 #[test]
 fn a_broker_with_rare_heartbeats_is_not_fenced_by_a_controller_with_the_default_session() {
     let mut cluster = with_kafka_timeouts(&[2]);
-    for _ in 0..10_000 / TICK_MS {
-        let now = cluster.now;
-        assert_eq!(cluster.node_mut(0).liveness_changes(now), []);
+    for controller in [0, 1] {
+        assert_eq!(cluster.leaders(), [controller]);
+        for _ in 0..6_000 / TICK_MS {
+            let now = cluster.now;
+            assert_eq!(cluster.node_mut(controller).liveness_changes(now), []);
+            cluster.pass_ms(TICK_MS);
+        }
+        cluster.node_mut(controller).transfer_leadership(node(1));
         cluster.pass_ms(TICK_MS);
     }
 }
