@@ -365,10 +365,13 @@ def operators_can_free_space_if_all_disks_are_full() -> None:
             faults.enter_context(filled(disks[node.node_id]))
         for node in cluster.nodes:
             eventually("it is full", partial(probes.metric, node, "chronik_disk_full"), 30)
-        time.sleep(STABLE_S)
-        before = cluster.nodes[0].metadata([TOPIC])
+        time.sleep(STABLE_S / 2)
         expect("records", len(read_all(cluster.bootstrap, TOPIC, 3, {"enable.auto.commit": False})), 6)
         expect("DeleteRecords", delete_records(cluster, TOPIC, 1, 1), (1, 0))
+        # The reader has created an internal topic, from which the nodes withdraw too.
+        time.sleep(STABLE_S)
+        before = cluster.nodes[0].metadata([TOPIC])
+        time.sleep(STABLE_S)
         expect("leaders and the controller are stable", cluster.nodes[0].metadata([TOPIC]), before)
         with cluster.nodes[1].connect() as connection:
             expect("DeleteTopics", delete_topics(connection, ["large"]), {"large": 0})

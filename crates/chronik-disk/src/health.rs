@@ -39,8 +39,8 @@ const PROBE_INTERVAL_MS: u64 = 2_000;
 const PROBE_FILE: &str = ".disk-probe";
 /// What a probe writes, in bytes: one block.
 const PROBE_BYTES: u64 = 4 << 10;
-/// What a probe writes to a disk that was full, in bytes: a large batch. A quota does not show in the free space.
-const RECOVERY_PROBE_BYTES: u64 = 1 << 20;
+/// What a probe writes at most to a disk that was full or is nearly so, in bytes: a large batch. A quota does not show in the free space.
+const LARGE_PROBE_BYTES: u64 = 1 << 20;
 /// The free space that a full disk needs to recover, in bytes.
 const HEADROOM_BYTES_MAX: u64 = 64 << 20;
 /// A small disk needs only this fraction of its size.
@@ -72,7 +72,7 @@ pub struct DiskHealthOptions {
 /// What a probe tests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Probe {
-    /// A small write succeeds.
+    /// A write succeeds.
     Write,
     /// A small write and its sync complete.
     Sync,
@@ -167,17 +167,18 @@ impl DiskHealth {
     }
 
     fn run(&self, probe: Probe) -> io::Result<()> {
+        let space = self.disk.space(&self.options.dir)?;
+        let headroom_bytes = (space.total_bytes / HEADROOM_DIVISOR).min(HEADROOM_BYTES_MAX);
+        let large_bytes = (headroom_bytes / 4).clamp(PROBE_BYTES, LARGE_PROBE_BYTES);
         let len_bytes = match probe {
-            Probe::Write | Probe::Sync => PROBE_BYTES,
-            Probe::Headroom => {
-                // Checked first, so that the probe never takes the last space from retention or the metadata log.
-                let space = self.disk.space(&self.options.dir)?;
-                let headroom_bytes = (space.total_bytes / HEADROOM_DIVISOR).min(HEADROOM_BYTES_MAX);
-                if space.usable_bytes < headroom_bytes {
-                    return Err(io::ErrorKind::StorageFull.into());
-                }
-                headroom_bytes.clamp(PROBE_BYTES, RECOVERY_PROBE_BYTES)
+            // Nothing is written, so that repeated probes do not take the last space from retention or the metadata log.
+            Probe::Headroom if space.usable_bytes < headroom_bytes => {
+                return Err(io::ErrorKind::StorageFull.into());
             }
+            Probe::Headroom => large_bytes,
+            // A few free blocks, as after a restart on a full disk, take no batch. A privileged process may have more than is shown.
+            Probe::Write if space.usable_bytes < large_bytes => large_bytes,
+            Probe::Write | Probe::Sync => PROBE_BYTES,
         };
         let path = self.options.dir.join(PROBE_FILE);
         let written = self.write(&path, len_bytes, probe == Probe::Sync);

@@ -130,6 +130,13 @@ fn an_idle_disk_that_fills_recovers_only_with_headroom() {
 }
 
 #[test]
+fn a_disk_with_a_few_free_blocks_is_full() {
+    let mut world = World::new();
+    world.leave_free(PROBE_BYTES + 512);
+    assert_eq!(world.time_until(DiskState::Full), Some(2 * DISK_CHECK_MS));
+}
+
+#[test]
 fn a_disk_with_free_space_is_full_while_real_writes_fail() {
     let mut world = World::new();
     world.sim.inject(FaultRule::always(Operation::Write, ".log", Fault::NoSpace));
