@@ -4,7 +4,7 @@
 //! as long as fewer machines than `min.insync.replicas` lose something before the others have made up for it (KIP-966);
 //! so no more are struck, except where every record is synced before it counts, which promises more.
 
-use chronik_disk::{Crash, Fault as DiskFault, FaultRule, Operation};
+use chronik_disk::{Crash, DiskState, Fault as DiskFault, FaultRule, Operation};
 use chronik_log::LogError;
 use chronik_metadata::MetadataLog as _;
 use chronik_types::MonotonicMs;
@@ -157,6 +157,14 @@ impl World {
                 let free = self.rng.below(3_000);
                 let until_ms = self.now_ms + 100 + self.rng.below(1_500);
                 self.nodes[node].fill_disk(free, until_ms);
+                // The server's watchdog notices a full disk, or a stall with it, or the fault is too short for that.
+                let noticed = match free % 4 {
+                    0 => DiskState::Healthy,
+                    1 => DiskState::Stalled,
+                    _ => DiskState::Full,
+                };
+                self.nodes[node].report_disk(noticed);
+                self.schedule(node, Duty::Node(chronik_node::Duty::Controller), self.now_ms);
                 let excuse = &mut self.nodes[node].excuse;
                 excuse.until_ms = excuse.until_ms.max(until_ms + FULL_DISK_EXCUSES_MS);
                 self.at(until_ms, Event::DiskEmptied { node });

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use chronik_broker::config::{BalanceConfig, BrokerValues, ClusterNode, GroupConfig};
 use chronik_broker::{Broker, BrokerConfig, Clock, Recovery};
-use chronik_disk::{Disk, DiskLock, SimDisk};
+use chronik_disk::{Disk, DiskLock, DiskState, SimDisk};
 use chronik_log::{Cleaner, CleanerOptions, CleanerWorker, LogManager, ManagerOptions, ScrubberOptions};
 use chronik_metadata::MetadataLog as _;
 use chronik_node::{Duty as NodeDuty, Entry, Exit, NodeParts, OpenMetadata, open_metadata};
@@ -171,9 +171,17 @@ impl Node {
         }
     }
 
+    /// Tells its process the state of its disk, as the server's watchdog does.
+    pub(super) fn report_disk(&self, state: DiskState) {
+        if let Some(process) = &self.process {
+            process.broker.controller.follow_disk(state);
+        }
+    }
+
     /// Its disk has room again. Whether anything was refused meanwhile.
     pub(super) fn empty_disk(&mut self) -> bool {
         self.disk.set_capacity_bytes(None);
+        self.report_disk(DiskState::Healthy);
         let was_full = self.full_until_ms > 0;
         self.full_until_ms = 0;
         was_full && self.refused_before < self.strikes.refused_count()
