@@ -16,6 +16,15 @@ install_for() {
         kafka-python-2.0.2) install_venv "$1" $clients/kafka-python/requirements-2.0.2.txt ;;
         kafka-python | stored | cluster-replication | groups-kafka-python | transactions-kafka-python) install_venv_of kafka-python ;;
         confluent-kafka | cli | cli-nodes | cluster-balance | cluster-growing | cluster-growing-figures | cluster-racks | cluster-rolling | cluster-script | groups-confluent-kafka | transactions-confluent-kafka) install_venv_of confluent-kafka ;;
+        cluster-mixed-load | cluster-limits | cluster-identity | cluster-disks) install_venv_of confluent-kafka ;;
+        cluster-overload)
+            install_apt openssl openssl
+            install_venv_of confluent-kafka
+            ;;
+        cluster-many-partitions | cluster-compaction)
+            install_venv_of confluent-kafka
+            build_old_binary
+            ;;
         groups-aiokafka | transactions-aiokafka) install_venv_of aiokafka ;;
         kafkajs | groups-kafkajs | transactions-kafkajs) install_kafkajs ;;
         go | groups-go | transactions-go) install_go_suite ;;

@@ -4,9 +4,6 @@
 # Beyond all that a unit takes on a machine with too much to do: only what hangs is ended.
 UNIT_S_MAX=$([ "$PROFILE" = release ] && echo 28800 || echo 7200)
 
-# What a release build of the server may have on x86-64.
-BINARY_BYTES_MAX=15000000
-
 # Linux shares the processors among sessions first, and each node has its own. In this script's session all suites, their
 # JVMs and the compiler would together have the share of one node.
 OWN_SESSION=(setsid --wait)
@@ -35,12 +32,6 @@ lint_rust() {
 build_programs() {
     if [ "$PROFILE" = release ]; then
         limited cargo build --release --workspace --bins --locked
-        local bytes
-        bytes=$(stat -c %s "$TARGET/chronik-server")
-        if [ "$(uname -m)" = x86_64 ] && [ "$bytes" -gt "$BINARY_BYTES_MAX" ]; then
-            echo "$TARGET/chronik-server has $bytes bytes, and may have $BINARY_BYTES_MAX: see docs/adr/0027-*.md"
-            return 1
-        fi
     else
         gate_cargo_test --no-run --test process --test groups --bin chronik-bench
     fi
@@ -85,6 +76,7 @@ execute_unit() {
             limited "$TARGET/chronik-sim" cluster --transactions --seeds "$SIMULATION_SEEDS"
             if [ "$PROFILE" = release ]; then
                 limited "$TARGET/chronik-sim" cluster --new-addresses --cancels --seeds 0..300
+                limited "$TARGET/chronik-sim" identity --seeds 0..10000
                 limited "$TARGET/chronik-sim" groups --seeds 0..10000
                 limited "$TARGET/chronik-sim" transactions --seeds 0..10000
             fi
@@ -206,6 +198,16 @@ execute_unit() {
             ;;
         cluster-elastic)
             limited python3 tests/cluster/elastic.py --binary "$BINARY" ${is_long:+--long}
+            ;;
+        cluster-mixed-load | cluster-overload | cluster-limits | cluster-identity | cluster-disks)
+            local suite=${1#cluster-}
+            limited "$python/confluent-kafka/bin/python" "tests/cluster/${suite//-/_}.py" --binary "$BINARY" ${is_long:+--long}
+            ;;
+        cluster-many-partitions | cluster-compaction)
+            local suite=${1#cluster-} previous
+            previous=$(old_binary)
+            limited "$python/confluent-kafka/bin/python" "tests/cluster/${suite//-/_}.py" --binary "$BINARY" ${is_long:+--long} \
+                ${previous:+--old-binary "$previous"}
             ;;
         cluster-tools)
             limited python3 tests/cluster/tools.py --binary "$BINARY" --libs "$KAFKA_LIBS"

@@ -6,7 +6,7 @@ Without `--old` it is skipped. Two nodes are of the released build and one is of
 while each of the builds leads the metadata log, and each of them is killed while it does. Then the others are upgraded
 too. Every record that was acknowledged is read back from the cluster in each of these states.
 
-In a second upgrade the nodes get the cluster's secret too. ACLs, which the released build would drop, are refused until
+In a second upgrade the nodes get the cluster's secret too. If the released build would drop ACLs, they are refused until
 the last node is new.
 """
 
@@ -19,9 +19,10 @@ from pathlib import Path
 from client import Client, Record, encode
 
 import report
+import wire
 from cluster import Cluster, Node, create_topics, eventually
 from report import expect
-from security import PASSWORD, SECRET, create_acl, log_in
+from security import CREATE_ACLS, PASSWORD, SECRET, create_acl, log_in
 
 SETTINGS = {"CHRONIK_MIN_INSYNC_REPLICAS": "2", "CHRONIK_OFFSETS_TOPIC_NUM_PARTITIONS": "3"}
 PARTITIONS = 6
@@ -138,18 +139,20 @@ def acls_are_refused_until_the_last_node_is_new() -> None:
         world = World(cluster)
         cluster.start()
         world.create("before")
+        stores_acls = CREATE_ACLS in wire.advertised_keys(cluster.nodes[0].bootstrap)
+        while_mixed = {0 if stores_acls else UNSUPPORTED_VERSION}
         for node in cluster.nodes:
             expect("the exit code", node.stop(), 0)
             is_last = node is cluster.nodes[-1]
             if is_last:
-                expect("while the last old node is away", answers(), {UNSUPPORTED_VERSION})
+                expect("while the last old node is away", answers(), while_mixed)
             node.binary = new
             node.settings |= secured | {"CHRONIK_SASL_ENABLED_MECHANISMS": "PLAIN"}
             world.whole()
             if not is_last:
                 # Only a controller of today's build could raise the format.
                 world.make_controller(new)
-                expect(f"when node {node.node_id} is upgraded", answers(), {UNSUPPORTED_VERSION})
+                expect(f"when node {node.node_id} is upgraded", answers(), while_mixed)
             world.write()
             expect("nodes that run", len(list(cluster.running())), 3)
         eventually("all nodes take ACLs", lambda: answers() == {0})
