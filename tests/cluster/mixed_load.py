@@ -2,9 +2,10 @@
 
 mixed_load.py --binary target/release/chronik-server [--long]
 
-The load is a steady producer that writes to every partition, bursts of large records, transactions, a consumer group,
-a lagging consumer and slow consumers. Nothing that was acknowledged may be lost or duplicated, each node's resident
-memory has to stay within `memory.bytes`, and only the node that a step affects may be fenced or lose its quorum lease.
+The load is a producer that writes to every partition, a steady idempotent producer, bursts of large records,
+transactions, a consumer group, a lagging consumer and slow consumers. Nothing that was acknowledged may be lost, each
+node's resident memory has to stay within `memory.bytes`, and only the node that a step affects may be fenced or lose
+its quorum lease.
 With --long there are 10,000 partitions; without, 300.
 """
 
@@ -42,6 +43,7 @@ from report import expect
 
 PARTITIONS_PER_TOPIC = 100
 BURSTS, BURST_PARTITIONS = "bursts", 12
+STEADY, STEADY_PARTITIONS = "steady", 6
 LEDGER, LEDGER_PARTITIONS = "ledger", 12
 # Only a cluster that is stuck takes this long for a step.
 STEP_TIMEOUT_S = 600.0
@@ -99,7 +101,8 @@ class Run:
     def __init__(self, cluster: Cluster, size: Size) -> None:
         self.cluster, self.size = cluster, size
         topics = [f"wide-{number}" for number in range(size.partition_count // PARTITIONS_PER_TOPIC)]
-        counts = dict.fromkeys(topics, PARTITIONS_PER_TOPIC) | {BURSTS: BURST_PARTITIONS, LEDGER: LEDGER_PARTITIONS}
+        counts = dict.fromkeys(topics, PARTITIONS_PER_TOPIC)
+        counts |= {STEADY: STEADY_PARTITIONS, BURSTS: BURST_PARTITIONS, LEDGER: LEDGER_PARTITIONS}
         with cluster.nodes[0].connect(STEP_TIMEOUT_S) as connection:
             for topic, count in counts.items():
                 expect(f"creating {topic}", create_topics(connection, {topic: (count, 3)})[topic], (0, None))
@@ -107,9 +110,19 @@ class Run:
         bootstrap = cluster.bootstrap
         wide = [(topic, index) for topic in topics for index in range(PARTITIONS_PER_TOPIC)]
         bursts = [(BURSTS, index) for index in range(BURST_PARTITIONS)]
-        self.steady = Producer("steady producer", bootstrap, wide, 100, 100, 0.25)
+        steady = [(STEADY, index) for index in range(STEADY_PARTITIONS)]
+        # librdkafka sends one request per partition, and with idempotence only five at a time to each node.
+        self.wide = Producer(
+            "wide producer", bootstrap, wide, count=len(wide) // 10, value_bytes=100, pause_s=0.25, is_idempotent=False
+        )
+        self.steady = Producer("steady producer", bootstrap, steady, count=20, value_bytes=100, pause_s=0.1)
         self.bursts = Producer(
-            "burst producer", bootstrap, bursts, size.records_per_burst, BURST_RECORD_BYTES, size.burst_pause_s
+            "burst producer",
+            bootstrap,
+            bursts,
+            count=size.records_per_burst,
+            value_bytes=BURST_RECORD_BYTES,
+            pause_s=size.burst_pause_s,
         )
         self.transactor = Transactor(bootstrap, LEDGER, LEDGER_PARTITIONS)
         self.members = [Member(f"member {number}", bootstrap, "readers", topics) for number in range(2)]
@@ -119,7 +132,7 @@ class Run:
             for node in cluster.nodes
             for number in range(size.slow_readers_per_node)
         ]
-        self.writers: list[Client] = [self.steady, self.bursts, self.transactor]
+        self.writers: list[Client] = [self.wide, self.steady, self.bursts, self.transactor]
         self.clients: list[Client] = [*self.writers, *self.members, self.lagging, *slow]
         self.peak_rss_bytes = 0
 
@@ -139,9 +152,9 @@ class Run:
 
     def await_progress(self) -> None:
         """Wait until every partition takes another record, and every kind of client gets further."""
-        sent_count = self.steady.sent_count + self.size.partition_count
+        sent_count = self.wide.sent_count + self.size.partition_count
         wanted = {client: client.progress + 1 for client in [*self.writers, *self.members, self.lagging]}
-        wanted[self.steady] = sent_count
+        wanted[self.wide] = sent_count
 
         def is_reached(client: Client) -> bool:
             self.check_errors()
@@ -217,14 +230,16 @@ class Run:
             acknowledged = producer.acknowledged.items()
             return all(any(member.seen.get(at) == number for member in members) for at, number in acknowledged)
 
-        eventually("the group has read everything", partial(has_read, self.members, self.steady), STEP_TIMEOUT_S)
+        eventually("the group has read everything", partial(has_read, self.members, self.wide), STEP_TIMEOUT_S)
         eventually("the lagging consumer has caught up", partial(has_read, [self.lagging], self.bursts), STEP_TIMEOUT_S)
         self.stop(self.clients)
-        for producer in (self.steady, self.bursts):
+        for producer in (self.wide, self.steady, self.bursts):
             stored = read_to_end(self.cluster.bootstrap, producer.partitions)
             expect(f"records of the {producer.name}", len(producer.acknowledged), producer.sent_count)
-            different = stored.items() ^ producer.acknowledged.items()
-            expect(f"lost or duplicated records of the {producer.name}", sorted(different)[:5], [])
+            lost = producer.acknowledged.items() - stored.items()
+            expect(f"lost records of the {producer.name}", sorted(lost)[:5], [])
+            if producer.is_idempotent:
+                expect(f"stored records of the {producer.name}", len(stored), producer.sent_count)
         ledger = [(LEDGER, index) for index in range(LEDGER_PARTITIONS)]
         wanted = dict.fromkeys(self.transactor.committed, RECORDS_PER_TRANSACTION)
 
@@ -236,7 +251,7 @@ class Run:
         eventually("read_committed returns the committed transactions", has_committed_records_only)
         self.check_memory()
         print(
-            f"# verified {self.steady.sent_count} small and {self.bursts.sent_count} large records "
+            f"# verified {self.wide.sent_count + self.steady.sent_count} small and {self.bursts.sent_count} large records "
             f"and {self.transactor.number} transactions; peak RSS {self.peak_rss_bytes >> 20} MiB",
             flush=True,
         )

@@ -59,17 +59,27 @@ class Client:
 
 
 class Producer(Client):
-    """An idempotent producer that sends `count` records to the next partitions in turn, then pauses."""
+    """An `acks=all` producer that sends `count` records to the next partitions in turn, then pauses."""
 
     def __init__(
-        self, name: str, bootstrap: str, partitions: list[tuple[str, int]], count: int, value_bytes: int, pause_s: float
+        self,
+        name: str,
+        bootstrap: str,
+        partitions: list[tuple[str, int]],
+        *,
+        count: int,
+        value_bytes: int,
+        pause_s: float,
+        is_idempotent: bool = True,
     ) -> None:
         super().__init__(name)
         self.partitions, self.count, self.value, self.pause_s = partitions, count, bytes(value_bytes), pause_s
+        self.is_idempotent = is_idempotent
         self.producer = kafka().Producer(
             {
                 "bootstrap.servers": bootstrap,
-                "enable.idempotence": True,
+                "acks": "all",
+                "enable.idempotence": is_idempotent,
                 "linger.ms": 50,
                 "delivery.timeout.ms": DELIVERY_TIMEOUT_MS,
                 "log_level": 0,
@@ -86,8 +96,8 @@ class Producer(Client):
         self.progress += 1
 
     def step(self) -> None:
-        # A cluster that is slow gets no larger backlog than two rounds over all partitions.
-        if len(self.producer) < 2 * max(self.count, len(self.partitions)):
+        # The backlog stays bounded if the cluster is slow.
+        if len(self.producer) < 2 * self.count:
             for _ in range(self.count):
                 topic, index = self.partitions[self.sent_count % len(self.partitions)]
                 key = str(self.sent_count)
