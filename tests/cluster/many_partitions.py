@@ -22,7 +22,7 @@ from ports import free_ports
 
 import report
 import wire
-from cluster import Cluster, Node, Partition, create_topics, eventually, reassign
+from cluster import Cluster, Node, Partition, create_topics, eventually
 from report import expect
 
 TOPIC = "many"
@@ -118,13 +118,10 @@ def probing(survivors: list[Node]) -> Iterator[None]:
     """Write to a partition that only these nodes hold, and expect every request to succeed."""
     ids = [node.node_id for node in survivors]
     with survivors[0].connect() as connection:
-        create_topics(connection, {PROBE: (1, 2)})
-        expect("the probe is reassigned", reassign(connection, PROBE, 0, ids), 0)
-
-        def has_moved() -> bool:
-            return partitions(survivors[0], PROBE) == [Partition(0, ids[0], ids, ids)]
-
-        eventually("the probe is led by its preferred leader", has_moved)
+        assignment = wire.array(wire.i32(0) + wire.array(*map(wire.i32, ids)))
+        topic = wire.string(PROBE) + wire.i32(-1) + wire.i16(-1) + assignment + wire.array()
+        connection.ask(wire.CREATE_TOPICS, 2, wire.array(topic) + wire.i32(30_000) + wire.i8(0))
+        expect("the probe's partition", partitions(survivors[0], PROBE), [Partition(0, ids[0], ids, ids)])
         eventually("the probe is written to", lambda: wire.produce(connection, PROBE, RECORD)[0] == 0)
         stop, errors, pauses = threading.Event(), Counter[object](), [0.0]
 
