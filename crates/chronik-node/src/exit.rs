@@ -60,8 +60,12 @@ impl Node {
         match &exit.stage {
             Stage::HandingOver(outcome) => {
                 let took_ms = now.since_ms(exit.began);
-                match outcome.lock().take() {
-                    None if took_ms < exit.hand_over_ms_max => return Some(now.plus_ms(CHECK_MS)),
+                let outcome = outcome.lock().take();
+                if outcome.is_none() && took_ms < exit.hand_over_ms_max {
+                    return Some(now.plus_ms(CHECK_MS));
+                }
+                // With many partitions on busy cores the apply thread may still be at work. It goes on meanwhile.
+                match outcome.or_else(|| self.broker.controller.committed_hand_over().map(Ok)) {
                     None => tracing::warn!(
                         "Stopping without handing over: no majority of nodes within {} ms",
                         exit.hand_over_ms_max

@@ -42,6 +42,15 @@ impl Controller {
         holding::hold(&self.cluster, self.led_with_others(), Box::new(ready));
     }
 
+    /// If the cluster has committed this broker's handover, the number of partitions that it still leads. The apply thread may not
+    /// have applied the handover yet.
+    pub fn committed_hand_over(&self) -> Option<usize> {
+        let image = self.cluster.metadata.image();
+        let own = image.broker(self.cluster.node_id())?;
+        (own.incarnation == self.cluster.incarnation && own.in_controlled_shutdown)
+            .then(|| led_by(&self.cluster))
+    }
+
     /// What this broker leads and others that stay in service have in sync.
     pub(super) fn led_with_others(&self) -> Vec<Arc<Partition>> {
         let image = self.cluster.metadata.image();

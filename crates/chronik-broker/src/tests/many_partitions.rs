@@ -223,6 +223,36 @@ fn merged_reassignments_delete_a_log_only_if_the_last_one_takes_it_away() {
 }
 
 #[test]
+fn a_log_is_kept_if_a_newer_image_assigns_its_partition_again() {
+    let others = &ALL[1..];
+    let fixture = with_partitions(1, 2, others);
+    fixture.broker.partitions.retire_strays();
+    fixture.hold_applies();
+    apply(&fixture, vec![assign(&fixture, 0, others)]);
+    // The next delta is not among those that the apply thread takes.
+    fixture.metadata.subscribe(Box::new(|_, _| ()));
+    apply(&fixture, vec![assign(&fixture, 0, &ALL)]);
+    fixture.run(Duty::Apply);
+    assert!(has_log(&fixture, 0));
+}
+
+#[test]
+fn a_handover_counts_as_committed_before_it_is_applied() {
+    let fixture = with_partitions(10, 1, &ALL);
+    fixture.hold_applies();
+    fixture.metadata.hold();
+    let is_applied = Arc::new(Mutex::new(false));
+    let slot = Arc::clone(&is_applied);
+    fixture.broker.controller.hand_over(Box::new(move |outcome| *slot.lock() = outcome.is_ok()));
+    fixture.run(Duty::Apply);
+    assert_eq!(fixture.broker.controller.committed_hand_over(), None);
+    assert_eq!(fixture.metadata.release(), 1);
+    assert_eq!((fixture.broker.controller.committed_hand_over(), *is_applied.lock()), (Some(0), false));
+    fixture.run(Duty::Apply);
+    assert_eq!((led_count(&fixture), *is_applied.lock()), (0, true));
+}
+
+#[test]
 fn a_rejoin_of_3000_isrs_takes_few_entries() {
     let fixture = with_partitions(3_000, 1, &ALL[..2]);
     let before = entry_count(&fixture);
