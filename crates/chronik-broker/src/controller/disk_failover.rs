@@ -135,9 +135,9 @@ impl Controller {
 
     fn propose_withdrawal(self: Arc<Self>, held: Arc<Held>) {
         // Held until the outcome is known: if the metadata log has no space either, others lead without this broker learning of it.
-        let (planner, planned, cluster) = (Arc::clone(&self), Arc::clone(&held), Arc::clone(&self.cluster));
+        let (planner, led, cluster) = (Arc::clone(&self), Arc::clone(&held), Arc::clone(&self.cluster));
         let plan = move |image: &MetadataImage, _is_last: bool| {
-            let commands = planner.plan_withdrawal(image, &planned.partitions);
+            let commands = planner.plan_withdrawal(image, &led.partitions);
             let count = |name: &str| commands.iter().filter(|command| command.name() == name).count();
             Planned { outcome: (count("SetPartitionLeader"), count("UpdateIsr")), commands }
         };
@@ -149,7 +149,7 @@ impl Controller {
                     "The disk is full: this node has handed over {leadership_count} leaderships and left {isr_count} ISRs"
                 ),
                 Err(error) => {
-                    tracing::debug!("Withdrawing from partitions for the full disk is retried: {error}")
+                    tracing::debug!("Withdrawing from partitions for the full disk is retried: {error}");
                 }
             }
             self.disk_failover.is_withdrawing.store(false, Ordering::Release);

@@ -61,10 +61,10 @@ pub(crate) fn start_disk_watch(
     on_panic: &OnPanic,
 ) -> io::Result<[Worker; 2]> {
     let (disk, prober, watchdog) = (Arc::clone(&watch.disk), Waker::new(), Waker::new());
-    let probed = watchdog.clone();
-    let probe = move |_: Now| {
+    let checker = watchdog.clone();
+    let run_probe = move |_: Now| {
         disk.probe();
-        probed.wake();
+        checker.wake();
         None
     };
     let never = MonotonicMs(0);
@@ -77,7 +77,7 @@ pub(crate) fn start_disk_watch(
     };
     Ok([
         Worker::start("disk-watchdog", clock, watchdog, duty, Arc::clone(on_panic))?,
-        Worker::start("disk-probe", clock, prober, probe, Arc::clone(on_panic))?,
+        Worker::start("disk-probe", clock, prober, run_probe, Arc::clone(on_panic))?,
     ])
 }
 
