@@ -406,6 +406,49 @@ def a_clone_with_unchanged_settings_is_refused() -> None:
         write(cluster, TOPIC, 3, 3, third)
 
 
+def the_copy_of_a_one_node_cluster_runs_beside_its_original() -> None:
+    with Cluster(WHAT["binary"], [1]) as original, Cluster(WHAT["binary"], [1]) as copy:
+        original.start()
+        write(original, TOPIC, 1, 1, original.nodes[0])
+        original.stop()
+        shutil.copytree(original.nodes[0].data_dir, copy.nodes[0].data_dir)
+        original.start()
+        copy.start()
+        for cluster in (original, copy):
+            expect("brokers", cluster.nodes[0].metadata([]).brokers, addresses(cluster.nodes))
+            write_everywhere(cluster, TOPIC)
+
+
+# --- a peer list with other names for the same hosts
+
+
+def a_cluster_with_a_new_list_keeps_its_advertised_addresses() -> None:
+    with Cluster(WHAT["binary"], settings={"CHRONIK_ADVERTISE": "localhost"}) as cluster:
+        cluster.start()
+        await_founders(cluster)
+        write(cluster, TOPIC, 3, 3, cluster.nodes[0])
+        cluster.stop()
+        for node in cluster.nodes:
+            node.settings["CHRONIK_CLUSTER_PEERS"] = cluster.peers.replace("localhost", "127.0.0.1")
+        cluster.start()
+        is_intact(cluster, "later")
+
+
+def a_node_with_a_new_list_accepts_an_unlisted_member_that_has_not_moved() -> None:
+    with Cluster(WHAT["binary"]) as cluster:
+        cluster.start()
+        await_founders(cluster)
+        newcomer(cluster, 4).spawn()
+        cluster.wait_until_ready()
+        write(cluster, TOPIC, 4, 4, cluster.nodes[0])
+        first = cluster.nodes[0]
+        first.stop()
+        first.settings["CHRONIK_CLUSTER_PEERS"] = cluster.peers.replace("localhost", "127.0.0.1")
+        first.start()
+        cluster.wait_until_ready()
+        write(cluster, "later", 4, 4, first)
+
+
 # --- addresses that are used again
 
 
@@ -479,6 +522,9 @@ CASES: list[Callable[[], None]] = [
     a_partial_copy_never_contacts_or_names_the_original,
     a_cloned_node_is_refused_beside_its_original_and_in_its_absence,
     a_clone_with_unchanged_settings_is_refused,
+    the_copy_of_a_one_node_cluster_runs_beside_its_original,
+    a_cluster_with_a_new_list_keeps_its_advertised_addresses,
+    a_node_with_a_new_list_accepts_an_unlisted_member_that_has_not_moved,
     a_node_cannot_join_at_the_address_of_a_dead_member,
     a_node_that_never_starts_blocks_no_join_or_removal,
 ]

@@ -4,6 +4,7 @@
 //! a restored copy. The node cannot tell which, and need not: in both cases it never contacts the former addresses again, where
 //! the original cluster may still run.
 
+use chronik_metadata::BrokerImage;
 use chronik_types::NodeId;
 
 use crate::peer::{Peer, field, find, format_peers, parse_peers};
@@ -66,7 +67,8 @@ impl IdentityFile {
         // An entry that was in the last list too is outdated, not new: that member has moved on its own.
         let are_all_new =
             listed.peek().is_some() && listed.all(|peer| !has(members, peer) && !has(&last_list, peer));
-        if stored.is_some() && are_all_new {
+        let is_whole_cluster = members.len() == 1 && list.len() == 1;
+        if stored.is_some() && (are_all_new || is_whole_cluster) {
             self.former = members.to_vec();
         }
         self.former.retain(|former| !has(list, former));
@@ -94,6 +96,20 @@ impl IdentityFile {
                 && former.host.eq_ignore_ascii_case(host)
                 && !find(&self.list, node).is_some_and(is_kept)
         })
+    }
+
+    /// Whether a broker's registration is from before the whole cluster moved. A broker that has registered at its new address
+    /// may still advertise the former one to clients.
+    pub fn is_former_registration(&self, broker: &BrokerImage) -> bool {
+        let endpoints = || {
+            broker.endpoints.iter().filter_map(|it| Some((it.host.as_str(), u16::try_from(it.port).ok()?)))
+        };
+        let is_at_listed_address = find(&self.list, broker.id).is_some_and(|listed| {
+            endpoints()
+                .any(|(host, port)| listed.kafka_port == port && listed.host.eq_ignore_ascii_case(host))
+        });
+        !is_at_listed_address
+            && endpoints().any(|(host, port)| self.is_former_endpoint(broker.id, host, port))
     }
 
     /// Records that a member has connected from `place`, and returns whether the file has changed. A node at a former address

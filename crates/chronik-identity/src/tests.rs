@@ -213,6 +213,29 @@ fn a_moved_cluster_never_dials_former_addresses_even_after_a_restart() {
 }
 
 #[test]
+fn a_moved_broker_may_advertise_its_former_address() {
+    let mut file = IdentityFile::default();
+    file.start(&at(1, "m1"), &three("m"), &three("n"));
+    let mut broker = chronik_metadata::BrokerImage::clone(Node::member(1).image().broker(NodeId(2)).unwrap());
+    assert!(file.is_former_registration(&broker));
+    let endpoint = |host: &str| Endpoint {
+        listener: String::new(),
+        host: host.to_owned(),
+        port: 1,
+        security_protocol: 0,
+    };
+    broker.endpoints = vec![endpoint("n2"), endpoint("m2")];
+    assert!(!file.is_former_registration(&broker));
+}
+
+#[test]
+fn a_cluster_of_one_node_moves_as_a_whole_unless_it_lists_other_nodes() {
+    let start = |list: &[Peer]| IdentityFile::default().start(&at(1, "m1"), list, &[at(1, "n1")]);
+    assert_eq!(start(&[at(1, "m1")]), AddressChange::Cluster(at(1, "n1")));
+    assert_eq!(start(&[at(1, "m1"), at(2, "n2")]), AddressChange::Node(at(1, "n1")));
+}
+
+#[test]
 fn a_node_that_moves_alone_keeps_the_addresses_of_its_metadata() {
     let moved = AddressChange::Node(at(1, "n1"));
     let list = [at(1, "m1"), at(2, "n2"), at(3, "n3")];

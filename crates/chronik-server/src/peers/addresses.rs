@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use chronik_disk::{Disk, RealDisk};
 use chronik_identity::{AddressChange, CONFLICT_FILE, IdentityFile};
+use chronik_metadata::BrokerImage;
 use chronik_types::NodeId;
 use parking_lot::Mutex;
 
@@ -83,7 +84,8 @@ impl Addresses {
         if let AddressChange::Cluster(former) = change {
             tracing::warn!(
                 "This node was at {}, and its peer list has new addresses for all members. It does not contact their former \
-                 addresses: if nodes still run there, this is a separate cluster with the same cluster id",
+                 addresses: if nodes still run there, this is a separate cluster with the same cluster id, and CHRONIK_ADVERTISE \
+                 must not name them",
                 former.raft_address()
             );
         }
@@ -111,6 +113,11 @@ impl Addresses {
     /// See [`IdentityFile::is_former_endpoint`].
     pub(super) fn is_former_endpoint(&self, node: NodeId, host: &str, kafka_port: u16) -> bool {
         self.file.lock().is_former_endpoint(node, host, kafka_port)
+    }
+
+    /// See [`IdentityFile::is_former_registration`].
+    pub(super) fn is_former_registration(&self, broker: &BrokerImage) -> bool {
+        self.file.lock().is_former_registration(broker)
     }
 
     /// See [`IdentityFile::confirm`].

@@ -269,10 +269,7 @@ impl PeerNetwork {
 
     /// Whether a broker is registered at an address that it had before the whole cluster moved.
     pub fn is_at_former_address(&self, broker: &chronik_metadata::BrokerImage) -> bool {
-        broker.endpoints.iter().any(|endpoint| {
-            let port = u16::try_from(endpoint.port).unwrap_or(0);
-            self.shared.addresses.is_former_endpoint(broker.id, &endpoint.host, port)
-        })
+        self.shared.addresses.is_former_registration(broker)
     }
 
     /// Waits until this node has been removed from its cluster, and says what to do.

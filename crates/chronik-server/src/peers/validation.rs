@@ -38,12 +38,13 @@ pub(super) async fn validate(shared: &Arc<Shared>, hello: &Hello, from: IpAddr) 
     let verdict = shared.decide(|local| chronik_identity::validate(local, &caller))?;
     let Verdict::Verify { member, caller: place } = verdict else { return Ok(()) };
     // Without a link, the member's address may be that of the cluster which this one was copied from.
-    let at_member =
-        match caller.route.is_some().then(|| member.clone()).or_else(|| shared.addresses.route(&member)) {
-            Some(member) => probe(shared, &member).await,
-            None => chronik_identity::Probe::Absent,
-        };
-    let at_caller = if place == member { at_member.clone() } else { probe(shared, &place).await };
+    let member = if caller.route.is_some() { Some(member) } else { shared.addresses.route(&member) };
+    let at_member = match &member {
+        Some(member) => probe(shared, member).await,
+        None => chronik_identity::Probe::Absent,
+    };
+    let at_caller =
+        if member.as_ref() == Some(&place) { at_member.clone() } else { probe(shared, &place).await };
     shared.decide(|local| chronik_identity::verify(local, &caller, &at_member, &at_caller))
 }
 
