@@ -20,7 +20,7 @@ pub fn check_admission(
         return Err(Refusal::id_in_use(image, address));
     }
     let neighbours =
-        image.members().filter(|other| other.id != place.id && other.host.eq_ignore_ascii_case(&place.host));
+        image.members().filter(|other| other.id != place.id && is_same_host(&other.host, &place.host));
     for other in neighbours {
         let mut ports = [other.raft_port, other.kafka_port].into_iter();
         if let Some(port) = ports.find(|port| [place.raft_port, place.kafka_port].contains(port)) {
@@ -36,4 +36,22 @@ pub fn check_admission(
         }
     }
     Ok(())
+}
+
+/// Whether two hosts are the same without a DNS lookup.
+fn is_same_host(one: &str, other: &str) -> bool {
+    let is_localhost =
+        |host: &str| ["localhost", "127.0.0.1", "::1"].iter().any(|name| host.eq_ignore_ascii_case(name));
+    one.eq_ignore_ascii_case(other) || is_localhost(one) && is_localhost(other)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_names_of_localhost_are_one_host() {
+        assert!(is_same_host("LOCALHOST", "127.0.0.1") && is_same_host("::1", "localhost"));
+        assert!(!is_same_host("localhost", "127.0.0.2") && !is_same_host("localhost", "n1"));
+    }
 }

@@ -9,8 +9,9 @@ use chronik_types::NodeId;
 
 use crate::{Peer, Probe, Refusal, RefusalKind};
 
-/// How long a node that is alone in its list listens for members, in milliseconds. They redial a lost node at least twice a second.
-pub const LISTEN_MS: u64 = 1_000;
+/// How long a node that is alone in its list listens for members, in milliseconds. They redial a host that
+/// drops packets, such as a container that is being replaced, up to 1.5 s apart.
+pub const LISTEN_MS: u64 = 2_000;
 
 /// How long a node waits for a listed node that accepts connections and does not respond, in milliseconds. The wait is bounded
 /// because a majority must be able to start without it.
