@@ -251,8 +251,8 @@ class Run:
         eventually("read_committed returns the committed transactions", has_committed_records_only)
         self.check_memory()
         print(
-            f"# verified {self.wide.sent_count + self.steady.sent_count} small and {self.bursts.sent_count} large records "
-            f"and {self.transactor.number} transactions; peak RSS {self.peak_rss_bytes >> 20} MiB",
+            f"# verified {self.wide.sent_count + self.steady.sent_count} small records, "
+            f"{self.bursts.sent_count} large records and {self.transactor.number} transactions",
             flush=True,
         )
 

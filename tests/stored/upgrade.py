@@ -6,8 +6,8 @@ Without `--old` it is skipped. Two nodes are of the released build and one is of
 while each of the builds leads the metadata log, and each of them is killed while it does. Then the others are upgraded
 too. Every record that was acknowledged is read back from the cluster in each of these states.
 
-In a second upgrade the nodes get the cluster's secret too. If the released build would drop ACLs, they are refused until
-the last node is new.
+In a second upgrade the nodes get the cluster's secret too. If the released build would drop ACLs, they are refused
+until the last node is new.
 """
 
 from __future__ import annotations
