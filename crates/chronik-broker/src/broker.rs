@@ -243,6 +243,7 @@ impl Broker {
         self.cluster.lost_brokers.note(image, delta, self.cluster.clock.now().monotonic);
         let broker_configs_changed = self.cluster.configs.apply(image, delta);
         self.partitions.note_removals(delta);
+        self.groups.note_deletions(image, delta);
         self.controller.follow_image(image, delta);
         self.metadata_queue.push(self.cluster.node_id(), image, delta, broker_configs_changed);
     }
@@ -254,12 +255,16 @@ impl Broker {
             let delta = &changes.delta;
             self.partitions.apply(delta, changes.broker_configs_changed);
             self.followers.follow_image(&changes.image, delta);
-            self.groups.apply(delta, &changes.deleted_names);
-            self.transactions.apply(delta, &changes.deleted_names);
+            self.groups.apply(delta);
+            self.transactions.apply(delta);
             // Last, because it takes longest and no other partition waits for it.
             self.partitions.remove(delta);
         });
-        let has_postponed = self.partitions.retry_postponed();
+        if self.partitions.has_postponed() {
+            self.partitions.retry_postponed();
+            self.followers.follow_blocked();
+        }
+        let has_postponed = self.partitions.has_postponed();
         has_postponed.then(|| self.cluster.clock.now().monotonic.plus_ms(ROLE_CHANGE_RETRY_MS))
     }
 

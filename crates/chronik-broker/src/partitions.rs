@@ -103,7 +103,7 @@ impl Partitions {
         self.get(topic_id, index).is_some_and(|partition| partition.is_syncing())
     }
 
-    fn get(&self, topic_id: TopicId, index: PartitionIndex) -> Option<Arc<Partition>> {
+    pub(crate) fn get(&self, topic_id: TopicId, index: PartitionIndex) -> Option<Arc<Partition>> {
         self.open.read().get(&(topic_id, index)).cloned()
     }
 
@@ -178,13 +178,17 @@ impl Partitions {
         }
     }
 
-    /// Tries the postponed role changes again; returns whether some are left. Called on the apply thread.
-    pub(crate) fn retry_postponed(&self) -> bool {
+    /// Whether the apply thread has role changes to try again.
+    pub(crate) fn has_postponed(&self) -> bool {
+        !self.postponed.lock().is_empty()
+    }
+
+    /// Tries the postponed role changes again. Called on the apply thread.
+    pub(crate) fn retry_postponed(&self) {
         let postponed = std::mem::take(&mut *self.postponed.lock());
         for partition in postponed.into_iter().filter_map(|(topic_id, index)| self.get(topic_id, index)) {
             self.take_up_or_postpone(&partition);
         }
-        !self.postponed.lock().is_empty()
     }
 
     fn take_up_or_postpone(&self, partition: &Arc<Partition>) {

@@ -17,6 +17,7 @@ use crate::timers::Expire;
 use super::Errands;
 use super::load::{CHUNK_BYTES_MAX, Load, LoadError, Progress};
 use super::shard::Shard;
+use super::topic_deletions::TopicDeletions;
 
 /// How much one turn reads, in bytes.
 const TURN_BYTES_MAX: usize = CHUNK_BYTES_MAX;
@@ -38,6 +39,7 @@ pub(super) struct Loader<C: Coordinator> {
     partitions: Weak<Partitions>,
     /// Who does what the coordinators cannot do by their logs.
     pub(super) errands: Arc<dyn Errands<C>>,
+    pub(super) deletions: TopicDeletions,
     /// The settings in force.
     config: RwLock<C::Config>,
     queue: Mutex<Queue<C>>,
@@ -64,7 +66,13 @@ struct Job<C: Coordinator> {
 impl<C: Coordinator> Loader<C> {
     pub(super) fn new(partitions: Weak<Partitions>, config: C::Config, errands: Arc<dyn Errands<C>>) -> Self {
         let queue = Queue { waiting: VecDeque::new(), armed: None };
-        Self { partitions, errands, config: RwLock::new(config), queue: Mutex::new(queue) }
+        Self {
+            partitions,
+            errands,
+            deletions: TopicDeletions::default(),
+            config: RwLock::new(config),
+            queue: Mutex::new(queue),
+        }
     }
 
     /// The broker, unless it has ended.

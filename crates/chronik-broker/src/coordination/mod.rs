@@ -11,6 +11,7 @@
 mod load;
 mod loader;
 mod shard;
+mod topic_deletions;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +20,7 @@ use std::sync::{Arc, Weak};
 
 use chronik_coordinator::{Coordinator, RequestContext as CoordinatorContext, RequestId, partition_for};
 use chronik_metadata::{Delta, MetadataImage, PartitionImage};
-use chronik_types::{ErrorCode, NodeId, Now, PartitionIndex, TopicId};
+use chronik_types::{CollectTree as _, ErrorCode, NodeId, Now, PartitionIndex, TopicId};
 use parking_lot::{Mutex, RwLock};
 
 use crate::cluster::Cluster;
@@ -176,7 +177,7 @@ impl<C: Coordinator> Shards<C> {
 
     /// Follows a change of the image: shards are made and retired as their partitions change leaders, and all coordinators
     /// hear of deleted topics.
-    pub(crate) fn apply(&self, partitions: &Partitions, delta: &Delta, deleted_names: &BTreeSet<String>) {
+    pub(crate) fn apply(&self, partitions: &Partitions, delta: &Delta) {
         let now = partitions.cluster.clock.now();
         for topic in delta.topics_deleted.iter().filter(|topic| &*topic.name == C::TOPIC) {
             self.retire_where(now, |(topic_id, _)| topic_id == topic.id);
@@ -184,10 +185,32 @@ impl<C: Coordinator> Shards<C> {
         for change in delta.partitions_changed.iter().filter(|change| &*change.topic == C::TOPIC) {
             self.follow_image(partitions, now, change.topic_id, change.partition);
         }
-        if !deleted_names.is_empty() {
-            for shard in self.all() {
-                shard.topics_deleted(now, deleted_names);
+        for place in self.loader.deletions.places() {
+            let shard = self.follow_image(partitions, now, place.topic_id, place.index);
+            match shard.filter(|shard| shard.leader_epoch() == place.leader_epoch) {
+                Some(shard) => shard.flush_deletions(now),
+                // Another coordinator may have stored offsets for a new topic of the same name since.
+                None => drop(self.loader.deletions.take(place)),
             }
+        }
+    }
+
+    /// Records the topics that an entry deletes for the shards that this broker leads in `image`. Called on the Raft thread, so it
+    /// takes no lock that is held during IO.
+    pub(crate) fn note_deletions(&self, cluster: &Cluster, image: &MetadataImage, delta: &Delta) {
+        // A snapshot may delete a topic and bring a new one of the same name. The coordinators' state under that name belongs to
+        // the new topic by then.
+        let gone = delta.topics_deleted.iter().filter(|topic| image.topic(&topic.name).is_none());
+        let names: BTreeSet<String> = gone.map(|topic| topic.name.to_string()).collect_tree();
+        // Entries from before this process's registration were for an earlier incarnation's coordinators.
+        if names.is_empty() || cluster.epoch_in(image).is_none() {
+            return;
+        }
+        let Some(topic) = image.topic(C::TOPIC) else { return };
+        for (index, state) in topic.partitions().filter(|(_, state)| state.leader == Some(cluster.node_id()))
+        {
+            let place = Place { topic_id: topic.id, index, leader_epoch: state.leader_epoch };
+            self.loader.deletions.add(place, &names);
         }
     }
 

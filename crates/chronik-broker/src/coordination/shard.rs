@@ -38,7 +38,7 @@ pub(crate) struct Shard<C: Coordinator> {
 }
 
 /// A partition, and the leader epoch of a shard of it.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Place {
     pub(super) topic_id: TopicId,
     pub(super) index: PartitionIndex,
@@ -260,6 +260,7 @@ impl<C: Coordinator> Shard<C> {
 
     /// Reads from the coordinator.
     pub(crate) fn read<T>(self: &Arc<Self>, now: Now, read: impl FnOnce(&C) -> T) -> T {
+        self.flush_deletions(now);
         let found = read(&self.state.lock().coordinator);
         self.take_in(now);
         found
@@ -272,16 +273,23 @@ impl<C: Coordinator> Shard<C> {
         Some(found)
     }
 
-    /// The topics with these names have been deleted.
-    pub(super) fn topics_deleted(self: &Arc<Self>, now: Now, names: &BTreeSet<String>) {
-        self.run(now, AppendOrigin::Coordinator, |state| {
-            if state.phase == Phase::Loading {
-                state.deleted_topics.extend(names.iter().cloned());
-                Effects::default()
-            } else {
-                state.coordinator.topics_deleted(now, names)
-            }
-        });
+    /// Applies the pending topic deletions, if there are any.
+    pub(super) fn flush_deletions(self: &Arc<Self>, now: Now) {
+        let pending = self.loader.upgrade().zip(self.place);
+        if pending.is_some_and(|(loader, place)| loader.deletions.contains(place)) {
+            self.run(now, AppendOrigin::Coordinator, |_| Effects::default());
+        }
+    }
+
+    fn apply_deletions(self: &Arc<Self>, state: &mut State<C>, now: Now, leftovers: &mut Leftovers<C>) {
+        let pending = self.loader.upgrade().zip(self.place);
+        let Some(names) = pending.and_then(|(loader, place)| loader.deletions.take(place)) else { return };
+        if state.phase == Phase::Loading {
+            state.deleted_topics.extend(names);
+        } else {
+            let effects = state.coordinator.topics_deleted(now, &names);
+            self.carry_out(state, now, AppendOrigin::Coordinator, effects, leftovers);
+        }
     }
 
     /// This broker does not lead the partition any more: every request that waits is refused with `NOT_COORDINATOR`, by what is
@@ -325,6 +333,7 @@ impl<C: Coordinator> Shard<C> {
         let mut leftovers = Leftovers::default();
         {
             let mut state = self.state.lock();
+            self.apply_deletions(&mut state, now, &mut leftovers);
             let effects = run(&mut state);
             self.carry_out(&mut state, now, origin, effects, &mut leftovers);
         }

@@ -5,7 +5,6 @@
 
 mod reply;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chronik_coordinator::{
@@ -92,9 +91,14 @@ impl Groups {
         }
     }
 
+    /// Records the topics that an entry deletes, so that their offsets are deleted. Called on the Raft thread.
+    pub(crate) fn note_deletions(&self, image: &MetadataImage, delta: &Delta) {
+        self.shards.note_deletions(&self.partitions.cluster, image, delta);
+    }
+
     /// Follows a change of the image.
-    pub(crate) fn apply(&self, delta: &Delta, deleted_names: &BTreeSet<String>) {
-        self.shards.apply(&self.partitions, delta, deleted_names);
+    pub(crate) fn apply(&self, delta: &Delta) {
+        self.shards.apply(&self.partitions, delta);
     }
 
     /// Sends away the members of groups that another broker may coordinate by now, since this one has no contact with the

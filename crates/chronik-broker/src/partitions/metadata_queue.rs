@@ -30,8 +30,6 @@ pub(crate) struct MetadataChanges {
     /// The merged deltas, without created topics and members. A partition's `old` state has this node as a replica if any
     /// state before the last one had.
     pub(crate) delta: Delta,
-    /// The names that had no topic after an entry, and had one before it.
-    pub(crate) deleted_names: BTreeSet<String>,
     /// Whether the broker configs in force have changed.
     pub(crate) broker_configs_changed: bool,
 }
@@ -42,7 +40,6 @@ struct MergedDeltas {
     /// `None` while nothing is merged.
     image: Option<Arc<MetadataImage>>,
     topics_deleted: Vec<Arc<TopicImage>>,
-    deleted_names: BTreeSet<String>,
     partitions: BTreeMap<TopicId, BTreeMap<PartitionIndex, PartitionChange>>,
     configs: BTreeSet<ConfigResource>,
     brokers: BTreeSet<NodeId>,
@@ -55,11 +52,6 @@ impl MergedDeltas {
         for topic in &delta.topics_deleted {
             self.partitions.remove(&topic.id);
             self.topics_deleted.push(Arc::clone(topic));
-            // A snapshot may delete a topic and bring a new one of the same name. The coordinators' state under that name
-            // belongs to the new topic by then.
-            if image.topic(&topic.name).is_none() {
-                self.deleted_names.insert(topic.name.to_string());
-            }
         }
         for change in &delta.partitions_changed {
             match self.partitions.entry(change.topic_id).or_default().entry(change.partition) {
@@ -87,7 +79,6 @@ impl MergedDeltas {
                 brokers_changed: self.brokers.into_iter().collect(),
                 ..Delta::default()
             },
-            deleted_names: self.deleted_names,
             broker_configs_changed: self.broker_configs_changed,
         })
     }

@@ -63,7 +63,7 @@ pub struct Followers {
     /// Partitions of which nothing is fetched because their logs could not be recovered: a fetch tells the leader that
     /// this broker has everything before it, which is enough to be in sync with an empty partition. They are tried again
     /// and again, at most as many as there are such logs. Held while it is decided from whom a partition is fetched, so
-    /// that the newest image decides last.
+    /// that the newest image decides last. Partitions with a postponed role change wait here too.
     blocked: Mutex<BTreeSet<Key>>,
     lanes: Mutex<BTreeMap<(NodeId, Lane), SharedLane>>,
     unreached: Unreached,
@@ -211,6 +211,13 @@ impl Followers {
             }
             return None;
         }
+        // The role change is postponed, so a truncation for the previous leader may be in flight. A fetch from the present log end
+        // would acknowledge records that this replica is about to drop.
+        let open = self.partitions.get(topic_id, index);
+        if open.is_some_and(|partition| partition.leader_epoch() < state.leader_epoch) {
+            blocked.insert(key);
+            return None;
+        }
         let position = self.partitions.fetch_position(topic, index, state.leader_epoch);
         // The last process may have ended before its sync did, and the first fetch may bring the copy into the ISR.
         if state.is_copying(self.cluster.node_id())
@@ -249,8 +256,8 @@ impl Followers {
         }
     }
 
-    /// Follows partitions whose logs are recovered by now.
-    fn follow_blocked(self: &Arc<Self>) {
+    /// Follows partitions whose logs are recovered by now, or whose postponed role changes are complete.
+    pub(crate) fn follow_blocked(self: &Arc<Self>) {
         let keys = self.blocked.lock().clone();
         let mut touched = BTreeSet::new();
         for key in keys {
@@ -266,6 +273,12 @@ impl Followers {
             }
         }
         self.fetch_at_once(touched);
+    }
+
+    /// The leader from which a partition is fetched.
+    #[cfg(test)]
+    pub(crate) fn fetched_leader(&self, key: Key) -> Option<NodeId> {
+        self.followed.lock().get(&key).map(|(leader, _)| *leader)
     }
 
     /// How many leaders this broker has been unable to fetch from for longer than a restart takes.

@@ -22,6 +22,7 @@ mod full_disk;
 mod group_meetings;
 mod group_shards;
 mod groups;
+mod lagging_apply;
 pub(crate) mod leadership;
 mod limits;
 mod log_dirs;

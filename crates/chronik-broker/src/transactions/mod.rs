@@ -102,8 +102,8 @@ impl Transactions {
     }
 
     /// Follows a change of the image.
-    pub(crate) fn apply(&self, delta: &Delta, deleted_names: &BTreeSet<String>) {
-        self.shards.apply(&self.partitions, delta, deleted_names);
+    pub(crate) fn apply(&self, delta: &Delta) {
+        self.shards.apply(&self.partitions, delta);
         if !delta.partitions_changed.is_empty() || !delta.topics_deleted.is_empty() {
             self.markers.follow_image();
         }
