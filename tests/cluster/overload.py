@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import gzip
 import re
 import signal
 import socket
@@ -18,7 +19,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cache, partial
 from pathlib import Path
 
@@ -34,6 +35,7 @@ from security import metric
 
 MB, MIB = 1_000_000, 1 << 20
 HEARTBEAT = 12
+GZIP = 1
 FETCH_BYTES = 50 * MB
 # A slow consumer reads this much ten times a second.
 SLOW_READ_BYTES = MB // 10
@@ -395,6 +397,30 @@ def a_data_size_limit_sizes_the_caches() -> None:
     produce_under("--data")
 
 
+def a_highly_compressed_batch_is_compacted_under_a_memory_limit() -> None:
+    """One batch of 100 kB holds 100 MB of records. The cleaner rewrites it without its first record."""
+    settings = {
+        "CHRONIK_LOG_CLEANUP_POLICY": "compact",
+        "CHRONIK_LOG_CLEANER_BACKOFF_MS": "100",
+        "CHRONIK_LOG_ROLL_MS": "100",
+    }
+    with single_node(f"--as={128 * MB}", settings) as node, wire.Connection(node.bootstrap) as client:
+        create_topic(client, "compacted", 1, [1])
+        records = b"".join(wire.record(delta, bytes(MB // 2), b"%d" % max(delta, 1)) for delta in range(200))
+        batch = replace(wire.batch(), records=gzip.compress(records), count=200, attributes=GZIP)
+        client.send(wire.PRODUCE, 7, wire.produce_body("compacted", batch.encode()))
+        expect("produce errors", produce_errors(client), Counter())
+
+        def is_compacted() -> bool:
+            # A later append rolls the segment.
+            client.send(wire.PRODUCE, 7, wire.produce_body("compacted", wire.batch(b"v").encode()))
+            expect("produce errors", produce_errors(client), Counter())
+            _, _, fetched = wire.fetch(client, "compacted", 0)
+            return fetched[57:61] == wire.i32(199)
+
+        eventually("the first batch has 199 records", is_compacted)
+
+
 CASES: list[Callable[[], None]] = [
     slow_consumers_block_no_other_client,
     slow_consumers_over_tls_stay_within_the_memory_setting,
@@ -404,6 +430,7 @@ CASES: list[Callable[[], None]] = [
     one_fetch_reads_thousands_of_partitions_under_20000_files,
     an_address_space_limit_sizes_the_caches,
     a_data_size_limit_sizes_the_caches,
+    a_highly_compressed_batch_is_compacted_under_a_memory_limit,
 ]
 
 

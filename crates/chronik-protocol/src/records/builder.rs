@@ -1,15 +1,20 @@
 //! Writing v2 batches: for compaction, for the broker's own records, and for clients.
 
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use chronik_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 use super::compression::{CompressError, compress};
 use super::header::write_header;
+use super::recompress::Encoder;
 use super::varint::{put_varint, varint_bytes};
 use super::{
     BATCH_HEADER_BYTES, BatchAttributes, BatchHeader, Compression, ControlType, EndTxnMarker, Header, Record,
     TimestampType,
 };
+
+/// Beyond this size, the records of a compressed batch are compressed as they are appended: a batch of 1 MB can hold 100 MB of them.
+/// Smaller batches are compressed as a whole, so that their zstd frame declares its size, which some clients need.
+const STREAM_FROM_BYTES: usize = 4 * 1024 * 1024;
 
 /// What holds for a batch as a whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,6 +134,10 @@ pub struct BatchBuilder {
     options: BatchOptions,
     /// Room for the header, then the records, not compressed yet.
     out: BytesMut,
+    /// Has the earlier records of a large compressed batch.
+    encoder: Option<Encoder>,
+    /// The uncompressed size of those records.
+    streamed_bytes: usize,
     base_timestamp: Option<TimestampMs>,
     max_timestamp: TimestampMs,
     last_offset: Option<Offset>,
@@ -148,6 +157,8 @@ impl BatchBuilder {
         Self {
             options,
             out,
+            encoder: None,
+            streamed_bytes: 0,
             base_timestamp: options.delete_horizon,
             max_timestamp: TimestampMs::NONE,
             last_offset: None,
@@ -162,7 +173,7 @@ impl BatchBuilder {
 
     /// Bytes so far, header and all, before compression.
     pub fn uncompressed_bytes(&self) -> usize {
-        self.out.len()
+        self.out.len().saturating_add(self.streamed_bytes)
     }
 
     /// The offset that follows the last record.
@@ -249,9 +260,14 @@ impl BatchBuilder {
         .fold(0, usize::saturating_add);
         let body_length = length_of(body_bytes)?;
         length_of(
-            self.out.len().saturating_add(body_bytes).saturating_add(varint_bytes(body_length.into())),
+            self.uncompressed_bytes()
+                .saturating_add(body_bytes)
+                .saturating_add(varint_bytes(body_length.into())),
         )?;
 
+        if STREAM_FROM_BYTES < self.out.len() && self.can_stream() {
+            self.stream_records()?;
+        }
         put_varint(&mut self.out, body_length.into());
         self.out.put_u8(0);
         put_varint(&mut self.out, timestamp_delta);
@@ -264,6 +280,30 @@ impl BatchBuilder {
         self.record_count = record_count;
         self.last_offset = Some(offset);
         self.max_timestamp = self.max_timestamp.max(timestamp);
+        Ok(())
+    }
+
+    /// Whether the batch is compressed, with a valid level. An invalid one is reported when the batch is finished.
+    fn can_stream(&self) -> bool {
+        let BatchOptions { compression, compression_level, .. } = self.options;
+        let is_valid = |level| compression.levels().is_some_and(|levels| levels.allows(level));
+        compression != Compression::None && compression_level.is_none_or(is_valid)
+    }
+
+    /// Moves the uncompressed records into the encoder.
+    fn stream_records(&mut self) -> Result<(), CompressError> {
+        let codec = self.options.compression;
+        let failed = |source| CompressError::Codec { codec, source };
+        let encoder = match &mut self.encoder {
+            Some(encoder) => encoder,
+            none => {
+                none.insert(Encoder::new(codec, self.options.compression_level, usize::MAX).map_err(failed)?)
+            }
+        };
+        let records = self.out.get(BATCH_HEADER_BYTES..).unwrap_or_default();
+        encoder.write_all(records).map_err(failed)?;
+        self.streamed_bytes = self.streamed_bytes.saturating_add(records.len());
+        self.out.truncate(BATCH_HEADER_BYTES);
         Ok(())
     }
 
@@ -297,7 +337,14 @@ impl BatchBuilder {
         }
         self.last_offset = None;
         let last_offset_delta = self.offset_delta(last_offset)?;
-        if self.options.compression != Compression::None {
+        if self.encoder.is_some() {
+            self.stream_records()?;
+        }
+        if let Some(encoder) = self.encoder.take() {
+            let codec = self.options.compression;
+            let batch = encoder.finish().map_err(|source| CompressError::Codec { codec, source })?;
+            self.out = BytesMut::from(Bytes::from(batch));
+        } else if self.options.compression != Compression::None {
             let mut compressed = Vec::new();
             let records = self.out.get(BATCH_HEADER_BYTES..).unwrap_or_default();
             compress(self.options.compression, self.options.compression_level, records, &mut compressed)?;

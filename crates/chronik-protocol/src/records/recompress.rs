@@ -5,6 +5,7 @@
 //! [`STREAM_FROM_BYTES`] it streams into the encoder, and the output ends where the largest batch ends. So a bomb takes
 //! neither memory nor, as inflating is bounded too, more than a moment.
 
+use std::fmt;
 use std::io::{self, Write};
 
 use bytes::BytesMut;
@@ -136,7 +137,9 @@ impl Repacking {
             self.gathered.extend_from_slice(bytes);
             return Ok(());
         }
-        let mut encoder = Encoder::new(self.wanted).map_err(|source| self.wanted.failed(source))?;
+        let Recompression { codec, level, batch_bytes_max, .. } = self.wanted;
+        let mut encoder =
+            Encoder::new(codec, level, batch_bytes_max).map_err(|source| self.wanted.failed(source))?;
         let gathered = std::mem::take(&mut self.gathered);
         encoder
             .write_all(&gathered)
@@ -195,7 +198,8 @@ impl Write for Bounded {
     }
 }
 
-enum Encoder {
+/// Compresses records as they come. Its output begins with space for the batch header.
+pub(super) enum Encoder {
     Plain(Bounded),
     Gzip(Box<flate2::write::GzEncoder<Bounded>>),
     Snappy(Box<BlockWriter<Bounded>>),
@@ -203,11 +207,17 @@ enum Encoder {
     Zstd(::zstd::stream::write::Encoder<'static, Bounded>),
 }
 
+impl fmt::Debug for Encoder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Encoder")
+    }
+}
+
 impl Encoder {
-    fn new(wanted: Recompression) -> io::Result<Self> {
-        let out = Bounded { bytes: vec![0; BATCH_HEADER_BYTES], bytes_max: wanted.batch_bytes_max };
-        let level = wanted.level.or_else(|| wanted.codec.levels().map(|levels| levels.default));
-        Ok(match wanted.codec {
+    pub(super) fn new(codec: Compression, level: Option<i32>, bytes_max: usize) -> io::Result<Self> {
+        let out = Bounded { bytes: vec![0; BATCH_HEADER_BYTES], bytes_max };
+        let level = level.or_else(|| codec.levels().map(|levels| levels.default));
+        Ok(match codec {
             Compression::None => Self::Plain(out),
             Compression::Gzip => Self::Gzip(Box::new(flate2::write::GzEncoder::new(out, gzip_level(level)))),
             Compression::Snappy => Self::Snappy(Box::new(BlockWriter::new(out)?)),
@@ -216,7 +226,7 @@ impl Encoder {
         })
     }
 
-    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+    pub(super) fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
         match self {
             Self::Plain(out) => out.write_all(bytes),
             Self::Gzip(encoder) => encoder.write_all(bytes),
@@ -226,7 +236,7 @@ impl Encoder {
         }
     }
 
-    fn finish(self) -> io::Result<Vec<u8>> {
+    pub(super) fn finish(self) -> io::Result<Vec<u8>> {
         let out = match self {
             Self::Plain(out) => out,
             Self::Gzip(encoder) => encoder.finish()?,

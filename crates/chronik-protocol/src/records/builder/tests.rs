@@ -193,3 +193,26 @@ fn batches_in_a_row_end_at_the_torn_one() {
     assert!(iter.next().is_none());
     assert_eq!(iter.position(), ends[1]);
 }
+
+#[test]
+fn a_large_compressed_batch_is_not_held_uncompressed() {
+    fn assert_thread_safe<T: Send + Sync>(_: &T) {}
+    let value = vec![7; 100_000];
+    for compression in CODECS.into_iter().filter(|codec| *codec != Compression::None) {
+        let mut builder = BatchBuilder::new(BatchOptions { compression, ..BatchOptions::default() });
+        assert_thread_safe(&builder);
+        for key in 0..100 {
+            builder.append(TimestampMs(1), Some(&[key]), Some(&value), &[]).unwrap();
+            assert!(builder.out.len() < STREAM_FROM_BYTES + 2 * value.len(), "{compression:?}");
+        }
+        assert!(100 * value.len() < builder.uncompressed_bytes());
+        let batch = builder.finish().unwrap();
+        BatchHeader::parse(&batch).unwrap().check_crc(&batch).unwrap();
+        let mut records = RecordIter::new(&batch, usize::MAX).unwrap();
+        for key in 0..100 {
+            let record = records.next_record().unwrap().unwrap();
+            assert!(record.key == Some(&[key]) && record.value == Some(&value), "{compression:?} {key}");
+        }
+        assert!(records.next_record().unwrap().is_none());
+    }
+}
