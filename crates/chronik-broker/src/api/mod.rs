@@ -230,7 +230,8 @@ pub(crate) fn dispatch(
     }
     // The body is the frame's only owner, so that Produce can stamp batches where they lie.
     frame.advance(header_bytes);
-    let (connection, memory_limit) = (Arc::clone(connection), Arc::clone(&broker.quotas.request_memory));
+    let memory_limit = broker.quotas.request_memory_of(connection, header.client_id.as_deref());
+    let connection = Arc::clone(connection);
     let context =
         RequestContext::new(now, connection, header, frame_bytes, row.offer.quota, memory_limit, responder);
     broker.quotas.charge_request(&context, frame.len());

@@ -31,6 +31,8 @@ use muted::MutedConnections;
 
 /// How many meters there are, at most, of those who have spent something. Whoever comes beyond that shares one.
 const METERS_MAX: usize = 100_000;
+/// The memory that a request of another node may always take, in bytes: enough for a replica fetch of 100,000 partitions.
+const NODE_REQUEST_BYTES_MIN: u64 = 128 << 20;
 /// The longest that a client waits for having kept the broker's threads busy, in milliseconds.
 const REQUEST_THROTTLE_MS_MAX: u64 = 1_000;
 /// The quota of threads counts hundredths of one of them.
@@ -47,6 +49,8 @@ pub(crate) struct Quotas {
     meters: Mutex<BTreeMap<MeterKey, Arc<QuotaMeter>>>,
     /// `max.request.memory.bytes`, which applies to every client.
     pub(crate) request_memory: Arc<Limit>,
+    /// Applies to other nodes if `request_memory` is lower.
+    node_request_memory: Arc<Limit>,
     muted: Arc<MutedConnections>,
     /// The last change of quotas that meters and muted connections have followed.
     changed_at: Mutex<LogIndex>,
@@ -61,9 +65,11 @@ impl Quotas {
             are_set: AtomicBool::new(false),
             meters: Mutex::default(),
             request_memory: Limit::new(LimitKind::RequestMemory),
+            node_request_memory: Limit::new(LimitKind::RequestMemory),
             muted: Arc::default(),
             changed_at: Mutex::new(image.client_quotas_changed_at()),
         };
+        quotas.node_request_memory.set_max(NODE_REQUEST_BYTES_MIN);
         quotas.follow_image(&image);
         quotas
     }
@@ -177,6 +183,20 @@ impl Quotas {
         meter.spend_if_free(now.0, 1.0, rate, BURST_MS).err()
     }
 
+    /// Whether a request comes from another node.
+    fn is_node(&self, connection: &Connection, client_id: &str) -> bool {
+        // Nodes that have not proved to be there are known by their name, which is good enough where nothing else is checked.
+        connection.access.node.is_some()
+            || self.cluster.config.security.authorization == Authorization::Off && client_id == NODE_CLIENT_ID
+    }
+
+    /// The limit on the memory of a request. A node cannot split its requests, so a low limit for clients does not apply to it.
+    pub(crate) fn request_memory_of(&self, connection: &Connection, client_id: Option<&str>) -> Arc<Limit> {
+        let is_raised = self.request_memory.max() < NODE_REQUEST_BYTES_MIN
+            && self.is_node(connection, client_id.unwrap_or_default());
+        Arc::clone(if is_raised { &self.node_request_memory } else { &self.request_memory })
+    }
+
     /// The quotas of whoever asks. A connection looks them up once, until quotas change or another id is named.
     fn of(&self, context: &RequestContext) -> Option<Arc<ClientQuotas>> {
         if !self.are_set() {
@@ -184,11 +204,7 @@ impl Quotas {
         }
         let connection = &context.connection;
         let client_id = context.header.client_id.as_deref().unwrap_or_default();
-        // Nodes that have not proved to be there are known by their name, which is good enough where nothing else is checked.
-        let is_node = connection.access.node.is_some()
-            || connection.id == ConnectionId::PASSED_ON
-            || self.cluster.config.security.authorization == Authorization::Off
-                && client_id == NODE_CLIENT_ID;
+        let is_node = connection.id == ConnectionId::PASSED_ON || self.is_node(connection, client_id);
         // A client that has yet to log in is no user: it would share the quota of ANONYMOUS with every stranger.
         if is_node || connection.is_new() {
             return None;

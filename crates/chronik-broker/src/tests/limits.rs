@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use chronik_protocol::frame::{FRAME_LENGTH_BYTES, encode_request};
 use chronik_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use chronik_protocol::messages::describe_producers_request::TopicRequest;
+use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use chronik_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -13,15 +15,16 @@ use chronik_protocol::messages::offset_fetch_request::{
 use chronik_protocol::messages::{
     DeleteTopicsRequest, DeleteTopicsResponse, DescribeConfigsRequest, DescribeConfigsResponse,
     DescribeGroupsRequest, DescribeProducersRequest, DescribeProducersResponse, DescribeTransactionsRequest,
-    DescribeTransactionsResponse, FindCoordinatorRequest, InitProducerIdRequest, InitProducerIdResponse,
-    OffsetCommitRequest, OffsetFetchRequest, OffsetFetchResponse, ProduceResponse,
+    DescribeTransactionsResponse, FetchRequest, FetchResponse, FindCoordinatorRequest, InitProducerIdRequest,
+    InitProducerIdResponse, OffsetCommitRequest, OffsetFetchRequest, OffsetFetchResponse, ProduceResponse,
 };
 use chronik_protocol::records::{BatchBuilder, BatchOptions};
 use chronik_types::{ErrorCode, Limit, LimitKind, ProducerEpoch, ProducerId};
 
 use super::groups::coordinating;
 use super::transactional_ids::begin_as;
-use super::{Duty, Fixture, Pending, code, produce};
+use super::{Duty, Fixture, Pending, code, produce, response};
+use crate::replication::CLIENT_ID;
 use crate::reply::Reply;
 
 const OK: ErrorCode = ErrorCode::None;
@@ -97,6 +100,19 @@ fn other_requests_above_the_memory_limit_close_their_connection() {
     ];
     assert_eq!(sent.each_ref().map(is_closed_as_too_large), [true; 6]);
     assert_eq!(limit.refused_count(), 6);
+}
+
+#[test]
+fn a_low_memory_limit_does_not_refuse_the_requests_of_nodes() {
+    let fixture = Fixture::new();
+    set(&fixture, LimitKind::RequestMemory, 1 << 20);
+    let partitions = (0..10_000).map(|partition| FetchPartition { partition, ..Default::default() });
+    let topic = FetchTopic { topic: "t".to_owned(), partitions: partitions.collect(), ..Default::default() };
+    let request = FetchRequest { topics: vec![topic], ..Default::default() };
+    assert!(is_closed_as_too_large(&fixture.send(12, &request)));
+    let frame = encode_request(77, Some(CLIENT_ID), &request, 12).unwrap();
+    let fetched: FetchResponse = response(&fixture.send_frame(&frame.slice(FRAME_LENGTH_BYTES..)), 12);
+    assert_eq!(fetched.responses[0].partitions.len(), 10_000);
 }
 
 #[test]
