@@ -371,7 +371,7 @@ fn lowering_a_quota_or_changing_another_keeps_the_throttle_and_doubling_halves_t
     set(&fixture, &user(None), "consumer_byte_rate", 1e8);
     assert_eq!(muted_ms(&fixture), before_ms);
     set(&fixture, &user(None), "producer_byte_rate", 2.0);
-    let halved_ms = (before_ms + 10_000) / 2 - 10_000;
+    let halved_ms = u64::midpoint(before_ms, 10_000) - 10_000;
     assert_eq!(muted_ms(&fixture), halved_ms);
     set(&fixture, &user(None), "producer_byte_rate", 1.0);
     assert_eq!(muted_ms(&fixture), halved_ms);

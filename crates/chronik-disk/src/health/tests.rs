@@ -194,6 +194,10 @@ fn a_write_that_hangs_stalls_the_disk_although_other_operations_complete() {
 #[test]
 fn a_long_sync_stalls_the_disk_only_if_no_other_sync_completes() {
     let mut world = World::new();
+    #[expect(
+        clippy::redundant_closure_for_method_calls,
+        reason = "the method is not generic over the lifetime"
+    )]
     let hanging = world.hang(|file| file.sync_data());
     assert_eq!(world.time_until(DiskState::Stalled), None);
     world.runs_probes = false;

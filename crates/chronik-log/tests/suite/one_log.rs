@@ -81,7 +81,7 @@ fn regions_beyond_the_open_files_are_reopened_until_their_segment_is_replaced() 
         }
     };
     fill(b"old");
-    let hold = |offset| {
+    let read_region = |offset| {
         let request = ReadRequest {
             start_offset: Offset(offset),
             max_bytes: 1_000,
@@ -93,7 +93,7 @@ fn regions_beyond_the_open_files_are_reopened_until_their_segment_is_replaced() 
         log.hold_for_response(region);
         read
     };
-    let held: Vec<_> = (0..20).map(hold).collect();
+    let held: Vec<_> = (0..20).map(read_region).collect();
     for (offset, read) in (0..).zip(&held) {
         assert_eq!(records_of(&bytes_of(read)), [(offset, b"old".to_vec())]);
     }

@@ -108,7 +108,7 @@ mod tests {
         };
         match load(arguments.split_whitespace().map(OsString::from), [], read)? {
             Command::Run(config) => Ok(*config),
-            other => panic!("{other:?}"),
+            other @ (Command::Print(_) | Command::Health(_) | Command::Quorum(_)) => panic!("{other:?}"),
         }
     }
 

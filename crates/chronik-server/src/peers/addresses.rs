@@ -139,7 +139,7 @@ impl Addresses {
         match RealDisk.replace_file(&path, text.as_bytes()) {
             Ok(()) => *written = text,
             Err(error) => {
-                tracing::warn!("Cannot write {}: {error}; the next start tries again", path.display())
+                tracing::warn!("Cannot write {}: {error}; the next start tries again", path.display());
             }
         }
     }

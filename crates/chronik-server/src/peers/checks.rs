@@ -32,7 +32,7 @@ pub(super) async fn before_serving(shared: &Arc<Shared>) {
         return await_metadata(shared).await;
     }
     // A node that decides alone needs no peer to become ready, so it asks those in its list.
-    if shared.decide(|local| local.member_count()) <= 1 {
+    if shared.decide(|local| local.member_count() <= 1) {
         for peer in shared.peers.iter().flat_map(Peers::as_slice).filter(|peer| peer.id != shared.own_id) {
             other_cluster(shared, peer, false).await;
         }
