@@ -169,6 +169,15 @@ fn whoever_is_refused_hears_it_in_the_words_of_his_version() {
     }
 }
 
+#[test]
+fn a_broker_with_a_full_disk_returns_a_retriable_error_if_verification_fails() {
+    let (fixture, asked) = fixture();
+    let pending = produce(&fixture, 10, &[(0, batch(7, 0, 0))]);
+    fixture.broker.cluster.set_disk_state(chronik_disk::DiskState::Full);
+    asked.answer(&fixture, ErrorCode::TransactionAbortable);
+    assert_eq!(outcomes(&pending, 10)[0].0, ErrorCode::NotEnoughReplicas);
+}
+
 /// Point 27 of the design: a client that begins its next transaction at once is not sent away, which takes longer.
 #[test]
 fn a_coordinator_that_is_still_busy_is_asked_again() {

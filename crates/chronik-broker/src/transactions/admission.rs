@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use chronik_coordinator::Producer;
+use chronik_disk::DiskState;
 use chronik_log::{Admission, AppendOrigin};
 use chronik_protocol::records::{BatchAttributes, BatchHeader};
 use chronik_types::{
@@ -371,6 +372,12 @@ impl Asked {
             is_last: true,
         };
         let told = told.iter().copied().chain(std::iter::repeat(ErrorCode::NetworkException));
+        // A node that cannot write its metadata log does not learn that it was replaced, and may have asked its own outdated shard.
+        let may_be_outdated = self.admissions.cluster.disk_state() != DiskState::Healthy;
+        let told = told.map(|told| {
+            let is_about_state = matches!(told, ErrorCode::TransactionAbortable | ErrorCode::InvalidTxnState);
+            if may_be_outdated && is_about_state { ErrorCode::CoordinatorNotAvailable } else { told }
+        });
         for ((key, admission), told) in self.places.iter().zip(told) {
             // A coordinator that was busy agrees after the marker of the transaction before, which has voided what was asked for. Only the
             // coordinator can tell that marker from this transaction's own.
