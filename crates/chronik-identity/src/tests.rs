@@ -309,6 +309,9 @@ fn a_node_without_metadata_admits_no_one_and_stops_no_member() {
         (Ok(Verdict::Accept), Err(RefusalKind::Peers))
     );
     assert_eq!(kind(&node, Some("c"), ""), Err(RefusalKind::NotYet));
+    let other_list = format_peers(&three("m"));
+    let refusal = node.decide(|local| validate(local, &caller(&about, Some("c"), &other_list))).unwrap_err();
+    assert_eq!((refusal.kind, refusal.reports_different_lists()), (RefusalKind::NotYet, true));
     node.admitted_to = Some("c");
     assert_eq!(
         (kind(&node, Some("c"), ""), kind(&node, None, &list)),

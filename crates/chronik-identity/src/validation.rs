@@ -17,6 +17,9 @@ use chronik_types::{DiskId, NodeId};
 use crate::peer::{format_peers, parse_peers};
 use crate::{LocalNode, NodeStatus, Peer, Probe, Refusal, RefusalKind};
 
+/// How the refusal for different peer lists begins.
+const DIFFERENT_LISTS: &str = "CHRONIK_CLUSTER_PEERS is";
+
 /// What a caller reports about itself from handshake version 2 on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct About {
@@ -121,10 +124,15 @@ impl Refusal {
     /// The peer lists of two nodes differ.
     pub fn different_lists(caller: NodeId, theirs: &str, own_id: NodeId, ours: &str) -> Self {
         let text = format!(
-            "CHRONIK_CLUSTER_PEERS is '{theirs}' on node {caller}, and '{ours}' on node {own_id}; write the same list on every \
+            "{DIFFERENT_LISTS} '{theirs}' on node {caller}, and '{ours}' on node {own_id}; write the same list on every \
              node"
         );
         Self::new(RefusalKind::Peers, text)
+    }
+
+    /// Whether the text reports different peer lists. The handshake has no refusal kind for a difference that is not fatal.
+    pub fn reports_different_lists(&self) -> bool {
+        self.text.starts_with(DIFFERENT_LISTS)
     }
 }
 
@@ -147,6 +155,14 @@ fn validate_list(local: &LocalNode<'_>, caller: &Caller<'_>) -> Result<(), Refus
         // The list of an empty node must not stop a member of a cluster.
         || (caller.cluster_id.is_some() && local.cluster_id().is_none() && caller.list != list);
     if caller.about.is_some() && caller.id != own_id && cannot_decide {
+        if caller.route.is_some() && !local.list.is_empty() && !caller.list.is_empty() && caller.list != list
+        {
+            // The caller logs this, and goes on.
+            return refuse(
+                RefusalKind::NotYet,
+                Refusal::different_lists(caller.id, caller.list, own_id, &list).text,
+            );
+        }
         let text = format!(
             "node {} cannot be taken in yet: the cluster of node {own_id} has not begun, or has nodes of an older version",
             caller.id

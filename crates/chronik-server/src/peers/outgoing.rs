@@ -184,6 +184,9 @@ pub(super) async fn keep_connected(shared: Arc<Shared>, link: Arc<Link>) {
                     link.not_found();
                     pauses.failed()
                 } else if refusal.kind == RefusalKind::NotYet {
+                    if refusal.reports_different_lists() {
+                        shared.note_refusal(link.id, &refusal);
+                    }
                     tracing::debug!("Node {} does not speak with this one yet: {}", link.id, refusal.text);
                     pauses.failed()
                 } else {
