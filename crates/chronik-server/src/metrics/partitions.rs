@@ -184,7 +184,7 @@ fn tell_logs(
         into.counter(name, help, value)?;
     }
     into.gauge(
-        "kafka_log_logcleanermanager_uncleanable_partitions_count",
+        "chronik_log_cleaner_uncleanable_partitions",
         "Partitions whose last compaction failed.",
         stats.uncleanable_count,
     )?;
