@@ -28,6 +28,7 @@ fn patience() -> Deadline {
 fn start() -> (Node, Client) {
     let directory = tempfile::tempdir().unwrap();
     let process = Command::new(env!("CARGO_BIN_EXE_chronik-server"))
+        .env_clear()
         .envs([("CHRONIK_BIND", "127.0.0.1"), ("CHRONIK_KAFKA_PORT", "0"), ("CHRONIK_HTTP_PORT", "0")])
         .env("CHRONIK_DATA_DIR", directory.path())
         .stdout(Stdio::piped())

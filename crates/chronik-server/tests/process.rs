@@ -90,6 +90,8 @@ impl Process {
     fn start(mode: &str, data_dir: &Path, variables: &[(&str, &str)]) -> Self {
         let mut child = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", "toy_node", "--nocapture", "--quiet"])
+            // The settings of the test run, such as CHRONIK_EVERY_CASE, would stop the node.
+            .env_clear()
             .env(AS_NODE, mode)
             .env("CHRONIK_BIND", "127.0.0.1")
             .env("CHRONIK_KAFKA_PORT", "0")

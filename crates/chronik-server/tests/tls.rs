@@ -353,9 +353,8 @@ fn who_has_not_logged_in_gets_memory_for_what_he_has_sent_only() {
     }
     // Whoever comes after them is heard.
     server.assert_alive();
-    // The 13 bytes of that answer may count for a moment after the client has read them.
-    let counted_bytes = server.listener().bytes_in_flight();
-    assert!(counted_bytes <= 13, "{counted_bytes} bytes are held");
+    // That response may count for a moment after the client has read it.
+    eventually("no memory is held", || server.listener().bytes_in_flight() == 0);
     let mut longer = server.connect();
     longer.stream.write_all(&frame(ECHO, 1, &pattern(0, 70_000))).unwrap_or_default();
     longer.assert_closed();
