@@ -360,13 +360,20 @@ def operators_can_free_space_if_all_disks_are_full() -> None:
         start(cluster, {TOPIC: (3, 3), "large": (1, 3)})
         write(cluster, "large", 0, wire.batch(bytes(100_000)).encode(), 80)
         for index in range(3):
-            write(cluster, TOPIC, index, wire.batch(b"value").encode(), 2)
+            write(cluster, TOPIC, index, wire.batch(b"value").encode(), 3)
         for node in cluster.nodes:
             faults.enter_context(filled(disks[node.node_id]))
         for node in cluster.nodes:
             eventually("it is full", partial(probes.metric, node, "chronik_disk_full"), 30)
         time.sleep(STABLE_S / 2)
-        expect("records", len(read_all(cluster.bootstrap, TOPIC, 3, {"enable.auto.commit": False})), 6)
+
+        def unreadable() -> set[tuple[int, int]]:
+            written = {(index, offset) for index in range(3) for offset in range(3)}
+            settings = {"enable.auto.commit": False, "auto.offset.reset": "earliest"}
+            return written - set(read_all(cluster.bootstrap, TOPIC, 3, settings))
+
+        # A new leader may not know that the last record is committed, and cannot find out while its ISR is too small.
+        expect("unreadable records before the last", {at for at in unreadable() if at[1] < 2}, set())
         expect("DeleteRecords", delete_records(cluster, TOPIC, 1, 1), (1, 0))
         # The reader has created an internal topic, from which the nodes withdraw too.
         time.sleep(STABLE_S)
@@ -378,6 +385,7 @@ def operators_can_free_space_if_all_disks_are_full() -> None:
         for node in cluster.nodes:
             probes.await_in_sync(node)
         eventually("writes succeed", partial(write, cluster, TOPIC, 0, wire.batch(b"value").encode()))
+        eventually("every record is readable, except the deleted one", lambda: unreadable() == {(1, 0)})
 
 
 def a_node_with_an_empty_disk_is_ready_before_it_is_in_sync() -> None:
