@@ -89,10 +89,7 @@ def restart(node: Chronik) -> None:
 
 def memory_mb(node: Chronik, field: str = "VmHWM") -> int:
     """The peak resident memory of a node, or another field of its status."""
-    assert node.process is not None
-    found = re.search(rf"{field}:\s+(\d+)", Path(f"/proc/{node.process.pid}/status").read_text())
-    assert found is not None
-    return int(found[1]) * 1024 // MB
+    return node.memory_bytes(field) // MB
 
 
 def pipelined(

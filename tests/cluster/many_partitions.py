@@ -11,14 +11,13 @@ import signal
 import sys
 import threading
 import time
-import urllib.request
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from ports import free_ports
+import probes
 
 import report
 import wire
@@ -65,11 +64,10 @@ def await_all(node: Node, what: str, preferred: bool = False) -> None:
 
 def commit_index(node: Node) -> int:
     """The number of committed entries of the metadata log."""
-    with urllib.request.urlopen(f"http://localhost:{node.settings['CHRONIK_HTTP_PORT']}/metrics", timeout=30) as page:
-        found = re.search(r"^chronik_raft_commit_index (\d+)", page.read().decode(), re.M)
+    found = probes.metric(node, "chronik_raft_commit_index")
     if found is None:
         raise AssertionError("the metrics have no commit index")
-    return int(found[1])
+    return int(found)
 
 
 def produce(node: Node, indexes: list[int]) -> dict[int, int]:
@@ -161,8 +159,7 @@ def staying_in_service(cluster: Cluster, stopped: Node) -> Iterator[None]:
 def loaded_cluster(binary: Path) -> Iterator[tuple[Cluster, Writer]]:
     """Three nodes with default settings, and a record in each of the partitions."""
     with Cluster(binary) as cluster:
-        for node, port in zip(cluster.nodes, free_ports(3), strict=True):
-            node.settings["CHRONIK_HTTP_PORT"] = str(port)
+        probes.enable(cluster.nodes)
         cluster.start()
         with cluster.nodes[0].connect(timeout_s=60) as connection:
             created = create_topics(connection, {TOPIC: (OPTIONS.partition_count, 3)})

@@ -66,12 +66,6 @@ SHORT = Size(300, 256 << 20, 30, 2.0, 2)
 LONG = Size(10_000, 512 << 20, 300, 10.0, 10)
 
 
-def peak_rss_bytes(node: Node) -> int:
-    """The most resident memory that a node's current process has had."""
-    status = Path(f"/proc/{node.pid()}/status").read_text()
-    return int(status.split("VmHWM:")[1].split()[0]) * 1024
-
-
 def read_to_end(bootstrap: str, partitions: list[tuple[str, int]]) -> dict[Position, int]:
     """The numbers of all committed records, by position."""
     settings = {"bootstrap.servers": bootstrap, "group.id": "verifier", "enable.partition.eof": True}
@@ -145,7 +139,7 @@ class Run:
     def check_memory(self) -> None:
         """No running node has exceeded its memory setting."""
         for node in self.cluster.running():
-            peak = peak_rss_bytes(node)
+            peak = node.memory_bytes()
             self.peak_rss_bytes = max(self.peak_rss_bytes, peak)
             if peak > self.size.memory_bytes:
                 raise AssertionError(f"node {node.node_id} used {peak} bytes, and may use {self.size.memory_bytes}")

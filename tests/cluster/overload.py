@@ -178,14 +178,6 @@ def fetch_outcomes(connection: wire.Connection, size: int, received: bytes = b""
     return outcomes
 
 
-def peak_rss(node: Chronik) -> int:
-    """The most memory that the process has had resident, in bytes."""
-    assert node.process is not None
-    found = re.search(r"VmHWM:\s+(\d+) kB", Path(f"/proc/{node.process.pid}/status").read_text())
-    assert found is not None
-    return int(found[1]) * 1024
-
-
 class SlowConsumers:
     """Consumers that read at 1 MB/s. Every fourth stops after its first bytes."""
 
@@ -253,7 +245,7 @@ def serve_beside_slow_consumers(node: Chronik, connect: Callable[[], wire.Connec
         expect("responses are still unsent", metric(node, "chronik_response_memory_bytes") > 0, True)
         expect("a slow consumer", consumers.finish_first(MB), Counter(intact=partitions))
     eventually("the memory is released", lambda: metric(node, "chronik_response_memory_bytes") == 0)
-    print(f"# peak RSS {peak_rss(node) // MIB} MiB beside {count} slow consumers", flush=True)
+    print(f"# peak RSS {node.memory_bytes() // MIB} MiB beside {count} slow consumers", flush=True)
 
 
 def slow_consumers_block_no_other_client() -> None:
@@ -276,7 +268,7 @@ def slow_consumers_over_tls_stay_within_the_memory_setting() -> None:
 
             serve_beside_slow_consumers(node, connect, [1])
             expect("the setting", metric(node, "chronik_memory_budget_bytes"), memory_bytes)
-            expect("peak RSS is within the setting", peak_rss(node) <= memory_bytes, True)
+            expect("peak RSS is within the setting", node.memory_bytes() <= memory_bytes, True)
 
 
 def burst(node: Chronik, topic: str, partitions: int, shape: tuple[int, int, int]) -> Counter[int]:
@@ -320,7 +312,8 @@ def a_produce_burst_causes_no_error_and_no_isr_change() -> None:
         with paused_briefly(follower):
             errors = burst(leader, "burst", partitions, (120, 20, MB // 20 // scale))
         print(
-            f"# the burst took {time.monotonic() - started:.1f} s, peak RSS {peak_rss(leader) // MIB} MiB", flush=True
+            f"# the burst took {time.monotonic() - started:.1f} s, peak RSS {leader.memory_bytes() // MIB} MiB",
+            flush=True,
         )
         expect("produce errors", errors, Counter())
         for node in cluster.nodes:
@@ -340,7 +333,7 @@ def mixed_load_stays_within_the_memory_setting() -> None:
             producers = 120 if OPTIONS.long else 30
             expect("produce errors", burst(node, "wide", partitions, (producers, 20, MB // 20)), Counter())
             expect("the last partition", wire.fetch(client, "wide", partitions - 1)[0], 0)
-        peaks = [peak_rss(each) for each in cluster.nodes]
+        peaks = [each.memory_bytes() for each in cluster.nodes]
         print(f"# peak RSS {[peak // MIB for peak in peaks]} MiB of {memory_bytes // MIB}", flush=True)
         expect("peak RSS is within the setting", max(peaks) <= memory_bytes, True)
 
@@ -386,7 +379,7 @@ def produce_under(limit: str) -> None:
         budget = metric(node, "chronik_memory_budget_bytes")
         expect("the default follows the limit", 0 < budget < 128 * MB, True)
         security.await_line(node, rf"Memory budget: {int(budget) // MIB} MiB, from the .* \(ulimit")
-        print(f"# budget {budget // MIB:.0f} MiB, peak RSS {peak_rss(node) // MIB} MiB", flush=True)
+        print(f"# budget {budget // MIB:.0f} MiB, peak RSS {node.memory_bytes() // MIB} MiB", flush=True)
 
 
 def an_address_space_limit_sizes_the_caches() -> None:

@@ -106,6 +106,13 @@ class Daemon:
         """Whether the process runs."""
         return self.process is not None and self.process.poll() is None
 
+    def memory_bytes(self, field: str = "VmHWM") -> int:
+        """The peak resident memory of the current process, or another field of its status, such as `VmRSS`."""
+        if self.process is None:
+            raise AssertionError("the broker was not started")
+        status = Path(f"/proc/{self.process.pid}/status").read_text()
+        return int(status.split(f"{field}:")[1].split()[0]) * 1024
+
     def kill(self) -> None:
         """SIGKILL, as a crash would."""
         if self.process is not None:
