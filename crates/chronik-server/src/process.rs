@@ -479,8 +479,8 @@ fn fit_to_memory(config: &mut Config) -> &'static str {
     source
 }
 
-/// Ends the process if it has not ended by itself soon after `stop_ms_max`: threads that stand still in a write to the disk keep
-/// requests, and with them the time limits of the network, from their end.
+/// Ends the process if it has not ended by itself soon after `stop_ms_max`: threads that are blocked in a disk write keep
+/// requests from completing, and the network's timeouts from firing.
 fn end_at_last(ended: std::sync::mpsc::Receiver<()>, code: u8, stop_ms_max: u64) -> io::Result<()> {
     let patience = Duration::from_millis(stop_ms_max.saturating_add(LAST_MS));
     std::thread::Builder::new().name("last-resort".to_owned()).spawn(move || {

@@ -171,7 +171,7 @@ impl Partition {
             leader_epoch: state.leader_epoch,
             partition_epoch: state.partition_epoch,
         };
-        // An append that stands still before a slow disk must not keep the metadata waiting.
+        // An append that is blocked on a slow disk must not delay the metadata.
         if let Some(deferred) = self.take_up_changes(now, &term, standing) {
             completions.deferred = deferred;
             return Ok(());
