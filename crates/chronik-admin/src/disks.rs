@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use chronik_client::{Client, Deadline};
 use chronik_protocol::messages::DescribeLogDirsRequest;
 use chronik_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
-use chronik_types::{CollectTree as _, TopicPartition};
+use chronik_types::TopicPartition;
 
 use crate::error::{error_of, reason};
 use crate::layout::Layout;
@@ -44,7 +44,7 @@ pub fn disks(
         described.collect::<Vec<_>>()
     });
     let request = DescribeLogDirsRequest { topics: named };
-    let requests = layout.nodes.iter().map(|node| (node.id, request.clone())).collect_tree();
+    let requests = layout.nodes.iter().map(|node| (node.id, request.clone())).collect();
     let answers = client.each(requests, deadline).into_iter();
     answers
         .map(|(id, answer)| {
@@ -56,7 +56,7 @@ pub fn disks(
             });
             (id, described)
         })
-        .collect_tree()
+        .collect()
 }
 
 fn read(
@@ -88,7 +88,7 @@ fn read(
             }
         }
     }
-    NodeDisks { partitions: partitions.into_iter().collect_tree(), ..disks }
+    NodeDisks { partitions: partitions.into_iter().collect(), ..disks }
 }
 
 /// The size of one copy of a partition: the leader's, or the largest where the leader does not tell.

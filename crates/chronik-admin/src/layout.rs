@@ -7,7 +7,7 @@ use chronik_client::{Client, Deadline, Node};
 use chronik_protocol::messages::metadata_request::MetadataRequestTopic;
 use chronik_protocol::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
 use chronik_protocol::messages::{MetadataRequest, MetadataResponse};
-use chronik_types::{CollectTree as _, ErrorCode, TopicPartition};
+use chronik_types::{ErrorCode, TopicPartition};
 
 use crate::error::{AdminError, error_of};
 use crate::pulse::Operations;
@@ -115,7 +115,7 @@ impl Layout {
             cluster_id: answer.cluster_id,
             controller: Some(answer.controller_id).filter(|id| *id >= 0),
             nodes: client.nodes(),
-            topics: topics.collect_tree(),
+            topics: topics.collect(),
         }
     }
 

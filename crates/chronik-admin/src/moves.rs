@@ -8,7 +8,7 @@ use chronik_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
 use chronik_protocol::messages::{AlterPartitionReassignmentsRequest, ListPartitionReassignmentsRequest};
-use chronik_types::{CollectTree as _, TopicPartition};
+use chronik_types::TopicPartition;
 use serde::Serialize;
 
 use crate::disks::{NodeDisks, disks};
@@ -140,7 +140,7 @@ pub fn spread(
         )));
     }
     let (name, described) = layout.topics.get_key_value(topic).ok_or_else(|| AdminError::no_topic(topic))?;
-    let mut held: BTreeMap<i32, usize> = layout.nodes.iter().map(|node| (node.id, 0)).collect_tree();
+    let mut held: BTreeMap<i32, usize> = layout.nodes.iter().map(|node| (node.id, 0)).collect();
     for (_, partition) in layout.partitions() {
         for replica in &partition.replicas {
             held.entry(*replica).and_modify(|held| *held += 1);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use chronik_client::{Client, Deadline};
-use chronik_types::{CollectTree as _, TopicPartition};
+use chronik_types::TopicPartition;
 use serde::Serialize;
 
 use crate::configs::{Resource, alter_configs, describe_configs};
@@ -71,7 +71,7 @@ pub fn member_nodes(client: &Client, deadline: Deadline) -> Result<Vec<MemberNod
     let layout = Layout::of_all(client, deadline)?;
     let quorum = quorum(client, deadline).unwrap_or_default();
     let mut addresses: BTreeMap<i32, Option<String>> =
-        quorum.voters.keys().chain(&quorum.learners).map(|node| (*node, None)).collect_tree();
+        quorum.voters.keys().chain(&quorum.learners).map(|node| (*node, None)).collect();
     addresses.extend(
         fenced(client, deadline).into_iter().map(|(node, address)| (node, Some(address.to_string()))),
     );
@@ -103,7 +103,7 @@ fn leaving(client: &Client, deadline: Deadline) -> Result<BTreeSet<i32>, AdminEr
     let values = configs.filter(|config| config.name == LEAVING).filter_map(|config| config.value);
     let ids =
         values.flat_map(|value| value.split(',').filter_map(|id| id.trim().parse().ok()).collect::<Vec<_>>());
-    Ok(ids.collect_tree())
+    Ok(ids.collect())
 }
 
 /// Has a node leave the cluster, living or dead: its partitions move to the others, and then it is forgotten. Where it cannot, all
@@ -202,7 +202,7 @@ mod tests {
         let own = Ok(NodeDisks { log_bytes, ..disk(1_000 * GB, 900 * GB) });
         missing_room(
             &Layout::default(),
-            &(1..).zip([own].into_iter().chain(others.iter().cloned())).collect_tree(),
+            &(1..).zip([own].into_iter().chain(others.iter().cloned())).collect(),
             1,
         )
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use chronik_client::{Client, Deadline};
 use chronik_protocol::messages::ListOffsetsRequest;
 use chronik_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use chronik_types::{CollectTree as _, TimestampMs, TopicPartition};
+use chronik_types::{TimestampMs, TopicPartition};
 
 use crate::error::{AdminError, error_of};
 use crate::layout::Layout;
@@ -93,12 +93,12 @@ pub fn offsets_at(
         if moved.is_empty() || tries == tries_max || !deadline.pause(PAUSE) {
             break;
         }
-        let topics: BTreeSet<&str> = moved.iter().map(|id| &*id.topic).collect_tree();
+        let topics: BTreeSet<&str> = moved.iter().map(|id| &*id.topic).collect();
         newer = Some(Layout::of_remaining(client, topics, deadline)?);
         wanted = moved;
     }
     // The answers are sorted runs, of which a map is built faster than by insertions.
-    Ok(found.into_iter().collect_tree())
+    Ok(found.into_iter().collect())
 }
 
 /// What a map by partition has of one topic, in the order of the partitions.

@@ -7,7 +7,6 @@ use std::thread;
 use chronik_client::{Address, Client, Deadline, HttpAnswer, Node, http_get};
 use chronik_protocol::messages::DescribeConfigsRequest;
 use chronik_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use chronik_types::CollectTree as _;
 use serde::de::DeserializeOwned;
 
 use crate::error::{AdminError, error_of, reason};
@@ -18,7 +17,7 @@ const NODE: i8 = 4;
 
 /// Where the nodes have their HTTP ports. Apache Kafka has none, and says so by not knowing the config.
 fn ports(client: &Client, deadline: Deadline) -> BTreeMap<i32, Result<Address, String>> {
-    let nodes: BTreeMap<i32, Node> = client.nodes().into_iter().map(|node| (node.id, node)).collect_tree();
+    let nodes: BTreeMap<i32, Node> = client.nodes().into_iter().map(|node| (node.id, node)).collect();
     let question = |id: i32| DescribeConfigsRequest {
         resources: vec![DescribeConfigsResource {
             resource_type: NODE,
@@ -27,7 +26,7 @@ fn ports(client: &Client, deadline: Deadline) -> BTreeMap<i32, Result<Address, S
         }],
         ..DescribeConfigsRequest::default()
     };
-    let questions = nodes.keys().map(|id| (*id, question(*id))).collect_tree();
+    let questions = nodes.keys().map(|id| (*id, question(*id))).collect();
     let answers = client.each(questions, deadline).into_iter().map(|(id, answer)| {
         let described = answer.map_err(|error| error.to_string()).and_then(|answer| {
             if let Some(refused) = answer.results.iter().find(|result| error_of(result.error_code).is_some())
@@ -44,7 +43,7 @@ fn ports(client: &Client, deadline: Deadline) -> BTreeMap<i32, Result<Address, S
         });
         (id, described)
     });
-    answers.collect_tree()
+    answers.collect()
 }
 
 /// Asks every node's HTTP port for the same path, all at once. A node that cannot be asked has its reason in the result.

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use chronik_client::{Address, Client, Deadline};
 use chronik_protocol::messages::{DescribeClusterRequest, MetadataRequest};
-use chronik_types::CollectTree as _;
 
 /// What the ACLs let a user do with a resource, as bits by the codes of the operations (KIP-430). Where a broker does not tell,
 /// everything is worth a try.
@@ -52,7 +51,7 @@ pub(crate) fn describe_cluster(client: &Client, deadline: Deadline) -> Described
     });
     let operations =
         Some(Operations::of(answer.cluster_authorized_operations)).filter(|told| told.0.is_some());
-    Described { fenced: fenced.collect_tree(), operations }
+    Described { fenced: fenced.collect(), operations }
 }
 
 /// What the user may do with the cluster; `None` where no node tells.
@@ -67,6 +66,6 @@ pub(crate) fn probe(
     deadline: Deadline,
 ) -> impl Iterator<Item = (i32, Result<(), String>)> {
     let request = MetadataRequest { topics: Some(Vec::new()), ..MetadataRequest::default() };
-    let answers = client.each(nodes.map(|node| (node, request.clone())).collect_tree(), deadline);
+    let answers = client.each(nodes.map(|node| (node, request.clone())).collect(), deadline);
     answers.into_iter().map(|(node, answer)| (node, answer.map(drop).map_err(|error| error.to_string())))
 }

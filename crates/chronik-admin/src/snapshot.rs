@@ -6,7 +6,7 @@ use std::sync::Arc;
 use chronik_client::{Address, Client, Deadline};
 use chronik_protocol::messages::DescribeQuorumRequest;
 use chronik_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
-use chronik_types::{CollectTree as _, ErrorCode};
+use chronik_types::ErrorCode;
 
 use crate::configs::{Resource, describe_configs};
 use crate::disks::{NodeDisks, disks};
@@ -79,7 +79,7 @@ impl Snapshot {
             disks(client, &layout, None, deadline)
         } else {
             let answers = probe(client, layout.nodes.iter().map(|node| node.id), deadline);
-            answers.map(|(node, answer)| (node, answer.map(|()| NodeDisks::default()))).collect_tree()
+            answers.map(|(node, answer)| (node, answer.map(|()| NodeDisks::default()))).collect()
         };
         // The question is passed on to the controller, and would wait for a silent one.
         let is_silent = layout.controller.and_then(|node| disks.get(&node)).is_some_and(Result::is_err);
@@ -177,7 +177,7 @@ pub(crate) fn quorum(client: &Client, deadline: Deadline) -> Option<Quorum> {
     let voters = voters
         .iter()
         .map(|voter| (voter.replica_id, takes_part(voter.replica_id, voter.last_fetch_timestamp)));
-    Some(Quorum { leader: Some(leader), voters: voters.collect_tree(), learners })
+    Some(Quorum { leader: Some(leader), voters: voters.collect(), learners })
 }
 
 /// The settings of some topics; none where nobody tells.
@@ -206,5 +206,5 @@ fn topic_settings(
         };
         Some((Arc::clone(name), settings))
     });
-    settings.collect_tree()
+    settings.collect()
 }

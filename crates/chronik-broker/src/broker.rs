@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use chronik_log::LogManager;
 use chronik_metadata::{Delta, MetadataImage};
 use chronik_security::Mechanism;
-use chronik_types::{CollectTree as _, LogIndex, MonotonicMs, Now, PartitionIndex, Term, TopicId};
+use chronik_types::{LogIndex, MonotonicMs, Now, PartitionIndex, Term, TopicId};
 
 use crate::api;
 use crate::clock::SharedClock;
@@ -288,7 +288,7 @@ impl Broker {
         let left = open
             .iter()
             .map(|partition| Some(((partition.topic_id, partition.index), partition.bytes_to_copy()?)));
-        left.flatten().collect_tree()
+        left.flatten().collect()
     }
 
     /// How often leaders and in-sync replicas have changed since this process started.

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use chronik_admin::{Layout, gather_groups};
 use chronik_client::{Client, Deadline};
-use chronik_types::CollectTree as _;
 use clap::CommandFactory as _;
 use clap_complete::CompleteEnv;
 use clap_complete::engine::CompletionCandidate;
@@ -58,7 +57,7 @@ fn candidates(
     let Some(current) = current.to_str() else { return Vec::new() };
     let variables: BTreeMap<String, String> = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
-        .collect_tree();
+        .collect();
     let typed = |names: &[&str]| {
         let mut words = std::env::args().skip_while(|word| !names.contains(&word.as_str()));
         words.nth(1)

@@ -23,7 +23,6 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use chronik_client::Bootstrap;
-use chronik_types::CollectTree as _;
 use clap::Parser as _;
 
 pub use called::Called;
@@ -70,7 +69,7 @@ pub fn run(
     let variables = environment
         .into_iter()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
-        .collect_tree();
+        .collect();
     match execute(arguments, &variables, console_server) {
         Ok(exit) => ExitCode::from(exit.code()),
         Err(error) => {

@@ -8,7 +8,6 @@ use std::thread;
 use chronik_protocol::messages::{
     FindCoordinatorRequest, FindCoordinatorResponse, MetadataRequest, MetadataResponse,
 };
-use chronik_types::CollectTree as _;
 
 use crate::address::Address;
 use crate::ask::Ask;
@@ -156,7 +155,7 @@ impl Client {
             let address = Address { host: broker.host.clone(), port };
             Some((broker.node_id, Node { id: broker.node_id, address, rack: broker.rack.clone() }))
         });
-        self.state().nodes = nodes.collect_tree();
+        self.state().nodes = nodes.collect();
         Ok(answer)
     }
 
@@ -245,7 +244,7 @@ impl Client {
         let asked: Vec<i32> = requests.keys().copied().collect();
         if let [only] = asked.as_slice() {
             let answers = requests.into_values().map(|request| (*only, self.node(*only, &request, deadline)));
-            return answers.collect_tree();
+            return answers.collect();
         }
         let waiting = Arc::new(Mutex::new(requests));
         let (sender, receiver) = mpsc::channel();

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use chronik_protocol::api::ApiKey;
 use chronik_protocol::frame::{self, FrameError};
 use chronik_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, Message};
-use chronik_types::{CollectTree as _, ErrorCode};
+use chronik_types::ErrorCode;
 
 use crate::address::Address;
 use crate::ask::Ask;
@@ -41,7 +41,7 @@ impl Connection {
             Self { stream, address: address.clone(), versions: BTreeMap::new(), correlation_id: 0 };
         let answer = connection.api_versions(deadline)?;
         let ranges = answer.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version)));
-        connection.versions = ranges.collect_tree();
+        connection.versions = ranges.collect();
         if let Some(user) = &security.log_in {
             log_in(&mut connection, user, deadline)?;
         }

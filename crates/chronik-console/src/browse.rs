@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use chronik_admin::{AdminError, Layout, Range, Reader, Record};
 use chronik_client::{Client, Deadline};
-use chronik_types::{CollectTree as _, TimestampMs, TopicPartition};
+use chronik_types::{TimestampMs, TopicPartition};
 
 use crate::cursor::Cursor;
 use crate::filter::Filter;
@@ -84,7 +84,7 @@ impl<'a> Browser<'a> {
     /// The first records of the ranges.
     pub(crate) fn oldest(&self, ranges: &BTreeMap<i32, Range>) -> Result<Found, AdminError> {
         let mut found = Found {
-            cursor: ranges.iter().map(|(partition, range)| (*partition, range.from)).collect_tree(),
+            cursor: ranges.iter().map(|(partition, range)| (*partition, range.from)).collect(),
             ..Found::default()
         };
         let (deadline, mut looked_bytes) = (Deadline::after(LOOK_MAX), 0);
@@ -99,7 +99,7 @@ impl<'a> Browser<'a> {
                 found.cursor = ranges
                     .iter()
                     .map(|(partition, range)| (*partition, range.until.max(range.from)))
-                    .collect_tree();
+                    .collect();
                 found.is_end = true;
                 break;
             };
@@ -116,10 +116,8 @@ impl<'a> Browser<'a> {
     /// The last records of the ranges, the newest first.
     pub(crate) fn newest(&self, ranges: BTreeMap<i32, Range>) -> Result<Found, AdminError> {
         let deadline = Deadline::after(LOOK_MAX);
-        let mut tails: BTreeMap<i32, Tail> = ranges
-            .into_iter()
-            .map(|(partition, range)| (partition, Tail::new(range, self.limit)))
-            .collect_tree();
+        let mut tails: BTreeMap<i32, Tail> =
+            ranges.into_iter().map(|(partition, range)| (partition, Tail::new(range, self.limit))).collect();
         let (mut looked_count, mut looked_bytes) = (0, 0);
         loop {
             let wanted = needed(&tails, self.limit);
@@ -261,7 +259,7 @@ fn give(tails: &BTreeMap<i32, Tail>, limit: usize) -> Found {
         let kept = tail.records.len().checked_sub(given + 1).and_then(|place| tail.records.get(place));
         (*partition, kept.map_or(tail.from, |record| record.offset.saturating_add(1)))
     };
-    let cursor: Cursor = tails.iter().map(goes_on).collect_tree();
+    let cursor: Cursor = tails.iter().map(goes_on).collect();
     let is_end =
         tails.iter().all(|(partition, tail)| cursor.get(partition).is_some_and(|next| *next <= tail.start));
     Found { records, cursor, looked_count: 0, is_end }

@@ -10,7 +10,7 @@ use chronik_admin::{
     moves, offsets_at, parse_moment, reassign, spread, trim,
 };
 use chronik_client::{Client, Deadline};
-use chronik_types::{CollectTree as _, TimestampMs, TopicPartition};
+use chronik_types::{TimestampMs, TopicPartition};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -115,7 +115,7 @@ impl Change {
                 let layout = Layout::of_all(client, deadline)?;
                 let targets = spread(&layout, topic, usize::try_from(count).unwrap_or(0))?;
                 let targets = targets.into_iter().map(|(id, nodes)| (id, Some(nodes)));
-                reassign(client, &targets.collect_tree(), deadline)?;
+                reassign(client, &targets.collect(), deadline)?;
                 format!("{topic} gets {count} replicas; the page of the nodes shows how far it is.")
             }
             ["topics", topic, "records"] => self.produce(topic, read(body)?)?,
@@ -133,9 +133,8 @@ impl Change {
             }
             ["moves", "cancel"] => {
                 let stay = moves(client, deadline)?.into_iter();
-                let stay: BTreeMap<_, _> = stay
-                    .map(|it| (TopicPartition::new(it.topic.as_str(), it.partition), None))
-                    .collect_tree();
+                let stay: BTreeMap<_, _> =
+                    stay.map(|it| (TopicPartition::new(it.topic.as_str(), it.partition), None)).collect();
                 reassign(client, &stay, deadline)?;
                 format!(
                     "{} where they were.",
@@ -198,7 +197,7 @@ impl Change {
             let wanted = found.get(&id).map(|found| found.offset).filter(|offset| *offset >= 0);
             Some((id, (start, wanted.unwrap_or(end).clamp(start, end))))
         };
-        let places: BTreeMap<_, _> = layout.ids().filter_map(place).collect_tree();
+        let places: BTreeMap<_, _> = layout.ids().filter_map(place).collect();
         if places.len() < layout.ids().count() {
             let attempt = "cannot look up where to go".to_owned();
             return Err(AdminError::Away {
@@ -215,7 +214,7 @@ impl Change {
         let places = self.places(&layout, &wanted.before)?;
         let gone: i64 = places.values().map(|(start, place)| place - start).sum();
         let offsets = places.into_iter().filter(|(_, (start, place))| start < place);
-        let offsets: BTreeMap<_, _> = offsets.map(|(id, (_, place))| (id, place)).collect_tree();
+        let offsets: BTreeMap<_, _> = offsets.map(|(id, (_, place))| (id, place)).collect();
         if !offsets.is_empty() {
             trim(&self.client, &layout, &offsets, self.deadline)?;
         }
@@ -242,7 +241,7 @@ impl Change {
         topics.dedup();
         let layout = Layout::of(&self.client, &topics, self.deadline)?;
         let places = self.places(&layout, &wanted.to)?;
-        let offsets: BTreeMap<_, _> = places.into_iter().map(|(id, (_, place))| (id, place)).collect_tree();
+        let offsets: BTreeMap<_, _> = places.into_iter().map(|(id, (_, place))| (id, place)).collect();
         commit_offsets(&self.client, group, &offsets, self.deadline)?;
         Ok(format!("{group} goes on at {} in {}.", wanted.to.trim(), counted(offsets.len(), "partition")))
     }

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use chronik_admin::Snapshot;
-use chronik_types::CollectTree as _;
 use serde_json::{Value, json};
 
 /// Samples that are kept as they come: five minutes at a pause of 2 s.
@@ -50,7 +49,7 @@ impl History {
                 _ => sums.push((Arc::clone(&id.topic), end.offset)),
             }
         }
-        let ends: BTreeMap<Arc<str>, i64> = sums.into_iter().collect_tree();
+        let ends: BTreeMap<Arc<str>, i64> = sums.into_iter().collect();
         while self.ends.len() > 1 && self.ends.get(1).is_some_and(|(then, _)| at - then >= RATE_MS) {
             self.ends.pop_front();
         }
@@ -72,7 +71,7 @@ impl History {
             at,
             records_in: largest(own.map(|(name, rate)| (Arc::clone(name), *rate)), SERIES_MAX),
             lag: largest(lags, SERIES_MAX),
-            log_bytes: disks.collect_tree(),
+            log_bytes: disks.collect(),
             produce_p99_ms,
         });
         self.thin(at);
@@ -125,7 +124,7 @@ fn rates(before: &BTreeMap<Arc<str>, i64>, now: &BTreeMap<Arc<str>, i64>, passed
         let records = end.saturating_sub(*before.get(name)?).max(0);
         Some((Arc::clone(name), float(records.unsigned_abs()) * 1e3 / float(passed_ms.max(1).unsigned_abs())))
     };
-    now.iter().filter_map(rate).collect_tree()
+    now.iter().filter_map(rate).collect()
 }
 
 /// Those with the highest values.
@@ -133,7 +132,7 @@ fn largest(values: impl IntoIterator<Item = (Arc<str>, f64)>, count: usize) -> V
     let mut values: Vec<_> = values.into_iter().collect();
     values.sort_by(|one, other| other.1.total_cmp(&one.1).then_with(|| one.0.cmp(&other.0)));
     values.truncate(count);
-    values.into_iter().collect_tree()
+    values.into_iter().collect()
 }
 
 fn rounded(value: f64) -> f64 {

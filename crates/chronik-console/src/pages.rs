@@ -8,7 +8,7 @@ use chronik_admin::{
     describe_configs, iso_time, summarize_topics,
 };
 use chronik_client::Deadline;
-use chronik_types::{CollectTree as _, TopicPartition};
+use chronik_types::TopicPartition;
 use serde_json::{Value, json};
 
 use crate::answer::Answer;
@@ -185,7 +185,7 @@ fn group(picture: &Picture, id: &str) -> Option<Value> {
         let (name, topic) = snapshot.layout.topics.get_key_value(name)?;
         Some((Arc::clone(name), topic.clone()))
     });
-    let layout = Layout { topics: topics.collect_tree(), ..Layout::default() };
+    let layout = Layout { topics: topics.collect(), ..Layout::default() };
     let detail = GroupDetail::assemble(group.clone(), &layout, &snapshot.starts, &snapshot.ends);
     let why = why(&detail);
     let mut data = json!(detail);

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use chronik_types::CollectTree as _;
-
 /// Names and values.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Query(BTreeMap<String, String>);
@@ -14,7 +12,7 @@ impl Query {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             (decode(&name.replace('+', " ")), decode(&value.replace('+', " ")))
         });
-        Self(pairs.collect_tree())
+        Self(pairs.collect())
     }
 
     /// The value of a name, unless it is empty.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use chronik_admin::{AdminError, Layout, Place, Range, Reader, Record, offsets_at, parse_moment};
 use chronik_client::{Client, Deadline};
-use chronik_types::{CollectTree as _, TimestampMs, TopicPartition};
+use chronik_types::{TimestampMs, TopicPartition};
 use serde_json::json;
 
 use crate::answer::Answer;
@@ -75,7 +75,7 @@ fn page(collector: &Arc<Collector>, topic: &str, query: &Query) -> Result<Answer
     let find = |place: Place| -> Result<Cursor, Answer> {
         let found = offsets_at(&client, &layout, ids.iter().cloned(), place, deadline);
         let found = found.map_err(|error| failed(&error))?;
-        Ok(found.into_iter().map(|(id, found)| (id.partition.0, found.offset)).collect_tree())
+        Ok(found.into_iter().map(|(id, found)| (id.partition.0, found.offset)).collect())
     };
     let starts = find(Place::Start)?;
     let ends = find(Place::StableEnd)?;
@@ -99,7 +99,7 @@ fn page(collector: &Arc<Collector>, topic: &str, query: &Query) -> Result<Answer
         };
         Some((*partition, range))
     });
-    let ranges: BTreeMap<i32, Range> = ranges.collect_tree();
+    let ranges: BTreeMap<i32, Range> = ranges.collect();
     let before: i64 = ranges.values().map(|range| range.until.saturating_sub(range.from).max(0)).sum();
     let missing: Vec<i32> =
         ids.iter().map(|id| id.partition.0).filter(|partition| !ends.contains_key(partition)).collect();
@@ -164,10 +164,10 @@ fn begin(
         return Ok(starts
             .iter()
             .map(|(partition, start)| (*partition, committed(partition).unwrap_or(*start)))
-            .collect_tree());
+            .collect());
     }
     if let Ok(offset) = from.parse::<i64>() {
-        return Ok(ends.keys().map(|partition| (*partition, offset)).collect_tree());
+        return Ok(ends.keys().map(|partition| (*partition, offset)).collect());
     }
     let time = parse_moment(from, collector.surroundings().now());
     let time = time.ok_or_else(|| {
@@ -178,7 +178,7 @@ fn begin(
     let or_end = |(partition, end): (&i32, &i64)| {
         (*partition, found.get(partition).copied().filter(|offset| *offset >= 0).unwrap_or(*end))
     };
-    Ok(ends.iter().map(or_end).collect_tree())
+    Ok(ends.iter().map(or_end).collect())
 }
 
 fn one(

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use chronik_metadata::{Command, MetadataImage, PartitionImage, SetPartitionLeader, TopicImage, UpdateIsr};
-use chronik_types::{CollectTree as _, MonotonicMs, NodeId, PartitionEpoch, PartitionIndex, TopicId};
+use chronik_types::{MonotonicMs, NodeId, PartitionEpoch, PartitionIndex, TopicId};
 
 /// The most partitions that one proposal changes. What is left is seen to by the next.
 pub(crate) const PARTITIONS_PER_PROPOSAL_MAX: usize = 20_000;
@@ -150,7 +150,7 @@ pub fn preferred_elections<'a>(
     may_return: &dyn Fn(NodeId) -> bool,
 ) -> Vec<SetPartitionLeader> {
     let live: BTreeSet<NodeId> =
-        image.active_brokers().map(|broker| broker.id).filter(|node| may_return(*node)).collect_tree();
+        image.active_brokers().map(|broker| broker.id).filter(|node| may_return(*node)).collect();
     let mut elections = Vec::new();
     for topic in topics {
         for (index, state) in topic.partitions() {

@@ -10,7 +10,7 @@ use crate::assignment::{
     AssignmentError, Candidate, Start, assign, clamp_replication_factor, validate_manual,
 };
 use chronik_metadata::{AssignPartition, Command, MetadataImage, SetPartitionLeader, TopicImage, UpdateIsr};
-use chronik_types::{CollectTree as _, ErrorCode, NodeId, PartitionIndex, TopicId};
+use chronik_types::{ErrorCode, NodeId, PartitionIndex, TopicId};
 
 use crate::refusal::Refusal;
 use crate::topics::PARTITIONS_PER_REQUEST_MAX;
@@ -39,9 +39,9 @@ impl Placer {
                 is_active: broker.is_active(),
             })
             .collect();
-        let active = image.active_brokers().map(|broker| broker.id).collect_tree();
+        let active = image.active_brokers().map(|broker| broker.id).collect();
         let preferred_counts =
-            brokers.iter().map(|broker| (broker.node, image.preferred_count(broker.node))).collect_tree();
+            brokers.iter().map(|broker| (broker.node, image.preferred_count(broker.node))).collect();
         Self { brokers, active, preferred_counts }
     }
 
@@ -94,7 +94,7 @@ impl Placer {
     ) -> Result<Replicas, Refusal> {
         check_count(i32::try_from(lists.len()).unwrap_or(i32::MAX))?;
         let first = topic.map_or(0, |topic| topic.next_partition().get());
-        let known: BTreeSet<NodeId> = self.brokers.iter().map(|broker| broker.node).collect_tree();
+        let known: BTreeSet<NodeId> = self.brokers.iter().map(|broker| broker.node).collect();
         let lists: Vec<(i32, Vec<NodeId>)> = lists
             .iter()
             .map(|(index, nodes)| (*index, nodes.iter().copied().map(NodeId).collect()))

@@ -16,7 +16,7 @@ use chronik_metadata::{
     Command, MetadataImage, PartitionImage, Reassignment, SetPartitionLeader, SetReplicas, TopicImage,
     UpdateIsr,
 };
-use chronik_types::{CollectTree as _, ErrorCode, NodeId, PartitionEpoch, PartitionIndex, TopicId};
+use chronik_types::{ErrorCode, NodeId, PartitionEpoch, PartitionIndex, TopicId};
 
 use crate::Refusal;
 
@@ -44,7 +44,7 @@ impl<'a> RequestedReassignments<'a> {
         is_factor_free: bool,
         min_insync_of: &'a dyn Fn(&str) -> usize,
     ) -> Self {
-        let active = image.active_brokers().map(|broker| broker.id).collect_tree();
+        let active = image.active_brokers().map(|broker| broker.id).collect();
         Self { image, is_factor_free, min_insync_of, active, planned: BTreeSet::new(), commands: Vec::new() }
     }
 
@@ -182,7 +182,7 @@ fn begin(state: &PartitionImage, moving: Reassignment) -> PartitionImage {
         let counts = state.isr.contains(node) || state.elr.contains(node) || state.leader == Some(*node);
         !moving.target.contains(node) && (moving.origin.contains(node) || counts)
     };
-    let others: BTreeSet<NodeId> = state.replicas.iter().copied().filter(is_kept).collect_tree();
+    let others: BTreeSet<NodeId> = state.replicas.iter().copied().filter(is_kept).collect();
     let replicas = moving.target.iter().copied().chain(others).collect();
     PartitionImage { replicas, moving: Some(moving.into()), ..state.clone() }
 }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use chronik_metadata::{
     Command, ConfigResource, ForgetNode, MetadataImage, NODES_LEAVING_CONFIG, PartitionImage,
 };
-use chronik_types::{CollectTree as _, DiskId, ErrorCode, NodeId, PartitionIndex};
+use chronik_types::{DiskId, ErrorCode, NodeId, PartitionIndex};
 
 use crate::RequestedReassignments;
 use crate::refusal::Refusal;
@@ -22,7 +22,7 @@ const BALANCE_ENABLED: &str = "cluster.balance.enabled";
 
 /// Checks a new list of nodes that are to leave: all that keeps one of them is in the refusal.
 pub(crate) fn check_leaving(image: &MetadataImage, value: &str) -> Result<(), Refusal> {
-    let wanted: BTreeSet<NodeId> = ids(value).collect_tree();
+    let wanted: BTreeSet<NodeId> = ids(value).collect();
     if wanted.is_subset(&image.leaving()) {
         return Ok(());
     }
@@ -47,7 +47,7 @@ fn has_never_started(image: &MetadataImage, node: NodeId) -> bool {
 /// The members that can take over from those that leave.
 fn staying(image: &MetadataImage, leaving: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     let members = image.members().map(|member| member.id);
-    members.filter(|node| !leaving.contains(node) && !has_never_started(image, *node)).collect_tree()
+    members.filter(|node| !leaving.contains(node) && !has_never_started(image, *node)).collect()
 }
 
 /// All that keeps these nodes from leaving together.

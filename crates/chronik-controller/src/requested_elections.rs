@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use chronik_metadata::{Command, MetadataImage, PartitionImage, SetPartitionLeader};
-use chronik_types::{CollectTree as _, ErrorCode, NodeId, PartitionIndex, TopicId};
+use chronik_types::{ErrorCode, NodeId, PartitionIndex, TopicId};
 use thiserror::Error;
 
 use crate::elections::any_replica;
@@ -81,7 +81,7 @@ pub struct RequestedElections<'a> {
 impl<'a> RequestedElections<'a> {
     /// No elections yet.
     pub fn new(image: &'a MetadataImage, election: ElectionType) -> Self {
-        let active = image.active_brokers().map(|broker| broker.id).collect_tree();
+        let active = image.active_brokers().map(|broker| broker.id).collect();
         Self { image, election, active, planned: BTreeSet::new(), commands: Vec::new() }
     }
 

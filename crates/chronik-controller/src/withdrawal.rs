@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use chronik_metadata::{Command, MetadataImage, PartitionImage, SetPartitionLeader, UpdateIsr};
-use chronik_types::{CollectTree as _, MonotonicMs, NodeId, PartitionEpoch, PartitionIndex, TopicId};
+use chronik_types::{MonotonicMs, NodeId, PartitionEpoch, PartitionIndex, TopicId};
 
 use crate::elections::PARTITIONS_PER_PROPOSAL_MAX;
 
@@ -32,7 +32,7 @@ impl Withdrawal<'_> {
     /// The commands that move the broker's leaderships and remove it from ISRs.
     pub fn commands(&self, image: &MetadataImage) -> Vec<Command> {
         let others: BTreeSet<NodeId> =
-            image.active_brokers().map(|broker| broker.id).filter(|node| *node != self.node).collect_tree();
+            image.active_brokers().map(|broker| broker.id).filter(|node| *node != self.node).collect();
         let changes = image.topics().flat_map(|topic| {
             let (others, min_insync) = (&others, (self.min_insync)(&topic.name));
             let in_sync = topic.partitions().filter(|(_, state)| state.isr.contains(&self.node));

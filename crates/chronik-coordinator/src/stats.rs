@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use chronik_types::CollectTree as _;
-
 use crate::coordinator::GroupCoordinator;
 
 /// One group at one moment.
@@ -32,7 +30,7 @@ impl GroupCoordinator {
             .values()
             .filter(|group| group.is_visible())
             .map(|group| (Arc::clone(&group.id), (group.state().name(), group.member_count())))
-            .collect_tree();
+            .collect();
         for group_id in self.offsets.group_ids() {
             found.entry(group_id).or_insert(("Empty", 0));
         }

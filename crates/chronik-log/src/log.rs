@@ -17,8 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use chronik_disk::{DiskFile, OpenMode, write_new};
 use chronik_protocol::records::BatchHeader;
 use chronik_types::{
-    CollectTree as _, LeaderEpoch, MonotonicMs, Now, Offset, ProducerEpoch, ProducerId, TopicId,
-    TopicPartition,
+    LeaderEpoch, MonotonicMs, Now, Offset, ProducerEpoch, ProducerId, TopicId, TopicPartition,
 };
 use parking_lot::{Mutex, RwLock};
 
@@ -167,7 +166,7 @@ impl Log {
                 parts.recovery_point < segment.next_offset || segment.base_offset < parts.log_start_offset
             })
             .map(|segment| segment.base_offset)
-            .collect_tree::<BTreeSet<_>>();
+            .collect::<BTreeSet<_>>();
         let log = Self {
             partition,
             topic_id: Mutex::new(topic_id),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use chronik_disk::OpenMode;
-use chronik_types::{CollectTree as _, MonotonicMs, Now, TopicPartition};
+use chronik_types::{MonotonicMs, Now, TopicPartition};
 
 use crate::checkpoint::{self, CheckpointWriter, SYNCED_INTERVAL_MS};
 use crate::flush::sync_together;
@@ -406,7 +406,7 @@ fn write_kafka_files(manager: &LogManager, home: &ManagedDir, logs: &[Arc<Log>])
         logs.iter()
             .filter(|log| Arc::ptr_eq(&log.dir, dir))
             .map(|log| (log.topic_partition().clone(), offset(log)))
-            .collect_tree()
+            .collect()
     };
     let files = [
         (names::RECOVERY_POINT_CHECKPOINT, offsets(|log| log.recovery_point().get())),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use chronik_disk::{Disk, DiskLock, DiskSpace};
-use chronik_types::{CollectTree as _, MonotonicMs, Now, TopicId, TopicPartition};
+use chronik_types::{MonotonicMs, Now, TopicId, TopicPartition};
 use parking_lot::{Mutex, RwLock};
 
 use crate::dir::{LogDir, Shared};
@@ -532,7 +532,7 @@ impl LogManager {
             .filter(|log| Arc::ptr_eq(&log.dir, dir))
             .filter_map(|log| Some((log.topic_partition().clone(), log.cleaned_up_to()?.get())))
             .chain(failed)
-            .collect_tree();
+            .collect();
         let path = dir.path.join(names::CLEANER_CHECKPOINT);
         dir.disk.replace_file(&path, kafka_checkpoint::format(&offsets).as_bytes()).map_err(|source| {
             dir.mark_cleaner_offsets_changed();

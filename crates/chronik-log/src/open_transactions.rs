@@ -5,8 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_types::CollectTree as _;
-
 use crate::bytes_io::{ByteReader, put_i64, put_u32};
 use crate::producer_state::ProducerState;
 use crate::txn_index::AbortedTransaction;
@@ -112,7 +110,7 @@ impl Undecided {
         Self {
             first_open: producers.first_open_offset(),
             ended: producers.ended().clone(),
-            producers: producers.open().collect_tree(),
+            producers: producers.open().collect(),
         }
     }
 

@@ -19,9 +19,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chronik_protocol::records::{BatchHeader, ControlType, EndTxnMarker, TimestampType};
-use chronik_types::{
-    CollectTree as _, LeaderEpoch, Limit, Offset, ProducerEpoch, ProducerId, TimestampMs, Usage,
-};
+use chronik_types::{LeaderEpoch, Limit, Offset, ProducerEpoch, ProducerId, TimestampMs, Usage};
 
 use crate::AppendError;
 use crate::append::{Admission, AppendOrigin, TransactionNumber};
@@ -625,7 +623,7 @@ impl ProducerState {
             first_data_offset: entry.batches().first().map(|batch| batch.last_offset),
             producer_epoch: entry.producer_epoch,
         };
-        self.entries.iter().map(|(&producer_id, entry)| (producer_id, last(entry))).collect_tree()
+        self.entries.iter().map(|(&producer_id, entry)| (producer_id, last(entry))).collect()
     }
 
     pub(crate) fn summaries(&self) -> Vec<ProducerSummary> {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use chronik_disk::{Disk, DiskLock};
-use chronik_types::{CollectTree as _, MonotonicMs, Now, TopicPartition};
+use chronik_types::{MonotonicMs, Now, TopicPartition};
 use parking_lot::Mutex;
 
 use crate::checkpoint::{self, Checkpoint, PartitionCheckpoint};
@@ -310,11 +310,8 @@ impl StartingLogManager {
             tracing::warn!(dir = %path.display(), "the last process could not sync what it had written; all that may not be on the disk is read and written again");
         }
         let dir = Arc::new(LogDir::new(Arc::clone(&disk), path.to_owned(), Arc::clone(&self.shared)));
-        let mut known: BTreeMap<String, PartitionCheckpoint> = checkpoint
-            .partitions
-            .into_iter()
-            .map(|entry| (entry.partition.to_string(), entry))
-            .collect_tree();
+        let mut known: BTreeMap<String, PartitionCheckpoint> =
+            checkpoint.partitions.into_iter().map(|entry| (entry.partition.to_string(), entry)).collect();
         let mut notes: BTreeMap<String, Vec<Note>> = BTreeMap::new();
         let mut journals = Vec::new();
         let known_generation = generation;
@@ -385,7 +382,7 @@ fn knows_more(
     checkpoint: &Checkpoint,
 ) -> bool {
     let known: BTreeMap<&TopicPartition, &PartitionCheckpoint> =
-        checkpoint.partitions.iter().map(|entry| (&entry.partition, entry)).collect_tree();
+        checkpoint.partitions.iter().map(|entry| (&entry.partition, entry)).collect();
     let is_beyond = |offsets: &BTreeMap<TopicPartition, i64>, offset: fn(&PartitionCheckpoint) -> i64| {
         offsets
             .iter()

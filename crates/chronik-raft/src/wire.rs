@@ -9,7 +9,6 @@
 use std::collections::BTreeSet;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use chronik_types::CollectTree as _;
 use raft::eraftpb::{
     ConfState, Entry, EntryType, HardState, Message, MessageType, Snapshot, SnapshotMetadata,
 };
@@ -346,7 +345,7 @@ impl Reader {
 fn check_membership(state: &ConfState) -> Result<(), WireError> {
     let lists = [&state.voters, &state.learners, &state.voters_outgoing, &state.learners_next];
     let [voters, learners, outgoing, staged] =
-        lists.map(|ids| ids.iter().copied().collect_tree::<BTreeSet<u64>>());
+        lists.map(|ids| ids.iter().copied().collect::<BTreeSet<u64>>());
     let sets = [&voters, &learners, &outgoing, &staged];
     let is_joint = !outgoing.is_empty();
     let faults = [

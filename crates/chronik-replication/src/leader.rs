@@ -8,9 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use chronik_types::{
-    BrokerEpoch, CollectTree as _, LeaderEpoch, MonotonicMs, NodeId, Offset, PartitionEpoch,
-};
+use chronik_types::{BrokerEpoch, LeaderEpoch, MonotonicMs, NodeId, Offset, PartitionEpoch};
 
 /// The state of a partition in the metadata image, as its leader takes it up.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -207,7 +205,7 @@ impl Leader {
                 progress.live_epoch = membership.live_epoch(*replica);
                 (*replica, progress)
             })
-            .collect_tree();
+            .collect();
         Self {
             node,
             epoch: term.leader_epoch,

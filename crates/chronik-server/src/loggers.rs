@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chronik_broker::config::{LogLevel, Loggers, ROOT_LOGGER};
-use chronik_types::CollectTree as _;
 use parking_lot::Mutex;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 
@@ -38,7 +37,7 @@ impl ProcessLoggers {
     /// Begins with the levels of `filter`; `reload` puts another filter in its place.
     pub fn new(filter: &Targets, reload: Reload) -> Self {
         let mut set: BTreeMap<String, LogLevel> =
-            filter.iter().map(|(target, level)| (target.to_owned(), from_filter(level))).collect_tree();
+            filter.iter().map(|(target, level)| (target.to_owned(), from_filter(level))).collect();
         let root = filter.default_level().map_or(LogLevel::Off, from_filter);
         set.insert(ROOT_LOGGER.to_owned(), root);
         Self(Arc::new(State { set: Mutex::new(set), reload }))
@@ -55,7 +54,7 @@ impl Loggers for ProcessLoggers {
             longest.or_else(|| set.get_key_value(ROOT_LOGGER)).map_or(LogLevel::Off, |(_, level)| *level)
         };
         let mut levels: BTreeMap<String, LogLevel> =
-            CRATES.iter().map(|name| ((*name).to_owned(), in_force(name))).collect_tree();
+            CRATES.iter().map(|name| ((*name).to_owned(), in_force(name))).collect();
         levels.extend(set.iter().map(|(name, level)| (name.clone(), *level)));
         levels
     }

@@ -4,14 +4,12 @@
 //! Each quantity that Kafka sends as a bare integer has a type of its own, so
 //! that a leader epoch cannot be passed where a partition epoch is meant.
 
-mod collect;
 mod error_code;
 mod ids;
 mod limit;
 mod time;
 mod topic;
 
-pub use collect::{CollectTree, Tree};
 pub use error_code::ErrorCode;
 pub use ids::{
     BrokerEpoch, LeaderEpoch, LogIndex, NodeId, Offset, PartitionEpoch, PartitionIndex, ProducerEpoch,

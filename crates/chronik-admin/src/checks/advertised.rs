@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use chronik_client::{Client, Deadline};
 use chronik_protocol::messages::DescribeConfigsRequest;
 use chronik_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use chronik_types::{CollectTree as _, ErrorCode};
+use chronik_types::ErrorCode;
 
 use super::Finding;
 use crate::error::error_of;
@@ -43,7 +43,7 @@ pub(super) fn check(client: &Client, layout: &Layout, deadline: Deadline) -> Vec
         }],
         ..DescribeConfigsRequest::default()
     };
-    let questions = layout.nodes.iter().map(|node| (node.id, question(node.id))).collect_tree();
+    let questions = layout.nodes.iter().map(|node| (node.id, question(node.id))).collect();
     for (node, answer) in client.each(questions, deadline) {
         match answer {
             Ok(answer) => {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use chronik_types::{CollectTree as _, TopicPartition};
+use chronik_types::TopicPartition;
 
 use super::Finding;
 use crate::disks::copy_bytes;
@@ -37,8 +37,7 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
 
 /// The node that is named far more often than its share, with its count and that share.
 fn busiest(snapshot: &Snapshot, named: impl Iterator<Item = i32>) -> Option<(i32, usize, usize)> {
-    let mut counts: BTreeMap<i32, usize> =
-        snapshot.layout.nodes.iter().map(|node| (node.id, 0)).collect_tree();
+    let mut counts: BTreeMap<i32, usize> = snapshot.layout.nodes.iter().map(|node| (node.id, 0)).collect();
     for node in named {
         *counts.entry(node).or_default() += 1;
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use chronik_client::{Client, Deadline};
 use chronik_protocol::messages::DescribeQuorumRequest;
 use chronik_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
-use chronik_types::{CollectTree as _, TimestampMs};
+use chronik_types::TimestampMs;
 
 use super::{Finding, Subject};
 use crate::snapshot::Snapshot;
@@ -59,7 +59,7 @@ impl Snapshot {
     /// Nodes that are registered or hold replicas, and are not in service.
     pub fn away(&self) -> BTreeSet<i32> {
         let replicas = self.layout.partitions().flat_map(|(_, partition)| partition.replicas.iter().copied());
-        let mut known: BTreeSet<i32> = replicas.chain(self.fenced.keys().copied()).collect_tree();
+        let mut known: BTreeSet<i32> = replicas.chain(self.fenced.keys().copied()).collect();
         for node in &self.layout.nodes {
             known.remove(&node.id);
         }

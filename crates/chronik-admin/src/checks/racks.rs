@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use chronik_types::{CollectTree as _, TopicPartition};
+use chronik_types::TopicPartition;
 
 use super::loss::CHECK;
 use super::{Finding, Subject};
@@ -13,7 +13,7 @@ use crate::text::{counted, some_of};
 pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
     let nodes = &snapshot.layout.nodes;
     let racks: BTreeMap<i32, &str> =
-        nodes.iter().filter_map(|node| Some((node.id, node.rack.as_deref()?))).collect_tree();
+        nodes.iter().filter_map(|node| Some((node.id, node.rack.as_deref()?))).collect();
     let Some(any_node) = racks.keys().next() else { return Vec::new() };
     let without_rack: Vec<i32> =
         nodes.iter().map(|node| node.id).filter(|id| !racks.contains_key(id)).collect();
@@ -50,6 +50,6 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
 }
 
 fn distinct_count<'a>(racks: impl Iterator<Item = &'a str>) -> usize {
-    let racks: BTreeSet<&str> = racks.collect_tree();
+    let racks: BTreeSet<&str> = racks.collect();
     racks.len()
 }

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use chronik_client::{Client, Deadline};
-use chronik_types::CollectTree as _;
 
 use super::Finding;
 use super::scrape::labelled;
@@ -15,7 +14,7 @@ const CHECK: &str = "versions";
 pub(super) fn check(client: &Client, layout: &Layout, deadline: Deadline) -> Vec<Finding> {
     let versions =
         layout.nodes.iter().filter_map(|node| Some((node.id, client.versions(node.id, deadline).ok()?)));
-    let versions: BTreeMap<i32, BTreeMap<i16, (i16, i16)>> = versions.collect_tree();
+    let versions: BTreeMap<i32, BTreeMap<i16, (i16, i16)>> = versions.collect();
     let mut newest: BTreeMap<i16, i16> = BTreeMap::new();
     for (api, (_, last)) in versions.values().flatten() {
         let known = newest.entry(*api).or_insert(*last);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chronik_client::{Client, Deadline};
-use chronik_types::{CollectTree as _, TopicPartition};
+use chronik_types::TopicPartition;
 use serde::Serialize;
 
 use super::gather::{add_details, lag_of, list_groups};
@@ -83,7 +83,7 @@ impl GroupDetail {
             .members
             .iter()
             .flat_map(|member| member.partitions.iter().map(|id| (id, member.id.as_str())))
-            .collect_tree();
+            .collect();
         let partitions = layout.ids().map(|id| {
             let committed = group.commits.as_ref().and_then(|commits| commits.get(&id).copied());
             let start = starts.get(&id).map(|found| found.offset);

@@ -10,7 +10,7 @@ use chronik_protocol::messages::{
     ConsumerGroupDescribeRequest, DescribeGroupsRequest, ListGroupsRequest, OffsetFetchRequest,
     OffsetFetchResponse,
 };
-use chronik_types::{CollectTree as _, TopicPartition};
+use chronik_types::TopicPartition;
 
 use super::Member;
 use crate::error::{error_of, reason};
@@ -76,8 +76,7 @@ pub fn gather_groups(client: &Client, deadline: Deadline) -> Gathered {
 /// Asks every node which groups it coordinates.
 pub(super) fn list_groups(client: &Client, deadline: Deadline) -> Gathered {
     let mut gathered = Gathered::default();
-    let requests =
-        client.nodes().into_iter().map(|node| (node.id, ListGroupsRequest::default())).collect_tree();
+    let requests = client.nodes().into_iter().map(|node| (node.id, ListGroupsRequest::default())).collect();
     for (node, answer) in client.each(requests, deadline) {
         let why = match answer {
             Ok(answer) if error_of(answer.error_code).is_none() => {
@@ -117,7 +116,7 @@ fn add_members(client: &Client, groups: &mut [GatheredGroup], deadline: Deadline
     let classic = ids_by_coordinator(groups, |kind| kind == CLASSIC).into_iter();
     let requests =
         classic.map(|(node, groups)| (node, DescribeGroupsRequest { groups, ..Default::default() }));
-    for answer in client.each(requests.collect_tree(), deadline).into_values().flatten() {
+    for answer in client.each(requests.collect(), deadline).into_values().flatten() {
         for group in answer.groups.into_iter().filter(|group| error_of(group.error_code).is_none()) {
             let members = group.members.into_iter().map(Member::classic).collect();
             described.insert(group.group_id, (group.group_state, members));
@@ -126,7 +125,7 @@ fn add_members(client: &Client, groups: &mut [GatheredGroup], deadline: Deadline
     let modern = ids_by_coordinator(groups, |kind| kind == CONSUMER).into_iter();
     let requests = modern
         .map(|(node, group_ids)| (node, ConsumerGroupDescribeRequest { group_ids, ..Default::default() }))
-        .collect_tree::<BTreeMap<_, _>>();
+        .collect::<BTreeMap<_, _>>();
     if !requests.is_empty() {
         for answer in client.each(requests, deadline).into_values().flatten() {
             for group in answer.groups.into_iter().filter(|group| error_of(group.error_code).is_none()) {
@@ -190,7 +189,7 @@ fn read_commits(
                 let partitions = topic.partitions.into_iter();
                 of_topic(topic.name, partitions.map(|it| (it.partition_index, it.committed_offset)))
             });
-            commits.insert(id, topics.collect_tree());
+            commits.insert(id, topics.collect());
         }
         return;
     }
@@ -199,7 +198,7 @@ fn read_commits(
             let partitions = topic.partitions.into_iter();
             of_topic(topic.name, partitions.map(|it| (it.partition_index, it.committed_offset)))
         });
-        commits.insert(group.group_id, topics.collect_tree());
+        commits.insert(group.group_id, topics.collect());
     }
 }
 
@@ -232,7 +231,7 @@ impl GatheredGroup {
         let assigned = self.members.iter().flat_map(|member| &member.partitions);
         let mut topics: Vec<_> = committed.chain(assigned).map(|id| &id.topic).collect();
         topics.dedup_by(|one, other| Arc::ptr_eq(one, other));
-        topics.into_iter().collect_tree()
+        topics.into_iter().collect()
     }
 
     /// Records that it has not read, over all partitions of its topics: also of those without a commit.

@@ -8,7 +8,7 @@ use chronik_client::{Client, Deadline};
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use chronik_protocol::messages::fetch_response::PartitionData;
 use chronik_protocol::messages::{FetchRequest, FetchResponse};
-use chronik_types::{CollectTree as _, ErrorCode, TimestampMs, TopicPartition};
+use chronik_types::{ErrorCode, TimestampMs, TopicPartition};
 
 use super::Record;
 use super::decode::records;
@@ -156,7 +156,7 @@ impl Reader {
         if !deadline.pause(PAUSE) {
             return Err(trouble);
         }
-        let topics: BTreeSet<String> = self.waiting.keys().map(|id| id.topic.to_string()).collect_tree();
+        let topics: BTreeSet<String> = self.waiting.keys().map(|id| id.topic.to_string()).collect();
         self.layout = Layout::of(&self.client, topics, deadline)?;
         Ok(is_progress)
     }
@@ -164,7 +164,7 @@ impl Reader {
     /// How many nodes lead what is left to read.
     pub fn leader_count(&self) -> usize {
         let leaders = self.waiting.keys().filter_map(|id| self.layout.partition(id)?.leader);
-        leaders.collect_tree::<BTreeSet<_>>().len()
+        leaders.collect::<BTreeSet<_>>().len()
     }
 
     fn requests(&self, wait: Duration) -> BTreeMap<i32, FetchRequest> {

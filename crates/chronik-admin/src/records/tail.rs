@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_client::Client;
-use chronik_types::{CollectTree as _, TimestampMs, TopicPartition};
+use chronik_types::{TimestampMs, TopicPartition};
 
 use super::{Range, Reader, Record};
 use crate::error::AdminError;
@@ -29,7 +29,7 @@ pub fn last_records(
     let at_once = (HELD_MAX / count.max(1)).max(1);
     for some in ranges.chunks(at_once) {
         let mut tails: BTreeMap<TopicPartition, Tail> =
-            some.iter().map(|(id, range)| (id.clone(), Tail::new(*range))).collect_tree();
+            some.iter().map(|(id, range)| (id.clone(), Tail::new(*range))).collect();
         while tails.values().any(|tail| tail.lacks(count)) {
             let lacking = tails.iter_mut().filter(|(_, tail)| tail.lacks(count));
             let parts: Vec<_> = lacking.map(|(id, tail)| (id.clone(), tail.step_back(count))).collect();

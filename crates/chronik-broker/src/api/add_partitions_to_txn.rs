@@ -15,7 +15,7 @@ use chronik_protocol::messages::add_partitions_to_txn_response::{
 };
 use chronik_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 use chronik_security::Resource as Secured;
-use chronik_types::{CollectTree as _, ErrorCode, PartitionIndex};
+use chronik_types::{ErrorCode, PartitionIndex};
 
 use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
@@ -123,7 +123,7 @@ fn refuse_some(
     let names = transaction.topics.iter().map(|topic| topic.name.as_str());
     let may_write =
         |name: &&str| !is_internal_topic(name) && rights.may(Operation::Write, Secured::topic(name));
-    let allowed: BTreeSet<&str> = names.filter(may_write).collect_tree();
+    let allowed: BTreeSet<&str> = names.filter(may_write).collect();
     let are_known = |topic: &AddPartitionsToTxnTopic| {
         allowed.contains(topic.name.as_str())
             && topic.partitions.iter().all(|partition| is_known(&topic.name, *partition))

@@ -14,7 +14,7 @@ use chronik_protocol::messages::alter_user_scram_credentials_request::{
 use chronik_protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
 use chronik_protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
 use chronik_security::{ITERATIONS_MAX, ITERATIONS_MIN, ScramCredential, ScramMechanism};
-use chronik_types::{CollectTree as _, ErrorCode};
+use chronik_types::ErrorCode;
 
 use super::planned_change;
 use crate::api::row::{Api, Needs, Operation, Resource};
@@ -58,7 +58,7 @@ impl Api for AlterUserScramCredentials {
         let audited = |results: &Results| results.values().flatten().cloned().collect();
         planned_change::run(broker, context, plan, audited, move |context, outcome| {
             let results = outcome.unwrap_or_else(|refusal| {
-                users.into_iter().map(|user| (user, Err(refusal.clone()))).collect_tree()
+                users.into_iter().map(|user| (user, Err(refusal.clone()))).collect()
             });
             let result = |(user, outcome): (String, Result<String, Refusal>)| {
                 let refusal = outcome.err();
@@ -109,7 +109,7 @@ fn plan(
     }
     let commands = planned.values().filter_map(|command| Some(command.as_ref().ok()?.0.clone())).collect();
     let outcome = planned.into_iter().map(|(user, command)| (user.clone(), command.map(|(_, line)| line)));
-    Planned { commands, outcome: outcome.collect_tree() }
+    Planned { commands, outcome: outcome.collect() }
 }
 
 fn command(

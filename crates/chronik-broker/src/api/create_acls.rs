@@ -12,7 +12,7 @@ use chronik_protocol::messages::{CreateAclsRequest, CreateAclsResponse};
 use chronik_security::{
     Acl, Entry, Pattern, PatternType, Permission, Principal, Resource as SecuredResource, ResourceType,
 };
-use chronik_types::{CollectTree as _, ErrorCode};
+use chronik_types::ErrorCode;
 
 use super::acl_codes::{NO_AUTHORIZER, Told, check_format};
 use super::planned_change;
@@ -77,7 +77,7 @@ fn plan(image: &MetadataImage, wanted: &[Result<Acl, Refusal>]) -> Planned<Outco
     }
     let is_new = |acl: &&Acl| !image.acls().contains(acl);
     let added: BTreeSet<Acl> =
-        wanted.iter().filter_map(|acl| acl.as_ref().ok()).filter(is_new).cloned().collect_tree();
+        wanted.iter().filter_map(|acl| acl.as_ref().ok()).filter(is_new).cloned().collect();
     let commands = added.iter().map(|acl| Command::from(AddAcl::new(acl))).collect();
     let results = wanted.iter().map(|acl| acl.as_ref().map(|_| ()).map_err(Clone::clone)).collect();
     Planned { commands, outcome: (added, results) }

@@ -13,7 +13,7 @@ use chronik_protocol::messages::delete_records_response::{
 };
 use chronik_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use chronik_security::Resource as Secured;
-use chronik_types::{CollectTree as _, ErrorCode, Offset};
+use chronik_types::{ErrorCode, Offset};
 
 use crate::api::asker::Asker;
 use crate::api::row::{Api, Needs, Operation, Resource};
@@ -51,12 +51,8 @@ impl Api for DeleteRecords {
         let rights = broker.guard.rights(&context);
         let may_delete =
             |topic: &DeleteRecordsTopic| rights.may(Operation::Delete, Secured::topic(&topic.name));
-        let allowed: BTreeSet<String> = request
-            .topics
-            .iter()
-            .filter(|topic| may_delete(topic))
-            .map(|topic| topic.name.clone())
-            .collect_tree();
+        let allowed: BTreeSet<String> =
+            request.topics.iter().filter(|topic| may_delete(topic)).map(|topic| topic.name.clone()).collect();
         let topics = request.topics;
         let asker: Arc<str> = Asker::of(&context).to_string().into();
         let outcomes = Outcomes::new(

@@ -14,7 +14,7 @@ use chronik_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 use chronik_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
-use chronik_types::{CollectTree as _, ErrorCode, PartitionIndex, TopicPartition};
+use chronik_types::{ErrorCode, PartitionIndex, TopicPartition};
 
 use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
@@ -91,7 +91,7 @@ fn partitions_without_files(
     is_wanted: &dyn Fn(&str, PartitionIndex) -> bool,
 ) -> Vec<(TopicPartition, u64)> {
     let present: BTreeSet<&TopicPartition> =
-        dirs.iter().flat_map(|dir| &dir.partitions).map(|(partition, _)| partition).collect_tree();
+        dirs.iter().flat_map(|dir| &dir.partitions).map(|(partition, _)| partition).collect();
     let image = broker.cluster.metadata.image();
     let mut missing = Vec::new();
     for topic in image.topics() {

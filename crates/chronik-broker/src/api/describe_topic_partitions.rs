@@ -15,7 +15,7 @@ use chronik_protocol::messages::describe_topic_partitions_response::{
 };
 use chronik_protocol::messages::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
 use chronik_security::Resource as Secured;
-use chronik_types::{CollectTree as _, ErrorCode, NodeId, PartitionIndex, validate_topic_name};
+use chronik_types::{ErrorCode, NodeId, PartitionIndex, validate_topic_name};
 
 use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
@@ -75,7 +75,7 @@ impl Api for DescribeTopicPartitions {
                 }
             }
         } else {
-            let names: BTreeSet<&str> = request.topics.iter().map(|topic| topic.name.as_str()).collect_tree();
+            let names: BTreeSet<&str> = request.topics.iter().map(|topic| topic.name.as_str()).collect();
             let may_see = |name: &&&str| rights.may(Operation::Describe, Secured::topic(name));
             let (allowed, denied): (Vec<&str>, Vec<&str>) = names.range(start_name..).partition(may_see);
             for name in allowed {

@@ -8,7 +8,7 @@ use chronik_protocol::messages::describe_user_scram_credentials_response::{
     CredentialInfo, DescribeUserScramCredentialsResult,
 };
 use chronik_protocol::messages::{DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse};
-use chronik_types::{CollectTree as _, ErrorCode};
+use chronik_types::ErrorCode;
 
 use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
@@ -51,7 +51,7 @@ impl Api for DescribeUserScramCredentials {
         }
         // To name nobody is to ask for all.
         if named_counts.is_empty() {
-            named_counts = stored.keys().map(|user| ((*user).to_owned(), 1)).collect_tree();
+            named_counts = stored.keys().map(|user| ((*user).to_owned(), 1)).collect();
         }
         let results = named_counts.into_iter().map(|(user, count)| {
             let (code, why) = match (count, stored.remove(user.as_str())) {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use chronik_controller::is_listed_topic;
 use chronik_protocol::messages::list_config_resources_response::ConfigResource as Listed;
 use chronik_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
-use chronik_types::{CollectTree as _, ErrorCode};
+use chronik_types::ErrorCode;
 
 use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
@@ -44,7 +44,7 @@ impl Api for ListConfigResources {
         } else if request.resource_types.is_empty() {
             BTreeSet::from(resource_type::ALL)
         } else {
-            request.resource_types.into_iter().collect_tree()
+            request.resource_types.into_iter().collect()
         };
         if !kinds.iter().all(|kind| resource_type::ALL.contains(kind)) {
             let error_code = ErrorCode::UnsupportedVersion.code();

@@ -16,7 +16,7 @@ use chronik_protocol::messages::metadata_response::{
 };
 use chronik_protocol::messages::{MetadataRequest, MetadataResponse};
 use chronik_security::Resource as Secured;
-use chronik_types::{CollectTree as _, ErrorCode, NodeId, TopicId, validate_topic_name};
+use chronik_types::{ErrorCode, NodeId, TopicId, validate_topic_name};
 
 use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
@@ -74,7 +74,7 @@ impl Api for Metadata {
                         && rights.shows(Operation::Describe, Secured::topic(name))
                         && may_create_topic(&rights, name)
                 })
-                .collect_tree();
+                .collect();
             drop(rights);
             if !missing.is_empty() {
                 let broker_then = Arc::clone(broker);
@@ -139,10 +139,10 @@ fn answer(broker: &Broker, context: RequestContext, request: &MetadataRequest, h
     } else if asked.iter().any(|topic| topic.topic_id != TopicId::ZERO) {
         // A request speaks of ids or of names; where it has an id, names are passed over, as on Kafka.
         let ids: BTreeSet<TopicId> =
-            asked.iter().map(|topic| topic.topic_id).filter(|id| *id != TopicId::ZERO).collect_tree();
+            asked.iter().map(|topic| topic.topic_id).filter(|id| *id != TopicId::ZERO).collect();
         ids.into_iter().map(|id| by_id(broker, &context, &image, &rights, id)).collect()
     } else {
-        let names: BTreeSet<&str> = asked.iter().filter_map(|topic| topic.name.as_deref()).collect_tree();
+        let names: BTreeSet<&str> = asked.iter().filter_map(|topic| topic.name.as_deref()).collect();
         names.into_iter().map(|name| by_name(broker, &context, &image, &rights, name, how)).collect()
     };
     if version >= 8 && request.include_topic_authorized_operations {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use chronik_controller::{BrokerChanges, TopicRules, elections};
 use chronik_metadata::{BeginControlledShutdown, Command, MetadataImage, ProposeError};
-use chronik_types::{CollectTree as _, NodeId};
+use chronik_types::NodeId;
 
 use super::Controller;
 use super::holding::{self, Held};
@@ -58,7 +58,7 @@ impl Controller {
             .active_brokers()
             .map(|broker| broker.id)
             .filter(|node| *node != self.cluster.node_id())
-            .collect_tree();
+            .collect();
         let mut partitions = self.partitions.open_partitions();
         partitions.retain(|partition| {
             let topic = image.topic_by_id(partition.topic_id);

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use chronik_controller::{OFFSETS_TOPIC, preferred_elections};
 use chronik_metadata::{Command, CommandBatch, MetadataImage, SetPartitionLeader};
-use chronik_types::{CollectTree as _, MonotonicMs, NodeId, Now, PartitionIndex};
+use chronik_types::{MonotonicMs, NodeId, Now, PartitionIndex};
 
 use super::Controller;
 
@@ -51,7 +51,7 @@ impl CoordinatorReturns {
             let index = PartitionIndex(election.partition);
             (index, self.waiting.get(&index).copied().unwrap_or(now))
         };
-        self.waiting = elections.iter().map(since).collect_tree();
+        self.waiting = elections.iter().map(since).collect();
         let is_overdue = |election: &SetPartitionLeader| {
             let since = self.waiting.get(&PartitionIndex(election.partition));
             since.is_some_and(|since| RESTLESS_MS <= now.since_ms(*since))

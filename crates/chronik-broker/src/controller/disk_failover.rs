@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use chronik_controller::{BrokerChanges, Withdrawal, controller_successor, elections};
 use chronik_disk::DiskState;
 use chronik_metadata::{Command, CommandBatch, FenceBroker, MetadataImage, ProposeError};
-use chronik_types::{CollectTree as _, MonotonicMs, NodeId, Now};
+use chronik_types::{MonotonicMs, NodeId, Now};
 use parking_lot::Mutex;
 
 use super::Controller;
@@ -165,7 +165,7 @@ impl Controller {
         let uncommitted = led.iter().filter(|partition| !partition.is_all_committed());
         let withdrawal = Withdrawal {
             node: self.cluster.node_id(),
-            uncommitted: &uncommitted.map(|partition| (partition.topic_id, partition.index)).collect_tree(),
+            uncommitted: &uncommitted.map(|partition| (partition.topic_id, partition.index)).collect(),
             returned: &self.just_returned(),
             min_insync: &|topic| self.cluster.min_insync_replicas(image, topic),
         };

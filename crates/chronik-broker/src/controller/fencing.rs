@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use chronik_controller::{BrokerChanges, elections, fencing_commands};
 use chronik_metadata::{Command, LivenessChange, MetadataImage, ProposeError};
-use chronik_types::{CollectTree as _, NodeId, Term};
+use chronik_types::{NodeId, Term};
 
 use super::Controller;
 use crate::cluster::Planned;
@@ -42,7 +42,7 @@ impl Controller {
         let replicas = self.cluster.metadata.quorum().replicas;
         let unheard =
             replicas.iter().filter(|replica| replica.last_fetch.is_none()).map(|replica| replica.node);
-        unheard.filter(|node| image.broker(*node).is_some_and(|broker| !broker.fenced)).collect_tree()
+        unheard.filter(|node| image.broker(*node).is_some_and(|broker| !broker.fenced)).collect()
     }
 
     /// At the last attempt brokers are fenced alone, and the controller's next election moves their partitions.
@@ -55,7 +55,7 @@ impl Controller {
             .iter()
             .filter(|change| !matches!(change, LivenessChange::Returned { .. }))
             .map(|change| change.node())
-            .collect_tree();
+            .collect();
         // Before anybody is back in service: a broker that was away leaves the ISRs first, whatever it has lost.
         let news = BrokerChanges {
             fenced,

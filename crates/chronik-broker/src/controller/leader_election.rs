@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use chronik_controller::{BrokerChanges, OFFSETS_TOPIC, elections, preferred_elections};
 use chronik_metadata::{Command, CommandBatch, MetadataImage};
-use chronik_types::{BrokerEpoch, CollectTree as _, MonotonicMs, NodeId, Now, Term};
+use chronik_types::{BrokerEpoch, MonotonicMs, NodeId, Now, Term};
 use parking_lot::Mutex;
 
 use super::Controller;
@@ -103,13 +103,13 @@ impl State {
 
     /// Who has come back into service so lately that no partition goes back to them yet.
     fn unsettled(&self, now: MonotonicMs) -> BTreeSet<NodeId> {
-        self.returns().filter(|(_, returned)| now < returned.settled_at).map(|(node, _)| node).collect_tree()
+        self.returns().filter(|(_, returned)| now < returned.settled_at).map(|(node, _)| node).collect()
     }
 
     /// Who has come back into service in the last so many milliseconds, and when.
     fn returned_within(&self, ms: u64, now: MonotonicMs) -> BTreeMap<NodeId, MonotonicMs> {
         let returned = self.returns().map(|(node, returned)| (node, returned.at));
-        returned.filter(|(_, since)| now.since_ms(*since) < ms).collect_tree()
+        returned.filter(|(_, since)| now.since_ms(*since) < ms).collect()
     }
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use chronik_controller::{EndOfMove, end_of_move};
 use chronik_metadata::{Command, MetadataImage, ProposeError};
-use chronik_types::{CollectTree as _, MonotonicMs, NodeId, Now, PartitionIndex, TopicId};
+use chronik_types::{MonotonicMs, NodeId, Now, PartitionIndex, TopicId};
 use parking_lot::Mutex;
 
 use super::Controller;
@@ -64,7 +64,7 @@ impl Controller {
         state.is_proposing = true;
         drop(state);
         let leaving: BTreeSet<Key> =
-            due.iter().filter(|(_, end)| end.is_led_by_another).map(|(key, _)| *key).collect_tree();
+            due.iter().filter(|(_, end)| end.is_led_by_another).map(|(key, _)| *key).collect();
         let mut held = self.partitions.open_partitions();
         held.retain(|partition| leaving.contains(&(partition.topic_id, partition.index)));
         let controller = Arc::clone(self);
@@ -76,7 +76,7 @@ impl Controller {
     fn due_moves(&self, image: &MetadataImage) -> Vec<(Key, EndOfMove)> {
         let own: NodeId = self.cluster.node_id();
         let led = image.moving().filter(|(_, _, state)| state.leader == Some(own));
-        let active = image.active_brokers().map(|broker| broker.id).collect_tree();
+        let active = image.active_brokers().map(|broker| broker.id).collect();
         let due = led.filter_map(|(topic, index, state)| {
             let min_insync = self.cluster.min_insync_replicas(image, &topic.name);
             Some(((topic.id, index), end_of_move((topic.id, index), state, min_insync, &active)?))

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use chronik_controller::{LIVING_MS, MemberWish, NodeHealth, QuorumView, holds_replicas, next_change};
 use chronik_metadata::{MetadataImage, QuorumChange, QuorumState};
-use chronik_types::{BrokerEpoch, CollectTree as _, MonotonicMs, NodeId, Now, Term};
+use chronik_types::{BrokerEpoch, MonotonicMs, NodeId, Now, Term};
 use parking_lot::Mutex;
 
 use super::Controller;
@@ -42,7 +42,7 @@ impl Seen {
             let known = before.get(&broker.id).filter(|(epoch, _)| *epoch == broker.epoch);
             (broker.id, known.copied().unwrap_or((broker.epoch, now)))
         });
-        self.in_service = active.collect_tree();
+        self.in_service = active.collect();
         led_since
     }
 
@@ -58,7 +58,7 @@ impl Seen {
             };
             (replica.node, health)
         });
-        health.collect_tree()
+        health.collect()
     }
 }
 
@@ -85,7 +85,7 @@ impl Controller {
                 MemberWish::Stays
             }
         };
-        let members = image.members().map(|member| (member.id, wish(member.id))).collect_tree();
+        let members = image.members().map(|member| (member.id, wish(member.id))).collect();
         let view =
             QuorumView { leader: self.cluster.node_id(), voters: &quorum.voters, learners: &quorum.learners };
         let change = next_change(&members, self.cluster.config.cluster_voters_max, view, &health);

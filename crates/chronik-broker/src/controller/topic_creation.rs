@@ -7,7 +7,7 @@ use chronik_controller::{
     NewTopic, OFFSETS_TOPIC, Placer, PlannedTopic, Refusal, TRANSACTIONS_TOPIC, TopicDefaults, plan_topic,
 };
 use chronik_metadata::{CommandError, MetadataImage, ProposeError};
-use chronik_types::{CollectTree as _, ErrorCode};
+use chronik_types::ErrorCode;
 use parking_lot::Mutex;
 
 use super::Controller;
@@ -96,7 +96,7 @@ impl Controller {
             then();
             return;
         }
-        let names = std::iter::once(name.to_owned()).collect_tree();
+        let names = std::iter::once(name.to_owned()).collect();
         self.auto_create_topics(names, AskedBy::Lookup, Box::new(move |_| then()));
     }
 

@@ -20,7 +20,7 @@ use std::sync::{Arc, Weak};
 
 use chronik_coordinator::{Coordinator, RequestContext as CoordinatorContext, RequestId, partition_for};
 use chronik_metadata::{Delta, MetadataImage, PartitionImage};
-use chronik_types::{CollectTree as _, ErrorCode, NodeId, Now, PartitionIndex, TopicId};
+use chronik_types::{ErrorCode, NodeId, Now, PartitionIndex, TopicId};
 use parking_lot::{Mutex, RwLock};
 
 use crate::cluster::Cluster;
@@ -201,7 +201,7 @@ impl<C: Coordinator> Shards<C> {
         // A snapshot may delete a topic and bring a new one of the same name. The coordinators' state under that name belongs to
         // the new topic by then.
         let gone = delta.topics_deleted.iter().filter(|topic| image.topic(&topic.name).is_none());
-        let names: BTreeSet<String> = gone.map(|topic| topic.name.to_string()).collect_tree();
+        let names: BTreeSet<String> = gone.map(|topic| topic.name.to_string()).collect();
         // Entries from before this process's registration were for an earlier incarnation's coordinators.
         if names.is_empty() || cluster.epoch_in(image).is_none() {
             return;

@@ -11,7 +11,6 @@ use chronik_metadata::MetadataImage;
 use chronik_security::{
     Failure, ITERATIONS_MIN, PlainLogin, ScramCredential, ScramMechanism, Secret, keyed_hash,
 };
-use chronik_types::CollectTree as _;
 use parking_lot::Mutex;
 
 use super::Worker;
@@ -54,7 +53,7 @@ impl Passwords {
             (user.clone(), Configured { password: password.clone(), credentials })
         });
         Self {
-            configured: configured.collect_tree(),
+            configured: configured.collect(),
             memory_key,
             remembered: Mutex::default(),
             queue: Mutex::default(),

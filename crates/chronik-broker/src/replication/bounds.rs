@@ -8,7 +8,7 @@ use bytes::Bytes;
 use chronik_protocol::frame::{FrameError, decode_response, encode_request};
 use chronik_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use chronik_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
-use chronik_types::{CollectTree as _, ErrorCode, LeaderEpoch, NodeId, TopicPartition};
+use chronik_types::{ErrorCode, LeaderEpoch, NodeId, TopicPartition};
 
 use super::request::CLIENT_ID;
 use super::{Followers, Lane, PeerError, endpoint_of};
@@ -53,7 +53,7 @@ impl Followers {
                     let high_watermark = ends.remove(&partition)?;
                     Some((partition, PartitionBounds { log_start_offset, high_watermark }))
                 });
-                done(bounds.collect_tree());
+                done(bounds.collect());
             };
             followers.ask_offsets(leader, &of_ends, LATEST, Box::new(with_ends));
         };
@@ -107,5 +107,5 @@ fn decode(frame: &Bytes) -> Result<BTreeMap<TopicPartition, i64>, FrameError> {
         let told = topic.partitions.into_iter().filter(move |told| is_told(told.error_code));
         told.map(move |told| (TopicPartition::new(Arc::clone(&name), told.partition_index), told.offset))
     });
-    Ok(offsets.collect_tree())
+    Ok(offsets.collect())
 }

@@ -7,7 +7,7 @@ use chronik_controller::balance::{Disk, DiskReport};
 use chronik_metadata::MetadataImage;
 use chronik_protocol::frame::{decode_response, encode_request};
 use chronik_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
-use chronik_types::{CollectTree as _, NodeId, PartitionIndex};
+use chronik_types::{NodeId, PartitionIndex};
 
 use super::request::CLIENT_ID;
 use super::{Followers, Lane, PeerError, endpoint_of};
@@ -58,7 +58,7 @@ impl Followers {
             let name = log.topic_partition();
             Some(((image.topic(&name.topic)?.id, name.partition), log.size_bytes()))
         });
-        Some(DiskReport { disk, held: sizes.collect_tree() })
+        Some(DiskReport { disk, held: sizes.collect() })
     }
 }
 

@@ -18,7 +18,7 @@ use std::sync::{Arc, Weak};
 
 use chronik_metadata::{Delta, MetadataImage, PartitionImage};
 use chronik_replication::FetchPosition;
-use chronik_types::{CollectTree as _, LeaderEpoch, NodeId, Now, PartitionIndex, TopicId, TopicPartition};
+use chronik_types::{LeaderEpoch, NodeId, Now, PartitionIndex, TopicId, TopicPartition};
 use parking_lot::Mutex;
 
 use crate::cluster::Cluster;
@@ -291,7 +291,7 @@ impl Followers {
         if self.unreached.is_empty() {
             return;
         }
-        let followed = self.followed.lock().values().map(|(leader, _)| *leader).collect_tree();
+        let followed = self.followed.lock().values().map(|(leader, _)| *leader).collect();
         for Told { leader, lasted_ms, reason } in self.unreached.due(now.monotonic, &followed) {
             tracing::warn!(
                 "Records of broker {leader} have not been replicated to this node for {} s: {reason}. Open that \

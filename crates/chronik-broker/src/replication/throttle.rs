@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_metadata::{ConfigResource, MetadataImage, PartitionImage};
-use chronik_types::{CollectTree as _, MonotonicMs, NodeId, PartitionIndex};
+use chronik_types::{MonotonicMs, NodeId, PartitionIndex};
 use parking_lot::Mutex;
 
 use super::lane::LaneState;
@@ -109,7 +109,7 @@ fn copiers(image: &MetadataImage) -> BTreeMap<NodeId, u64> {
         let to = state.replicas.iter().copied().filter(|node| state.is_copying(*node));
         state.leader.into_iter().flat_map(move |leader| to.clone().map(move |to| (leader, to)))
     });
-    let pairs: BTreeSet<(NodeId, NodeId)> = copying.collect_tree();
+    let pairs: BTreeSet<(NodeId, NodeId)> = copying.collect();
     let mut counts = BTreeMap::new();
     for (leader, _) in pairs {
         *counts.entry(leader).or_default() += 1;
@@ -169,7 +169,7 @@ impl Followers {
             (Account::Sent(leader), sent.or(usual).map(share)),
             (Account::Cores, usual),
         ];
-        rates.into_iter().filter_map(|(account, rate)| Some((account, rate?))).collect_tree()
+        rates.into_iter().filter_map(|(account, rate)| Some((account, rate?))).collect()
     }
 
     /// What bounds partitions that move where nobody has set a throttle.

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use chronik_metadata::MetadataImage;
 use chronik_protocol::api::ApiKey;
 use chronik_security::{Asker, Authorizer, Operation, Principal, Resource, ResourceType};
-use chronik_types::{CollectTree as _, ErrorCode, MonotonicMs, NodeId};
+use chronik_types::{ErrorCode, MonotonicMs, NodeId};
 
 use crate::audit::shown;
 use crate::cluster::Cluster;
@@ -138,7 +138,7 @@ impl Guard {
                 let count = counts.get(place(*operation)).map_or(0, |count| count.load(Ordering::Relaxed));
                 (operation.name(), count)
             };
-            Operation::ALL.iter().map(of).filter(|(_, count)| *count != 0).collect_tree()
+            Operation::ALL.iter().map(of).filter(|(_, count)| *count != 0).collect()
         };
         DenialCounts { denied: read(&self.denied), would_deny: read(&self.would_deny) }
     }

@@ -25,7 +25,7 @@ use chronik_coordinator::{
 };
 use chronik_metadata::Delta;
 use chronik_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
-use chronik_types::{CollectTree as _, ErrorCode, Now, ProducerId};
+use chronik_types::{ErrorCode, Now, ProducerId};
 
 use crate::connection::ConnectionId;
 use crate::context::RequestContext;
@@ -177,7 +177,7 @@ impl Transactions {
         let filter = TransactionFilter {
             // Who asks for states that there are not is given none.
             states: (!request.state_filters.is_empty()).then_some(states),
-            producer_ids: request.producer_id_filters.iter().copied().map(ProducerId).collect_tree(),
+            producer_ids: request.producer_id_filters.iter().copied().map(ProducerId).collect(),
             duration_ms: request.duration_filter,
             matches: &|id| pattern.as_ref().is_none_or(|pattern| pattern.is_match(id)),
         };

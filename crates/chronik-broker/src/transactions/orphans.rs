@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use chronik_types::{CollectTree as _, MonotonicMs, Now, Offset, PartitionIndex, ProducerId, TopicId};
+use chronik_types::{MonotonicMs, Now, Offset, PartitionIndex, ProducerId, TopicId};
 use parking_lot::Mutex;
 
 use crate::partition::Partition;
@@ -103,7 +103,7 @@ impl Orphans {
         if doubted.is_empty() {
             return;
         }
-        let producers = doubted.iter().map(|(_, producer_id, _)| *producer_id).collect_tree();
+        let producers = doubted.iter().map(|(_, producer_id, _)| *producer_id).collect();
         let orphans = Arc::clone(self);
         let told = move |now, known: Option<BTreeSet<ProducerId>>| {
             let Some(known) = known else { return };
@@ -111,7 +111,7 @@ impl Orphans {
             let key = |(partition, producer_id, first_offset): &(Arc<Partition>, ProducerId, Offset)| {
                 (partition.topic_id, partition.index, *producer_id, *first_offset)
             };
-            let unknown = doubted.iter().map(key).collect_tree();
+            let unknown = doubted.iter().map(key).collect();
             let unknown_before = std::mem::replace(&mut *orphans.unknown.lock(), unknown);
             for orphan in doubted.iter().filter(|orphan| unknown_before.contains(&key(orphan))) {
                 let (partition, producer_id, first_offset) = orphan;

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use chronik_admin::{CHECKS, Level, doctor};
-use chronik_types::CollectTree as _;
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 
@@ -38,7 +37,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
             session.output.line(&format!("ok: {}", examination.passed.join(", ")))?;
         }
         let checks: BTreeSet<String> =
-            examination.findings.iter().map(|it| format!("#{}", it.check)).collect_tree();
+            examination.findings.iter().map(|it| format!("#{}", it.check)).collect();
         if !checks.is_empty() {
             session
                 .output

@@ -7,7 +7,6 @@ use chronik_admin::{
     AdminError, Place, commit_offsets, counted, describe_group, grouped, members_refusal, offsets_at,
     why_missing,
 };
-use chronik_types::CollectTree as _;
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
@@ -78,7 +77,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     let partitions = group.iter().flat_map(|group| &group.partitions);
     let commits: BTreeMap<(&str, i32), i64> = partitions
         .filter_map(|partition| Some(((&*partition.topic, partition.partition), partition.committed?)))
-        .collect_tree();
+        .collect();
 
     let mut plan = Plan {
         changes: Vec::new(),

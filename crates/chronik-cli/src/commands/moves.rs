@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use chronik_admin::{Move, moves, reassign};
-use chronik_types::{CollectTree as _, TopicPartition};
+use chronik_types::TopicPartition;
 use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
 
@@ -95,7 +95,7 @@ fn cancel(session: &mut Session, arguments: &CancelArguments) -> Result<Exit, Cl
         return Consent::nothing_to_do(session);
     }
     let stay = found.iter().map(|it| (TopicPartition::new(it.topic.as_str(), it.partition), None));
-    let stay: BTreeMap<TopicPartition, Option<Vec<i32>>> = stay.collect_tree();
+    let stay: BTreeMap<TopicPartition, Option<Vec<i32>>> = stay.collect();
     let plan = Plan { table: table(&found), changes: found, deletes: Vec::new() };
     arguments.consent.carry_out(session, &plan, |session| {
         session.ask(|client, deadline| reassign(client, &stay, deadline))

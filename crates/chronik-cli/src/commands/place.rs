@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use chronik_admin::{AdminError, Layout, Place, describe_group, iso_time, offsets_at, parse_moment};
 use chronik_client::{Client, Deadline};
-use chronik_types::{CollectTree as _, TimestampMs, TopicPartition};
+use chronik_types::{TimestampMs, TopicPartition};
 
 use crate::clock::now;
 
@@ -56,7 +56,7 @@ impl Bound {
         deadline: Deadline,
     ) -> Result<BTreeMap<TopicPartition, i64>, AdminError> {
         let place = match self {
-            Self::Offset(offset) => return Ok(ids.iter().map(|id| (id.clone(), offset)).collect_tree()),
+            Self::Offset(offset) => return Ok(ids.iter().map(|id| (id.clone(), offset)).collect()),
             Self::Start => Place::Start,
             Self::End => Place::End,
             Self::Time(time) => Place::Time(time),
@@ -67,7 +67,7 @@ impl Bound {
         Ok(found
             .into_iter()
             .map(|(id, found)| (id, if is_beyond(found.offset) { i64::MAX } else { found.offset }))
-            .collect_tree())
+            .collect())
     }
 }
 
@@ -88,7 +88,7 @@ impl Selection<'_> {
             Some(group) if self.topics.is_empty() => {
                 let group = describe_group(client, group, deadline)?;
                 let topics: std::collections::BTreeSet<String> =
-                    group.partitions.iter().map(|partition| partition.topic.to_string()).collect_tree();
+                    group.partitions.iter().map(|partition| partition.topic.to_string()).collect();
                 Layout::of(client, topics, deadline)
             }
             Some(_) | None => Layout::of(client, self.topics, deadline),
@@ -123,5 +123,5 @@ pub(crate) fn commits(
     let commits = group.partitions.into_iter().filter_map(|partition| {
         Some((TopicPartition::new(partition.topic, partition.partition), partition.committed?))
     });
-    Ok(commits.collect_tree())
+    Ok(commits.collect())
 }

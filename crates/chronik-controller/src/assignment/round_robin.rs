@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use chronik_types::{CollectTree as _, NodeId};
+use chronik_types::NodeId;
 
 use super::{AssignmentError, Candidate};
 
@@ -35,7 +35,7 @@ pub fn assign(
 ) -> Result<Vec<Vec<NodeId>>, AssignmentError> {
     let count = usize::try_from(count).map_err(|_| AssignmentError::InvalidPartitionCount { count })?;
     let candidates: BTreeMap<NodeId, &Candidate> =
-        registered.iter().map(|candidate| (candidate.node, candidate)).collect_tree();
+        registered.iter().map(|candidate| (candidate.node, candidate)).collect();
     let wanted = usize::try_from(replication_factor).ok().filter(|wanted| 0 < *wanted);
     let wanted = wanted.ok_or(AssignmentError::ReplicationFactorTooSmall { asked: replication_factor })?;
     if candidates.len() < wanted {
@@ -104,7 +104,7 @@ fn deal(candidates: &BTreeMap<NodeId, &Candidate>) -> Vec<Place> {
 /// The order without the brokers that are away, where those in service are enough and in enough racks: [`choose`] would
 /// pass over them, and the nodes behind them would lead more than others.
 fn without_unneeded(all: &[Place], wanted: usize) -> Vec<Place> {
-    let racks = |places: &[Place]| places.iter().map(|place| place.rack).collect_tree::<BTreeSet<_>>().len();
+    let racks = |places: &[Place]| places.iter().map(|place| place.rack).collect::<BTreeSet<_>>().len();
     let active: Vec<Place> = all.iter().copied().filter(|place| place.is_active).collect();
     let is_enough = wanted <= active.len() && racks(all).min(wanted) <= racks(&active);
     if is_enough { active } else { all.to_vec() }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use chronik_metadata::MetadataImage;
-use chronik_types::{CollectTree as _, NodeId, PartitionIndex, TopicId};
+use chronik_types::{NodeId, PartitionIndex, TopicId};
 
 use super::observed::Reports;
 use super::types::Disk;
@@ -23,7 +23,7 @@ impl Reports {
     /// for others, and the same half an hour later when all has come, whether it has said so by then or not.
     #[must_use]
     pub fn with_disks(mut self, image: &MetadataImage, told: &BTreeMap<NodeId, DiskReport>) -> Self {
-        self.disks = told.iter().map(|(node, report)| (*node, report.disk)).collect_tree();
+        self.disks = told.iter().map(|(node, report)| (*node, report.disk)).collect();
         for topic in image.topics() {
             for (index, partition) in topic.partitions() {
                 let key = (topic.id, index);

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use chronik_metadata::{ConfigResource, MetadataImage, SetConfig};
-use chronik_types::{CollectTree as _, NodeId};
+use chronik_types::NodeId;
 
 /// The config of all brokers that lists them. An operator who sets it has replicas evened out, and one who deletes it leaves them where
 /// they are.
@@ -13,7 +13,7 @@ pub const NODES_JOINING_CONFIG: &str = "cluster.nodes.joining";
 /// The nodes that are listed.
 pub fn joining(image: &MetadataImage) -> BTreeSet<NodeId> {
     let list = image.config(&ConfigResource::BrokerDefault, NODES_JOINING_CONFIG).unwrap_or_default();
-    list.split(',').filter_map(|id| id.trim().parse().ok()).map(NodeId).collect_tree()
+    list.split(',').filter_map(|id| id.trim().parse().ok()).map(NodeId).collect()
 }
 
 /// What makes these the listed nodes, where they are not.

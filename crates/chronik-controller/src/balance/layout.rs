@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_types::{CollectTree as _, NodeId};
+use chronik_types::NodeId;
 
 use super::types::{Disk, Lead, Move, Node, NodeState, Partition, Plan, Unplaced, least_free};
 use super::way::Hop;
@@ -81,7 +81,7 @@ impl Layout {
             of_topic: BTreeMap::new(),
         };
         let places: Vec<Place> = known.iter().map(|(id, node)| (*id, *node)).enumerate().map(place).collect();
-        let numbers: BTreeMap<NodeId, usize> = known.into_keys().zip(0..).collect_tree();
+        let numbers: BTreeMap<NodeId, usize> = known.into_keys().zip(0..).collect();
         let takers: Vec<usize> =
             (0..places.len()).filter(|node| places[*node].state == NodeState::Takes).collect();
         let are_disks_known = takers.iter().all(|node| places[*node].disk.is_some());
@@ -103,7 +103,7 @@ impl Layout {
             }
         }
         for (node, held) in held.into_iter().enumerate() {
-            self.nodes[node].held = held.into_iter().collect_tree();
+            self.nodes[node].held = held.into_iter().collect();
             self.weigh(node);
         }
     }
@@ -277,7 +277,7 @@ impl Layout {
 fn racks<'a>(nodes: impl Iterator<Item = &'a Node>) -> BTreeMap<&'a str, usize> {
     let staying = nodes.filter(|node| node.state <= NodeState::Keeps);
     let names: Option<BTreeSet<&str>> = staying.map(|node| node.rack.as_deref()).collect();
-    names.unwrap_or_default().into_iter().zip(0..).collect_tree()
+    names.unwrap_or_default().into_iter().zip(0..).collect()
 }
 
 /// The partitions in the order of their topics and numbers, whatever the order of the input.

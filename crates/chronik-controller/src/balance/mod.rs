@@ -34,14 +34,14 @@ pub use types::{Disk, Lead, Move, Node, NodeState, Partition, Plan, Reason, Unpl
 
 use std::collections::BTreeSet;
 
-use chronik_types::{CollectTree as _, NodeId};
+use chronik_types::NodeId;
 
 use layout::Layout;
 
 /// The first step of [`plan`] alone, which is urgent where a node is gone: what is to move so that there are as many replicas as are wanted.
 pub fn repair(nodes: &[Node], partitions: &[Partition]) -> Plan {
     let staying: BTreeSet<NodeId> =
-        nodes.iter().filter(|node| node.state <= NodeState::Keeps).map(|node| node.id).collect_tree();
+        nodes.iter().filter(|node| node.state <= NodeState::Keeps).map(|node| node.id).collect();
     let is_whole = |partition: &Partition| {
         partition.wanted <= partition.replicas.len()
             && partition.replicas.iter().all(|node| staying.contains(node))

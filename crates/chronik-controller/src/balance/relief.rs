@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_types::{CollectTree as _, NodeId};
+use chronik_types::NodeId;
 
 use super::layout::{FILL_PERCENT_MAX, Layout};
 use super::types::Disk;
@@ -35,7 +35,7 @@ pub(super) fn relieve(layout: &mut Layout, node: NodeId) {
     };
     let sized =
         |part: &usize| Some((i128::from(layout.parts[*part].bytes.filter(|bytes| 0 < *bytes)?), *part));
-    let mut held: BTreeSet<(i128, usize)> = layout.nodes[from].held.iter().filter_map(sized).collect_tree();
+    let mut held: BTreeSet<(i128, usize)> = layout.nodes[from].held.iter().filter_map(sized).collect();
     while let Some(excess) = excess_bytes(layout, from, None).filter(|excess| 0 <= *excess) {
         let Some(&(bytes, part)) = held.range((excess + 1, 0)..).next().or(held.last()) else { return };
         held.remove(&(bytes, part));

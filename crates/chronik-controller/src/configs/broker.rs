@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use chronik_metadata::{ConfigResource, Delta, MetadataImage, NODES_LEAVING_CONFIG};
-use chronik_types::{CollectTree as _, NodeId};
+use chronik_types::NodeId;
 use parking_lot::{Mutex, RwLock};
 
 use super::accepted::ACCEPTED_CONFIGS;
@@ -206,7 +206,7 @@ impl BrokerConfigs {
     pub fn unknown_names<'a>(&self, values: &'a BrokerValues) -> BTreeSet<&'a str> {
         let dynamic = values.layers().filter(|(source, _)| *source != ConfigSource::StaticBroker);
         let names = dynamic.flat_map(|(_, layer)| layer.keys().map(String::as_str));
-        names.filter(|name| self.entry(name).is_none()).collect_tree()
+        names.filter(|name| self.entry(name).is_none()).collect()
     }
 
     /// Where a config that nobody here knows is set. It may be a password, and no value is shown.

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_metadata::{ConfigMap, ConfigResource, MetadataImage, NODES_LEAVING_CONFIG, SetConfig};
-use chronik_types::{CollectTree as _, ErrorCode, validate_topic_name};
+use chronik_types::{ErrorCode, validate_topic_name};
 
 use super::{
     BrokerConfigs, BrokerRule, LogLevel, MIN_INSYNC_REPLICAS, ROOT_LOGGER, TopicConfigDef, check_together,
@@ -153,7 +153,7 @@ impl WantedConfigs {
         let Some(changes) = self.changes()? else {
             let Self::Replace(configs) = self else { return Ok(current.clone()) };
             let given = configs.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?)));
-            return Ok(given.collect_tree());
+            return Ok(given.collect());
         };
         let mut next = current.clone();
         for (name, operation, value) in changes {
@@ -336,7 +336,7 @@ impl BrokerConfigs {
         )?;
         let mut next = ConfigMap::new();
         let mut fixed = Vec::new();
-        let asked: BTreeSet<&str> = wanted.names().into_iter().collect_tree();
+        let asked: BTreeSet<&str> = wanted.names().into_iter().collect();
         for (key, value) in changed {
             if !asked.contains(key.as_str()) {
                 // What was stored before, by this version or another, is no reason to refuse the rest.

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use chronik_metadata::{ConfigMap, ConfigResource, MetadataImage};
-use chronik_types::{CollectTree as _, NodeId};
+use chronik_types::NodeId;
 
 /// Configs of which 0 is stored where it was accepted, and means ruin.
 const HARMFUL_AT_ZERO: [&str; 2] = ["log.retention.ms", "max.connections.per.ip"];
@@ -24,7 +24,7 @@ pub(super) fn harmless(image: &MetadataImage, resource: &ConfigResource) -> Arc<
         return Arc::clone(configs);
     }
     let kept = configs.iter().filter(|(name, value)| !is_harmful(name, value));
-    Arc::new(kept.map(|(name, value)| (name.clone(), value.clone())).collect_tree())
+    Arc::new(kept.map(|(name, value)| (name.clone(), value.clone())).collect())
 }
 
 /// What is passed over on this broker, in sentences for the log.

@@ -31,7 +31,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_protocol::messages::join_group_response::JoinGroupResponseMember;
 use chronik_protocol::messages::{JoinGroupResponse, SyncGroupResponse};
-use chronik_types::{CollectTree as _, ErrorCode, MonotonicMs, TimestampMs};
+use chronik_types::{ErrorCode, MonotonicMs, TimestampMs};
 
 use departures::Departures;
 pub(crate) use member::{Member, Protocol};
@@ -311,7 +311,7 @@ impl Group {
     pub(crate) fn select_protocol(&self) -> Option<String> {
         let first = self.members.values().next()?;
         let names = first.protocols.iter().map(|protocol| protocol.name.as_str());
-        let candidates: BTreeSet<&str> = names.filter(|name| self.all_support(name)).collect_tree();
+        let candidates: BTreeSet<&str> = names.filter(|name| self.all_support(name)).collect();
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
         for vote in self.members().filter_map(|member| member.vote(&candidates)) {
             *votes.entry(vote).or_default() += 1;
@@ -488,7 +488,7 @@ impl Group {
 
     /// Every member's current assignment.
     pub(crate) fn assignments(&self) -> BTreeMap<Arc<str>, Bytes> {
-        self.members().map(|member| (Arc::clone(&member.id), member.assignment.clone())).collect_tree()
+        self.members().map(|member| (Arc::clone(&member.id), member.assignment.clone())).collect()
     }
 
     pub(crate) fn session_timer(&self, member_id: &str) -> Timer {

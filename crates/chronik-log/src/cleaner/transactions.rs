@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_protocol::records::{BatchError, BatchHeader, ControlType, RecordIter};
-use chronik_types::CollectTree as _;
 
 use super::filter::INFLATED_BYTES_MAX;
 use crate::txn_index::AbortedTransaction;
@@ -29,7 +28,7 @@ pub(super) struct AbortedTransactions(BTreeMap<(i64, i64), AbortedTransaction>);
 impl AbortedTransactions {
     pub(super) fn new(entries: Vec<AbortedTransaction>) -> Self {
         let keyed = |entry: AbortedTransaction| ((entry.producer_id.get(), entry.marker_offset.get()), entry);
-        Self(entries.into_iter().map(keyed).collect_tree())
+        Self(entries.into_iter().map(keyed).collect())
     }
 
     /// Whether a data batch belongs to one of them.

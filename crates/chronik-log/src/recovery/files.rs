@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use chronik_disk::{DirEntry, OpenMode};
-use chronik_types::CollectTree as _;
 
 use super::Recovery;
 use crate::journal::NoteKind;
@@ -83,10 +82,7 @@ impl Recovery<'_> {
     fn segments_still_expected(&self) -> BTreeSet<i64> {
         let start = self.known_start();
         let expected = self.expected_segments().into_iter();
-        expected
-            .filter(|(_, next_offset)| start < *next_offset)
-            .map(|(base_offset, _)| base_offset)
-            .collect_tree()
+        expected.filter(|(_, next_offset)| start < *next_offset).map(|(base_offset, _)| base_offset).collect()
     }
 
     /// Gives the room of a deleted segment back. Its name stays until something else tells of the deletion: this recovery may

@@ -13,7 +13,7 @@ use super::{LastWriter, Offsets, Recovery};
 use crate::journal::NoteKind;
 use crate::segment::Segment;
 use crate::{LogError, holes, names};
-use chronik_types::{CollectTree as _, TopicId};
+use chronik_types::TopicId;
 
 impl Recovery<'_> {
     /// Where the log lacks records that it once had and does not end: as this recovery has found, or an earlier one that
@@ -26,7 +26,7 @@ impl Recovery<'_> {
         // They may have been anywhere where the file is damaged, at the beginning and behind it.
         let anywhere = || vec![0, offsets.log_start];
         let noted = self.hole_file.as_deref().map(|contents| holes::parse(contents).unwrap_or_else(anywhere));
-        let noted: BTreeSet<i64> = noted.into_iter().flatten().collect_tree();
+        let noted: BTreeSet<i64> = noted.into_iter().flatten().collect();
         let mut found = std::mem::take(&mut self.lost_from);
         for offset in self.missing_segments(segments) {
             self.warn(offset, names::LOG, "the segment is gone, though others behind it are there");
@@ -69,7 +69,7 @@ impl Recovery<'_> {
             // A file that is damaged says already that it may be anywhere.
             Some(None) => return Ok(()),
         };
-        let holes: BTreeSet<i64> = noted.into_iter().chain(self.lost_from.iter().copied()).collect_tree();
+        let holes: BTreeSet<i64> = noted.into_iter().chain(self.lost_from.iter().copied()).collect();
         self.write_hole_file(&holes.into_iter().collect::<Vec<_>>())
     }
 
@@ -146,7 +146,7 @@ impl Recovery<'_> {
         let known = checkpoint.into_iter().flat_map(|checkpoint| &checkpoint.segments);
         let known = known.filter(|known| known.size_bytes > 0);
         let mut expected: BTreeMap<i64, i64> =
-            known.map(|known| (known.base_offset, known.next_offset)).collect_tree();
+            known.map(|known| (known.base_offset, known.next_offset)).collect();
         // Where a clean that has been announced ends, until the journal tells what has come of it.
         let mut announced = None;
         let mut unknown_below = i64::MIN;

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use chronik_types::{CollectTree as _, DiskId, NodeId};
+use chronik_types::{DiskId, NodeId};
 use prost::Message;
 use rpds::RedBlackTreeMapSync;
 
@@ -244,7 +244,7 @@ impl MetadataImage {
     /// nothing.
     pub fn leaving(&self) -> BTreeSet<NodeId> {
         let wish = self.config(&ConfigResource::BrokerDefault, NODES_LEAVING_CONFIG).unwrap_or_default();
-        node_ids(wish).filter(|node| self.member(*node).is_some()).collect_tree()
+        node_ids(wish).filter(|node| self.member(*node).is_some()).collect()
     }
 
     /// The disks that were removed from the cluster, the last one at the end.

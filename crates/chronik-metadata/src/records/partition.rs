@@ -17,9 +17,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use chronik_types::{
-    BrokerEpoch, CollectTree as _, LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex, TopicId,
-};
+use chronik_types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex, TopicId};
 use prost::Message;
 
 use super::reassignment::WISHES_FORMAT;
@@ -505,7 +503,7 @@ fn lose_replica(partition: &mut PartitionImage, node: NodeId, emptied: Option<Br
 
 /// Lists of replicas are short, and a set is cheap enough for those that are not.
 pub(super) fn no_node_twice(nodes: &[NodeId]) -> bool {
-    nodes.iter().collect_tree::<BTreeSet<_>>().len() == nodes.len()
+    nodes.iter().collect::<BTreeSet<_>>().len() == nodes.len()
 }
 
 /// One partition.

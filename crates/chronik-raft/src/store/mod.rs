@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::{BufMut, Bytes, BytesMut};
 use chronik_disk::Disk;
 use chronik_metadata::MetadataImage;
-use chronik_types::{CollectTree as _, DiskId, LogIndex, NodeId, Term};
+use chronik_types::{DiskId, LogIndex, NodeId, Term};
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot, SnapshotMetadata};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
@@ -103,7 +103,7 @@ pub(crate) fn raft_id(node: NodeId) -> u64 {
 }
 
 fn sorted_ids(nodes: &[NodeId]) -> Vec<u64> {
-    let ids: BTreeSet<u64> = nodes.iter().copied().map(raft_id).collect_tree();
+    let ids: BTreeSet<u64> = nodes.iter().copied().map(raft_id).collect();
     ids.into_iter().collect()
 }
 
@@ -134,7 +134,7 @@ impl LogStore {
         let disk = Arc::clone(&store.disk);
         store.heed_recovery()?;
         let listed = disk.read_dir(dir).map_err(|source| StoreError::io("list", dir, source))?;
-        let names: BTreeSet<String> = listed.into_iter().map(|entry| entry.name).collect_tree();
+        let names: BTreeSet<String> = listed.into_iter().map(|entry| entry.name).collect();
         let newest = names.iter().filter_map(|name| wal::sequence_of(name)).max();
         let Some(sequence) = newest else {
             // One that is sent everything may end between its first snapshot and the log that stands on it.
@@ -421,7 +421,7 @@ impl LogStore {
         self.cluster_id_unwritten = false;
         self.entries = entries.into();
         match self.disk.read_dir(&self.dir) {
-            Ok(listed) => self.remove_leftovers(&listed.into_iter().map(|entry| entry.name).collect_tree()),
+            Ok(listed) => self.remove_leftovers(&listed.into_iter().map(|entry| entry.name).collect()),
             Err(error) => {
                 tracing::warn!(dir = %self.dir.display(), %error, "old files of the metadata log stay");
             }

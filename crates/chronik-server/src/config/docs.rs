@@ -5,7 +5,6 @@ use std::ffi::OsString;
 use std::fmt::Write as _;
 
 use chronik_broker::config::is_kafka_broker_config;
-use chronik_types::CollectTree as _;
 use clap::builder::NonEmptyStringValueParser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command};
@@ -190,7 +189,7 @@ pub(super) fn parse_arguments(
 fn flags_of(matches: &ArgMatches, names: impl Iterator<Item = &'static str>) -> BTreeMap<String, String> {
     names
         .filter_map(|name| matches.get_one::<String>(name).map(|value| (name.to_owned(), value.clone())))
-        .collect_tree()
+        .collect()
 }
 
 /// What is wrong with the command line, on one line.

@@ -5,7 +5,6 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use chronik_broker::config::{is_kafka_broker_config, kafka_broker_configs};
-use chronik_types::CollectTree as _;
 use thiserror::Error;
 
 use super::listeners::{Described, KafkaListeners, LISTENER_SETTINGS};
@@ -426,7 +425,7 @@ pub(super) fn read_environment(
         .flatten()
         .chain(translated_names())
         .map(|name| (env_name(name), name))
-        .collect_tree();
+        .collect();
     for (variable, value) in variables.range("CHRONIK_".to_owned()..) {
         if !variable.starts_with("CHRONIK_") {
             break;

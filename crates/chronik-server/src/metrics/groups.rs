@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use chronik_broker::PartitionBounds;
 use chronik_metadata::{MetadataImage, MetadataLog as _};
-use chronik_types::{CollectTree as _, PartitionIndex, TopicPartition};
+use chronik_types::{PartitionIndex, TopicPartition};
 
 use super::NodeSources;
 use super::bounds::RemoteBounds;
@@ -59,7 +59,7 @@ pub(super) fn led_elsewhere(node: &NodeSources, limits: &SeriesLimits) -> BTreeS
     let image = node.metadata.image();
     let own = node.broker.cluster.node_id();
     let offsets = node.broker.groups.stats().into_iter().flat_map(|group| group.offsets);
-    let topics: BTreeSet<Arc<str>> = offsets.map(|(topic, _, _)| topic).collect_tree();
+    let topics: BTreeSet<Arc<str>> = offsets.map(|(topic, _, _)| topic).collect();
     let mut found = BTreeSet::new();
     for topic in topics.iter().filter_map(|name| image.topic(name)) {
         for (partition, state) in topic.partitions() {
@@ -199,7 +199,7 @@ impl Sources<'_> {
             return (None, 0);
         };
         let (mut record_count, mut unknown_count) = (0_i64, 0);
-        let committed: BTreeSet<i32> = committed.iter().map(|(_, partition, _)| *partition).collect_tree();
+        let committed: BTreeSet<i32> = committed.iter().map(|(_, partition, _)| *partition).collect();
         for (partition, _) in topic.partitions().filter(|(index, _)| !committed.contains(&index.get())) {
             match self.bounds(&TopicPartition { topic: Arc::clone(&topic.name), partition }) {
                 Some(PartitionBounds { log_start_offset, high_watermark }) => {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use chronik_identity::LocalNode;
 use chronik_metadata::MetadataLog as _;
-use chronik_types::{CollectTree as _, MonotonicMs, NodeId};
+use chronik_types::{MonotonicMs, NodeId};
 use tokio::sync::Notify;
 
 use super::handshake::{Greeting, Refusal};
@@ -28,7 +28,7 @@ pub(super) async fn follow(shared: Arc<Shared>, changed: Arc<Notify>) {
             let members = shared.members();
             let quorum = shared.raft.quorum();
             // One that was forgotten has yet to be told so.
-            let kept = quorum.voters.iter().chain(&quorum.learners).copied().collect_tree();
+            let kept = quorum.voters.iter().chain(&quorum.learners).copied().collect();
             shared.follow_members(&members, kept);
             let told = Peers::from(members).to_string();
             if last.as_ref() != Some(&told) {

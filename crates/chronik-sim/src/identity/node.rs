@@ -13,7 +13,7 @@ use chronik_metadata::{
     AdmitNode, Command, CommandBatch, Endpoint, MemberImage, MetadataLog as _, RegisterBroker, SetClusterId,
 };
 use chronik_raft::{Dropped, PeerMessage, RaftConfig, RaftDriver, RaftHandle, Transport};
-use chronik_types::{BrokerEpoch, CollectTree as _, DiskId, MonotonicMs, NodeId};
+use chronik_types::{BrokerEpoch, DiskId, MonotonicMs, NodeId};
 use parking_lot::Mutex;
 
 use super::network::Link;
@@ -236,7 +236,7 @@ impl World {
         let routed =
             known.iter().filter(|peer| peer.id != place.id).filter_map(|peer| directory.identity.route(peer));
         let listed = |id| list.iter().find(|peer| peer.id == id).cloned();
-        let links = routed.map(|peer| (peer.id, Link::new(peer.clone(), listed(peer.id)))).collect_tree();
+        let links = routed.map(|peer| (peer.id, Link::new(peer.clone(), listed(peer.id)))).collect();
         let admitted_to = directory.identity.admitted_to(list).filter(|_| raft.cluster_id().is_none());
         let running = Running {
             driver,
@@ -334,14 +334,14 @@ impl Running {
             );
             return;
         }
-        let members = image.members().map(|member| (member.id, MemberWish::Stays)).collect_tree();
+        let members = image.members().map(|member| (member.id, MemberWish::Stays)).collect();
         let health = quorum.replicas.iter().map(|replica| {
             let has_all =
                 replica.last_caught_up.is_some_and(|at| MonotonicMs(now_ms).since_ms(at) < PROPOSE_MS * 2);
             (replica.node, NodeHealth { silent_ms: 0, has_all, served_ms: u64::MAX })
         });
         let view = QuorumView { leader: place.id, voters: &quorum.voters, learners: &quorum.learners };
-        if let Some(change) = next_change(&members, 3, view, &health.collect_tree()) {
+        if let Some(change) = next_change(&members, 3, view, &health.collect()) {
             self.raft.change_quorum(quorum.term, change, Box::new(drop));
         }
     }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use chronik_controller::balance::{Cause, Disk, full_disks};
 use chronik_metadata::MetadataImage;
-use chronik_types::{CollectTree as _, MonotonicMs, NodeId};
+use chronik_types::{MonotonicMs, NodeId};
 
 /// The shortest time between two looks, in milliseconds: each counts all partitions. The controller wakes to ask for disks anyway.
 const LOOK_MS: u64 = 15_000;
@@ -49,7 +49,7 @@ impl Drift {
         let full = full.into_iter().map(|node| (Cause::FullDisk(node), FULL_DISK_MS));
         let uneven = are_leads_uneven(image, nodes()).then_some((Cause::UnevenLeads, UNEVEN_LEADS_MS));
         let due_at = |(cause, ms)| (cause, self.due_at.get(&cause).copied().unwrap_or(now.plus_ms(ms)));
-        self.due_at = full.chain(uneven).map(due_at).collect_tree();
+        self.due_at = full.chain(uneven).map(due_at).collect();
         was_due
     }
 
@@ -71,7 +71,7 @@ impl Drift {
 
 /// By preferred leaders: elections bring the leads there.
 fn are_leads_uneven(image: &MetadataImage, nodes: impl Iterator<Item = NodeId>) -> bool {
-    let mut counts: BTreeMap<NodeId, usize> = nodes.map(|node| (node, 0)).collect_tree();
+    let mut counts: BTreeMap<NodeId, usize> = nodes.map(|node| (node, 0)).collect();
     if counts.len() < 2 {
         return false;
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use chronik_controller::META_TOPIC;
 use chronik_controller::balance::{Cause, NodeState, joining};
 use chronik_metadata::MetadataImage;
-use chronik_types::{CollectTree as _, MonotonicMs, NodeId};
+use chronik_types::{MonotonicMs, NodeId};
 
 use super::racks::Racks;
 use crate::config::BalanceConfig;
@@ -148,14 +148,14 @@ impl Events {
 
     /// The nodes that are to get their share: what the metadata is to list.
     pub(super) fn newcomers(&self) -> BTreeSet<NodeId> {
-        self.uneven.keys().copied().filter_map(newcomer).collect_tree()
+        self.uneven.keys().copied().filter_map(newcomer).collect()
     }
 
     /// What is known better of nodes than that they are in service, or are not.
     pub(super) fn states(&self, image: &MetadataImage) -> BTreeMap<NodeId, NodeState> {
         let leaving = image.leaving().into_iter().map(|node| (node, NodeState::Leaves));
         // Whoever is gone cannot be copied from any more.
-        leaving.chain(self.gone.iter().map(|node| (*node, NodeState::Gone))).collect_tree()
+        leaving.chain(self.gone.iter().map(|node| (*node, NodeState::Gone))).collect()
     }
 
     /// The nodes that came back when others had got their replicas, or were about to, and have not been there for long.

@@ -37,7 +37,7 @@ use chronik_controller::balance::{
 use chronik_metadata::{
     CommandBatch, Delta, MetadataImage, PartitionChange, PartitionImage, ProposeError, SetConfig,
 };
-use chronik_types::{CollectTree as _, MonotonicMs, NodeId, Now, PartitionIndex, Term, TopicId};
+use chronik_types::{MonotonicMs, NodeId, Now, PartitionIndex, Term, TopicId};
 use parking_lot::Mutex;
 
 use super::Controller;
@@ -439,7 +439,7 @@ impl Controller {
         if !has_news && !is_other && !is_to_remind {
             return next;
         }
-        let returned: BTreeSet<NodeId> = state.events.just_returned(now).collect_tree();
+        let returned: BTreeSet<NodeId> = state.events.just_returned(now).collect();
         let needless = needless(&image, &inputs.states, &returned);
         if !needless.is_empty() {
             self.take_back(quorum.term, &image, needless);

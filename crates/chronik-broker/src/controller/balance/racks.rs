@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_metadata::MetadataImage;
-use chronik_types::{CollectTree as _, NodeId};
+use chronik_types::NodeId;
 
 /// The rack of each registered node in the last image that was checked.
 #[derive(Debug, Default)]
@@ -11,7 +11,7 @@ pub(super) struct Racks(BTreeMap<NodeId, Option<String>>);
 
 impl Racks {
     pub(super) fn of(image: &MetadataImage) -> Self {
-        Self(image.brokers().map(|broker| (broker.id, broker.rack.clone())).collect_tree())
+        Self(image.brokers().map(|broker| (broker.id, broker.rack.clone())).collect())
     }
 
     /// Returns a node whose rack has changed since the last call, if replicas should move because of that.
@@ -35,7 +35,7 @@ impl Racks {
     }
 
     fn count_racks<'a>(&self, nodes: impl Iterator<Item = &'a NodeId>) -> usize {
-        let racks: BTreeSet<_> = nodes.filter_map(|node| self.0.get(node)).collect_tree();
+        let racks: BTreeSet<_> = nodes.filter_map(|node| self.0.get(node)).collect();
         racks.len()
     }
 }

@@ -6,7 +6,7 @@ use std::fmt;
 use chronik_controller::balance::{Cause, NodeState, Plan, Reason};
 use chronik_controller::is_internal_topic;
 use chronik_metadata::{MetadataImage, PartitionImage};
-use chronik_types::{CollectTree as _, NodeId};
+use chronik_types::NodeId;
 
 use super::work::can_move;
 use super::{Key, is_moved_by_operator};
@@ -80,7 +80,7 @@ impl Stalls {
         let unplaced = repair.unplaced.iter().map(|it| ((it.topic, it.index), Some(Stall::from(it.reason))));
         let moves = repair.moves.iter().map(|change| ((change.topic, change.index), None));
         // A partition that is in both lists counts once, as unplaced.
-        let mut partitions: BTreeMap<Key, Option<Stall>> = moves.collect_tree();
+        let mut partitions: BTreeMap<Key, Option<Stall>> = moves.collect();
         partitions.extend(unplaced);
         let leaving = image.leaving();
         let staying_count = image.members().filter(|member| !leaving.contains(&member.id)).count();
