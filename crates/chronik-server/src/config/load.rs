@@ -287,15 +287,13 @@ impl Values {
         self.listeners.check()
     }
 
-    /// The value of a setting. It is called once for each of them: inlined, it takes 0.4 MB of the binary.
-    #[inline(never)]
+    /// The value of a setting.
     pub(super) fn parse<T: Value>(&self, name: &'static str) -> Result<T, ConfigError> {
         let found = self.find(name)?;
         T::parse(found.text, found.spec.range).map_err(|detail| found.refusal(detail))
     }
 
     /// The value of a setting; `None` where it is refused, and the reason is added to `refusals`.
-    #[inline(never)]
     pub(super) fn parse_or_note<T: Value>(
         &self,
         name: &'static str,
@@ -304,7 +302,6 @@ impl Values {
         self.parse(name).map_err(|refusal| refusals.push(refusal)).ok()
     }
 
-    #[inline(never)]
     fn find(&self, name: &'static str) -> Result<Found<'_>, ConfigError> {
         let Some(spec) = option(name) else {
             return Err(ConfigError::Arguments(format!("{name} is not in the table of settings")));
