@@ -7,6 +7,7 @@
 mod error_code;
 mod ids;
 mod limit;
+pub mod log_event;
 mod time;
 mod topic;
 

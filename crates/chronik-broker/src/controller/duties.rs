@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use chronik_controller::{META_TOPIC, Placer};
 use chronik_metadata::{Command, CommandBatch, CreateTopic, MetadataImage, TopicImage};
+use chronik_types::log_event::PROGRESS;
 use chronik_types::{MonotonicMs, NodeId, Now, Term};
 use parking_lot::Mutex;
 
@@ -100,11 +101,13 @@ impl Controller {
             state.term = quorum.term;
             if quorum.is_leader {
                 tracing::info!(
+                    name: PROGRESS,
                     "This node is Raft leader - initializing partition metadata for existing topics"
                 );
                 state.phase = Phase::Waiting { until: now.monotonic.plus_ms(NODES_AWAITED_MS) };
             } else {
                 tracing::info!(
+                    name: PROGRESS,
                     "✓ Skipping metadata initialization - this node is a Raft follower (will receive metadata via \
                      Raft replication)"
                 );
@@ -131,10 +134,13 @@ impl Controller {
             return soon;
         }
         let registered: Vec<NodeId> = image.brokers().map(|broker| broker.id).collect();
-        tracing::info!("Cluster mode enabled - performing initial partition assignment");
-        tracing::info!("Starting partition assignment for existing topics");
-        tracing::info!("Cluster nodes: {}", list(&registered));
-        tracing::info!("Found {} topics to assign", unassigned.len() + usize::from(is_meta_missing));
+        tracing::info!(name: PROGRESS, "Cluster mode enabled - performing initial partition assignment");
+        tracing::info!(name: PROGRESS, "Starting partition assignment for existing topics");
+        tracing::info!(name: PROGRESS, "Cluster nodes: {}", list(&registered));
+        tracing::info!(
+            name: PROGRESS,
+            "Found {} topics to assign", unassigned.len() + usize::from(is_meta_missing)
+        );
         let mut batches = Vec::new();
         let mut placer = Placer::new(&image);
         if is_meta_missing {
@@ -142,7 +148,7 @@ impl Controller {
         }
         batches.extend(unassigned.iter().filter_map(|topic| plan_assignment(&mut placer, topic)));
         if batches.is_empty() {
-            tracing::info!("Partition assignment complete");
+            tracing::info!(name: PROGRESS, "Partition assignment complete");
             state.phase = Phase::Done;
             return None;
         }
@@ -180,7 +186,7 @@ impl Controller {
         if *has_failed {
             state.phase = Phase::Waiting { until: MonotonicMs(0) };
         } else {
-            tracing::info!("Partition assignment complete");
+            tracing::info!(name: PROGRESS, "Partition assignment complete");
             state.phase = Phase::Done;
         }
     }
@@ -218,6 +224,7 @@ fn tell_proposed(placer: &Placer, topic: &str, replicas: &[Vec<NodeId>]) {
         let leader = isr.first().map_or(-1, |node| node.get());
         let (nodes, isr) = (list(nodes), list(&isr));
         tracing::info!(
+            name: PROGRESS,
             "✓ Proposed Raft metadata for {topic}-{index}: replicas={nodes}, leader={leader}, ISR={isr}"
         );
     }

@@ -8,6 +8,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use chronik_metadata::{Delta, MetadataImage, PartitionChange};
+use chronik_types::log_event::PROGRESS;
 use chronik_types::{LogIndex, NodeId, Term};
 
 use crate::cluster::Cluster;
@@ -71,23 +72,27 @@ fn tell_topic(partitions: &[&PartitionChange], told_max: usize, is_controller: b
     let (told, others) = partitions.split_at(told_max);
     if is_controller {
         let factor = first.new.replicas.len();
-        tracing::info!("Assigning topic '{topic}': {count} partitions, RF={factor}");
+        tracing::info!(name: PROGRESS, "Assigning topic '{topic}': {count} partitions, RF={factor}");
     }
     for change in told {
         if let Some(leader) = change.new.leader {
-            tracing::info!("Assigned partition {topic}/{} to node {leader} (leader)", change.partition);
+            tracing::info!(
+                name: PROGRESS,
+                "Assigned partition {topic}/{} to node {leader} (leader)", change.partition
+            );
         }
     }
     if !others.is_empty() {
-        tracing::info!("Assigned {} more partitions of topic '{topic}'", others.len());
+        tracing::info!(name: PROGRESS, "Assigned {} more partitions of topic '{topic}'", others.len());
     }
     if !is_controller {
         return;
     }
-    tracing::info!("Successfully assigned {count} partitions for topic '{topic}'");
+    tracing::info!(name: PROGRESS, "Successfully assigned {count} partitions for topic '{topic}'");
     for change in told {
         let state = &change.new;
         tracing::info!(
+            name: PROGRESS,
             "✓ Initialized Raft partition metadata for {topic}-{}: replicas={}, leader={}, ISR={}",
             change.partition,
             list(&state.replicas),
@@ -95,7 +100,10 @@ fn tell_topic(partitions: &[&PartitionChange], told_max: usize, is_controller: b
             list(&state.isr),
         );
     }
-    tracing::info!("✓ Completed Raft partition metadata initialization for topic '{topic}' (leader node)");
+    tracing::info!(
+        name: PROGRESS,
+        "✓ Completed Raft partition metadata initialization for topic '{topic}' (leader node)"
+    );
 }
 
 /// Nodes as `[1, 2, 3]`.

@@ -8,6 +8,7 @@ use chronik_controller::{
 };
 use chronik_metadata::{CommandError, MetadataImage, ProposeError};
 use chronik_types::ErrorCode;
+use chronik_types::log_event::PROGRESS;
 use parking_lot::Mutex;
 
 use super::Controller;
@@ -155,10 +156,13 @@ impl Controller {
         };
         let mut placer = Placer::new(image);
         for name in names {
-            tracing::info!("Topic '{name}' not found, attempting auto-creation");
+            tracing::info!(name: PROGRESS, "Topic '{name}' not found, attempting auto-creation");
             if self.cluster.is_in_cluster() {
                 let peer_count = self.cluster.nodes(image).len();
-                tracing::info!("Auto-creating topic '{name}' in cluster mode with {peer_count} peers");
+                tracing::info!(
+                    name: PROGRESS,
+                    "Auto-creating topic '{name}' in cluster mode with {peer_count} peers"
+                );
             }
             let wanted = self.auto_topic(&placer, &name);
             let planned = match self.plan_topic(image, &mut placer, &wanted) {
