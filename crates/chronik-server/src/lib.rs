@@ -23,7 +23,6 @@ mod open_files;
 pub mod peers;
 pub mod process;
 mod quorum;
-mod race;
 mod replica_client;
 mod runtime_disk;
 pub mod signals;

@@ -32,7 +32,6 @@ use crate::net::{LiveLimits, Service};
 use crate::open_files::FileShares;
 use crate::peers::{Disagreement, Identity, PeerLinks, PeerNetwork, ReplicaGuard};
 use crate::process::{self, ClusterContext, Context, NotReady, OnFailure};
-use crate::race::{Either, race};
 use crate::replica_client::{Prover, ReplicaClient, Timeouts};
 use crate::threads::{
     DiskWatch, MetadataThread, OnPanic, Waker, Worker, monitor_disk, start_cleaner, start_disk_watch,
@@ -445,16 +444,18 @@ async fn become_ready(
             None => std::future::pending().await,
         }
     };
-    match race(entering, disagreement).await {
-        Either::First(outcome) => {
+    tokio::select! {
+        biased;
+        outcome = entering => {
             outcome?;
             match is_open_by_accident.filter(|_| is_secured()) {
                 None => Ok(()),
                 Some(text) => Err(NotReady::Failed(text.into())),
             }
         }
-        Either::Second(Disagreement { is_removed: true, text }) => Err(NotReady::Removed(text)),
-        Either::Second(Disagreement { text, .. }) => Err(NotReady::Failed(text.into())),
+        Disagreement { is_removed, text } = disagreement => {
+            Err(if is_removed { NotReady::Removed(text) } else { NotReady::Failed(text.into()) })
+        }
     }
 }
 

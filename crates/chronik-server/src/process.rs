@@ -25,7 +25,6 @@ use crate::loggers::ProcessLoggers;
 use crate::memory::{self, MIB, MemoryLimits};
 use crate::metrics::{Host, Telemetry};
 use crate::net::{self, Entrance, Listener, LiveLimits, Service, Socket, SocketOptions};
-use crate::race::{Either, race};
 use crate::signals::{self, Stop};
 use crate::threads::{OnPanic, Worker};
 use crate::tls::{LiveTls, TlsError};
@@ -385,10 +384,17 @@ fn start_and_wait(
     };
     if let Some(cluster) = &mut cluster {
         let finding = peers::find_cluster(&config, &cluster.sockets, &proof);
-        match runtime.block_on(race(finding, stopped.recv())) {
-            Either::First(found) => cluster.found_cluster_id = found,
-            Either::Second(Some(Stop::Signal(_))) => return Ok(ExitCode::SUCCESS),
-            Either::Second(_) => return Ok(ExitCode::from(EXIT_FAILURE)),
+        let found = runtime.block_on(async {
+            tokio::select! {
+                biased;
+                found = finding => Ok(found),
+                stop = stopped.recv() => Err(stop),
+            }
+        });
+        match found {
+            Ok(found) => cluster.found_cluster_id = found,
+            Err(Some(Stop::Signal(_))) => return Ok(ExitCode::SUCCESS),
+            Err(_) => return Ok(ExitCode::from(EXIT_FAILURE)),
         }
     }
     let limits = config.limits(open_files_max);
@@ -406,8 +412,15 @@ fn start_and_wait(
         loggers,
     })?;
     // A node of a cluster waits for the others as long as it takes; it can be told to end meanwhile.
-    let (listener, reason) = match runtime.block_on(race(node.ready, stopped.recv())) {
-        Either::First(Ok(())) => {
+    let ready = runtime.block_on(async {
+        tokio::select! {
+            biased;
+            ready = node.ready => Ok(ready),
+            stop = stopped.recv() => Err(stop),
+        }
+    });
+    let (listener, reason) = match ready {
+        Ok(Ok(())) => {
             let listener = {
                 let _runtime = runtime.enter();
                 let stats = Arc::clone(&telemetry.requests);
@@ -417,18 +430,21 @@ fn start_and_wait(
             telemetry.set_sockets(listener.gauges());
             telemetry.health.enter(Step::Serving);
             start_up.tell();
-            let reason = match runtime.block_on(race(stopped.recv(), node.removed)) {
-                Either::First(reason) => reason.unwrap_or(Stop::Failed),
-                Either::Second(text) => telemetry.health.removed(text),
-            };
+            let reason = runtime.block_on(async {
+                tokio::select! {
+                    biased;
+                    reason = stopped.recv() => reason.unwrap_or(Stop::Failed),
+                    text = node.removed => telemetry.health.removed(text),
+                }
+            });
             (Some(listener), reason)
         }
-        Either::First(Err(NotReady::Removed(text))) => (None, telemetry.health.removed(text)),
-        Either::First(Err(NotReady::Failed(error))) => {
+        Ok(Err(NotReady::Removed(text))) => (None, telemetry.health.removed(text)),
+        Ok(Err(NotReady::Failed(error))) => {
             complain(error.as_ref());
             (None, Stop::Failed)
         }
-        Either::Second(reason) => (None, reason.unwrap_or(Stop::Failed)),
+        Err(reason) => (None, reason.unwrap_or(Stop::Failed)),
     };
     let told_to_stop = clock.monotonic();
     let code = match reason {
@@ -442,7 +458,13 @@ fn start_and_wait(
     tracing::info!("Shutting down: {reason}");
     if listener.is_some() && reason != Stop::Removed {
         // Told to end once more, it ends at once.
-        runtime.block_on(race(node.leaving, stopped.recv()));
+        runtime.block_on(async {
+            tokio::select! {
+                biased;
+                () = node.leaving => {}
+                _ = stopped.recv() => {}
+            }
+        });
     }
     node.service.stopping(clock.now());
     if let Some(listener) = listener {

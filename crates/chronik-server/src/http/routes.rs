@@ -21,7 +21,6 @@ use super::strangers;
 use super::transport::Caller;
 use crate::health::{Readiness, Step};
 use crate::metrics::{OPENMETRICS, PLAIN, Telemetry};
-use crate::race::{Either, race};
 
 /// How long the metadata thread may take for a turn before the node counts as dead. A turn waits for a disk that syncs,
 /// and a slow one may take seconds.
@@ -154,9 +153,10 @@ async fn unless_stalled<T: Send + 'static>(
         });
         thread.await.ok()
     };
-    match race(stalled, working).await {
-        Either::First(()) => None,
-        Either::Second(outcome) => outcome,
+    tokio::select! {
+        biased;
+        () = stalled => None,
+        outcome = working => outcome,
     }
 }
 

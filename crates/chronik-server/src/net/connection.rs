@@ -35,7 +35,6 @@ use super::sender::Sender;
 use super::service::Service;
 use crate::clock::Clock;
 use crate::metrics::{Outcome, RequestStats};
-use crate::race::{Either, race};
 use crate::threads::panic_text;
 use crate::tls::Stream;
 
@@ -114,9 +113,10 @@ pub(crate) async fn run(shared: Arc<Shared>, place: Place, seat: Seat, accepted:
     let guest = shared.unproved.enter();
     let begun_at = Instant::now();
     let admitting = origin.entrance.admit(stream, shared.limits.proof_ms_max);
-    let admitted = match race(admitting, guest.sent_away()).await {
-        Either::First(admitted) => admitted,
-        Either::Second(()) => Err(CloseReason::Displaced),
+    let admitted = tokio::select! {
+        biased;
+        admitted = admitting => admitted,
+        () = guest.sent_away() => Err(CloseReason::Displaced),
     };
     match admitted {
         Ok(admitted) => run_admitted(shared, place, seat, origin, admitted, Some((guest, begun_at))).await,

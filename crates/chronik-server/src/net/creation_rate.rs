@@ -22,7 +22,6 @@ use super::connection::{Accepted, Shared};
 use super::entrance::FIRST_WORDS_MS_MAX;
 use super::limits::CREATION_RATE_UNLIMITED;
 use super::lobby;
-use crate::race::{Either, race};
 
 /// The longest that a connection over its address's rate is held, in milliseconds: one quota window, as in Kafka.
 const HELD_MS_MAX: u64 = 1_000;
@@ -89,9 +88,10 @@ pub(super) async fn pass(shared: &Shared, accepted: &Accepted) -> Result<(), Clo
         Ok(())
     };
     let guest = shared.throttled.enter();
-    match race(passing, guest.sent_away()).await {
-        Either::First(outcome) => outcome,
-        Either::Second(()) => Err(CloseReason::CreationRate),
+    tokio::select! {
+        biased;
+        outcome = passing => outcome,
+        () = guest.sent_away() => Err(CloseReason::CreationRate),
     }
 }
 

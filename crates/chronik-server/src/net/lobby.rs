@@ -19,7 +19,6 @@ use super::live::LiveLimits;
 use super::registry::{Place, Registry};
 use super::seat::Seat;
 use super::service::Service;
-use crate::race::{Either, race};
 
 /// How many wait. Each holds a file descriptor and no memory for requests.
 pub const LOBBY_MAX: usize = 64;
@@ -112,9 +111,10 @@ pub(crate) async fn receive(
         None => return refuse(&shared, &newcomer),
     };
     let entering = enter(&registry, &*shared.service, &limits, &newcomer);
-    let entered = match race(entering, guest.sent_away()).await {
-        Either::First(entered) => entered,
-        Either::Second(()) => None,
+    let entered = tokio::select! {
+        biased;
+        entered = entering => entered,
+        () = guest.sent_away() => None,
     };
     drop(guest);
     let Some((seat, place)) = entered else {
@@ -135,9 +135,13 @@ async fn prove(
 ) {
     let Accepted { stream, origin } = newcomer.accepted;
     let ip = origin.peer.ip();
-    let admitted = race(origin.entrance.admit(stream, FIRST_WORDS_MS_MAX), guest.sent_away()).await;
+    let admitted = tokio::select! {
+        biased;
+        admitted = origin.entrance.admit(stream, FIRST_WORDS_MS_MAX) => admitted.ok(),
+        () = guest.sent_away() => None,
+    };
     drop(guest);
-    if let Either::First(Ok(admitted)) = admitted
+    if let Some(admitted) = admitted
         && admitted.1.node.is_some()
         && let Some(seat) = Seat::of_node(&limits)
     {

@@ -21,7 +21,6 @@ use super::incoming::{ACCEPT_PAUSE_MS, HELLO_MS_MAX, STRANGERS_MAX, hear};
 use super::outgoing::NotConnected;
 use super::probe::{PROBE_MS_MAX, classify, request};
 use crate::config::{Config, Peer};
-use crate::race::{Either, race};
 use crate::tls::NodeProof;
 
 /// How often the survey is evaluated, in milliseconds.
@@ -62,9 +61,10 @@ pub(crate) async fn find_cluster(
         };
         probes.spawn(keep_probing(Arc::clone(&survey), proof.clone(), hello, peer.clone()));
     }
-    match race(decide(&survey), listen(sockets, &survey, proof, own)).await {
-        Either::First(found) => found,
-        Either::Second(()) => None,
+    tokio::select! {
+        biased;
+        found = decide(&survey) => found,
+        () = listen(sockets, &survey, proof, own) => None,
     }
 }
 

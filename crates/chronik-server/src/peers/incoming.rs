@@ -20,7 +20,6 @@ use super::handshake::{
 use super::outgoing::{SNAPSHOT_TAKEN, set_up};
 use super::validation::{record_address, validate};
 use super::{Shared, checks, join, requests};
-use crate::race::{Either, race};
 use crate::tls::{self, NodeProof};
 
 /// How long whoever connects may take to say who it is, in milliseconds.
@@ -168,19 +167,27 @@ async fn run(shared: Arc<Shared>, socket: TcpStream, permit: OwnedSemaphorePermi
         older.notify_one();
     }
     let ended = if hello.stream == Stream::Snapshot {
-        race(receive_snapshot(&shared, &hello, stream), replaced.notified()).await
+        tokio::select! {
+            biased;
+            error = receive_snapshot(&shared, &hello, stream) => Some(error),
+            () = replaced.notified() => None,
+        }
     } else {
         shared.receiving_from(hello.from, 1);
-        let ended = race(receive_messages(&shared, &hello, stream), replaced.notified()).await;
+        let ended = tokio::select! {
+            biased;
+            error = receive_messages(&shared, &hello, stream) => Some(error),
+            () = replaced.notified() => None,
+        };
         shared.receiving_from(hello.from, -1);
         ended
     };
     match ended {
-        Either::First(FrameError::Closed) => {}
-        Either::First(error) => {
+        Some(FrameError::Closed) => {}
+        Some(error) => {
             tracing::warn!("The connection of node {} was closed: {error}", hello.from);
         }
-        Either::Second(()) => return,
+        None => return,
     }
     let mut incoming = shared.incoming.lock();
     if incoming.get(&key).is_some_and(|newest| Arc::ptr_eq(newest, &replaced)) {

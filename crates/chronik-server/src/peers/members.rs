@@ -15,7 +15,6 @@ use super::join::{self, Welcome};
 use super::link::Link;
 use super::{Shared, outgoing};
 use crate::config::{Contact, Peer, Peers, REMEMBERED};
-use crate::race::race;
 
 /// How soon a node looks whether the quorum has changed without the metadata, in milliseconds.
 const FOLLOW_MS_MAX: u64 = 1_000;
@@ -132,12 +131,20 @@ impl Shared {
     pub(super) fn open(self: &Arc<Self>, link: Arc<Link>) {
         let (shared, way) = (Arc::clone(self), Arc::clone(&link));
         tokio::spawn(async move {
-            race(outgoing::keep_connected(shared, Arc::clone(&way)), way.ended()).await;
+            tokio::select! {
+                biased;
+                () = outgoing::keep_connected(shared, Arc::clone(&way)) => {}
+                () = way.ended() => {}
+            }
             way.disconnected(MonotonicMs(0));
         });
         let shared = Arc::clone(self);
         tokio::spawn(async move {
-            race(outgoing::send_snapshots(shared, Arc::clone(&link)), link.ended()).await;
+            tokio::select! {
+                biased;
+                () = outgoing::send_snapshots(shared, Arc::clone(&link)) => {}
+                () = link.ended() => {}
+            }
         });
     }
 }

@@ -30,7 +30,6 @@ use super::link::Link;
 use super::{Shared, checks};
 use crate::config::{Contact, Peer};
 use crate::net::canonical;
-use crate::race::{Either, race};
 use crate::tls::{self, NodeProof, is_of_another_secret};
 
 /// The pause after the first attempt that failed; it doubles up to [`PAUSE_MS_MAX`].
@@ -389,11 +388,15 @@ async fn send_messages(link: &Link, stream: tls::Stream) -> io::Error {
         let mut byte = [0];
         reader.read(&mut byte).await
     };
-    let ended: Either<io::Result<()>, io::Result<usize>> = race(send, watch).await;
+    let ended: io::Result<usize> = tokio::select! {
+        biased;
+        sent = send => sent.map(|()| 0),
+        read_bytes = watch => read_bytes,
+    };
     match ended {
-        Either::First(Err(error)) | Either::Second(Err(error)) => error,
-        Either::First(Ok(())) | Either::Second(Ok(0)) => io::Error::from(io::ErrorKind::ConnectionReset),
-        Either::Second(Ok(_)) => io::Error::new(io::ErrorKind::InvalidData, "the peer spoke out of turn"),
+        Err(error) => error,
+        Ok(0) => io::Error::from(io::ErrorKind::ConnectionReset),
+        Ok(_) => io::Error::new(io::ErrorKind::InvalidData, "the peer spoke out of turn"),
     }
 }
 
