@@ -43,36 +43,19 @@
 //! Groups of the consumer protocol (KIP-848) belong beside `group`, and their records into `records`, which passes over them
 //! today.
 
-mod api;
-mod config;
-mod coordinator;
-mod env;
 mod group;
-mod limits;
-mod member_id;
-mod offset_writes;
-mod offsets;
 mod partition;
-mod records;
-mod response;
 mod runtime;
-mod stats;
-mod timers;
-mod topics;
 mod transactions;
 
-pub use api::{offset_fetch_groups, offset_fetch_response, refuse_offset_fetch};
-pub use config::GroupConfig;
-pub use coordinator::GroupCoordinator;
-pub use limits::GroupLimits;
+pub use group::{
+    GroupConfig, GroupCoordinator, GroupLimits, GroupStats, ReplayError, Response, Topics,
+    offset_fetch_groups, offset_fetch_response, refuse_offset_fetch,
+};
 pub use partition::partition_for;
-pub use records::ReplayError;
-pub use response::Response;
 pub use runtime::{
     Batch, Completion, Coordinator, Effects, Producer, Record, RequestContext, RequestId, Write, WriteId,
 };
-pub use stats::GroupStats;
-pub use topics::Topics;
 pub use transactions::{
     Errand, Markers, Partitions, TransactionConfig, TransactionCoordinator, TransactionFilter,
     TransactionReplayError, TransactionResponse, TransactionStateName,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::coordinator::GroupCoordinator;
+use crate::group::coordinator::GroupCoordinator;
 
 /// One group at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use chronik_types::{ErrorCode, Now};
 
-use crate::coordinator::{GroupCoordinator, env};
-use crate::env::{Change, Changes, Effects};
-use crate::offsets::{OffsetKey, Value};
-use crate::records::{group_tombstone, offset_record, offset_tombstone};
+use crate::group::coordinator::{GroupCoordinator, env};
+use crate::group::env::{Change, Changes, Effects};
+use crate::group::offsets::{OffsetKey, Value};
+use crate::group::records::{group_tombstone, offset_record, offset_tombstone};
 use crate::runtime::{Batch, Producer, RECORD_OVERHEAD_BYTES, Record, WriteId};
 
 /// The contents of one batch.

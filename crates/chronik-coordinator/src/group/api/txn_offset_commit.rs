@@ -15,12 +15,12 @@ use chronik_protocol::messages::{
 use chronik_protocol::records::{ControlType, EndTxnMarker};
 use chronik_types::{ErrorCode, Now, ProducerEpoch, ProducerId};
 
-use crate::coordinator::{GroupCoordinator, env};
-use crate::env::{Changes, Effects};
-use crate::group::{Group, State};
-use crate::response::Response;
+use crate::group::classic::{Group, State};
+use crate::group::coordinator::{GroupCoordinator, env};
+use crate::group::env::{Changes, Effects};
+use crate::group::response::Response;
+use crate::group::topics::Topics;
 use crate::runtime::{Batch, Producer, RequestContext, RequestId, Waiter};
-use crate::topics::Topics;
 
 /// The first version whose clients get another epoch with each transaction, by which late requests are known.
 const RAISES_EPOCH_FROM: i16 = 5;

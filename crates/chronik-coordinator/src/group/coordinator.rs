@@ -1,5 +1,5 @@
 //! The coordinator of all groups of one partition of `__consumer_offsets`: loading, commits, timers. What each
-//! request means is in [`api`](crate::api).
+//! request means is in [`api`](crate::group::api).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,15 +8,15 @@ use chronik_protocol::messages::JoinGroupResponse;
 use chronik_protocol::records::{ControlType, EndTxnMarker};
 use chronik_types::{ErrorCode, MonotonicMs, Now, Offset, ProducerEpoch, ProducerId};
 
-use crate::config::{GroupConfig, PENDING_WRITES_MAX};
-use crate::env::{Change, Changes, Effects, Env, PendingWrite};
-use crate::group::{Group, State, complete_join, complete_sync_error};
-use crate::member_id::MemberIds;
-use crate::offsets::{Offsets, Value};
-use crate::records::{ReplayError, Replayed, read_record};
-use crate::response::Response;
+use crate::group::classic::{Group, State, complete_join, complete_sync_error};
+use crate::group::config::{GroupConfig, PENDING_WRITES_MAX};
+use crate::group::env::{Change, Changes, Effects, Env, PendingWrite};
+use crate::group::member_id::MemberIds;
+use crate::group::offsets::{Offsets, Value};
+use crate::group::records::{ReplayError, Replayed, read_record};
+use crate::group::response::Response;
+use crate::group::timers::Timer;
 use crate::runtime::{Coordinator, Phase, Producer, Record, Timers, Waiter, WriteId, Writes, append_error};
-use crate::timers::Timer;
 
 /// The coordinator of all groups of one partition of `__consumer_offsets`. See the [crate](crate) for how it is
 /// driven.
@@ -36,7 +36,7 @@ pub struct GroupCoordinator {
 /// Borrows everything but the groups and the offsets, which the caller holds apart.
 macro_rules! env {
     ($coordinator:expr, $now:expr, $fx:expr) => {
-        crate::env::Env {
+        crate::group::env::Env {
             now: $now,
             config: &$coordinator.config,
             timers: &mut $coordinator.timers,

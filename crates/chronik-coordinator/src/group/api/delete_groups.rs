@@ -8,11 +8,11 @@ use std::sync::Arc;
 use chronik_protocol::messages::delete_groups_response::DeletableGroupResult;
 use chronik_types::{ErrorCode, Now};
 
-use crate::coordinator::{GroupCoordinator, env};
-use crate::env::Effects;
-use crate::group::State;
-use crate::offsets::{OffsetKey, Value};
-use crate::response::Response;
+use crate::group::classic::State;
+use crate::group::coordinator::{GroupCoordinator, env};
+use crate::group::env::Effects;
+use crate::group::offsets::{OffsetKey, Value};
+use crate::group::response::Response;
 use crate::runtime::{BATCH_BYTES_MAX, RequestContext, WriteId};
 
 impl GroupCoordinator {

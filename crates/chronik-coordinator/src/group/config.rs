@@ -1,6 +1,6 @@
 //! The settings of the group coordinator, under Kafka's names and with Kafka's defaults.
 
-use crate::limits::GroupLimits;
+use crate::group::limits::GroupLimits;
 
 /// Limits and delays of the group coordinator. Each field names the broker config that it carries.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use chronik_protocol::messages::list_groups_response::ListedGroup;
 use chronik_types::ErrorCode;
 
-use crate::coordinator::GroupCoordinator;
+use crate::group::coordinator::GroupCoordinator;
 
 /// The type of every group of this coordinator.
 const CLASSIC: &str = "classic";

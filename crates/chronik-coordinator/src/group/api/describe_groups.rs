@@ -3,8 +3,8 @@
 use chronik_protocol::messages::describe_groups_response::DescribedGroup;
 use chronik_types::ErrorCode;
 
-use crate::coordinator::GroupCoordinator;
-use crate::group::{Group, Member, State};
+use crate::group::classic::{Group, Member, State};
+use crate::group::coordinator::GroupCoordinator;
 
 /// The first version that says that a group does not exist (KIP-1043); older ones show it as Dead.
 const GROUP_NOT_FOUND_VERSION: i16 = 6;

@@ -15,8 +15,8 @@ use chronik_protocol::messages::{
 use chronik_protocol::wire::{DecodeError, Reader, Writer};
 use chronik_types::{TimestampMs, TopicId};
 
-use crate::group::{Group, Member, Protocol};
-use crate::offsets::{CommittedOffset, OffsetKey};
+use crate::group::classic::{Group, Member, Protocol};
+use crate::group::offsets::{CommittedOffset, OffsetKey};
 use crate::runtime::Record;
 
 /// An offset, under the key that Kafka used before 0.9; the value is the same.
@@ -236,7 +236,7 @@ mod tests {
 
     /// A record as Kafka 4.3.1 writes it; see `tests/golden/generate`.
     fn golden(name: &str) -> Record {
-        let lines = include_str!("../tests/golden/records.txt").lines();
+        let lines = include_str!("../../tests/golden/records.txt").lines();
         let line = lines.map(|line| line.split(' ').collect::<Vec<_>>()).find(|parts| parts[0] == name);
         let parts = line.unwrap_or_else(|| panic!("no golden record {name}"));
         Record { key: unhex(parts[1]), value: (parts[2] != "-").then(|| unhex(parts[2])) }
@@ -296,7 +296,7 @@ mod tests {
             assert_eq!((&*group.id, group.generation), ("grüße", 17));
             assert_eq!(group.protocol_type.as_deref(), Some("consumer"));
             assert_eq!(group.protocol_name.as_deref(), Some("range"));
-            assert!(group.is_leader("m-1") && group.is(crate::group::State::Stable));
+            assert!(group.is_leader("m-1") && group.is(crate::group::classic::State::Stable));
             let timestamp = (version >= 2).then_some(TimestampMs(1_700_000_000_123));
             assert_eq!(group.state_timestamp, timestamp);
             let member = group.member("m-2").unwrap();

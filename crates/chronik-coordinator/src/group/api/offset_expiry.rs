@@ -15,12 +15,12 @@ use std::sync::Arc;
 
 use chronik_types::{Now, TimestampMs};
 
-use crate::coordinator::GroupCoordinator;
-use crate::env::Effects;
-use crate::group::{Group, State};
-use crate::offsets::{CommittedOffset, OffsetKey};
+use crate::group::classic::{Group, State};
+use crate::group::coordinator::GroupCoordinator;
+use crate::group::env::Effects;
+use crate::group::offsets::{CommittedOffset, OffsetKey};
+use crate::group::timers::Timer;
 use crate::runtime::EXPIRY_BATCH_BYTES_MAX;
-use crate::timers::Timer;
 
 impl GroupCoordinator {
     pub(crate) fn schedule_expiry(&mut self, now: Now) {

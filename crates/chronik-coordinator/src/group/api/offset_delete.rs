@@ -11,13 +11,13 @@ use chronik_protocol::messages::offset_delete_response::{
 use chronik_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 use chronik_types::{ErrorCode, Now};
 
-use crate::coordinator::{GroupCoordinator, env};
-use crate::env::Effects;
-use crate::group::{Group, State};
-use crate::offsets::OffsetKey;
-use crate::response::Response;
+use crate::group::classic::{Group, State};
+use crate::group::coordinator::{GroupCoordinator, env};
+use crate::group::env::Effects;
+use crate::group::offsets::OffsetKey;
+use crate::group::response::Response;
+use crate::group::topics::Topics;
 use crate::runtime::{BATCH_BYTES_MAX, RequestContext};
-use crate::topics::Topics;
 
 impl GroupCoordinator {
     /// Handles an `OffsetDelete`.

@@ -17,9 +17,9 @@ use chronik_protocol::messages::offset_fetch_response::{
 use chronik_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use chronik_types::{ErrorCode, TopicId};
 
-use crate::coordinator::GroupCoordinator;
-use crate::offsets::CommittedOffset;
-use crate::topics::Topics;
+use crate::group::coordinator::GroupCoordinator;
+use crate::group::offsets::CommittedOffset;
+use crate::group::topics::Topics;
 
 /// The first version that names several groups.
 const BATCH_VERSION: i16 = 8;

@@ -3,10 +3,10 @@
 use chronik_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 use chronik_types::{ErrorCode, Now};
 
-use crate::coordinator::{GroupCoordinator, env};
-use crate::env::Effects;
-use crate::group::State;
-use crate::response::Response;
+use crate::group::classic::State;
+use crate::group::coordinator::{GroupCoordinator, env};
+use crate::group::env::Effects;
+use crate::group::response::Response;
 use crate::runtime::RequestContext;
 
 impl GroupCoordinator {

@@ -9,11 +9,11 @@ use bytes::Bytes;
 use chronik_protocol::messages::SyncGroupRequest;
 use chronik_types::{ErrorCode, Now};
 
-use crate::coordinator::{GroupCoordinator, env, refuse_assignment};
-use crate::env::{Change, Effects, Env};
-use crate::group::{Group, State, complete_sync_error};
-use crate::records::group_metadata_record;
-use crate::response::Response;
+use crate::group::classic::{Group, State, complete_sync_error};
+use crate::group::coordinator::{GroupCoordinator, env, refuse_assignment};
+use crate::group::env::{Change, Effects, Env};
+use crate::group::records::group_metadata_record;
+use crate::group::response::Response;
 use crate::runtime::RequestContext;
 
 /// The first version that must name the group's protocol.

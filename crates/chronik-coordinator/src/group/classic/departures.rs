@@ -16,11 +16,11 @@ use std::sync::Arc;
 use chronik_types::MonotonicMs;
 
 use super::{Group, Member, State};
-use crate::config::{DEPARTURE_MS_PER_MEMBER, EMPTY_METADATA_RETRY_MS};
-use crate::env::{Change, Env};
-use crate::records::members_record;
+use crate::group::config::{DEPARTURE_MS_PER_MEMBER, EMPTY_METADATA_RETRY_MS};
+use crate::group::env::{Change, Env};
+use crate::group::records::members_record;
+use crate::group::timers::Timer;
 use crate::runtime::WriteId;
-use crate::timers::Timer;
 
 /// The session of a member that has gone, in milliseconds: the shortest that there is.
 const GONE_SESSION_MS: i32 = 1;

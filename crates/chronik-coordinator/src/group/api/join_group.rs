@@ -12,14 +12,14 @@ use bytes::Bytes;
 use chronik_protocol::messages::JoinGroupRequest;
 use chronik_types::{ErrorCode, Now};
 
-use crate::config::{PENDING_MEMBERS_MAX, REASON_CHARS_MAX};
-use crate::coordinator::{GroupCoordinator, env, join_refusal};
-use crate::env::{Change, Effects, Env};
-use crate::group::{
+use crate::group::classic::{
     Group, Member, Protocol, State, complete_join, join_answer, member_bytes, protocols_bytes,
 };
-use crate::member_id::MemberIds;
-use crate::records::{group_metadata_record, new_group_record};
+use crate::group::config::{PENDING_MEMBERS_MAX, REASON_CHARS_MAX};
+use crate::group::coordinator::{GroupCoordinator, env, join_refusal};
+use crate::group::env::{Change, Effects, Env};
+use crate::group::member_id::MemberIds;
+use crate::group::records::{group_metadata_record, new_group_record};
 use crate::runtime::RequestContext;
 
 /// The first version whose dynamic members must come back with the id that they are given.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use chronik_types::{Limit, Usage};
 
 use super::{Group, Member, Protocol};
-use crate::limits::GroupLimits;
+use crate::group::limits::GroupLimits;
 
 /// A group that has members, beside them, in bytes.
 const ACTIVE_GROUP_BYTES: usize = 2_048;

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_types::ProducerId;
 
-use crate::group::Member;
-use crate::offsets::OffsetKey;
+use crate::group::classic::Member;
+use crate::group::offsets::OffsetKey;
+use crate::group::timers::Timer;
 use crate::runtime::WriteId;
-use crate::timers::Timer;
 use crate::{GroupConfig, GroupCoordinator, Response, runtime};
 
 /// The surroundings of a group during one call.

@@ -8,12 +8,12 @@ use chronik_protocol::messages::SyncGroupResponse;
 use chronik_types::ErrorCode;
 
 use super::{Group, InitialDelay, Member, State, complete_sync_error, join_answer};
-use crate::config::EMPTY_METADATA_RETRY_MS;
-use crate::env::{Change, Env};
-use crate::records::group_metadata_record;
-use crate::response::Response;
+use crate::group::config::EMPTY_METADATA_RETRY_MS;
+use crate::group::env::{Change, Env};
+use crate::group::records::group_metadata_record;
+use crate::group::response::Response;
+use crate::group::timers::Timer;
 use crate::runtime::WriteId;
-use crate::timers::Timer;
 
 impl Group {
     /// Starts a rebalance where none is running, else sees whether the running one is complete.

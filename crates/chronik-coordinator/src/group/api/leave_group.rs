@@ -8,11 +8,11 @@ use chronik_protocol::messages::leave_group_response::MemberResponse;
 use chronik_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
 use chronik_types::{ErrorCode, Now};
 
-use crate::config::REASON_CHARS_MAX;
-use crate::coordinator::{GroupCoordinator, env};
-use crate::env::{Effects, Env};
-use crate::group::{Group, State};
-use crate::response::Response;
+use crate::group::classic::{Group, State};
+use crate::group::config::REASON_CHARS_MAX;
+use crate::group::coordinator::{GroupCoordinator, env};
+use crate::group::env::{Effects, Env};
+use crate::group::response::Response;
 use crate::runtime::{RequestContext, WriteId};
 
 /// The first version that names its members in a list.

@@ -15,14 +15,14 @@ use chronik_protocol::messages::offset_commit_response::{
 use chronik_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
 use chronik_types::{ErrorCode, Now, TimestampMs, TopicId};
 
-use crate::coordinator::{GroupCoordinator, env};
-use crate::env::{Effects, Env};
-use crate::group::{Group, State};
-use crate::limits::GroupLimits;
-use crate::offsets::{CommittedOffset, OffsetKey, Offsets, Value};
-use crate::response::Response;
+use crate::group::classic::{Group, State};
+use crate::group::coordinator::{GroupCoordinator, env};
+use crate::group::env::{Effects, Env};
+use crate::group::limits::GroupLimits;
+use crate::group::offsets::{CommittedOffset, OffsetKey, Offsets, Value};
+use crate::group::response::Response;
+use crate::group::topics::Topics;
 use crate::runtime::{BATCH_BYTES_MAX, Producer, RequestContext, WriteId};
-use crate::topics::Topics;
 
 /// The first version that names topics by id.
 const TOPIC_ID_VERSION: i16 = 10;
