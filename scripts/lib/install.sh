@@ -5,13 +5,43 @@
 LOCKS=$CACHE/locks
 mkdir -p "$LOCKS"
 
+# Installs prerequisites by name: install_prerequisites NAME...
+install_prerequisites() {
+    local name
+    for name in "$@"; do
+        case $name in
+            python) install_venv tests tests/requirements.txt ;;
+            kafka-python-2.0.2) install_venv "$name" tests/clients/kafka-python/requirements-2.0.2.txt ;;
+            kafka) install_kafka ;;
+            streams | connect | flink) install_jars "$name" ;;
+            kafkajs) install_kafkajs ;;
+            go) install_go_suite ;;
+            rskafka) install_rskafka_suite ;;
+            old-binary) build_old_binary ;;
+            network) install_network ;;
+            kcat | openssl | curl | chromium | gcc) install_apt "$name" "$name" ;;
+            e2fsprogs) install_apt mkfs.ext4 e2fsprogs ;;
+            *)
+                echo "unknown prerequisite '$name'" >&2
+                return 2
+                ;;
+        esac
+    done
+}
+
 # Install what one unit needs.
 install_for() {
     local clients=tests/clients
+    if [ -n "${SUITE_NEEDS[$1]+set}" ]; then
+        # shellcheck disable=SC2086 # A list of words.
+        install_prerequisites python ${SUITE_NEEDS[$1]}
+        if [ "$BROKER" = kafka ]; then install_kafka; fi
+        return
+    fi
     case $1 in
         scripts)
             install_apt shellcheck shellcheck
-            install_venv tools tests/requirements.txt
+            install_venv tools tests/requirements-lint.txt
             ;;
         kafka-python-2.0.2) install_venv "$1" $clients/kafka-python/requirements-2.0.2.txt ;;
         kafka-python | stored | cluster-replication | groups-kafka-python | transactions-kafka-python) install_venv_of kafka-python ;;

@@ -57,8 +57,44 @@ against_broker_with() {
 # Both brokers make up their groups as fast; Kafka's default is 3 s.
 GROUPS_CONFIGS="group.initial.rebalance.delay.ms=500"
 
+PYTHON=$CACHE/venv/tests/bin/python
+declare -A SUITE_NEEDS SUITE_WORKERS SUITE_PATHS SUITE_FUNCTION
+
+# Declares a suite that pytest runs: pytest_suite NAME "PREREQUISITE..." WORKERS PATH...
+pytest_suite() {
+    SUITE_NEEDS[$1]=$2
+    SUITE_WORKERS[$1]=$3
+    SUITE_PATHS[$1]=${*:4}
+}
+
+# Declares a suite that a shell function runs: program_suite NAME "PREREQUISITE..." FUNCTION
+program_suite() {
+    SUITE_NEEDS[$1]=$2
+    SUITE_FUNCTION[$1]=$3
+}
+
+# Runs pytest with the options of this test run: run_pytest SUITE ARGUMENT...
+run_pytest() {
+    local options=(--verbose -raP "--binary=$BINARY" "--logs=$LOGS/$1" "--keep-data=$RUNS/$1" ${is_long:+--long})
+    [ "$BROKER" = chronik ] || options+=(--kafka)
+    [[ " ${SUITE_NEEDS[$1]} " != *" old-binary "* || -z $(old_binary) ]] || options+=("--old-binary=$(old_binary)")
+    [ "${SUITE_WORKERS[$1]:-1}" = 1 ] || options+=("--numprocesses=${SUITE_WORKERS[$1]}" --maxschedchunk=1)
+    limited "$PYTHON" -m pytest "${options[@]}" "${@:2}"
+}
+
+# shellcheck source=scripts/lib/suites_cluster.sh
+source scripts/lib/suites_cluster.sh
+
 execute_unit() {
     local python="$CACHE/venv" clients=tests/clients
+    if [ -n "${SUITE_PATHS[$1]:-}" ]; then
+        # shellcheck disable=SC2086 # A list of paths.
+        run_pytest "$1" ${SUITE_PATHS[$1]}
+        return
+    elif [ -n "${SUITE_FUNCTION[$1]:-}" ]; then
+        "${SUITE_FUNCTION[$1]}" "$1"
+        return
+    fi
     case $1 in
         fmt) cargo fmt --all --check ;;
         clippy) lint_rust ;;

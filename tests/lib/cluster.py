@@ -337,12 +337,16 @@ class Cluster:
         return self
 
     def __exit__(self, kind: object, *_: object) -> None:
+        self.close(has_failed=kind is not None)
+
+    def close(self, has_failed: bool = False) -> None:
+        """Kill the nodes, check their logs and delete their data. `KEEP_CLUSTERS` keeps the data after a failure."""
         for node in self.nodes:
             node.kill()
         good = False
         try:
-            # What else went wrong is told rather than this.
-            if kind is None:
+            # An earlier failure is more informative than a log check.
+            if not has_failed:
                 self.check_logs()
                 good = True
         finally:

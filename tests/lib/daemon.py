@@ -23,7 +23,7 @@ from pathlib import Path
 
 from ports import free_port
 
-from report import unwind_when_terminated
+from checks import unwind_when_terminated
 
 READY_TIMEOUT_S = 180.0
 # It syncs every partition, one after the other: 500 of them have taken 18 s on a disk that others used too.

@@ -1,0 +1,69 @@
+"""Locates the programs and libraries that tests need.
+
+A missing prerequisite fails the test, with a message that says how to install it. Tests never skip for that reason.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+# scripts/lib/install.sh installs everything here, except for Debian and npm packages.
+CACHE = ROOT / ".cache"
+
+
+class MissingPrerequisite(Exception):
+    """A test needs a program, library or privilege that this machine lacks."""
+
+
+def installed(path: Path, name: str) -> Path:
+    """Return `path`, which `scripts/test --install NAME` creates."""
+    if not path.exists():
+        raise MissingPrerequisite(f"{path} does not exist; run `scripts/test --install {name}`")
+    return path
+
+
+def program(name: str, package: str | None = None) -> str:
+    """Return the path of a system program. `package` is its Debian package, if that has another name."""
+    path = shutil.which(name, path=f"{os.environ['PATH']}:/usr/sbin:/sbin")
+    if path is None:
+        raise MissingPrerequisite(f"{name} is not installed; run `apt-get install {package or name}`")
+    return path
+
+
+def kafka_libs() -> Path:
+    """Return the directory of Apache Kafka's jars: `KAFKA_LIBS`, or the one that scripts/test installs."""
+    program("java", "default-jdk-headless")
+    libs = Path(os.environ.get("KAFKA_LIBS") or CACHE / "kafka/libs").absolute()
+    if not any(libs.glob("kafka*.jar")):
+        raise MissingPrerequisite(f"{libs} has no Kafka jars; run `scripts/test --install kafka` or set KAFKA_LIBS")
+    return libs
+
+
+def jars(name: str) -> Path:
+    """Return the directory of the jars of `streams`, `connect` or `flink`."""
+    program("java", "default-jdk-headless")
+    return installed(CACHE / name / "libs", name)
+
+
+def old_kafka_python() -> Path:
+    """Return the Python interpreter of the environment with kafka-python 2.0.2."""
+    return installed(CACHE / "venv/kafka-python-2.0.2/bin/python", "kafka-python-2.0.2")
+
+
+def kafkajs() -> Path:
+    """Return the directory of the KafkaJS test programs, which run with `node`."""
+    program("node", "nodejs")
+    return installed(ROOT / "tests/clients/kafkajs/node_modules", "kafkajs").parent
+
+
+def go_suite() -> Path:
+    """Return the test program for franz-go and Sarama."""
+    return installed(CACHE / "go-suite", "go")
+
+
+def rskafka_suite() -> Path:
+    """Return the test program for rskafka."""
+    return installed(CACHE / "target-rskafka/debug/rskafka-suite", "rskafka")
