@@ -20,7 +20,7 @@ CRATES = [
     ["metadata"],
     ["log", "raft", "controller", "coordinator", "identity", "client"],
     ["broker", "admin", "bench"],
-    ["node", "cli", "console"],
+    ["cli", "console"],
     ["server", "sim"],
 ]
 BROKER = [
@@ -35,6 +35,8 @@ BROKER = [
 ]
 # They put the parts together, and know each other.
 COMPOSITION = {"api", "assembly", "broker", "contact"}
+# The broker's top module. It may use every other module, and it alone may use `chronik-raft`.
+BROKER_TOP = "node"
 
 Edges = dict[str, set[str]]
 
@@ -86,11 +88,28 @@ def module_edges(root: Path) -> Edges:
     return edges
 
 
+def raft_users(root: Path) -> list[str]:
+    """The broker's files outside its top module that use `chronik-raft`; tests and comments aside."""
+    return [
+        f"{path} uses chronik-raft, which only the module {BROKER_TOP} may"
+        for path in sorted(root.rglob("*.rs"))
+        if path.relative_to(root).parts[0] not in (BROKER_TOP, "tests")
+        and "chronik_raft" in re.sub(r"//.*", "", path.read_text())
+    ]
+
+
+def broker_violations(root: Path) -> list[str]:
+    """The forbidden edges between the broker's modules, and from them to `chronik-raft`."""
+    edges = module_edges(root)
+    del edges[BROKER_TOP]  # A module without a layer counts as above all others, so every edge to it is reported.
+    return forbidden(edges, BROKER, COMPOSITION) + raft_users(root)
+
+
 def main() -> int:
     """Check the edges, and the check itself by an edge that leads up."""
     assert forbidden({"a": {"b"}, "b": {"a"}}, [["a"], ["b"]], set()) == ["a uses b, which is not below it"]
     found = [f"crate {words}" for words in forbidden(crate_edges(), CRATES, set())]
-    found += forbidden(module_edges(Path("crates/chronik-broker/src")), BROKER, COMPOSITION)
+    found += broker_violations(Path("crates/chronik-broker/src"))
     for words in found:
         print(f"{words}; see tests/structure/edges.py")
     return 1 if found else 0

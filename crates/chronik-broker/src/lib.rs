@@ -4,10 +4,6 @@
 //! socket, no file and no clock: requests, disks and the time are handed in, and answers leave through the
 //! responder that came with the request.
 
-// The files of `chronik-node`, which the tests compile with them, know this crate by its name.
-#[cfg(test)]
-extern crate self as chronik_broker;
-
 mod api;
 mod assembly;
 mod audit;
@@ -26,6 +22,7 @@ mod first_batches;
 mod groups;
 mod last_life;
 mod login;
+pub mod node;
 mod partition;
 mod partitions;
 mod producer_ids;

@@ -18,9 +18,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use chronik_broker::LastLife;
+use chronik_broker::node::{METADATA_DIR, METADATA_LOCK};
 use chronik_disk::{DirEntry, Disk, RealDisk};
 use chronik_log::{KAFKAS_PROPERTIES, is_chroniks_own, is_kafkas_checkpoint};
-use chronik_node::{METADATA_DIR, METADATA_LOCK};
 
 use crate::system::DataDirError;
 

@@ -1,4 +1,4 @@
-//! The node of this process: [`chronik_node::Node`] on the machine's disk and clock, with a thread for each duty and sockets
+//! The node of this process: [`chronik_broker::node::Node`] on the machine's disk and clock, with a thread for each duty and sockets
 //! for the ways to other nodes.
 
 use std::error::Error;
@@ -9,6 +9,9 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use chronik_broker::config::BrokerValues;
+use chronik_broker::node::{
+    Duty, Entry, METADATA_DIR, Node, NodeParts, OpenMetadata, OpenMetadataError, open_metadata_with_timeouts,
+};
 use chronik_broker::{
     Broker, Connection, Connections, ControllerLink, NoPeerClient, Recovery, Responder, is_from_node,
     waits_for_earlier,
@@ -16,9 +19,6 @@ use chronik_broker::{
 use chronik_identity::Process;
 use chronik_log::{Cleaner, CleanerOptions, ManagerOptions};
 use chronik_metadata::{FORMAT_VERSION_MAX, MetadataImage, MetadataLog as _, ProposeError};
-use chronik_node::{
-    Duty, Entry, METADATA_DIR, Node, NodeParts, OpenMetadata, OpenMetadataError, open_metadata_with_timeouts,
-};
 use chronik_raft::{NoPeers, RaftConfig, RaftTimeouts, Transport};
 use chronik_types::{DiskId, MonotonicMs, Now};
 use tokio::time::sleep;

@@ -5,8 +5,8 @@ use std::error::Error;
 use std::io;
 use std::sync::Arc;
 
+use chronik_broker::node::{METADATA_DIR, METADATA_LOCK};
 use chronik_disk::{Disk, RealDisk};
-use chronik_node::{METADATA_DIR, METADATA_LOCK};
 use chronik_raft::QuorumRecovery;
 use chronik_raft::inspect::summarize_log;
 

@@ -20,9 +20,9 @@ use chronik_types::{
 use parking_lot::Mutex;
 
 use super::Fixture;
-use super::chronik_node::Duty;
 use super::fetchers::request_of;
 use super::leadership::{apply, batch, three_brokers};
+use crate::node::Duty;
 use crate::{Lane, PeerAnswer, PeerClient};
 
 const MOVED: TopicId = TopicId(8);

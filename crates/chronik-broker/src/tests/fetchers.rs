@@ -15,9 +15,9 @@ use chronik_protocol::wire::Reader;
 use chronik_types::{NodeId, PartitionIndex};
 use parking_lot::Mutex;
 
-use super::chronik_node::Duty;
 use super::leadership::{TOPIC, apply, create_shared, fetched, lead, three_brokers};
 use super::{Fixture, LOG_DIR};
+use crate::node::Duty;
 use crate::{Lane, PeerAnswer, PeerClient};
 
 /// The way to leaders that never answer.

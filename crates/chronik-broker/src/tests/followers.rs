@@ -18,10 +18,10 @@ use chronik_types::{
 };
 use parking_lot::Mutex;
 
-use super::chronik_node::Duty;
 use super::leadership::{TOPIC, apply, create_shared, fetched, lead, lead_topic, produce, three_brokers};
 use super::{Fixture, LOG_DIR, code, response};
 use crate::clock::Clock as _;
+use crate::node::Duty;
 use crate::partition::{Applied, Confirmation, LeaderAnswer, Partition};
 
 /// A batch of one record.

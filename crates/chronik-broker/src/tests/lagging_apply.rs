@@ -7,10 +7,10 @@ use chronik_controller::OFFSETS_TOPIC;
 use chronik_metadata::{AssignPartition, CreateTopic, DeleteTopic, SetPartitionLeader, UpdateIsr};
 use chronik_types::{ErrorCode, NodeId, PartitionIndex, TopicId};
 
-use super::chronik_node::Duty;
 use super::groups::{commit, committed, coordinating};
 use super::leadership::{apply, lead, produce, three_brokers};
 use super::{Fixture, NODE};
+use crate::node::Duty;
 
 /// Deletes the topic `t` and creates it again, in two entries.
 fn recreate_topic(fixture: &Fixture) {

@@ -17,9 +17,9 @@ use chronik_replication::FollowerFetch;
 use chronik_types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId, TopicPartition};
 use parking_lot::Mutex;
 
-use super::chronik_node::Duty;
 use super::leadership::{apply, batch, lead, produce, three_brokers};
 use super::{Fixture, LOG_DIR, NODE, response};
+use crate::node::Duty;
 
 const MANY: TopicId = TopicId(500);
 const ALL: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];

@@ -31,15 +31,6 @@ mod lost_brokers;
 mod many_partitions;
 mod markers;
 mod meetings;
-// A dependency on `chronik-node` would bring a second copy of this crate, whose insides no test here could see.
-#[path = "../../../chronik-node/src/lib.rs"]
-#[allow(
-    dead_code,
-    unreachable_pub,
-    unused_imports,
-    reason = "a crate's public items, of which the tests use some"
-)]
-mod chronik_node;
 mod offers;
 mod offsets;
 mod placement;
@@ -89,11 +80,11 @@ use crate::broker::Broker;
 use crate::clock::Clock;
 use crate::config::BrokerConfig;
 use crate::connection::{Connection, ConnectionId};
+use crate::node::{Duty, Entry, Node, NodeParts, Quorum};
 use crate::partition::Partition;
 use crate::reply::{Reply, ResponsePart};
 use crate::{PeerClient, PreviousLife};
 
-use chronik_node::{Duty, Entry, Node, NodeParts, Quorum};
 use disk::TestDisk;
 
 /// The broker under test.

@@ -12,8 +12,8 @@ use chronik_protocol::messages::{
 use chronik_protocol::records::BatchOptions;
 use chronik_types::{ErrorCode, PartitionIndex, ProducerEpoch, ProducerId};
 
-use super::chronik_node::Duty;
 use super::{Fixture, code};
+use crate::node::Duty;
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;

@@ -17,9 +17,9 @@ use chronik_protocol::records::{
 };
 use chronik_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
-use super::chronik_node::Duty;
 use super::{Fixture, code, response};
 use crate::clock::Clock as _;
+use crate::node::Duty;
 use crate::reply::Reply;
 
 const CODECS: [Compression; 5] =

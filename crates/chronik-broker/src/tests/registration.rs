@@ -9,11 +9,11 @@ use chronik_metadata::{
 };
 use chronik_types::{BrokerEpoch, NodeId, PartitionIndex, TopicId};
 
-use super::chronik_node::Duty;
 use super::disk::TestDisk;
 use super::leadership::{INDEX, TOPIC, apply, lead, three_brokers};
 use super::{LOG_DIR, NODE, Remains};
 use crate::PreviousLife;
+use crate::node::Duty;
 
 /// KIP-966, replication point 6. A full disk loses nothing, and may hide what is lost.
 #[test]

@@ -12,12 +12,12 @@ use chronik_protocol::messages::{FetchRequest, FetchResponse};
 use chronik_types::{ErrorCode, NodeId, Offset};
 use parking_lot::Mutex;
 
-use super::chronik_node::Duty;
 use super::fetchers::request_of;
 use super::followers::{answer, batch, stamped, take};
 use super::leadership::{TOPIC, lead, three_brokers};
 use super::{Fixture, LOG_DIR, code, response};
 use crate::clock::Clock as _;
+use crate::node::Duty;
 use crate::partition::LeaderAnswer;
 use crate::{Lane, PeerAnswer, PeerClient};
 

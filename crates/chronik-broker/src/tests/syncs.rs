@@ -10,10 +10,10 @@ use chronik_protocol::messages::{
     OffsetCommitResponse, ProduceResponse,
 };
 
-use super::chronik_node::Duty;
 use super::groups::{commit_request, find};
 use super::produce::{keyed, request};
 use super::{Fixture, Pending, response};
+use crate::node::Duty;
 
 /// A broker whose syncing thread does nothing until it is told to.
 fn with_syncing_thread() -> Fixture {

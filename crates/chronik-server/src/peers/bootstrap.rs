@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use chronik_broker::node::METADATA_DIR;
 use chronik_disk::{Disk as _, RealDisk};
 use chronik_identity::{Bootstrap, Probe, Survey};
-use chronik_node::METADATA_DIR;
 use chronik_types::DiskId;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use chronik_broker::node::Duty as NodeDuty;
 use chronik_broker::{Answered, ControllerLink, Lane, PeerAnswer, PeerClient, Reply, Responder};
 use chronik_metadata::{
     BarrierDone, CommandBatch, MetadataImage, MetadataListener, MetadataLog, PartitionImage, ProposalDone,
     QuorumChange, QuorumChangeDone, QuorumState,
 };
-use chronik_node::Duty as NodeDuty;
 use chronik_raft::{Dropped, PeerMessage, RaftHandle, Transport};
 use chronik_types::{MonotonicMs, NodeId, PartitionIndex, Term, TopicId};
 use parking_lot::Mutex;

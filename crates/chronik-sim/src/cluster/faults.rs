@@ -164,7 +164,7 @@ impl World {
                     _ => DiskState::Full,
                 };
                 self.nodes[node].report_disk(noticed);
-                self.schedule(node, Duty::Node(chronik_node::Duty::Controller), self.now_ms);
+                self.schedule(node, Duty::Node(chronik_broker::node::Duty::Controller), self.now_ms);
                 let excuse = &mut self.nodes[node].excuse;
                 excuse.until_ms = excuse.until_ms.max(until_ms + FULL_DISK_EXCUSES_MS);
                 self.at(until_ms, Event::DiskEmptied { node });

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use chronik_broker::config::{BalanceConfig, BrokerValues, ClusterNode, GroupConfig};
+use chronik_broker::node::{Duty as NodeDuty, Entry, Exit, NodeParts, OpenMetadata, open_metadata};
 use chronik_broker::{Broker, BrokerConfig, Clock, Recovery};
 use chronik_disk::{Disk, DiskLock, DiskState, SimDisk};
 use chronik_log::{Cleaner, CleanerOptions, CleanerWorker, LogManager, ManagerOptions, ScrubberOptions};
 use chronik_metadata::MetadataLog as _;
-use chronik_node::{Duty as NodeDuty, Entry, Exit, NodeParts, OpenMetadata, open_metadata};
 use chronik_raft::{RaftConfig, RaftDriver, RaftHandle};
 use chronik_types::{DiskId, MonotonicMs, NodeId, Now, TimestampMs, TopicPartition};
 
@@ -60,7 +60,7 @@ pub(super) struct Process {
     pub(super) life: Life,
     pub(super) driver: RaftDriver,
     pub(super) handle: RaftHandle,
-    pub(super) node: Arc<chronik_node::Node>,
+    pub(super) node: Arc<chronik_broker::node::Node>,
     pub(super) logs: Arc<LogManager>,
     pub(super) broker: Arc<Broker>,
     pub(super) cleaner: CleanerWorker,
@@ -277,7 +277,7 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
     seed[..8].copy_from_slice(&incarnation.to_be_bytes());
     seed[8..16].copy_from_slice(&start.seed.to_be_bytes());
     let wakes = effects.clone();
-    let running = Arc::new(chronik_node::Node::start(NodeParts {
+    let running = Arc::new(chronik_broker::node::Node::start(NodeParts {
         config,
         recovered,
         raft: Arc::new(handle.clone()),

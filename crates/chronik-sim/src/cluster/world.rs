@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::{Bytes, BytesMut};
+use chronik_broker::node::Duty as NodeDuty;
 use chronik_broker::{Cluster, Lane};
 use chronik_disk::Crash;
 use chronik_metadata::{MetadataImage, MetadataLog as _};
-use chronik_node::Duty as NodeDuty;
 use chronik_types::{MonotonicMs, Now, TimestampMs, TopicPartition};
 
 use super::checkers::{Checkers, Rule};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use chronik_types::{MonotonicMs, Now};
 
-use super::node::Node;
+use super::running::Node;
 
 /// How long the upkeep of logs waits for its next turn at the most.
 const MAINTENANCE_INTERVAL_MS: u64 = 1_000;

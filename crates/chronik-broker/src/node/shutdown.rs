@@ -6,7 +6,7 @@ use chronik_metadata::ProposeError;
 use chronik_types::{MonotonicMs, NodeId, Now};
 use parking_lot::Mutex;
 
-use super::node::Node;
+use super::running::Node;
 
 /// How long handing over may take by default, in milliseconds. It takes one entry of the metadata log; where that has no majority
 /// there is nobody to hand over to.

@@ -2,13 +2,18 @@
 
 use std::sync::Arc;
 
-use chronik_broker::{
-    Broker, BrokerConfig, LastLife, MetadataQueue, PeerClient, Recovered, SharedClock, Surroundings,
-};
 use chronik_log::{LogError, LogManager};
 use chronik_metadata::{MetadataImage, MetadataLog};
 use chronik_types::{LogIndex, MonotonicMs, Now, Term};
 use thiserror::Error;
+
+use crate::assembly::{Recovered, Surroundings};
+use crate::broker::Broker;
+use crate::clock::SharedClock;
+use crate::config::BrokerConfig;
+use crate::last_life::LastLife;
+use crate::partitions::MetadataQueue;
+use crate::replication::PeerClient;
 
 use super::duty::{Duty, Wake};
 use super::metadata::Quorum;

@@ -13,7 +13,7 @@ use chronik_metadata::{MetadataLog as _, ProposeError};
 use chronik_types::Now;
 use parking_lot::Mutex;
 
-use super::node::Node;
+use super::running::Node;
 
 /// How far a node has come on its way into service.
 #[derive(Default)]
