@@ -1,2 +1,54 @@
 # shellcheck shell=bash
 # The suites in tests/cluster, tests/groups, tests/transactions and tests/security.
+#
+# Tests that mostly wait run on several workers. Those that load the machine run on one.
+
+pytest_suite cluster-nodes "kafka" 4 tests/cluster/test_cluster_nodes.py
+pytest_suite cluster-replication "" 4 tests/cluster/test_replication.py
+pytest_suite cluster-in-sync "kafka network" 4 tests/cluster/test_in_sync.py
+pytest_suite cluster-rolling "" 1 tests/cluster/test_rolling_restart.py
+pytest_suite cluster-failover "network" 4 tests/cluster/test_failover.py
+pytest_suite cluster-groups "" 4 tests/groups/test_coordinator_failover.py
+pytest_suite cluster-elastic "" 4 tests/cluster/test_elastic.py
+pytest_suite cluster-quorum "" 2 tests/cluster/test_quorum.py
+pytest_suite cluster-racks "" 1 tests/cluster/test_racks.py
+pytest_suite cluster-balance "" 1 tests/cluster/test_balance.py
+pytest_suite cluster-growing "" 1 tests/cluster/test_growing.py
+pytest_suite cluster-tools "kafka" 4 tests/cluster/test_admin_tools.py
+
+pytest_suite cluster-mixed-load "" 1 tests/cluster/test_mixed_load.py
+pytest_suite cluster-overload "openssl" 1 tests/cluster/test_overload.py
+pytest_suite cluster-limits "openssl" 1 tests/cluster/test_limits.py
+pytest_suite cluster-many-partitions "old-binary" 1 tests/cluster/test_many_partitions.py
+pytest_suite cluster-identity "" 4 tests/cluster/test_identity.py
+pytest_suite cluster-disks "gcc ${is_long:+e2fsprogs}" 2 tests/cluster/test_disks.py
+pytest_suite cluster-compaction "old-binary" 4 tests/cluster/test_compaction.py
+
+pytest_suite groups-checker "" 1 tests/groups/test_group_history.py
+pytest_suite groups-load "kafka kafkajs go" 4 tests/groups/test_group_load.py
+pytest_suite groups-replay "" 1 tests/groups/test_offset_replay.py
+
+pytest_suite transactions-protocol "" 1 tests/transactions/test_transaction_protocol.py
+pytest_suite transactions-connect "connect" 1 tests/transactions/test_connect.py
+pytest_suite transactions-flink "flink" 1 tests/transactions/test_flink.py
+pytest_suite transactions-failover "kafka" 1 tests/transactions/test_transaction_failover.py
+
+pytest_suite security "openssl kcat kafka kafka-python-2.0.2 kafkajs go rskafka" 3 \
+    tests/security/test_{secured_cluster,security_protocols,authentication,oauthbearer}.py
+pytest_suite rights "openssl kafka" 1 tests/security/test_authorization{,_matches_kafka}.py
+
+cluster_figures() { limited "$PYTHON" tests/cluster/cluster_figures.py --binary "$BINARY"; }
+program_suite cluster-figures "" cluster_figures
+
+growing_figures() {
+    limited "$PYTHON" tests/cluster/growing_figures.py --binary "$BINARY"
+    limited "$PYTHON" tests/cluster/elastic_figures.py --binary "$BINARY"
+}
+program_suite cluster-growing-figures "" growing_figures
+
+# One test at a time, because parallel clusters would distort each other's times.
+failover_figures() { FAILOVER_ROUNDS=10 run_pytest "$1" tests/cluster/test_failover.py; }
+program_suite failover-figures "network" failover_figures
+
+groups_figures() { limited "$PYTHON" tests/groups/stall_figures.py --binary "$BINARY"; }
+program_suite groups-figures "" groups_figures

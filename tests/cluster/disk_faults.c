@@ -1,7 +1,7 @@
 // Preloaded into a node: makes its writes and syncs hang, fail or slow down, while the file system shows free space.
 //
-// The file that DISK_FAULT_FILE names holds "hang", "quota" or "slow", a space, and a text. The fault applies to the files below
-// DISK_FAULT_DIR whose path contains that text, for as long as the file exists.
+// The file named by DISK_FAULT_FILE holds "hang", "quota" or "slow", a space, and a substring. While that file exists,
+// the fault applies to every file below DISK_FAULT_DIR whose path contains the substring.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -15,7 +15,7 @@
 #define POLL_US 20000
 #define SLOW_US 150000
 
-// The first letter of the fault that applies to a descriptor now, or 0.
+// Returns the first letter of the fault that currently applies to a descriptor, or 0.
 static char fault_of(int descriptor) {
     char fault[256] = {0}, link[64], path[PATH_MAX] = {0};
     int control = open(getenv("DISK_FAULT_FILE"), O_RDONLY | O_CLOEXEC);
@@ -29,7 +29,7 @@ static char fault_of(int descriptor) {
 }
 
 // Waits as the fault requires; returns whether the quota is exceeded.
-static int meet_fault(int descriptor) {
+static int apply_fault(int descriptor) {
     char fault;
     while ((fault = fault_of(descriptor)) == 'h') usleep(POLL_US);
     if (fault == 's') usleep(SLOW_US);
@@ -37,7 +37,7 @@ static int meet_fault(int descriptor) {
 }
 
 ssize_t pwrite64(int descriptor, const void *bytes, size_t length, off64_t offset) {
-    if (meet_fault(descriptor)) {
+    if (apply_fault(descriptor)) {
         errno = EDQUOT;
         return -1;
     }
@@ -45,11 +45,11 @@ ssize_t pwrite64(int descriptor, const void *bytes, size_t length, off64_t offse
 }
 
 int fsync(int descriptor) {
-    meet_fault(descriptor);
+    apply_fault(descriptor);
     return ((typeof(&fsync))dlsym(RTLD_NEXT, "fsync"))(descriptor);
 }
 
 int fdatasync(int descriptor) {
-    meet_fault(descriptor);
+    apply_fault(descriptor);
     return ((typeof(&fdatasync))dlsym(RTLD_NEXT, "fdatasync"))(descriptor);
 }

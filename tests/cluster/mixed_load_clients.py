@@ -1,12 +1,13 @@
-"""The clients of `mixed_load.py`. Each runs on its own thread and records what the cluster acknowledged."""
+"""The clients of `test_mixed_load.py`. Each runs on its own thread and records what the cluster acknowledged."""
 
 from __future__ import annotations
 
 import contextlib
-import importlib
 import threading
 import time
 from typing import Any
+
+import confluent_kafka
 
 import wire
 from cluster import Node
@@ -21,13 +22,8 @@ RECORDS_PER_TRANSACTION = 6
 Position = tuple[str, int, int]
 
 
-def kafka() -> Any:
-    """The confluent-kafka module."""
-    return importlib.import_module("confluent_kafka")
-
-
 def number_of(message: Any) -> int:
-    """The sequence number that a producer of this module put into a record's key."""
+    """Return the sequence number that a producer of this module put into a record's key."""
     return int(message.key())
 
 
@@ -75,7 +71,7 @@ class Producer(Client):
         super().__init__(name)
         self.partitions, self.count, self.value, self.pause_s = partitions, count, bytes(value_bytes), pause_s
         self.is_idempotent = is_idempotent
-        self.producer = kafka().Producer(
+        self.producer = confluent_kafka.Producer(
             {
                 "bootstrap.servers": bootstrap,
                 "acks": "all",
@@ -108,7 +104,7 @@ class Producer(Client):
 
     def close(self) -> None:
         if left := self.producer.flush(DELIVERY_TIMEOUT_MS / 1000):
-            self.errors.append(f"{self.name}: {left} records have no outcome")
+            self.errors.append(f"{self.name}: {left} records have no delivery report")
 
 
 class Transactor(Client):
@@ -117,7 +113,7 @@ class Transactor(Client):
     def __init__(self, bootstrap: str, topic: str, partition_count: int) -> None:
         super().__init__("transactions")
         self.topic, self.partition_count = topic, partition_count
-        self.producer = kafka().Producer(
+        self.producer = confluent_kafka.Producer(
             {
                 "bootstrap.servers": bootstrap,
                 "transactional.id": "production",
@@ -133,7 +129,7 @@ class Transactor(Client):
         while True:
             try:
                 call(30)
-            except kafka().KafkaException as exception:
+            except confluent_kafka.KafkaException as exception:
                 if exception.args[0].txn_requires_abort():
                     return False
                 if not exception.args[0].retriable():
@@ -164,7 +160,7 @@ class Member(Client):
     def __init__(self, name: str, bootstrap: str, group: str, topics: list[str], pause_s: float = 0.0) -> None:
         super().__init__(name)
         self.pause_s = pause_s
-        self.consumer = kafka().Consumer(
+        self.consumer = confluent_kafka.Consumer(
             {
                 "bootstrap.servers": bootstrap,
                 "group.id": group,

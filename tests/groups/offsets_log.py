@@ -1,4 +1,4 @@
-"""Reads `__consumer_offsets` as Kafka's format has it: what was committed, and which generations there were."""
+"""Reads the commits and generations of groups from `__consumer_offsets`, in Kafka's record format."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ READ_S_MAX = 90.0
 
 @dataclass
 class GroupLog:
-    """What the log says of one group, in its order."""
+    """The records of one group, in log order."""
 
     commits: list[tuple[str, int, int]] = field(default_factory=list)
     """Topic, partition, offset."""
@@ -24,7 +24,7 @@ class GroupLog:
 
 
 class Reader:
-    """Takes a record apart, from the front."""
+    """Decodes the fields of a record in order."""
 
     def __init__(self, data: bytes) -> None:
         self.data = data
@@ -47,7 +47,7 @@ class Reader:
 
 
 def assigned_partitions(assignment: bytes, topic: str) -> list[int]:
-    """The partitions of a topic in a consumer's assignment."""
+    """Return the partitions of a topic in a consumer's assignment."""
     if not assignment:
         return []
     reader = Reader(assignment)
@@ -94,7 +94,7 @@ def add_metadata(log: GroupLog, time_ms: int, value: bytes | None) -> None:
 
 
 def read(bootstrap: str) -> dict[str, GroupLog]:
-    """Every group that the log tells of."""
+    """Return the records of every group in the log."""
     groups: dict[str, GroupLog] = defaultdict(GroupLog)
     consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": "reads-offsets", "enable.auto.commit": False})
     try:

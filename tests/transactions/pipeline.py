@@ -1,4 +1,4 @@
-"""What the suites of Kafka Connect and Flink share: a JVM that copies a topic, and is killed inside a transaction."""
+"""Shared code of the Kafka Connect and Flink tests: a JVM that copies a topic and is killed inside a transaction."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from confluent_kafka import Producer
 from readers import COMMITTED, TIMEOUT_S, UNCOMMITTED, end_of, expect_once, values_of
 
 import wire
+from checks import expect
 from data import topic_name
 from kafka_tools import JAVA
-from report import expect
 
 PARTITIONS = 2
 RECORDS_PER_FEED = 50
-# A kill may meet a transaction that is about to be committed, and then shows no abort.
+# A kill may hit a transaction that is about to commit, and then causes no abort.
 KILLS_MAX = 6
 POLL_S = 0.3
 
@@ -51,7 +51,7 @@ class Pipeline:
         self.scratch.cleanup()
 
     def log(self) -> str:
-        """What all processes have written."""
+        """Return the output of all processes so far."""
         return self.log_path.read_text(errors="replace")
 
     def start(self, *arguments: str) -> None:
@@ -61,13 +61,13 @@ class Pipeline:
             self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
     def kill(self) -> None:
-        """SIGKILL."""
+        """Kill the process."""
         if self.process is not None:
             self.process.kill()
             self.process.wait()
 
     def wait_until(self, what: str, check: Callable[[], bool], *, feeds: bool = False) -> None:
-        """Wait while the process lives; with `feeds` the source gets more records meanwhile."""
+        """Wait for a condition while the process runs. With `feeds`, keep writing to the source."""
         deadline = time.monotonic() + TIMEOUT_S
         while not check():
             expect(f"exit code before {what}", self.process and self.process.poll(), None)
@@ -78,7 +78,7 @@ class Pipeline:
             time.sleep(POLL_S)
 
     def feed(self) -> None:
-        """More numbered records for each partition of the source."""
+        """Write more numbered records to each partition of the source."""
         for number in range(self.sent, self.sent + RECORDS_PER_FEED):
             for partition in range(PARTITIONS):
                 self.producer.produce(self.source, f"{partition} {number}".encode(), partition=partition)
@@ -86,12 +86,12 @@ class Pipeline:
         expect("records that are not sent", self.producer.flush(TIMEOUT_S), 0)
 
     def has_open_transaction(self) -> bool:
-        """Whether the first partition of the copy has undecided records."""
+        """Return whether the first partition of the copy has records above its last stable offset."""
         high_watermark = end_of(self.bootstrap, self.target, 0, UNCOMMITTED)
         return end_of(self.bootstrap, self.target, 0, COMMITTED) < high_watermark
 
     def catch_up(self) -> int:
-        """Wait until all is copied, exactly once; the number of aborted records in the copy."""
+        """Wait until every record is copied exactly once, and return the number of aborted records in the copy."""
         self.feed()
         return sum(self.check(partition) for partition in range(PARTITIONS))
 
@@ -108,7 +108,7 @@ class Pipeline:
         return len(values(UNCOMMITTED)) - len(wanted)
 
     def survives(self, fault: Callable[[], None]) -> None:
-        """Strike while a transaction is open, until records were aborted by it. The copy is exact after each time."""
+        """Apply a fault during an open transaction, repeating until one is aborted. Verify the copy each time."""
         before = self.catch_up()
         for _ in range(KILLS_MAX):
             self.wait_until("a transaction is open", self.has_open_transaction, feeds=True)

@@ -1,4 +1,4 @@
-"""What a consumer finds in a partition once every transaction in it has ended."""
+"""Reads a partition once all of its transactions have ended, and checks that each record is there exactly once."""
 
 from __future__ import annotations
 
@@ -8,15 +8,15 @@ from contextlib import closing
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 
+from checks import expect
 from data import topic_name
-from report import expect
 
 TIMEOUT_S = 240.0
 COMMITTED, UNCOMMITTED = "read_committed", "read_uncommitted"
 
 
 def consumer_of(bootstrap: str, isolation: str) -> Consumer:
-    """A consumer that commits no offsets, and reports the end of a partition."""
+    """Return a consumer that commits no offsets and reports the end of a partition."""
     return Consumer(
         {
             "bootstrap.servers": bootstrap,
@@ -30,7 +30,7 @@ def consumer_of(bootstrap: str, isolation: str) -> Consumer:
 
 
 def end_of(bootstrap: str, topic: str, partition: int, isolation: str) -> int:
-    """The last stable offset with `COMMITTED`, the high watermark with `UNCOMMITTED`."""
+    """Return the last stable offset with `COMMITTED`, or the high watermark with `UNCOMMITTED`."""
     with closing(consumer_of(bootstrap, isolation)) as consumer:
         deadline = time.monotonic() + TIMEOUT_S
         while True:
@@ -44,7 +44,7 @@ def end_of(bootstrap: str, topic: str, partition: int, isolation: str) -> int:
 
 
 def values_of(bootstrap: str, topic: str, partition: int, isolation: str = COMMITTED) -> list[bytes]:
-    """The values up to the high watermark. With `COMMITTED` a transaction that stays open is an error."""
+    """Return the values up to the high watermark. With `COMMITTED`, a transaction that stays open is an error."""
     end = end_of(bootstrap, topic, partition, UNCOMMITTED)
     values = []
     deadline = time.monotonic() + TIMEOUT_S
@@ -62,10 +62,10 @@ def values_of(bootstrap: str, topic: str, partition: int, isolation: str = COMMI
     raise AssertionError(f"{topic}-{partition} is not read up to {end}: a transaction is open")
 
 
-def expect_once(where: str, found: list[bytes], wanted: list[bytes]) -> None:
-    """Each wanted value is there once, in its order, and no other."""
+def expect_once(label: str, found: list[bytes], wanted: list[bytes]) -> None:
+    """Check that each wanted value is found once and in order, and no other value."""
     counts = Counter(found)
-    expect(f"doubled in {where}", [value for value, count in counts.items() if count > 1], [])
-    expect(f"missing in {where}", [value for value in wanted if value not in counts], [])
-    expect(f"never sent to {where}", sorted(set(found) - set(wanted)), [])
-    expect(f"out of order in {where}", [got for got, want in zip(found, wanted, strict=True) if got != want], [])
+    expect(f"duplicated in {label}", [value for value, count in counts.items() if count > 1], [])
+    expect(f"missing in {label}", [value for value in wanted if value not in counts], [])
+    expect(f"never sent to {label}", sorted(set(found) - set(wanted)), [])
+    expect(f"out of order in {label}", [got for got, want in zip(found, wanted, strict=True) if got != want], [])

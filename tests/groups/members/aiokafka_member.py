@@ -1,4 +1,4 @@
-"""A member of a group with aiokafka: polls, says what came, commits."""
+"""A group member that uses aiokafka: polls, reports the records, and commits."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from aiokafka.coordinator.assignors.range import RangePartitionAssignor
 from aiokafka.coordinator.assignors.roundrobin import RoundRobinPartitionAssignor
 from aiokafka.coordinator.assignors.sticky.sticky_assignor import StickyPartitionAssignor
 from aiokafka.errors import KafkaError
-from say import Member
+from member_events import Member
 
 ASSIGNORS = {
     "range": RangePartitionAssignor,
@@ -25,12 +25,12 @@ class Listener(ConsumerRebalanceListener):
         self.consumer = consumer
 
     async def on_partitions_revoked(self, revoked: set) -> None:
-        self.member.say("revoked", partitions=sorted(place.partition for place in revoked))
+        self.member.emit("revoked", partitions=sorted(tp.partition for tp in revoked))
 
     async def on_partitions_assigned(self, assigned: set) -> None:
-        self.member.say(
+        self.member.emit(
             "assigned",
-            partitions=sorted(place.partition for place in assigned),
+            partitions=sorted(tp.partition for tp in assigned),
             generation=self.consumer._coordinator.generation,
         )
 
@@ -55,13 +55,13 @@ async def main() -> None:
         polled = await consumer.getmany(timeout_ms=200, max_records=500)
         member.consumed((m.partition, m.offset) for messages in polled.values() for m in messages)
         if polled:
-            # Partitions that moved meanwhile are read again by whoever has them.
+            # If partitions moved meanwhile, their new owner reads the records again.
             with contextlib.suppress(KafkaError):
                 await consumer.commit()
-    # Leaving does not tell the listener.
-    member.say("revoked", partitions=sorted(place.partition for place in consumer.assignment()))
+    # `stop` does not call the listener.
+    member.emit("revoked", partitions=sorted(tp.partition for tp in consumer.assignment()))
     await consumer.stop()
-    member.say("left")
+    member.emit("left")
 
 
 if __name__ == "__main__":

@@ -1,9 +1,9 @@
-"""A member of a group with confluent-kafka (librdkafka): polls, says what came, commits."""
+"""A group member that uses confluent-kafka (librdkafka): polls, reports the records, and commits."""
 
 from __future__ import annotations
 
 from confluent_kafka import Consumer, KafkaException
-from say import Member
+from member_events import Member
 
 
 def main() -> None:
@@ -22,26 +22,28 @@ def main() -> None:
     if member.instance is not None:
         settings["group.instance.id"] = member.instance
 
-    def told(name: str):
-        def say(_consumer: Consumer, places: list) -> None:
-            member.say(name, partitions=[place.partition for place in places])
+    def reporter(name: str):
+        def report(_consumer: Consumer, partitions: list) -> None:
+            member.emit(name, partitions=[tp.partition for tp in partitions])
 
-        return say
+        return report
 
     consumer = Consumer(settings)
-    consumer.subscribe([member.topic], on_assign=told("assigned"), on_revoke=told("revoked"), on_lost=told("revoked"))
+    consumer.subscribe(
+        [member.topic], on_assign=reporter("assigned"), on_revoke=reporter("revoked"), on_lost=reporter("revoked")
+    )
     while not member.leaves:
         messages = [message for message in consumer.consume(500, timeout=0.2) if not message.error()]
         member.consumed((message.partition(), message.offset()) for message in messages)
         if messages:
             try:
-                places = consumer.commit(asynchronous=False)
-                member.committed((place.partition, place.offset) for place in places if place.error is None)
+                partitions = consumer.commit(asynchronous=False)
+                member.committed((tp.partition, tp.offset) for tp in partitions if tp.error is None)
             except KafkaException as error:
-                # Partitions that moved meanwhile are read again by whoever has them.
-                member.say("not committed", why=str(error))
+                # If partitions moved meanwhile, their new owner reads the records again.
+                member.emit("not committed", why=str(error))
     consumer.close()
-    member.say("left")
+    member.emit("left")
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""A member of a group with kafka-python: polls, says what came, commits."""
+"""A group member that uses kafka-python: polls, reports the records, and commits."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from kafka.coordinator.assignors.range import RangePartitionAssignor
 from kafka.coordinator.assignors.roundrobin import RoundRobinPartitionAssignor
 from kafka.coordinator.assignors.sticky.sticky_assignor import StickyPartitionAssignor
 from kafka.errors import KafkaError
-from say import Member
+from member_events import Member
 
 from kafka_python_join import take_up_join
 
@@ -27,16 +27,16 @@ class Listener(ConsumerRebalanceListener):
         self.consumer = consumer
 
     def on_partitions_revoked(self, revoked: list) -> None:
-        self.member.say("revoked", partitions=[place.partition for place in revoked])
-        # It would keep where it was until it has its next part. If it misses a generation, and is then given
-        # what others have had meanwhile, it would go on from there, and not from what they have committed.
+        self.member.emit("revoked", partitions=[tp.partition for tp in revoked])
+        # kafka-python keeps its positions until the next assignment. If it missed a generation and then got the same
+        # partitions back, it would resume from those positions instead of the offsets that other members committed.
         self.consumer._subscription.assign_from_subscribed([])
 
     def on_partitions_assigned(self, assigned: list) -> None:
         generation = self.consumer._coordinator.generation_if_stable()
-        self.member.say(
+        self.member.emit(
             "assigned",
-            partitions=[place.partition for place in assigned],
+            partitions=[tp.partition for tp in assigned],
             generation=generation.generation_id if generation else None,
         )
 
@@ -62,12 +62,12 @@ def main() -> None:
         take_up_join(consumer)
         member.consumed((m.partition, m.offset) for messages in polled.values() for m in messages)
         if polled:
-            # Partitions that moved meanwhile are read again by whoever has them.
+            # If partitions moved meanwhile, their new owner reads the records again.
             with contextlib.suppress(KafkaError):
                 consumer.commit()
-                member.committed((place.partition, messages[-1].offset + 1) for place, messages in polled.items())
+                member.committed((tp.partition, messages[-1].offset + 1) for tp, messages in polled.items())
     consumer.close(autocommit=False)
-    member.say("left")
+    member.emit("left")
 
 
 if __name__ == "__main__":

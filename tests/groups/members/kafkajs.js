@@ -1,11 +1,11 @@
-// A member of a group with kafkajs: says what it is given and what comes; commits after each batch.
+// A group member that uses kafkajs: reports its assignments and records, and commits after each batch.
 'use strict'
 
 const { Kafka, logLevel } = require('../../clients/kafkajs/node_modules/kafkajs')
 
 const [bootstrap, topic, groupId, , name, sessionTimeout] = process.argv.slice(2)
 
-const say = (event, fields) =>
+const emit = (event, fields) =>
   process.stdout.write(
     `${JSON.stringify({ name: event, time_ns: Math.round((performance.timeOrigin + performance.now()) * 1e6), ...fields })}\n`,
   )
@@ -16,17 +16,17 @@ async function main() {
   let owned = []
   let leaves = false
   const revoke = () => {
-    if (owned.length > 0) say('revoked', { partitions: owned })
+    if (owned.length > 0) emit('revoked', { partitions: owned })
     owned = []
   }
   consumer.on(consumer.events.REBALANCING, revoke)
   consumer.on(consumer.events.CRASH, revoke)
   consumer.on(consumer.events.GROUP_JOIN, ({ payload }) => {
     revoke()
-    // Who leaves ends a rebalance that is under way first, and leaves at once.
+    // A leaving member first completes a rebalance that is in progress, and then leaves immediately.
     if (leaves) return
     owned = payload.memberAssignment[topic] ?? []
-    say('assigned', { partitions: owned })
+    emit('assigned', { partitions: owned })
   })
   await consumer.connect()
   await consumer.subscribe({ topics: [topic], fromBeginning: true })
@@ -36,15 +36,15 @@ async function main() {
     eachBatch: async ({ batch }) => {
       if (batch.messages.length === 0) return
       const offsets = batch.messages.map((message) => Number(message.offset))
-      say('consumed', { ranges: offsets.map((offset) => [batch.partition, offset, offset]) })
+      emit('consumed', { ranges: offsets.map((offset) => [batch.partition, offset, offset]) })
     },
   })
   process.on('SIGTERM', async () => {
-    // It has no event for what it gives up when it leaves, and others may have it before it is disconnected.
+    // kafkajs emits no revocation on leaving, and other members may get the partitions before it has disconnected.
     leaves = true
     revoke()
     await consumer.disconnect()
-    say('left', {})
+    emit('left', {})
     process.exit(0)
   })
 }

@@ -1,0 +1,152 @@
+"""librdkafka producers and consumers that run in the background of a cluster test, and checks of their records."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections import Counter
+from typing import Any
+
+import confluent_kafka
+
+from cluster import Cluster, Node, eventually
+
+PARTITIONS = 6
+PAUSE_S = 0.002
+
+
+class Producer:
+    """A librdkafka producer on its own thread, and its delivery reports."""
+
+    def __init__(self, bootstrap: str, topic: str, idempotent: bool) -> None:
+        self.topic, self.idempotent = topic, idempotent
+        self.partitions = PARTITIONS
+        # Pause between two records, in addition to the time spent polling for delivery reports.
+        self.rest_s = 0.0
+        self.settings = {
+            "bootstrap.servers": bootstrap,
+            "acks": "all",
+            "enable.idempotence": idempotent,
+            "linger.ms": 0,
+            "error_cb": self.on_error,
+        }
+        self.acknowledged: dict[tuple[int, int], int] = {}
+        self.errors: list[str] = []
+        # The send time and the acknowledgement time of each acknowledged record.
+        self.spans_s: list[tuple[float, float]] = []
+        self.sent_count = 0
+        self.stopping = threading.Event()
+        self.thread = threading.Thread(target=self.run, daemon=True)
+
+    def on_error(self, error: Any) -> None:
+        """Record only fatal errors: an application need not handle closed connections."""
+        if error.fatal():
+            self.errors.append(str(error))
+
+    def run(self) -> None:
+        """Send records continuously, without waiting for acknowledgements."""
+        producer = confluent_kafka.Producer(self.settings)
+        while not self.stopping.is_set():
+            number, began = self.sent_count, time.monotonic()
+            self.sent_count += 1
+
+            def on_delivery(error: Any, message: Any, number: int = number, began: float = began) -> None:
+                if error is not None:
+                    self.errors.append(str(error))
+                    return
+                self.spans_s.append((began, time.monotonic()))
+                self.acknowledged[message.partition(), message.offset()] = number
+
+            producer.produce(
+                self.topic, f"{number}".encode(), partition=number % self.partitions, on_delivery=on_delivery
+            )
+            producer.poll(PAUSE_S)
+            time.sleep(self.rest_s)
+        left = producer.flush(60)
+        if left:
+            self.errors.append(f"{left} records have no delivery report")
+
+    def took_s(self) -> list[float]:
+        """Return the latency of each record."""
+        return [acknowledged - sent for sent, acknowledged in self.spans_s]
+
+    def missing_from(self, found: dict[tuple[int, int], bytes]) -> dict[tuple[int, int], int]:
+        """Return up to five acknowledged records that are not at their offsets."""
+        wrong = [
+            position for position, number in self.acknowledged.items() if found.get(position) != f"{number}".encode()
+        ]
+        return {position: self.acknowledged[position] for position in wrong[:5]}
+
+
+class Member:
+    """A member of a consumer group on its own thread."""
+
+    def __init__(self, cluster: Cluster, topic: str) -> None:
+        self.consumer = confluent_kafka.Consumer(
+            {
+                "bootstrap.servers": cluster.bootstrap,
+                "group.id": f"readers-of-{topic}",
+                "auto.offset.reset": "earliest",
+                "auto.commit.interval.ms": 200,
+            }
+        )
+        self.consumer.subscribe([topic])
+        self.seen: Counter[int] = Counter()
+        self.errors: list[str] = []
+        self.stopping = threading.Event()
+        self.thread = threading.Thread(target=self.run, daemon=True)
+
+    def run(self) -> None:
+        """Read until stopped."""
+        while not self.stopping.is_set():
+            message = self.consumer.poll(0.2)
+            if message is None:
+                continue
+            if message.error() is not None:
+                self.errors.append(str(message.error()))
+                continue
+            self.seen[int(message.value())] += 1
+        self.consumer.close()
+
+
+def read_all(
+    bootstrap: str, topic: str, partitions: int = PARTITIONS, settings: dict[str, Any] | None = None
+) -> dict[tuple[int, int], bytes]:
+    """Return the values of all records of a topic, by partition and offset."""
+    own = {"bootstrap.servers": bootstrap, "group.id": "unused", "enable.partition.eof": True}
+    consumer = confluent_kafka.Consumer(own | (settings or {}))
+    consumer.assign([confluent_kafka.TopicPartition(topic, index, 0) for index in range(partitions)])
+    found: dict[tuple[int, int], bytes] = {}
+    ended: set[int] = set()
+    deadline = time.monotonic() + 60
+    while len(ended) < partitions:
+        if time.monotonic() > deadline:
+            raise AssertionError(f"only {len(found)} records of {topic} could be read back")
+        message = consumer.poll(0.5)
+        if message is None:
+            continue
+        if message.error() is not None:
+            # Other errors are transient, or end in the timeout.
+            if message.error().code() == confluent_kafka.KafkaError._PARTITION_EOF:
+                ended.add(message.partition())
+            continue
+        found[message.partition(), message.offset()] = message.value()
+    consumer.close()
+    return found
+
+
+def all_in_sync(cluster: Cluster, topics: list[str]) -> None:
+    """Wait until every node reports all replicas of all partitions as in sync."""
+    for node in cluster.running():
+
+        def is_in_sync(node: Node = node) -> bool:
+            result = node.metadata(topics).topics
+            return all(len(partition.isr) == 3 for topic in topics for partition in result[topic])
+
+        eventually(f"node {node.node_id} reports all replicas in sync", is_in_sync)
+
+
+def led_by(cluster: Cluster, topics: list[str]) -> Counter[int]:
+    """Return the number of partitions that each node leads."""
+    result = next(cluster.running()).metadata(topics).topics
+    return Counter(partition.leader for topic in topics for partition in result[topic])
