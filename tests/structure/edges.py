@@ -34,7 +34,7 @@ BROKER = [
     ["controller"],
 ]
 # They put the parts together, and know each other.
-COMPOSITION = {"api", "assembly", "broker", "contact"}
+COMPOSITION = {"assembly", "broker", "contact"}
 # The broker's top module. It may use every other module, and it alone may use `chronik-raft`.
 BROKER_TOP = "node"
 
@@ -100,9 +100,9 @@ def raft_users(root: Path) -> list[str]:
 
 def broker_violations(root: Path) -> list[str]:
     """The forbidden edges between the broker's modules, and from them to `chronik-raft`."""
-    edges = module_edges(root)
-    del edges[BROKER_TOP]  # A module without a layer counts as above all others, so every edge to it is reported.
-    return forbidden(edges, BROKER, COMPOSITION) + raft_users(root)
+    edges = {name: used - COMPOSITION if name in COMPOSITION else used for name, used in module_edges(root).items()}
+    layers = [*BROKER, sorted(COMPOSITION), ["api"], [BROKER_TOP]]
+    return forbidden(edges, layers, set()) + raft_users(root)
 
 
 def main() -> int:

@@ -4,13 +4,11 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use bytes::BytesMut;
 use chronik_log::LogManager;
 use chronik_metadata::{Delta, MetadataImage};
 use chronik_security::Mechanism;
 use chronik_types::{LogIndex, MonotonicMs, Now, PartitionIndex, Term, TopicId};
 
-use crate::api;
 use crate::clock::SharedClock;
 use crate::cluster::Cluster;
 use crate::config::{BrokerConfig, Loggers, ValuesListener};
@@ -25,7 +23,7 @@ use crate::producer_ids::ProducerIds;
 use crate::quotas::Quotas;
 use crate::random::Random;
 use crate::replication::{Followers, PeerClient};
-use crate::reply::{RecordMemory, Responder};
+use crate::reply::RecordMemory;
 use crate::rights::{DenialCounts, Guard};
 use crate::stats::{PartitionChangeCounters, PartitionChanges};
 use crate::transactions::Transactions;
@@ -139,17 +137,6 @@ impl Broker {
             partitions,
             cluster,
         })
-    }
-
-    /// Runs one request to its answer or parks it. `frame` is the request without its length.
-    pub fn handle(
-        self: &Arc<Self>,
-        now: Now,
-        connection: &Arc<Connection>,
-        frame: BytesMut,
-        responder: Responder,
-    ) {
-        api::dispatch(self, now, connection, frame, responder);
     }
 
     /// The client is gone; what is parked for it is dropped.

@@ -175,8 +175,21 @@ pub fn waits_for_earlier(connection: &Connection, frame: &[u8]) -> bool {
     !api_key.and_then(row).is_some_and(|row| row.runs_beside_earlier)
 }
 
-/// Runs one request to its answer, or parks it.
-pub(crate) fn dispatch(
+impl Broker {
+    /// Handles one request: responds to it, or parks it. `frame` is the request without its length prefix.
+    pub fn handle(
+        self: &Arc<Self>,
+        now: Now,
+        connection: &Arc<Connection>,
+        frame: BytesMut,
+        responder: Responder,
+    ) {
+        dispatch(self, now, connection, frame, responder);
+    }
+}
+
+/// Decodes the header, checks that the connection may send this request, and calls the API's handler.
+fn dispatch(
     broker: &Arc<Broker>,
     now: Now,
     connection: &Arc<Connection>,
