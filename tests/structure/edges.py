@@ -27,7 +27,7 @@ BROKER = [
     ["audit", "clock", "config", "connection", "deleted_topics", "fetch_session", "first_batches", "last_life"],
     ["random", "reply", "stats", "timers"],
     ["cluster", "context", "partition"],
-    ["partitions", "producer_ids", "rights", "waiting"],
+    ["partitions", "peer", "producer_ids", "rights", "waiting"],
     ["coordination", "login", "replication"],
     ["groups", "quotas"],
     ["transactions"],

@@ -17,7 +17,7 @@ use crate::config::{BrokerConfig, topic_log_config};
 use crate::controller::Past;
 use crate::last_life::{self, LastLife, PreviousLife};
 use crate::partitions::MetadataQueue;
-use crate::replication::PeerClient;
+use crate::peer::PeerClient;
 
 /// Logs on their way to a broker: locked, listed and not yet recovered.
 pub struct Recovery {

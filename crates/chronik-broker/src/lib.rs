@@ -25,6 +25,7 @@ mod login;
 pub mod node;
 mod partition;
 mod partitions;
+mod peer;
 mod producer_ids;
 mod quotas;
 mod random;
@@ -51,10 +52,8 @@ pub use groups::Groups;
 pub use last_life::{LastLife, PreviousLife};
 pub use login::{TokenCheck, Worker};
 pub use partitions::{MetadataQueue, Partitions};
-pub use replication::{
-    BoundsTold, Followers, IdleGauge, Lane, NoPeerClient, PartitionBounds, PeerAnswer, PeerClient, PeerError,
-    is_from_node,
-};
+pub use peer::{Lane, NoPeerClient, PeerAnswer, PeerClient, PeerError};
+pub use replication::{BoundsTold, Followers, IdleGauge, PartitionBounds, is_from_node};
 pub use reply::{Reply, Responder, Response, ResponsePart};
 pub use rights::DenialCounts;
 pub use stats::{PartitionChanges, TopicTraffic, Traffic};

@@ -13,7 +13,7 @@ use crate::clock::SharedClock;
 use crate::config::BrokerConfig;
 use crate::last_life::LastLife;
 use crate::partitions::MetadataQueue;
-use crate::replication::PeerClient;
+use crate::peer::PeerClient;
 
 use super::duty::{Duty, Wake};
 use super::metadata::Quorum;

@@ -25,7 +25,7 @@ use crate::cluster::Cluster;
 use crate::config::Authorization;
 use crate::connection::{ClientQuotas, Connection, ConnectionId, SpentQuota};
 use crate::context::{Quota, RequestContext};
-use crate::replication::CLIENT_ID as NODE_CLIENT_ID;
+use crate::peer::CLIENT_ID as NODE_CLIENT_ID;
 
 use muted::MutedConnections;
 

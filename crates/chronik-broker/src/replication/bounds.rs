@@ -10,8 +10,8 @@ use chronik_protocol::messages::list_offsets_request::{ListOffsetsPartition, Lis
 use chronik_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use chronik_types::{ErrorCode, LeaderEpoch, NodeId, TopicPartition};
 
-use super::request::CLIENT_ID;
-use super::{Followers, Lane, PeerError, endpoint_of};
+use super::Followers;
+use crate::peer::{CLIENT_ID, Lane, PeerError, endpoint_of};
 
 /// Flexible, and known to every build.
 pub(super) const VERSION: i16 = 7;

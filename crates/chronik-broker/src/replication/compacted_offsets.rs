@@ -16,7 +16,8 @@ use chronik_types::{ErrorCode, NodeId, Offset, TopicId, TopicPartition};
 use parking_lot::Mutex;
 
 use super::bounds::{VERSION, encode};
-use super::{ANY_REPLICA_READER, Followers, Lane, PeerError, endpoint_of};
+use super::{ANY_REPLICA_READER, Followers};
+use crate::peer::{Lane, PeerError, endpoint_of};
 
 /// The `ListOffsets` timestamp that requests [`Log::compacted_offset`]. It is far from those that Kafka assigns, from −1 down.
 pub(crate) const COMPACTED_OFFSET: i64 = -1_000_001;

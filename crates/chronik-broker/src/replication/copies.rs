@@ -17,7 +17,8 @@ use parking_lot::Mutex;
 
 use super::lane::LaneState;
 use super::throttle::throttle_name;
-use super::{Followers, Key, Lane};
+use super::{Followers, Key};
+use crate::peer::Lane;
 
 /// How many partitions are copied to a broker at once: enough to keep a disk busy, and few enough that the first are done soon.
 const COPIES_MAX: usize = 4;

@@ -9,8 +9,8 @@ use chronik_protocol::frame::{decode_response, encode_request};
 use chronik_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use chronik_types::{NodeId, PartitionIndex};
 
-use super::request::CLIENT_ID;
-use super::{Followers, Lane, PeerError, endpoint_of};
+use super::Followers;
+use crate::peer::{CLIENT_ID, Lane, PeerError, endpoint_of};
 
 /// The first that tells how much a disk holds (KIP-827).
 const VERSION: i16 = 4;

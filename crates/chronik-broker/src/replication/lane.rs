@@ -12,8 +12,9 @@ use chronik_types::{ErrorCode, MonotonicMs, NodeId, Now};
 
 use super::request::{Answered, Bounds, answer_of, decode, encode};
 use super::throttle::{Rates, answer_bytes_max};
-use super::{Followers, Key, Lane, Lanes, PeerError, endpoint_of};
+use super::{Followers, Key, Lanes};
 use crate::partition::Applied;
+use crate::peer::{Lane, PeerError, endpoint_of};
 use crate::timers::{Expire, TimerKey};
 
 /// The first pause after a failure, in milliseconds. Each failure doubles it.

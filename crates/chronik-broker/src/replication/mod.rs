@@ -6,7 +6,6 @@ mod copies;
 mod disk_use;
 mod headroom;
 mod lane;
-mod peer;
 mod repair;
 mod request;
 mod throttle;
@@ -22,23 +21,21 @@ use chronik_types::{LeaderEpoch, NodeId, Now, PartitionIndex, TopicId, TopicPart
 use parking_lot::Mutex;
 
 use crate::cluster::Cluster;
-use crate::cluster::REPLICATION;
 use crate::partitions::Partitions;
+use crate::peer::{Lane, PeerClient};
 use crate::timers::Expire;
 
 pub use bounds::{BoundsTold, PartitionBounds};
 pub use headroom::IdleGauge;
-pub use peer::{Lane, NoPeerClient, PeerAnswer, PeerClient, PeerError};
 
 use compacted_offsets::CompactedOffsetQueries;
 pub(crate) use compacted_offsets::{COMPACTED_OFFSET, metadata_stamp};
 use copies::{Copies, Entry};
 use headroom::Headroom;
 use lane::LaneState;
-pub(crate) use peer::QUESTION_LANES;
 pub(crate) use repair::Repairs;
+pub(crate) use request::ANY_REPLICA_READER;
 pub use request::is_from_node;
-pub(crate) use request::{ANY_REPLICA_READER, CLIENT_ID};
 use throttle::Throttle;
 use unreached::{Told, Unreached};
 
@@ -308,14 +305,6 @@ impl Followers {
         let check = ReplicaCheck { followers: Arc::downgrade(self), pause_ms };
         self.cluster.timers.arm(now.monotonic.plus_ms(pause_ms), Arc::new(check));
     }
-}
-
-/// Where a broker is reached by the others: at the address that it has registered for them, or, where an older build has
-/// registered none, at the one that clients are told.
-pub(crate) fn endpoint_of(image: &MetadataImage, node: NodeId) -> Option<(String, u16)> {
-    let endpoints = &image.broker(node)?.endpoints;
-    let endpoint = endpoints.iter().find(|endpoint| endpoint.listener == REPLICATION).or(endpoints.first())?;
-    Some((endpoint.host.clone(), u16::try_from(endpoint.port).ok()?))
 }
 
 /// Looks for replicas that have fallen behind, again and again.

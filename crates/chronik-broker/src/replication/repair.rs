@@ -13,8 +13,9 @@ use chronik_metadata::MetadataImage;
 use chronik_types::{MonotonicMs, NodeId, Now};
 use parking_lot::Mutex;
 
+use super::Followers;
 use super::request::{decode, encode_repair};
-use super::{Followers, Lane, PeerError, endpoint_of};
+use crate::peer::{Lane, PeerError, endpoint_of};
 
 /// The state of repairs.
 pub(crate) struct Repairs {

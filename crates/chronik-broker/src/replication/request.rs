@@ -12,11 +12,10 @@ use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset, Partiti
 
 use super::Key;
 use crate::partition::LeaderAnswer;
+use crate::peer::CLIENT_ID;
 
 /// Names topics by id, says the broker's epoch, and carries where logs part ways.
 const VERSION: i16 = 16;
-/// What a broker calls itself when it asks another one.
-pub(crate) const CLIENT_ID: &str = "chronik-replica-fetcher";
 
 /// Who reads under this id reads what is committed from any replica, and not of the leader alone: Kafka's replica verification
 /// does (its "debugging consumer").

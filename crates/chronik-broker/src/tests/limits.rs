@@ -24,7 +24,7 @@ use chronik_types::{ErrorCode, Limit, LimitKind, ProducerEpoch, ProducerId};
 use super::groups::coordinating;
 use super::transactional_ids::begin_as;
 use super::{Duty, Fixture, Pending, code, produce, response};
-use crate::replication::CLIENT_ID;
+use crate::peer::CLIENT_ID;
 use crate::reply::Reply;
 
 const OK: ErrorCode = ErrorCode::None;

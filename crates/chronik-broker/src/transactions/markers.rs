@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 
 use crate::cluster::Cluster;
 use crate::partition::TransactionEnd;
-use crate::replication::Lane;
+use crate::peer::Lane;
 use crate::timers::Expire;
 
 use super::TransactionShard;

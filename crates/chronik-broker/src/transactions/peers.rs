@@ -9,7 +9,7 @@ use chronik_types::{NodeId, Now};
 use parking_lot::Mutex;
 
 use crate::cluster::Cluster;
-use crate::replication::{CLIENT_ID, Lane, PeerClient, endpoint_of};
+use crate::peer::{CLIENT_ID, Lane, PeerClient, endpoint_of};
 
 /// The way to other brokers.
 pub(crate) struct Peers {

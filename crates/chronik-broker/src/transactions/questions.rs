@@ -15,7 +15,7 @@ use chronik_types::{ErrorCode, NodeId, Now};
 
 use crate::coordination::Shards;
 use crate::partitions::Partitions;
-use crate::replication::{Lane, QUESTION_LANES};
+use crate::peer::{Lane, QUESTION_LANES};
 
 use super::admission::{Question, Told};
 use super::peers::{Peers, Queues};

@@ -8,7 +8,7 @@ use chronik_protocol::messages::{ListTransactionsRequest, ListTransactionsRespon
 use chronik_types::{ErrorCode, NodeId, Now, ProducerId};
 use parking_lot::Mutex;
 
-use crate::replication::Lane;
+use crate::peer::Lane;
 
 use super::Transactions;
 use super::orphans::{Known, Witnesses};

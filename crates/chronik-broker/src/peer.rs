@@ -1,7 +1,13 @@
 //! How a broker reaches another one.
 
 use bytes::Bytes;
+use chronik_metadata::MetadataImage;
 use chronik_types::NodeId;
+
+use crate::cluster::REPLICATION;
+
+/// What a broker calls itself when it asks another one.
+pub(crate) const CLIENT_ID: &str = "chronik-replica-fetcher";
 
 /// The connections to one leader. Requests on one are answered in order, and one waits for what is new.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,6 +57,14 @@ pub trait PeerClient: Send + Sync {
     /// Sends a whole frame, its length included, to the broker at this address. Requests of one lane arrive in order;
     /// the caller has one under way on each. Never waits, and never calls `done` before it returns.
     fn call(&self, to: NodeId, lane: Lane, address: (String, u16), frame: Bytes, done: PeerAnswer);
+}
+
+/// Where a broker is reached by the others: at the address that it has registered for them, or, where an older build has
+/// registered none, at the one that clients are told.
+pub(crate) fn endpoint_of(image: &MetadataImage, node: NodeId) -> Option<(String, u16)> {
+    let endpoints = &image.broker(node)?.endpoints;
+    let endpoint = endpoints.iter().find(|endpoint| endpoint.listener == REPLICATION).or(endpoints.first())?;
+    Some((endpoint.host.clone(), u16::try_from(endpoint.port).ok()?))
 }
 
 /// For a broker without others.
