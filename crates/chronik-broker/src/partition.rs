@@ -9,6 +9,7 @@
 
 mod copy_sync;
 mod isr_batcher;
+mod lifecycle;
 mod readers;
 mod replicas;
 mod replication;
@@ -37,6 +38,7 @@ pub(crate) use role::RoleChangeError;
 pub(crate) use transactions::{MarkerDone, TransactionEnd, marker_batch};
 
 use copy_sync::CopySync;
+use lifecycle::{AtomicLifecycle, Lifecycle};
 pub(crate) use readers::Isolation;
 use readers::{Readers, SentReaders};
 use replicas::{Committing, Replicas, Trimming, deposed, fail, undecided};
@@ -64,6 +66,21 @@ pub(crate) struct PartitionServices {
 }
 
 /// One partition of one topic on this broker.
+///
+/// `lifecycle` alone records whether this broker leads the partition and whether the partition was removed.
+/// Add a state there rather than another flag here. The remaining flags combine with it as follows:
+///
+/// | flag | written by | legal combinations |
+/// |---|---|---|
+/// | `is_shared` | a role change | any |
+/// | `is_in_sync` | a role change | on a follower, excludes `may_cut` after a completed role change |
+/// | `may_cut` | a change to follower | read by followers only; a leader may keep a stale value |
+/// | `is_behind` | a role change that ran | any; the role may differ from the image |
+/// | `is_role_change_postponed` | every attempted role change | any; the role may differ from the image |
+/// | `is_identifying` | the append path | any; appends stay queued while it is set |
+/// | `is_disk_full`, `is_unreadable` | appends, reads | any; they only suppress repeated log lines |
+///
+/// Role changes skip a removed partition, so its flags keep their last values.
 pub(crate) struct Partition {
     pub(crate) topic: Arc<str>,
     pub(crate) topic_id: TopicId,
@@ -72,12 +89,9 @@ pub(crate) struct Partition {
     log: Arc<Log>,
     services: Arc<PartitionServices>,
     leader_epoch: AtomicI32,
-    is_leader: AtomicBool,
+    lifecycle: AtomicLifecycle,
     /// Others have replicas of it, so that it may be given to them.
     is_shared: AtomicBool,
-    is_deleted: AtomicBool,
-    /// The partition is other nodes' now; this one has nothing to do with it any more.
-    is_given_away: AtomicBool,
     copy_sync: CopySync,
     /// This process has registered, and is in the ISR.
     is_in_sync: AtomicBool,
@@ -149,10 +163,8 @@ impl Partition {
             log,
             services,
             leader_epoch: AtomicI32::new(LeaderEpoch::NONE.get()),
-            is_leader: AtomicBool::new(false),
+            lifecycle: AtomicLifecycle::default(),
             is_shared: AtomicBool::new(false),
-            is_deleted: AtomicBool::new(false),
-            is_given_away: AtomicBool::new(false),
             copy_sync: CopySync::default(),
             is_in_sync: AtomicBool::new(false),
             is_behind: AtomicBool::new(false),
@@ -207,13 +219,11 @@ impl Partition {
 
     /// The same, as far as this broker knows.
     pub(crate) fn check_role(&self) -> Result<(), ErrorCode> {
-        if self.is_given_away.load(Ordering::Acquire) {
-            return Err(ErrorCode::NotLeaderOrFollower);
+        match self.lifecycle.get() {
+            Lifecycle::Leading => Ok(()),
+            Lifecycle::NotLeading | Lifecycle::Reassigned => Err(ErrorCode::NotLeaderOrFollower),
+            Lifecycle::Deleted => Err(ErrorCode::UnknownTopicOrPartition),
         }
-        if self.is_deleted.load(Ordering::Acquire) {
-            return Err(ErrorCode::UnknownTopicOrPartition);
-        }
-        if self.is_leader.load(Ordering::Acquire) { Ok(()) } else { Err(ErrorCode::NotLeaderOrFollower) }
     }
 
     /// Compares the leader epoch that a client knows (−1: none) with the one in force (KIP-320).
@@ -321,8 +331,9 @@ impl Partition {
                 return;
             }
             let Some(appending) = self.appending.try_lock() else { return };
-            let is_held =
-                || 0 < self.holds_appends.load(Ordering::Acquire) && self.is_leader.load(Ordering::Acquire);
+            let is_held = || {
+                0 < self.holds_appends.load(Ordering::Acquire) && self.lifecycle.get() == Lifecycle::Leading
+            };
             if is_held() {
                 drop(appending);
                 // Whoever has let them go meanwhile found the lock taken.
@@ -338,15 +349,15 @@ impl Partition {
             // No role begins while `appending` is held.
             let epoch = self.leader_epoch();
             let late = take_late(&mut jobs, epoch);
-            let is_gone =
-                self.is_deleted.load(Ordering::Acquire) && !self.is_given_away.load(Ordering::Acquire);
-            let results = if is_gone {
-                jobs.iter().map(|_| Err(AppendError::Log(LogError::Closed))).collect()
-            } else if self.is_leader.load(Ordering::Acquire) {
-                self.log.append_validated(now, jobs.iter_mut().filter_map(|job| job.batch.take()), epoch)
-            } else {
-                // It was deposed while they queued up.
-                jobs.iter().map(|_| Err(deposed(epoch, epoch))).collect()
+            let results = match self.lifecycle.get() {
+                Lifecycle::Deleted => jobs.iter().map(|_| Err(AppendError::Log(LogError::Closed))).collect(),
+                Lifecycle::Leading => {
+                    self.log.append_validated(now, jobs.iter_mut().filter_map(|job| job.batch.take()), epoch)
+                }
+                // This broker was deposed while the batches were queued.
+                Lifecycle::NotLeading | Lifecycle::Reassigned => {
+                    jobs.iter().map(|_| Err(deposed(epoch, epoch))).collect()
+                }
             };
             let written = Written::of(&results, &jobs);
             if let Some(written) = &written {
@@ -568,18 +579,15 @@ impl Partition {
 
     /// Other nodes hold the partition now, and this one does not. Whoever waits has been told who leads.
     pub(crate) fn give_away(self: &Arc<Self>, now: Now) {
-        self.is_given_away.store(true, Ordering::Release);
+        self.lifecycle.set_reassigned();
         self.retire(now);
     }
 
     /// The topic was deleted: nothing more is appended, and everyone who waits is woken to see it.
     pub(crate) fn retire(self: &Arc<Self>, now: Now) {
-        self.is_deleted.store(true, Ordering::Release);
-        self.is_leader.store(false, Ordering::Release);
+        self.lifecycle.set_deleted();
         // An append that is under way finishes before the log goes; those that queued up meanwhile are refused.
         let begin = || {
-            // A role change may have been in flight.
-            self.is_leader.store(false, Ordering::Release);
             let mut replicas = self.replicas.lock();
             let waiting = replicas.begin(replicas::Role::None, self.log.log_end_offset());
             (waiting, replicas.take_all_trimming())

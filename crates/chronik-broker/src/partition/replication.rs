@@ -322,7 +322,7 @@ impl Partition {
                 self.replicas.lock().role,
                 Role::Follower { leader_epoch, .. } if leader_epoch == answer.leader_epoch
             );
-            let goes_on = follows && !self.is_deleted.load(Ordering::Acquire);
+            let goes_on = follows && !self.lifecycle.is_removed();
             goes_on.then(|| self.apply_in_order(now, answer))
         };
         let applied = self.without_appends(now, apply, |applied| {

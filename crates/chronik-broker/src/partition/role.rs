@@ -68,8 +68,7 @@ impl Partition {
         let mut completions = Completions::default();
         let outcome = self.lock_for_role_change(&self.changing_role).and_then(|_changing_role| {
             let image = self.services.metadata.image();
-            let Some(state) = self.state_in(&image).filter(|_| !self.is_deleted.load(Ordering::Acquire))
-            else {
+            let Some(state) = self.state_in(&image).filter(|_| !self.lifecycle.is_removed()) else {
                 return Ok(());
             };
             let outcome = self.change_role(now, state, &standing_in(&image), &mut completions);
@@ -114,7 +113,7 @@ impl Partition {
         let mut replicas = self.replicas.lock();
         let has_ended = self.state_in(&image).is_some_and(|state| self.leader_epoch() < state.leader_epoch);
         if has_ended && replicas.leader().is_some() {
-            self.is_leader.store(false, Ordering::Release);
+            self.lifecycle.set_leading(false);
             completions.waiting = replicas.begin(Role::None, self.log.log_end_offset());
             completions.trimming = replicas.take_all_trimming();
             completions.wake = Wake::All;
@@ -178,7 +177,7 @@ impl Partition {
         }
         let _appending = self.lock_for_role_change(&self.appending)?;
         completions.drains = true;
-        if state.leader_epoch < self.leader_epoch() || self.is_deleted.load(Ordering::Acquire) {
+        if state.leader_epoch < self.leader_epoch() || self.lifecycle.is_removed() {
             return Ok(());
         }
         // From here on this log is what the others are to have, and what it lacks is gone.
@@ -207,7 +206,7 @@ impl Partition {
         let mut replicas = self.replicas.lock();
         completions.waiting = replicas.begin(Role::Leader(Box::new(leader)), end);
         self.leader_epoch.store(state.leader_epoch.get(), Ordering::Release);
-        self.is_leader.store(true, Ordering::Release);
+        self.lifecycle.set_leading(true);
         completions.deferred = self.follow_up(&mut replicas, effects);
         Ok(())
     }
@@ -254,7 +253,7 @@ impl Partition {
         if replicas.follows(leader, leader_epoch) {
             return Ok(());
         }
-        self.is_leader.store(false, Ordering::Release);
+        self.lifecycle.set_leading(false);
         self.leader_epoch.store(leader_epoch.get(), Ordering::Release);
         let role = leader.map_or(Role::None, |leader| Role::Follower { leader, leader_epoch });
         completions.waiting = replicas.begin(role, self.log.log_end_offset());
