@@ -58,6 +58,16 @@ struct Accepted {
     sequence: Option<Sequence>,
 }
 
+/// The result of [`validate`].
+struct Validated {
+    /// The batches to append.
+    accepted: SmallVec<[Accepted; 4]>,
+    /// For each accepted batch, the positions of its topic and its partition in `topics`.
+    slots: SmallVec<[(usize, usize); 2]>,
+    /// The response: final for rejected batches, `REQUEST_TIMED_OUT` for accepted ones.
+    topics: Vec<ProduceTopicResponse>,
+}
+
 /// An accepted batch on its way into the log, and where its outcome goes.
 struct UnderWay {
     broker: Arc<Broker>,
@@ -88,136 +98,167 @@ impl Api for Produce {
     fn run(broker: &Arc<Broker>, context: RequestContext, body: Bytes) {
         // Nobody else holds the frame by now, so this costs nothing; a copy is the fallback of the type, not of the path.
         let body = body.try_into_mut().unwrap_or_else(|shared| BytesMut::from(shared.as_ref()));
-        let version = context.version();
         let Some((context, request)) = context.decode_produce(body) else { return };
         let image = broker.cluster.metadata.image();
         let timeout_ms = u64::try_from(request.timeout_ms).unwrap_or(0);
         let acks = request.acks;
-        let requested_topics = keep_last(request.topics);
-        let transaction = match transaction_of(request.transactional_id, &requested_topics) {
-            Ok(transaction) => transaction,
-            Err(code) => {
-                refuse_all(broker, context, requested_topics, acks, code);
-                return;
+        let topics = keep_last(request.topics);
+        match authorize(broker, &context, request.transactional_id, &topics) {
+            Ok((transactional_id, topic_rights)) => {
+                let validated = validate(broker, &context, &image, topic_rights, topics, acks);
+                append(broker, context, validated, transactional_id, acks, timeout_ms);
             }
-        };
-        let topic_rights = broker.guard.topics(&context, Operation::Write);
-        if let Some(id) = &transaction
-            && !topic_rights
-                .rights_if_any()
-                .is_none_or(|rights| rights.may(Operation::Write, Secured::transactional_id(id)))
-        {
-            drop(topic_rights);
-            let code = ErrorCode::TransactionalIdAuthorizationFailed;
-            refuse_all(broker, context, requested_topics, acks, code);
-            return;
+            Err(code) => refuse_all(broker, context, topics, acks, code),
         }
-        // The batches that go on, and the place of each in the answer.
-        let (mut accepted, mut places) = (SmallVec::<[_; 4]>::new(), SmallVec::<[_; 2]>::new());
-        let mut missing = BTreeSet::new();
-        let mut topics = Vec::with_capacity(requested_topics.len());
-        for (topic_at, topic) in requested_topics.into_iter().enumerate() {
-            let mut partitions = Vec::with_capacity(topic.partitions.len());
-            if !may_write(&image, &topic_rights, &topic.topic) {
-                let refused = |wanted: &ProducePartition| {
-                    ProducePartitionResponse::error(wanted.index, ErrorCode::TopicAuthorizationFailed)
-                };
-                partitions.extend(topic.partitions.iter().map(refused));
-                topics.push(ProduceTopicResponse { topic: topic.topic, partitions });
-                continue;
-            }
-            for (partition_at, wanted) in topic.partitions.into_iter().enumerate() {
-                let request = Wanted { topic: &topic.topic, index: wanted.index, acks };
-                let sequence = wanted.records.as_ref().and_then(|records| sequence_of(records));
-                match check(broker, &context, &image, &request, wanted.records).and_then(|checked| {
-                    in_order(broker, context.now, &request, sequence, &checked.0).map(|()| checked)
-                }) {
-                    Ok((partition, records)) => {
-                        accepted.push(Accepted { partition, records, sequence });
-                        places.push((topic_at, partition_at));
-                        // Where no outcome comes in time, the records are in the leader's log and may yet be committed.
-                        partitions
-                            .push(ProducePartitionResponse::error(wanted.index, ErrorCode::RequestTimedOut));
-                    }
-                    Err(Refusal { code, message }) => {
-                        if code.is_retriable() {
-                            let now = context.now.monotonic;
-                            broker.partitions.first_batches.refused(
-                                now,
-                                &topic.topic,
-                                wanted.index,
-                                sequence,
-                            );
-                        }
-                        if let (ErrorCode::UnknownTopicOrPartition, TopicRef::Name(name)) =
-                            (code, &topic.topic)
-                            && image.topic(name).is_none()
-                            && validate_topic_name(name).is_ok()
-                            && !is_internal_topic(name)
-                            && topic_rights
-                                .rights_if_any()
-                                .is_none_or(|rights| may_create_topic(rights, name))
-                            && !broker.partitions.deleted_topics.may_include(
-                                &image,
-                                name,
-                                context.now.monotonic,
-                            )
-                        {
-                            missing.insert(name.clone());
-                        }
-                        let mut refused = ProducePartitionResponse::error(wanted.index, code);
-                        refused.error_message = Some(message).filter(|words| !words.is_empty());
-                        partitions.push(refused);
-                    }
-                }
-            }
-            topics.push(ProduceTopicResponse { topic: topic.topic, partitions });
-        }
-        drop(topic_rights);
-        if !missing.is_empty() && broker.cluster.config.auto_create_topics_enable {
-            broker.controller.auto_create_topics(missing, AskedBy::Produce, Box::new(|_| ()));
-        }
-        let now = context.now;
-        let connection = Arc::clone(&context.connection);
-        let answering = Arc::clone(broker);
-        let finish = move |context, outcomes: Vec<Option<ProducePartitionResponse>>| {
-            for ((topic_at, partition_at), outcome) in places.into_iter().zip(outcomes) {
-                let place = topics.get_mut(topic_at).and_then(|topic| topic.partitions.get_mut(partition_at));
-                if let (Some(place), Some(outcome)) = (place, outcome) {
-                    *place = outcome;
-                }
-            }
-            answer(&answering, context, topics, acks);
-        };
-        let outcomes = Outcomes::outliving_client(broker, context, accepted.len(), Box::new(finish));
-        let confirmation = if acks == ACKS_ALL { Confirmation::Committed } else { Confirmation::Appended };
-        let mut transactional = Vec::new();
-        // Batches that may still wait in memory: for their transaction's coordinator, or in a partition's queue.
-        let unwritten_count = Arc::new(AtomicUsize::new(accepted.len()));
-        for (position, Accepted { partition, records, sequence }) in accepted.into_iter().enumerate() {
-            let (broker, outcomes) = (Arc::clone(broker), outcomes.clone());
-            let batch = UnderWay { broker, outcomes, position, partition, sequence, version };
-            let Some(header) = transaction.as_ref().and_then(|_| transactional_header(&records)) else {
-                batch.append(now, records, AppendOrigin::Client, confirmation, &unwritten_count);
-                continue;
-            };
-            let partition = Arc::clone(&batch.partition);
-            let unwritten_count = Arc::clone(&unwritten_count);
-            let append = move |now: Now, decided: Result<AppendOrigin, NotAdmitted>| match decided {
-                Ok(origin) => batch.append(now, records, origin, confirmation, &unwritten_count),
-                Err(why) => batch.refuse(now, why),
-            };
-            transactional.push(TransactionalBatch { partition, header, append: Box::new(append) });
-        }
-        if let Some(transactional_id) = transaction {
-            broker.admissions.admit(now, Asker::Produce(version), &transactional_id, transactional);
-        }
-        if unwritten_count.load(Ordering::Relaxed) == 0 {
-            connection.note_frame_released();
-        }
-        // Replicas are waited for no longer than the client waits; the leader's own log for as long as it takes.
-        outcomes.wait_until((acks == ACKS_ALL).then(|| now.monotonic.plus_ms(timeout_ms)));
     }
+}
+
+/// Authorizes the request as a whole. Returns its transactional id, if it has transactional batches, and the
+/// topics that the client may write to, which [`validate`] checks one by one.
+fn authorize<'a>(
+    broker: &'a Broker,
+    context: &RequestContext,
+    transactional_id: Option<String>,
+    topics: &[ProduceTopic],
+) -> Result<(Option<Arc<str>>, TopicRights<'a>), ErrorCode> {
+    let transactional_id = transaction_of(transactional_id, topics)?;
+    let topic_rights = broker.guard.topics(context, Operation::Write);
+    if let Some(id) = &transactional_id
+        && !topic_rights
+            .rights_if_any()
+            .is_none_or(|rights| rights.may(Operation::Write, Secured::transactional_id(id)))
+    {
+        return Err(ErrorCode::TransactionalIdAuthorizationFailed);
+    }
+    Ok((transactional_id, topic_rights))
+}
+
+/// Accepts or rejects the batch of each partition, and starts the automatic creation of missing topics.
+fn validate(
+    broker: &Broker,
+    context: &RequestContext,
+    image: &MetadataImage,
+    topic_rights: TopicRights<'_>,
+    requested_topics: Vec<ProduceTopic>,
+    acks: i16,
+) -> Validated {
+    let (mut accepted, mut slots) = (SmallVec::new(), SmallVec::new());
+    let mut missing = BTreeSet::new();
+    let mut topics = Vec::with_capacity(requested_topics.len());
+    for (topic_at, topic) in requested_topics.into_iter().enumerate() {
+        let mut partitions = Vec::with_capacity(topic.partitions.len());
+        if !may_write(image, &topic_rights, &topic.topic) {
+            let refused = |wanted: &ProducePartition| {
+                ProducePartitionResponse::error(wanted.index, ErrorCode::TopicAuthorizationFailed)
+            };
+            partitions.extend(topic.partitions.iter().map(refused));
+            topics.push(ProduceTopicResponse { topic: topic.topic, partitions });
+            continue;
+        }
+        for (partition_at, wanted) in topic.partitions.into_iter().enumerate() {
+            let request = Wanted { topic: &topic.topic, index: wanted.index, acks };
+            let sequence = wanted.records.as_ref().and_then(|records| sequence_of(records));
+            match check(broker, context, image, &request, wanted.records).and_then(|checked| {
+                in_order(broker, context.now, &request, sequence, &checked.0).map(|()| checked)
+            }) {
+                Ok((partition, records)) => {
+                    accepted.push(Accepted { partition, records, sequence });
+                    slots.push((topic_at, partition_at));
+                    // If no outcome arrives in time, the records are in the leader's log and may still be
+                    // committed.
+                    partitions
+                        .push(ProducePartitionResponse::error(wanted.index, ErrorCode::RequestTimedOut));
+                }
+                Err(Refusal { code, message }) => {
+                    let now = context.now.monotonic;
+                    if code.is_retriable() {
+                        broker.partitions.first_batches.refused(now, &topic.topic, wanted.index, sequence);
+                    }
+                    if let (ErrorCode::UnknownTopicOrPartition, TopicRef::Name(name)) = (code, &topic.topic)
+                        && may_auto_create(broker, context, image, &topic_rights, name)
+                    {
+                        missing.insert(name.clone());
+                    }
+                    let mut refused = ProducePartitionResponse::error(wanted.index, code);
+                    refused.error_message = Some(message).filter(|message| !message.is_empty());
+                    partitions.push(refused);
+                }
+            }
+        }
+        topics.push(ProduceTopicResponse { topic: topic.topic, partitions });
+    }
+    drop(topic_rights);
+    if !missing.is_empty() && broker.cluster.config.auto_create_topics_enable {
+        broker.controller.auto_create_topics(missing, AskedBy::Produce, Box::new(|_| ()));
+    }
+    Validated { accepted, slots, topics }
+}
+
+/// Returns whether `name` is a missing topic that this client's request may create automatically.
+fn may_auto_create(
+    broker: &Broker,
+    context: &RequestContext,
+    image: &MetadataImage,
+    topic_rights: &TopicRights<'_>,
+    name: &str,
+) -> bool {
+    image.topic(name).is_none()
+        && validate_topic_name(name).is_ok()
+        && !is_internal_topic(name)
+        && topic_rights.rights_if_any().is_none_or(|rights| may_create_topic(rights, name))
+        && !broker.partitions.deleted_topics.may_include(image, name, context.now.monotonic)
+}
+
+/// Appends the accepted batches, and calls [`respond`] once all of them have an outcome or the request has
+/// timed out.
+fn append(
+    broker: &Arc<Broker>,
+    context: RequestContext,
+    Validated { accepted, slots, mut topics }: Validated,
+    transactional_id: Option<Arc<str>>,
+    acks: i16,
+    timeout_ms: u64,
+) {
+    let (now, version) = (context.now, context.version());
+    let connection = Arc::clone(&context.connection);
+    let responding = Arc::clone(broker);
+    let finish = move |context, outcomes: Vec<Option<ProducePartitionResponse>>| {
+        for ((topic_at, partition_at), outcome) in slots.into_iter().zip(outcomes) {
+            let slot = topics.get_mut(topic_at).and_then(|topic| topic.partitions.get_mut(partition_at));
+            if let (Some(slot), Some(outcome)) = (slot, outcome) {
+                *slot = outcome;
+            }
+        }
+        respond(&responding, context, topics, acks);
+    };
+    let outcomes = Outcomes::outliving_client(broker, context, accepted.len(), Box::new(finish));
+    let confirmation = if acks == ACKS_ALL { Confirmation::Committed } else { Confirmation::Appended };
+    let mut transactional = Vec::new();
+    // Batches that may still wait in memory: for their transaction's coordinator, or in a partition's queue.
+    let unwritten_count = Arc::new(AtomicUsize::new(accepted.len()));
+    for (position, Accepted { partition, records, sequence }) in accepted.into_iter().enumerate() {
+        let (broker, outcomes) = (Arc::clone(broker), outcomes.clone());
+        let batch = UnderWay { broker, outcomes, position, partition, sequence, version };
+        let Some(header) = transactional_id.as_ref().and_then(|_| transactional_header(&records)) else {
+            batch.append(now, records, AppendOrigin::Client, confirmation, &unwritten_count);
+            continue;
+        };
+        let partition = Arc::clone(&batch.partition);
+        let unwritten_count = Arc::clone(&unwritten_count);
+        let append = move |now: Now, decided: Result<AppendOrigin, NotAdmitted>| match decided {
+            Ok(origin) => batch.append(now, records, origin, confirmation, &unwritten_count),
+            Err(why) => batch.refuse(now, why),
+        };
+        transactional.push(TransactionalBatch { partition, header, append: Box::new(append) });
+    }
+    if let Some(transactional_id) = transactional_id {
+        broker.admissions.admit(now, Asker::Produce(version), &transactional_id, transactional);
+    }
+    if unwritten_count.load(Ordering::Relaxed) == 0 {
+        connection.note_frame_released();
+    }
+    // The client's timeout limits the wait for replicas, but not the wait for the leader's own log.
+    outcomes.wait_until((acks == ACKS_ALL).then(|| now.monotonic.plus_ms(timeout_ms)));
 }
 
 /// Whether the client may write to a topic. An id that no topic has is told as such: nobody learns a name by it.
@@ -312,7 +353,7 @@ fn refuse_all(
             topic: topic.topic,
         }
     };
-    answer(broker, context, topics.into_iter().map(refuse).collect(), acks);
+    respond(broker, context, topics.into_iter().map(refuse).collect(), acks);
 }
 
 /// A refusal that Kafka sends without words.
@@ -553,7 +594,8 @@ fn hint_leaders(
     hints.endpoints()
 }
 
-fn answer(broker: &Broker, context: RequestContext, mut topics: Vec<ProduceTopicResponse>, acks: i16) {
+/// Sends the response, or none with `acks=0`.
+fn respond(broker: &Broker, context: RequestContext, mut topics: Vec<ProduceTopicResponse>, acks: i16) {
     if acks == 0 {
         // Nobody reads an answer. A failure is shown by closing the connection, which makes the client refresh
         // what it knows.
