@@ -16,7 +16,7 @@ mod profile;
 mod segments;
 mod session;
 mod settings;
-mod text_file;
+pub mod text_file;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
