@@ -3,11 +3,16 @@
 use std::time::Duration;
 
 use chronik_types::TimestampMs;
+use jiff::SignedDuration;
+use jiff::civil::{Date, DateTime};
 
 const SECOND_MS: i64 = 1_000;
 const MINUTE_MS: i64 = 60 * SECOND_MS;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
 const DAY_MS: i64 = 24 * HOUR_MS;
+
+/// The Unix epoch. Civil times reach the end of the year 9999; `jiff::Timestamp` ends a day earlier.
+const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
 /// `2026-12-21T22:31:48.720Z`; `None` for "no time" and for years beyond 9999.
 pub fn iso_time(time: TimestampMs) -> Option<String> {
@@ -25,15 +30,11 @@ pub fn short_time(time: TimestampMs, now: TimestampMs) -> String {
 }
 
 fn parts(time: TimestampMs) -> Option<(String, String)> {
-    const LAST_MS: i64 = 253_402_300_799_999;
-    if !(0..=LAST_MS).contains(&time.0) {
+    if time.0 < 0 {
         return None;
     }
-    let (year, month, day) = date_of(time.0 / DAY_MS);
-    let of_day = time.0 % DAY_MS;
-    let (hour, minute) = (of_day / HOUR_MS, of_day / MINUTE_MS % 60);
-    let (second, ms) = (of_day / SECOND_MS % 60, of_day % SECOND_MS);
-    Some((format!("{year:04}-{month:02}-{day:02}"), format!("{hour:02}:{minute:02}:{second:02}.{ms:03}")))
+    let time = EPOCH.checked_add(SignedDuration::from_millis(time.0)).ok()?;
+    Some((time.date().to_string(), format!("{:.3}", time.time())))
 }
 
 /// A time span such as `30m`, `1h30m`, `7d` or `500ms`.
@@ -79,19 +80,20 @@ pub fn parse_moment(text: &str, now: TimestampMs) -> Option<TimestampMs> {
     let (clock, zone_ms) = split_zone(clock)?;
     let of_day = parse_clock(clock)?;
     let moment = if let Some(date) = date {
-        let mut numbers =
-            date.splitn(3, '-').map(|number| number.parse::<i64>().ok().filter(|_| !number.starts_with('+')));
-        let (year, month, day) = (numbers.next()??, numbers.next()??, numbers.next()??);
-        let days = days_of(year, month, day);
-        if date_of(days) != (year, month, day) || !(1970..=9999).contains(&year) {
-            return None;
-        }
-        days * DAY_MS + of_day - zone_ms
+        parse_date(date)? + of_day - zone_ms
     } else {
         let today = now.0 - now.0 % DAY_MS + of_day - zone_ms;
         if today > now.0 { today - DAY_MS } else { today }
     };
     (moment >= 0).then_some(TimestampMs(moment))
+}
+
+/// Parses `2026-12-21` or `2026-1-5` as milliseconds since the epoch. Years before 1970 are rejected.
+fn parse_date(text: &str) -> Option<i64> {
+    let mut numbers = text.splitn(3, '-').map(|number| Some(number).filter(|_| !number.starts_with('+')));
+    let (year, month, day) = (numbers.next()??, numbers.next()??, numbers.next()??);
+    let date = Date::new(year.parse().ok()?, month.parse().ok()?, day.parse().ok()?).ok()?;
+    i64::try_from(date.duration_since(EPOCH.date()).as_millis()).ok().filter(|ms| *ms >= 0)
 }
 
 /// `21:30`, `21:30:05` or `21:30:05.250`, as milliseconds of the day.
@@ -132,28 +134,6 @@ fn split_zone(text: &str) -> Option<(&str, i64)> {
     Some((clock, if zone.starts_with('-') { -offset } else { offset }))
 }
 
-/// Days from 1970-01-01 to a date of the Gregorian calendar. Years begin in March here, so that the leap day comes last.
-fn days_of(year: i64, month: i64, day: i64) -> i64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let era = year.div_euclid(400);
-    let of_era = year - era * 400;
-    let of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    era * 146_097 + of_era * 365 + of_era / 4 - of_era / 100 + of_year - 719_468
-}
-
-/// Year, month and day, so many days after 1970-01-01.
-fn date_of(days: i64) -> (i64, i64, i64) {
-    let days = days + 719_468;
-    let era = days.div_euclid(146_097);
-    let of_era = days - era * 146_097;
-    let year = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year + year / 4 - year / 100);
-    let month = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * month + 2) / 5 + 1;
-    let month = if month < 10 { month + 3 } else { month - 9 };
-    (year + era * 400 + i64::from(month <= 2), month, day)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -174,6 +154,7 @@ mod tests {
         check("03:30", Some("2026-12-22T03:30:00.000Z"));
         check("21:30", Some("2026-12-21T21:30:00.000Z"));
         check("2026-12-21", Some("2026-12-21T00:00:00.000Z"));
+        check("2026-1-5", Some("2026-01-05T00:00:00.000Z"));
         check("2026-12-21T21:30+01:00", Some("2026-12-21T20:30:00.000Z"));
         check("2026-12-21 21:30:05.25Z", Some("2026-12-21T21:30:05.250Z"));
         check("2024-02-29T23:59:59.999-00:30", Some("2024-03-01T00:29:59.999Z"));

@@ -1,6 +1,6 @@
 //! One question to a node's HTTP port: what Kafka's protocol has no words for.
 
-use std::io::{self, Read as _, Write as _};
+use std::io;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -8,6 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use crate::address::Address;
 use crate::deadline::Deadline;
 use crate::error::ClientError;
+use crate::http_transport;
 use crate::security::{LogIn, Security};
 use crate::stream::Stream;
 
@@ -36,82 +37,99 @@ pub fn http_get(
     const UNAUTHORIZED: u16 = 401;
     let open = || Stream::open(address, security, deadline);
     let token = security.http_token().map(|token| format!("Bearer {}", token.expose()));
-    let answer = exchange(open()?, address, path, token, deadline)?;
+    let answer = exchange(open()?, address, path, token.as_deref(), deadline)?;
     if answer.status == UNAUTHORIZED
         && let Some(LogIn { user, password, .. }) =
             security.log_in.as_ref().filter(|log_in| !log_in.user.is_empty())
         && let Some(stream) = Some(open()?).filter(Stream::is_encrypted)
     {
         let basic = format!("Basic {}", STANDARD.encode(format!("{user}:{}", password.expose())));
-        return exchange(stream, address, path, Some(basic), deadline);
+        return exchange(stream, address, path, Some(&basic), deadline);
     }
     Ok(answer)
 }
 
 fn exchange(
-    mut stream: Stream,
+    stream: Stream,
     address: &Address,
     path: &str,
-    authorization: Option<String>,
+    authorization: Option<&str>,
     deadline: Deadline,
 ) -> Result<HttpAnswer, ClientError> {
-    const REQUEST: &str = "HTTP GET";
-    let broken = |source: io::Error| {
-        let address = address.clone();
-        if matches!(source.kind(), io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock) {
-            ClientError::Timeout { address, request: REQUEST, limit: deadline.limit() }
-        } else {
-            ClientError::Broken { address, request: REQUEST, source }
-        }
-    };
-    let authorization = authorization.map(|shown| format!("Authorization: {shown}\r\n")).unwrap_or_default();
-    let mut ask = || {
-        let left = deadline.remaining().ok_or(io::ErrorKind::TimedOut)?;
-        stream.set_timeout(left)?;
-        let request =
-            format!("GET {path} HTTP/1.1\r\nHost: {address}\r\n{authorization}Connection: close\r\n\r\n");
-        stream.write_all(request.as_bytes())?;
-        stream.flush()?;
-        let mut answer = Vec::new();
-        loop {
-            let left = deadline.remaining().ok_or(io::ErrorKind::TimedOut)?;
-            stream.set_timeout(left)?;
-            let mut part = Vec::with_capacity(64 * 1024);
-            if (&mut stream).take(64 * 1024).read_to_end(&mut part)? == 0 {
-                return Ok(answer);
-            }
-            answer.append(&mut part);
-            if answer.len() as u64 > ANSWER_BYTES_MAX {
-                return Err(io::Error::other("the answer is longer than any should be"));
-            }
-        }
-    };
-    let answer = ask().map_err(broken)?;
-    parse(&String::from_utf8_lossy(&answer))
-        .ok_or_else(|| ClientError::Closed { address: address.clone(), request: REQUEST })
+    let scheme = if stream.is_encrypted() { "https" } else { "http" };
+    let url = format!("{scheme}://{address}{path}");
+    let header = authorization.map(|value| ("Authorization", value));
+    let failed = |error| client_error(error, address, deadline);
+    let mut response = http_transport::get(stream, &url, header, deadline).map_err(failed)?;
+    let body = response.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_vec().map_err(failed)?;
+    let date = response.headers().get("date").and_then(|date| date.to_str().ok());
+    Ok(HttpAnswer {
+        status: response.status().as_u16(),
+        date: date.map(str::to_owned),
+        body: String::from_utf8_lossy(&body).into_owned(),
+    })
 }
 
-/// Head and body. Whoever asks for one answer alone is not sent pieces.
-fn parse(text: &str) -> Option<HttpAnswer> {
-    let (head, body) = text.split_once("\r\n\r\n")?;
-    let mut lines = head.split("\r\n");
-    let status = lines.next()?.strip_prefix("HTTP/1.")?.get(2..5)?.parse().ok()?;
-    let date =
-        lines.filter_map(|line| line.split_once(": ")).find(|(name, _)| name.eq_ignore_ascii_case("date"));
-    Some(HttpAnswer { status, date: date.map(|(_, date)| date.to_owned()), body: body.to_owned() })
+/// Classifies a failed request. A response that is not HTTP counts as a closed connection.
+fn client_error(error: ureq::Error, address: &Address, deadline: Deadline) -> ClientError {
+    const REQUEST: &str = "HTTP GET";
+    let address = address.clone();
+    let is_not_http = matches!(error, ureq::Error::Protocol(_));
+    let source = error.into_io();
+    if is_not_http || source.kind() == io::ErrorKind::UnexpectedEof {
+        ClientError::Closed { address, request: REQUEST }
+    } else if matches!(source.kind(), io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock) {
+        ClientError::Timeout { address, request: REQUEST, limit: deadline.limit() }
+    } else {
+        ClientError::Broken { address, request: REQUEST, source }
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::net::TcpListener;
+    use std::time::Duration;
+
     use super::*;
+    use crate::http_transport::mock::serve;
+
+    fn get(address: &Address, security: &Security) -> Result<HttpAnswer, ClientError> {
+        http_get(address, "/x?a=1", security, Deadline::after(Duration::from_mins(1)))
+    }
 
     #[test]
-    fn answers_have_a_status_a_date_and_a_body() {
-        let text = "HTTP/1.1 403 Forbidden\r\nDate: Tue, 22 Dec 2026 11:59:38 GMT\r\n\r\n{}\r\n\r\n";
-        let answer = parse(text).unwrap();
-        assert_eq!((answer.status, answer.body.as_str()), (403, "{}\r\n\r\n"));
-        assert_eq!(answer.date.as_deref(), Some("Tue, 22 Dec 2026 11:59:38 GMT"));
-        assert_eq!(parse("SSH-2.0"), None);
-        assert_eq!(parse("HTTP/1.1 x\r\n\r\n"), None);
+    fn response_has_status_date_and_body() {
+        let (address, server) =
+            serve("HTTP/1.1 403 Forbidden\r\nDate: Tue, 22 Dec 2026 11:59:38 GMT\r\n\r\n{}\r\n\r\n");
+        let response = get(&address, &Security::default().with_http_token(Some("t"))).unwrap();
+        assert_eq!((response.status, response.body.as_str()), (403, "{}\r\n\r\n"));
+        assert_eq!(response.date.as_deref(), Some("Tue, 22 Dec 2026 11:59:38 GMT"));
+        let request = server.join().unwrap();
+        assert_eq!(request[0], "GET /x?a=1 HTTP/1.1");
+        assert!(request.contains(&"authorization: Bearer t".to_owned()), "{request:?}");
+    }
+
+    #[test]
+    fn non_http_response_is_reported_as_closed() {
+        for response in ["SSH-2.0", "HTTP/1.1 x\r\n\r\n", ""] {
+            let result = get(&serve(response).0, &Security::default());
+            assert!(matches!(result, Err(ClientError::Closed { .. })), "{response}: {result:?}");
+        }
+    }
+
+    #[test]
+    fn redirect_is_returned_and_not_followed() {
+        let (address, _) = serve("HTTP/1.1 302 Found\r\nLocation: /y\r\nContent-Length: 0\r\n\r\n");
+        assert_eq!(get(&address, &Security::default()).unwrap().status, 302);
+    }
+
+    #[test]
+    fn silent_server_times_out() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = Address { host: "127.0.0.1".to_owned(), port: listener.local_addr().unwrap().port() };
+        let stream = Stream::open(&address, &Security::default(), Deadline::after(Duration::from_mins(1)));
+        let result =
+            exchange(stream.unwrap(), &address, "/", None, Deadline::after(Duration::from_millis(50)));
+        assert!(matches!(result, Err(ClientError::Timeout { .. })), "{result:?}");
     }
 }

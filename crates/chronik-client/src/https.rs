@@ -1,9 +1,8 @@
 //! One document over HTTPS, for keys that an issuer of tokens publishes.
 //!
-//! It asks in HTTP/1.0, so that the answer comes whole and ends with the connection. Redirects are not followed: whoever configures an
-//! address means that one.
+//! Redirects are not followed: only the configured URL is trusted.
 
-use std::io::{self, Read as _, Write as _};
+use std::io;
 
 use thiserror::Error;
 
@@ -11,6 +10,7 @@ use crate::address::Address;
 use crate::deadline::Deadline;
 use crate::dial::dial;
 use crate::error::ClientError;
+use crate::http_transport;
 use crate::security::SecurityError;
 use crate::stream::Stream;
 use crate::tls::Tls;
@@ -62,52 +62,33 @@ fn parts(url: &str) -> Option<(Address, String)> {
 pub fn https_get(url: &str, roots: Option<&str>, deadline: Deadline) -> Result<Vec<u8>, FetchError> {
     let (address, path) = parts(url).ok_or_else(|| FetchError::Url(url.to_owned()))?;
     let tls = Tls::of_settings(&|names| roots.filter(|_| names.contains(&"ssl.truststore.location")), true)?;
-    let mut stream = Stream::encrypted(dial(&address, deadline)?, &address, &tls)?;
-    let out_of_time = || io::Error::from(io::ErrorKind::TimedOut);
-    stream.set_timeout(deadline.remaining().ok_or_else(out_of_time)?)?;
-    write!(stream, "GET {path} HTTP/1.0\r\nHost: {}\r\nAccept: application/json\r\n\r\n", address.host)?;
-    stream.flush()?;
-    let mut answer = Vec::new();
-    let mut chunk = [0; 16 * 1024];
-    loop {
-        stream.set_timeout(deadline.remaining().ok_or_else(out_of_time)?)?;
-        match stream.read(&mut chunk) {
-            Ok(0) => break,
-            Ok(count) => answer.extend_from_slice(chunk.get(..count).unwrap_or_default()),
-            // Many servers end without the words that TLS has for it; whether all has come is seen below.
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => break,
-            Err(error) => return Err(error.into()),
-        }
-        if DOCUMENT_BYTES_MAX < answer.len() as u64 {
-            return Err(FetchError::TooLong);
-        }
-    }
-    document(&answer)
+    let stream = Stream::encrypted(dial(&address, deadline)?, &address, &tls)?;
+    fetch(stream, &format!("https://{address}{path}"), deadline)
 }
 
-/// The document of an answer.
-fn document(answer: &[u8]) -> Result<Vec<u8>, FetchError> {
-    let end = answer.windows(4).position(|bytes| bytes == b"\r\n\r\n");
-    let (head, body) = answer.split_at(end.map_or(answer.len(), |end| end + 4));
-    let head = String::from_utf8_lossy(head);
-    let mut lines = head.lines();
-    let status = lines.next().unwrap_or_default();
-    if status.split(' ').nth(1) != Some("200") {
-        return Err(FetchError::Status(status.chars().take(80).collect()));
+/// Requests `url` over `stream` and returns the complete body of a 200 response.
+fn fetch(stream: Stream, url: &str, deadline: Deadline) -> Result<Vec<u8>, FetchError> {
+    let failed = |error: ureq::Error| {
+        if matches!(error, ureq::Error::BodyExceedsLimit(_)) {
+            FetchError::TooLong
+        } else {
+            FetchError::Broken(error.into_io())
+        }
+    };
+    let accept = Some(("Accept", "application/json"));
+    let mut response = http_transport::get(stream, url, accept, deadline).map_err(failed)?;
+    if response.status() != 200 {
+        return Err(FetchError::Status(format!("{:?} {}", response.version(), response.status())));
     }
-    let length = lines.find_map(|line| {
-        let (name, value) = line.split_once(':')?;
-        name.eq_ignore_ascii_case("content-length").then(|| value.trim().parse::<usize>().ok())?
-    });
-    if length.is_some_and(|length| body.len() < length) {
-        return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
-    }
-    Ok(body.to_vec())
+    response.body_mut().with_config().limit(DOCUMENT_BYTES_MAX).read_to_vec().map_err(failed)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
+    use crate::http_transport::mock::serve;
 
     #[test]
     fn urls_have_a_host() {
@@ -122,11 +103,21 @@ mod tests {
 
     #[test]
     fn answers_are_whole_or_an_error() {
-        let of = |answer: &str| document(answer.as_bytes()).map_err(|error| error.to_string());
+        let of = |response: &str| {
+            let (address, _) = serve(response);
+            let deadline = Deadline::after(Duration::from_mins(1));
+            let stream = Stream::Plain(dial(&address, deadline).unwrap());
+            fetch(stream, &format!("http://{address}/"), deadline).map_err(|error| error.to_string())
+        };
         assert_eq!(of("HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}").as_deref(), Ok(&b"{}"[..]));
         assert_eq!(of("HTTP/1.0 200 OK\r\n\r\n{}").as_deref(), Ok(&b"{}"[..]));
         assert!(of("HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\n{}").is_err());
         assert!(of("HTTP/1.1 302 Found\r\nLocation: /x\r\n\r\n").unwrap_err().contains("302"));
         assert!(of("").is_err());
+        let chunked = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\n{}\r\n";
+        assert_eq!(of(&format!("{chunked}0\r\n\r\n")).as_deref(), Ok(&b"{}"[..]));
+        assert!(of(chunked).is_err());
+        let too_long = format!("HTTP/1.0 200 OK\r\n\r\n{}", "x".repeat((1 << 20) + 1));
+        assert_eq!(of(&too_long), Err(FetchError::TooLong.to_string()));
     }
 }

@@ -12,6 +12,7 @@ mod deadline;
 mod dial;
 mod error;
 mod http;
+mod http_transport;
 mod https;
 mod log_in;
 mod partitioner;

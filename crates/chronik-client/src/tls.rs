@@ -11,14 +11,6 @@ use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootC
 
 use crate::security::SecurityError;
 
-/// Where systems keep the certificates that they trust.
-const SYSTEM_ROOTS: [&str; 4] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
-
 /// The settings of a client's TLS.
 #[derive(Clone, Debug)]
 pub(crate) struct Tls {
@@ -84,16 +76,21 @@ fn roots<'a>(get: &dyn Fn(&[&str]) -> Option<&'a str>) -> Result<RootCertStore, 
     let pem = match (inline, get(&["ssl.truststore.location", "ssl.ca.location"])) {
         (Some(text), _) => inline_pem("ssl.truststore.certificates", text),
         (None, Some(path)) => read("ssl.truststore.location", path)?,
-        (None, None) => SYSTEM_ROOTS.iter().find_map(|path| read("the system's store", path).ok()).ok_or(
-            SecurityError::Missing(
+        (None, None) => {
+            return root_store(rustls_native_certs::load_native_certs().certs).ok_or(SecurityError::Missing(
                 "this system has no certificates to trust: name a PEM file in ssl.truststore.location",
-            ),
-        )?,
+            ));
+        }
     };
+    root_store(certificates(&pem)?).ok_or_else(|| pem.has_no("certificate"))
+}
+
+/// Returns a store of the usable certificates, or `None` if there are none. System stores contain obsolete
+/// certificates that `rustls` rejects; these are skipped.
+fn root_store(certificates: Vec<CertificateDer<'static>>) -> Option<RootCertStore> {
     let mut roots = RootCertStore::empty();
-    // A system's store has certificates that no library takes any more; the others count.
-    let (added_count, _) = roots.add_parsable_certificates(certificates(&pem)?);
-    if added_count == 0 { Err(pem.has_no("certificate")) } else { Ok(roots) }
+    roots.add_parsable_certificates(certificates);
+    (!roots.is_empty()).then_some(roots)
 }
 
 /// The client's own certificate with its chain, and its key.

@@ -3,6 +3,8 @@
 //! Names are Kafka's in camel case, bytes are base64, ids read as Kafka prints them. A tagged field appears only
 //! when it differs from its default. Record data is base64 too; Kafka prints its size alone.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use chronik_types::TopicId;
 use serde_json::{Map, Value};
@@ -197,42 +199,12 @@ pub(crate) fn field<T: JsonValue>(
     }
 }
 
-const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-
 fn base64_encode(bytes: &[u8]) -> String {
-    let mut text = String::new();
-    for chunk in bytes.chunks(3) {
-        let byte = |index: usize| u32::from(chunk.get(index).copied().unwrap_or_default());
-        let bits = (byte(0) << 16) | (byte(1) << 8) | byte(2);
-        for (index, shift) in [18_u32, 12, 6, 0].into_iter().enumerate() {
-            // Three bytes give four characters, two give three, one gives two; `=` fills the rest.
-            let digit = usize::try_from((bits >> shift) & 0x3f).unwrap_or_default();
-            let is_padding = index > chunk.len();
-            text.push(if is_padding { '=' } else { BASE64.get(digit).copied().map_or('=', char::from) });
-        }
-    }
-    text
+    STANDARD.encode(bytes)
 }
 
 fn base64_decode(text: &str) -> Option<Vec<u8>> {
-    let mut bytes = Vec::new();
-    if !text.len().is_multiple_of(4) {
-        return None;
-    }
-    let digits = text.trim_end_matches('=').as_bytes();
-    for chunk in digits.chunks(4) {
-        let mut bits = 0_u32;
-        for index in 0..4 {
-            let digit = match chunk.get(index) {
-                Some(c) => BASE64.iter().position(|candidate| candidate == c)?,
-                None => 0,
-            };
-            bits = (bits << 6) | u32::try_from(digit).ok()?;
-        }
-        let [_, decoded @ ..] = bits.to_be_bytes();
-        bytes.extend(decoded.iter().take(chunk.len().checked_sub(1)?));
-    }
-    Some(bytes)
+    STANDARD.decode(text).ok()
 }
 
 #[cfg(test)]

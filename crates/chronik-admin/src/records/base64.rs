@@ -1,36 +1,19 @@
-//! Base64 (RFC 4648, section 4), for what is no text.
+//! Base64 (RFC 4648, section 4) for binary keys, values and headers in JSON.
 
-const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+use base64::Engine as _;
+use base64::alphabet::STANDARD;
+use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
+
+/// Requires padding. Like Java's decoder, it ignores the unused bits of the last character.
+const ENGINE: GeneralPurpose =
+    GeneralPurpose::new(&STANDARD, GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true));
 
 pub(super) fn encode(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for chunk in bytes.chunks(3) {
-        let bits =
-            chunk.iter().fold(0_u32, |bits, byte| (bits << 8) | u32::from(*byte)) << (8 * (3 - chunk.len()));
-        for digit in 0..4 {
-            let place = (bits >> (18 - 6 * digit)) & 0x3f;
-            // One byte gives two digits, two give three; `=` fills the rest.
-            text.push(if digit <= chunk.len() { char::from(DIGITS[place as usize]) } else { '=' });
-        }
-    }
-    text
+    ENGINE.encode(bytes)
 }
 
 pub(super) fn decode(text: &str) -> Option<Vec<u8>> {
-    let digits = text.trim_end_matches('=');
-    if !text.len().is_multiple_of(4) || text.len() - digits.len() > 2 {
-        return None;
-    }
-    let mut bytes = Vec::with_capacity(digits.len() / 4 * 3 + 2);
-    for chunk in digits.as_bytes().chunks(4) {
-        let mut bits = 0_u32;
-        for digit in chunk {
-            bits = (bits << 6) | u32::try_from(DIGITS.iter().position(|known| known == digit)?).ok()?;
-        }
-        bits <<= 6 * (4 - chunk.len());
-        bytes.extend(bits.to_be_bytes().iter().skip(1).take(chunk.len().checked_sub(1)?));
-    }
-    Some(bytes)
+    ENGINE.decode(text).ok()
 }
 
 #[cfg(test)]
@@ -53,6 +36,7 @@ mod tests {
         assert_eq!(encode(&[0xfb, 0xff, 0xff]), "+///");
         let all: Vec<u8> = (0..=255).collect();
         assert_eq!(decode(&encode(&all)), Some(all));
+        assert_eq!(decode("Zh==").as_deref(), Some(&b"f"[..]));
         for wrong in ["Zg=", "Zg-=", "=", "Z===", "Zm 9"] {
             assert_eq!(decode(wrong), None, "{wrong}");
         }

@@ -1,0 +1,134 @@
+//! Runs `ureq` over a [`Stream`] that this crate has opened.
+//!
+//! `ureq` implements HTTP. Name resolution, TLS and the deadline stay here, because `ureq` cannot use a
+//! prepared `rustls` configuration (node keys) or send the console's handshake. Each connection carries one
+//! request. Proxy variables are ignored and redirects are not followed.
+
+use std::io::{self, Read as _, Write as _};
+use std::sync::Mutex;
+
+use ureq::config::Config;
+use ureq::http::{Response, Uri};
+use ureq::unversioned::resolver::{ResolvedSocketAddrs, Resolver};
+use ureq::unversioned::transport::{
+    Buffers, ConnectionDetails, Connector, LazyBuffers, NextTimeout, Transport,
+};
+use ureq::{Agent, Body, Error};
+
+use crate::deadline::Deadline;
+use crate::stream::Stream;
+
+/// Sends `GET url` over `stream` and returns the response, whatever its status. `deadline` also limits reading
+/// the body.
+pub(crate) fn get(
+    stream: Stream,
+    url: &str,
+    header: Option<(&str, &str)>,
+    deadline: Deadline,
+) -> Result<Response<Body>, Error> {
+    let config = Config::builder().proxy(None).max_redirects(0).http_status_as_error(false).build();
+    let buffers = LazyBuffers::new(config.input_buffer_size(), config.output_buffer_size());
+    let connector = OpenConnector(Mutex::new(Some(StreamTransport { stream, buffers, deadline })));
+    let mut request = Agent::with_parts(config, connector, NoResolver).get(url).header("Connection", "close");
+    if let Some((name, value)) = header {
+        request = request.header(name, value);
+    }
+    request.call()
+}
+
+/// Skips name resolution, since the stream is already connected.
+#[derive(Debug)]
+struct NoResolver;
+
+impl Resolver for NoResolver {
+    fn resolve(&self, _: &Uri, _: &Config, _: NextTimeout) -> Result<ResolvedSocketAddrs, Error> {
+        Ok(self.empty())
+    }
+}
+
+/// Hands the open stream to `ureq`, once.
+#[derive(Debug)]
+struct OpenConnector(Mutex<Option<StreamTransport>>);
+
+impl Connector for OpenConnector {
+    type Out = StreamTransport;
+
+    fn connect(&self, _: &ConnectionDetails<'_>, _: Option<()>) -> Result<Option<Self::Out>, Error> {
+        Ok(self.0.lock().ok().and_then(|mut transport| transport.take()))
+    }
+}
+
+#[derive(Debug)]
+struct StreamTransport {
+    stream: Stream,
+    buffers: LazyBuffers,
+    deadline: Deadline,
+}
+
+impl StreamTransport {
+    /// Limits the next read or write to the time left until the deadline.
+    fn apply_deadline(&self) -> io::Result<()> {
+        self.stream.set_timeout(self.deadline.remaining().ok_or(io::ErrorKind::TimedOut)?)
+    }
+}
+
+impl Transport for StreamTransport {
+    fn buffers(&mut self) -> &mut dyn Buffers {
+        &mut self.buffers
+    }
+
+    fn transmit_output(&mut self, amount: usize, _: NextTimeout) -> Result<(), Error> {
+        self.apply_deadline()?;
+        self.stream.write_all(&self.buffers.output()[..amount])?;
+        Ok(self.stream.flush()?)
+    }
+
+    fn await_input(&mut self, _: NextTimeout) -> Result<bool, Error> {
+        loop {
+            self.apply_deadline()?;
+            match self.stream.read(self.buffers.input_append_buf()) {
+                Ok(amount) => {
+                    self.buffers.input_appended(amount);
+                    return Ok(amount > 0);
+                }
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+
+    /// Returns false, so that `ureq` never reuses the connection.
+    fn is_open(&mut self) -> bool {
+        false
+    }
+
+    fn is_tls(&self) -> bool {
+        self.stream.is_encrypted()
+    }
+}
+
+/// A loopback server with a fixed response, for tests.
+#[cfg(test)]
+pub(crate) mod mock {
+    use std::io::{BufRead as _, BufReader, Write as _};
+    use std::net::TcpListener;
+    use std::thread::{self, JoinHandle};
+
+    use crate::address::Address;
+
+    /// Accepts one connection, sends `response` and closes. The thread returns the request's lines.
+    pub(crate) fn serve(response: impl Into<Vec<u8>>) -> (Address, JoinHandle<Vec<String>>) {
+        let response = response.into();
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = Address { host: "127.0.0.1".to_owned(), port: listener.local_addr().unwrap().port() };
+        let server = thread::spawn(move || {
+            let (mut socket, _) = listener.accept().unwrap();
+            let lines = BufReader::new(&socket).lines().map_while(Result::ok);
+            let request = lines.take_while(|line| !line.is_empty()).collect();
+            // The client may close early, for example at its size limit.
+            drop(socket.write_all(&response));
+            request
+        });
+        (address, server)
+    }
+}
