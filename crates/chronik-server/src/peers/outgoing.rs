@@ -390,8 +390,8 @@ async fn send_messages(link: &Link, stream: tls::Stream) -> io::Error {
     };
     let ended: io::Result<usize> = tokio::select! {
         biased;
-        sent = send => sent.map(|()| 0),
-        read_bytes = watch => read_bytes,
+        result = send => result,
+        result = watch => result,
     };
     match ended {
         Err(error) => error,
