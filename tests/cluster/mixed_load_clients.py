@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import threading
 import time
+from collections import deque
 from typing import Any
 
 import confluent_kafka
@@ -17,6 +18,10 @@ DELIVERY_TIMEOUT_MS = 600_000
 BURST_RECORD_BYTES = 100_000
 SLOW_READ_BYTES_PER_S = 1_000_000
 RECORDS_PER_TRANSACTION = 6
+# librdkafka does not retry the OffsetFetch for a new assignment if the coordinator has just moved. It reports this
+# error and reads nothing until the next rebalance: https://github.com/confluentinc/librdkafka/issues/5586
+OFFSET_FETCH_FAILED = "Failed to fetch committed offsets"
+COORDINATOR_MOVED = (confluent_kafka.KafkaError.NOT_COORDINATOR, confluent_kafka.KafkaError.COORDINATOR_NOT_AVAILABLE)
 
 # Topic, partition and offset.
 Position = tuple[str, int, int]
@@ -44,6 +49,10 @@ class Client:
 
     def close(self) -> None:
         """Finish after the last step."""
+
+    def describe(self) -> str:
+        """Return the state of the client, for the message of a failed test."""
+        return f"{self.name}: progress {self.progress}"
 
     def _run(self) -> None:
         try:
@@ -169,16 +178,40 @@ class Member(Client):
                 "log_level": 0,
             }
         )
-        self.consumer.subscribe(topics)
+        self.topics = topics
         self.seen: dict[Position, int] = {}
+        self.events: deque[str] = deque(maxlen=20)
+        self._subscribe()
+
+    def _record(self, event: str) -> None:
+        self.events.append(f"{time.strftime('%T')} {event}")
+
+    def _subscribe(self) -> None:
+        self.consumer.subscribe(
+            self.topics,
+            on_assign=lambda _, partitions: self._record(f"assigned {len(partitions)} partitions"),
+            on_revoke=lambda _, partitions: self._record(f"revoked {len(partitions)} partitions"),
+        )
+
+    def _on_error(self, error: Any) -> None:
+        self._record(str(error))
+        # Negative codes are errors inside the client, such as a closed connection.
+        if OFFSET_FETCH_FAILED in error.str() and (error.code() < 0 or error.code() in COORDINATOR_MOVED):
+            self.consumer.unsubscribe()
+            self._subscribe()
+        elif error.fatal() or error.code() > 0:
+            self.errors.append(f"{self.name}: {error}")
+
+    def describe(self) -> str:
+        return f"{super().describe()}, latest events {list(self.events)}"
 
     def step(self) -> None:
         for message in self.consumer.consume(10 if self.pause_s else 1000, 0.2):
             if (error := message.error()) is None:
                 self.seen[message.topic(), message.partition(), message.offset()] = number_of(message)
                 self.progress += 1
-            elif error.fatal() or error.code() > 0:
-                self.errors.append(f"{self.name}: {error}")
+            else:
+                self._on_error(error)
         self.stopping.wait(self.pause_s)
 
     def close(self) -> None:

@@ -151,8 +151,12 @@ class Run:
             self.check_errors()
             return client.progress >= wanted[client]
 
-        for client in wanted:
-            eventually(f"the {client.name} makes progress", partial(is_reached, client), STEP_TIMEOUT_S)
+        try:
+            for client in wanted:
+                eventually(f"the {client.name} makes progress", partial(is_reached, client), STEP_TIMEOUT_S)
+        except AssertionError as error:
+            error.add_note("\n".join(client.describe() for client in wanted))
+            raise
 
     def await_in_sync(self) -> None:
         """Wait for `/health/in-sync` on every node, as a rolling restart does."""
@@ -190,6 +194,7 @@ class Run:
             with self.step(f"restart of node {node.node_id}", node):
                 expect(f"the exit code of node {node.node_id}", node.stop(), 0)
                 node.start()
+        self.await_progress()
 
     def full_disk(self, node: Node, disk: SmallDisk) -> None:
         """Fill a node's disk, check that the others serve all partitions, and free the space."""

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use chronik_types::NodeId;
 
-use super::AssignmentError;
+use crate::AssignmentError;
 
 /// Checks the lists that a client gives for partitions numbered from `first`, in any order, and gives them back in
 /// order. Every node must be one of `known`, and of each partition one must be `live`; all lists have one length,

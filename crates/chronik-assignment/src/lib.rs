@@ -1,13 +1,13 @@
 //! Which nodes hold which partition.
 //!
-//! Total functions of their arguments: nothing here proposes, looks at a clock or draws a number. The same
+//! Total functions of their arguments: nothing here proposes, looks at a clock or draws a number. The same live
 //! brokers and the same request give the same placement, on any node and at any time.
 
 mod manual;
 mod round_robin;
 
 pub use manual::validate_manual;
-pub use round_robin::{Start, assign, clamp_replication_factor};
+pub use round_robin::{assign, clamp_replication_factor};
 
 use chronik_types::{ErrorCode, NodeId};
 use thiserror::Error;
@@ -19,14 +19,12 @@ pub struct Candidate {
     pub node: NodeId,
     /// The rack that it stands in, where it says so.
     pub rack: Option<String>,
-    /// Whether it is in service and stays there, as far as is known. Others may hold replicas and lead nothing yet.
-    pub is_active: bool,
 }
 
 impl Candidate {
-    /// A broker in service that does not say where it stands.
+    /// A broker that does not say where it stands.
     pub fn without_rack(node: NodeId) -> Self {
-        Self { node, rack: None, is_active: true }
+        Self { node, rack: None }
     }
 }
 
@@ -39,22 +37,19 @@ pub enum AssignmentError {
         /// The replication factor asked for.
         asked: i32,
     },
-    /// There are fewer brokers than replicas.
-    #[error(
-        "the replication factor {asked} is larger than the number of registered brokers, {registered_count}"
-    )]
+    /// There are fewer live brokers than replicas.
+    #[error("the replication factor {asked} is larger than the number of live brokers, {live_count}")]
     ReplicationFactorTooLarge {
         /// The replication factor asked for.
         asked: i32,
-        /// The number of registered brokers, those that are away included.
-        registered_count: usize,
+        /// The number of live brokers.
+        live_count: usize,
     },
-    /// No broker is in service, so new partitions would have no leader.
-    #[error("all brokers are out of service or about to stop: try again when one is back")]
-    NoneInService,
     /// A number of partitions that no topic can have.
-    #[error("a topic cannot have {count} partitions more")]
+    #[error("partitions {first} to {first} + {count} - 1 cannot exist")]
     InvalidPartitionCount {
+        /// The first partition asked for.
+        first: i32,
         /// The number of partitions asked for.
         count: i32,
     },
@@ -81,7 +76,7 @@ pub enum AssignmentError {
         node: NodeId,
     },
     /// None of the nodes in a partition's list is in service.
-    #[error("all replicas of partition {partition} are on brokers that are out of service or about to stop")]
+    #[error("none of the replicas of partition {partition} is on a live broker")]
     NoLiveReplica {
         /// The partition.
         partition: i32,
@@ -110,9 +105,9 @@ impl AssignmentError {
     /// What a Kafka client is told.
     pub const fn error_code(&self) -> ErrorCode {
         match self {
-            Self::ReplicationFactorTooSmall { .. }
-            | Self::ReplicationFactorTooLarge { .. }
-            | Self::NoneInService => ErrorCode::InvalidReplicationFactor,
+            Self::ReplicationFactorTooSmall { .. } | Self::ReplicationFactorTooLarge { .. } => {
+                ErrorCode::InvalidReplicationFactor
+            }
             Self::InvalidPartitionCount { .. } => ErrorCode::InvalidPartitions,
             Self::NoReplicas { .. }
             | Self::DuplicateReplica { .. }
