@@ -16,7 +16,7 @@ from pathlib import Path
 # From the lowest. What stands in one layer does not know each other.
 CRATES = [
     ["types", "disk", "protocol-gen"],
-    ["protocol", "security", "replication"],
+    ["protocol", "assignment", "security", "replication"],
     ["metadata"],
     ["log", "raft", "controller", "coordinator", "identity", "client"],
     ["broker", "admin", "bench"],

@@ -1,174 +1,160 @@
-//! Round robin: replica *r* of partition *p* is node *(start + p + r) mod n* in id order.
+//! Round-robin assignment in a running cluster, which has offline brokers and other topics. The controller uses this.
 //!
-//! Where every broker names its rack, and there is more than one, the order deals the racks out in turn (first node
-//! of each rack, second node of each, …) and a partition takes the next nodes in it from racks that it has no
-//! replica in, as long as there are such racks. With racks of one size this is the plain rule on another order.
+//! Replica *r* of partition *p* is broker *(start + p + r) mod n*; [`Start`] selects the first broker.
 //!
-//! Brokers that are away hold replicas where those in service are too few, or stand in too few racks, as on Kafka. So
-//! with node 2 of three away, partitions with two replicas go to nodes 1 and 3, and those with three to all: `[1,2,3]`,
-//! `[2,3,1]`, `[3,1,2]`, as if node 2 were there.
+//! As in Kafka, an offline broker gets replicas only if the active brokers are too few or cover too few racks. With
+//! node 2 of three offline, partitions with two replicas go to nodes 1 and 3. Partitions with three replicas get
+//! `[1,2,3]`, `[2,3,1]` and `[3,1,2]`, as if node 2 were online.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::BTreeMap;
 
-use chronik_types::NodeId;
+use chronik_types::{ErrorCode, NodeId};
+use thiserror::Error;
 
-use super::{AssignmentError, Candidate};
+use crate::AssignmentError;
+use crate::ring::{self, Slot};
+use crate::round_robin::replica_count;
 
-/// Which node the first of the new partitions begins at; each of the others begins at the next.
+/// A registered broker.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Broker {
+    /// The node id.
+    pub node: NodeId,
+    /// The rack, if one is configured.
+    pub rack: Option<String>,
+    /// Whether the broker is unfenced and not shutting down. An inactive broker can hold replicas but cannot lead yet.
+    pub is_active: bool,
+}
+
+impl Broker {
+    /// Returns an active broker that has no rack.
+    pub fn without_rack(node: NodeId) -> Self {
+        Self { node, rack: None, is_active: true }
+    }
+}
+
+/// Selects the broker at which the first new partition starts. Each later partition starts at the next broker.
 #[derive(Clone, Copy, Debug)]
 pub enum Start<'a> {
-    /// A new topic. Where its partitions are a multiple of the nodes, each node leads as many of them as any other, and
-    /// the first node begins. Any other topic begins at the node in service that is the preferred leader of the fewest
-    /// partitions by these counts (0 for a node without any); of several the one with the lowest id.
+    /// A new topic. The map counts the partitions that each broker is the preferred leader of; a missing entry is 0.
+    ///
+    /// If the partition count is a multiple of the broker count, the topic starts at the first broker. Otherwise it
+    /// starts at the active broker with the lowest count, and the lowest id breaks ties.
     NewTopic(&'a BTreeMap<NodeId, usize>),
-    /// A topic that grows, whose last partition begins at this node.
+    /// Partitions added to a topic whose last partition starts at this broker.
     After(NodeId),
 }
 
-/// Places `count` partitions with `replication_factor` replicas each on registered brokers, at least one of them in
-/// service. The first node of each list is the preferred leader.
+/// Why partitions cannot be assigned in this cluster. The text is returned to the client.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum PlacementError {
+    /// The request is invalid in any cluster.
+    #[error(transparent)]
+    Invalid(#[from] AssignmentError),
+    /// The partition count is negative.
+    #[error("cannot add {count} partitions to a topic: the count must not be negative")]
+    NegativePartitionCount {
+        /// The requested number of partitions.
+        count: i32,
+    },
+    /// There are fewer registered brokers than replicas.
+    #[error(
+        "the replication factor {requested} is larger than the number of registered brokers, {registered_count}"
+    )]
+    TooFewBrokers {
+        /// The requested replication factor.
+        requested: i32,
+        /// The number of registered brokers, including offline ones.
+        registered_count: usize,
+    },
+    /// No broker is active, so new partitions would have no leader.
+    #[error("all brokers are fenced or shutting down; retry when a broker is active")]
+    NoActiveBroker,
+}
+
+impl PlacementError {
+    /// Returns the Kafka error code for the response.
+    pub const fn error_code(&self) -> ErrorCode {
+        match self {
+            Self::Invalid(error) => error.error_code(),
+            Self::NegativePartitionCount { .. } => ErrorCode::InvalidPartitions,
+            Self::TooFewBrokers { .. } | Self::NoActiveBroker => ErrorCode::InvalidReplicationFactor,
+        }
+    }
+}
+
+/// Assigns `count` partitions with `replication_factor` replicas each to the registered brokers, of which at least one
+/// must be active. The first replica of each list is the preferred leader.
 pub fn assign(
-    registered: &[Candidate],
+    registered: &[Broker],
     count: i32,
     replication_factor: i32,
     start: Start<'_>,
-) -> Result<Vec<Vec<NodeId>>, AssignmentError> {
-    let count = usize::try_from(count).map_err(|_| AssignmentError::InvalidPartitionCount { count })?;
-    let candidates: BTreeMap<NodeId, &Candidate> =
-        registered.iter().map(|candidate| (candidate.node, candidate)).collect();
-    let wanted = usize::try_from(replication_factor).ok().filter(|wanted| 0 < *wanted);
-    let wanted = wanted.ok_or(AssignmentError::ReplicationFactorTooSmall { asked: replication_factor })?;
-    if candidates.len() < wanted {
-        return Err(AssignmentError::ReplicationFactorTooLarge {
-            asked: replication_factor,
-            registered_count: candidates.len(),
+) -> Result<Vec<Vec<NodeId>>, PlacementError> {
+    let count = usize::try_from(count).map_err(|_| PlacementError::NegativePartitionCount { count })?;
+    let replica_count = replica_count(replication_factor)?;
+    let all =
+        ring::build(registered.iter().map(|broker| (broker.node, broker.rack.as_deref(), broker.is_active)));
+    if all.len() < replica_count {
+        return Err(PlacementError::TooFewBrokers {
+            requested: replication_factor,
+            registered_count: all.len(),
         });
     }
-    if !candidates.values().any(|candidate| candidate.is_active) {
-        return Err(AssignmentError::NoneInService);
+    if !all.iter().any(|slot| slot.is_active) {
+        return Err(PlacementError::NoActiveBroker);
     }
-    let all = deal(&candidates);
-    let order = without_unneeded(&all, wanted);
-    let first = match start {
-        Start::NewTopic(preferred_counts) => first_of_new_topic(&order, count, preferred_counts),
-        Start::After(last) => first_after(&order, &all, last),
+    let eligible = eligible_brokers(&all, replica_count);
+    let position = match start {
+        Start::NewTopic(preferred_counts) => start_of_new_topic(&eligible, count, preferred_counts),
+        Start::After(last) => start_after(&eligible, &all, last),
     };
-    // The lists repeat after one round.
-    let round: Vec<Vec<NodeId>> = (0..order.len().min(count))
-        .map(|partition| {
-            let from_start: Vec<Place> =
-                order.iter().cycle().skip(first + partition).take(order.len()).copied().collect();
-            choose(&from_start, wanted)
-        })
-        .collect();
-    Ok(round.iter().cycle().take(count).cloned().collect())
+    Ok(ring::assign(&eligible, position, count, replica_count))
 }
 
-/// The replication factor that an auto-created topic gets: what is configured, and no more than there are registered
-/// brokers, but never less than one.
-pub fn clamp_replication_factor(configured: i32, registered_count: usize) -> i32 {
-    configured.min(i32::try_from(registered_count).unwrap_or(i32::MAX)).max(1)
-}
-
-/// A node and the number of its rack; nodes without racks are each in one of their own.
-#[derive(Clone, Copy)]
-struct Place {
-    node: NodeId,
-    rack: usize,
-    is_active: bool,
-}
-
-/// The order in which partitions go round.
-fn deal(candidates: &BTreeMap<NodeId, &Candidate>) -> Vec<Place> {
-    let mut by_rack: BTreeMap<&str, VecDeque<&Candidate>> = BTreeMap::new();
-    for candidate in candidates.values() {
-        if let Some(rack) = &candidate.rack {
-            by_rack.entry(rack).or_default().push_back(candidate);
-        }
-    }
-    let place =
-        |rack, candidate: &Candidate| Place { node: candidate.node, rack, is_active: candidate.is_active };
-    let all_named = candidates.values().all(|candidate| candidate.rack.is_some());
-    if !all_named || by_rack.len() < 2 {
-        return candidates.values().enumerate().map(|(rack, candidate)| place(rack, candidate)).collect();
-    }
-    let mut order = Vec::with_capacity(candidates.len());
-    while order.len() < candidates.len() {
-        for (rack, nodes) in by_rack.values_mut().enumerate() {
-            order.extend(nodes.pop_front().map(|candidate| place(rack, candidate)));
-        }
-    }
-    order
-}
-
-/// The order without the brokers that are away, where those in service are enough and in enough racks: [`choose`] would
-/// pass over them, and the nodes behind them would lead more than others.
-fn without_unneeded(all: &[Place], wanted: usize) -> Vec<Place> {
-    let racks = |places: &[Place]| places.iter().map(|place| place.rack).collect::<BTreeSet<_>>().len();
-    let active: Vec<Place> = all.iter().copied().filter(|place| place.is_active).collect();
-    let is_enough = wanted <= active.len() && racks(all).min(wanted) <= racks(&active);
+/// Removes the inactive brokers from the ring if the active ones are enough and cover enough racks. If they stayed,
+/// they would be skipped, and the brokers after them would lead more partitions than the others.
+fn eligible_brokers(all: &[Slot], replica_count: usize) -> Vec<Slot> {
+    let active: Vec<Slot> = all.iter().copied().filter(|slot| slot.is_active).collect();
+    let is_enough = replica_count <= active.len()
+        && ring::rack_count(all).min(replica_count) <= ring::rack_count(&active);
     if is_enough { active } else { all.to_vec() }
 }
 
-/// The position in the order that a new topic begins at.
-fn first_of_new_topic(order: &[Place], count: usize, preferred_counts: &BTreeMap<NodeId, usize>) -> usize {
-    if count.is_multiple_of(order.len()) {
+/// Returns the position in `eligible` at which a new topic starts.
+fn start_of_new_topic(eligible: &[Slot], count: usize, preferred_counts: &BTreeMap<NodeId, usize>) -> usize {
+    if count.is_multiple_of(eligible.len()) {
         return 0;
     }
-    let in_service = order.iter().enumerate().filter(|(_, place)| place.is_active);
-    let least = in_service
-        .min_by_key(|(_, place)| (preferred_counts.get(&place.node).copied().unwrap_or(0), place.node));
+    let active = eligible.iter().enumerate().filter(|(_, slot)| slot.is_active);
+    let least =
+        active.min_by_key(|(_, slot)| (preferred_counts.get(&slot.node).copied().unwrap_or(0), slot.node));
     least.map_or(0, |(position, _)| position)
 }
 
-/// The position in the order of the node that comes after `last` among all.
-fn first_after(order: &[Place], all: &[Place], last: NodeId) -> usize {
-    let behind = all.iter().position(|place| place.node == last).map_or(0, |position| position + 1);
-    let mut next = all.iter().cycle().skip(behind).take(all.len());
-    next.find_map(|place| order.iter().position(|found| found.node == place.node)).unwrap_or(0)
-}
-
-/// The replicas of a partition that begins at the first place. Those from racks of their own stand before the others,
-/// and among those that are chosen are as many racks as can be, then as many brokers in service as can be.
-fn choose(from_start: &[Place], wanted: usize) -> Vec<NodeId> {
-    // For each rack the node that is chosen for it: the first in service, or else the first.
-    let mut of_racks: BTreeMap<usize, &Place> = BTreeMap::new();
-    for place in from_start {
-        let chosen = of_racks.entry(place.rack).or_insert(place);
-        if !chosen.is_active && place.is_active {
-            *chosen = place;
-        }
-    }
-    let (mut firsts, mut others) = (Vec::new(), Vec::new());
-    for place in from_start {
-        let is_first = of_racks.get(&place.rack).is_some_and(|chosen| chosen.node == place.node);
-        if is_first { &mut firsts } else { &mut others }.push(place);
-    }
-    let list: Vec<&Place> = firsts.iter().chain(&others).copied().collect();
-    let rank = |position: usize, place: &Place| (firsts.len() <= position, !place.is_active, position);
-    let mut ranked: Vec<usize> = (0..list.len()).collect();
-    ranked.sort_by_key(|position| list.get(*position).map(|place| rank(*position, place)));
-    ranked.truncate(wanted);
-    ranked.sort_unstable();
-    ranked.into_iter().filter_map(|position| list.get(position).map(|place| place.node)).collect()
+/// Returns the position in `eligible` of the first eligible broker that follows `last` in `all`.
+fn start_after(eligible: &[Slot], all: &[Slot], last: NodeId) -> usize {
+    let after = all.iter().position(|slot| slot.node == last).map_or(0, |position| position + 1);
+    let mut next = all.iter().cycle().skip(after).take(all.len());
+    next.find_map(|slot| eligible.iter().position(|found| found.node == slot.node)).unwrap_or(0)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn candidates(ids: &[i32]) -> Vec<Candidate> {
-        ids.iter().map(|id| Candidate::without_rack(NodeId(*id))).collect()
+    fn candidates(ids: &[i32]) -> Vec<Broker> {
+        ids.iter().map(|id| Broker::without_rack(NodeId(*id))).collect()
     }
 
-    /// Nodes 1 to `count`, of which some are away.
-    fn without(count: i32, away: &[i32]) -> Vec<Candidate> {
-        let candidate =
-            |id| Candidate { is_active: !away.contains(&id), ..Candidate::without_rack(NodeId(id)) };
+    /// Nodes 1 to `count`, of which those in `offline` are inactive.
+    fn without(count: i32, offline: &[i32]) -> Vec<Broker> {
+        let candidate = |id| Broker { is_active: !offline.contains(&id), ..Broker::without_rack(NodeId(id)) };
         (1..=count).map(candidate).collect()
     }
 
-    fn place(registered: &[Candidate], count: i32, factor: i32) -> Vec<Vec<i32>> {
+    fn place(registered: &[Broker], count: i32, factor: i32) -> Vec<Vec<i32>> {
         ids(&assign(registered, count, factor, Start::NewTopic(&BTreeMap::new())).unwrap())
     }
 
@@ -177,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn nine_partitions_on_three_nodes_are_placed_as_promised() {
+    fn nine_partitions_on_three_nodes_rotate_leaders_and_replicas() {
         let round = [vec![1, 2, 3], vec![2, 3, 1], vec![3, 1, 2]];
         let table = [round.clone(), round.clone(), round.clone()].concat();
         // The leaders of other topics do not matter.
@@ -185,14 +171,14 @@ mod tests {
         let placed = assign(&candidates(&[1, 2, 3]), 9, 3, Start::NewTopic(&counts)).unwrap();
         assert_eq!(ids(&placed), table);
         assert_eq!(place(&candidates(&[1, 2, 3]), 3, 1), [[1], [2], [3]]);
-        // Nor does a node that is away.
+        // An offline broker does not change the table either.
         assert_eq!(place(&without(3, &[2]), 9, 3), table);
-        // Ids need not be consecutive, nor told in order, nor once.
+        // Ids may have gaps, be unsorted and repeat.
         assert_eq!(place(&candidates(&[2_000_000_000, 0, 7, 0]), 2, 2), [[0, 7], [7, 2_000_000_000]]);
     }
 
     #[test]
-    fn small_topics_begin_at_the_node_that_leads_least() {
+    fn small_topics_start_at_the_broker_with_fewest_leaderships() {
         let three = candidates(&[1, 2, 3]);
         let check = |counts: [usize; 3], count, expected: &[[i32; 2]]| {
             let counts = (1..).map(NodeId).zip(counts).collect();
@@ -203,30 +189,30 @@ mod tests {
         check([1, 1, 0], 1, &[[3, 1]]);
         check([1, 1, 1], 1, &[[1, 2]]);
         check([5, 6, 2], 4, &[[3, 1], [1, 2], [2, 3], [3, 1]]);
-        // One that is away leads nothing, and is no place to begin at.
+        // A topic never starts at an offline broker, although that leads nothing.
         let counts = BTreeMap::from([(NodeId(1), 3), (NodeId(3), 4)]);
         let placed = assign(&without(3, &[2]), 1, 3, Start::NewTopic(&counts)).unwrap();
         assert_eq!(ids(&placed), [[1, 2, 3]]);
     }
 
     #[test]
-    fn a_topic_that_grows_goes_on_where_it_ends() {
-        let after = |registered: &[Candidate], last, factor| {
+    fn added_partitions_continue_the_rotation() {
+        let after = |registered: &[Broker], last, factor| {
             ids(&assign(registered, 3, factor, Start::After(NodeId(last))).unwrap())
         };
         assert_eq!(after(&candidates(&[1, 2, 3]), 3, 3), [[1, 2, 3], [2, 3, 1], [3, 1, 2]]);
         assert_eq!(after(&candidates(&[1, 2, 3]), 1, 1), [[2], [3], [1]]);
-        // A node that has joined since is next.
+        // A broker that joined later comes next.
         assert_eq!(after(&candidates(&[1, 2, 3, 4]), 3, 1), [[4], [1], [2]]);
-        // The last one is away, or was never there.
+        // The last broker is offline or unknown.
         assert_eq!(after(&without(3, &[2]), 2, 1), [[3], [1], [3]]);
         assert_eq!(after(&without(3, &[2]), 1, 1), [[3], [1], [3]]);
         assert_eq!(after(&candidates(&[1, 2, 3]), 9, 1), [[1], [2], [3]]);
     }
 
-    /// As Kafka's `StripedReplicaPlacer`: brokers that are away come last.
+    /// As in Kafka's `StripedReplicaPlacer`, offline brokers are chosen last.
     #[test]
-    fn brokers_that_are_away_hold_what_the_others_are_too_few_for() {
+    fn offline_brokers_get_replicas_only_if_active_ones_are_too_few() {
         assert_eq!(place(&without(3, &[2]), 4, 1), [[1], [3], [1], [3]]);
         assert_eq!(place(&without(3, &[2]), 2, 2), [[1, 3], [3, 1]]);
         assert_eq!(place(&without(3, &[2, 3]), 3, 2), [[1, 2], [2, 1], [3, 1]]);
@@ -235,51 +221,45 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_placed_is_said() {
-        let place = |registered: &[Candidate], count, factor| {
+    fn invalid_requests_return_errors() {
+        let place = |registered: &[Broker], count, factor| {
             assign(registered, count, factor, Start::NewTopic(&BTreeMap::new()))
         };
         let three = candidates(&[1, 2, 3]);
         let error = place(&three, 1, 4).unwrap_err();
-        assert_eq!(error, AssignmentError::ReplicationFactorTooLarge { asked: 4, registered_count: 3 });
+        assert_eq!(error, PlacementError::TooFewBrokers { requested: 4, registered_count: 3 });
         assert!(error.to_string().contains("4 is larger than the number of registered brokers, 3"));
-        assert!(matches!(place(&three, 1, 0), Err(AssignmentError::ReplicationFactorTooSmall { .. })));
-        assert!(matches!(place(&[], 1, 1), Err(AssignmentError::ReplicationFactorTooLarge { .. })));
-        assert_eq!(place(&without(3, &[1, 2, 3]), 1, 1), Err(AssignmentError::NoneInService));
-        assert_eq!(place(&three, -1, 1), Err(AssignmentError::InvalidPartitionCount { count: -1 }));
+        assert!(matches!(
+            place(&three, 1, 0),
+            Err(PlacementError::Invalid(AssignmentError::ReplicationFactorTooSmall { .. }))
+        ));
+        assert!(matches!(place(&[], 1, 1), Err(PlacementError::TooFewBrokers { .. })));
+        assert_eq!(place(&without(3, &[1, 2, 3]), 1, 1), Err(PlacementError::NoActiveBroker));
+        assert_eq!(place(&three, -1, 1), Err(PlacementError::NegativePartitionCount { count: -1 }));
         assert_eq!(place(&three, 0, 1).unwrap(), Vec::<Vec<NodeId>>::new());
     }
 
     #[test]
-    fn auto_creation_takes_what_the_cluster_has() {
-        for (configured, registered_count, expected) in
-            [(3, 1, 1), (3, 3, 3), (1, 3, 1), (3, 0, 1), (0, 2, 1)]
-        {
-            assert_eq!(clamp_replication_factor(configured, registered_count), expected);
-        }
-    }
-
-    #[test]
-    fn racks_are_dealt_in_turn() {
-        let in_rack = |(id, rack): (i32, &str)| Candidate {
+    fn racks_are_interleaved() {
+        let in_rack = |(id, rack): (i32, &str)| Broker {
             rack: Some(rack.to_owned()),
-            ..Candidate::without_rack(NodeId(id))
+            ..Broker::without_rack(NodeId(id))
         };
         let even: Vec<_> = [(1, "a"), (2, "a"), (3, "b"), (4, "b"), (5, "c"), (6, "c")].map(in_rack).into();
         assert_eq!(place(&even, 6, 3)[..3], [[1, 3, 5], [3, 5, 2], [5, 2, 4]]);
-        // The lone node of rack b is in every partition, and still leads its share only.
+        // The only broker of rack b holds every partition but leads only its share.
         let uneven: Vec<_> = [(1, "a"), (2, "a"), (3, "a"), (4, "b")].map(in_rack).into();
         assert_eq!(place(&uneven, 4, 2), [[1, 4], [4, 2], [2, 4], [3, 4]]);
-        // One node that does not say where it stands, and the plain rule holds for all.
+        // Racks are ignored if any broker has none.
         let mut partly = even.clone();
         partly[0].rack = None;
         assert_eq!(place(&partly, 1, 3), [[1, 2, 3]]);
-        // Another node of the same rack stands in for one that is away, and none of another rack for a whole one.
-        let mut away = even;
-        away[0].is_active = false;
-        assert_eq!(place(&away, 5, 3)[..3], [[3, 5, 2], [5, 2, 4], [2, 4, 6]]);
-        let mut away = uneven;
-        away[3].is_active = false;
-        assert_eq!(place(&away, 4, 2), [[1, 4], [4, 2], [2, 4], [3, 4]]);
+        // A broker of the same rack replaces an offline one. A rack that is entirely offline still gets replicas.
+        let mut offline = even;
+        offline[0].is_active = false;
+        assert_eq!(place(&offline, 5, 3)[..3], [[3, 5, 2], [5, 2, 4], [2, 4, 6]]);
+        let mut offline = uneven;
+        offline[3].is_active = false;
+        assert_eq!(place(&offline, 4, 2), [[1, 4], [4, 2], [2, 4], [3, 4]]);
     }
 }

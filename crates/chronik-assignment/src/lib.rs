@@ -1,9 +1,18 @@
-//! Which nodes hold which partition.
+//! Round-robin assignment of partition replicas to brokers.
 //!
-//! Total functions of their arguments: nothing here proposes, looks at a clock or draws a number. The same live
-//! brokers and the same request give the same placement, on any node and at any time.
+//! - [`assign`] is the basic rule: replica *r* of partition *p* is broker *(p + r) mod n*.
+//! - [`cluster::assign`] applies the same rule in a running cluster: it spreads small topics and allows for offline
+//!   brokers. The controller uses it.
+//! - [`validate_manual`] checks an assignment that a client supplies.
+//!
+//! If every broker has a rack and there are at least two racks, the replicas of a partition are spread over as many
+//! racks as possible.
+//!
+//! All functions are pure. The same brokers and the same request give the same assignment on every node.
 
+pub mod cluster;
 mod manual;
+mod ring;
 mod round_robin;
 
 pub use manual::validate_manual;
@@ -12,45 +21,45 @@ pub use round_robin::{assign, clamp_replication_factor};
 use chronik_types::{ErrorCode, NodeId};
 use thiserror::Error;
 
-/// A broker that partitions can be placed on.
+/// A live broker that can receive replicas.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Candidate {
-    /// Its node id.
+    /// The node id.
     pub node: NodeId,
-    /// The rack that it stands in, where it says so.
+    /// The rack, if one is configured.
     pub rack: Option<String>,
 }
 
 impl Candidate {
-    /// A broker that does not say where it stands.
+    /// Returns a candidate that has no rack.
     pub fn without_rack(node: NodeId) -> Self {
         Self { node, rack: None }
     }
 }
 
-/// Why partitions cannot be placed as asked; the text is what the client is shown.
+/// Why partitions cannot be assigned as requested. The text is returned to the client.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum AssignmentError {
-    /// A replication factor below one.
+    /// The replication factor is less than 1.
     #[error("the replication factor must be at least 1, not {asked}")]
     ReplicationFactorTooSmall {
-        /// The replication factor asked for.
+        /// The requested replication factor.
         asked: i32,
     },
     /// There are fewer live brokers than replicas.
     #[error("the replication factor {asked} is larger than the number of live brokers, {live_count}")]
     ReplicationFactorTooLarge {
-        /// The replication factor asked for.
+        /// The requested replication factor.
         asked: i32,
         /// The number of live brokers.
         live_count: usize,
     },
-    /// A number of partitions that no topic can have.
-    #[error("partitions {first} to {first} + {count} - 1 cannot exist")]
+    /// A partition number would be negative or exceed `i32::MAX`.
+    #[error("cannot assign {count} partitions starting at partition {first}: the range is invalid")]
     InvalidPartitionCount {
-        /// The first partition asked for.
+        /// The first requested partition.
         first: i32,
-        /// The number of partitions asked for.
+        /// The requested number of partitions.
         count: i32,
     },
     /// A partition's list of replicas is empty.
@@ -59,7 +68,7 @@ pub enum AssignmentError {
         /// The partition.
         partition: i32,
     },
-    /// A node is twice in a partition's list.
+    /// A node appears twice in a replica list.
     #[error("partition {partition} has node {node} more than once among its replicas")]
     DuplicateReplica {
         /// The partition.
@@ -67,22 +76,22 @@ pub enum AssignmentError {
         /// The node.
         node: NodeId,
     },
-    /// A node in a partition's list is no broker of the cluster.
-    #[error("partition {partition} is assigned to node {node}, which is no broker of this cluster")]
+    /// A replica is not a registered broker.
+    #[error("partition {partition} is assigned to node {node}, which is not a registered broker")]
     UnknownBroker {
         /// The partition.
         partition: i32,
         /// The node.
         node: NodeId,
     },
-    /// None of the nodes in a partition's list is in service.
-    #[error("none of the replicas of partition {partition} is on a live broker")]
+    /// No replica of a partition is on an active broker.
+    #[error("all replicas of partition {partition} are on brokers that are fenced or shutting down")]
     NoLiveReplica {
         /// The partition.
         partition: i32,
     },
-    /// The lists differ in length.
-    #[error("partition {partition} has {found} replicas, and others have {expected}")]
+    /// The replica lists differ in length.
+    #[error("partition {partition} has {found} replicas, but the other partitions have {expected}")]
     UnevenReplicas {
         /// The partition.
         partition: i32,
@@ -91,18 +100,18 @@ pub enum AssignmentError {
         /// The number of replicas of the partitions before it.
         expected: usize,
     },
-    /// A partition is missing, or there twice.
-    #[error("the assigned partitions must be {first} and up without a gap, and {partition} is out of place")]
+    /// A partition number is missing or repeated.
+    #[error("partitions must be numbered consecutively from {first}, but found partition {partition}")]
     NotConsecutive {
-        /// Where the numbers must start.
+        /// The expected first partition.
         first: i32,
-        /// The first number out of place.
+        /// The first partition that breaks the sequence.
         partition: i32,
     },
 }
 
 impl AssignmentError {
-    /// What a Kafka client is told.
+    /// Returns the Kafka error code for the response.
     pub const fn error_code(&self) -> ErrorCode {
         match self {
             Self::ReplicationFactorTooSmall { .. } | Self::ReplicationFactorTooLarge { .. } => {

@@ -1,4 +1,4 @@
-//! Placements that a client asks for, partition by partition.
+//! Validation of a replica assignment that a client supplies.
 
 use std::collections::BTreeSet;
 
@@ -6,9 +6,10 @@ use chronik_types::NodeId;
 
 use crate::AssignmentError;
 
-/// Checks the lists that a client gives for partitions numbered from `first`, in any order, and gives them back in
-/// order. Every node must be one of `known`, and of each partition one must be `live`; all lists have one length,
-/// which is `replication_factor` where the topic has partitions already.
+/// Validates the replica lists of partitions numbered from `first`, and returns them sorted by partition.
+///
+/// Every replica must be in `known`, and each partition needs one replica in `live`. All lists must have the same
+/// length, which is `replication_factor` if the topic already has partitions.
 pub fn validate_manual(
     known: &BTreeSet<NodeId>,
     live: &BTreeSet<NodeId>,
@@ -64,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn good_lists_come_back_in_order() {
+    fn valid_lists_are_returned_in_partition_order() {
         let placed = check(&[(1, &[3, 4]), (0, &[2, 1])]).unwrap();
         assert_eq!(placed, [[NodeId(2), NodeId(1)], [NodeId(3), NodeId(4)]]);
         assert_eq!(check(&[]).unwrap(), Vec::<Vec<NodeId>>::new());
@@ -79,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn each_fault_has_its_error() {
+    fn each_kind_of_invalid_list_has_its_own_error() {
         use AssignmentError::*;
         assert_eq!(check(&[(0, &[])]), Err(NoReplicas { partition: 0 }));
         assert_eq!(check(&[(0, &[1, 1])]), Err(DuplicateReplica { partition: 0, node: NodeId(1) }));

@@ -1,25 +1,25 @@
-//! What every placement has, whatever the cluster.
+//! Property tests of `cluster::assign`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_controller::assignment::{Candidate, Start, assign};
+use chronik_assignment::cluster::{Broker, Start, assign};
 use chronik_types::NodeId;
 use proptest::prelude::*;
 
-fn clusters() -> impl Strategy<Value = Vec<Candidate>> {
+fn clusters() -> impl Strategy<Value = Vec<Broker>> {
     prop::collection::btree_map(0..=i32::MAX, prop::option::weighted(0.9, "[abcd]"), 1..12).prop_map(
         |nodes| {
-            let candidate = |(id, rack)| Candidate { rack, ..Candidate::without_rack(NodeId(id)) };
+            let candidate = |(id, rack)| Broker { rack, ..Broker::without_rack(NodeId(id)) };
             nodes.into_iter().map(candidate).collect()
         },
     )
 }
 
-/// A new topic where no node leads anything.
+/// A new topic in a cluster that has no partitions.
 const FRESH: Start<'_> = Start::NewTopic(&BTreeMap::new());
 
-/// How often each node has something; zero counts too.
-fn counts(live: &[Candidate], nodes: impl Iterator<Item = NodeId>) -> Vec<usize> {
+/// Counts how often each broker appears in `nodes`, including brokers that never do.
+fn counts(live: &[Broker], nodes: impl Iterator<Item = NodeId>) -> Vec<usize> {
     let mut counts: BTreeMap<NodeId, usize> = live.iter().map(|candidate| (candidate.node, 0)).collect();
     for node in nodes {
         *counts.get_mut(&node).expect("only live nodes are chosen") += 1;
@@ -75,7 +75,7 @@ proptest! {
     }
 
     #[test]
-    fn growing_and_reordering_change_nothing(
+    fn adding_partitions_or_reordering_brokers_keeps_the_assignment(
         live in clusters(),
         first in 1..50_i32,
         more in 0..50_i32,
@@ -86,7 +86,7 @@ proptest! {
         reversed.reverse();
         let last = parts[parts.len() - 1][0];
         parts.extend(assign(&reversed, more, factor, Start::After(last)).unwrap());
-        // The whole, had it begun at the same node.
+        // Compare with creating all partitions at once, starting at the same broker.
         let others = live.iter().filter(|candidate| candidate.node != parts[0][0]);
         let counts = others.map(|candidate| (candidate.node, 1)).collect();
         let whole = assign(&live, first + more, factor, Start::NewTopic(&counts)).unwrap();
@@ -96,16 +96,16 @@ proptest! {
     }
 
     #[test]
-    fn brokers_that_are_away_change_nothing_but_who_is_chosen(
+    fn offline_brokers_are_chosen_last_and_racks_stay_spread(
         live in clusters(),
-        away in prop::collection::vec(any::<bool>(), 12),
+        offline in prop::collection::vec(any::<bool>(), 12),
         count in 0..40_i32,
         factor in 1..6_i32,
     ) {
-        let registered: Vec<Candidate> = live
+        let registered: Vec<Broker> = live
             .into_iter()
-            .zip(away)
-            .map(|(candidate, is_away)| Candidate { is_active: !is_away, ..candidate })
+            .zip(offline)
+            .map(|(candidate, is_offline)| Broker { is_active: !is_offline, ..candidate })
             .collect();
         let active: BTreeSet<NodeId> =
             registered.iter().filter(|candidate| candidate.is_active).map(|candidate| candidate.node).collect();
@@ -131,9 +131,9 @@ proptest! {
     }
 
     #[test]
-    fn the_plain_rule_is_the_formula(node_count in 1..20_usize, count in 0..60_i32) {
-        let live: Vec<Candidate> =
-            (0..node_count).map(|id| Candidate::without_rack(NodeId(i32::try_from(id).unwrap()))).collect();
+    fn without_racks_the_assignment_follows_the_formula(node_count in 1..20_usize, count in 0..60_i32) {
+        let live: Vec<Broker> =
+            (0..node_count).map(|id| Broker::without_rack(NodeId(i32::try_from(id).unwrap()))).collect();
         let factor = node_count.min(3);
         let placed = assign(&live, count, i32::try_from(factor).unwrap(), FRESH).unwrap();
         for (partition, replicas) in placed.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! What every placement has, whatever the cluster.
+//! Property tests of `assign`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ fn clusters() -> impl Strategy<Value = Vec<Candidate>> {
         .prop_map(|nodes| nodes.into_iter().map(|(id, rack)| Candidate { node: NodeId(id), rack }).collect())
 }
 
-/// How often each node has something; zero counts too.
+/// Counts how often each broker appears in `nodes`, including brokers that never do.
 fn counts(live: &[Candidate], nodes: impl Iterator<Item = NodeId>) -> Vec<usize> {
     let mut counts: BTreeMap<NodeId, usize> = live.iter().map(|candidate| (candidate.node, 0)).collect();
     for node in nodes {
@@ -68,7 +68,7 @@ proptest! {
     }
 
     #[test]
-    fn growing_and_reordering_change_nothing(
+    fn adding_partitions_or_reordering_brokers_keeps_the_assignment(
         live in clusters(),
         first in 0..50_i32,
         more in 0..50_i32,
@@ -83,7 +83,7 @@ proptest! {
     }
 
     #[test]
-    fn the_plain_rule_is_the_formula(node_count in 1..20_usize, count in 0..60_i32) {
+    fn without_racks_the_assignment_follows_the_formula(node_count in 1..20_usize, count in 0..60_i32) {
         let live: Vec<Candidate> =
             (0..node_count).map(|id| Candidate::without_rack(NodeId(i32::try_from(id).unwrap()))).collect();
         let factor = node_count.min(3);

@@ -3,7 +3,6 @@
 //! The metadata state machine never chooses. Everything that is a choice is made here, before it is proposed: names, placement,
 //! leaders, which configs may have which values. Nothing here proposes, waits, looks at a clock or draws a number.
 
-pub mod assignment;
 pub mod balance;
 pub mod configs;
 mod elections;

@@ -1,4 +1,4 @@
-//! Where partitions go: the rules are those of [`crate::assignment`], the words for the client are here.
+//! Where partitions go: the rules are those of [`chronik_assignment`], the words for the client are here.
 //!
 //! Replicas go to registered brokers, those that are away included. A broker that is away, or about to stop, is left out
 //! of the ISR until it has caught up, and the first of the others leads. So with node 2 of three away a partition may be
@@ -6,9 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::assignment::{
-    AssignmentError, Candidate, Start, assign, clamp_replication_factor, validate_manual,
-};
+use chronik_assignment::cluster::{Broker, PlacementError, Start, assign};
+use chronik_assignment::{clamp_replication_factor, validate_manual};
 use chronik_metadata::{AssignPartition, Command, MetadataImage, SetPartitionLeader, TopicImage, UpdateIsr};
 use chronik_types::{ErrorCode, NodeId, PartitionIndex, TopicId};
 
@@ -17,7 +16,7 @@ use crate::topics::PARTITIONS_PER_REQUEST_MAX;
 
 /// Places the partitions of one request, or of one start of the controller, on the brokers of one image.
 pub struct Placer {
-    brokers: Vec<Candidate>,
+    brokers: Vec<Broker>,
     active: BTreeSet<NodeId>,
     /// Of how many partitions each node is the preferred leader, with what was planned here.
     preferred_counts: BTreeMap<NodeId, usize>,
@@ -30,10 +29,10 @@ impl Placer {
     /// Places on the brokers of this image.
     pub fn new(image: &MetadataImage) -> Self {
         let leaving = image.leaving();
-        let brokers: Vec<Candidate> = image
+        let brokers: Vec<Broker> = image
             .brokers()
             .filter(|broker| !leaving.contains(&broker.id))
-            .map(|broker| Candidate {
+            .map(|broker| Broker {
                 node: broker.id,
                 rack: broker.rack.clone(),
                 is_active: broker.is_active(),
@@ -100,10 +99,12 @@ impl Placer {
             .map(|(index, nodes)| (*index, nodes.iter().copied().map(NodeId).collect()))
             .collect();
         let factor = topic.map(|topic| self.replicas_of(topic));
-        self.planned(validate_manual(&known, &self.active, first, factor, &lists))
+        self.planned(
+            validate_manual(&known, &self.active, first, factor, &lists).map_err(PlacementError::from),
+        )
     }
 
-    fn planned(&mut self, replicas: Result<Replicas, AssignmentError>) -> Result<Replicas, Refusal> {
+    fn planned(&mut self, replicas: Result<Replicas, PlacementError>) -> Result<Replicas, Refusal> {
         let replicas = replicas.map_err(|error| Refusal::new(error.error_code(), error.to_string()))?;
         for preferred in replicas.iter().filter_map(|nodes| nodes.first()) {
             let count = self.preferred_counts.entry(*preferred).or_default();
