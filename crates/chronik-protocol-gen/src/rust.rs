@@ -10,8 +10,8 @@ use crate::types::{
     primitive_method, rust_type,
 };
 
-/// A release build compiles a codec with the crate that uses it, at that crate's level. Most codecs are used in one direction or
-/// not at all, and optimizing all of them for speed takes longer than the broker does (ADR 27).
+/// With this attribute a release build compiles a codec only if a crate uses it. Most codecs are used in one direction
+/// or not at all, and optimizing all of them takes longer than optimizing the broker (ADR 36).
 const BUILT_WHERE_USED: &str = "#[cfg_attr(not(debug_assertions), inline)]";
 
 /// The text of `messages.rs`: one module per message, a re-export of each message, the macro that lists them and
