@@ -72,7 +72,7 @@ impl Recovery {
         let logs = LogManager::open(disk, vec![data_dir], options, Arc::new(config_for), now)?;
         let loser = last_life.clone();
         logs.set_loss_listener(Box::new(move || {
-            tracing::warn!("Records are gone that were in this node's logs: other nodes' copies come first");
+            tracing::warn!("Local log data was lost; other replicas take precedence");
             last_life::report(loser.forget());
         }));
         Ok(Self { logs, last_life, previous_life, disk_epoch })
@@ -123,8 +123,8 @@ impl Recovered {
         });
         if let Err(error) = last_life.begin(previous_life.as_ref(), broker.cluster.incarnation) {
             tracing::warn!(
-                "If this node ends before it has heard of its registration it will have to catch up as if it had lost \
-                 records: cannot note its incarnation: {error}"
+                "Cannot persist this node's incarnation. If the node stops before its registration \
+                 completes, it will have to catch up as if it had lost records: {error}"
             );
         }
         broker.set_replayed_to(replayed_to.0, replayed_to.1);

@@ -32,7 +32,7 @@ impl Audit {
             if more_count == 0 {
                 tracing::warn!(target: "audit", "{line}");
             } else {
-                tracing::warn!(target: "audit", "{line} ({more_count} more like it since)");
+                tracing::warn!(target: "{line} (repeated {more_count} more times)", "{line} ({more_count} more like it since)");
             }
         }
     }

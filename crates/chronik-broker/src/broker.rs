@@ -159,26 +159,26 @@ impl Broker {
     /// first call counts.
     pub fn set_timer_waker(&self, waker: Box<dyn Fn(MonotonicMs) + Send + Sync>) {
         let is_first = self.cluster.timers.set_waker(waker);
-        debug_assert!(is_first, "a broker has one timer thread");
+        debug_assert!(is_first, "the timer waker is set once");
     }
 
     /// Sets who hears of the broker configs in force whenever they change, and tells them at once. Only the first call
     /// counts.
     pub fn set_values_listener(&self, listener: ValuesListener) {
         let is_first = self.cluster.configs.set_listener(listener);
-        debug_assert!(is_first, "a broker belongs to one process");
+        debug_assert!(is_first, "the config listener is set once");
     }
 
     /// Sets who hashes passwords, off the threads that serve clients. Only the first call counts.
     pub fn set_password_worker(&self, worker: Worker) {
         let is_first = self.logins.set_worker(worker);
-        debug_assert!(is_first, "a broker has one thread for passwords");
+        debug_assert!(is_first, "the password worker is set once");
     }
 
     /// Sets who checks the tokens of OAUTHBEARER. Only the first call counts.
     pub fn set_token_check(&self, check: TokenCheck) {
         let is_first = self.logins.set_token_check(check);
-        debug_assert!(is_first, "a broker belongs to one process");
+        debug_assert!(is_first, "the token validator is set once");
     }
 
     /// How many clients have logged in, and how many failed, by the mechanism and whether they are in.
@@ -210,7 +210,7 @@ impl Broker {
     /// Sets whose log levels are shown and changed as the configs of this broker's loggers. Only the first call counts.
     pub fn set_loggers(&self, loggers: Box<dyn Loggers>) {
         let is_first = self.cluster.configs.set_loggers(loggers);
-        debug_assert!(is_first, "a broker belongs to one process");
+        debug_assert!(is_first, "the loggers are set once");
     }
 
     /// The metadata log of this node ended at this entry of this term when the process started: what follows is new.

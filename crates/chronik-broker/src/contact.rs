@@ -48,8 +48,8 @@ impl Broker {
     fn send_waiting_away(self: &Arc<Self>, now: Now) {
         if !self.contact.is_lost.swap(true, Ordering::AcqRel) {
             tracing::warn!(
-                "This node has no contact with a majority of the cluster: it takes no records for partitions that others \
-                 may lead by now"
+                "This node lost contact with the metadata quorum; rejecting writes to partitions that may \
+                 have a new leader"
             );
         }
         for partition in self.partitions.open_partitions() {
@@ -74,7 +74,7 @@ impl Expire for ContactCheck {
             now.monotonic.plus_ms(CHECK_MS)
         } else if broker.cluster.is_in_contact(now.monotonic) {
             if broker.contact.is_lost.swap(false, Ordering::AcqRel) {
-                tracing::info!("This node has contact with the cluster again");
+                tracing::info!("This node regained contact with the metadata quorum");
                 // Members' sessions run from now on, whether they come back or not.
                 broker.groups.load(now);
                 broker.transactions.load(now);

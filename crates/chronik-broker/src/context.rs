@@ -162,7 +162,7 @@ impl RequestContext {
                 tracing::error!(
                     api = self.api_key().name(),
                     version = self.version(),
-                    "cannot answer: {error}"
+                    "cannot encode the response: {error}"
                 );
                 self.close(&error);
             }

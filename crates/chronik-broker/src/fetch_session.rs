@@ -443,7 +443,7 @@ impl Inner {
     fn remove_least_recent(&mut self, is_it: impl Fn(Option<NodeId>) -> bool) {
         let mut by_last_used = self.by_last_used.iter().map(|&(_, id)| id);
         let found = by_last_used.find(|id| self.sessions.get(id).is_some_and(|entry| is_it(entry.follower)));
-        self.remove(found.expect("what is counted is there"));
+        self.remove(found.expect("the caller counted a matching session"));
     }
 
     /// Makes room for a consumer's session of `partition_count` partitions, or says that there is none: the least recently

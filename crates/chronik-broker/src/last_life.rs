@@ -157,7 +157,7 @@ impl LastLife {
             Ok(()) => {
                 let file = self.disk.open(&self.path, OpenMode::ReadWrite);
                 if let Err(error) = file.and_then(|file| file.reserve(ROOM_BYTES)) {
-                    tracing::debug!("No room is kept for the record of the registration: {error}");
+                    tracing::debug!("Cannot preallocate the registration file: {error}");
                 }
                 Ok(())
             }
@@ -181,8 +181,8 @@ impl LastLife {
 pub(crate) fn report(outcome: io::Result<()>) {
     if let Err(error) = outcome {
         tracing::error!(
-            "Before its next start, remove the file 'registration' from this node's data directory, as its logs may \
-             lack records: {error}"
+            "This node's logs may lack records, and its registration file cannot be invalidated. Delete the \
+             file 'registration' from the data directory before the next start: {error}"
         );
     }
 }
@@ -250,7 +250,8 @@ impl RegistrationKeeper {
         *noted = epoch;
         if let Err(error) = self.record.note(new, false) {
             tracing::warn!(
-                "After its next start this node will have to catch up as if it had lost records: cannot note its registration: {error}"
+                "Cannot persist this node's registration. After its next start, the node will have to catch \
+                 up as if it had lost records: {error}"
             );
         }
     }

@@ -437,7 +437,7 @@ impl Partition {
         results: Vec<Result<Appended, AppendError>>,
         waiting: Queued,
     ) {
-        debug_assert_eq!(results.len(), waiting.len(), "append_many answers each batch");
+        debug_assert_eq!(results.len(), waiting.len(), "the log returns one result per batch");
         let failed_count = results.iter().filter(|result| result.is_err()).count();
         let (records, bytes) =
             written.as_ref().map_or((0, 0), |written| (written.record_count, written.bytes));
@@ -551,10 +551,10 @@ impl Partition {
         let (topic, partition) = (&*self.topic, self.index.get());
         match full {
             Some(error) if !self.is_disk_full.swap(true, Ordering::Relaxed) => {
-                tracing::error!(topic, partition, "refusing records until there is space again: {error}");
+                tracing::error!(topic, partition, "rejecting records until disk space is available: {error}");
             }
             None if results.iter().any(Result::is_ok) && self.is_disk_full.swap(false, Ordering::Relaxed) => {
-                tracing::info!(topic, partition, "there is space again, and records are accepted");
+                tracing::info!(topic, partition, "disk space is available again; accepting records");
             }
             Some(_) | None => {}
         }

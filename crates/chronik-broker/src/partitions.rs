@@ -87,7 +87,7 @@ impl Partitions {
     }
 
     /// What clients have written and read, by topic and in all. Only topics that have been asked for are told.
-    #[expect(clippy::iter_over_hash_type, reason = "sums do not depend on the order, and are kept by name")]
+    #[expect(clippy::iter_over_hash_type, reason = "sums do not depend on the order, and are keyed by name")]
     pub fn traffic(&self) -> TopicTraffic {
         let mut told = TopicTraffic { total: *self.gone.lock(), ..TopicTraffic::default() };
         for partition in self.open.read().values() {
@@ -336,7 +336,7 @@ impl Partitions {
                 if log.leave_alone() {
                     tracing::warn!(
                         path = %log.path().display(),
-                        "no topic is known that this directory could belong to; it is left as it is, and may be removed"
+                        "this directory belongs to no known topic; it is left unchanged and may be deleted"
                     );
                 }
                 continue;
@@ -346,7 +346,7 @@ impl Partitions {
                     topic = &*name.topic,
                     partition = name.partition.get(),
                     "set aside the log of a partition that {}",
-                    if state.is_some() { "other nodes hold now" } else { "does not exist any more" }
+                    if state.is_some() { "was reassigned to other nodes" } else { "no longer exists" }
                 ),
                 Err(error) => tracing::error!(
                     topic = &*name.topic,
@@ -365,7 +365,7 @@ impl Partitions {
             Err(RoleChangeError::Postponed) => false,
             Err(RoleChangeError::Log(error)) => {
                 let (topic, partition) = (&*partition.topic, partition.index.get());
-                tracing::error!(topic, partition, "cannot take the lead: {error}");
+                tracing::error!(topic, partition, "cannot change the replica's role: {error}");
                 true
             }
         }
@@ -488,7 +488,7 @@ impl Partitions {
             tracing::warn!(
                 topic = &*topic.name,
                 partition = index.get(),
-                "set aside the log of a partition that does not exist any more"
+                "set aside the log of a partition that no longer exists"
             );
             opened = self.logs.retire_stray(self.cluster.clock.now(), &name).and_then(|_| open());
         }

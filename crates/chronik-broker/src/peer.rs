@@ -73,6 +73,6 @@ pub struct NoPeerClient;
 
 impl PeerClient for NoPeerClient {
     fn call(&self, to: NodeId, _lane: Lane, _address: (String, u16), _frame: Bytes, _done: PeerAnswer) {
-        tracing::error!("there is no way to broker {to}: this node was started without a cluster");
+        tracing::error!("cannot reach broker {to}: this node was started without a cluster");
     }
 }

@@ -103,6 +103,6 @@ impl ProducerIds {
 
 /// Errors of the metadata log are passing.
 fn refused(error: &ProposeError) -> ErrorCode {
-    tracing::warn!("cannot get a block of producer ids: {error}");
+    tracing::warn!("cannot allocate a block of producer ids: {error}");
     TRY_AGAIN
 }

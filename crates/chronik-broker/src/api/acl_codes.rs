@@ -64,8 +64,7 @@ pub(super) fn check_format(image: &MetadataImage) -> Result<(), Refusal> {
     if SECURITY_FORMAT <= image.format_version() {
         return Ok(());
     }
-    let message =
-        "Not all nodes of the cluster can store this yet: try again when all of them run the new version.";
+    let message = "The cluster's metadata format does not support this yet. Upgrade all nodes and try again.";
     Err(Refusal::new(ErrorCode::UnsupportedVersion, message))
 }
 

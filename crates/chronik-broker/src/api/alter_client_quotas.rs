@@ -50,7 +50,7 @@ impl Api for AlterClientQuotas {
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: AlterClientQuotasRequest) {
         if ENTITIES_MAX < request.entries.len() {
-            let message = format!("One request may name {ENTITIES_MAX} entities at most.");
+            let message = format!("A request may contain at most {ENTITIES_MAX} entities.");
             let refusal = Refusal::new(ErrorCode::PolicyViolation, message);
             context.reply(&refuse_all(request.entries, &refusal));
             return;

@@ -86,7 +86,7 @@ impl Api for AlterPartitionReassignments {
 }
 
 fn late() -> Refusal {
-    let message = "The partition reassignments were not applied in time, and may yet be.";
+    let message = "The partition reassignments timed out, but may still be applied.";
     Refusal::new(ErrorCode::RequestTimedOut, message)
 }
 
@@ -99,7 +99,7 @@ fn plan(
     let count: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
     if REASSIGNMENTS_PER_REQUEST_MAX < count {
         let message = format!(
-            "{count} partitions in one request are more than {REASSIGNMENTS_PER_REQUEST_MAX}: send them in several."
+            "The request has {count} partitions, more than the limit of {REASSIGNMENTS_PER_REQUEST_MAX}. Split it."
         );
         let outcome = Err(Refusal::new(ErrorCode::PolicyViolation, message));
         return Planned { commands: Vec::new(), outcome };

@@ -121,7 +121,7 @@ fn command(
     if image.format_version() < USERS_FORMAT {
         return Err(Refusal::new(
             ErrorCode::UnsupportedVersion,
-            "Users need metadata format 4, which the cluster has once all of its nodes are upgraded",
+            "SCRAM credentials require metadata format 4. Upgrade all nodes and try again.",
         ));
     }
     if user.is_empty() {
@@ -129,7 +129,7 @@ fn command(
     }
     if is_configured(user) {
         let message = format!(
-            "User '{user}' is set by the nodes' configuration, and is changed there (CHRONIK_ADMIN_PASSWORD)"
+            "User '{user}' is defined in the node configuration. Change it there (CHRONIK_ADMIN_PASSWORD)."
         );
         return Err(Refusal::new(ErrorCode::UnacceptableCredential, message));
     }
@@ -157,7 +157,7 @@ fn command(
             }
             if wanted.salt.is_empty() || wanted.salted_password.len() != mechanism.hash_bytes() {
                 return Err(unacceptable(
-                    "The salt is empty, or the salted password has another length than a hash",
+                    "The salt is empty, or the salted password does not have the length of the mechanism's hash",
                 ));
             }
             let credential =

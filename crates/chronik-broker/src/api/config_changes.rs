@@ -95,7 +95,7 @@ fn run_on(
                 }
                 Some(_) if is_too_large => Err(Refusal::new(
                     ErrorCode::InvalidRequest,
-                    format!("One request may change {RESOURCES_PER_REQUEST_MAX} resources at most."),
+                    format!("A request may alter at most {RESOURCES_PER_REQUEST_MAX} resources."),
                 )),
                 Some(wanted) => check_rights(&rights, Operation::AlterConfigs, kind, &name)
                     .and_then(|()| broker.cluster.configs.plan(image, kind, &name, &wanted))

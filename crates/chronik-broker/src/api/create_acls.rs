@@ -46,7 +46,7 @@ impl Api for CreateAcls {
             return;
         }
         if CREATIONS_MAX < count {
-            let message = format!("One request may create {CREATIONS_MAX} ACLs at most.");
+            let message = format!("A request may create at most {CREATIONS_MAX} ACLs.");
             context.reply(&refuse_all(count, &Refusal::new(ErrorCode::PolicyViolation, message)));
             return;
         }
@@ -109,11 +109,11 @@ fn wanted(creation: &AclCreation) -> Result<Acl, Refusal> {
     let principal = creation.principal.as_str();
     if Principal::parse(principal).is_none() {
         return Err(invalid(format!(
-            "Could not parse principal from `{principal}` (it is written as the principal's type, a colon and its name)"
+            "Could not parse principal from `{principal}` (expected TYPE:NAME, such as User:alice)"
         )));
     }
     if creation.host.is_empty() {
-        return Err(invalid("Host should not be empty: * stands for all".to_owned()));
+        return Err(invalid("Host should not be empty: use * for all hosts".to_owned()));
     }
     let pattern = Pattern { resource_type, pattern_type, name: name.into() };
     let entry =

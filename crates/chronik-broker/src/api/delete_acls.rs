@@ -46,7 +46,7 @@ impl Api for DeleteAcls {
             return;
         }
         if FILTERS_MAX < count {
-            let message = format!("One request may have {FILTERS_MAX} filters at most.");
+            let message = format!("A request may contain at most {FILTERS_MAX} filters.");
             context.reply(&refuse_all(count, &Refusal::new(ErrorCode::InvalidRequest, message)));
             return;
         }

@@ -48,7 +48,9 @@ impl Api for ElectLeaders {
         };
         let timeout_ms = request.timeout_ms;
         let deadline = Deadline::of(&context, timeout_ms);
-        let too_late = || Refusal::new(ErrorCode::RequestTimedOut, "The elections were not begun in time.");
+        let too_late = || {
+            Refusal::new(ErrorCode::RequestTimedOut, "The request timed out before the elections started.")
+        };
         if deadline.is_over(broker) {
             refuse(context, named, &too_late());
             return;
@@ -68,7 +70,7 @@ impl Api for ElectLeaders {
                         }
                         Some(Err(error)) => refuse(context, named, &error),
                         None => {
-                            let message = "The elections were not applied in time, and may yet be.";
+                            let message = "The elections timed out, but may still be applied.";
                             refuse(context, named, &Refusal::new(ErrorCode::RequestTimedOut, message));
                         }
                     }

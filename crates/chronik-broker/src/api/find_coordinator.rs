@@ -111,7 +111,7 @@ fn find(broker: &Broker, context: &RequestContext, key_type: i8, key: String) ->
         return nowhere(key, error, text);
     }
     let Some(topic) = topic_of(key_type) else {
-        return nowhere(key, ErrorCode::InvalidRequest, "This broker coordinates no keys of that type.");
+        return nowhere(key, ErrorCode::InvalidRequest, "Unsupported coordinator key type.");
     };
     let Some((node_id, host, port)) = coordinator(broker, context, topic, &key) else {
         return nowhere(key, ErrorCode::CoordinatorNotAvailable, "The coordinator is not available.");

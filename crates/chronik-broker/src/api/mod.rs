@@ -1,7 +1,7 @@
 //! Every API that this broker offers: a file each, and a row in the table below.
 #![allow(
     clippy::needless_pass_by_value,
-    reason = "a handler owns its request, whether or not it takes it apart"
+    reason = "all handlers take their request by value, even if they only read it"
 )]
 
 mod acl_codes;
@@ -219,11 +219,12 @@ fn dispatch(
     let (api_key, version) = (header.api_key, header.api_version);
     if !connection.is_open(now.monotonic) && !LOGIN_APIS.contains(&api_key) {
         let reason = if connection.is_new() {
-            "it has to log in first: its security.protocol should be SASL_SSL or SASL_PLAINTEXT, with sasl.mechanism"
+            "without authenticating: set its security.protocol to SASL_SSL or SASL_PLAINTEXT, and set \
+             sasl.mechanism"
         } else {
-            "its log-in has ended, and it has not logged in again"
+            "after its SASL session expired, without re-authenticating"
         };
-        responder(Reply::Close(format!("the client asks for {api_key}, and {reason}")));
+        responder(Reply::Close(format!("the client sent {api_key} {reason}")));
         return;
     }
     let Some(row) = row(api_key).filter(|row| row.offer.has(version)) else {
@@ -231,14 +232,12 @@ fn dispatch(
             broker.quotas.charge_refusal(now.monotonic, connection);
             api_versions::refuse_version(header.correlation_id, responder);
         } else {
-            responder(Reply::Close(format!("{api_key} version {version} is not offered by this broker")));
+            responder(Reply::Close(format!("{api_key} version {version} is not supported by this broker")));
         }
         return;
     };
     if broker.guard.refuses_node(connection, api_key) {
-        responder(Reply::Close(format!(
-            "a node of the cluster asks for {api_key}, which nodes have no need of"
-        )));
+        responder(Reply::Close(format!("a cluster node sent {api_key}, which is not allowed between nodes")));
         return;
     }
     // The body is the frame's only owner, so that Produce can stamp batches where they lie.

@@ -435,7 +435,8 @@ fn in_order(
         return Ok(());
     }
     let message = format!(
-        "producer {producer} sent sequence {base}, and its first batch was refused; send it again after that"
+        "producer {producer} sent sequence {base} after its first batch was rejected; resend the first batch \
+         before it"
     );
     Err(Refusal::new(ErrorCode::LeaderNotAvailable, message))
 }
@@ -451,7 +452,7 @@ fn check_in_sync(min: usize, in_sync: usize, node: NodeId) -> Result<(), Refusal
         return Ok(());
     }
     let message =
-        format!("{in_sync} replicas are in sync on leader {node} and min.insync.replicas asks for {min}");
+        format!("{in_sync} replicas are in sync on leader {node}, but min.insync.replicas requires {min}");
     Err(Refusal::new(ErrorCode::NotEnoughReplicas, message))
 }
 
@@ -523,7 +524,7 @@ impl UnderWay {
         self.note_refused(now, code);
         let mut outcome = ProducePartitionResponse::error(self.partition.index, code);
         outcome.error_message = Some(format!(
-            "the transaction's coordinator was asked whether this partition belongs to it, and answered {told}"
+            "cannot verify that this partition belongs to the transaction: the coordinator returned {told}"
         ));
         self.outcomes.set(self.position, outcome);
     }

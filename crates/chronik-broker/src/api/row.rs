@@ -96,7 +96,7 @@ pub(crate) struct Row {
 impl Row {
     pub(super) const fn of<A: Api>() -> Self {
         let Some(api_key) = ApiKey::from_key(A::Request::API_KEY) else {
-            panic!("a request has the key of an API");
+            panic!("the request type has an unknown API key");
         };
         Self {
             offer: Offer {

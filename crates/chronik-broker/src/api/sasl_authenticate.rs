@@ -21,7 +21,7 @@ use crate::waiting::Waiting;
 pub(super) struct SaslAuthenticate;
 
 /// Why a connection ends on which somebody was not let in.
-const NOT_LET_IN: &str = "the client was not let in";
+const NOT_LET_IN: &str = "authentication failed";
 
 impl Api for SaslAuthenticate {
     type Request = SaslAuthenticateRequest;

@@ -36,7 +36,7 @@ impl Api for SaslHandshake {
             let error_code = ErrorCode::UnsupportedSaslMechanism.code();
             context.reply_and_close(
                 &SaslHandshakeResponse { error_code, mechanisms },
-                "the client wants to log in by a mechanism that is not offered".to_owned(),
+                "the client requested a SASL mechanism that is not enabled".to_owned(),
             );
             return;
         };

@@ -69,9 +69,8 @@ fn wish(image: &MetadataImage, node: NodeId) -> Result<Option<Command>, Refusal>
         return Err(Refusal::new(ErrorCode::BrokerIdNotRegistered, message));
     }
     if registered.is_some_and(|broker| broker.is_active()) {
-        let message = format!(
-            "Broker {node} is in service. Set {NODES_LEAVING_CONFIG} to have it hand its partitions over and leave."
-        );
+        let message =
+            format!("Broker {node} is active. Add it to {NODES_LEAVING_CONFIG} to decommission it.");
         return Err(Refusal::new(ErrorCode::InvalidRequest, message));
     }
     let mut leaving: BTreeSet<NodeId> = image.leaving();

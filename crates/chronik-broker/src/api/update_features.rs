@@ -47,8 +47,7 @@ impl Api for UpdateFeatures {
         let names: Vec<String> =
             request.feature_updates.iter().map(|update| update.feature.clone()).collect();
         let answer = move |context: RequestContext, mut outcomes: Vec<Option<Result<(), Refusal>>>| {
-            let late =
-                || Err(Refusal::new(ErrorCode::RequestTimedOut, "The levels were not changed in time."));
+            let late = || Err(Refusal::new(ErrorCode::RequestTimedOut, "The feature update timed out."));
             let response = match outcomes.pop().flatten().unwrap_or_else(late) {
                 Ok(()) if version < TOLD_AS_A_WHOLE_FROM => {
                     let result = |feature| UpdatableFeatureResult { feature, ..Default::default() };

@@ -36,14 +36,14 @@ impl Cluster {
     /// Sets how other brokers are asked. Only the first call counts; without one, this broker is alone.
     pub fn set_controller_link(&self, link: Arc<dyn ControllerLink>) {
         if self.controller_link.set(link).is_err() {
-            tracing::debug!("the way to the controller is set already");
+            tracing::debug!("the controller link is already set");
         }
     }
 
     /// Sets who ends connections of clients. Only the first call counts; without one, they end by themselves.
     pub fn set_connections(&self, connections: Arc<dyn Connections>) {
         if self.connections.set(connections).is_err() {
-            tracing::debug!("it is known already who ends connections");
+            tracing::debug!("the connection registry is already set");
         }
     }
 

@@ -40,7 +40,7 @@ pub struct ClusterNode {
 
 /// What the broker needs to know of its configuration.
 #[derive(Clone, Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "settings, each of its own")]
+#[expect(clippy::struct_excessive_bools, reason = "the settings are independent")]
 pub struct BrokerConfig {
     /// This node's id.
     pub node_id: NodeId,

@@ -65,15 +65,15 @@ impl fmt::Display for Cause {
             Self::Stopping(node) => write!(f, "broker {node} is stopping"),
             Self::DiskFull(node) => write!(f, "the disk of broker {node} is full"),
             Self::MayHaveLost(node) => write!(f, "broker {node} may have lost records"),
-            Self::NobodyIsLeft => f.write_str("no replica that may lead is in service"),
+            Self::NobodyIsLeft => f.write_str("no eligible replica is active"),
             Self::Unclean => f.write_str("unclean election, records may be lost"),
             Self::Preferred => f.write_str("it is the preferred leader"),
-            Self::Returned(node) => write!(f, "broker {node} is in service again"),
+            Self::Returned(node) => write!(f, "broker {node} is active again"),
             Self::MayLackRecords => f.write_str("it may lack records"),
             Self::Eligible(node) => write!(f, "replica {node} was eligible to lead"),
             Self::CaughtUp(node) => write!(f, "replica {node} has caught up"),
             Self::Lagging(node) => write!(f, "replica {node} has fallen behind"),
-            Self::GaveAway(node) => write!(f, "broker {node} does not hold it any more"),
+            Self::GaveAway(node) => write!(f, "broker {node} is no longer a replica"),
             Self::Moved => f.write_str("it was elected"),
         }
     }
@@ -209,7 +209,7 @@ struct Earlier(Option<Term>);
 impl fmt::Display for Earlier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
-            Some(term) => write!(f, " (written by the controller of term {term}, which may have told it)"),
+            Some(term) => write!(f, " (written by the controller of term {term}, which may have logged it)"),
             None => Ok(()),
         }
     }
@@ -265,14 +265,14 @@ impl fmt::Display for Line {
                 let target = list(new.target());
                 write!(
                     f,
-                    "{topic}-{partition} moves from {origin} to {target} (partition epoch {partition_epoch})"
+                    "Reassigning {topic}-{partition} from {origin} to {target} (partition epoch {partition_epoch})"
                 )?;
             }
             What::Replicas => {
                 let replicas = list(&new.replicas);
                 write!(
                     f,
-                    "{topic}-{partition} is held by {replicas} now (partition epoch {partition_epoch})"
+                    "Replicas of {topic}-{partition} are now {replicas} (partition epoch {partition_epoch})"
                 )?;
             }
         }
@@ -303,8 +303,8 @@ fn tell_lines(lines: Vec<Line>, mut tell: impl FnMut(fmt::Arguments<'_>)) {
                 }
                 What::Leader(None) => tell(format_args!("{names} have no leader: {causes}")),
                 What::Isr => tell(format_args!("ISR of {names} has changed: {causes}")),
-                What::Moving => tell(format_args!("{names} move to other nodes")),
-                What::Replicas => tell(format_args!("{names} are held by other nodes now")),
+                What::Moving => tell(format_args!("Reassigning {names}")),
+                What::Replicas => tell(format_args!("Replicas of {names} have changed")),
             }
         }
     }
@@ -558,7 +558,7 @@ mod tests {
         );
         assert_eq!(
             told((Some(4), &[4]), (None, &[4])),
-            ["orders-0 has no leader (leader epoch 7): no replica that may lead is in service"]
+            ["orders-0 has no leader (leader epoch 7): no eligible replica is active"]
         );
     }
 
@@ -617,7 +617,7 @@ mod tests {
         for index in 1..=4 {
             assert_eq!(follow(&lines, (index, 1), 1, None, 0), nothing, "others lead");
         }
-        let by_one = " (written by the controller of term 1, which may have told it)";
+        let by_one = " (written by the controller of term 1, which may have logged it)";
         assert_eq!(
             follow(&lines, (5, 2), 0, Some(2), 2),
             [line(3, by_one), line(4, by_one)],
@@ -630,7 +630,7 @@ mod tests {
             "it leads no more, and does not know it yet"
         );
         assert_eq!(follow(&lines, (8, 3), 0, None, 6), nothing);
-        let by_three = " (written by the controller of term 3, which may have told it)";
+        let by_three = " (written by the controller of term 3, which may have logged it)";
         assert_eq!(follow(&lines, (9, 4), 0, Some(4), 6), [line(7, by_three)]);
     }
 
@@ -687,9 +687,7 @@ mod tests {
         let told = |old, new| told_of(&standings(&image), &image, &[change("orders", 0, old, new)]);
         assert_eq!(
             told(recovering(None), recovering(Some(3))),
-            [
-                "Leader of orders-0 is now 3 (leader epoch 7): broker 3 is in service again, it may lack records"
-            ]
+            ["Leader of orders-0 is now 3 (leader epoch 7): broker 3 is active again, it may lack records"]
         );
         assert_eq!(
             told(state(None, &[1]), recovering(Some(3))),
@@ -822,7 +820,7 @@ mod tests {
         );
         assert_eq!(
             told((None, &[3]), (Some(3), &[3])),
-            ["Leader of orders-0 is now 3 (leader epoch 7): broker 3 is in service again"]
+            ["Leader of orders-0 is now 3 (leader epoch 7): broker 3 is active again"]
         );
         assert_eq!(
             told((Some(3), &[3, 4]), (Some(3), &[3])),

@@ -92,7 +92,7 @@ impl Controller {
             return again;
         }
         tracing::debug!(
-            "Giving the groups of {} partitions back to their preferred coordinators",
+            "Moving the groups of {} partitions back to their preferred coordinators",
             elections.len()
         );
         let controller = Arc::clone(self);
@@ -100,7 +100,9 @@ impl Controller {
             CommandBatch::new(elections.into_iter().map(Command::from).collect()),
             Box::new(move |outcome| {
                 if let Err(error) = outcome {
-                    tracing::debug!("Groups are given back later: {error}");
+                    tracing::debug!(
+                        "Cannot move groups to their preferred coordinators; will retry: {error}"
+                    );
                 }
                 controller.leader_election.with_coordinators(|returns| returns.is_proposing = false);
             }),

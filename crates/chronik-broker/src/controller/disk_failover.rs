@@ -104,7 +104,7 @@ impl Controller {
         }
         let done = Box::new(|outcome: Result<_, ProposeError>| {
             if let Err(error) = outcome {
-                tracing::debug!("Fencing this broker for its stalled disk has failed: {error}");
+                tracing::debug!("Cannot fence this broker for its stalled disk: {error}");
             }
         });
         cluster.metadata.propose(CommandBatch::new(commands), done);
@@ -149,7 +149,7 @@ impl Controller {
                     "The disk is full: this node has handed over {leadership_count} leaderships and left {isr_count} ISRs"
                 ),
                 Err(error) => {
-                    tracing::debug!("Withdrawing from partitions for the full disk is retried: {error}");
+                    tracing::debug!("Cannot withdraw from partitions for the full disk; will retry: {error}");
                 }
             }
             self.disk_failover.is_withdrawing.store(false, Ordering::Release);

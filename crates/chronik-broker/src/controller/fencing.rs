@@ -30,7 +30,9 @@ impl Controller {
         };
         let done = |outcome: Result<(), ProposeError>| {
             if let Err(error) = outcome {
-                tracing::debug!("Fencing is tried again when it is heard again: {error}");
+                tracing::debug!(
+                    "Cannot update broker fencing; will retry on the next liveness report: {error}"
+                );
             }
         };
         let image = self.cluster.metadata.image();
@@ -65,7 +67,7 @@ impl Controller {
         };
         let moves = elections(image, &news, &|topic| self.cluster.topic_rules(image, topic));
         if !moves.is_empty() {
-            tracing::debug!("Moving partitions to brokers in service: {} changes", moves.len());
+            tracing::debug!("Moving leaderships to active brokers: {} changes", moves.len());
         }
         let first_return = commands.iter().position(|command| command.name() == "UnfenceBroker");
         let place = first_return.unwrap_or(commands.len());

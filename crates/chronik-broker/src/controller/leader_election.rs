@@ -166,7 +166,7 @@ impl Controller {
             if commands.is_empty() {
                 state.settled = Some(inputs);
             } else {
-                tracing::debug!("Electing leaders from the replicas in service: {} changes", commands.len());
+                tracing::debug!("Electing leaders from the active replicas: {} changes", commands.len());
                 state.is_proposing = true;
                 drop(state);
                 self.propose_elections(quorum.term, commands);
@@ -194,7 +194,7 @@ impl Controller {
             elections.into_iter().take(PREFERRED_PER_STEP_MAX).map(Command::from).collect();
         commands.extend(state.coordinators.overdue(now.monotonic, &image, &may_return));
         if !commands.is_empty() {
-            tracing::debug!("Giving {} partitions back to their preferred leaders", commands.len());
+            tracing::debug!("Electing the preferred leaders of {} partitions", commands.len());
             state.is_proposing = true;
             drop(state);
             self.propose_elections(quorum.term, commands);
@@ -219,7 +219,7 @@ impl Controller {
             CommandBatch::new(commands),
             Box::new(move |outcome| {
                 if let Err(error) = outcome {
-                    tracing::debug!("An election is tried again: {error}");
+                    tracing::debug!("Leader election failed; will retry: {error}");
                 }
                 controller.leader_election.0.lock().is_proposing = false;
             }),

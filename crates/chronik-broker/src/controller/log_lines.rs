@@ -31,7 +31,7 @@ impl AssignmentLines {
     /// Says where the log ended at start. Only the first call counts.
     pub(crate) fn set_replayed_to(&self, index: LogIndex, term: Term) {
         if self.replayed_to.set((index, term)).is_err() {
-            tracing::debug!("where the log ended at start is known already");
+            tracing::debug!("the end of the replayed metadata log is already set");
         }
     }
 

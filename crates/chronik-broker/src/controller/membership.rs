@@ -124,7 +124,7 @@ impl Controller {
 
 fn tell<T>(outcome: Result<T, ProposeError>) {
     if let Err(error) = outcome {
-        tracing::debug!("The members of the cluster are written down later: {error}");
+        tracing::debug!("Cannot update the cluster membership; will retry: {error}");
     }
 }
 

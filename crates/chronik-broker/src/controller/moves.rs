@@ -104,7 +104,7 @@ impl Controller {
         let controller = Arc::clone(self);
         let done = move |outcome: Result<(), ProposeError>| {
             if let Err(error) = &outcome {
-                tracing::debug!("Moves of partitions are ended later: {error}");
+                tracing::debug!("Cannot complete reassignments; will retry: {error}");
             }
             held.release();
             let mut state = controller.moves.0.lock();

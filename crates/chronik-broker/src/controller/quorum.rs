@@ -96,10 +96,10 @@ impl Controller {
             return Some(settled_at);
         }
         let Some(change) = change else { return Some(now.plus_ms(LOOK_MS)) };
-        tracing::debug!(?change, "The metadata quorum is to change");
+        tracing::debug!(?change, "Changing the metadata quorum");
         let told = move |outcome: Result<(), _>| {
             if let Err(error) = outcome {
-                tracing::debug!(?change, "The metadata quorum changes later: {error}");
+                tracing::debug!(?change, "Cannot change the metadata quorum; will retry: {error}");
             }
         };
         self.cluster.metadata.change_quorum(quorum.term, change, Box::new(told));

@@ -63,11 +63,11 @@ impl Controller {
         if self.is_registering.swap(true, Ordering::AcqRel) {
             return again;
         }
-        tracing::warn!("An earlier life of this node is registered in its place; registering again");
+        tracing::warn!("An earlier incarnation of this node replaced its registration; registering again");
         let controller = Arc::clone(self);
         self.register(Box::new(move |outcome| {
             if let Err(error) = outcome {
-                tracing::debug!("Registration is tried again: {error}");
+                tracing::debug!("Registration failed; will retry: {error}");
             }
             controller.is_registering.store(false, Ordering::Release);
         }));
@@ -144,7 +144,9 @@ impl Controller {
         for commands in commands.chunks(EPOCHS_PER_ENTRY) {
             let told = Box::new(|outcome: Result<_, ProposeError>| {
                 if let Err(error) = outcome {
-                    tracing::warn!("Consumers may not notice which records this node has lost: {error}");
+                    tracing::warn!(
+                        "Cannot bump leader epochs, so consumers may not detect that this node lost records: {error}"
+                    );
                 }
             });
             self.cluster.metadata.propose(CommandBatch::new(commands.to_vec()), told);

@@ -22,8 +22,8 @@ impl Controller {
         }
         let told = Box::new(move |outcome: Result<_, _>| match outcome {
             Ok(_) if noted => tracing::info!("This cluster is secured from now on"),
-            Ok(_) => tracing::warn!("This cluster is not secured any more: everybody may do everything"),
-            Err(error) => tracing::debug!("Whether the cluster is secured was not noted: {error}"),
+            Ok(_) => tracing::warn!("This cluster is no longer secured: all clients have full access"),
+            Err(error) => tracing::debug!("Cannot record whether the cluster is secured: {error}"),
         });
         let batch = CommandBatch::new(vec![SetSecured::new(noted).into()]);
         self.cluster.metadata.propose_as_leader(quorum.term, batch, told);

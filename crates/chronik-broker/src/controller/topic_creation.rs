@@ -120,7 +120,7 @@ impl Controller {
                 controller.auto_create_in(&image, names, done);
             }
             Err(error) => {
-                tracing::debug!("Topics are not created automatically: {error}");
+                tracing::debug!("Cannot auto-create topics: {error}");
                 done(names.into_iter().map(|name| (name, ErrorCode::LeaderNotAvailable)).collect());
             }
         });

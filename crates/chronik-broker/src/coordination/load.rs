@@ -40,7 +40,7 @@ pub(super) enum LoadError {
         source: std::io::Error,
     },
     /// What was read is no batch.
-    #[error("the log holds a bad batch after offset {offset}; restore the partition's directory")]
+    #[error("the log has a corrupt batch after offset {offset}; restore the partition's directory")]
     Batch {
         /// Where the read began.
         offset: i64,
@@ -117,7 +117,7 @@ impl<C: Coordinator> Load<C> {
             after = replayed.map_err(|source| LoadError::Batch { offset: offset.get(), source })?;
         }
         if read.next_offset < after {
-            let source = BatchError::Inconsistent("its offsets are not those that its place was found by");
+            let source = BatchError::Inconsistent("its offsets do not match the range that was read");
             return Err(LoadError::Batch { offset: offset.get(), source });
         }
         if offset < after {
@@ -141,7 +141,7 @@ impl<C: Coordinator> Load<C> {
             let batch = batch?;
             batch.header.check_crc(batch.bytes)?;
             let last_offset = batch.header.last_offset().filter(|&last| next <= last);
-            next = last_offset.ok_or(BatchError::Inconsistent("its offsets do not follow"))?.next();
+            next = last_offset.ok_or(BatchError::Inconsistent("its offsets are out of order"))?.next();
             let producer = Producer { id: batch.header.producer_id, epoch: batch.header.producer_epoch };
             if batch.header.attributes.is_control() {
                 self.replay_control(batch.header.base_offset, producer, batch.bytes);
@@ -184,7 +184,7 @@ impl<C: Coordinator> Load<C> {
             topic = &*self.partition.topic,
             partition = self.partition.index.get(),
             offset = offset.get(),
-            "passed over a record of {} that cannot be read: {error}",
+            "skipped an unreadable record of {}: {error}",
             C::KIND
         );
     }

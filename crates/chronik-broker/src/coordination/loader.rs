@@ -125,7 +125,7 @@ impl<C: Coordinator> Loader<C> {
         shard: &Arc<Shard<C>>,
         meanwhile: impl FnOnce(),
     ) {
-        let job = self.take_unbegun(shard).expect("its load has not begun");
+        let job = self.take_unbegun(shard).expect("the load has not started");
         meanwhile();
         self.begin_first(partitions, job);
     }
@@ -269,7 +269,7 @@ fn log_failure<C: Coordinator>(load: &Load<C>, error: &LoadError) {
         topic = &*load.partition.topic,
         partition = load.partition.index.get(),
         reason,
-        "cannot load {}, which have no coordinator until this is mended: {error}",
+        "cannot load {}; they have no coordinator until the log is readable: {error}",
         C::KIND
     );
 }

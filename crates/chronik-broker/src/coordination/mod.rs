@@ -105,7 +105,7 @@ impl<C: Coordinator> Shards<C> {
     /// shard refuses everything with `NOT_COORDINATOR`, in the form of each request.
     pub(crate) fn coordinating(&self, partitions: &Partitions, now: Now, key: &str) -> Arc<Shard<C>> {
         self.find(partitions, now, key).unwrap_or_else(|error| {
-            tracing::debug!(topic = C::TOPIC, key, %error, "asked for a key that is not coordinated here");
+            tracing::debug!(topic = C::TOPIC, key, %error, "this broker is not the coordinator for the key");
             Arc::new(Shard::elsewhere(partitions, &self.loader))
         })
     }
@@ -279,7 +279,7 @@ impl<C: Coordinator> Shards<C> {
     pub(crate) fn hurry_around(&self, partitions: &Partitions, key: &str, meanwhile: impl FnOnce()) {
         let (topic_id, index) =
             home_of::<C>(&partitions.cluster.metadata.image(), key).expect("the topic exists");
-        let shard = self.get(topic_id, index).expect("this partitions leads the partition");
+        let shard = self.get(topic_id, index).expect("this broker leads the partition");
         self.loader.hurry_around(partitions, &shard, meanwhile);
     }
 }

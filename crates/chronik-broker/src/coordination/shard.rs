@@ -101,7 +101,7 @@ impl<C: Coordinator> Shard<C> {
     pub(super) fn elsewhere(partitions: &Partitions, loader: &Arc<Loader<C>>) -> Self {
         let mut coordinator = loader.new_coordinator(partitions);
         let effects = coordinator.unload();
-        debug_assert!(effects.is_empty(), "no request waits for a coordinator that has just been made");
+        debug_assert!(effects.is_empty(), "a new coordinator has no pending requests");
         Self::with(loader, None, Phase::Retired, coordinator)
     }
 
@@ -164,7 +164,7 @@ impl<C: Coordinator> Shard<C> {
                     partition = place.index.get(),
                     leader_epoch = place.leader_epoch.get(),
                     %error,
-                    "cannot open the log of {} that are to be coordinated here",
+                    "cannot open the coordinator log of {}",
                     C::KIND
                 );
             }
@@ -355,7 +355,7 @@ impl<C: Coordinator> Shard<C> {
             let batch = match encode(now, &batch) {
                 Ok(batch) => batch,
                 Err(error) => {
-                    tracing::error!(topic = C::TOPIC, "cannot write what happened to {}: {error}", C::KIND);
+                    tracing::error!(topic = C::TOPIC, "cannot encode a state change of {}: {error}", C::KIND);
                     let effects = state.coordinator.failed(now, id, ErrorCode::UnknownServerError);
                     self.collect(effects.completions, leftovers);
                     // Their ids are the highest, so they are appended last.
@@ -477,7 +477,7 @@ impl<C: Coordinator> Shard<C> {
     ) {
         let (generation, write) = {
             let state = self.state.lock();
-            (state.generation, state.writes.undecided(position).expect("the write is under way"))
+            (state.generation, state.writes.undecided(position).expect("the write is in flight"))
         };
         self.decided.lock().push(Decided { generation, write, outcome });
         self.take_in(now);
@@ -487,12 +487,12 @@ impl<C: Coordinator> Shard<C> {
         let partition = self.place.map(|place| place.index.get());
         if matches!(error, AppendError::Undecided { .. }) {
             // So ends every lead that another broker takes over.
-            tracing::debug!(topic = C::TOPIC, partition, "reading the log of a coordinator again: {error}");
+            tracing::debug!(topic = C::TOPIC, partition, "reloading the coordinator from its log: {error}");
         } else {
             tracing::error!(
                 topic = C::TOPIC,
                 partition,
-                "cannot say whether a write of {} is in the log: {error}",
+                "the outcome of a write of {} is unknown: {error}",
                 C::KIND
             );
         }

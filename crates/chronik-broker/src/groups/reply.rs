@@ -20,8 +20,10 @@ pub(super) fn send(context: RequestContext, response: Response) {
         }
         // Whoever places markers hears of them; no request of a client is one marker.
         Response::Overtaken => context.close_because(
-            "a commit of offsets came late: its producer has gone on over a newer connection".to_owned(),
+            "late transactional offset commit: the producer has switched to a newer connection".to_owned(),
         ),
-        Response::Ended(_) => context.close_because("a marker is no answer".to_owned()),
+        Response::Ended(_) => {
+            context.close_because("the coordinator returned a marker result for a client request".to_owned())
+        }
     }
 }

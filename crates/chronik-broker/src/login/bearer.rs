@@ -4,7 +4,7 @@ use chronik_security::Failure;
 
 /// The token that a client sends, and its authorization id if it has one.
 pub(super) fn token(message: &[u8]) -> Result<(&str, Option<&str>), Failure> {
-    let unreadable = Failure::new("the message of OAUTHBEARER cannot be read");
+    let unreadable = Failure::new("malformed OAUTHBEARER message");
     let text = std::str::from_utf8(message).map_err(|_| unreadable)?;
     let (header, pairs) = text.split_once('\u{1}').ok_or(unreadable)?;
     let authorization =

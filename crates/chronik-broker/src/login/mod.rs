@@ -119,7 +119,7 @@ impl Logins {
         let step = connection.with_login(|login| std::mem::take(&mut login.step));
         let attempt = |mechanism| Attempt { connection: Arc::clone(connection), mechanism, now };
         match step {
-            Step::Handshake => told(Verdict::Out("No mechanism of SASL has been chosen".to_owned())),
+            Step::Handshake => told(Verdict::Out("No SASL mechanism has been selected".to_owned())),
             Step::Refused(text) => told(Verdict::Out(text)),
             // The byte that answers a refused token, which is counted and logged already.
             Step::Wait(mechanism) => told(attempt(mechanism).failed()),
@@ -175,10 +175,10 @@ impl Logins {
 
     fn take_token(&self, attempt: &Attempt, message: &[u8]) -> Verdict {
         let outcome = bearer::token(message).and_then(|(token, claimed)| {
-            let check = self.token_check.get().ok_or(Failure::new("nobody is there to check tokens"))?;
+            let check = self.token_check.get().ok_or(Failure::new("no token validator is configured"))?;
             let (principal, ends_at) = check(token, attempt.now.wall)?;
             if claimed.is_some_and(|user| user != principal.name()) {
-                return Err(Failure::new("the client wants to act as another user than its token names"));
+                return Err(Failure::new("the authorization id does not match the token's principal"));
             }
             Ok((principal, ends_at))
         });
@@ -205,7 +205,11 @@ impl Logins {
             login.session.as_ref().map(|session| (session.mechanism, Arc::clone(&session.principal)))
         });
         if let Some((_, before)) = before.filter(|(_, before)| **before != principal) {
-            self.tell(attempt, Some(principal.name()), Failure::new("the connection is another user's"));
+            self.tell(
+                attempt,
+                Some(principal.name()),
+                Failure::new("the connection is authenticated as a different user"),
+            );
             return Verdict::Out(format!(
                 "Cannot change principals during re-authentication from {}.{}: {}.{}",
                 before.kind(),
@@ -222,7 +226,7 @@ impl Logins {
         self.count(attempt.mechanism, true);
         tracing::debug!(
             target: "audit",
-            "{principal} has logged in by {} from {}",
+            "{principal} authenticated with {} from {}",
             attempt.mechanism,
             attempt.connection.peer
         );
@@ -240,7 +244,7 @@ impl Logins {
         if failure.is_temporary() {
             let mechanism = attempt.mechanism;
             return Verdict::Disconnect(format!(
-                "cannot authenticate by {mechanism} now, and the client will retry: {failure}"
+                "{mechanism} authentication is temporarily unavailable, and the client will retry: {failure}"
             ));
         }
         self.tell(attempt, user, failure);
@@ -255,7 +259,7 @@ impl Logins {
         self.cluster.audit.tell(
             attempt.now.monotonic,
             &format!(
-                "Refused a log-in{claimed} by {} from {address} on {listener}: {failure}",
+                "Failed authentication{claimed} with {} from {address} on {listener}: {failure}",
                 attempt.mechanism
             ),
         );

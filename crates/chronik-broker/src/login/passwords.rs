@@ -20,7 +20,7 @@ use crate::connection::Connection;
 /// How many users are known again. Past it the memory begins anew.
 const REMEMBERED_MAX: usize = 10_000;
 /// What is told where the user or the password is wrong.
-const WRONG: Failure = Failure::new("the user is unknown, or the password is another");
+const WRONG: Failure = Failure::new("unknown user or wrong password");
 
 /// The users of the configuration, and what is known of others.
 pub(crate) struct Passwords {
@@ -138,7 +138,7 @@ impl Passwords {
             Added::First => {}
             Added::Shared => return,
             Added::Refused(waiter) => {
-                return (waiter.checked)(Err(Failure::temporary("too many passwords wait to be checked")));
+                return (waiter.checked)(Err(Failure::temporary("too many password checks are queued")));
             }
         }
         let hash: Box<dyn FnOnce() + Send> = Box::new(move || {

@@ -39,7 +39,7 @@ impl Quorum for RaftHandle {
 #[derive(Debug, Error)]
 pub enum OpenMetadataError {
     /// Its directory cannot be made.
-    #[error("cannot make the directory {path}")]
+    #[error("cannot create the directory {path}")]
     Directory {
         /// The directory.
         path: PathBuf,

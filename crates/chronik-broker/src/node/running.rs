@@ -59,7 +59,7 @@ pub enum ShutDownError {
     #[error(transparent)]
     Logs(#[from] LogError),
     /// The record of the registration cannot be written.
-    #[error("cannot note that this node has ended in good order")]
+    #[error("cannot record the graceful shutdown in the registration file")]
     Record(#[from] std::io::Error),
 }
 

@@ -67,17 +67,17 @@ impl Node {
                 // With many partitions on busy cores the apply thread may still be at work. It goes on meanwhile.
                 match outcome.or_else(|| self.broker.controller.committed_hand_over().map(Ok)) {
                     None => tracing::warn!(
-                        "Stopping without handing over: no majority of nodes within {} ms",
+                        "Stopping without handing over leaderships: no quorum within {} ms",
                         exit.hand_over_ms_max
                     ),
                     Some(Ok(0)) => {
-                        tracing::info!("Handed over everything that this node led in {took_ms} ms");
+                        tracing::info!("Handed over all leaderships in {took_ms} ms");
                     }
                     Some(Ok(kept_count)) => tracing::info!(
-                        "Handed over what others have in sync in {took_ms} ms; {kept_count} partitions have no other \
-                         leader"
+                        "Handed over leaderships in {took_ms} ms, except for {kept_count} partitions with no \
+                         other in-sync replica"
                     ),
-                    Some(Err(error)) => tracing::warn!("Stopping without handing over: {error}"),
+                    Some(Err(error)) => tracing::warn!("Stopping without handing over leaderships: {error}"),
                 }
                 exit.stage = match self.successor(connected) {
                     Some(to) => {

@@ -59,7 +59,7 @@ impl Node {
                     return Err(error);
                 }
                 Some(Err(error)) => {
-                    tracing::debug!("Registration is tried again: {error}");
+                    tracing::debug!("Registration failed; will retry: {error}");
                     entry.stage = Stage::Unregistered;
                 }
             }

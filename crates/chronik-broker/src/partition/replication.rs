@@ -104,7 +104,8 @@ impl OwnLog for Own<'_> {
 impl Partition {
     pub(super) fn cut_at_hole(&self, now: Now, hole: Offset) -> Result<(), LogError> {
         tracing::warn!(
-            "{}-{} is cut from offset {} to {hole}: records are missing from there, which the leader has",
+            "Truncating {}-{} from offset {} to {hole}: records are missing from there and will be fetched \
+             from the leader",
             self.topic,
             self.index,
             self.log.log_end_offset(),
@@ -117,7 +118,11 @@ impl Partition {
     fn cut_to(&self, now: Now, offset: Offset) -> Result<(), LogError> {
         let begins_anew = self.log.config().cleanup_policy.compact && offset < self.high_watermark();
         if begins_anew {
-            tracing::info!("{}-{} is compacted, and copied from its beginning again", self.topic, self.index);
+            tracing::info!(
+                "Replicating {}-{} again from the start, because its log is compacted",
+                self.topic,
+                self.index
+            );
         }
         self.log.truncate_to(now, if begins_anew { Offset::ZERO } else { offset })?;
         self.copy_sync.owe_if(begins_anew);
@@ -352,7 +357,7 @@ impl Partition {
                 tracing::warn!(
                     topic = &*self.topic,
                     partition = self.index.get(),
-                    "cannot follow the leader for now: {error}"
+                    "cannot apply the leader's fetch response; will retry: {error}"
                 );
                 let mut position = self.fetch_position();
                 if self.log.check_usable().is_err() {
@@ -400,7 +405,8 @@ impl Partition {
             }
             Step::TruncateTo(offset) => {
                 tracing::info!(
-                    "{}-{} is cut from offset {} to {offset}: the leader of epoch {} has another history from there",
+                    "Truncating {}-{} from offset {} to {offset}: the log diverges there from the leader of \
+                     epoch {}",
                     self.topic,
                     self.index,
                     self.log.log_end_offset(),
@@ -416,8 +422,8 @@ impl Partition {
                 let begins_earlier = is_compacted && (Offset::ZERO..offset).contains(&leader_start);
                 let offset = if begins_earlier { leader_start } else { offset };
                 tracing::info!(
-                    "{}-{} begins anew at offset {offset}: the leader's log holds nothing that this one could go on \
-                     from",
+                    "Resetting {}-{} to start at offset {offset}: the local log cannot be continued from the \
+                     leader's log",
                     self.topic,
                     self.index,
                 );

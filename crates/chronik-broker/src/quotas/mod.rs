@@ -284,17 +284,17 @@ fn has_quota(image: &MetadataImage, (kind, entity): &MeterKey) -> bool {
     })
 }
 
-#[expect(clippy::cast_precision_loss, reason = "nobody counts the single bytes of petabytes")]
+#[expect(clippy::cast_precision_loss, reason = "precision is lost only at petabytes")]
 fn number(amount: usize) -> f64 {
     amount as f64
 }
 
-#[expect(clippy::cast_precision_loss, reason = "it is some thousands")]
+#[expect(clippy::cast_precision_loss, reason = "the value is a few thousand")]
 fn number_of_ms(ms: u64) -> f64 {
     ms as f64
 }
 
-#[expect(clippy::cast_possible_truncation, reason = "a cast from a float stops at the ends of the integer")]
+#[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
 fn whole(amount: f64) -> i32 {
     amount as i32
 }

@@ -70,7 +70,7 @@ impl Followers {
             let offsets = answer.map_err(|error| error.to_string());
             let offsets = offsets.and_then(|frame| decode(&frame).map_err(|error| error.to_string()));
             done(offsets.unwrap_or_else(|error| {
-                tracing::debug!("broker {leader} does not say where its partitions end: {error}");
+                tracing::debug!("cannot list offsets on broker {leader}: {error}");
                 BTreeMap::new()
             }));
         };

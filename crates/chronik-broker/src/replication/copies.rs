@@ -210,8 +210,8 @@ impl Followers {
         if is_short {
             if !was_told {
                 tracing::warn!(
-                    "Partitions that move to this node wait: less than {FREE_PERCENT_MIN} % of its disk is free, and less than \
-                     {} GB. Make room, or move partitions to other nodes",
+                    "Pausing reassignments to this node: less than {FREE_PERCENT_MIN} % and less than {} GB \
+                     of its disk are free. Free disk space, or reassign partitions to other nodes",
                     FREE_BYTES_ENOUGH / 1_000_000_000
                 );
             }
@@ -230,8 +230,8 @@ impl Followers {
         if self.copies.loses_ground(now, &key, missing_records) {
             let topic = image.topic_by_id(key.0).map_or("a deleted topic", |topic| &*topic.name);
             tracing::warn!(
-                "{topic}-{} moves to this node no faster than it is written: {missing_records} records are missing, and it was no \
-                 more {} minutes ago. Raise {}",
+                "The initial sync of {topic}-{} is not catching up with its producers: it is \
+                 {missing_records} records behind, no fewer than {} minutes ago. Raise {}",
                 key.1,
                 NO_NEARER_MS_MAX / 60_000,
                 throttle_name(image, key)

@@ -41,7 +41,7 @@ impl Followers {
             });
             done(told.map_or_else(
                 |error| {
-                    tracing::debug!("broker {broker} does not say how full its disk is: {error}");
+                    tracing::debug!("cannot get the disk usage of broker {broker}: {error}");
                     None
                 },
                 |response| report(&image, &response),

@@ -42,8 +42,9 @@ impl Headroom {
         let allowed = allowed_rate(rate, idle_percent);
         if allowed <= rate / 2 && self.is_time_to_tell(now) {
             tracing::info!(
-                "Partitions move to this node at about {} of {} MB/s, since its cores are {idle_percent} % idle and clients come \
-                 first. A throttle of kafka-reassign-partitions.sh holds whatever the load is",
+                "Slowing reassignments to this node to about {} of {} MB/s to protect client traffic: its \
+                 CPU is {idle_percent} % idle. A throttle set with kafka-reassign-partitions.sh applies \
+                 regardless of load",
                 allowed / 1_000_000,
                 rate / 1_000_000
             );

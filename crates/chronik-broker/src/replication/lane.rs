@@ -210,7 +210,7 @@ impl Followers {
             match encode(self.cluster.node_id(), self.cluster.fetch_epoch(own.epoch), bounds, &plan) {
                 Ok(frame) => frame,
                 Err(error) => {
-                    tracing::error!("cannot ask broker {leader} for records: {error}");
+                    tracing::error!("cannot encode a fetch request for broker {leader}: {error}");
                     state.failed(now.monotonic);
                     let until = state.not_before.unwrap_or(now.monotonic);
                     self.rearm(&mut state, leader, lane, until);
@@ -262,7 +262,7 @@ impl Followers {
     fn answered(self: &Arc<Self>, leader: NodeId, lane: Lane, answer: Result<Bytes, PeerError>) {
         let now = self.cluster.clock.now();
         let answered = answer.and_then(|frame| {
-            decode(&frame).map_err(|error| PeerError(format!("its answer cannot be read: {error}")))
+            decode(&frame).map_err(|error| PeerError(format!("cannot decode its response: {error}")))
         });
         let state = self.lane(leader, lane);
         match answered {
@@ -276,11 +276,11 @@ impl Followers {
                 state.round_trip_ms = Some(state.round_trip_ms.map_or(took_ms, |ms| ms.min(took_ms)));
                 drop(state);
                 if let Some(lasted_ms) = self.unreached.answered(now.monotonic, leader) {
-                    tracing::info!("Broker {leader} is reached again after {} s", lasted_ms / 1_000);
+                    tracing::info!("Broker {leader} is reachable again after {} s", lasted_ms / 1_000);
                 }
             }
             Ok(Answered { error, .. }) => {
-                tracing::debug!("broker {leader} refuses a fetch: {error}");
+                tracing::debug!("broker {leader} rejected a fetch: {error}");
                 let mut state = state.lock();
                 let is_session = matches!(
                     error,
@@ -294,12 +294,12 @@ impl Followers {
                 } else {
                     state.failed(now.monotonic);
                     drop(state);
-                    let reason = format!("it refuses to be fetched from: {error}");
+                    let reason = format!("it rejects fetch requests: {error}");
                     self.unreached.failed(now.monotonic, leader, reason);
                 }
             }
             Err(error) => {
-                tracing::debug!("no answer from broker {leader}: {error}");
+                tracing::debug!("no response from broker {leader}: {error}");
                 state.lock().failed(now.monotonic);
                 self.unreached.failed(now.monotonic, leader, error.0);
             }

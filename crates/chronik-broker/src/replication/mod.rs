@@ -99,7 +99,7 @@ impl Followers {
     /// Sets the gauge by which copies slow down on busy cores; without one they keep their rate. Only the first call counts.
     pub fn set_idle_gauge(&self, gauge: IdleGauge) {
         let is_first = self.headroom.set_gauge(gauge);
-        debug_assert!(is_first, "a broker belongs to one process");
+        debug_assert!(is_first, "the idle gauge is set once");
     }
 
     fn lane(&self, leader: NodeId, lane: Lane) -> SharedLane {
@@ -203,7 +203,7 @@ impl Followers {
                     topic = &*topic.name,
                     partition = index.get(),
                     leader_epoch = state.leader_epoch.get(),
-                    "the log could not be recovered; nothing is fetched for it until it is"
+                    "the log could not be recovered; replication is paused until it is"
                 );
             }
             return None;
@@ -291,8 +291,8 @@ impl Followers {
         let followed = self.followed.lock().values().map(|(leader, _)| *leader).collect();
         for Told { leader, lasted_ms, reason } in self.unreached.due(now.monotonic, &followed) {
             tracing::warn!(
-                "Records of broker {leader} have not been replicated to this node for {} s: {reason}. Open that \
-                 address to this node, or correct it in CHRONIK_CLUSTER_PEERS",
+                "Records of broker {leader} have not been replicated to this node for {} s: {reason}. Make \
+                 that address reachable from this node, or correct it in CHRONIK_CLUSTER_PEERS",
                 lasted_ms / 1_000
             );
         }

@@ -48,13 +48,13 @@ impl Followers {
         let (partition, offset) = (damage.log.topic_partition(), damage.offset);
         if damage.attempt == 0 && sources.is_empty() {
             tracing::error!(
-                "{partition} is damaged on the disk at offset {offset} ({}), and no other broker in service has a \
-                 replica: whoever reads it fails until there is one, or until its records are deleted",
+                "{partition} is corrupt at offset {offset} ({}), and no other active broker has a replica. \
+                 Reads of it fail until one does, or until the records are deleted",
                 damage.reason
             );
         } else if damage.attempt == 0 {
             tracing::warn!(
-                "{partition} is damaged on the disk at offset {offset} ({}); another replica is asked for what was there",
+                "{partition} is corrupt at offset {offset} ({}); repairing it from another replica",
                 damage.reason
             );
         }
@@ -107,21 +107,21 @@ fn repair(damage: &Damage, source: NodeId, answer: Result<Bytes, PeerError>) {
     let records = match answer.map(|frame| decode(&frame)) {
         Ok(Ok(answered)) => answered.partitions.into_iter().find_map(|(_, data)| data.records),
         Ok(Err(error)) => {
-            tracing::debug!("the answer of broker {source} about {partition} cannot be read: {error}");
+            tracing::debug!("cannot decode the repair response of broker {source} for {partition}: {error}");
             None
         }
         Err(error) => {
-            tracing::debug!("no answer of broker {source} about {partition}: {error}");
+            tracing::debug!("no repair response from broker {source} for {partition}: {error}");
             None
         }
     };
     match damage.log.repair(damage, &records.unwrap_or_default()) {
         Ok(Repair::Done { len_bytes }) => tracing::info!(
-            "{partition} is repaired at offset {offset}: {len_bytes} bytes are what broker {source} has"
+            "{partition} is repaired at offset {offset}: copied {len_bytes} bytes from broker {source}"
         ),
         Ok(Repair::Unfit) => {
             tracing::debug!(
-                "{partition} is not repaired at offset {offset}: broker {source} has nothing that fits"
+                "{partition} is not repaired at offset {offset}: broker {source} has no matching batch"
             );
         }
         Err(error) => tracing::warn!("{partition} is not repaired at offset {offset}: {error}"),

@@ -205,7 +205,7 @@ impl Rights<'_> {
         let (operation, kind, name) =
             (operation.name(), resource.resource_type.name(), shown(resource.name, SHOWN_CHARS));
         let line =
-            format!("{principal} at {host} {verdict} {operation} on {kind} '{name}' (asked for {api_key})");
+            format!("{principal} at {host} {verdict} {operation} on {kind} '{name}' ({api_key} request)");
         guard.cluster.audit.tell(now, &line);
         passes
     }

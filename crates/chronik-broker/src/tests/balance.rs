@@ -417,7 +417,7 @@ fn a_node_that_joins_waits_for_its_share_until_the_move_of_an_operator_has_ended
     reassign(&fixture, "chosen", Some(&[1, 2, 4]));
     live(&fixture, 5 * MINUTE_MS, false);
     assert_eq!((lists(&fixture, "shared"), fixture.image().moving_count()), (before, 1));
-    assert_eq!(obstacle().as_deref(), Some("an operator moves partitions"));
+    assert_eq!(obstacle().as_deref(), Some("a manual reassignment is in progress"));
     live(&fixture, MINUTE_MS, true);
     let shares = shares(&fixture, &[1, 2, 3, 4]);
     // 30 replicas.
@@ -683,7 +683,7 @@ fn a_removal_without_room_tells_why_it_waits() {
     live(&fixture, 5 * MINUTE_MS, true);
     assert_eq!(
         waits_because(&fixture),
-        "node 3 leaves, with 3 partitions left: the disks of the other nodes are too full. Make room on them, or add a node"
+        "node 3 leaves, with 3 partitions left: the disks of the other nodes are too full. Free disk space on them, or add a node"
     );
     disks.0.lock().insert(NodeId(4), 20);
     live(&fixture, 5 * MINUTE_MS, true);
@@ -697,7 +697,7 @@ fn healing_without_enough_nodes_tells_why_it_waits() {
     third_is_gone(&fixture);
     assert_eq!(
         waits_because(&fixture),
-        "node 3 is gone, with 7 partitions left: there are too few nodes. Start the nodes that are away, add a node, or \
+        "node 3 is gone, with 7 partitions left: there are too few nodes. Start the offline nodes, add a node, or \
          reassign the partitions to fewer replicas"
     );
     unfence(&fixture, 3);
@@ -727,7 +727,7 @@ fn a_move_to_a_dead_node_alone_is_told_to_be_an_operators() {
     reassign(&fixture, "kept", Some(&[3]));
     live(&fixture, 20 * MINUTE_MS, true);
     let told = waits_because(&fixture);
-    assert!(told.starts_with("node 3 is gone, with 1 partition left: an operator's reassignment"), "{told}");
+    assert!(told.starts_with("node 3 is gone, with 1 partition left: a manual reassignment"), "{told}");
 }
 
 #[test]
@@ -738,13 +738,13 @@ fn a_removal_tells_that_it_waits_for_an_operator() {
         assert!(told.starts_with(&format!("node 3 leaves, with 1 partition left: {reason}")), "{told}");
     };
     live(&fixture, 5 * MINUTE_MS, true);
-    is_told("moves were cancelled");
+    is_told("an operator cancelled");
     reassign(&fixture, "kept", Some(&[4, 2, 3]));
     live(&fixture, 5_000, false);
-    is_told("an operator's reassignment is under way");
+    is_told("a manual reassignment");
     set(&fixture, "cluster.balance.enabled", "false");
     live(&fixture, 5_000, true);
-    is_told("balancing is off");
+    is_told("balancing is disabled");
     set(&fixture, "cluster.balance.enabled", "true");
     set(&fixture, NODES_JOINING_CONFIG, "1");
     live(&fixture, 5 * MINUTE_MS, true);
@@ -819,7 +819,7 @@ fn a_full_disk_waits_while_a_node_is_away() {
     let obstacle = || fixture.broker.controller.balance_status().obstacle;
     fence(&fixture, 2);
     live(&fixture, 12 * MINUTE_MS, true);
-    assert_eq!((held_by_fourth(&fixture), obstacle().as_deref()), (6, Some("node 2 is away")));
+    assert_eq!((held_by_fourth(&fixture), obstacle().as_deref()), (6, Some("node 2 is offline")));
     disks.0.lock().insert(NodeId(4), 60);
     live(&fixture, 2 * MINUTE_MS, true);
     assert_eq!(obstacle(), None, "there is nothing to wait for any more");

@@ -198,7 +198,7 @@ impl MarkerSender {
                 continue;
             }
             let (topic, partition) = order.place();
-            tracing::debug!("a transaction does not end in {topic}-{partition} yet: {code}");
+            tracing::debug!("cannot write a transaction marker to {topic}-{partition} yet: {code}");
             if code == ErrorCode::RequestTimedOut {
                 self.late.lock().insert((topic, partition));
             }
@@ -244,8 +244,9 @@ impl Expire for MarkerSender {
             {
                 tracing::warn!(
                     transactional_id = &*markers.transactional_id,
-                    "a transaction does not end, since {}-{} takes no marker: consumers with read_committed wait there, and \
-                     its producer cannot begin another one",
+                    "cannot complete a transaction, because its marker cannot be written to {}-{}: \
+                     read_committed consumers are blocked there, and the producer cannot start another \
+                     transaction",
                     order.topic,
                     order.partition
                 );

@@ -162,7 +162,7 @@ impl Transactions {
         {
             Ok(pattern) => pattern,
             Err(error) => {
-                tracing::debug!("asked for transactional ids by a pattern that is none: {error}");
+                tracing::debug!("invalid transactional id pattern: {error}");
                 return refuse(ErrorCode::InvalidRegularExpression);
             }
         };

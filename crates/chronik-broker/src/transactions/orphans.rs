@@ -130,8 +130,8 @@ fn abort(
     first_offset: Offset,
 ) {
     tracing::warn!(
-        "{}-{} holds a transaction of producer {producer_id} that begins at offset {first_offset} and that no coordinator \
-         knows; it is aborted, so that consumers with read_committed get on",
+        "Aborting a hanging transaction in {}-{} (producer {producer_id}, first offset {first_offset}): no \
+         coordinator knows it, and it blocks read_committed consumers",
         partition.topic,
         partition.index,
     );

@@ -43,12 +43,12 @@ impl Peers {
                 Ok(frame) => match decode_response(&frame, version) {
                     Ok((_, response)) => Some(response),
                     Err(error) => {
-                        tracing::warn!("an answer of broker {to} about transactions cannot be read: {error}");
+                        tracing::warn!("cannot decode a transaction response from broker {to}: {error}");
                         None
                     }
                 },
                 Err(error) => {
-                    tracing::debug!("no answer of broker {to} about transactions: {error}");
+                    tracing::debug!("no transaction response from broker {to}: {error}");
                     None
                 }
             };

@@ -17,8 +17,7 @@ pub(super) fn send(context: RequestContext, response: TransactionResponse) {
         TransactionResponse::EndTxn(response) => context.reply(&response),
         TransactionResponse::Overtaken => {
             context.close_because(
-                "a request of a transaction came late: its producer has gone on over a newer connection"
-                    .to_owned(),
+                "late transactional request: the producer has switched to a newer connection".to_owned(),
             );
         }
     }

@@ -125,11 +125,11 @@ enum Obstacle {
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Away(node) => write!(f, "node {node} is away"),
-            Self::Reassignment => f.write_str("an operator moves partitions"),
+            Self::Away(node) => write!(f, "node {node} is offline"),
+            Self::Reassignment => f.write_str("a manual reassignment is in progress"),
             Self::Throttle => f.write_str(
-                "replicas are throttled. End that with kafka-reassign-partitions.sh --verify, or delete the topics' configs \
-                 *.replication.throttled.replicas",
+                "replication is throttled. Remove the throttle with kafka-reassign-partitions.sh --verify, \
+                 or delete the topic configs *.replication.throttled.replicas",
             ),
         }
     }
@@ -230,7 +230,7 @@ impl State {
         if !begun.is_empty() || is_moving || work.waiting_count() > 0 {
             return Some(begun);
         }
-        tracing::info!("Balancing has ended: {cause}");
+        tracing::info!("Balancing finished: {cause}");
         self.end_work(now);
         None
     }
@@ -344,7 +344,7 @@ impl State {
         let is_told =
             self.obstacle.is_some_and(|(told, at)| told == obstacle && now < at.plus_ms(REMINDER_MS));
         if !is_told {
-            tracing::info!("Replicas are not evened out yet, although {cause}: {obstacle}");
+            tracing::info!("Balancing is postponed ({cause}): {obstacle}");
             self.obstacle = Some((obstacle, now));
         }
     }
@@ -470,7 +470,7 @@ impl Controller {
         state.work = state.plan(now, &image, &inputs, self.balance.disks.reports(&image));
         state.planned_for = Some(inputs);
         let Some(work) = &mut state.work else { return next };
-        tracing::info!("Balancing begins: {}: {}", work.cause, work.summary);
+        tracing::info!("Balancing started: {}: {}", work.cause, work.summary);
         let begun = work.begin(&image);
         self.begin(quorum.term, &image, begun);
         again
@@ -482,7 +482,7 @@ impl Controller {
         let controller = Arc::clone(self);
         let done = move |outcome: Result<_, ProposeError>| {
             if let Err(error) = outcome {
-                tracing::debug!("Who is to get a share of the partitions is written down later: {error}");
+                tracing::debug!("Cannot update cluster.nodes.joining; will retry: {error}");
             }
             controller.balance.has_news.store(true, Ordering::Release);
             controller.balance.is_proposing.store(false, Ordering::Release);
@@ -513,7 +513,7 @@ impl Controller {
     /// Leads partitions back to where they come from.
     fn take_back(self: &Arc<Self>, term: Term, image: &MetadataImage, keys: Vec<Key>) {
         tracing::info!(
-            "{} partitions stay where they are: the node that was gone or was to leave is back",
+            "Cancelling the reassignment of {} partitions: the node that was lost or being decommissioned is back",
             keys.len()
         );
         self.balance.begun.lock().retain(|key, _| !keys.contains(key));
@@ -528,7 +528,11 @@ impl Controller {
                     continue;
                 }
                 if let Err(refusal) = requested.reassign(&topic.name, *index, None) {
-                    tracing::debug!("{}-{index} goes on: {}", topic.name, refusal.message);
+                    tracing::debug!(
+                        "Cannot cancel the reassignment of {}-{index}: {}",
+                        topic.name,
+                        refusal.message
+                    );
                 }
             }
             Planned { commands: requested.into_commands(), outcome: Vec::new() }
@@ -547,7 +551,7 @@ impl Controller {
         let done = move |outcome: Result<Vec<_>, ProposeError>| {
             match outcome {
                 Ok(begun) => controller.balance.begun.lock().extend(begun),
-                Err(error) => tracing::debug!("Partitions begin to move later: {error}"),
+                Err(error) => tracing::debug!("Cannot start reassignments; will retry: {error}"),
             }
             controller.balance.has_news.store(true, Ordering::Release);
             controller.balance.is_proposing.store(false, Ordering::Release);

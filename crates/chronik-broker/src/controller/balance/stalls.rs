@@ -48,19 +48,25 @@ impl From<Reason> for Stall {
 impl fmt::Display for Stall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::NoRoom => "the disks of the other nodes are too full. Make room on them, or add a node",
+            Self::NoRoom => {
+                "the disks of the other nodes are too full. Free disk space on them, or add a node"
+            }
             Self::TooFewNodes => {
-                "there are too few nodes. Start the nodes that are away, add a node, or reassign the partitions to fewer replicas"
+                "there are too few nodes. Start the offline nodes, add a node, or reassign the partitions to \
+                 fewer replicas"
             }
             Self::NoLeader => {
-                "there is no leader to copy from. Start a node that was in sync, or elect an unclean leader, which may lose records"
+                "there is no leader to replicate from. Start a node that was in sync, or run an unclean \
+                 leader election, which may lose records"
             }
-            Self::Reassignment => "an operator's reassignment is under way. Let it end, or cancel it",
+            Self::Reassignment => "a manual reassignment is in progress. Wait for it to finish, or cancel it",
             Self::Cancelled => {
-                "moves were cancelled or replaced by an operator, and are left alone. Reassign the partitions, or add \
-                 a node that stays to cluster.nodes.joining to have the moves begin again"
+                "an operator cancelled or replaced the automatic reassignments. Reassign the partitions, or \
+                 add a remaining node to cluster.nodes.joining to restart them"
             }
-            Self::Disabled => "balancing is off. Set cluster.balance.enabled=true, or reassign the partitions",
+            Self::Disabled => {
+                "balancing is disabled. Set cluster.balance.enabled=true, or reassign the partitions"
+            }
         })
     }
 }
@@ -138,7 +144,7 @@ impl Stalls {
     /// Takes the stalls of a newer look, and logs those that are new.
     pub(super) fn update(&mut self, newer: Self) {
         for line in newer.lines_beyond(self) {
-            tracing::warn!("Balancing waits: {line}");
+            tracing::warn!("Balancing is stalled: {line}");
         }
         *self = newer;
     }
