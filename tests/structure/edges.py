@@ -24,17 +24,17 @@ CRATES = [
     ["server", "sim"],
 ]
 BROKER = [
-    ["audit", "clock", "config", "connection", "deleted_topics", "fetch_session", "first_batches", "last_life"],
+    ["audit", "clock", "config", "connection", "deleted_topics", "fetch_session", "first_batches", "registration_file"],
     ["random", "reply", "stats", "timers"],
     ["cluster", "context", "partition"],
-    ["partitions", "peer", "producer_ids", "rights", "waiting"],
-    ["coordination", "login", "replication"],
+    ["authorization", "partitions", "peer", "producer_ids", "waiting"],
+    ["authentication", "coordination", "replication"],
     ["groups", "quotas"],
     ["transactions"],
     ["controller"],
 ]
 # They put the parts together, and know each other.
-COMPOSITION = {"assembly", "broker", "contact"}
+COMPOSITION = {"assembly", "broker", "quorum_lease"}
 # The broker's top module. It may use every other module, and it alone may use `chronik-raft`.
 BROKER_TOP = "node"
 

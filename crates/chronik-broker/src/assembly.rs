@@ -14,15 +14,15 @@ use chronik_types::{BrokerEpoch, LogIndex, Now, Term};
 use crate::broker::{Broker, BrokerParts};
 use crate::clock::SharedClock;
 use crate::config::{BrokerConfig, topic_log_config};
-use crate::controller::Past;
-use crate::last_life::{self, LastLife, PreviousLife};
+use crate::controller::RestartState;
 use crate::partitions::MetadataQueue;
 use crate::peer::PeerClient;
+use crate::registration_file::{self, LastLife, PreviousLife};
 
 /// Logs on their way to a broker: locked, listed and not yet recovered.
 pub struct Recovery {
     logs: StartingLogManager,
-    last_life: LastLife,
+    registration_file: LastLife,
     previous_life: Option<PreviousLife>,
     disk_epoch: Option<BrokerEpoch>,
 }
@@ -32,7 +32,7 @@ pub struct Recovered {
     /// The logs.
     pub logs: Arc<LogManager>,
     /// The record of this node's registration.
-    pub last_life: LastLife,
+    pub registration_file: LastLife,
     /// Under what the logs were last written, if nothing of them can have been lost since.
     pub previous_life: Option<PreviousLife>,
     /// The last registration that this disk knows of, whatever it has lost since.
@@ -40,7 +40,7 @@ pub struct Recovered {
 }
 
 /// What a broker reaches the world by.
-pub struct Surroundings {
+pub struct BrokerDeps {
     /// The metadata log, with an image that is up to date with this node's disk.
     pub metadata: Arc<MetadataQueue>,
     /// The last entry that the metadata log had when the process started, and its term: what follows is new.
@@ -65,17 +65,17 @@ impl Recovery {
         image: Arc<MetadataImage>,
         now: Now,
     ) -> Result<Self, LogError> {
-        let last_life = LastLife::new(Arc::clone(&disk), &data_dir, options.boot_id.clone());
-        let (previous_life, disk_epoch) = (last_life.previous(), last_life.disk_epoch());
+        let registration_file = LastLife::new(Arc::clone(&disk), &data_dir, options.boot_id.clone());
+        let (previous_life, disk_epoch) = (registration_file.previous(), registration_file.disk_epoch());
         let values = config.topic_values.at(&image, config.node_id);
         let config_for = move |topic: &str| topic_log_config(&image, &values, topic);
         let logs = LogManager::open(disk, vec![data_dir], options, Arc::new(config_for), now)?;
-        let loser = last_life.clone();
+        let file = registration_file.clone();
         logs.set_loss_listener(Box::new(move || {
             tracing::warn!("Local log data was lost; other replicas take precedence");
-            last_life::report(loser.forget());
+            registration_file::report(file.invalidate());
         }));
-        Ok(Self { logs, last_life, previous_life, disk_epoch })
+        Ok(Self { logs, registration_file, previous_life, disk_epoch })
     }
 
     /// How many partitions there are to recover.
@@ -91,37 +91,37 @@ impl Recovery {
     /// Recovers what is left. `on_offline` is called when a log directory fails from now on: nobody knows what of it is there at
     /// the next start, so the cluster is told then not to count on it (KIP-966).
     pub fn finish(self, now: Now, on_offline: Box<dyn Fn() + Send + Sync>) -> Recovered {
-        let Self { logs, last_life, previous_life, disk_epoch } = self;
+        let Self { logs, registration_file, previous_life, disk_epoch } = self;
         let logs = logs.finish(now);
-        let loser = last_life.clone();
+        let file = registration_file.clone();
         logs.set_offline_listener(Box::new(move || {
-            last_life::report(loser.give_up());
+            registration_file::report(file.invalidate_permanently());
             on_offline();
         }));
         let previous_life = previous_life.filter(|_| !logs.has_lost_records());
-        Recovered { logs, last_life, previous_life, disk_epoch }
+        Recovered { logs, registration_file, previous_life, disk_epoch }
     }
 }
 
 impl Recovered {
     /// The broker of these logs, which follows the metadata from now on.
-    pub fn into_broker(self, config: BrokerConfig, surroundings: Surroundings) -> Arc<Broker> {
-        let Self { logs, last_life, previous_life, disk_epoch } = self;
-        let Surroundings { metadata, replayed_to, image_changed, peers, clock, seed } = surroundings;
+    pub fn into_broker(self, config: BrokerConfig, deps: BrokerDeps) -> Arc<Broker> {
+        let Self { logs, registration_file, previous_life, disk_epoch } = self;
+        let BrokerDeps { metadata, replayed_to, image_changed, peers, clock, seed } = deps;
         let broker = Broker::new(BrokerParts {
             config,
             metadata: Arc::clone(&metadata),
             logs,
             peers,
             clock,
-            past: Past {
-                previous_life: previous_life.clone(),
-                is_first_life: last_life.is_first(),
+            restart_state: RestartState {
+                previous_registration: previous_life.clone(),
+                is_first_incarnation: registration_file.is_first(),
                 disk_epoch,
             },
             seed,
         });
-        if let Err(error) = last_life.begin(previous_life.as_ref(), broker.cluster.incarnation) {
+        if let Err(error) = registration_file.begin(previous_life.as_ref(), broker.cluster.incarnation) {
             tracing::warn!(
                 "Cannot persist this node's incarnation. If the node stops before its registration \
                  completes, it will have to catch up as if it had lost records: {error}"
@@ -129,10 +129,10 @@ impl Recovered {
         }
         broker.set_replayed_to(replayed_to.0, replayed_to.1);
         let follower = Arc::downgrade(&broker);
-        let keeper = last_life.keeper();
+        let tracker = registration_file.tracker();
         metadata.subscribe(Box::new(move |image, delta| {
             if let Some(broker) = follower.upgrade() {
-                keeper.see(broker.cluster.epoch_in(image));
+                tracker.observe(broker.cluster.epoch_in(image));
                 broker.metadata_changed(image, delta);
                 image_changed();
             }
@@ -172,8 +172,8 @@ mod tests {
                 counter.fetch_add(1, Ordering::Relaxed);
             }),
         );
-        recovered.last_life.note(BrokerEpoch(7), false).unwrap();
-        assert!(recovered.last_life.previous().is_some(), "the machine goes on, and nothing is lost");
+        recovered.registration_file.persist(BrokerEpoch(7), false).unwrap();
+        assert!(recovered.registration_file.previous().is_some(), "the machine goes on, and nothing is lost");
         let name = TopicPartition::new("orders", 0);
         let log = recovered.logs.get_or_create(&name, TopicId(1), Arc::new(LogConfig::default())).unwrap();
         let mut batch = BatchBuilder::new(BatchOptions::default());
@@ -183,6 +183,6 @@ mod tests {
         recovered.logs.flush_queue().request(&log, Offset(1), None);
         recovered.logs.flush_queue().sync_batch();
         assert_eq!(failed_count.load(Ordering::Relaxed), 1);
-        assert_eq!(recovered.last_life.previous(), None, "the disk has lost what it has lost");
+        assert_eq!(recovered.registration_file.previous(), None, "the disk has lost what it has lost");
     }
 }

@@ -16,49 +16,49 @@ const LINES_MAX: usize = 1_000;
 /// What has been told lately.
 #[derive(Debug, Default)]
 pub(crate) struct Audit {
-    told: Mutex<BTreeMap<String, Told>>,
+    recent: Mutex<BTreeMap<String, RecentLine>>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Told {
+struct RecentLine {
     at: MonotonicMs,
-    more_count: u64,
+    suppressed_count: u64,
 }
 
 impl Audit {
     /// Tells it, unless it was told within the last minute.
-    pub(crate) fn tell(&self, now: MonotonicMs, line: &str) {
-        if let Some(more_count) = self.note(now, line) {
-            if more_count == 0 {
+    pub(crate) fn log(&self, now: MonotonicMs, line: &str) {
+        if let Some(suppressed_count) = self.admit(now, line) {
+            if suppressed_count == 0 {
                 tracing::warn!(target: "audit", "{line}");
             } else {
-                tracing::warn!(target: "{line} (repeated {more_count} more times)", "{line} ({more_count} more like it since)");
+                tracing::warn!(target: "{line} (repeated {suppressed_count} more times)", "{line} ({suppressed_count} more like it since)");
             }
         }
     }
 
     /// How many equal lines were held back, if this one is to be told.
-    fn note(&self, now: MonotonicMs, line: &str) -> Option<u64> {
-        let mut told = self.told.lock();
-        let is_recent = |told: &Told| now.since_ms(told.at) < REPEAT_MS;
-        if let Some(known) = told.get_mut(line).filter(|known| is_recent(known)) {
-            known.more_count = known.more_count.saturating_add(1);
+    fn admit(&self, now: MonotonicMs, line: &str) -> Option<u64> {
+        let mut recent = self.recent.lock();
+        let is_recent = |known: &RecentLine| now.since_ms(known.at) < REPEAT_MS;
+        if let Some(known) = recent.get_mut(line).filter(|known| is_recent(known)) {
+            known.suppressed_count = known.suppressed_count.saturating_add(1);
             return None;
         }
-        let more_count = told.remove(line).map_or(0, |known| known.more_count);
-        if LINES_MAX <= told.len() {
-            told.retain(|_, known| is_recent(known));
-            if LINES_MAX <= told.len() {
+        let suppressed_count = recent.remove(line).map_or(0, |known| known.suppressed_count);
+        if LINES_MAX <= recent.len() {
+            recent.retain(|_, known| is_recent(known));
+            if LINES_MAX <= recent.len() {
                 return None;
             }
         }
-        told.insert(line.to_owned(), Told { at: now, more_count: 0 });
-        Some(more_count)
+        recent.insert(line.to_owned(), RecentLine { at: now, suppressed_count: 0 });
+        Some(suppressed_count)
     }
 }
 
 /// The beginning of a text that a client has sent, without control characters.
-pub(crate) fn shown(text: &str, chars_max: usize) -> String {
+pub(crate) fn sanitize(text: &str, chars_max: usize) -> String {
     text.chars().take(chars_max).map(|char| if char.is_control() { '?' } else { char }).collect()
 }
 
@@ -69,17 +69,17 @@ mod tests {
     #[test]
     fn equal_lines_within_a_minute_are_one() {
         let audit = Audit::default();
-        let note = |seconds: u64, line: &str| audit.note(MonotonicMs(seconds * 1_000), line);
-        assert_eq!((note(0, "a"), note(0, "b")), (Some(0), Some(0)));
-        assert_eq!((note(1, "a"), note(59, "a")), (None, None));
-        assert_eq!((note(60, "a"), note(61, "a")), (Some(2), None));
+        let admit = |seconds: u64, line: &str| audit.admit(MonotonicMs(seconds * 1_000), line);
+        assert_eq!((admit(0, "a"), admit(0, "b")), (Some(0), Some(0)));
+        assert_eq!((admit(1, "a"), admit(59, "a")), (None, None));
+        assert_eq!((admit(60, "a"), admit(61, "a")), (Some(2), None));
     }
 
     #[test]
     fn made_up_names_do_not_fill_the_log() {
         let audit = Audit::default();
-        let told = (0..5_000).filter(|name| audit.note(MonotonicMs(0), &name.to_string()).is_some());
-        assert_eq!(told.count(), LINES_MAX);
-        assert_eq!(audit.note(MonotonicMs(REPEAT_MS), "later"), Some(0));
+        let recent = (0..5_000).filter(|name| audit.admit(MonotonicMs(0), &name.to_string()).is_some());
+        assert_eq!(recent.count(), LINES_MAX);
+        assert_eq!(audit.admit(MonotonicMs(REPEAT_MS), "later"), Some(0));
     }
 }

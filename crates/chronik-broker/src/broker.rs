@@ -9,27 +9,27 @@ use chronik_metadata::{Delta, MetadataImage};
 use chronik_security::Mechanism;
 use chronik_types::{LogIndex, MonotonicMs, Now, PartitionIndex, Term, TopicId};
 
+use crate::authentication::{Authenticator, TokenCheck, Worker};
+use crate::authorization::{AccessControl, DenialCounts};
 use crate::clock::SharedClock;
 use crate::cluster::Cluster;
 use crate::config::{BrokerConfig, Loggers, ValuesListener};
 use crate::connection::Connection;
-use crate::contact::Contact;
-use crate::controller::{BalanceStatus, Controller, Past};
+use crate::controller::{BalanceStatus, Controller, RestartState};
 use crate::fetch_session::FetchSessions;
 use crate::groups::Groups;
-use crate::login::{Logins, TokenCheck, Worker};
 use crate::partitions::{MetadataQueue, Partitions};
 use crate::peer::PeerClient;
 use crate::producer_ids::ProducerIds;
+use crate::quorum_lease::QuorumLease;
 use crate::quotas::Quotas;
 use crate::random::Random;
 use crate::replication::Followers;
 use crate::reply::RecordMemory;
-use crate::rights::{DenialCounts, Guard};
 use crate::stats::{PartitionChangeCounters, PartitionChanges};
 use crate::transactions::Transactions;
 use crate::transactions::admission::{Admissions, Coordinators};
-use crate::transactions::orphans::{Orphans, Witnesses};
+use crate::transactions::hanging::{ActiveProducers, HangingTransactions};
 use crate::transactions::peers::Peers;
 use crate::transactions::receiver::MarkerReceiver;
 
@@ -49,7 +49,7 @@ pub(crate) struct BrokerParts {
     /// The clock.
     pub(crate) clock: SharedClock,
     /// What is known of the processes before this one.
-    pub(crate) past: Past,
+    pub(crate) restart_state: RestartState,
     /// Seeds every random choice: topic ids, fetch session ids, the name of this incarnation.
     pub(crate) seed: [u8; 32],
 }
@@ -72,9 +72,9 @@ pub struct Broker {
     /// What it decides and proposes, for the cluster and for itself.
     pub controller: Arc<Controller>,
     /// Who may come in.
-    pub(crate) logins: Arc<Logins>,
+    pub(crate) authenticator: Arc<Authenticator>,
     /// What they may do.
-    pub(crate) guard: Arc<Guard>,
+    pub(crate) access_control: Arc<AccessControl>,
     /// How much of it.
     pub(crate) quotas: Quotas,
     pub(crate) fetch_sessions: FetchSessions,
@@ -84,7 +84,7 @@ pub struct Broker {
     pub(crate) admissions: Arc<Admissions>,
     /// Ends transactions in partitions.
     pub(crate) marker_receiver: Arc<MarkerReceiver>,
-    pub(crate) contact: Contact,
+    pub(crate) quorum_lease: QuorumLease,
     changes: PartitionChangeCounters,
     metadata_queue: Arc<MetadataQueue>,
 }
@@ -92,7 +92,7 @@ pub struct Broker {
 impl Broker {
     /// Puts a broker together. It serves what the metadata image says from the first request on.
     pub(crate) fn new(parts: BrokerParts) -> Arc<Self> {
-        let BrokerParts { config, metadata, logs, peers, clock, past, seed } = parts;
+        let BrokerParts { config, metadata, logs, peers, clock, restart_state, seed } = parts;
         let random = Random::new(seed);
         let session_seed = random.next_u32();
         let metadata_queue = Arc::clone(&metadata);
@@ -114,7 +114,7 @@ impl Broker {
             controller: Arc::new(Controller::new(
                 Arc::clone(&groups),
                 Arc::clone(&followers),
-                past,
+                restart_state,
                 &partitions,
             )),
             followers,
@@ -124,14 +124,14 @@ impl Broker {
                 session_seed,
             ),
             record_memory: RecordMemory::new(cluster.config.response_record_bytes_max),
-            logins: Arc::new(Logins::new(&cluster, &seed)),
-            guard: Arc::new(Guard::new(&cluster)),
+            authenticator: Arc::new(Authenticator::new(&cluster, &seed)),
+            access_control: Arc::new(AccessControl::new(&cluster)),
             quotas: Quotas::new(&cluster),
             admissions: Admissions::new(Arc::clone(&cluster), coordinators),
             marker_receiver,
             transactions,
             producer_ids,
-            contact: Contact::default(),
+            quorum_lease: QuorumLease::default(),
             changes: PartitionChangeCounters::default(),
             metadata_queue,
             groups,
@@ -171,19 +171,19 @@ impl Broker {
 
     /// Sets who hashes passwords, off the threads that serve clients. Only the first call counts.
     pub fn set_password_worker(&self, worker: Worker) {
-        let is_first = self.logins.set_worker(worker);
+        let is_first = self.authenticator.set_worker(worker);
         debug_assert!(is_first, "the password worker is set once");
     }
 
     /// Sets who checks the tokens of OAUTHBEARER. Only the first call counts.
     pub fn set_token_check(&self, check: TokenCheck) {
-        let is_first = self.logins.set_token_check(check);
+        let is_first = self.authenticator.set_token_check(check);
         debug_assert!(is_first, "the token validator is set once");
     }
 
     /// How many clients have logged in, and how many failed, by the mechanism and whether they are in.
     pub fn login_counts(&self) -> BTreeMap<(Mechanism, bool), u64> {
-        self.logins.counts()
+        self.authenticator.counts()
     }
 
     /// Whether anybody has a quota, so that the time of requests is to be counted.
@@ -204,7 +204,7 @@ impl Broker {
 
     /// How often clients were refused, or would have been.
     pub fn denial_counts(&self) -> DenialCounts {
-        self.guard.counts()
+        self.access_control.counts()
     }
 
     /// Sets whose log levels are shown and changed as the configs of this broker's loggers. Only the first call counts.
@@ -224,14 +224,14 @@ impl Broker {
     pub(crate) fn metadata_changed(&self, image: &Arc<MetadataImage>, delta: &Delta) {
         let now = self.cluster.clock.now().monotonic;
         let is_replayed = self.controller.is_replayed(image);
-        self.partitions.deleted_topics.note(image, delta, now, is_replayed);
-        self.controller.tell(image, delta, is_replayed);
-        self.changes.note(delta);
+        self.partitions.deleted_topics.record(image, delta, now, is_replayed);
+        self.controller.log_changes(image, delta, is_replayed);
+        self.changes.record(delta);
         self.quotas.follow_image(image);
-        self.cluster.lost_brokers.note(image, delta, self.cluster.clock.now().monotonic);
+        self.cluster.lost_brokers.record(image, delta, self.cluster.clock.now().monotonic);
         let broker_configs_changed = self.cluster.configs.apply(image, delta);
-        self.partitions.note_removals(delta);
-        self.groups.note_deletions(image, delta);
+        self.partitions.record_removals(delta);
+        self.groups.record_deletions(image, delta);
         self.controller.follow_image(image, delta);
         self.metadata_queue.push(self.cluster.node_id(), image, delta, broker_configs_changed);
     }
@@ -260,9 +260,9 @@ impl Broker {
     /// that it leads, and whether it still has contact with its cluster. Called once.
     pub fn start_replica_checks(self: &Arc<Self>, now: Now) {
         self.followers.start_checks(now);
-        self.start_contact_checks(now);
-        let witnesses = Arc::clone(&self.transactions) as Arc<dyn Witnesses>;
-        Orphans::watch(now, &self.partitions, &self.marker_receiver, witnesses);
+        self.start_lease_checks(now);
+        let active_producers = Arc::clone(&self.transactions) as Arc<dyn ActiveProducers>;
+        HangingTransactions::watch(now, &self.partitions, &self.marker_receiver, active_producers);
     }
 
     /// What the cluster is about to do by itself; meaningful on the controller.

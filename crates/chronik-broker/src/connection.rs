@@ -11,18 +11,18 @@ use chronik_security::{Mechanism, Principal};
 use chronik_types::{MonotonicMs, NodeId};
 use parking_lot::{Mutex, RwLock};
 
+mod authorized_topics;
+mod client_info;
 mod client_quotas;
-mod introduction;
-mod known_topics;
-mod login;
+mod sasl;
 
+pub(crate) use authorized_topics::AuthorizedTopics;
+pub use client_info::Introduction;
 pub(crate) use client_quotas::{ClientQuotas, SpentQuota};
-pub use introduction::Introduction;
-pub(crate) use known_topics::KnownTopics;
-pub(crate) use login::{Login, Session, Step};
+pub(crate) use sasl::{SaslState, Session, Step};
 
 /// The connection is open to its client for as long as it lasts.
-const FOR_EVER: u64 = u64::MAX;
+const NEVER_EXPIRES: u64 = u64::MAX;
 
 /// Tells connections apart for as long as the process lives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -30,7 +30,7 @@ pub struct ConnectionId(pub u64);
 
 impl ConnectionId {
     /// The connections over which other nodes of the cluster pass on what clients have asked them. No client has this number.
-    pub const PASSED_ON: Self = Self(u64::MAX);
+    pub const FORWARDED: Self = Self(u64::MAX);
 }
 
 impl fmt::Display for ConnectionId {
@@ -80,18 +80,18 @@ pub struct Connection {
     /// What its listener wants, and what was proved when it was opened.
     pub access: Access,
     principal: RwLock<Arc<Principal>>,
-    login: Mutex<Login>,
+    sasl: Mutex<SaslState>,
     /// Until when the client may ask for what it wants, on the monotonic clock; 0 before it has logged in.
-    open_until: AtomicU64,
+    authenticated_until: AtomicU64,
     /// The next frame is a bare message of SASL.
     expects_token: AtomicBool,
     /// Written where ACLs decide.
-    known_topics: ArcSwapOption<KnownTopics>,
+    authorized_topics: ArcSwapOption<AuthorizedTopics>,
     /// Written where anybody has a quota.
     quotas: ArcSwapOption<ClientQuotas>,
     /// Until when the client is not listened to, on the monotonic clock in milliseconds.
     muted_until: AtomicU64,
-    introduction: OnceLock<Introduction>,
+    client_info: OnceLock<Introduction>,
     is_frame_released: AtomicBool,
     closed: AtomicBool,
     parked: Mutex<BTreeMap<u64, Arc<dyn Parked>>>,
@@ -119,13 +119,13 @@ impl Connection {
             listener: None,
             access: Access::default(),
             principal: RwLock::new(Arc::new(Principal::anonymous())),
-            login: Mutex::default(),
-            open_until: AtomicU64::new(FOR_EVER),
+            sasl: Mutex::default(),
+            authenticated_until: AtomicU64::new(NEVER_EXPIRES),
             expects_token: AtomicBool::new(false),
-            known_topics: ArcSwapOption::empty(),
+            authorized_topics: ArcSwapOption::empty(),
             quotas: ArcSwapOption::empty(),
             muted_until: AtomicU64::new(0),
-            introduction: OnceLock::new(),
+            client_info: OnceLock::new(),
             is_frame_released: AtomicBool::new(false),
             closed: AtomicBool::new(false),
             parked: Mutex::default(),
@@ -142,9 +142,9 @@ impl Connection {
             || access.is_login_optional
             || access.certified.is_some()
             || access.node.is_some();
-        let open_until = AtomicU64::new(if is_open { FOR_EVER } else { 0 });
+        let authenticated_until = AtomicU64::new(if is_open { NEVER_EXPIRES } else { 0 });
         let peer = SocketAddr::new(access.visitor_address.unwrap_or(self.peer.ip()), self.peer.port());
-        Self { peer, access, open_until, ..self }
+        Self { peer, access, authenticated_until, ..self }
     }
 
     /// Who has proved to be there; `User:ANONYMOUS` until somebody has.
@@ -173,28 +173,28 @@ impl Connection {
     }
 
     /// Remembers them from now on.
-    pub(crate) fn remember_quotas(&self, quotas: Arc<ClientQuotas>) {
+    pub(crate) fn cache_quotas(&self, quotas: Arc<ClientQuotas>) {
         self.quotas.store(Some(quotas));
     }
 
     /// What is remembered of the client's rights.
-    pub(crate) fn known_topics(&self) -> Option<Arc<KnownTopics>> {
-        self.known_topics.load_full()
+    pub(crate) fn authorized_topics(&self) -> Option<Arc<AuthorizedTopics>> {
+        self.authorized_topics.load_full()
     }
 
     /// Remembers it from now on.
-    pub(crate) fn remember_topics(&self, known: KnownTopics) {
-        self.known_topics.store(Some(Arc::new(known)));
+    pub(crate) fn cache_authorized_topics(&self, known: AuthorizedTopics) {
+        self.authorized_topics.store(Some(Arc::new(known)));
     }
 
     /// Whether the client has proved who it is, as far as it has to.
     pub fn is_open(&self, now: MonotonicMs) -> bool {
-        now.0 < self.open_until.load(Ordering::Acquire)
+        now.0 < self.authenticated_until.load(Ordering::Acquire)
     }
 
     /// Whether nobody has logged in yet who has to. Each request waits for those before it then.
-    pub(crate) fn is_new(&self) -> bool {
-        self.open_until.load(Ordering::Acquire) == 0
+    pub(crate) fn awaits_authentication(&self) -> bool {
+        self.authenticated_until.load(Ordering::Acquire) == 0
     }
 
     /// Whether the next frame is a message of SASL without a header: so old clients log in (KIP-43).
@@ -208,16 +208,16 @@ impl Connection {
     }
 
     /// How far the client has come with logging in.
-    pub(crate) fn with_login<R>(&self, look: impl FnOnce(&mut Login) -> R) -> R {
-        look(&mut self.login.lock())
+    pub(crate) fn with_sasl_state<R>(&self, access: impl FnOnce(&mut SaslState) -> R) -> R {
+        access(&mut self.sasl.lock())
     }
 
     /// Lets somebody in who has proved who he is.
-    pub(crate) fn let_in(&self, session: Session) {
+    pub(crate) fn start_session(&self, session: Session) {
         *self.principal.write() = Arc::clone(&session.principal);
-        let open_until = session.ends_at.map_or(FOR_EVER, |end| end.0);
-        self.with_login(|login| *login = Login { step: Step::Handshake, session: Some(session) });
-        self.open_until.store(open_until, Ordering::Release);
+        let authenticated_until = session.ends_at.map_or(NEVER_EXPIRES, |end| end.0);
+        self.with_sasl_state(|sasl| *sasl = SaslState { step: Step::Handshake, session: Some(session) });
+        self.authenticated_until.store(authenticated_until, Ordering::Release);
     }
 
     /// The same connection, by the listener of this name.

@@ -28,7 +28,7 @@ pub enum Quota {
     /// That, and the partitions made and deleted (KIP-599).
     Mutation {
         /// The first version whose clients know that they have changed too much.
-        told_from: i16,
+        rejects_from: i16,
     },
 }
 

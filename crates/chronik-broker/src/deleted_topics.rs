@@ -24,7 +24,7 @@ pub(crate) struct DeletedTopics(Mutex<Remembered>);
 #[derive(Debug, Default)]
 struct Remembered {
     /// The last entry of the metadata log whose deletions are noted.
-    noted_to: LogIndex,
+    recorded_to: LogIndex,
     deleted_at: BTreeMap<Arc<str>, MonotonicMs>,
     /// The same, the earliest first.
     by_time: BTreeSet<(MonotonicMs, Arc<str>)>,
@@ -41,9 +41,9 @@ impl Remembered {
 impl DeletedTopics {
     /// Notes which topics a change of the image deletes, and which it makes again. What is replayed at a start was deleted at a
     /// time that nobody knows.
-    pub(crate) fn note(&self, image: &MetadataImage, delta: &Delta, now: MonotonicMs, is_replayed: bool) {
+    pub(crate) fn record(&self, image: &MetadataImage, delta: &Delta, now: MonotonicMs, is_replayed: bool) {
         let mut remembered = self.0.lock();
-        remembered.noted_to = image.applied_index();
+        remembered.recorded_to = image.applied_index();
         if is_replayed {
             return;
         }
@@ -67,7 +67,7 @@ impl DeletedTopics {
     pub(crate) fn may_include(&self, image: &MetadataImage, name: &str, now: MonotonicMs) -> bool {
         let remembered = self.0.lock();
         let deleted_at = remembered.deleted_at.get(name);
-        remembered.noted_to < image.applied_index()
+        remembered.recorded_to < image.applied_index()
             || deleted_at.is_some_and(|deleted_at| now < deleted_at.plus_ms(REMEMBERED_MS))
     }
 }
@@ -80,17 +80,17 @@ mod tests {
     use super::*;
 
     #[derive(Default)]
-    struct Noted {
+    struct Fixture {
         image: MetadataImage,
         topics: DeletedTopics,
     }
 
-    impl Noted {
+    impl Fixture {
         fn apply(&mut self, commands: Vec<Command>, now_ms: u64) {
             let index = LogIndex(self.image.applied_index().get() + 1);
             let applied = self.image.apply(index, Term(1), &CommandBatch::new(commands)).unwrap();
             self.image = applied.image;
-            self.topics.note(&self.image, &applied.delta, MonotonicMs(now_ms), false);
+            self.topics.record(&self.image, &applied.delta, MonotonicMs(now_ms), false);
         }
 
         fn includes(&self, name: &str, now_ms: u64) -> bool {
@@ -108,39 +108,39 @@ mod tests {
 
     #[test]
     fn a_deleted_topic_is_remembered_for_ten_minutes_or_until_it_is_made_again() {
-        let mut noted = Noted::default();
-        noted.apply(vec![create(1), create(2)], 0);
-        assert!(!noted.includes("t1", 0) && !noted.includes("other", 0));
-        noted.apply(vec![delete(1), delete(2)], 5);
-        assert!(noted.includes("t1", 5 + REMEMBERED_MS - 1) && !noted.includes("t1", 5 + REMEMBERED_MS));
+        let mut fixture = Fixture::default();
+        fixture.apply(vec![create(1), create(2)], 0);
+        assert!(!fixture.includes("t1", 0) && !fixture.includes("other", 0));
+        fixture.apply(vec![delete(1), delete(2)], 5);
+        assert!(fixture.includes("t1", 5 + REMEMBERED_MS - 1) && !fixture.includes("t1", 5 + REMEMBERED_MS));
         let again = CreateTopic::new("t1", TopicId(3), 1, 1);
-        noted.apply(vec![again.into()], 6);
-        assert!(!noted.includes("t1", 6) && noted.includes("t2", 6));
+        fixture.apply(vec![again.into()], 6);
+        assert!(!fixture.includes("t1", 6) && fixture.includes("t2", 6));
         let third = CreateTopic::new("t1", TopicId(4), 1, 1);
-        noted.apply(vec![delete(3), third.into()], 7);
-        assert!(!noted.includes("t1", 7), "it is there");
-        noted.apply(Vec::new(), 5 + REMEMBERED_MS);
-        assert!(noted.topics.0.lock().deleted_at.is_empty());
+        fixture.apply(vec![delete(3), third.into()], 7);
+        assert!(!fixture.includes("t1", 7), "it is there");
+        fixture.apply(Vec::new(), 5 + REMEMBERED_MS);
+        assert!(fixture.topics.0.lock().deleted_at.is_empty());
     }
 
     #[test]
     fn the_latest_are_remembered_and_no_more_than_so_many() {
-        let mut noted = Noted::default();
+        let mut fixture = Fixture::default();
         let count = REMEMBERED_MAX as u128 + 2;
-        noted.apply((0..count).map(create).collect(), 0);
-        noted.apply(vec![delete(1)], 1);
-        noted.apply((2..count).map(delete).collect(), 2);
-        assert!(noted.includes("t2", 2) && !noted.includes("t1", 2));
-        noted.apply(vec![delete(0)], 3);
-        assert!(noted.includes("t0", 3));
-        let remembered = noted.topics.0.lock();
+        fixture.apply((0..count).map(create).collect(), 0);
+        fixture.apply(vec![delete(1)], 1);
+        fixture.apply((2..count).map(delete).collect(), 2);
+        assert!(fixture.includes("t2", 2) && !fixture.includes("t1", 2));
+        fixture.apply(vec![delete(0)], 3);
+        assert!(fixture.includes("t0", 3));
+        let remembered = fixture.topics.0.lock();
         assert_eq!((remembered.deleted_at.len(), remembered.by_time.len()), (REMEMBERED_MAX, REMEMBERED_MAX));
     }
 
     #[test]
     fn an_image_whose_deletions_are_not_noted_yet_may_lack_any_topic() {
-        let noted = Noted::default();
-        let next = noted.image.skip(LogIndex(1), Term(1));
-        assert!(noted.topics.may_include(&next, "t1", MonotonicMs(0)));
+        let fixture = Fixture::default();
+        let next = fixture.image.skip(LogIndex(1), Term(1));
+        assert!(fixture.topics.may_include(&next, "t1", MonotonicMs(0)));
     }
 }

@@ -68,8 +68,8 @@ pub(crate) struct PartitionFetch {
 struct CachedPartition {
     fetch: PartitionFetch,
     /// What the client was last told; −1 makes the next response tell it again.
-    told_high_watermark: i64,
-    told_log_start_offset: i64,
+    sent_high_watermark: i64,
+    sent_log_start_offset: i64,
     /// Its place in the order of service. A partition that returned data goes to the back, so that a busy one
     /// cannot keep the others from being answered.
     turn: u64,
@@ -81,7 +81,7 @@ pub(crate) struct FetchSession {
     id: i32,
     epoch: i32,
     uses_topic_ids: bool,
-    is_followers: bool,
+    is_follower: bool,
     by_key: BTreeMap<SessionKey, CachedPartition>,
     /// For how many partitions they count.
     weight: usize,
@@ -97,14 +97,14 @@ impl FetchSession {
     fn new(
         id: i32,
         uses_topic_ids: bool,
-        is_followers: bool,
+        is_follower: bool,
         partitions: impl Iterator<Item = (SessionKey, PartitionFetch)>,
     ) -> Self {
         let mut session = Self {
             id,
             epoch: 1,
             uses_topic_ids,
-            is_followers,
+            is_follower,
             by_key: BTreeMap::new(),
             weight: 0,
             by_turn: BTreeMap::new(),
@@ -126,7 +126,7 @@ impl FetchSession {
         self.next_turn += 1;
         let order = if is_newcomer { &mut self.newcomers_by_turn } else { &mut self.by_turn };
         order.insert(turn, key.clone());
-        let cached = CachedPartition { fetch, told_high_watermark: -1, told_log_start_offset: -1, turn };
+        let cached = CachedPartition { fetch, sent_high_watermark: -1, sent_log_start_offset: -1, turn };
         self.weight += key.weight();
         self.by_key.insert(key, cached);
     }
@@ -155,37 +155,37 @@ impl FetchSession {
     }
 
     /// Notes what the response says of a partition, and returns whether it must say it: always where there is
-    /// data, an error or a direction (`must_tell`), otherwise only where an offset moved since the last time.
-    pub(crate) fn tell(&mut self, key: &SessionKey, told: &Told) -> bool {
+    /// data, an error or a direction (`must_send`), otherwise only where an offset moved since the last time.
+    pub(crate) fn update(&mut self, key: &SessionKey, summary: &PartitionSummary) -> bool {
         let Some(cached) = self.by_key.get_mut(key) else { return true };
-        let mut must_tell = told.turn == Turn::Records || told.has_direction;
+        let mut must_send = summary.turn == Turn::Records || summary.is_redirect;
         let is_newcomer = || self.newcomers_by_turn.contains_key(&cached.turn);
-        if told.turn == Turn::Records || told.turn == Turn::Nothing && is_newcomer() {
+        if summary.turn == Turn::Records || summary.turn == Turn::Nothing && is_newcomer() {
             self.by_turn.remove(&cached.turn);
             self.newcomers_by_turn.remove(&cached.turn);
             cached.turn = self.next_turn;
             self.next_turn += 1;
             self.by_turn.insert(cached.turn, key.clone());
         }
-        if cached.told_high_watermark != told.high_watermark {
-            must_tell = true;
-            cached.told_high_watermark = told.high_watermark;
+        if cached.sent_high_watermark != summary.high_watermark {
+            must_send = true;
+            cached.sent_high_watermark = summary.high_watermark;
         }
-        if cached.told_log_start_offset != told.log_start_offset {
-            must_tell = true;
-            cached.told_log_start_offset = told.log_start_offset;
+        if cached.sent_log_start_offset != summary.log_start_offset {
+            must_send = true;
+            cached.sent_log_start_offset = summary.log_start_offset;
         }
-        if told.is_error {
+        if summary.is_error {
             // The next response tells this partition again, so that the client sees the error go.
-            must_tell = true;
-            cached.told_high_watermark = -1;
+            must_send = true;
+            cached.sent_high_watermark = -1;
         }
-        must_tell
+        must_send
     }
 
     /// The high watermark that the client was last told of a partition, −1 where it is to be told again.
-    pub(crate) fn told_high_watermark(&self, key: &SessionKey) -> i64 {
-        self.by_key.get(key).map_or(-1, |cached| cached.told_high_watermark)
+    pub(crate) fn sent_high_watermark(&self, key: &SessionKey) -> i64 {
+        self.by_key.get(key).map_or(-1, |cached| cached.sent_high_watermark)
     }
 
     /// The session's number.
@@ -207,12 +207,12 @@ pub(crate) enum Turn {
 
 /// What a response says of one partition, as far as sessions care.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Told {
+pub(crate) struct PartitionSummary {
     pub(crate) high_watermark: i64,
     pub(crate) log_start_offset: i64,
     pub(crate) turn: Turn,
     /// Whether the client is told to go on elsewhere: in its log, or at another replica.
-    pub(crate) has_direction: bool,
+    pub(crate) is_redirect: bool,
     pub(crate) is_error: bool,
 }
 
@@ -312,7 +312,7 @@ impl FetchSessions {
             if session.uses_topic_ids != request.uses_topic_ids {
                 return Err(ErrorCode::FetchSessionTopicIdError);
             }
-            let is_newcomer = session.is_followers;
+            let is_newcomer = session.is_follower;
             for (key, fetch) in request.partitions {
                 session.upsert(key.clone(), *fetch, is_newcomer);
             }
@@ -330,7 +330,7 @@ impl FetchSessions {
         }
         inner.touch(now, request.session_id, partition_count);
         if self.partitions_max < inner.partition_count
-            && !inner.makes_way(request.session_id, self.partitions_max)
+            && !inner.evict_for_growth(request.session_id, self.partitions_max)
         {
             // It has outgrown what sessions may hold. The client starts over with a full fetch.
             inner.remove(request.session_id);
@@ -353,11 +353,11 @@ impl FetchSessions {
             return None;
         }
         let mut inner = self.inner.lock();
-        let has_room = match follower {
-            Some(follower) => inner.make_room_for(follower, self.slots_max, self.partitions_max, weight),
-            None => inner.make_room(now, self.slots_max, self.partitions_max, weight),
+        let has_capacity = match follower {
+            Some(follower) => inner.evict_for_follower(follower, self.slots_max, self.partitions_max, weight),
+            None => inner.evict_for_consumer(now, self.slots_max, self.partitions_max, weight),
         };
-        has_room.then(|| inner.create(now, follower, owner, uses_topic_ids, partitions))
+        has_capacity.then(|| inner.create(now, follower, owner, uses_topic_ids, partitions))
     }
 
     /// Whether there is no session.
@@ -401,7 +401,7 @@ impl Inner {
     /// the least recently used first: a consumer without one names all its partitions each time, while without one a
     /// follower of many partitions cannot keep up (Kafka gives them precedence too). Where the follower has many itself, its
     /// own go before.
-    fn make_room_for(
+    fn evict_for_follower(
         &mut self,
         follower: NodeId,
         slots_max: usize,
@@ -422,9 +422,9 @@ impl Inner {
     }
 
     /// Whether a session that has grown may stay, after consumers' sessions have gone for it where it is a follower's.
-    fn makes_way(&mut self, id: i32, partitions_max: usize) -> bool {
-        let is_followers = self.sessions.get(&id).is_some_and(|entry| entry.follower.is_some());
-        if !is_followers || partitions_max < self.count_of(|other| other.is_some()).1 {
+    fn evict_for_growth(&mut self, id: i32, partitions_max: usize) -> bool {
+        let is_follower = self.sessions.get(&id).is_some_and(|entry| entry.follower.is_some());
+        if !is_follower || partitions_max < self.count_of(|other| other.is_some()).1 {
             return false;
         }
         while partitions_max < self.partition_count {
@@ -433,23 +433,24 @@ impl Inner {
         true
     }
 
-    /// How many sessions and partitions those have for whom `is_it` holds.
-    fn count_of(&self, is_it: impl Fn(Option<NodeId>) -> bool) -> (usize, usize) {
-        let entries = self.sessions.values().filter(|entry| is_it(entry.follower));
+    /// How many sessions and partitions those have for whom `matches` holds.
+    fn count_of(&self, matches: impl Fn(Option<NodeId>) -> bool) -> (usize, usize) {
+        let entries = self.sessions.values().filter(|entry| matches(entry.follower));
         entries.fold((0, 0), |(count, partitions), entry| (count + 1, partitions + entry.partition_count))
     }
 
-    /// Removes the least recently used session of those for whom `is_it` holds. There is one.
-    fn remove_least_recent(&mut self, is_it: impl Fn(Option<NodeId>) -> bool) {
+    /// Removes the least recently used session of those for whom `matches` holds. There is one.
+    fn remove_least_recent(&mut self, matches: impl Fn(Option<NodeId>) -> bool) {
         let mut by_last_used = self.by_last_used.iter().map(|&(_, id)| id);
-        let found = by_last_used.find(|id| self.sessions.get(id).is_some_and(|entry| is_it(entry.follower)));
+        let found =
+            by_last_used.find(|id| self.sessions.get(id).is_some_and(|entry| matches(entry.follower)));
         self.remove(found.expect("the caller counted a matching session"));
     }
 
     /// Makes room for a consumer's session of `partition_count` partitions, or says that there is none: the least recently
     /// used go when they have been idle for long, else the smallest of a consumer when slots are short and it is smaller
     /// than the newcomer.
-    fn make_room(
+    fn evict_for_consumer(
         &mut self,
         now: MonotonicMs,
         slots_max: usize,
@@ -561,19 +562,19 @@ mod tests {
     fn epochs_are_strict() {
         let sessions = FetchSessions::new(10, 1 << 20, 1);
         let id = open(&sessions, 0, &[(key(0), fetch(0))]).unwrap();
-        let ask = |id, epoch| sessions.context(MonotonicMs(1), &request(id, epoch, &[])).map(|_| ());
-        assert_eq!(ask(id, 2), Err(ErrorCode::InvalidFetchSessionEpoch));
-        assert_eq!(ask(id, 1), Ok(()));
-        assert_eq!(ask(id, 1), Err(ErrorCode::InvalidFetchSessionEpoch));
-        assert_eq!(ask(id, 2), Ok(()));
-        assert_eq!(ask(id + 1, 1), Err(ErrorCode::FetchSessionIdNotFound));
+        let send = |id, epoch| sessions.context(MonotonicMs(1), &request(id, epoch, &[])).map(|_| ());
+        assert_eq!(send(id, 2), Err(ErrorCode::InvalidFetchSessionEpoch));
+        assert_eq!(send(id, 1), Ok(()));
+        assert_eq!(send(id, 1), Err(ErrorCode::InvalidFetchSessionEpoch));
+        assert_eq!(send(id, 2), Ok(()));
+        assert_eq!(send(id + 1, 1), Err(ErrorCode::FetchSessionIdNotFound));
         let by_name = SessionRequest { uses_topic_ids: false, ..request(id, 3, &[]) };
         assert_eq!(
             sessions.context(MonotonicMs(1), &by_name).map(|_| ()),
             Err(ErrorCode::FetchSessionTopicIdError)
         );
-        assert_eq!(ask(id, -1), Ok(()), "the final epoch closes the session");
-        assert_eq!(ask(id, 3), Err(ErrorCode::FetchSessionIdNotFound));
+        assert_eq!(send(id, -1), Ok(()), "the final epoch closes the session");
+        assert_eq!(send(id, 3), Err(ErrorCode::FetchSessionIdNotFound));
     }
 
     /// Security point 13.
@@ -585,15 +586,15 @@ mod tests {
         let begun =
             sessions.create(MonotonicMs(0), None, Some(Arc::clone(&alice)), true, partitions.into_iter());
         let id = begun.unwrap().lock().id();
-        let ask = |owner: Option<&Arc<Principal>>, epoch| {
+        let send = |owner: Option<&Arc<Principal>>, epoch| {
             let request = SessionRequest { owner, ..request(id, epoch, &[]) };
             sessions.context(MonotonicMs(1), &request).map(|_| ())
         };
         for other in [Some(&bob), None] {
-            assert_eq!(ask(other, 1), Err(ErrorCode::FetchSessionIdNotFound));
-            assert_eq!(ask(other, -1), Ok(()), "it fetches without one");
+            assert_eq!(send(other, 1), Err(ErrorCode::FetchSessionIdNotFound));
+            assert_eq!(send(other, -1), Ok(()), "it fetches without one");
         }
-        assert_eq!(ask(Some(&alice), 1), Ok(()), "nobody else has ended it");
+        assert_eq!(send(Some(&alice), 1), Ok(()), "nobody else has ended it");
     }
 
     #[test]
@@ -601,8 +602,8 @@ mod tests {
         let sessions = FetchSessions::new(10, 1 << 20, 1);
         let id = open(&sessions, 0, &[(key(0), fetch(0))]).unwrap();
         let forgotten = [key(0)];
-        let ask = SessionRequest { forgotten: &forgotten, ..request(id, 1, &[]) };
-        assert!(matches!(sessions.context(MonotonicMs(1), &ask), Ok(FetchContext::Sessionless)));
+        let send = SessionRequest { forgotten: &forgotten, ..request(id, 1, &[]) };
+        assert!(matches!(sessions.context(MonotonicMs(1), &send), Ok(FetchContext::Sessionless)));
         assert_eq!(sessions.len(), 0);
     }
 
@@ -622,8 +623,8 @@ mod tests {
         let (key, _) = named(0);
         assert!(sessions.context(MonotonicMs(1), &request(id, 1, &[named(0)])).is_ok());
         let forgotten = [key];
-        let ask = SessionRequest { forgotten: &forgotten, ..request(id, 2, &[]) };
-        assert!(sessions.context(MonotonicMs(1), &ask).is_ok());
+        let send = SessionRequest { forgotten: &forgotten, ..request(id, 2, &[]) };
+        assert!(sessions.context(MonotonicMs(1), &send).is_ok());
         assert!(sessions.context(MonotonicMs(1), &request(id, 3, &[named(1)])).is_ok());
         let grown = sessions.context(MonotonicMs(1), &request(id, 4, &[named(2)])).map(|_| ());
         assert_eq!(grown, Err(ErrorCode::FetchSessionIdNotFound));
@@ -633,21 +634,23 @@ mod tests {
     #[test]
     fn only_news_is_told_and_busy_partitions_go_to_the_back() {
         let mut session = FetchSession::new(1, true, false, some(2).into_iter());
-        let quiet = Told {
+        let quiet = PartitionSummary {
             high_watermark: 5,
             log_start_offset: 0,
             turn: Turn::None,
-            has_direction: false,
+            is_redirect: false,
             is_error: false,
         };
-        assert!(session.tell(&key(0), &quiet), "the first answer is news");
-        assert!(!session.tell(&key(0), &quiet));
-        assert!(session.tell(&key(0), &Told { high_watermark: 6, ..quiet }));
-        assert!(session.tell(&key(0), &Told { log_start_offset: 3, high_watermark: 6, ..quiet }));
-        let error = Told { is_error: true, high_watermark: -1, log_start_offset: -1, ..quiet };
-        assert!(session.tell(&key(0), &error));
-        assert!(session.tell(&key(0), &error), "an error is told every time");
-        assert!(session.tell(&key(0), &Told { turn: Turn::Records, ..quiet }));
+        assert!(session.update(&key(0), &quiet), "the first answer is news");
+        assert!(!session.update(&key(0), &quiet));
+        assert!(session.update(&key(0), &PartitionSummary { high_watermark: 6, ..quiet }));
+        assert!(
+            session.update(&key(0), &PartitionSummary { log_start_offset: 3, high_watermark: 6, ..quiet })
+        );
+        let error = PartitionSummary { is_error: true, high_watermark: -1, log_start_offset: -1, ..quiet };
+        assert!(session.update(&key(0), &error));
+        assert!(session.update(&key(0), &error), "an error is told every time");
+        assert!(session.update(&key(0), &PartitionSummary { turn: Turn::Records, ..quiet }));
         assert_eq!(order(&session), [1, 0]);
         session.upsert(key(2), fetch(0), false);
         assert_eq!(order(&session), [1, 0, 2], "Kafka's order for consumers");
@@ -660,18 +663,18 @@ mod tests {
             session.upsert(key(partition), fetch(0), true);
         }
         assert_eq!(order(&session), [4, 0, 5, 1, 6, 2, 3]);
-        let told = Told {
+        let summary = PartitionSummary {
             high_watermark: 5,
             log_start_offset: 0,
             turn: Turn::None,
-            has_direction: false,
+            is_redirect: false,
             is_error: false,
         };
-        session.tell(&key(4), &told);
-        session.tell(&key(0), &Told { turn: Turn::Records, ..told });
-        session.tell(&key(5), &Told { turn: Turn::Records, ..told });
+        session.update(&key(4), &summary);
+        session.update(&key(0), &PartitionSummary { turn: Turn::Records, ..summary });
+        session.update(&key(5), &PartitionSummary { turn: Turn::Records, ..summary });
         assert_eq!(order(&session), [4, 1, 6, 2, 3, 0, 5], "who had nothing yet keeps its turn");
-        session.tell(&key(4), &Told { turn: Turn::Nothing, ..told });
+        session.update(&key(4), &PartitionSummary { turn: Turn::Nothing, ..summary });
         assert_eq!(order(&session), [6, 1, 2, 3, 0, 5, 4], "it had a turn, and nothing to return");
         session.remove(&key(4));
         session.upsert(key(6), fetch(1), true);

@@ -7,7 +7,7 @@
 //!
 //! Locks are taken in this order: `changing_role`, `appending`, `replicas`. No callback runs with any of them held.
 
-mod copy_sync;
+mod initial_sync;
 mod isr_batcher;
 mod lifecycle;
 mod readers;
@@ -33,14 +33,14 @@ use crate::clock::SharedClock;
 use crate::stats::TrafficCounters;
 
 pub(crate) use isr_batcher::IsrBatcher;
-pub(crate) use replication::{Applied, LeaderAnswer, Standing, position_in};
+pub(crate) use replication::{Applied, LeaderContext, LeaderResponse, position_in};
 pub(crate) use role::RoleChangeError;
 pub(crate) use transactions::{MarkerDone, TransactionEnd, marker_batch};
 
-use copy_sync::CopySync;
+use initial_sync::InitialSyncFlush;
 use lifecycle::{AtomicLifecycle, Lifecycle};
 pub(crate) use readers::Isolation;
-use readers::{Readers, SentReaders};
+use readers::{Readers, Redirects};
 use replicas::{Committing, Replicas, Trimming, deposed, fail, undecided};
 
 /// Called once with what became of an append, when it may be acknowledged: when it is committed, or, for those who
@@ -72,10 +72,10 @@ pub(crate) struct PartitionServices {
 ///
 /// | flag | written by | legal combinations |
 /// |---|---|---|
-/// | `is_shared` | a role change | any |
-/// | `is_in_sync` | a role change | on a follower, excludes `may_cut` after a completed role change |
-/// | `may_cut` | a change to follower | read by followers only; a leader may keep a stale value |
-/// | `is_behind` | a role change that ran | any; the role may differ from the image |
+/// | `is_replicated` | a role change | any |
+/// | `is_in_sync` | a role change | on a follower, excludes `may_truncate` after a completed role change |
+/// | `may_truncate` | a change to follower | read by followers only; a leader may keep a stale value |
+/// | `role_change_failed` | a role change that ran | any; the role may differ from the image |
 /// | `is_role_change_postponed` | every attempted role change | any; the role may differ from the image |
 /// | `is_identifying` | the append path | any; appends stay queued while it is set |
 /// | `is_disk_full`, `is_unreadable` | appends, reads | any; they only suppress repeated log lines |
@@ -91,17 +91,17 @@ pub(crate) struct Partition {
     leader_epoch: AtomicI32,
     lifecycle: AtomicLifecycle,
     /// Others have replicas of it, so that it may be given to them.
-    is_shared: AtomicBool,
-    copy_sync: CopySync,
+    is_replicated: AtomicBool,
+    initial_sync: InitialSyncFlush,
     /// This process has registered, and is in the ISR.
     is_in_sync: AtomicBool,
     /// The disk has kept it from becoming what the image says.
-    pub(crate) is_behind: AtomicBool,
+    pub(crate) role_change_failed: AtomicBool,
     /// The last role change found the partition locked for too long.
     is_role_change_postponed: AtomicBool,
     changing_role: Mutex<()>,
     /// This replica is in neither ISR nor ELR, so truncating its log loses nothing that was committed.
-    may_cut: AtomicBool,
+    may_truncate: AtomicBool,
     /// While this broker leads, appends stay in the queue: another is about to take over. Counts who holds them.
     holds_appends: AtomicUsize,
     /// The last append found the disk full. The log says so once, not for each batch that is refused.
@@ -109,14 +109,14 @@ pub(crate) struct Partition {
     /// The last read failed.
     is_unreadable: AtomicBool,
     /// Where some of what was given from the disk lately begins.
-    given: GivenLately,
+    recent_reads: RecentReads,
     high_watermark: AtomicI64,
     /// The syncing thread has been asked to make durable whose log this is.
     is_identifying: AtomicBool,
     appends: Mutex<Queued>,
     appending: Mutex<()>,
     replicas: Mutex<Replicas>,
-    sent_readers: SentReaders,
+    redirects: Redirects,
     /// Told of what is committed.
     readers: Readers,
     /// Told of what is in the log: followers.
@@ -164,23 +164,23 @@ impl Partition {
             services,
             leader_epoch: AtomicI32::new(LeaderEpoch::NONE.get()),
             lifecycle: AtomicLifecycle::default(),
-            is_shared: AtomicBool::new(false),
-            copy_sync: CopySync::default(),
+            is_replicated: AtomicBool::new(false),
+            initial_sync: InitialSyncFlush::default(),
             is_in_sync: AtomicBool::new(false),
-            is_behind: AtomicBool::new(false),
+            role_change_failed: AtomicBool::new(false),
             is_role_change_postponed: AtomicBool::new(false),
             changing_role: Mutex::new(()),
-            may_cut: AtomicBool::new(false),
+            may_truncate: AtomicBool::new(false),
             holds_appends: AtomicUsize::new(0),
             is_disk_full: AtomicBool::new(false),
             is_unreadable: AtomicBool::new(false),
-            given: GivenLately::default(),
+            recent_reads: RecentReads::default(),
             high_watermark: AtomicI64::new(high_watermark.get()),
             is_identifying: AtomicBool::new(false),
             appends: Mutex::default(),
             appending: Mutex::new(()),
             replicas: Mutex::default(),
-            sent_readers: SentReaders::default(),
+            redirects: Redirects::default(),
             readers: Readers::default(),
             append_watchers: Mutex::new(BTreeMap::new()),
         }
@@ -209,12 +209,12 @@ impl Partition {
     /// Says why the partition cannot be served now, if so: another broker leads it, or may do so by now.
     pub(crate) fn check_leader(&self) -> Result<(), ErrorCode> {
         self.check_role()?;
-        if self.may_be_replaced() { Err(ErrorCode::NotLeaderOrFollower) } else { Ok(()) }
+        if self.may_be_deposed() { Err(ErrorCode::NotLeaderOrFollower) } else { Ok(()) }
     }
 
     /// Whether the cluster may have given the lead to another broker without this one's knowing.
-    pub(crate) fn may_be_replaced(&self) -> bool {
-        self.is_shared() && self.services.metadata.contact_until() < self.services.clock.now().monotonic
+    pub(crate) fn may_be_deposed(&self) -> bool {
+        self.is_replicated() && self.services.metadata.contact_until() < self.services.clock.now().monotonic
     }
 
     /// The same, as far as this broker knows.
@@ -311,14 +311,14 @@ impl Partition {
     }
 
     /// The log's end; nothing, while a coordinator's batch may be on its way there.
-    pub(crate) fn end_of_decisions(self: &Arc<Self>, now: Now) -> Option<Offset> {
+    pub(crate) fn coordinator_log_end(self: &Arc<Self>, now: Now) -> Option<Offset> {
         let appending = self.appending.try_lock()?;
-        let is_decided = self.appends.lock().iter().all(|job| job.only_in.is_none());
+        let has_no_coordinator_batch = self.appends.lock().iter().all(|job| job.only_in.is_none());
         let end = self.log.log_end_offset();
         drop(appending);
         // Others have left their batches to whoever held it.
         self.drain(now);
-        is_decided.then_some(end)
+        has_no_coordinator_batch.then_some(end)
     }
 
     /// Writes what is queued, unless another thread does so already. Whoever has held `appending` for another reason calls it
@@ -348,7 +348,7 @@ impl Partition {
             }
             // No role begins while `appending` is held.
             let epoch = self.leader_epoch();
-            let late = take_late(&mut jobs, epoch);
+            let stale = take_stale(&mut jobs, epoch);
             let results = match self.lifecycle.get() {
                 Lifecycle::Deleted => jobs.iter().map(|_| Err(AppendError::Log(LogError::Closed))).collect(),
                 Lifecycle::Leading => {
@@ -370,7 +370,7 @@ impl Partition {
             }
             drop(appending);
             self.settle(now, epoch, written, results, jobs);
-            for job in late {
+            for job in stale {
                 (job.done)(now, Err(deposed(job.only_in.unwrap_or(epoch), epoch)));
             }
         }
@@ -380,10 +380,10 @@ impl Partition {
     /// clients waits for a sync: the syncing thread goes on with the queue.
     fn awaits_identity(self: &Arc<Self>) -> bool {
         // Every append asks, and after the first batch one look at the log answers.
-        let is_awaited = self.owes_identity() && self.check_role().is_ok();
+        let is_awaited = self.needs_identity_sync() && self.check_role().is_ok();
         if is_awaited && !self.is_identifying.swap(true, Ordering::AcqRel) {
             let partition = Arc::clone(self);
-            self.once_identified(move |now| {
+            self.after_identity_sync(move |now| {
                 partition.is_identifying.store(false, Ordering::Release);
                 partition.drain(now);
             });
@@ -392,14 +392,14 @@ impl Partition {
     }
 
     /// Nothing is owed to a log that has failed: whoever uses it hears of that.
-    fn owes_identity(&self) -> bool {
+    fn needs_identity_sync(&self) -> bool {
         !self.log.is_identified() && self.log.check_usable().is_ok()
     }
 
     /// Does `work` that changes the log: at once, or on the syncing thread, where it is to be synced first whose log this is.
-    fn once_identified(&self, work: impl FnOnce(Now) + Send + 'static) {
+    fn after_identity_sync(&self, work: impl FnOnce(Now) + Send + 'static) {
         let clock = Arc::clone(&self.services.clock);
-        if self.owes_identity() {
+        if self.needs_identity_sync() {
             // What has failed shows again in the work.
             self.services.flush_queue.identify(&self.log, Box::new(move |_| work(clock.now())));
         } else {
@@ -442,7 +442,7 @@ impl Partition {
         let (records, bytes) =
             written.as_ref().map_or((0, 0), |written| (written.record_count, written.bytes));
         self.traffic.produced(results.len(), failed_count, records, bytes);
-        self.watch_disk(&results);
+        self.log_disk_state(&results);
         if let Some(written) = &written {
             // Followers fetch what is in the log, committed or not.
             wake(&self.append_watchers, now, written.bytes);
@@ -482,17 +482,17 @@ impl Partition {
     }
 
     /// Whether others have replicas of it.
-    pub(crate) fn is_shared(&self) -> bool {
-        self.is_shared.load(Ordering::Acquire)
+    pub(crate) fn is_replicated(&self) -> bool {
+        self.is_replicated.load(Ordering::Acquire)
     }
 
     /// Notes that records from this offset on are given from the disk, to a follower or a client; whether they were lately.
-    pub(crate) fn is_given_again(&self, to_follower: bool, offset: Offset) -> bool {
-        self.given.note(to_follower, offset)
+    pub(crate) fn is_repeated_read(&self, to_follower: bool, offset: Offset) -> bool {
+        self.recent_reads.record(to_follower, offset)
     }
 
     /// Notes how a read went; whether that is news.
-    pub(crate) fn note_read(&self, succeeded: bool) -> bool {
+    pub(crate) fn record_read(&self, succeeded: bool) -> bool {
         self.is_unreadable.load(Ordering::Relaxed) == succeeded
             && self.is_unreadable.swap(!succeeded, Ordering::Relaxed) == succeeded
     }
@@ -543,7 +543,7 @@ impl Partition {
     }
 
     /// Tells the operator when the disk has become full, and when appends succeed again.
-    fn watch_disk(&self, results: &[Result<Appended, AppendError>]) {
+    fn log_disk_state(&self, results: &[Result<Appended, AppendError>]) {
         let full = results.iter().find_map(|result| match result {
             Err(AppendError::Log(error @ LogError::DiskFull { .. })) => Some(error),
             Ok(_) | Err(_) => None,
@@ -578,7 +578,7 @@ impl Partition {
     }
 
     /// Other nodes hold the partition now, and this one does not. Whoever waits has been told who leads.
-    pub(crate) fn give_away(self: &Arc<Self>, now: Now) {
+    pub(crate) fn mark_reassigned(self: &Arc<Self>, now: Now) {
         self.lifecycle.set_reassigned();
         self.retire(now);
     }
@@ -599,14 +599,14 @@ impl Partition {
             for Committing { done, .. } in waiting {
                 done(now, Err(AppendError::Log(LogError::Closed)));
             }
-            self.wake_everyone(now);
+            self.wake_all(now);
         });
     }
 
     /// This broker may have been replaced: whoever waits for it, as leader or as follower, is told to look elsewhere. What is
     /// under way may yet be committed, as with any leader that is deposed.
-    pub(crate) fn lose_contact(self: &Arc<Self>, now: Now) {
-        if !self.may_be_replaced() {
+    pub(crate) fn on_lease_lost(self: &Arc<Self>, now: Now) {
+        if !self.may_be_deposed() {
             return;
         }
         let (waiting, trimming) = {
@@ -618,7 +618,7 @@ impl Partition {
     }
 
     /// Wakes all who wait, however little there is to see.
-    fn wake_everyone(&self, now: Now) {
+    fn wake_all(&self, now: Now) {
         self.readers.wake_all(now);
         wake(&self.append_watchers, now, u64::MAX);
     }
@@ -626,19 +626,19 @@ impl Partition {
 
 /// Where some of what was given lately begins. Whoever cannot read something asks for it again, with other requests in between.
 #[derive(Default)]
-struct GivenLately([AtomicI64; Self::COUNT]);
+struct RecentReads([AtomicI64; Self::COUNT]);
 
-impl GivenLately {
+impl RecentReads {
     /// More than a client has under way, and little enough for ten thousand partitions.
     const COUNT: usize = 8;
 
     /// Notes an offset, in the place of another one perhaps; whether it was noted already.
-    fn note(&self, to_follower: bool, offset: Offset) -> bool {
+    fn record(&self, to_follower: bool, offset: Offset) -> bool {
         // Never 0, with which places begin.
         let mark = (offset.get() << 2) | if to_follower { 2 } else { 1 };
         let at = mark.unsigned_abs().wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 61;
-        let place = usize::try_from(at).ok().and_then(|at| self.0.get(at));
-        place.is_some_and(|place| place.swap(mark, Ordering::Relaxed) == mark)
+        let slot = usize::try_from(at).ok().and_then(|at| self.0.get(at));
+        slot.is_some_and(|slot| slot.swap(mark, Ordering::Relaxed) == mark)
     }
 }
 
@@ -689,14 +689,14 @@ impl Written {
 }
 
 /// Takes out the jobs that are for another leader epoch than this.
-fn take_late(jobs: &mut Queued, epoch: LeaderEpoch) -> Vec<AppendJob> {
-    let is_late = |job: &AppendJob| job.only_in.is_some_and(|only| only != epoch);
-    if !jobs.iter().any(is_late) {
+fn take_stale(jobs: &mut Queued, epoch: LeaderEpoch) -> Vec<AppendJob> {
+    let is_stale = |job: &AppendJob| job.only_in.is_some_and(|only| only != epoch);
+    if !jobs.iter().any(is_stale) {
         return Vec::new();
     }
-    let (late, in_time): (Vec<_>, Vec<_>) = std::mem::take(jobs).into_iter().partition(is_late);
+    let (stale, in_time): (Vec<_>, Vec<_>) = std::mem::take(jobs).into_iter().partition(is_stale);
     *jobs = in_time.into();
-    late
+    stale
 }
 
 fn wake(watchers: &Mutex<BTreeMap<u64, Arc<dyn Watcher>>>, now: Now, bytes: u64) {

@@ -19,7 +19,9 @@ use crate::cluster::Cluster;
 use crate::config::topic_log_config;
 use crate::deleted_topics::DeletedTopics;
 use crate::first_batches::FirstBatches;
-use crate::partition::{IsrBatcher, Partition, PartitionServices, RoleChangeError, Standing, position_in};
+use crate::partition::{
+    IsrBatcher, LeaderContext, Partition, PartitionServices, RoleChangeError, position_in,
+};
 use crate::stats::{TopicTraffic, Traffic};
 
 pub use metadata_queue::MetadataQueue;
@@ -30,9 +32,9 @@ struct Removals {
     /// Deleted topics that the apply thread has not removed yet.
     deleted_topics: BTreeSet<TopicId>,
     /// The image has been as new as the cluster's: a topic that it does not have is no topic any more.
-    knows_strays: bool,
+    is_image_current: bool,
     /// The partitions that this broker has seen go to other nodes before that.
-    given_away: BTreeSet<(TopicId, PartitionIndex)>,
+    reassigned: BTreeSet<(TopicId, PartitionIndex)>,
 }
 
 /// The partitions that have been asked for.
@@ -50,7 +52,7 @@ pub struct Partitions {
     /// changes do not take it. Its holder may take it again.
     changing: ReentrantMutex<()>,
     /// What the partitions that are gone have done, so that the broker's sums never go back.
-    gone: Mutex<Traffic>,
+    closed_traffic: Mutex<Traffic>,
 }
 
 impl Partitions {
@@ -82,20 +84,20 @@ impl Partitions {
             services,
             open: RwLock::default(),
             changing: ReentrantMutex::new(()),
-            gone: Mutex::default(),
+            closed_traffic: Mutex::default(),
         }
     }
 
     /// What clients have written and read, by topic and in all. Only topics that have been asked for are told.
     #[expect(clippy::iter_over_hash_type, reason = "sums do not depend on the order, and are keyed by name")]
     pub fn traffic(&self) -> TopicTraffic {
-        let mut told = TopicTraffic { total: *self.gone.lock(), ..TopicTraffic::default() };
+        let mut sums = TopicTraffic { total: *self.closed_traffic.lock(), ..TopicTraffic::default() };
         for partition in self.open.read().values() {
             let traffic = partition.traffic.read();
-            told.total += traffic;
-            *told.topics.entry(Arc::clone(&partition.topic)).or_default() += traffic;
+            sums.total += traffic;
+            *sums.topics.entry(Arc::clone(&partition.topic)).or_default() += traffic;
         }
-        told
+        sums
     }
 
     /// Whether what this broker has copied of a partition is being synced, before anybody may count on it.
@@ -109,16 +111,16 @@ impl Partitions {
 
     /// Records which logs an entry removes from this broker. Called on the Raft thread, so it takes no lock that is held
     /// during IO.
-    pub(crate) fn note_removals(&self, delta: &Delta) {
+    pub(crate) fn record_removals(&self, delta: &Delta) {
         let mut removals = self.removals.lock();
         removals.deleted_topics.extend(delta.topics_deleted.iter().map(|topic| topic.id));
-        if !removals.knows_strays && !self.cluster.config.recovers_quorum {
-            let given_away = delta.partitions_changed.iter().filter(|change| self.is_given_away_by(change));
-            removals.given_away.extend(given_away.map(|change| (change.topic_id, change.partition)));
+        if !removals.is_image_current && !self.cluster.config.recovers_quorum {
+            let reassigned = delta.partitions_changed.iter().filter(|change| self.is_reassigned_away(change));
+            removals.reassigned.extend(reassigned.map(|change| (change.topic_id, change.partition)));
         }
     }
 
-    fn is_given_away_by(&self, change: &PartitionChange) -> bool {
+    fn is_reassigned_away(&self, change: &PartitionChange) -> bool {
         let holds = |state: &PartitionImage| state.replicas.contains(&self.cluster.node_id());
         change.old.as_deref().is_some_and(holds) && !holds(&change.new)
     }
@@ -144,7 +146,7 @@ impl Partitions {
         }
         for change in &delta.partitions_changed {
             if let Some(partition) = self.get(change.topic_id, change.partition) {
-                self.take_up_or_postpone(&partition);
+                self.update_role_or_postpone(&partition);
             }
         }
         let is_own = delta.brokers_changed.contains(&self.cluster.node_id());
@@ -152,12 +154,12 @@ impl Partitions {
             for partition in self.open_partitions() {
                 if is_own {
                     // Once it is registered it may lead.
-                    self.take_up_or_postpone(&partition);
-                } else if partition.is_replicated() {
+                    self.update_role_or_postpone(&partition);
+                } else if partition.leads_followers() {
                     let image = self.cluster.metadata.image();
                     partition.membership_changed(
                         self.cluster.clock.now(),
-                        &self.standing(&image, &partition.topic),
+                        &self.leader_context(&image, &partition.topic),
                     );
                 }
             }
@@ -173,8 +175,8 @@ impl Partitions {
             }
             self.removals.lock().deleted_topics.remove(&topic.id);
         }
-        for change in delta.partitions_changed.iter().filter(|change| self.is_given_away_by(change)) {
-            self.give_away(change);
+        for change in delta.partitions_changed.iter().filter(|change| self.is_reassigned_away(change)) {
+            self.remove_reassigned(change);
         }
     }
 
@@ -187,12 +189,12 @@ impl Partitions {
     pub(crate) fn retry_postponed(&self) {
         let postponed = std::mem::take(&mut *self.postponed.lock());
         for partition in postponed.into_iter().filter_map(|(topic_id, index)| self.get(topic_id, index)) {
-            self.take_up_or_postpone(&partition);
+            self.update_role_or_postpone(&partition);
         }
     }
 
-    fn take_up_or_postpone(&self, partition: &Arc<Partition>) {
-        if !self.take_up_again(self.cluster.clock.now(), partition) {
+    fn update_role_or_postpone(&self, partition: &Arc<Partition>) {
+        if !self.refresh_role(self.cluster.clock.now(), partition) {
             self.postponed.lock().insert((partition.topic_id, partition.index));
         }
     }
@@ -217,7 +219,7 @@ impl Partitions {
                     log.update_config(Arc::clone(&config));
                 }
                 if let Some(partition) = self.get(topic.id, index) {
-                    self.take_up_or_postpone(&partition);
+                    self.update_role_or_postpone(&partition);
                 }
             }
         }
@@ -235,8 +237,8 @@ impl Partitions {
     }
 
     /// The partition is on other nodes now. What is replayed at a start says so too of partitions that came back later: then their
-    /// logs stay until the image is up to date, and [`retire_strays`](Self::retire_strays) looks at them.
-    fn give_away(&self, change: &PartitionChange) {
+    /// logs stay until the image is up to date, and [`clean_up_stray_logs`](Self::retire_strays) looks at them.
+    fn remove_reassigned(&self, change: &PartitionChange) {
         let (now, key) = (self.cluster.clock.now(), (change.topic_id, change.partition));
         // A later entry may have assigned the partition to this broker again, and the ISR may count on its log by now.
         let is_back = || {
@@ -252,14 +254,14 @@ impl Partitions {
             self.get(key.0, key.1)
         };
         if let Some(partition) = &partition {
-            partition.give_away(now);
+            partition.mark_reassigned(now);
         }
         let _changing = self.changing.lock();
         if partition.is_some() {
             self.close(key);
         }
-        let knows_strays = self.removals.lock().knows_strays;
-        if knows_strays && !is_back() && self.get(key.0, key.1).is_none() {
+        let is_image_current = self.removals.lock().is_image_current;
+        if is_image_current && !is_back() && self.get(key.0, key.1).is_none() {
             let name = TopicPartition { topic: Arc::clone(&change.topic), partition: change.partition };
             self.delete_log(now, change.topic_id, &name);
         }
@@ -269,7 +271,7 @@ impl Partitions {
     fn close(&self, key: (TopicId, PartitionIndex)) {
         let partition = self.open.write().remove(&key);
         if let Some(partition) = partition {
-            *self.gone.lock() += partition.traffic.read();
+            *self.closed_traffic.lock() += partition.traffic.read();
         }
     }
 
@@ -302,11 +304,11 @@ impl Partitions {
     /// | a partition of other nodes otherwise, as in or after a forced recovery, whose metadata may be wrong about it | set aside |
     /// | an earlier topic of a name that the image has, or a partition that its topic does not have | set aside |
     /// | no topic that the image has: this node may have lost its metadata, or an operator has put it there | left alone |
-    pub fn retire_strays(&self) {
-        let given_away = {
+    pub fn clean_up_stray_logs(&self) {
+        let reassigned = {
             let mut removals = self.removals.lock();
-            removals.knows_strays = true;
-            std::mem::take(&mut removals.given_away)
+            removals.is_image_current = true;
+            std::mem::take(&mut removals.reassigned)
         };
         let now = self.cluster.clock.now();
         for log in self.logs.logs() {
@@ -328,7 +330,7 @@ impl Partitions {
             if state.is_some_and(|state| state.replicas.contains(&self.cluster.node_id())) {
                 continue;
             }
-            if let Some(topic) = owner.filter(|topic| given_away.contains(&(topic.id, name.partition))) {
+            if let Some(topic) = owner.filter(|topic| reassigned.contains(&(topic.id, name.partition))) {
                 self.delete_log(now, topic.id, name);
                 continue;
             }
@@ -359,8 +361,8 @@ impl Partitions {
 
     /// Gives a partition the role that the newest image has for it. Returns false if that is postponed, because another thread
     /// holds the partition. A disk failure is logged, and the partition is tried again with the next replica check.
-    pub(crate) fn take_up_again(&self, now: Now, partition: &Arc<Partition>) -> bool {
-        match partition.take_up(now, |image| self.standing(image, &partition.topic)) {
+    pub(crate) fn refresh_role(&self, now: Now, partition: &Arc<Partition>) -> bool {
+        match partition.update_role(now, |image| self.leader_context(image, &partition.topic)) {
             Ok(()) => true,
             Err(RoleChangeError::Postponed) => false,
             Err(RoleChangeError::Log(error)) => {
@@ -372,14 +374,14 @@ impl Partitions {
     }
 
     /// What the image says of the brokers, and of what `topic` asks of its replicas.
-    pub(crate) fn standing<'a>(&self, image: &'a MetadataImage, topic: &Arc<str>) -> Standing<'a> {
+    pub(crate) fn leader_context<'a>(&self, image: &'a MetadataImage, topic: &Arc<str>) -> LeaderContext<'a> {
         let settings = LeaderSettings {
             min_insync: self.cluster.min_insync_replicas(image, topic),
             lag_ms_max: self.cluster.config.replica_lag_time_max_ms,
         };
         let own = image.broker(self.cluster.node_id());
         let is_registered = own.is_some_and(|own| own.incarnation == self.cluster.incarnation);
-        Standing { image, is_registered, settings }
+        LeaderContext { image, is_registered, settings }
     }
 
     /// Where this broker would go on as a follower of a partition, which need not be open for that.
@@ -413,10 +415,10 @@ impl Partitions {
         &self,
         topic: &TopicImage,
         index: PartitionIndex,
-        asked: FetchPosition,
+        position: FetchPosition,
     ) -> bool {
         let name = TopicPartition { topic: Arc::clone(&topic.name), partition: index };
-        asked.fetch_offset == Offset::ZERO
+        position.fetch_offset == Offset::ZERO
             && self.get(topic.id, index).is_none()
             && self.logs.get(&name).is_none()
     }
@@ -446,11 +448,11 @@ impl Partitions {
         index: PartitionIndex,
     ) -> Result<Arc<Partition>, ErrorCode> {
         if let Some(partition) = self.get(topic.id, index) {
-            let is_news =
+            let has_newer_epoch =
                 topic.partition(index).is_some_and(|state| partition.leader_epoch() < state.leader_epoch);
             // The image is ahead of the apply thread. A new leader must serve at once, and a deposed one must not acknowledge.
-            if is_news && !partition.is_behind.load(Ordering::Acquire) {
-                self.take_up_again(self.cluster.clock.now(), &partition);
+            if has_newer_epoch && !partition.role_change_failed.load(Ordering::Acquire) {
+                self.refresh_role(self.cluster.clock.now(), &partition);
             }
             return Ok(partition);
         }
@@ -482,7 +484,7 @@ impl Partitions {
         }
         // A full disk has kept it from being recovered when the others of its kind were set aside.
         if let Err(LogError::InconsistentTopicId { found, .. }) = &opened
-            && self.removals.lock().knows_strays
+            && self.removals.lock().is_image_current
             && image.topic_by_id(*found).is_none()
         {
             tracing::warn!(
@@ -496,7 +498,9 @@ impl Partitions {
             let services = Arc::clone(&self.services);
             let name = Arc::clone(&topic.name);
             let partition = Arc::new(Partition::new(name, topic.id, index, log, services));
-            match partition.take_up(self.cluster.clock.now(), |image| self.standing(image, &topic.name)) {
+            match partition
+                .update_role(self.cluster.clock.now(), |image| self.leader_context(image, &topic.name))
+            {
                 // No other thread knows the partition yet, so nothing is postponed.
                 Ok(()) | Err(RoleChangeError::Postponed) => Ok(partition),
                 Err(RoleChangeError::Log(error)) => Err(error),

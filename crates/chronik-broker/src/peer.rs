@@ -31,12 +31,12 @@ pub enum Lane {
     Markers,
     /// The same for partitions in which that takes long.
     LateMarkers,
-    /// Questions of partition leaders about transactions that the other broker coordinates; there are [`QUESTION_LANES`].
+    /// Questions of partition leaders about transactions that the other broker coordinates; there are [`VERIFICATION_CHANNELS`].
     Questions(u8),
 }
 
 /// How many questions about transactions one broker may ask another at a time.
-pub(crate) const QUESTION_LANES: usize = 2;
+pub(crate) const VERIFICATION_CHANNELS: usize = 2;
 
 impl Lane {
     /// Those over which partitions are followed.
@@ -56,7 +56,7 @@ pub type PeerAnswer = Box<dyn FnOnce(Result<Bytes, PeerError>) + Send>;
 pub trait PeerClient: Send + Sync {
     /// Sends a whole frame, its length included, to the broker at this address. Requests of one lane arrive in order;
     /// the caller has one under way on each. Never waits, and never calls `done` before it returns.
-    fn call(&self, to: NodeId, lane: Lane, address: (String, u16), frame: Bytes, done: PeerAnswer);
+    fn call(&self, to: NodeId, channel: Lane, address: (String, u16), frame: Bytes, done: PeerAnswer);
 }
 
 /// Where a broker is reached by the others: at the address that it has registered for them, or, where an older build has
@@ -72,7 +72,7 @@ pub(crate) fn endpoint_of(image: &MetadataImage, node: NodeId) -> Option<(String
 pub struct NoPeerClient;
 
 impl PeerClient for NoPeerClient {
-    fn call(&self, to: NodeId, _lane: Lane, _address: (String, u16), _frame: Bytes, _done: PeerAnswer) {
+    fn call(&self, to: NodeId, _channel: Lane, _address: (String, u16), _frame: Bytes, _done: PeerAnswer) {
         tracing::error!("cannot reach broker {to}: this node was started without a cluster");
     }
 }

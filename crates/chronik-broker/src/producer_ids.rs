@@ -78,21 +78,21 @@ impl ProducerIds {
     }
 
     fn fetched(&self, block: Result<(i64, i64), ErrorCode>) {
-        let (waiting, given) = {
+        let (waiting, allocated) = {
             let mut state = self.state.lock();
             state.is_fetching = false;
             let waiting = std::mem::take(&mut state.waiting);
-            let given = block.map(|(first, count)| {
+            let allocated = block.map(|(first, count)| {
                 // A block serves those who wait first; more than a block's worth are told to try again.
                 let served = count.min(i64::try_from(waiting.len()).unwrap_or(i64::MAX));
                 state.next = first.saturating_add(served);
                 state.end = first.saturating_add(count);
                 (first, served)
             });
-            (waiting, given)
+            (waiting, allocated)
         };
         for (position, done) in (0_i64..).zip(waiting) {
-            done(match given {
+            done(match allocated {
                 Ok((first, served)) if position < served => Ok(ProducerId(first.saturating_add(position))),
                 Ok(_) => Err(TRY_AGAIN),
                 Err(error) => Err(error),

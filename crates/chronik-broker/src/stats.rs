@@ -125,7 +125,7 @@ pub struct PartitionChanges {
 }
 
 impl PartitionChangeCounters {
-    pub(crate) fn note(&self, delta: &Delta) {
+    pub(crate) fn record(&self, delta: &Delta) {
         let add = |counter: &AtomicU64, truth: bool| {
             if truth {
                 counter.fetch_add(1, Ordering::Relaxed);

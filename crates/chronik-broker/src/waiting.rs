@@ -69,7 +69,7 @@ impl<T: Send + 'static> Waiting<T> {
         }
         if self.is_over() {
             // Whoever ended it may have come while it was being parked.
-            self.forget();
+            self.unregister();
         }
     }
 
@@ -79,8 +79,8 @@ impl<T: Send + 'static> Waiting<T> {
     }
 
     /// Looks at the request, unless the wait is over.
-    pub(crate) fn look<R>(&self, look: impl FnOnce(&mut T) -> R) -> Option<R> {
-        self.request.lock().as_mut().map(look)
+    pub(crate) fn with_request<R>(&self, access: impl FnOnce(&mut T) -> R) -> Option<R> {
+        self.request.lock().as_mut().map(access)
     }
 
     /// Answers the request, unless the wait is over.
@@ -92,11 +92,11 @@ impl<T: Send + 'static> Waiting<T> {
 
     fn take(&self) -> Option<T> {
         let request = self.request.lock().take()?;
-        self.forget();
+        self.unregister();
         Some(request)
     }
 
-    fn forget(&self) {
+    fn unregister(&self) {
         if let Some(key) = self.timer.get()
             && let Some(cluster) = self.cluster.upgrade()
         {

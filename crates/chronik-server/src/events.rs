@@ -20,7 +20,7 @@ const TEXT_BYTES_MAX: usize = 1_000;
 /// Modules that tell of each step where others tell the outcome.
 const STEPS: [&str; 3] = [
     "chronik_broker::controller::log_lines",
-    "chronik_broker::controller::duties",
+    "chronik_broker::controller::initialization",
     "chronik_server::process",
 ];
 

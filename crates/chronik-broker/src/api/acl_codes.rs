@@ -69,9 +69,9 @@ pub(super) fn check_format(image: &MetadataImage) -> Result<(), Refusal> {
 }
 
 /// An ACL in the words of the log: `User:alice is ALLOWed READ on TOPIC LITERAL 'orders' from *`.
-pub(super) struct Told<'a>(pub(super) &'a Acl);
+pub(super) struct DisplayAcl<'a>(pub(super) &'a Acl);
 
-impl fmt::Display for Told<'_> {
+impl fmt::Display for DisplayAcl<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Acl { pattern, entry } = self.0;
         let (permission, operation) = (entry.permission.name(), entry.operation.name());

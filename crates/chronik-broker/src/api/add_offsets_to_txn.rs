@@ -5,10 +5,10 @@ use std::sync::Arc;
 use chronik_controller::OFFSETS_TOPIC;
 use chronik_coordinator::partition_for;
 use chronik_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
-use chronik_security::Resource as Secured;
+use chronik_security::Resource as AclResource;
 use chronik_types::ErrorCode;
 
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
@@ -20,14 +20,16 @@ impl Api for AddOffsetsToTxn {
     type Response = AddOffsetsToTxnResponse;
 
     const VERSIONS: (i16, i16) = (0, 4);
-    const NEEDS: Option<Needs> =
-        Some(Needs { operation: Operation::Write, resource: Resource::TransactionalId });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Write, resource: Resource::TransactionalId });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: AddOffsetsToTxnRequest) {
-        let rights = broker.guard.rights(&context);
-        let refusal = if !rights.may(Operation::Write, Secured::transactional_id(&request.transactional_id)) {
+        let permissions = broker.access_control.permissions(&context);
+        let refusal = if !permissions
+            .authorize(Operation::Write, AclResource::transactional_id(&request.transactional_id))
+        {
             Some(ErrorCode::TransactionalIdAuthorizationFailed)
-        } else if !rights.may(Operation::Read, Secured::group(&request.group_id)) {
+        } else if !permissions.authorize(Operation::Read, AclResource::group(&request.group_id)) {
             Some(ErrorCode::GroupAuthorizationFailed)
         } else {
             None
@@ -47,8 +49,8 @@ impl Api for AddOffsetsToTxn {
                 context.reply(&AddOffsetsToTxnResponse { error_code, ..Default::default() });
                 return;
             };
-            broker_then.transactions.run(context, &request.transactional_id, |coordinator, now, asked| {
-                coordinator.add_offsets_to_txn(now, asked, &request, partition)
+            broker_then.transactions.run(context, &request.transactional_id, |coordinator, now, caller| {
+                coordinator.add_offsets_to_txn(now, caller, &request, partition)
             });
         });
     }

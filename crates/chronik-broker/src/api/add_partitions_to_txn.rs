@@ -14,14 +14,14 @@ use chronik_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
 };
 use chronik_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
-use chronik_security::Resource as Secured;
+use chronik_security::Resource as AclResource;
 use chronik_types::{ErrorCode, PartitionIndex};
 
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
+use crate::authorization::Permissions;
 use crate::broker::Broker;
 use crate::context::RequestContext;
-use crate::coordination::asked_by;
-use crate::rights::Rights;
+use crate::coordination::coordinator_context;
 
 use super::outcomes::Outcomes;
 
@@ -38,14 +38,14 @@ impl Api for AddPartitionsToTxn {
     type Response = AddPartitionsToTxnResponse;
 
     const VERSIONS: (i16, i16) = (0, 5);
-    const NEEDS: Option<Needs> =
-        Some(Needs { operation: Operation::Write, resource: Resource::TransactionalId });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Write, resource: Resource::TransactionalId });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: AddPartitionsToTxnRequest) {
-        let rights = broker.guard.rights(&context);
+        let permissions = broker.access_control.permissions(&context);
         if BATCHES_FROM <= context.version() {
             // Only leaders of partitions ask so.
-            if !rights.may(Operation::ClusterAction, Secured::CLUSTER) {
+            if !permissions.authorize(Operation::ClusterAction, AclResource::CLUSTER) {
                 let error_code = ErrorCode::ClusterAuthorizationFailed.code();
                 context.reply(&AddPartitionsToTxnResponse { error_code, ..Default::default() });
                 return;
@@ -61,51 +61,54 @@ impl Api for AddPartitionsToTxn {
             topics: request.v3_and_below_topics,
         };
         let image = broker.cluster.metadata.image();
-        let refused =
-            if rights.may(Operation::Write, Secured::transactional_id(&transaction.transactional_id)) {
-                refuse_some(&image, &rights, &transaction)
-            } else {
-                Some(results(&transaction, |_, _| ErrorCode::TransactionalIdAuthorizationFailed))
-            };
+        let refused = if permissions
+            .authorize(Operation::Write, AclResource::transactional_id(&transaction.transactional_id))
+        {
+            refuse_some(&image, &permissions, &transaction)
+        } else {
+            Some(results(&transaction, |_, _| ErrorCode::TransactionalIdAuthorizationFailed))
+        };
         if let Some(refused) = refused {
             let results_by_topic_v3_and_below = refused.topic_results;
             context
                 .reply(&AddPartitionsToTxnResponse { results_by_topic_v3_and_below, ..Default::default() });
             return;
         }
-        broker.transactions.run(context, &transaction.transactional_id, |coordinator, now, asked| {
-            coordinator.add_partitions_to_txn(now, asked, &transaction)
+        broker.transactions.run(context, &transaction.transactional_id, |coordinator, now, caller| {
+            coordinator.add_partitions_to_txn(now, caller, &transaction)
         });
     }
 }
 
 fn gather(broker: &Arc<Broker>, context: RequestContext, transactions: Vec<AddPartitionsToTxnTransaction>) {
     let now = context.now;
-    let asked: Vec<_> = transactions.iter().map(|_| asked_by(&broker.cluster, &context)).collect();
+    let caller: Vec<_> =
+        transactions.iter().map(|_| coordinator_context(&broker.cluster, &context)).collect();
     let names: Vec<_> = transactions.clone();
     let outcomes = Outcomes::new(
         broker,
         context,
         transactions.len(),
         Box::new(move |context, outcomes: Vec<Option<AddPartitionsToTxnResult>>| {
-            let late = |transaction| results(transaction, |_, _| ErrorCode::CoordinatorNotAvailable);
+            let timed_out = |transaction| results(transaction, |_, _| ErrorCode::CoordinatorNotAvailable);
             let results = outcomes.into_iter().zip(&names);
-            let results_by_transaction =
-                results.map(|(outcome, transaction)| outcome.unwrap_or_else(|| late(transaction))).collect();
+            let results_by_transaction = results
+                .map(|(outcome, transaction)| outcome.unwrap_or_else(|| timed_out(transaction)))
+                .collect();
             context.reply(&AddPartitionsToTxnResponse { results_by_transaction, ..Default::default() });
         }),
     );
-    for (position, (transaction, asked)) in transactions.into_iter().zip(asked).enumerate() {
+    for (position, (transaction, caller)) in transactions.into_iter().zip(caller).enumerate() {
         let outcomes = outcomes.clone();
-        let answer = Box::new(move |response| {
+        let respond = Box::new(move |response| {
             if let TransactionResponse::AddPartitionsToTxn(result) = response {
                 outcomes.set(position, result);
             }
         });
         let shard = broker.transactions.shard_of(now, &transaction.transactional_id);
         // Without a connection: the answer goes with the others', whose connection the request waits on.
-        shard.submit(now, asked.request_id, None, answer, |coordinator| {
-            coordinator.add_partitions_to_txn(now, &asked, &transaction)
+        shard.submit(now, caller.request_id, None, respond, |coordinator| {
+            coordinator.add_partitions_to_txn(now, &caller, &transaction)
         });
     }
     outcomes.wait(WAIT_MS_MAX);
@@ -114,15 +117,16 @@ fn gather(broker: &Arc<Broker>, context: RequestContext, transactions: Vec<AddPa
 /// The answer where a partition does not exist, or the client may not write to it: none of them is added then.
 fn refuse_some(
     image: &MetadataImage,
-    rights: &Rights<'_>,
+    permissions: &Permissions<'_>,
     transaction: &AddPartitionsToTxnTransaction,
 ) -> Option<AddPartitionsToTxnResult> {
     let is_known = |topic: &str, partition: i32| {
         image.topic(topic).is_some_and(|topic| topic.partition(PartitionIndex(partition)).is_some())
     };
     let names = transaction.topics.iter().map(|topic| topic.name.as_str());
-    let may_write =
-        |name: &&str| !is_internal_topic(name) && rights.may(Operation::Write, Secured::topic(name));
+    let may_write = |name: &&str| {
+        !is_internal_topic(name) && permissions.authorize(Operation::Write, AclResource::topic(name))
+    };
     let allowed: BTreeSet<&str> = names.filter(may_write).collect();
     let are_known = |topic: &AddPartitionsToTxnTopic| {
         allowed.contains(topic.name.as_str())

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use chronik_controller::Refusal;
 use chronik_metadata::{Command, MetadataImage, SetClientQuota};
 use chronik_protocol::messages::alter_client_quotas_request::{EntryData, OpData};
-use chronik_protocol::messages::alter_client_quotas_response::{EntityData, EntryData as Answered};
+use chronik_protocol::messages::alter_client_quotas_response::{EntityData, EntryData as EntryResult};
 use chronik_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
 use chronik_security::{CONNECTION_RATE, QuotaEntity, QuotaKind, QuotaName};
 use chronik_types::ErrorCode;
@@ -16,7 +16,7 @@ use chronik_types::ErrorCode;
 use super::acl_codes::check_format;
 use super::describe_client_quotas::{CLIENT_ID, IP, USER, parts_of};
 use super::planned_change;
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::cluster::Planned;
 use crate::context::RequestContext;
@@ -24,21 +24,21 @@ use crate::context::RequestContext;
 /// How many entities one request may name.
 const ENTITIES_MAX: usize = 10_000;
 /// Until where a float tells whole numbers apart, and Kafka takes them for bytes.
-const WHOLE_MAX: f64 = 9_223_372_036_854_775_807.0;
+const BYTE_RATE_MAX: f64 = 9_223_372_036_854_775_807.0;
 
 /// The row of this API.
 pub(super) struct AlterClientQuotas;
 
 /// One entity with what becomes of its quotas: `None` removes one.
-type Wanted = (QuotaEntity, BTreeMap<String, Option<f64>>);
+type QuotaChange = (QuotaEntity, BTreeMap<String, Option<f64>>);
 
 impl Api for AlterClientQuotas {
     type Request = AlterClientQuotasRequest;
     type Response = AlterClientQuotasResponse;
 
     const VERSIONS: (i16, i16) = (0, 1);
-    const NEEDS: Option<Needs> =
-        Some(Needs { operation: Operation::AlterConfigs, resource: Resource::Cluster });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::AlterConfigs, resource: Resource::Cluster });
 
     fn refused(
         request: AlterClientQuotasRequest,
@@ -56,7 +56,7 @@ impl Api for AlterClientQuotas {
             return;
         }
         let mut seen = BTreeSet::new();
-        let wanted: Vec<Result<Wanted, Refusal>> = request
+        let wanted: Vec<Result<QuotaChange, Refusal>> = request
             .entries
             .iter()
             .map(|entry| {
@@ -75,7 +75,7 @@ impl Api for AlterClientQuotas {
             let response = match outcome {
                 Ok((_, results)) => {
                     let results = entries.into_iter().zip(results);
-                    let entries = results.map(|(entry, result)| answer(entry, result.err().as_ref()));
+                    let entries = results.map(|(entry, result)| to_result(entry, result.err().as_ref()));
                     AlterClientQuotasResponse { entries: entries.collect(), ..Default::default() }
                 }
                 Err(refusal) => refuse_all(entries, &refusal),
@@ -88,7 +88,11 @@ impl Api for AlterClientQuotas {
 /// What is told in the log, and what each entity hears.
 type Outcome = (Vec<String>, Vec<Result<(), Refusal>>);
 
-fn plan(image: &MetadataImage, wanted: &[Result<Wanted, Refusal>], validate_only: bool) -> Planned<Outcome> {
+fn plan(
+    image: &MetadataImage,
+    wanted: &[Result<QuotaChange, Refusal>],
+    validate_only: bool,
+) -> Planned<Outcome> {
     let mut results: Vec<Result<(), Refusal>> =
         wanted.iter().map(|wanted| wanted.as_ref().map(|_| ()).map_err(Clone::clone)).collect();
     if let Err(refusal) = check_format(image) {
@@ -103,13 +107,13 @@ fn plan(image: &MetadataImage, wanted: &[Result<Wanted, Refusal>], validate_only
                 continue;
             }
             commands.push(Command::from(SetClientQuota::new(entity, key.clone(), *value)));
-            let whose: Vec<String> = parts_of(entity)
+            let description: Vec<String> = parts_of(entity)
                 .map(|(kind, name)| format!("{kind} {}", name.name().unwrap_or("<default>")))
                 .collect();
-            let whose = whose.join(", ");
+            let description = description.join(", ");
             lines.push(match value {
-                Some(value) => format!("Set the quota {key} of {whose} to {value}"),
-                None => format!("Removed the quota {key} of {whose}"),
+                Some(value) => format!("Set the quota {key} of {description} to {value}"),
+                None => format!("Removed the quota {key} of {description}"),
             });
         }
     }
@@ -120,13 +124,13 @@ fn invalid(message: String) -> Refusal {
     Refusal::new(ErrorCode::InvalidRequest, message)
 }
 
-fn read(entry: &EntryData) -> Result<Wanted, Refusal> {
+fn read(entry: &EntryData) -> Result<QuotaChange, Refusal> {
     if entry.entity.is_empty() {
         return Err(invalid("Invalid empty client quota entity".to_owned()));
     }
     let mut entity = QuotaEntity::default();
     for part in &entry.entity {
-        let place = match part.entity_type.as_str() {
+        let slot = match part.entity_type.as_str() {
             USER => &mut entity.user,
             CLIENT_ID => &mut entity.client_id,
             IP => &mut entity.ip,
@@ -136,7 +140,7 @@ fn read(entry: &EntryData) -> Result<Wanted, Refusal> {
         if part.entity_name.as_deref() == Some("") {
             return Err(invalid(format!("Empty {kind} not supported")));
         }
-        if place.replace(QuotaName::from(part.entity_name.as_deref())).is_some() {
+        if slot.replace(QuotaName::from(part.entity_name.as_deref())).is_some() {
             return Err(invalid(format!("Invalid client quota entity, duplicate entity entry {kind}")));
         }
     }
@@ -167,7 +171,7 @@ fn check(is_of_address: bool, op: &OpData) -> Result<(), Refusal> {
     let kind = QuotaKind::ALL.into_iter().find(|kind| kind.key() == key);
     let max = match kind {
         _ if is_of_address && key == CONNECTION_RATE => Some(f64::from(i32::MAX)),
-        Some(QuotaKind::Produce | QuotaKind::Fetch) if !is_of_address => Some(WHOLE_MAX),
+        Some(QuotaKind::Produce | QuotaKind::Fetch) if !is_of_address => Some(BYTE_RATE_MAX),
         Some(QuotaKind::Request | QuotaKind::Mutation) if !is_of_address => None,
         Some(_) | None => return Err(invalid(format!("Invalid configuration key {key}"))),
     };
@@ -185,16 +189,16 @@ fn check(is_of_address: bool, op: &OpData) -> Result<(), Refusal> {
 }
 
 fn refuse_all(entries: Vec<EntryData>, refusal: &Refusal) -> AlterClientQuotasResponse {
-    let entries = entries.into_iter().map(|entry| answer(entry, Some(refusal))).collect();
+    let entries = entries.into_iter().map(|entry| to_result(entry, Some(refusal))).collect();
     AlterClientQuotasResponse { entries, ..Default::default() }
 }
 
-fn answer(entry: EntryData, refusal: Option<&Refusal>) -> Answered {
+fn to_result(entry: EntryData, refusal: Option<&Refusal>) -> EntryResult {
     let part = |part: chronik_protocol::messages::alter_client_quotas_request::EntityData| EntityData {
         entity_type: part.entity_type,
         entity_name: part.entity_name,
     };
-    Answered {
+    EntryResult {
         error_code: refusal.map_or(0, |refusal| refusal.code.code()),
         error_message: refusal.map(|refusal| refusal.message.clone()),
         entity: entry.entity.into_iter().map(part).collect(),

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use chronik_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use chronik_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::config::WantedConfigs;
 use crate::context::RequestContext;
 
-use super::config_changes::{self, AskedResource};
+use super::config_changes::{self, ResourceChange};
 
 /// The row of this API.
 pub(super) struct AlterConfigs;
@@ -21,14 +21,14 @@ impl Api for AlterConfigs {
     type Response = AlterConfigsResponse;
 
     const VERSIONS: (i16, i16) = (0, 2);
-    const NEEDS: Option<Needs> =
-        Some(Needs { operation: Operation::AlterConfigs, resource: Resource::Resource });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::AlterConfigs, resource: Resource::Resource });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: AlterConfigsRequest) {
         let resources = request
             .resources
             .into_iter()
-            .map(|resource| AskedResource {
+            .map(|resource| ResourceChange {
                 kind: resource.resource_type,
                 name: resource.resource_name,
                 wanted: WantedConfigs::Replace(
@@ -36,14 +36,14 @@ impl Api for AlterConfigs {
                 ),
             })
             .collect();
-        config_changes::run(broker, context, request.validate_only, resources, |context, answers| {
-            let responses = answers
+        config_changes::run(broker, context, request.validate_only, resources, |context, results| {
+            let responses = results
                 .into_iter()
-                .map(|answer| AlterConfigsResourceResponse {
-                    error_code: answer.code.code(),
-                    error_message: answer.message,
-                    resource_type: answer.kind,
-                    resource_name: answer.name,
+                .map(|result| AlterConfigsResourceResponse {
+                    error_code: result.code.code(),
+                    error_message: result.message,
+                    resource_type: result.kind,
+                    resource_name: result.name,
                 })
                 .collect();
             context.reply(&AlterConfigsResponse { responses, ..Default::default() });

@@ -14,7 +14,7 @@ use chronik_protocol::messages::alter_partition_reassignments_response::{
 use chronik_protocol::messages::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
 use chronik_types::{ErrorCode, PartitionIndex};
 
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::cluster::{Cluster, Planned};
 use crate::context::RequestContext;
@@ -32,7 +32,8 @@ impl Api for AlterPartitionReassignments {
     type Response = AlterPartitionReassignmentsResponse;
 
     const VERSIONS: (i16, i16) = (0, 1);
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Alter, resource: Resource::Cluster });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Alter, resource: Resource::Cluster });
 
     fn refused(
         request: AlterPartitionReassignmentsRequest,
@@ -60,32 +61,32 @@ impl Api for AlterPartitionReassignments {
             timeout_ms, allow_replication_factor_change, topics, ..
         } = request;
         let deadline = Deadline::of(&context, timeout_ms);
-        let answer = move |context: RequestContext, outcomes: Vec<Option<Outcome>>| {
-            let outcome = outcomes.into_iter().next().flatten().unwrap_or_else(|| Err(late()));
+        let respond = move |context: RequestContext, outcomes: Vec<Option<Outcome>>| {
+            let outcome = outcomes.into_iter().next().flatten().unwrap_or_else(|| Err(timed_out()));
             reply(context, allow_replication_factor_change, outcome);
         };
-        let outcomes = Outcomes::new(broker, context, 1, Box::new(answer));
-        let told = outcomes.clone();
+        let outcomes = Outcomes::new(broker, context, 1, Box::new(respond));
+        let pending = outcomes.clone();
         let broker_then = Arc::clone(broker);
         broker.cluster.with_fresh_image(move |image| match image {
-            Ok(_) if deadline.is_over(&broker_then) => told.set(0, Err(late())),
+            Ok(_) if deadline.is_over(&broker_then) => pending.set(0, Err(timed_out())),
             Ok(image) => {
                 let cluster = Arc::clone(&broker_then.cluster);
                 let plan = move |image: &MetadataImage, _is_last| {
                     plan(&cluster, image, &topics, allow_replication_factor_change)
                 };
                 let begun = move |outcome: Result<Outcome, ProposeError>| {
-                    told.set(0, outcome.unwrap_or_else(|error| Err(Refusal::from(&error))));
+                    pending.set(0, outcome.unwrap_or_else(|error| Err(Refusal::from(&error))));
                 };
                 broker_then.cluster.propose_planned(None, &image, Box::new(plan), Box::new(begun));
             }
-            Err(error) => told.set(0, Err(Refusal::from(&error))),
+            Err(error) => pending.set(0, Err(Refusal::from(&error))),
         });
         outcomes.wait(timeout_ms);
     }
 }
 
-fn late() -> Refusal {
+fn timed_out() -> Refusal {
     let message = "The partition reassignments timed out, but may still be applied.";
     Refusal::new(ErrorCode::RequestTimedOut, message)
 }
@@ -106,7 +107,7 @@ fn plan(
     }
     let min_insync_of = |topic: &str| cluster.min_insync_replicas(image, &topic.into());
     let mut requested = RequestedReassignments::new(image, is_factor_free, &min_insync_of);
-    let answers = topics.iter().map(|topic| {
+    let responses = topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| {
             let index = PartitionIndex(partition.partition_index);
             let outcome = requested.reassign(&topic.name, index, partition.replicas.as_deref());
@@ -122,8 +123,8 @@ fn plan(
         });
         ReassignableTopicResponse { partitions: partitions.collect(), name: topic.name.clone() }
     });
-    let answers = answers.collect();
-    Planned { commands: requested.into_commands(), outcome: Ok(answers) }
+    let responses = responses.collect();
+    Planned { commands: requested.into_commands(), outcome: Ok(responses) }
 }
 
 fn reply(context: RequestContext, allow_replication_factor_change: bool, outcome: Outcome) {

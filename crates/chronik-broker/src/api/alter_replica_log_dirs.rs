@@ -13,7 +13,7 @@ use chronik_protocol::messages::alter_replica_log_dirs_response::{
 use chronik_protocol::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
 use chronik_types::{ErrorCode, PartitionIndex, TopicPartition};
 
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
@@ -25,7 +25,8 @@ impl Api for AlterReplicaLogDirs {
     type Response = AlterReplicaLogDirsResponse;
 
     const VERSIONS: (i16, i16) = (1, 2);
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Alter, resource: Resource::Cluster });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Alter, resource: Resource::Cluster });
 
     fn refused(
         request: AlterReplicaLogDirsRequest,
@@ -51,7 +52,7 @@ impl Api for AlterReplicaLogDirs {
                         topic: topic.name.as_str().into(),
                         partition: PartitionIndex(partition_index),
                     };
-                    let code = answer(broker, &dirs, Path::new(&wanted.path), &name);
+                    let code = check_dir(broker, &dirs, Path::new(&wanted.path), &name);
                     AlterReplicaLogDirPartitionResult { partition_index, error_code: code.code() }
                 });
                 let partitions = partitions.collect();
@@ -62,17 +63,17 @@ impl Api for AlterReplicaLogDirs {
     }
 }
 
-fn answer(broker: &Broker, dirs: &[LogDirDescription], path: &Path, name: &TopicPartition) -> ErrorCode {
+fn check_dir(broker: &Broker, dirs: &[LogDirDescription], path: &Path, name: &TopicPartition) -> ErrorCode {
     if !dirs.iter().any(|dir| dir.path == path) {
         return ErrorCode::LogDirNotFound;
     }
     let image = broker.cluster.metadata.image();
-    let is_held =
+    let is_replica =
         image.partition(name).is_some_and(|state| state.replicas.contains(&broker.cluster.node_id()));
-    let home = dirs.iter().find(|dir| dir.partitions.iter().any(|(found, _)| found == name));
-    match home {
-        _ if !is_held => ErrorCode::ReplicaNotAvailable,
-        Some(home) if home.path == path => ErrorCode::None,
+    let current_dir = dirs.iter().find(|dir| dir.partitions.iter().any(|(found, _)| found == name));
+    match current_dir {
+        _ if !is_replica => ErrorCode::ReplicaNotAvailable,
+        Some(current_dir) if current_dir.path == path => ErrorCode::None,
         Some(_) => ErrorCode::LogDirNotFound,
         // It has no files yet. The client asks again until it has, and hears then where they are.
         None if dirs.len() == 1 => ErrorCode::None,

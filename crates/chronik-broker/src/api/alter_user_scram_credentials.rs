@@ -17,7 +17,7 @@ use chronik_security::{ITERATIONS_MAX, ITERATIONS_MIN, ScramCredential, ScramMec
 use chronik_types::ErrorCode;
 
 use super::planned_change;
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::cluster::Planned;
 use crate::context::RequestContext;
@@ -36,7 +36,8 @@ impl Api for AlterUserScramCredentials {
     type Response = AlterUserScramCredentialsResponse;
 
     const VERSIONS: (i16, i16) = (0, 0);
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Alter, resource: Resource::Cluster });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Alter, resource: Resource::Cluster });
 
     fn refused(
         request: AlterUserScramCredentialsRequest,
@@ -53,8 +54,9 @@ impl Api for AlterUserScramCredentials {
     }
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: AlterUserScramCredentialsRequest) {
-        let (users, logins) = (users_of(&request), Arc::clone(&broker.logins));
-        let plan = move |image: &MetadataImage| plan(image, &request, &|user| logins.is_configured(user));
+        let (users, authenticator) = (users_of(&request), Arc::clone(&broker.authenticator));
+        let plan =
+            move |image: &MetadataImage| plan(image, &request, &|user| authenticator.is_configured(user));
         let audited = |results: &Results| results.values().flatten().cloned().collect();
         planned_change::run(broker, context, plan, audited, move |context, outcome| {
             let results = outcome.unwrap_or_else(|refusal| {

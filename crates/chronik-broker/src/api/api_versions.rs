@@ -14,12 +14,12 @@ use chronik_protocol::messages::api_versions_response::{
 use chronik_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use chronik_types::ErrorCode;
 
-use crate::api::row::Api;
+use crate::api::entry::Api;
 use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::reply::{Reply, Responder, Response};
 
-use super::{OFFERS, Offer};
+use super::{ApiSpec, OFFERS};
 
 /// The row of this API.
 pub(super) struct ApiVersions;
@@ -40,27 +40,27 @@ impl Api for ApiVersions {
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: ApiVersionsRequest) {
         let mut response = ApiVersionsResponse::default();
         if context.version() >= 3
-            && !(is_software_word(&request.client_software_name)
-                && is_software_word(&request.client_software_version))
+            && !(is_valid_software_field(&request.client_software_name)
+                && is_valid_software_field(&request.client_software_version))
         {
             response.error_code = ErrorCode::InvalidRequest.code();
             context.reply(&response);
             return;
         }
         let client_id = context.header.client_id.as_deref().unwrap_or_default();
-        context.connection.introduce(
+        context.connection.set_client_info(
             client_id,
             &request.client_software_name,
             &request.client_software_version,
         );
         response.api_keys = OFFERS.iter().copied().map(entry).collect();
-        tell_features(&broker.cluster.metadata.image(), &mut response);
+        add_features(&broker.cluster.metadata.image(), &mut response);
         context.reply(&response);
     }
 }
 
 /// Which levels of features this build supports, and which are in force. Level 0 is told by saying nothing, as by Kafka.
-fn tell_features(image: &MetadataImage, response: &mut ApiVersionsResponse) {
+fn add_features(image: &MetadataImage, response: &mut ApiVersionsResponse) {
     response.finalized_features_epoch = i64::try_from(image.features_changed_at().get()).unwrap_or(i64::MAX);
     for feature in &SUPPORTED_FEATURES {
         response.supported_features.push(SupportedFeatureKey {
@@ -84,23 +84,19 @@ pub(super) fn refuse_version(correlation_id: i32, responder: Responder) {
     let mut response =
         ApiVersionsResponse { error_code: ErrorCode::UnsupportedVersion.code(), ..Default::default() };
     response.api_keys =
-        OFFERS.iter().filter(|offer| offer.api_key == ApiKey::ApiVersions).copied().map(entry).collect();
+        OFFERS.iter().filter(|spec| spec.api_key == ApiKey::ApiVersions).copied().map(entry).collect();
     match frame::encode_response(correlation_id, &response, 0) {
         Ok(bytes) => responder(Reply::Response(Response::from(bytes))),
         Err(error) => responder(Reply::Close(error.to_string())),
     }
 }
 
-fn entry(offer: Offer) -> ApiVersion {
-    ApiVersion {
-        api_key: offer.api_key.key(),
-        min_version: offer.min_version,
-        max_version: offer.max_version,
-    }
+fn entry(spec: ApiSpec) -> ApiVersion {
+    ApiVersion { api_key: spec.api_key.key(), min_version: spec.min_version, max_version: spec.max_version }
 }
 
 /// Kafka's rule for a name or version of software: letters and digits at both ends, dots and dashes between.
-fn is_software_word(word: &str) -> bool {
+fn is_valid_software_field(word: &str) -> bool {
     let is_inner = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'.';
     let is_end = |byte: Option<u8>| byte.is_some_and(|byte| byte.is_ascii_alphanumeric());
     word.bytes().all(is_inner) && is_end(word.bytes().next()) && is_end(word.bytes().last())
@@ -113,10 +109,10 @@ mod tests {
     #[test]
     fn software_words_follow_kafkas_pattern() {
         for good in ["a", "apache-kafka-java", "4.3.1", "a-b.c"] {
-            assert!(is_software_word(good), "{good}");
+            assert!(is_valid_software_field(good), "{good}");
         }
         for bad in ["", "-a", "a-", "a b", ".", "é"] {
-            assert!(!is_software_word(bad), "{bad}");
+            assert!(!is_valid_software_field(bad), "{bad}");
         }
     }
 }

@@ -4,7 +4,7 @@
 
 use chronik_security::{Operation, Resource};
 
-use crate::rights::Rights;
+use crate::authorization::Permissions;
 
 /// "Not asked for", as Kafka writes it.
 pub(super) const OPERATIONS_UNKNOWN: i32 = i32::MIN;
@@ -32,9 +32,9 @@ const CLUSTER_OPERATIONS: i32 =
 pub(super) const GROUP_OPERATIONS: i32 = READ | DELETE | DESCRIBE | DESCRIBE_CONFIGS | ALTER_CONFIGS;
 
 /// What a client may do to the cluster; nothing where it may not even see it.
-pub(super) fn cluster_operations(rights: &Rights<'_>) -> i32 {
-    if rights.shows(Operation::Describe, Resource::CLUSTER) {
-        rights.operations(Resource::CLUSTER, CLUSTER_OPERATIONS)
+pub(super) fn cluster_operations(permissions: &Permissions<'_>) -> i32 {
+    if permissions.is_visible(Operation::Describe, Resource::CLUSTER) {
+        permissions.operations(Resource::CLUSTER, CLUSTER_OPERATIONS)
     } else {
         0
     }

@@ -12,12 +12,12 @@ use crate::broker::Broker;
 use crate::config::{PlannedConfigs, WantedConfigs};
 use crate::context::RequestContext;
 
-use super::config_lines::ConfigLines;
-pub(super) use super::config_proposals::AskedResource;
+use super::config_audit::ConfigAudit;
+pub(super) use super::config_proposals::ResourceChange;
 use super::config_proposals::{PlannedChange, propose_all};
-use super::describe_configs::check_rights;
+use super::describe_configs::authorize_resource;
+use super::entry::Operation;
 use super::outcomes::Outcomes;
-use super::row::Operation;
 
 /// The most resources that one request may change. The largest clusters have some ten thousand topics.
 const RESOURCES_PER_REQUEST_MAX: usize = 200_000;
@@ -27,7 +27,7 @@ const WAIT_MS_MAX: i32 = 30_000;
 const MESSAGE_CHARS_MAX: usize = 1_000;
 
 /// What became of one resource.
-pub(super) struct ResourceAnswer {
+pub(super) struct ResourceResult {
     pub(super) kind: i8,
     pub(super) name: String,
     pub(super) code: ErrorCode,
@@ -47,8 +47,8 @@ pub(super) fn run(
     broker: &Arc<Broker>,
     context: RequestContext,
     validate_only: bool,
-    resources: Vec<AskedResource>,
-    finish: impl FnOnce(RequestContext, Vec<ResourceAnswer>) + Send + 'static,
+    resources: Vec<ResourceChange>,
+    finish: impl FnOnce(RequestContext, Vec<ResourceResult>) + Send + 'static,
 ) {
     let again = Arc::clone(broker);
     broker.cluster.with_fresh_image(move |image| {
@@ -63,23 +63,23 @@ fn run_on(
     image: &MetadataImage,
     context: RequestContext,
     validate_only: bool,
-    resources: Vec<AskedResource>,
-    finish: impl FnOnce(RequestContext, Vec<ResourceAnswer>) + Send + 'static,
+    resources: Vec<ResourceChange>,
+    finish: impl FnOnce(RequestContext, Vec<ResourceResult>) + Send + 'static,
 ) {
-    let mut asked: BTreeMap<(i8, String), Option<WantedConfigs>> = BTreeMap::new();
+    let mut by_resource: BTreeMap<(i8, String), Option<WantedConfigs>> = BTreeMap::new();
     let mut order = Vec::new();
-    for AskedResource { kind, name, wanted } in resources {
+    for ResourceChange { kind, name, wanted } in resources {
         // A resource that is named again is answered once, so that answers do not grow with repetition.
-        match asked.entry((kind, name)) {
-            std::collections::btree_map::Entry::Vacant(place) => {
-                order.push(place.key().clone());
-                place.insert(Some(wanted));
+        match by_resource.entry((kind, name)) {
+            std::collections::btree_map::Entry::Vacant(entry) => {
+                order.push(entry.key().clone());
+                entry.insert(Some(wanted));
             }
-            std::collections::btree_map::Entry::Occupied(mut place) => *place.get_mut() = None,
+            std::collections::btree_map::Entry::Occupied(mut entry) => *entry.get_mut() = None,
         }
     }
-    let lines = ConfigLines::of(&context);
-    let rights = broker.guard.rights(&context);
+    let audit = ConfigAudit::of(&context);
+    let permissions = broker.access_control.permissions(&context);
     let is_too_large = RESOURCES_PER_REQUEST_MAX < order.len();
     // All resources of a request are judged by the same image.
     let mut proposals = Vec::new();
@@ -87,7 +87,7 @@ fn run_on(
         .into_iter()
         .map(|(kind, name)| {
             let key = (kind, name);
-            let wanted = asked.remove(&key).flatten();
+            let wanted = by_resource.remove(&key).flatten();
             let (kind, name) = key;
             let plan = match wanted {
                 None => {
@@ -97,7 +97,7 @@ fn run_on(
                     ErrorCode::InvalidRequest,
                     format!("A request may alter at most {RESOURCES_PER_REQUEST_MAX} resources."),
                 )),
-                Some(wanted) => check_rights(&rights, Operation::AlterConfigs, kind, &name)
+                Some(wanted) => authorize_resource(&permissions, Operation::AlterConfigs, kind, &name)
                     .and_then(|()| broker.cluster.configs.plan(image, kind, &name, &wanted))
                     .map(|plan| (plan, wanted)),
             };
@@ -105,15 +105,15 @@ fn run_on(
                 _ if validate_only => None,
                 PlannedConfigs::Changes(changes) if changes.is_empty() => None,
                 PlannedConfigs::Changes(changes) => {
-                    let asked = AskedResource { kind, name: name.clone(), wanted };
-                    proposals.push(PlannedChange { asked, changes });
+                    let requested = ResourceChange { kind, name: name.clone(), wanted };
+                    proposals.push(PlannedChange { requested, changes });
                     Some(proposals.len().saturating_sub(1))
                 }
                 PlannedConfigs::LogLevels(levels) => {
                     if let Some(loggers) = broker.cluster.configs.loggers() {
                         loggers.set(&levels);
                         for (logger, level) in &levels {
-                            lines.tell_level(logger, *level);
+                            audit.log_level_change(logger, *level);
                         }
                     }
                     None
@@ -127,15 +127,15 @@ fn run_on(
         context,
         proposals.len(),
         Box::new(move |context, mut outcomes: Vec<Option<Result<(), Refusal>>>| {
-            let answers = planned.into_iter().map(|planned| answer(planned, &mut outcomes)).collect();
-            finish(context, answers);
+            let results = planned.into_iter().map(|planned| to_result(planned, &mut outcomes)).collect();
+            finish(context, results);
         }),
     );
-    propose_all(broker, proposals, &outcomes, &lines);
+    propose_all(broker, proposals, &outcomes, &audit);
     outcomes.wait(WAIT_MS_MAX);
 }
 
-fn answer(planned: Planned, outcomes: &mut [Option<Result<(), Refusal>>]) -> ResourceAnswer {
+fn to_result(planned: Planned, outcomes: &mut [Option<Result<(), Refusal>>]) -> ResourceResult {
     let Planned { kind, name, result } = planned;
     let result = match result {
         Ok(None) => Ok(()),
@@ -148,5 +148,5 @@ fn answer(planned: Planned, outcomes: &mut [Option<Result<(), Refusal>>]) -> Res
         Ok(()) => (ErrorCode::None, None),
         Err(error) => (error.code, Some(error.message.chars().take(MESSAGE_CHARS_MAX).collect())),
     };
-    ResourceAnswer { kind, name, code, message }
+    ResourceResult { kind, name, code, message }
 }

@@ -10,7 +10,7 @@ use chronik_types::ErrorCode;
 use crate::broker::Broker;
 use crate::config::{PlannedConfigs, WantedConfigs};
 
-use super::config_lines::ConfigLines;
+use super::config_audit::ConfigAudit;
 use super::outcomes::Outcomes;
 
 /// A proposal takes another resource as long as what it holds is shorter than this: some thousand configs of usual length.
@@ -21,7 +21,7 @@ const COMMAND_BYTES: usize = 64;
 const PLANS_MAX: u32 = 10;
 
 /// One resource of a request.
-pub(super) struct AskedResource {
+pub(super) struct ResourceChange {
     pub(super) kind: i8,
     pub(super) name: String,
     pub(super) wanted: WantedConfigs,
@@ -29,7 +29,7 @@ pub(super) struct AskedResource {
 
 /// What one resource's change comes to.
 pub(super) struct PlannedChange {
-    pub(super) asked: AskedResource,
+    pub(super) requested: ResourceChange,
     pub(super) changes: Vec<SetConfig>,
 }
 
@@ -41,18 +41,18 @@ pub(super) fn propose_all(
     broker: &Arc<Broker>,
     planned: Vec<PlannedChange>,
     outcomes: &ChangeOutcomes,
-    lines: &Arc<ConfigLines>,
+    audit: &Arc<ConfigAudit>,
 ) {
     let new_proposal =
-        || Proposal { members: Vec::new(), outcomes: outcomes.clone(), lines: Arc::clone(lines) };
+        || Proposal { members: Vec::new(), outcomes: outcomes.clone(), audit: Arc::clone(audit) };
     let (mut proposal, mut bytes) = (new_proposal(), 0_usize);
-    for (position, PlannedChange { asked, changes }) in planned.into_iter().enumerate() {
+    for (position, PlannedChange { requested, changes }) in planned.into_iter().enumerate() {
         let texts = changes.iter().map(|change| {
             let value = change.value.as_ref().map_or(0, String::len);
             COMMAND_BYTES.saturating_add(change.resource_name.len()).saturating_add(value)
         });
         bytes = bytes.saturating_add(texts.sum());
-        proposal.members.push(Member { position, asked, changes, plan_count: 1 });
+        proposal.members.push(Member { position, requested, changes, plan_count: 1 });
         if PROPOSAL_BYTES <= bytes {
             std::mem::replace(&mut proposal, new_proposal()).propose(broker);
             bytes = 0;
@@ -64,7 +64,7 @@ pub(super) fn propose_all(
 /// One resource in a proposal.
 struct Member {
     position: usize,
-    asked: AskedResource,
+    requested: ResourceChange,
     changes: Vec<SetConfig>,
     plan_count: u32,
 }
@@ -73,7 +73,7 @@ struct Member {
 struct Proposal {
     members: Vec<Member>,
     outcomes: ChangeOutcomes,
-    lines: Arc<ConfigLines>,
+    audit: Arc<ConfigAudit>,
 }
 
 impl Proposal {
@@ -92,7 +92,7 @@ impl Proposal {
             None => {
                 for member in self.members {
                     for change in &member.changes {
-                        self.lines.tell(broker, change);
+                        self.audit.log_change(broker, change);
                     }
                     self.outcomes.set(member.position, Ok(()));
                 }
@@ -118,7 +118,7 @@ impl Proposal {
                         }
                         member.plan_count += 1;
                     }
-                    self.plan_anew(broker, member);
+                    self.replan(broker, member);
                 }
                 self.propose(broker);
             }
@@ -141,8 +141,8 @@ impl Proposal {
     }
 
     /// Another request has changed the same configs meanwhile.
-    fn plan_anew(&mut self, broker: &Arc<Broker>, member: Member) {
-        let AskedResource { kind, name, wanted } = &member.asked;
+    fn replan(&mut self, broker: &Arc<Broker>, member: Member) {
+        let ResourceChange { kind, name, wanted } = &member.requested;
         match broker.cluster.configs.plan(&broker.cluster.metadata.image(), *kind, name, wanted) {
             Ok(PlannedConfigs::Changes(changes)) if !changes.is_empty() => {
                 self.members.push(Member { changes, ..member });

@@ -10,13 +10,13 @@ use chronik_protocol::messages::create_acls_request::AclCreation;
 use chronik_protocol::messages::create_acls_response::AclCreationResult;
 use chronik_protocol::messages::{CreateAclsRequest, CreateAclsResponse};
 use chronik_security::{
-    Acl, Entry, Pattern, PatternType, Permission, Principal, Resource as SecuredResource, ResourceType,
+    Acl, Entry, Pattern, PatternType, Permission, Principal, Resource as AclResource, ResourceType,
 };
 use chronik_types::ErrorCode;
 
-use super::acl_codes::{NO_AUTHORIZER, Told, check_format};
+use super::acl_codes::{DisplayAcl, NO_AUTHORIZER, check_format};
 use super::planned_change;
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::cluster::Planned;
 use crate::context::RequestContext;
@@ -32,7 +32,8 @@ impl Api for CreateAcls {
     type Response = CreateAclsResponse;
 
     const VERSIONS: (i16, i16) = (1, 3);
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Alter, resource: Resource::Cluster });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Alter, resource: Resource::Cluster });
 
     fn refused(request: CreateAclsRequest, error: ErrorCode, text: &str) -> Option<CreateAclsResponse> {
         Some(refuse_all(request.creations.len(), &Refusal::new(error, text)))
@@ -40,7 +41,7 @@ impl Api for CreateAcls {
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: CreateAclsRequest) {
         let count = request.creations.len();
-        if broker.guard.is_off() {
+        if broker.access_control.is_off() {
             let refusal = Refusal::new(ErrorCode::SecurityDisabled, NO_AUTHORIZER);
             context.reply(&refuse_all(count, &refusal));
             return;
@@ -52,12 +53,13 @@ impl Api for CreateAcls {
         }
         let wanted: Vec<Result<Acl, Refusal>> = request.creations.iter().map(wanted).collect();
         let plan = move |image: &MetadataImage| plan(image, &wanted);
-        let audited =
-            |(added, _): &Outcome| added.iter().map(|acl| format!("Added the ACL {}", Told(acl))).collect();
+        let audited = |(added, _): &Outcome| {
+            added.iter().map(|acl| format!("Added the ACL {}", DisplayAcl(acl))).collect()
+        };
         planned_change::run(broker, context, plan, audited, move |context, outcome| {
             let response = match outcome {
                 Ok((_, results)) => {
-                    let results = results.into_iter().map(|result| answer(result.as_ref().err()));
+                    let results = results.into_iter().map(|result| to_result(result.as_ref().err()));
                     CreateAclsResponse { results: results.collect(), ..Default::default() }
                 }
                 Err(refusal) => refuse_all(count, &refusal),
@@ -96,7 +98,7 @@ fn wanted(creation: &AclCreation) -> Result<Acl, Refusal> {
     if name.is_empty() {
         return Err(invalid("Invalid empty resource name".to_owned()));
     }
-    let cluster = SecuredResource::CLUSTER.name;
+    let cluster = AclResource::CLUSTER.name;
     if resource_type == ResourceType::Cluster && name != cluster {
         return Err(invalid(format!("The only valid name for the CLUSTER resource is {cluster}")));
     }
@@ -122,10 +124,10 @@ fn wanted(creation: &AclCreation) -> Result<Acl, Refusal> {
 }
 
 fn refuse_all(count: usize, refusal: &Refusal) -> CreateAclsResponse {
-    CreateAclsResponse { results: vec![answer(Some(refusal)); count], ..Default::default() }
+    CreateAclsResponse { results: vec![to_result(Some(refusal)); count], ..Default::default() }
 }
 
-fn answer(refusal: Option<&Refusal>) -> AclCreationResult {
+fn to_result(refusal: Option<&Refusal>) -> AclCreationResult {
     AclCreationResult {
         error_code: refusal.map_or(0, |refusal| refusal.code.code()),
         error_message: refusal.map(|refusal| refusal.message.clone()),

@@ -14,19 +14,19 @@ use chronik_protocol::messages::create_partitions_request::{
 };
 use chronik_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use chronik_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
-use chronik_security::{Resource as Secured, ResourceType};
+use chronik_security::{Resource as AclResource, ResourceType};
 use chronik_types::{ErrorCode, NodeId};
 
-use crate::api::row::{Api, Needs, Operation, Quota, Resource};
+use crate::api::entry::{Api, Operation, Quota, RequiredAcl, Resource};
+use crate::authorization::refusal;
 use crate::broker::Broker;
 use crate::context::RequestContext;
-use crate::rights::refusal;
 
-use super::asker::Asker;
 use super::outcomes::{Deadline, Outcomes};
+use super::requester::Requester;
 
 /// What is answered for one topic: its error, or what becomes of a proposal where there is one.
-struct Answer {
+struct PendingResult {
     name: String,
     planned: Result<Option<usize>, Refusal>,
 }
@@ -39,8 +39,9 @@ impl Api for CreatePartitions {
     type Response = CreatePartitionsResponse;
 
     const VERSIONS: (i16, i16) = (0, 3);
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Alter, resource: Resource::Topic });
-    const QUOTA: Quota = Quota::Mutation { told_from: 3 };
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Alter, resource: Resource::Topic });
+    const QUOTA: Quota = Quota::Mutation { rejects_from: 3 };
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: CreatePartitionsRequest) {
         let deadline = Deadline::of(&context, request.timeout_ms);
@@ -95,20 +96,20 @@ fn create(
             duplicates.insert(topic.name.as_str());
         }
     }
-    let mut answers: Vec<Answer> = duplicates
+    let mut pending: Vec<PendingResult> = duplicates
         .iter()
-        .map(|name| Answer {
+        .map(|name| PendingResult {
             name: (*name).to_owned(),
             planned: Err(Refusal::new(ErrorCode::InvalidRequest, "Duplicate topic name.")),
         })
         .collect();
-    let rights = broker.guard.rights(&context);
+    let permissions = broker.access_control.permissions(&context);
     let mutations = broker.quotas.mutations(&context);
     let mut batches = Vec::new();
     let mut placer = Placer::new(image);
     let mut remaining_count = PARTITIONS_PER_REQUEST_MAX;
     for topic in request.topics.iter().filter(|topic| !duplicates.contains(topic.name.as_str())) {
-        let may_alter = || rights.may(Operation::Alter, Secured::topic(&topic.name));
+        let may_alter = || permissions.authorize(Operation::Alter, AclResource::topic(&topic.name));
         let planned = if may_alter() {
             plan(image, &mut placer, topic, &mut remaining_count)
         } else {
@@ -127,24 +128,24 @@ fn create(
                 batches.len() - 1
             })
         });
-        answers.push(Answer { name: topic.name.clone(), planned });
+        pending.push(PendingResult { name: topic.name.clone(), planned });
     }
-    let asker = Asker::of(&context);
+    let requester = Requester::of(&context);
     let outcomes = Outcomes::new(
         broker,
         context,
         batches.len(),
         Box::new(move |context, outcomes: Vec<Option<Result<(), Refusal>>>| {
-            answer(context, answers, outcomes);
+            respond(context, pending, outcomes);
         }),
     );
     for (position, (batch, grown)) in batches.into_iter().enumerate() {
-        let (outcomes, asker) = (outcomes.clone(), asker.clone());
+        let (outcomes, requester) = (outcomes.clone(), requester.clone());
         broker.controller.propose_new_partitions(
             batch,
             Box::new(move |outcome| {
                 if outcome.is_ok() {
-                    tracing::info!(target: "audit::topics", "{grown} for {asker}");
+                    tracing::info!(target: "audit::topics", "{grown} for {requester}");
                 }
                 let outcome = outcome.map(|_| ()).map_err(|error| Refusal::from(&error));
                 outcomes.set(position, outcome);
@@ -235,10 +236,14 @@ fn check_assignments(
     placer.check_manual(Some(topic), &lists)
 }
 
-fn answer(context: RequestContext, answers: Vec<Answer>, mut outcomes: Vec<Option<Result<(), Refusal>>>) {
-    let results = answers
+fn respond(
+    context: RequestContext,
+    pending: Vec<PendingResult>,
+    mut outcomes: Vec<Option<Result<(), Refusal>>>,
+) {
+    let results = pending
         .into_iter()
-        .map(|Answer { name, planned }| {
+        .map(|PendingResult { name, planned }| {
             let outcome = planned.and_then(|proposal| match proposal {
                 None => Ok(ErrorCode::None),
                 Some(position) => match outcomes.get_mut(position).and_then(Option::take) {

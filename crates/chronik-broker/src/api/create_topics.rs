@@ -13,16 +13,16 @@ use chronik_metadata::MetadataImage;
 use chronik_protocol::messages::create_topics_request::CreatableTopic;
 use chronik_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
 use chronik_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
-use chronik_security::Resource as Secured;
+use chronik_security::Resource as AclResource;
 use chronik_types::ErrorCode;
 
-use crate::api::row::{Api, Needs, Operation, Quota, Resource};
+use crate::api::entry::{Api, Operation, Quota, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::config::{TOPIC_CONFIGS, TopicOverrides};
 use crate::context::RequestContext;
 
-use super::asker::Asker;
 use super::outcomes::{Deadline, Outcomes};
+use super::requester::Requester;
 
 /// The first version whose answer tells partitions, replicas and configs.
 const DETAILS_FROM: i16 = 5;
@@ -31,7 +31,7 @@ const DETAILS_FROM: i16 = 5;
 const METADATA_LOG_TOPIC: &str = "__cluster_metadata";
 
 /// What is answered for one topic, once its proposal is applied where it has one.
-struct Answer {
+struct PendingResult {
     result: CreatableTopicResult,
     /// The proposal that makes it so, by its position.
     proposal: Option<usize>,
@@ -45,8 +45,9 @@ impl Api for CreateTopics {
     type Response = CreateTopicsResponse;
 
     const VERSIONS: (i16, i16) = (2, 7);
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Create, resource: Resource::Topic });
-    const QUOTA: Quota = Quota::Mutation { told_from: 6 };
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Create, resource: Resource::Topic });
+    const QUOTA: Quota = Quota::Mutation { rejects_from: 6 };
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: CreateTopicsRequest) {
         let deadline = Deadline::of(&context, request.timeout_ms);
@@ -92,75 +93,75 @@ fn create(
             duplicates.insert(topic.name.as_str());
         }
     }
-    let mut answers = Vec::with_capacity(request.topics.len());
+    let mut pending = Vec::with_capacity(request.topics.len());
     let mut batches = Vec::new();
     let mut placer = Placer::new(image);
-    let rights = broker.guard.rights(&context);
+    let permissions = broker.access_control.permissions(&context);
     let mutations = broker.quotas.mutations(&context);
-    let may_create_all = rights.has(Operation::Create, Secured::CLUSTER);
+    let may_create_all = permissions.allows(Operation::Create, AclResource::CLUSTER);
     for topic in request.topics.iter().filter(|topic| !duplicates.contains(topic.name.as_str())) {
-        let resource = Secured::topic(&topic.name);
+        let resource = AclResource::topic(&topic.name);
         let planned = if topic.name == METADATA_LOG_TOPIC {
             let message = format!("Creation of internal topic {METADATA_LOG_TOPIC} is prohibited.");
             Err(Refusal::new(ErrorCode::InvalidRequest, message))
-        } else if !may_create_all && !rights.may(Operation::Create, resource) {
+        } else if !may_create_all && !permissions.authorize(Operation::Create, resource) {
             Err(Refusal::new(ErrorCode::TopicAuthorizationFailed, "Authorization failed."))
         } else {
-            broker.controller.plan_topic(image, &mut placer, &wanted(topic))
+            broker.controller.plan_topic(image, &mut placer, &to_new_topic(topic))
         };
         let planned = planned.and_then(|planned| {
             let is_affordable =
                 if request.validate_only { Ok(()) } else { mutations.take(planned.replicas.len()) };
             is_affordable.map(|()| planned)
         });
-        answers.push(match planned {
-            Err(error) => Answer { result: failed(&topic.name, error), proposal: None },
+        pending.push(match planned {
+            Err(error) => PendingResult { result: failed(&topic.name, error), proposal: None },
             Ok(planned) => {
-                let result = if !has_details || rights.shows(Operation::DescribeConfigs, resource) {
-                    made(broker, &topic.name, &planned, has_details)
+                let result = if !has_details || permissions.is_visible(Operation::DescribeConfigs, resource) {
+                    created(broker, &topic.name, &planned, has_details)
                 } else {
                     // What it has come to is told to those only who may see it.
                     let error = ErrorCode::TopicAuthorizationFailed.code();
                     CreatableTopicResult {
                         topic_config_error_code: error,
-                        ..made(broker, &topic.name, &planned, false)
+                        ..created(broker, &topic.name, &planned, false)
                     }
                 };
                 let proposal = (!request.validate_only).then(|| {
-                    let made = format!(
+                    let created = format!(
                         "Created topic '{}' with {} partitions and replication factor {}",
                         topic.name,
                         planned.replicas.len(),
                         planned.replication_factor(),
                     );
-                    batches.push((planned.commands, made));
+                    batches.push((planned.commands, created));
                     batches.len() - 1
                 });
-                Answer { result, proposal }
+                PendingResult { result, proposal }
             }
         });
     }
-    answers.extend(duplicates.into_iter().map(|name| {
+    pending.extend(duplicates.into_iter().map(|name| {
         let error = Refusal::new(ErrorCode::InvalidRequest, "Duplicate topic name.");
-        Answer { result: failed(name, error), proposal: None }
+        PendingResult { result: failed(name, error), proposal: None }
     }));
-    drop(rights);
-    let asker = Asker::of(&context);
+    drop(permissions);
+    let requester = Requester::of(&context);
     let outcomes = Outcomes::new(
         broker,
         context,
         batches.len(),
         Box::new(move |context, outcomes: Vec<Option<Result<(), Refusal>>>| {
-            answer(context, answers, outcomes);
+            respond(context, pending, outcomes);
         }),
     );
-    for (position, (batch, made)) in batches.into_iter().enumerate() {
-        let (outcomes, asker) = (outcomes.clone(), asker.clone());
+    for (position, (batch, created)) in batches.into_iter().enumerate() {
+        let (outcomes, requester) = (outcomes.clone(), requester.clone());
         broker.controller.propose_new_partitions(
             batch,
             Box::new(move |outcome| {
                 if outcome.is_ok() {
-                    tracing::info!(target: "audit::topics", "{made} for {asker}");
+                    tracing::info!(target: "audit::topics", "{created} for {requester}");
                 }
                 let outcome = outcome.map(|_| ()).map_err(|error| Refusal::from(&error));
                 outcomes.set(position, outcome);
@@ -170,10 +171,14 @@ fn create(
     outcomes.wait(request.timeout_ms);
 }
 
-fn answer(context: RequestContext, answers: Vec<Answer>, mut outcomes: Vec<Option<Result<(), Refusal>>>) {
-    let topics = answers
+fn respond(
+    context: RequestContext,
+    pending: Vec<PendingResult>,
+    mut outcomes: Vec<Option<Result<(), Refusal>>>,
+) {
+    let topics = pending
         .into_iter()
-        .map(|Answer { result, proposal }| {
+        .map(|PendingResult { result, proposal }| {
             let Some(position) = proposal else { return result };
             match outcomes.get_mut(position).and_then(Option::take) {
                 Some(Ok(())) => result,
@@ -197,7 +202,7 @@ fn requested_partition_count(broker: &Broker, topics: &[CreatableTopic]) -> i64 
         .fold(0, i64::saturating_add)
 }
 
-fn wanted(topic: &CreatableTopic) -> NewTopic {
+fn to_new_topic(topic: &CreatableTopic) -> NewTopic {
     NewTopic {
         name: topic.name.clone(),
         partition_count: topic.num_partitions,
@@ -237,7 +242,7 @@ fn failed(name: &str, error: Refusal) -> CreatableTopicResult {
 }
 
 /// `has_details` where the version can carry them.
-fn made(broker: &Broker, name: &str, planned: &PlannedTopic, has_details: bool) -> CreatableTopicResult {
+fn created(broker: &Broker, name: &str, planned: &PlannedTopic, has_details: bool) -> CreatableTopicResult {
     let result = CreatableTopicResult {
         name: name.to_owned(),
         topic_id: planned.topic_id,

@@ -12,9 +12,9 @@ use chronik_protocol::messages::{DeleteAclsRequest, DeleteAclsResponse};
 use chronik_security::{Acl, AclFilter};
 use chronik_types::ErrorCode;
 
-use super::acl_codes::{FilterCodes, NO_AUTHORIZER, Told, check_format};
+use super::acl_codes::{DisplayAcl, FilterCodes, NO_AUTHORIZER, check_format};
 use super::planned_change;
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::cluster::Planned;
 use crate::context::RequestContext;
@@ -32,7 +32,8 @@ impl Api for DeleteAcls {
     type Response = DeleteAclsResponse;
 
     const VERSIONS: (i16, i16) = (1, 3);
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Alter, resource: Resource::Cluster });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Alter, resource: Resource::Cluster });
 
     fn refused(request: DeleteAclsRequest, error: ErrorCode, text: &str) -> Option<DeleteAclsResponse> {
         Some(refuse_all(request.filters.len(), &Refusal::new(error, text)))
@@ -40,7 +41,7 @@ impl Api for DeleteAcls {
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: DeleteAclsRequest) {
         let count = request.filters.len();
-        if broker.guard.is_off() {
+        if broker.access_control.is_off() {
             let refusal = Refusal::new(ErrorCode::SecurityDisabled, NO_AUTHORIZER);
             context.reply(&refuse_all(count, &refusal));
             return;
@@ -54,12 +55,12 @@ impl Api for DeleteAcls {
         let plan = move |image: &MetadataImage| plan(image, &filters);
         let audited = |outcome: &Outcome| {
             let removed = outcome.iter().flat_map(|(removed, _)| removed);
-            removed.map(|acl| format!("Removed the ACL {}", Told(acl))).collect()
+            removed.map(|acl| format!("Removed the ACL {}", DisplayAcl(acl))).collect()
         };
         planned_change::run(broker, context, plan, audited, move |context, outcome| {
             let response = match outcome.and_then(|planned| planned) {
                 Ok((_, results)) => {
-                    let filter_results = results.into_iter().map(answer).collect();
+                    let filter_results = results.into_iter().map(to_result).collect();
                     DeleteAclsResponse { filter_results, ..Default::default() }
                 }
                 Err(refusal) => refuse_all(count, &refusal),
@@ -78,14 +79,14 @@ fn plan(image: &MetadataImage, filters: &[Result<AclFilter, Refusal>]) -> Planne
         return none(refusal);
     }
     let (mut removed, mut results) = (BTreeSet::new(), Vec::with_capacity(filters.len()));
-    let mut told_count = 0_usize;
+    let mut matched_count = 0_usize;
     for filter in filters {
         let found = filter.as_ref().map_err(Clone::clone).map(|filter| image.acls().select(filter));
         if let Ok(found) = &found {
             removed.extend(found.iter().cloned());
-            told_count = told_count.saturating_add(found.len());
+            matched_count = matched_count.saturating_add(found.len());
         }
-        if DELETIONS_MAX < told_count {
+        if DELETIONS_MAX < matched_count {
             let message =
                 format!("Cannot remove more than {DELETIONS_MAX} acls in a single delete operation.");
             return none(Refusal::new(ErrorCode::InvalidRequest, message));
@@ -110,10 +111,10 @@ fn filter(filter: DeleteAclsFilter) -> Result<AclFilter, Refusal> {
 }
 
 fn refuse_all(count: usize, refusal: &Refusal) -> DeleteAclsResponse {
-    DeleteAclsResponse { filter_results: vec![answer(Err(refusal.clone())); count], ..Default::default() }
+    DeleteAclsResponse { filter_results: vec![to_result(Err(refusal.clone())); count], ..Default::default() }
 }
 
-fn answer(found: Result<Vec<Acl>, Refusal>) -> DeleteAclsFilterResult {
+fn to_result(found: Result<Vec<Acl>, Refusal>) -> DeleteAclsFilterResult {
     let matching = |Acl { pattern, entry }| DeleteAclsMatchingAcl {
         resource_type: pattern.resource_type.code(),
         resource_name: pattern.name.to_string(),

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use chronik_coordinator::Response;
 use chronik_protocol::messages::delete_groups_response::DeletableGroupResult;
 use chronik_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
-use chronik_security::Resource as Secured;
+use chronik_security::Resource as AclResource;
 use chronik_types::ErrorCode;
 
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
-use crate::coordination::asked_by;
+use crate::coordination::coordinator_context;
 use crate::groups::GroupShard;
 
 use super::outcomes::Outcomes;
@@ -21,7 +21,7 @@ use super::outcomes::Outcomes;
 /// The most that the answer waits for its shards, in milliseconds. Each gives up its writes before.
 const WAIT_MS_MAX: i32 = 30_000;
 
-struct Share {
+struct ShardRequest {
     shard: Arc<GroupShard>,
     group_ids: Vec<String>,
 }
@@ -34,57 +34,60 @@ impl Api for DeleteGroups {
     type Response = DeleteGroupsResponse;
 
     const VERSIONS: (i16, i16) = (0, 2);
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Delete, resource: Resource::Group });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Delete, resource: Resource::Group });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: DeleteGroupsRequest) {
         // By the address of the shard, which is the same for all groups in it. Groups that are coordinated elsewhere have
         // one each.
-        let mut by_shard: BTreeMap<usize, Share> = BTreeMap::new();
-        let rights = broker.guard.rights(&context);
+        let mut by_shard: BTreeMap<usize, ShardRequest> = BTreeMap::new();
+        let permissions = broker.access_control.permissions(&context);
         let (allowed, denied): (Vec<String>, Vec<String>) = request
             .groups_names
             .into_iter()
-            .partition(|group_id| rights.may(Operation::Delete, Secured::group(group_id)));
+            .partition(|group_id| permissions.authorize(Operation::Delete, AclResource::group(group_id)));
         let denied = refused(denied, ErrorCode::GroupAuthorizationFailed);
         for group_id in allowed {
             let shard = broker.groups.shard_of(context.now, &group_id);
-            let portion = by_shard
+            let shard_request = by_shard
                 .entry(Arc::as_ptr(&shard).addr())
-                .or_insert_with(|| Share { shard, group_ids: Vec::new() });
-            portion.group_ids.push(group_id);
+                .or_insert_with(|| ShardRequest { shard, group_ids: Vec::new() });
+            shard_request.group_ids.push(group_id);
         }
-        let shares: Vec<Share> = by_shard.into_values().collect();
-        if shares.is_empty() {
+        let requests: Vec<ShardRequest> = by_shard.into_values().collect();
+        if requests.is_empty() {
             context.reply(&DeleteGroupsResponse { results: denied, ..Default::default() });
             return;
         }
         let (now, connection) = (context.now, Arc::clone(&context.connection));
-        let contexts: Vec<_> = shares.iter().map(|_| asked_by(&broker.cluster, &context)).collect();
-        let asked: Vec<Vec<String>> = shares.iter().map(|share| share.group_ids.clone()).collect();
+        let contexts: Vec<_> =
+            requests.iter().map(|_| coordinator_context(&broker.cluster, &context)).collect();
+        let requested: Vec<Vec<String>> =
+            requests.iter().map(|shard_request| shard_request.group_ids.clone()).collect();
         let outcomes = Outcomes::new(
             broker,
             context,
-            shares.len(),
+            requests.len(),
             Box::new(move |context, outcomes: Vec<Option<Vec<DeletableGroupResult>>>| {
                 let results = outcomes
                     .into_iter()
-                    .zip(asked)
-                    .flat_map(|(outcome, group_ids)| outcome.unwrap_or_else(|| late(group_ids)))
+                    .zip(requested)
+                    .flat_map(|(outcome, group_ids)| outcome.unwrap_or_else(|| timed_out(group_ids)))
                     .chain(denied)
                     .collect();
                 context.reply(&DeleteGroupsResponse { results, ..Default::default() });
             }),
         );
-        for (position, (share, asked)) in shares.into_iter().zip(contexts).enumerate() {
-            let Share { shard, group_ids } = share;
+        for (position, (shard_request, caller)) in requests.into_iter().zip(contexts).enumerate() {
+            let ShardRequest { shard, group_ids } = shard_request;
             let outcomes = outcomes.clone();
-            let answer = Box::new(move |response| {
+            let respond = Box::new(move |response| {
                 if let Response::DeleteGroups(results) = response {
                     outcomes.set(position, results);
                 }
             });
-            shard.submit(now, asked.request_id, Some(&connection), answer, |coordinator| {
-                coordinator.delete_groups(now, &asked, &group_ids)
+            shard.submit(now, caller.request_id, Some(&connection), respond, |coordinator| {
+                coordinator.delete_groups(now, &caller, &group_ids)
             });
         }
         outcomes.wait(WAIT_MS_MAX);
@@ -92,7 +95,7 @@ impl Api for DeleteGroups {
 }
 
 /// What is said of groups whose shard has not answered in time.
-fn late(group_ids: Vec<String>) -> Vec<DeletableGroupResult> {
+fn timed_out(group_ids: Vec<String>) -> Vec<DeletableGroupResult> {
     refused(group_ids, ErrorCode::CoordinatorNotAvailable)
 }
 

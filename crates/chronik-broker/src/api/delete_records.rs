@@ -12,11 +12,11 @@ use chronik_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
 use chronik_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
-use chronik_security::Resource as Secured;
+use chronik_security::Resource as AclResource;
 use chronik_types::{ErrorCode, Offset};
 
-use crate::api::asker::Asker;
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
+use crate::api::requester::Requester;
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
@@ -37,7 +37,8 @@ impl Api for DeleteRecords {
     type Response = DeleteRecordsResponse;
 
     const VERSIONS: (i16, i16) = (0, 2);
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Delete, resource: Resource::Topic });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Delete, resource: Resource::Topic });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: DeleteRecordsRequest) {
         let wanted: Vec<(String, i32, i64)> = request
@@ -48,13 +49,14 @@ impl Api for DeleteRecords {
                 partitions.map(|partition| (topic.name.clone(), partition.partition_index, partition.offset))
             })
             .collect();
-        let rights = broker.guard.rights(&context);
-        let may_delete =
-            |topic: &DeleteRecordsTopic| rights.may(Operation::Delete, Secured::topic(&topic.name));
+        let permissions = broker.access_control.permissions(&context);
+        let may_delete = |topic: &DeleteRecordsTopic| {
+            permissions.authorize(Operation::Delete, AclResource::topic(&topic.name))
+        };
         let allowed: BTreeSet<String> =
             request.topics.iter().filter(|topic| may_delete(topic)).map(|topic| topic.name.clone()).collect();
         let topics = request.topics;
-        let asker: Arc<str> = Asker::of(&context).to_string().into();
+        let requester: Arc<str> = Requester::of(&context).to_string().into();
         let outcomes = Outcomes::new(
             broker,
             context,
@@ -81,9 +83,11 @@ impl Api for DeleteRecords {
             }),
         );
         for (position, (topic, index, before)) in wanted.into_iter().enumerate() {
-            let told = outcomes.clone();
+            let pending = outcomes.clone();
             let begun = if allowed.contains(&topic) {
-                delete(broker, (&topic, index), before, &asker, move |outcome| told.set(position, outcome))
+                delete(broker, (&topic, index), before, &requester, move |outcome| {
+                    pending.set(position, outcome);
+                })
             } else {
                 Err(ErrorCode::TopicAuthorizationFailed)
             };
@@ -100,7 +104,7 @@ fn delete(
     broker: &Arc<Broker>,
     (topic, index): (&str, i32),
     before: i64,
-    asker: &Arc<str>,
+    requester: &Arc<str>,
     done: impl FnOnce(Outcome) + Send + 'static,
 ) -> Result<(), ErrorCode> {
     let partition = match broker.partitions.partition_by_name(topic, index) {
@@ -122,6 +126,6 @@ fn delete(
     if before < Offset::ZERO || high_watermark < before {
         return Err(ErrorCode::OffsetOutOfRange);
     }
-    partition.trim(before, Arc::clone(asker), Box::new(done));
+    partition.trim(before, Arc::clone(requester), Box::new(done));
     Ok(())
 }

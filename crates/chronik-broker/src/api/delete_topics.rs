@@ -11,16 +11,16 @@ use chronik_controller::Refusal;
 use chronik_metadata::{CommandBatch, DeleteTopic, MetadataImage};
 use chronik_protocol::messages::delete_topics_response::DeletableTopicResult;
 use chronik_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
-use chronik_security::Resource as Secured;
+use chronik_security::Resource as AclResource;
 use chronik_types::{ErrorCode, TopicId};
 
-use crate::api::row::{Api, Needs, Operation, Quota, Resource};
+use crate::api::entry::{Api, Operation, Quota, RequiredAcl, Resource};
+use crate::authorization::Permissions;
 use crate::broker::Broker;
 use crate::context::RequestContext;
-use crate::rights::Rights;
 
-use super::asker::Asker;
 use super::outcomes::{Deadline, Outcomes};
+use super::requester::Requester;
 
 /// The first version that names each topic or identifies it.
 const TOPIC_IDS_FROM: i16 = 6;
@@ -42,7 +42,7 @@ const UNKNOWN_ID: Reason = (ErrorCode::UnknownTopicId, "This server does not hos
 
 /// A topic as the request speaks of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Asked {
+struct RequestedTopic {
     name: Option<String>,
     topic_id: TopicId,
 }
@@ -61,24 +61,25 @@ impl Api for DeleteTopics {
     type Response = DeleteTopicsResponse;
 
     const VERSIONS: (i16, i16) = (1, 6);
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Delete, resource: Resource::Topic });
-    const QUOTA: Quota = Quota::Mutation { told_from: 5 };
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Delete, resource: Resource::Topic });
+    const QUOTA: Quota = Quota::Mutation { rejects_from: 5 };
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: DeleteTopicsRequest) {
         let version = context.version();
         let timeout_ms = request.timeout_ms;
         let deadline = Deadline::of(&context, timeout_ms);
-        let asked: Vec<Asked> = if TOPIC_IDS_FROM <= version {
+        let requested: Vec<RequestedTopic> = if TOPIC_IDS_FROM <= version {
             request
                 .topics
                 .into_iter()
-                .map(|topic| Asked { name: topic.name, topic_id: topic.topic_id })
+                .map(|topic| RequestedTopic { name: topic.name, topic_id: topic.topic_id })
                 .collect()
         } else {
             request
                 .topic_names
                 .into_iter()
-                .map(|name| Asked { name: Some(name), topic_id: TopicId::ZERO })
+                .map(|name| RequestedTopic { name: Some(name), topic_id: TopicId::ZERO })
                 .collect()
         };
         if !broker.cluster.config.delete_topic_enable {
@@ -91,21 +92,21 @@ impl Api for DeleteTopics {
                 (ErrorCode::InvalidRequest, "Topic deletion is disabled.")
             };
             let responses =
-                asked.into_iter().map(|topic| refused(topic.name, topic.topic_id, refusal)).collect();
+                requested.into_iter().map(|topic| refused(topic.name, topic.topic_id, refusal)).collect();
             context.reply(&DeleteTopicsResponse { responses, ..Default::default() });
             return;
         }
         if deadline.is_over(broker) {
-            time_out(context, asked);
+            time_out(context, requested);
             return;
         }
         let broker_then = Arc::clone(broker);
         broker.cluster.with_fresh_image(move |image| match image {
-            Ok(_) if deadline.is_over(&broker_then) => time_out(context, asked),
-            Ok(image) => delete(&broker_then, context, &image, asked, timeout_ms),
+            Ok(_) if deadline.is_over(&broker_then) => time_out(context, requested),
+            Ok(image) => delete(&broker_then, context, &image, requested, timeout_ms),
             Err(error) => {
                 let error = Refusal::from(&error);
-                let responses = asked
+                let responses = requested
                     .into_iter()
                     .map(|topic| DeletableTopicResult {
                         name: topic.name,
@@ -121,8 +122,8 @@ impl Api for DeleteTopics {
 }
 
 /// Nothing of the request was begun.
-fn time_out(context: RequestContext, asked: Vec<Asked>) {
-    let responses = asked
+fn time_out(context: RequestContext, requested: Vec<RequestedTopic>) {
+    let responses = requested
         .into_iter()
         .map(|topic| DeletableTopicResult {
             name: topic.name,
@@ -138,13 +139,14 @@ fn delete(
     broker: &Arc<Broker>,
     context: RequestContext,
     image: &MetadataImage,
-    asked: Vec<Asked>,
+    requested: Vec<RequestedTopic>,
     timeout_ms: i32,
 ) {
-    let rights = broker.guard.rights(&context);
-    let deletes_all = rights.has(Operation::Delete, Secured::CLUSTER);
-    let (mut targets, mut responses) = resolve(image, asked, &Permit { rights: &rights, deletes_all });
-    drop(rights);
+    let permissions = broker.access_control.permissions(&context);
+    let deletes_all = permissions.allows(Operation::Delete, AclResource::CLUSTER);
+    let (mut targets, mut responses) =
+        resolve(image, requested, &DeletePermissions { permissions: &permissions, deletes_all });
+    drop(permissions);
     let mutations = broker.quotas.mutations(&context);
     targets.retain(|target| {
         let count = image.topic_by_id(target.topic_id).map_or(0, |topic| topic.partitions().count());
@@ -157,9 +159,9 @@ fn delete(
         }));
         refusal.is_none()
     });
-    let doomed: Vec<(TopicId, String)> =
+    let deletions: Vec<(TopicId, String)> =
         targets.iter().map(|target| (target.topic_id, target.name.clone())).collect();
-    let client = Asker::of(&context);
+    let client = Requester::of(&context);
     let outcomes = Outcomes::new(
         broker,
         context,
@@ -171,7 +173,7 @@ fn delete(
             context.reply(&DeleteTopicsResponse { responses, ..Default::default() });
         }),
     );
-    for (position, (topic_id, name)) in doomed.into_iter().enumerate() {
+    for (position, (topic_id, name)) in deletions.into_iter().enumerate() {
         let (outcomes, client) = (outcomes.clone(), client.clone());
         broker.cluster.metadata.propose(
             CommandBatch::new(vec![DeleteTopic::new(topic_id).into()]),
@@ -188,19 +190,19 @@ fn delete(
 }
 
 /// What the client may do to the topics that it names.
-struct Permit<'a> {
-    rights: &'a Rights<'a>,
+struct DeletePermissions<'a> {
+    permissions: &'a Permissions<'a>,
     deletes_all: bool,
 }
 
-impl Permit<'_> {
+impl DeletePermissions<'_> {
     /// Whether it may know that a topic exists.
-    fn shows(&self, name: &str) -> bool {
-        self.deletes_all || self.rights.shows(Operation::Describe, Secured::topic(name))
+    fn is_visible(&self, name: &str) -> bool {
+        self.deletes_all || self.permissions.is_visible(Operation::Describe, AclResource::topic(name))
     }
 
-    fn deletes(&self, name: &str) -> bool {
-        self.deletes_all || self.rights.may(Operation::Delete, Secured::topic(name))
+    fn may_delete(&self, name: &str) -> bool {
+        self.deletes_all || self.permissions.authorize(Operation::Delete, AclResource::topic(name))
     }
 }
 
@@ -208,12 +210,12 @@ impl Permit<'_> {
 /// name and an id may not mean the same topic.
 fn resolve(
     image: &MetadataImage,
-    asked: Vec<Asked>,
-    permit: &Permit<'_>,
+    requested: Vec<RequestedTopic>,
+    permit: &DeletePermissions<'_>,
 ) -> (Vec<Target>, Vec<DeletableTopicResult>) {
     let mut responses = Vec::new();
-    let (mut names, mut ids) = (Once::default(), Once::default());
-    for topic in asked {
+    let (mut names, mut ids) = (Occurrences::default(), Occurrences::default());
+    for topic in requested {
         match (topic.name, topic.topic_id) {
             (None, TopicId::ZERO) => responses.push(refused(None, TopicId::ZERO, NEITHER)),
             (None, topic_id) => ids.add(topic_id),
@@ -225,8 +227,8 @@ fn resolve(
     for name in names.once {
         match image.topic(&name) {
             // Nobody learns whether there is a topic that he may not see.
-            _ if !permit.shows(&name) => responses.push(refused(Some(name), TopicId::ZERO, DENIED)),
-            Some(_) if !permit.deletes(&name) => {
+            _ if !permit.is_visible(&name) => responses.push(refused(Some(name), TopicId::ZERO, DENIED)),
+            Some(_) if !permit.may_delete(&name) => {
                 responses.push(refused(Some(name), TopicId::ZERO, DENIED));
             }
             Some(topic) => {
@@ -238,8 +240,8 @@ fn resolve(
     let mut targets = Vec::new();
     for topic_id in ids.once {
         match image.topic_by_id(topic_id) {
-            Some(topic) if !permit.deletes(&topic.name) => {
-                let name = permit.shows(&topic.name).then(|| topic.name.to_string());
+            Some(topic) if !permit.may_delete(&topic.name) => {
+                let name = permit.is_visible(&topic.name).then(|| topic.name.to_string());
                 responses.push(refused(name, topic_id, DENIED));
             }
             // The client means one topic twice. Which of the two it means is anybody's guess, so neither is done.
@@ -250,37 +252,38 @@ fn resolve(
             None => responses.push(refused(None, topic_id, UNKNOWN_ID)),
         }
     }
-    responses.extend(ids.often.iter().map(|topic_id| refused(None, *topic_id, DUPLICATE_ID)));
+    responses.extend(ids.repeated.iter().map(|topic_id| refused(None, *topic_id, DUPLICATE_ID)));
     for (topic_id, name) in known {
-        if ids.often.contains(&topic_id) {
+        if ids.repeated.contains(&topic_id) {
             responses.push(refused(Some(name), topic_id, SAME_TOPIC));
         } else {
             targets.push(Target { topic_id, name });
         }
     }
-    responses.extend(names.often.into_iter().map(|name| refused(Some(name), TopicId::ZERO, DUPLICATE_NAME)));
+    responses
+        .extend(names.repeated.into_iter().map(|name| refused(Some(name), TopicId::ZERO, DUPLICATE_NAME)));
     (targets, responses)
 }
 
 /// Tells what was said once from what was said more than once.
-struct Once<T> {
+struct Occurrences<T> {
     once: BTreeSet<T>,
-    often: BTreeSet<T>,
+    repeated: BTreeSet<T>,
 }
 
-impl<T> Default for Once<T> {
+impl<T> Default for Occurrences<T> {
     fn default() -> Self {
-        Self { once: BTreeSet::new(), often: BTreeSet::new() }
+        Self { once: BTreeSet::new(), repeated: BTreeSet::new() }
     }
 }
 
-impl<T: Ord> Once<T> {
+impl<T: Ord> Occurrences<T> {
     fn add(&mut self, value: T) {
-        if self.often.contains(&value) {
+        if self.repeated.contains(&value) {
             return;
         }
         if self.once.remove(&value) {
-            self.often.insert(value);
+            self.repeated.insert(value);
         } else {
             self.once.insert(value);
         }

@@ -9,7 +9,7 @@ use chronik_security::{Acl, Pattern};
 use chronik_types::ErrorCode;
 
 use super::acl_codes::FilterCodes;
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
@@ -21,14 +21,15 @@ impl Api for DescribeAcls {
     type Response = DescribeAclsResponse;
 
     const VERSIONS: (i16, i16) = (1, 3);
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Describe, resource: Resource::Cluster });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Describe, resource: Resource::Cluster });
 
     fn refused(_request: DescribeAclsRequest, error: ErrorCode, text: &str) -> Option<DescribeAclsResponse> {
         Some(refusal(error, text.to_owned()))
     }
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: DescribeAclsRequest) {
-        if broker.guard.is_off() {
+        if broker.access_control.is_off() {
             let text = "No Authorizer is configured on the broker";
             context.reply(&refusal(ErrorCode::SecurityDisabled, text.to_owned()));
             return;

@@ -11,7 +11,7 @@ use chronik_protocol::messages::{DescribeClientQuotasRequest, DescribeClientQuot
 use chronik_security::{QuotaEntity, QuotaName};
 use chronik_types::ErrorCode;
 
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
@@ -42,8 +42,8 @@ impl Api for DescribeClientQuotas {
     type Response = DescribeClientQuotasResponse;
 
     const VERSIONS: (i16, i16) = (0, 1);
-    const NEEDS: Option<Needs> =
-        Some(Needs { operation: Operation::DescribeConfigs, resource: Resource::Cluster });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::DescribeConfigs, resource: Resource::Cluster });
 
     fn refused(
         _request: DescribeClientQuotasRequest,

@@ -9,7 +9,7 @@ use chronik_protocol::messages::describe_cluster_response::DescribeClusterBroker
 use chronik_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use chronik_types::ErrorCode;
 
-use crate::api::row::Api;
+use crate::api::entry::Api;
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
@@ -68,7 +68,7 @@ impl Api for DescribeCluster {
             controller_id: broker.cluster.controller_id(&image, &context.connection),
             brokers,
             cluster_authorized_operations: if request.include_cluster_authorized_operations {
-                cluster_operations(&broker.guard.rights(&context))
+                cluster_operations(&broker.access_control.permissions(&context))
             } else {
                 OPERATIONS_UNKNOWN
             },

@@ -14,17 +14,17 @@ use chronik_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
 use chronik_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
-use chronik_security::Resource as Secured;
+use chronik_security::Resource as AclResource;
 use chronik_types::{ErrorCode, validate_topic_name};
 
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
+use crate::authorization::{Permissions, refusal};
 use crate::broker::Broker;
 use crate::config::{
     BrokerConfigEntry, BrokerValues, ConfigSource, ConfigType, Described, Loggers, TOPIC_CONFIGS,
     TopicConfigDef, TopicOverrides, resource_type,
 };
 use crate::context::RequestContext;
-use crate::rights::{Rights, refusal};
 
 /// What is said of each config beside its value.
 #[derive(Clone, Copy, Debug)]
@@ -48,8 +48,8 @@ impl Api for DescribeConfigs {
     type Response = DescribeConfigsResponse;
 
     const VERSIONS: (i16, i16) = (1, 4);
-    const NEEDS: Option<Needs> =
-        Some(Needs { operation: Operation::DescribeConfigs, resource: Resource::Resource });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::DescribeConfigs, resource: Resource::Resource });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: DescribeConfigsRequest) {
         let detail =
@@ -70,7 +70,7 @@ impl Api for DescribeConfigs {
         let mut described_cost = 0_usize;
         let cost_max = context.memory_bytes_max() / CONFIG_COST_BYTES;
         let mut limit_reached = None;
-        let rights = broker.guard.rights(&context);
+        let permissions = broker.access_control.permissions(&context);
         let results = request
             .resources
             .into_iter()
@@ -85,8 +85,8 @@ impl Api for DescribeConfigs {
                             format!("The request asks for too many configs: {reached}."),
                         ))
                     }
-                    None => check_rights(
-                        &rights,
+                    None => authorize_resource(
+                        &permissions,
                         Operation::DescribeConfigs,
                         resource.resource_type,
                         &resource.resource_name,
@@ -115,18 +115,18 @@ impl Api for DescribeConfigs {
 }
 
 /// Topics and groups have rights of their own; brokers, their loggers and what else has configs belong to the cluster.
-pub(super) fn check_rights(
-    rights: &Rights<'_>,
+pub(super) fn authorize_resource(
+    permissions: &Permissions<'_>,
     operation: Operation,
     kind: i8,
     name: &str,
 ) -> Result<(), Refusal> {
     let resource = match kind {
-        resource_type::TOPIC => Secured::topic(name),
-        resource_type::GROUP => Secured::group(name),
-        _ => Secured::CLUSTER,
+        resource_type::TOPIC => AclResource::topic(name),
+        resource_type::GROUP => AclResource::group(name),
+        _ => AclResource::CLUSTER,
     };
-    if rights.may(operation, resource) {
+    if permissions.authorize(operation, resource) {
         return Ok(());
     }
     let (error, text) = refusal(resource.resource_type);

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use chronik_protocol::messages::describe_groups_response::DescribedGroup;
 use chronik_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse};
-use chronik_security::{Resource as Secured, ResourceType};
+use chronik_security::{Resource as AclResource, ResourceType};
 use chronik_types::ErrorCode;
 
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
+use crate::authorization::refusal;
 use crate::broker::Broker;
 use crate::context::RequestContext;
-use crate::rights::refusal;
 
 use super::authorized_operations::{GROUP_OPERATIONS, OPERATIONS_UNKNOWN};
 
@@ -26,11 +26,12 @@ impl Api for DescribeGroups {
     type Response = DescribeGroupsResponse;
 
     const VERSIONS: (i16, i16) = (0, 6);
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Describe, resource: Resource::Group });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Describe, resource: Resource::Group });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: DescribeGroupsRequest) {
         let version = context.version();
-        let rights = broker.guard.rights(&context);
+        let permissions = broker.access_control.permissions(&context);
         let mut named = BTreeSet::new();
         let groups = request
             .groups
@@ -38,8 +39,8 @@ impl Api for DescribeGroups {
             // A group that is named again is answered once: names cost a client little, and members a lot.
             .filter(|group_id| named.insert(group_id.as_str()))
             .map(|group_id| {
-                let resource = Secured::group(group_id);
-                if !rights.may(Operation::Describe, resource) {
+                let resource = AclResource::group(group_id);
+                if !permissions.authorize(Operation::Describe, resource) {
                     let (error, text) = refusal(ResourceType::Group);
                     return DescribedGroup {
                         error_code: error.code(),
@@ -51,10 +52,13 @@ impl Api for DescribeGroups {
                 let shard = broker.groups.shard_of(context.now, group_id);
                 let mut group =
                     shard.read(context.now, |coordinator| coordinator.describe_group(version, group_id));
-                let is_asked =
+                let is_requested =
                     request.include_authorized_operations && group.error_code == ErrorCode::None.code();
-                group.authorized_operations =
-                    if is_asked { rights.operations(resource, GROUP_OPERATIONS) } else { OPERATIONS_UNKNOWN };
+                group.authorized_operations = if is_requested {
+                    permissions.operations(resource, GROUP_OPERATIONS)
+                } else {
+                    OPERATIONS_UNKNOWN
+                };
                 group
             })
             .collect();

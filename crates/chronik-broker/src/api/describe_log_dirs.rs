@@ -16,7 +16,7 @@ use chronik_protocol::messages::describe_log_dirs_response::{
 use chronik_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use chronik_types::{ErrorCode, PartitionIndex, TopicPartition};
 
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
@@ -31,7 +31,8 @@ impl Api for DescribeLogDirs {
     type Response = DescribeLogDirsResponse;
 
     const VERSIONS: (i16, i16) = (1, 5);
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Describe, resource: Resource::Cluster });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Describe, resource: Resource::Cluster });
 
     fn refused(
         _request: DescribeLogDirsRequest,

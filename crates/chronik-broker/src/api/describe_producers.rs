@@ -9,13 +9,13 @@ use chronik_protocol::messages::describe_producers_response::{
     PartitionResponse, ProducerState, TopicResponse,
 };
 use chronik_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse};
-use chronik_security::{Resource as Secured, ResourceType};
+use chronik_security::{Resource as AclResource, ResourceType};
 use chronik_types::{ErrorCode, Offset, validate_topic_name};
 
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
+use crate::authorization::{Permissions, refusal};
 use crate::broker::Broker;
 use crate::context::RequestContext;
-use crate::rights::{Rights, refusal};
 
 /// The row of this API.
 pub(super) struct DescribeProducers;
@@ -25,17 +25,18 @@ impl Api for DescribeProducers {
     type Response = DescribeProducersResponse;
 
     const VERSIONS: (i16, i16) = (0, 0);
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Read, resource: Resource::Topic });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Read, resource: Resource::Topic });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: DescribeProducersRequest) {
-        let rights = broker.guard.rights(&context);
+        let permissions = broker.access_control.permissions(&context);
         // A partition is described once, however often it or its topic is named: each description may be long.
         let mut described_by_topic: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
         let topics = request
             .topics
             .into_iter()
             .map(|topic| {
-                let topic_error = topic_error(broker, &rights, &topic.name);
+                let topic_error = topic_error(broker, &permissions, &topic.name);
                 let described = described_by_topic.entry(topic.name.clone()).or_default();
                 let partitions = topic
                     .partition_indexes
@@ -58,14 +59,14 @@ impl Api for DescribeProducers {
     }
 }
 
-fn topic_error(broker: &Broker, rights: &Rights<'_>, name: &str) -> Option<Refusal> {
+fn topic_error(broker: &Broker, permissions: &Permissions<'_>, name: &str) -> Option<Refusal> {
     if let Err(error) = validate_topic_name(name) {
         return Some(Refusal::new(
             ErrorCode::InvalidTopicException,
             format!("Topic name is invalid: {error}"),
         ));
     }
-    if !rights.may(Operation::Read, Secured::topic(name)) {
+    if !permissions.authorize(Operation::Read, AclResource::topic(name)) {
         let (error, text) = refusal(ResourceType::Topic);
         return Some(Refusal::new(error, text.to_owned()));
     }

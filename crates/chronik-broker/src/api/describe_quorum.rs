@@ -13,11 +13,11 @@ use chronik_protocol::messages::describe_quorum_response::{
 use chronik_protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 use chronik_types::{DiskId, ErrorCode, LogIndex, MonotonicMs, NodeId, Now, TopicId};
 
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
+use crate::authorization::forwarded_client_id;
 use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::reply::Response;
-use crate::rights::passed_on_client_id;
 
 /// What Kafka calls the metadata log.
 const METADATA_LOG_TOPIC: &str = "__cluster_metadata";
@@ -34,7 +34,8 @@ impl Api for DescribeQuorum {
     type Response = DescribeQuorumResponse;
 
     const VERSIONS: (i16, i16) = (0, 2);
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Describe, resource: Resource::Cluster });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Describe, resource: Resource::Cluster });
 
     fn refused(
         _request: DescribeQuorumRequest,
@@ -46,7 +47,7 @@ impl Api for DescribeQuorum {
     }
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: DescribeQuorumRequest) {
-        if !asks_for_the_metadata_log(&request) {
+        if !is_metadata_log_request(&request) {
             context.reply(&unknown_partitions(&request));
             return;
         }
@@ -61,13 +62,13 @@ impl Api for DescribeQuorum {
             return;
         };
         let header = &context.header;
-        let client_id = passed_on_client_id(&context);
+        let client_id = forwarded_client_id(&context);
         let frame = encode_request(header.correlation_id, Some(&client_id), &request, header.api_version);
         match frame {
             Ok(frame) => link.ask(
                 leader,
                 frame.slice(FRAME_LENGTH_BYTES..),
-                Box::new(move |answer| match answer {
+                Box::new(move |response| match response {
                     Some(frame) => context.send(Response::from(frame)),
                     None => context.reply(&no_leader()),
                 }),
@@ -77,7 +78,7 @@ impl Api for DescribeQuorum {
     }
 }
 
-fn asks_for_the_metadata_log(request: &DescribeQuorumRequest) -> bool {
+fn is_metadata_log_request(request: &DescribeQuorumRequest) -> bool {
     let [topic] = request.topics.as_slice() else { return false };
     let [partition] = topic.partitions.as_slice() else { return false };
     topic.topic_name == METADATA_LOG_TOPIC && partition.partition_index == 0

@@ -14,14 +14,14 @@ use chronik_protocol::messages::describe_topic_partitions_response::{
     Cursor as NextCursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
 use chronik_protocol::messages::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
-use chronik_security::Resource as Secured;
+use chronik_security::Resource as AclResource;
 use chronik_types::{ErrorCode, NodeId, PartitionIndex, validate_topic_name};
 
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
+use crate::authorization::Permissions;
 use crate::broker::Broker;
 use crate::connection::Connection;
 use crate::context::RequestContext;
-use crate::rights::Rights;
 
 use super::authorized_operations::TOPIC_OPERATIONS;
 
@@ -33,7 +33,8 @@ impl Api for DescribeTopicPartitions {
     type Response = DescribeTopicPartitionsResponse;
 
     const VERSIONS: (i16, i16) = (0, 0);
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Describe, resource: Resource::Topic });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Describe, resource: Resource::Topic });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: DescribeTopicPartitionsRequest) {
         let image = broker.cluster.metadata.image();
@@ -55,19 +56,19 @@ impl Api for DescribeTopicPartitions {
             context.reply(&DescribeTopicPartitionsResponse { topics, ..Default::default() });
             return;
         }
-        let rights = broker.guard.rights(&context);
+        let permissions = broker.access_control.permissions(&context);
         let connection = Arc::clone(&context.connection);
         let mut page = Page {
             broker,
             connection: &connection,
             image: &image,
-            rights: &rights,
+            permissions: &permissions,
             cursor,
             remaining_count: limit,
             response: DescribeTopicPartitionsResponse::default(),
         };
         if wants_all {
-            let is_shown = |name: &str| rights.shows(Operation::Describe, Secured::topic(name));
+            let is_shown = |name: &str| permissions.is_visible(Operation::Describe, AclResource::topic(name));
             let listed = image.topics().filter(|topic| is_listed_topic(&topic.name) && is_shown(&topic.name));
             for topic in listed.filter(|topic| start_name <= &*topic.name) {
                 if !page.add(&topic.name) {
@@ -76,7 +77,7 @@ impl Api for DescribeTopicPartitions {
             }
         } else {
             let names: BTreeSet<&str> = request.topics.iter().map(|topic| topic.name.as_str()).collect();
-            let may_see = |name: &&&str| rights.may(Operation::Describe, Secured::topic(name));
+            let may_see = |name: &&&str| permissions.authorize(Operation::Describe, AclResource::topic(name));
             let (allowed, denied): (Vec<&str>, Vec<&str>) = names.range(start_name..).partition(may_see);
             for name in allowed {
                 if !page.add(name) {
@@ -94,7 +95,7 @@ struct Page<'a> {
     broker: &'a Broker,
     connection: &'a Connection,
     image: &'a MetadataImage,
-    rights: &'a Rights<'a>,
+    permissions: &'a Permissions<'a>,
     cursor: Option<&'a Cursor>,
     /// How many partitions still have room.
     remaining_count: usize,
@@ -136,7 +137,7 @@ impl Page<'_> {
         partition: &PartitionImage,
     ) -> DescribeTopicPartitionsResponsePartition {
         // Operators are told what this broker sees, where nobody can say what is.
-        let is_in_sight = |node: &NodeId| !self.broker.cluster.is_out_of_sight(*node);
+        let is_in_sight = |node: &NodeId| !self.broker.cluster.is_unreachable_without_quorum(*node);
         let is_live = |node: NodeId| {
             let registered = self.image.broker(node).filter(|found| !found.fenced);
             // A leader that the client has no way to is none, as on Kafka, and a replica there is offline.
@@ -194,7 +195,7 @@ impl Page<'_> {
     }
 
     fn operations(&self, name: &str) -> i32 {
-        self.rights.operations(Secured::topic(name), TOPIC_OPERATIONS)
+        self.permissions.operations(AclResource::topic(name), TOPIC_OPERATIONS)
     }
 }
 

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use chronik_protocol::messages::describe_transactions_response::TransactionState;
 use chronik_protocol::messages::{DescribeTransactionsRequest, DescribeTransactionsResponse};
-use chronik_security::Resource as Secured;
+use chronik_security::Resource as AclResource;
 use chronik_types::ErrorCode;
 
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
@@ -20,13 +20,13 @@ impl Api for DescribeTransactions {
     type Response = DescribeTransactionsResponse;
 
     const VERSIONS: (i16, i16) = (0, 0);
-    const NEEDS: Option<Needs> =
-        Some(Needs { operation: Operation::Describe, resource: Resource::TransactionalId });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Describe, resource: Resource::TransactionalId });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: DescribeTransactionsRequest) {
-        let rights = broker.guard.rights(&context);
+        let permissions = broker.access_control.permissions(&context);
         let describe = |id: &String| {
-            if !rights.may(Operation::Describe, Secured::transactional_id(id)) {
+            if !permissions.authorize(Operation::Describe, AclResource::transactional_id(id)) {
                 return TransactionState {
                     error_code: ErrorCode::TransactionalIdAuthorizationFailed.code(),
                     transactional_id: id.clone(),
@@ -35,7 +35,9 @@ impl Api for DescribeTransactions {
             }
             let shard = broker.transactions.shard_of(context.now, id);
             let mut state = shard.read(context.now, |coordinator| coordinator.describe_transaction(id));
-            state.topics.retain(|topic| rights.shows(Operation::Describe, Secured::topic(&topic.topic)));
+            state.topics.retain(|topic| {
+                permissions.is_visible(Operation::Describe, AclResource::topic(&topic.topic))
+            });
             state
         };
         // An id is described once, however often it is named: a transaction may have many partitions.

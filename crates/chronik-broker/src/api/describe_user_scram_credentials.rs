@@ -10,7 +10,7 @@ use chronik_protocol::messages::describe_user_scram_credentials_response::{
 use chronik_protocol::messages::{DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse};
 use chronik_types::ErrorCode;
 
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
@@ -22,7 +22,8 @@ impl Api for DescribeUserScramCredentials {
     type Response = DescribeUserScramCredentialsResponse;
 
     const VERSIONS: (i16, i16) = (0, 0);
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Describe, resource: Resource::Cluster });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Describe, resource: Resource::Cluster });
 
     fn refused(
         _request: DescribeUserScramCredentialsRequest,

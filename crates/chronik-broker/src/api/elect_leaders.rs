@@ -13,7 +13,7 @@ use chronik_protocol::messages::elect_leaders_response::{PartitionResult, Replic
 use chronik_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
 use chronik_types::{ErrorCode, PartitionIndex};
 
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::cluster::Planned;
 use crate::context::RequestContext;
@@ -33,7 +33,8 @@ impl Api for ElectLeaders {
     type Response = ElectLeadersResponse;
 
     const VERSIONS: (i16, i16) = (0, 2);
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Alter, resource: Resource::Cluster });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Alter, resource: Resource::Cluster });
 
     fn refused(request: ElectLeadersRequest, error: ErrorCode, text: &str) -> Option<ElectLeadersResponse> {
         Some(refusal(request.topic_partitions, &Refusal::new(error, text)))
@@ -77,8 +78,8 @@ impl Api for ElectLeaders {
                 },
             ),
         );
-        let told = outcomes.clone();
-        let done: Done = Box::new(move |outcome| told.set(0, outcome));
+        let pending = outcomes.clone();
+        let done: Done = Box::new(move |outcome| pending.set(0, outcome));
         let broker_then = Arc::clone(broker);
         let wanted = request.topic_partitions;
         broker.cluster.with_fresh_image(move |image| match image {

@@ -9,13 +9,13 @@ use chronik_controller::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use chronik_coordinator::partition_for;
 use chronik_protocol::messages::find_coordinator_response::Coordinator;
 use chronik_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
-use chronik_security::Resource as Secured;
+use chronik_security::Resource as AclResource;
 use chronik_types::{ErrorCode, PartitionIndex};
 
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
+use crate::authorization::refusal;
 use crate::broker::Broker;
 use crate::context::RequestContext;
-use crate::rights::refusal;
 
 use super::lost_brokers::once_fenced;
 
@@ -34,27 +34,28 @@ impl Api for FindCoordinator {
     type Response = FindCoordinatorResponse;
 
     const VERSIONS: (i16, i16) = (0, 6);
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Describe, resource: Resource::Group });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Describe, resource: Resource::Group });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: FindCoordinatorRequest) {
         let Some((context, request)) = once_fenced(broker, context, request, Self::handle) else { return };
         // Nobody has topics made by asking for what it may not have.
-        let rights = broker.guard.rights(&context);
+        let permissions = broker.access_control.permissions(&context);
         let has = |key: &str| {
-            secured(request.key_type, key).is_none_or(|key| rights.shows(Operation::Describe, key))
+            secured(request.key_type, key).is_none_or(|key| permissions.is_visible(Operation::Describe, key))
         };
         let has_keys = if context.version() < BATCHES_FROM {
             has(&request.key)
         } else {
             request.coordinator_keys.iter().any(|key| has(key))
         };
-        drop(rights);
+        drop(permissions);
         match topic_of(request.key_type).filter(|_| has_keys) {
             Some(topic) => {
                 let broker_then = Arc::clone(broker);
-                broker.controller.with_internal_topic(topic, move || answer(&broker_then, context, request));
+                broker.controller.with_internal_topic(topic, move || respond(&broker_then, context, request));
             }
-            None => answer(broker, context, request),
+            None => respond(broker, context, request),
         }
     }
 }
@@ -69,15 +70,15 @@ fn topic_of(key_type: i8) -> Option<&'static str> {
 }
 
 /// What a key of this type is to ACLs.
-fn secured(key_type: i8, key: &str) -> Option<Secured<'_>> {
+fn secured(key_type: i8, key: &str) -> Option<AclResource<'_>> {
     match key_type {
-        GROUP => Some(Secured::group(key)),
-        TRANSACTION => Some(Secured::transactional_id(key)),
+        GROUP => Some(AclResource::group(key)),
+        TRANSACTION => Some(AclResource::transactional_id(key)),
         _ => None,
     }
 }
 
-fn answer(broker: &Broker, context: RequestContext, request: FindCoordinatorRequest) {
+fn respond(broker: &Broker, context: RequestContext, request: FindCoordinatorRequest) {
     let response = if context.version() >= BATCHES_FROM {
         let find = |key| find(broker, &context, request.key_type, key);
         let coordinators = request.coordinator_keys.into_iter().map(find).collect();
@@ -105,8 +106,10 @@ fn find(broker: &Broker, context: &RequestContext, key_type: i8, key: String) ->
         error_message: Some(reason.to_owned()),
         ..Default::default()
     };
-    let rights = broker.guard.rights(context);
-    if let Some(resource) = secured(key_type, &key).filter(|key| !rights.may(Operation::Describe, *key)) {
+    let permissions = broker.access_control.permissions(context);
+    if let Some(resource) =
+        secured(key_type, &key).filter(|key| !permissions.authorize(Operation::Describe, *key))
+    {
         let (error, text) = refusal(resource.resource_type);
         return nowhere(key, error, text);
     }

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use chronik_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
-use chronik_security::Resource as Secured;
+use chronik_security::Resource as AclResource;
 use chronik_types::ErrorCode;
 
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
@@ -19,16 +19,21 @@ impl Api for Heartbeat {
 
     const VERSIONS: (i16, i16) = (0, 4);
     const RUNS_BESIDE_EARLIER: bool = true;
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Read, resource: Resource::Group });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Read, resource: Resource::Group });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: HeartbeatRequest) {
-        if !broker.guard.rights(&context).may(Operation::Read, Secured::group(&request.group_id)) {
+        if !broker
+            .access_control
+            .permissions(&context)
+            .authorize(Operation::Read, AclResource::group(&request.group_id))
+        {
             let error_code = ErrorCode::GroupAuthorizationFailed.code();
             context.reply(&HeartbeatResponse { error_code, ..Default::default() });
             return;
         }
-        broker.groups.run(context, &request.group_id, |coordinator, now, asked| {
-            coordinator.heartbeat(now, asked, &request)
+        broker.groups.run(context, &request.group_id, |coordinator, now, caller| {
+            coordinator.heartbeat(now, caller, &request)
         });
     }
 }

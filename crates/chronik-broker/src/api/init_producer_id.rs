@@ -6,10 +6,10 @@
 use std::sync::Arc;
 
 use chronik_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
-use chronik_security::{Resource as Secured, ResourceType};
+use chronik_security::{Resource as AclResource, ResourceType};
 use chronik_types::{ErrorCode, ProducerEpoch, ProducerId};
 
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
@@ -24,41 +24,41 @@ impl Api for InitProducerId {
     type Response = InitProducerIdResponse;
 
     const VERSIONS: (i16, i16) = (0, 5);
-    const NEEDS: Option<Needs> =
-        Some(Needs { operation: Operation::Write, resource: Resource::TransactionalId });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Write, resource: Resource::TransactionalId });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: InitProducerIdRequest) {
-        let rights = broker.guard.rights(&context);
+        let permissions = broker.access_control.permissions(&context);
         if let Some(id) = request.transactional_id.as_deref() {
-            if !rights.may(Operation::Write, Secured::transactional_id(id)) {
-                answer(context, Err(ErrorCode::TransactionalIdAuthorizationFailed));
+            if !permissions.authorize(Operation::Write, AclResource::transactional_id(id)) {
+                respond(context, Err(ErrorCode::TransactionalIdAuthorizationFailed));
                 return;
             }
-            broker.transactions.run(context, id, |coordinator, now, asked| {
-                coordinator.init_producer_id(now, asked, &request)
+            broker.transactions.run(context, id, |coordinator, now, caller| {
+                coordinator.init_producer_id(now, caller, &request)
             });
             return;
         }
         // Producers are idempotent by default: to write to one topic must be enough (KIP-679).
-        let may_write = rights.has(Operation::IdempotentWrite, Secured::CLUSTER)
-            || rights.has_any(Operation::Write, ResourceType::Topic)
-            || rights.deny(Operation::IdempotentWrite, Secured::CLUSTER);
+        let may_write = permissions.allows(Operation::IdempotentWrite, AclResource::CLUSTER)
+            || permissions.allows_any(Operation::Write, ResourceType::Topic)
+            || permissions.deny(Operation::IdempotentWrite, AclResource::CLUSTER);
         if !may_write {
-            answer(context, Err(ErrorCode::ClusterAuthorizationFailed));
+            respond(context, Err(ErrorCode::ClusterAuthorizationFailed));
             return;
         }
         // A producer that had an id says so with its epoch (version 3 on, KIP-360); half of that means nothing.
         let has_id = request.producer_id != ProducerId::NONE.get();
         let has_epoch = request.producer_epoch != ProducerEpoch::NONE.get();
         if has_id != has_epoch {
-            answer(context, Err(ErrorCode::InvalidRequest));
+            respond(context, Err(ErrorCode::InvalidRequest));
             return;
         }
-        broker.producer_ids.allocate(Box::new(move |allocated| answer(context, allocated)));
+        broker.producer_ids.allocate(Box::new(move |allocated| respond(context, allocated)));
     }
 }
 
-fn answer(context: RequestContext, allocated: Result<ProducerId, ErrorCode>) {
+fn respond(context: RequestContext, allocated: Result<ProducerId, ErrorCode>) {
     let response = match allocated {
         Ok(producer_id) => InitProducerIdResponse {
             producer_id: producer_id.get(),

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use chronik_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
-use chronik_security::Resource as Secured;
+use chronik_security::Resource as AclResource;
 use chronik_types::ErrorCode;
 
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
@@ -21,18 +21,23 @@ impl Api for JoinGroup {
     type Response = JoinGroupResponse;
 
     const VERSIONS: (i16, i16) = (0, 9);
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Read, resource: Resource::Group });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Read, resource: Resource::Group });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: JoinGroupRequest) {
-        if !broker.guard.rights(&context).may(Operation::Read, Secured::group(&request.group_id)) {
+        if !broker
+            .access_control
+            .permissions(&context)
+            .authorize(Operation::Read, AclResource::group(&request.group_id))
+        {
             let error_code = ErrorCode::GroupAuthorizationFailed.code();
             // The first versions have no null.
             let protocol_name = (context.version() < NULLS_FROM).then(String::new);
             context.reply(&JoinGroupResponse { error_code, protocol_name, ..Default::default() });
             return;
         }
-        broker.groups.run(context, &request.group_id, |coordinator, now, asked| {
-            coordinator.join_group(now, asked, &request)
+        broker.groups.run(context, &request.group_id, |coordinator, now, caller| {
+            coordinator.join_group(now, caller, &request)
         });
     }
 }

@@ -11,7 +11,7 @@ use chronik_protocol::messages::list_config_resources_response::ConfigResource a
 use chronik_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 use chronik_types::ErrorCode;
 
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::config::resource_type;
 use crate::context::RequestContext;
@@ -27,8 +27,8 @@ impl Api for ListConfigResources {
     type Response = ListConfigResourcesResponse;
 
     const VERSIONS: (i16, i16) = (0, 1);
-    const NEEDS: Option<Needs> =
-        Some(Needs { operation: Operation::DescribeConfigs, resource: Resource::Cluster });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::DescribeConfigs, resource: Resource::Cluster });
 
     fn refused(
         _request: ListConfigResourcesRequest,

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use chronik_protocol::messages::list_groups_response::ListedGroup;
 use chronik_protocol::messages::{ListGroupsRequest, ListGroupsResponse};
-use chronik_security::Resource as Secured;
+use chronik_security::Resource as AclResource;
 use chronik_types::ErrorCode;
 
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
@@ -19,7 +19,8 @@ impl Api for ListGroups {
     type Response = ListGroupsResponse;
 
     const VERSIONS: (i16, i16) = (0, 5);
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Describe, resource: Resource::Group });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Describe, resource: Resource::Group });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: ListGroupsRequest) {
         if broker.groups.may_be_coordinated_elsewhere() {
@@ -28,10 +29,10 @@ impl Api for ListGroups {
             context.reply(&ListGroupsResponse { error_code, ..Default::default() });
             return;
         }
-        let rights = broker.guard.rights(&context);
-        let sees_all = rights.shows(Operation::Describe, Secured::CLUSTER);
+        let permissions = broker.access_control.permissions(&context);
+        let sees_all = permissions.is_visible(Operation::Describe, AclResource::CLUSTER);
         let is_shown = |group: &ListedGroup| {
-            sees_all || rights.shows(Operation::Describe, Secured::group(&group.group_id))
+            sees_all || permissions.is_visible(Operation::Describe, AclResource::group(&group.group_id))
         };
         let mut response = ListGroupsResponse::default();
         for shard in broker.groups.shards_led(context.now) {

@@ -14,10 +14,10 @@ use chronik_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
 use chronik_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
-use chronik_security::Resource as Secured;
+use chronik_security::Resource as AclResource;
 use chronik_types::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicPartition};
 
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::partition::Partition;
@@ -36,14 +36,14 @@ const READ_COMMITTED: i8 = 1;
 
 /// Whom the request comes from, which says what it may hear of.
 #[derive(Clone, Copy, Debug)]
-struct Asker {
+struct Requester {
     replica_id: i32,
     read_committed: bool,
 }
 
 /// Where a client wants to look.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum OffsetSpec {
     /// −1: after the last record that the client may fetch.
     Latest,
     /// −2: the first record.
@@ -60,10 +60,10 @@ enum Place {
     At(TimestampMs),
 }
 
-impl Place {
+impl OffsetSpec {
     /// The place that a timestamp stands for in this version.
     fn of(timestamp: i64, version: i16) -> Option<Self> {
-        let (place, from) = match timestamp {
+        let (spec, from) = match timestamp {
             -1 => (Self::Latest, 0),
             -2 => (Self::Earliest, 0),
             -3 => (Self::MaxTimestamp, 7),
@@ -73,7 +73,7 @@ impl Place {
             0.. => (Self::At(TimestampMs(timestamp)), 0),
             _ => return None,
         };
-        (from <= version).then_some(place)
+        (from <= version).then_some(spec)
     }
 }
 
@@ -85,11 +85,12 @@ impl Api for ListOffsets {
     type Response = ListOffsetsResponse;
 
     const VERSIONS: (i16, i16) = (1, 11);
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Describe, resource: Resource::Topic });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Describe, resource: Resource::Topic });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: ListOffsetsRequest) {
         let version = context.version();
-        let asker = Asker {
+        let requester = Requester {
             replica_id: request.replica_id,
             read_committed: request.isolation_level == READ_COMMITTED,
         };
@@ -101,9 +102,9 @@ impl Api for ListOffsets {
             }
         }
         let mut topics = Vec::with_capacity(request.topics.len());
-        let rights = broker.guard.rights(&context);
+        let permissions = broker.access_control.permissions(&context);
         for topic in &request.topics {
-            let is_allowed = rights.may(Operation::Describe, Secured::topic(&topic.name));
+            let is_allowed = permissions.authorize(Operation::Describe, AclResource::topic(&topic.name));
             let image = broker.cluster.metadata.image();
             let (counts, known) = (counts.entry(&topic.name).or_default(), image.topic(&topic.name));
             let mut partitions = Vec::with_capacity(topic.partitions.len());
@@ -112,7 +113,7 @@ impl Api for ListOffsets {
                 let found = match counts.remove(&partition.partition_index) {
                     None => continue,
                     Some(_) if !is_allowed => Err(ErrorCode::TopicAuthorizationFailed),
-                    Some(1) => find(broker, &image, asker, known, partition, version),
+                    Some(1) => find(broker, &image, requester, known, partition, version),
                     Some(_) => Err(ErrorCode::InvalidRequest),
                 };
                 partitions.push(response(partition.partition_index, found, version));
@@ -145,30 +146,33 @@ fn response(
 fn find(
     broker: &Broker,
     image: &MetadataImage,
-    asker: Asker,
+    requester: Requester,
     topic: Option<&Arc<TopicImage>>,
     wanted: &ListOffsetsPartition,
     version: i16,
 ) -> Result<Option<TimestampAndOffset>, ErrorCode> {
-    if asker.replica_id == DEBUGGING && wanted.timestamp == COMPACTED_OFFSET {
+    if requester.replica_id == DEBUGGING && wanted.timestamp == COMPACTED_OFFSET {
         return compacted_offset(broker, topic, PartitionIndex(wanted.partition_index)).map(Some);
     }
-    let place = Place::of(wanted.timestamp, version).ok_or(ErrorCode::UnsupportedVersion)?;
+    let spec = OffsetSpec::of(wanted.timestamp, version).ok_or(ErrorCode::UnsupportedVersion)?;
     let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition)?;
     if let Some(leader_epoch) = epoch_without_log(broker, image, topic, wanted) {
         let start = TimestampAndOffset { timestamp: TimestampMs::NONE, offset: Offset::ZERO, leader_epoch };
-        return Ok(matches!(place, Place::Latest | Place::Earliest | Place::EarliestLocal).then_some(start));
+        return Ok(matches!(spec, OffsetSpec::Latest | OffsetSpec::Earliest | OffsetSpec::EarliestLocal)
+            .then_some(start));
     }
     let partition = broker.partitions.partition_of(topic, PartitionIndex(wanted.partition_index))?;
     partition.check_leader_epoch(wanted.current_leader_epoch)?;
-    if asker.replica_id != DEBUGGING {
+    if requester.replica_id != DEBUGGING {
         partition.check_leader()?;
     }
     // A leader that has just been elected does not know yet how much is committed (KIP-207). What it finds below what it knows
     // of is right all the same.
-    let is_bounded = !matches!(place, Place::Earliest | Place::EarliestLocal | Place::LatestTiered);
-    let is_unsettled = asker.replica_id == CONSUMER && is_bounded && !partition.is_settled();
-    let found = if is_unsettled && place == Place::Latest { None } else { look(&partition, asker, place)? };
+    let is_bounded =
+        !matches!(spec, OffsetSpec::Earliest | OffsetSpec::EarliestLocal | OffsetSpec::LatestTiered);
+    let is_unsettled = requester.replica_id == CONSUMER && is_bounded && !partition.is_settled();
+    let found =
+        if is_unsettled && spec == OffsetSpec::Latest { None } else { look_up(&partition, requester, spec)? };
     if is_unsettled && found.is_none() {
         return Err(if OFFSET_NOT_AVAILABLE_FROM <= version {
             ErrorCode::OffsetNotAvailable
@@ -220,15 +224,19 @@ fn epoch_without_log(
     (is_led && has_no_log() && is_current()).then_some(state.leader_epoch)
 }
 
-fn look(partition: &Partition, asker: Asker, place: Place) -> Result<Option<TimestampAndOffset>, ErrorCode> {
+fn look_up(
+    partition: &Partition,
+    requester: Requester,
+    spec: OffsetSpec,
+) -> Result<Option<TimestampAndOffset>, ErrorCode> {
     let log = partition.log();
-    let fetchable_end = match (asker.replica_id, asker.read_committed) {
+    let fetchable_end = match (requester.replica_id, requester.read_committed) {
         (CONSUMER, true) => partition.last_stable_offset(),
         (CONSUMER, false) => partition.high_watermark(),
         _ => log.log_end_offset(),
     };
-    let (query, is_bounded) = match place {
-        Place::Latest => {
+    let (query, is_bounded) = match spec {
+        OffsetSpec::Latest => {
             return Ok(Some(TimestampAndOffset {
                 timestamp: TimestampMs::NONE,
                 offset: fetchable_end,
@@ -236,10 +244,10 @@ fn look(partition: &Partition, asker: Asker, place: Place) -> Result<Option<Time
             }));
         }
         // Nothing is tiered, and nothing waits to be.
-        Place::LatestTiered | Place::EarliestPendingUpload => return Ok(None),
-        Place::Earliest | Place::EarliestLocal => (OffsetQuery::Earliest, false),
-        Place::MaxTimestamp => (OffsetQuery::MaxTimestamp, true),
-        Place::At(timestamp) => (OffsetQuery::Timestamp(timestamp), true),
+        OffsetSpec::LatestTiered | OffsetSpec::EarliestPendingUpload => return Ok(None),
+        OffsetSpec::Earliest | OffsetSpec::EarliestLocal => (OffsetQuery::Earliest, false),
+        OffsetSpec::MaxTimestamp => (OffsetQuery::MaxTimestamp, true),
+        OffsetSpec::At(timestamp) => (OffsetQuery::Timestamp(timestamp), true),
     };
     let found = log.offset_for(query).map_err(|error| {
         tracing::warn!(
@@ -269,14 +277,14 @@ mod tests {
         {
             for version in 1..=11 {
                 assert_eq!(
-                    Place::of(timestamp, version).is_some(),
+                    OffsetSpec::of(timestamp, version).is_some(),
                     first <= version,
                     "{timestamp} in {version}"
                 );
             }
         }
         for unknown in [-7, i64::MIN] {
-            assert_eq!(Place::of(unknown, 11), None);
+            assert_eq!(OffsetSpec::of(unknown, 11), None);
         }
     }
 }

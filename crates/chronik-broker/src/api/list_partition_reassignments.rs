@@ -13,7 +13,7 @@ use chronik_protocol::messages::list_partition_reassignments_response::{
 use chronik_protocol::messages::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
 use chronik_types::{ErrorCode, NodeId, PartitionIndex};
 
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
@@ -30,7 +30,8 @@ impl Api for ListPartitionReassignments {
     type Response = ListPartitionReassignmentsResponse;
 
     const VERSIONS: (i16, i16) = (0, 0);
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Describe, resource: Resource::Cluster });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Describe, resource: Resource::Cluster });
 
     fn refused(
         _request: ListPartitionReassignmentsRequest,
@@ -48,14 +49,14 @@ impl Api for ListPartitionReassignments {
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: ListPartitionReassignmentsRequest) {
         // Kafka answers from the controller, so `--list` shows what `--execute` has just begun through another node.
         let cluster = Arc::clone(&broker.cluster);
-        let answer = move |context: RequestContext, _| {
+        let respond = move |context: RequestContext, _| {
             context.reply(&ListPartitionReassignmentsResponse {
                 error_message: None,
                 topics: by_topic(&cluster.metadata.image(), request.topics.as_deref()),
                 ..Default::default()
             });
         };
-        let barrier = Outcomes::new(broker, context, 1, Box::new(answer));
+        let barrier = Outcomes::new(broker, context, 1, Box::new(respond));
         barrier.wait(BARRIER_MS_MAX);
         broker.cluster.with_fresh_image(move |_| barrier.set(0, ()));
     }

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use chronik_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
-use chronik_security::Resource as Secured;
+use chronik_security::Resource as AclResource;
 
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
@@ -18,14 +18,15 @@ impl Api for ListTransactions {
     type Response = ListTransactionsResponse;
 
     const VERSIONS: (i16, i16) = (0, 2);
-    const NEEDS: Option<Needs> =
-        Some(Needs { operation: Operation::Describe, resource: Resource::TransactionalId });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Describe, resource: Resource::TransactionalId });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: ListTransactionsRequest) {
-        let rights = broker.guard.rights(&context);
+        let permissions = broker.access_control.permissions(&context);
         let mut response = broker.transactions.list(context.now, &request);
         response.transaction_states.retain(|state| {
-            rights.shows(Operation::Describe, Secured::transactional_id(&state.transactional_id))
+            permissions
+                .is_visible(Operation::Describe, AclResource::transactional_id(&state.transactional_id))
         });
         context.reply(&response);
     }

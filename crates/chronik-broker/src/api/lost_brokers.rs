@@ -21,11 +21,11 @@ pub(super) fn once_fenced<T: Send + 'static>(
     }
     let (connection, later) = (Arc::clone(&context.connection), Arc::downgrade(broker));
     let deadline = broker.cluster.clock.now().monotonic.plus_ms(WAIT_MS);
-    let answer = move |(context, request), _now| {
+    let respond = move |(context, request), _now| {
         if let Some(broker) = later.upgrade() {
             again(&broker, context, request);
         }
     };
-    Waiting::new(&broker.cluster, Some(&connection), |_| (context, request), answer).park(deadline);
+    Waiting::new(&broker.cluster, Some(&connection), |_| (context, request), respond).park(deadline);
     None
 }

@@ -15,14 +15,14 @@ use chronik_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use chronik_protocol::messages::{MetadataRequest, MetadataResponse};
-use chronik_security::Resource as Secured;
+use chronik_security::Resource as AclResource;
 use chronik_types::{ErrorCode, NodeId, TopicId, validate_topic_name};
 
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
+use crate::authorization::Permissions;
 use crate::broker::Broker;
 use crate::context::RequestContext;
-use crate::controller::AskedBy;
-use crate::rights::Rights;
+use crate::controller::CreationTrigger;
 
 use super::authorized_operations::{OPERATIONS_UNKNOWN, TOPIC_OPERATIONS, cluster_operations};
 use super::lost_brokers::once_fenced;
@@ -40,7 +40,8 @@ impl Api for Metadata {
     type Response = MetadataResponse;
 
     const VERSIONS: (i16, i16) = (0, 13);
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Describe, resource: Resource::Topic });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Describe, resource: Resource::Topic });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: MetadataRequest) {
         let Some((context, request)) = once_fenced(broker, context, request, Self::handle) else { return };
@@ -62,7 +63,7 @@ impl Api for Metadata {
         if may_create {
             let image = broker.cluster.metadata.image();
             let uses_ids = topics.iter().any(|topic| topic.topic_id != TopicId::ZERO);
-            let rights = broker.guard.rights(&context);
+            let permissions = broker.access_control.permissions(&context);
             let missing: BTreeSet<String> = topics
                 .iter()
                 .filter(|_| !uses_ids)
@@ -71,32 +72,32 @@ impl Api for Metadata {
                     image.topic(name).is_none()
                         && validate_topic_name(name).is_ok()
                         && !is_internal_topic(name)
-                        && rights.shows(Operation::Describe, Secured::topic(name))
-                        && may_create_topic(&rights, name)
+                        && permissions.is_visible(Operation::Describe, AclResource::topic(name))
+                        && may_create_topic(&permissions, name)
                 })
                 .collect();
-            drop(rights);
+            drop(permissions);
             if !missing.is_empty() {
                 let broker_then = Arc::clone(broker);
                 broker.controller.auto_create_topics(
                     missing,
-                    AskedBy::Lookup,
+                    CreationTrigger::Lookup,
                     Box::new(move |failures| {
                         let failure = |name: &str| {
                             failures.iter().find(|(failed, _)| failed == name).map(|(_, error)| *error)
                         };
-                        answer(
+                        respond(
                             &broker_then,
                             context,
                             &request,
-                            &Asked { wants_all, may_create, failure: &failure },
+                            &LookupOptions { wants_all, may_create, failure: &failure },
                         );
                     }),
                 );
                 return;
             }
         }
-        answer(broker, context, &request, &Asked { wants_all, may_create, failure: &|_| None });
+        respond(broker, context, &request, &LookupOptions { wants_all, may_create, failure: &|_| None });
     }
 }
 
@@ -112,7 +113,7 @@ fn refuse_ids(topics: &[MetadataRequestTopic]) -> MetadataResponse {
 }
 
 /// What is known of a request when it is answered.
-struct Asked<'a> {
+struct LookupOptions<'a> {
     wants_all: bool,
     /// Whether topics that do not exist were to be made.
     may_create: bool,
@@ -121,35 +122,38 @@ struct Asked<'a> {
 }
 
 /// Whether the client may have a topic made; nobody hears of it where not.
-pub(super) fn may_create_topic(rights: &Rights<'_>, name: &str) -> bool {
-    rights.has(Operation::Create, Secured::CLUSTER) || rights.shows(Operation::Create, Secured::topic(name))
+pub(super) fn may_create_topic(permissions: &Permissions<'_>, name: &str) -> bool {
+    permissions.allows(Operation::Create, AclResource::CLUSTER)
+        || permissions.is_visible(Operation::Create, AclResource::topic(name))
 }
 
-fn answer(broker: &Broker, context: RequestContext, request: &MetadataRequest, how: &Asked<'_>) {
+fn respond(broker: &Broker, context: RequestContext, request: &MetadataRequest, options: &LookupOptions<'_>) {
     let version = context.version();
     let image = broker.cluster.metadata.image();
-    let asked = request.topics.as_deref().unwrap_or_default();
-    let rights = broker.guard.rights(&context);
-    let mut topics: Vec<MetadataResponseTopic> = if how.wants_all {
+    let requested = request.topics.as_deref().unwrap_or_default();
+    let permissions = broker.access_control.permissions(&context);
+    let mut topics: Vec<MetadataResponseTopic> = if options.wants_all {
         let is_shown = |topic: &&Arc<TopicImage>| {
-            is_listed_topic(&topic.name) && rights.shows(Operation::Describe, Secured::topic(&topic.name))
+            is_listed_topic(&topic.name)
+                && permissions.is_visible(Operation::Describe, AclResource::topic(&topic.name))
         };
         let listed = image.topics().filter(is_shown);
         listed.map(|topic| describe(broker, &context, &image, topic)).collect()
-    } else if asked.iter().any(|topic| topic.topic_id != TopicId::ZERO) {
+    } else if requested.iter().any(|topic| topic.topic_id != TopicId::ZERO) {
         // A request speaks of ids or of names; where it has an id, names are passed over, as on Kafka.
         let ids: BTreeSet<TopicId> =
-            asked.iter().map(|topic| topic.topic_id).filter(|id| *id != TopicId::ZERO).collect();
-        ids.into_iter().map(|id| by_id(broker, &context, &image, &rights, id)).collect()
+            requested.iter().map(|topic| topic.topic_id).filter(|id| *id != TopicId::ZERO).collect();
+        ids.into_iter().map(|id| by_id(broker, &context, &image, &permissions, id)).collect()
     } else {
-        let names: BTreeSet<&str> = asked.iter().filter_map(|topic| topic.name.as_deref()).collect();
-        names.into_iter().map(|name| by_name(broker, &context, &image, &rights, name, how)).collect()
+        let names: BTreeSet<&str> = requested.iter().filter_map(|topic| topic.name.as_deref()).collect();
+        names.into_iter().map(|name| by_name(broker, &context, &image, &permissions, name, options)).collect()
     };
     if version >= 8 && request.include_topic_authorized_operations {
         let denied = ErrorCode::TopicAuthorizationFailed.code();
         for topic in topics.iter_mut().filter(|topic| topic.error_code != denied) {
             let name = topic.name.as_deref().unwrap_or_default();
-            topic.topic_authorized_operations = rights.operations(Secured::topic(name), TOPIC_OPERATIONS);
+            topic.topic_authorized_operations =
+                permissions.operations(AclResource::topic(name), TOPIC_OPERATIONS);
         }
     }
     let wants_cluster_operations =
@@ -161,7 +165,7 @@ fn answer(broker: &Broker, context: RequestContext, request: &MetadataRequest, h
         controller_id: broker.cluster.controller_id(&image, &context.connection),
         topics,
         cluster_authorized_operations: if wants_cluster_operations {
-            cluster_operations(&rights)
+            cluster_operations(&permissions)
         } else {
             OPERATIONS_UNKNOWN
         },
@@ -174,7 +178,7 @@ fn brokers(broker: &Broker, context: &RequestContext, image: &MetadataImage) -> 
     let now = broker.cluster.clock.now().monotonic;
     image
         .brokers()
-        .filter(|registered| broker.cluster.lost_brokers.is_named(registered, now))
+        .filter(|registered| broker.cluster.lost_brokers.is_listed(registered, now))
         .filter_map(|registered| {
             let (host, port) = broker.cluster.endpoint_for(registered, &context.connection)?;
             Some(MetadataResponseBroker {
@@ -191,9 +195,9 @@ fn by_name(
     broker: &Broker,
     context: &RequestContext,
     image: &MetadataImage,
-    rights: &Rights<'_>,
+    permissions: &Permissions<'_>,
     name: &str,
-    how: &Asked<'_>,
+    options: &LookupOptions<'_>,
 ) -> MetadataResponseTopic {
     let denied = |is_internal| MetadataResponseTopic {
         error_code: ErrorCode::TopicAuthorizationFailed.code(),
@@ -201,20 +205,20 @@ fn by_name(
         is_internal,
         ..Default::default()
     };
-    if !rights.may(Operation::Describe, Secured::topic(name)) {
+    if !permissions.authorize(Operation::Describe, AclResource::topic(name)) {
         return denied(false);
     }
     if let Some(topic) = image.topic(name) {
         return describe(broker, context, image, topic);
     }
-    if how.may_create
-        && !rights.has(Operation::Create, Secured::CLUSTER)
-        && !rights.may(Operation::Create, Secured::topic(name))
+    if options.may_create
+        && !permissions.allows(Operation::Create, AclResource::CLUSTER)
+        && !permissions.authorize(Operation::Create, AclResource::topic(name))
     {
         return denied(is_internal_topic(name));
     }
     let error = match validate_topic_name(name) {
-        Ok(()) => (how.failure)(name).unwrap_or(ErrorCode::UnknownTopicOrPartition),
+        Ok(()) => (options.failure)(name).unwrap_or(ErrorCode::UnknownTopicOrPartition),
         Err(_) => ErrorCode::InvalidTopicException,
     };
     MetadataResponseTopic {
@@ -229,11 +233,11 @@ fn by_id(
     broker: &Broker,
     context: &RequestContext,
     image: &MetadataImage,
-    rights: &Rights<'_>,
+    permissions: &Permissions<'_>,
     topic_id: TopicId,
 ) -> MetadataResponseTopic {
     match image.topic_by_id(topic_id) {
-        Some(topic) if !rights.may(Operation::Describe, Secured::topic(&topic.name)) => {
+        Some(topic) if !permissions.authorize(Operation::Describe, AclResource::topic(&topic.name)) => {
             MetadataResponseTopic {
                 error_code: ErrorCode::TopicAuthorizationFailed.code(),
                 name: None,
@@ -259,13 +263,13 @@ fn describe(
     topic: &TopicImage,
 ) -> MetadataResponseTopic {
     let live = |node: NodeId| image.broker(node).filter(|found| !found.fenced);
-    let can_be_told = |node: NodeId| live(node).is_some_and(|found| is_reachable(found, &context.connection));
+    let is_usable = |node: NodeId| live(node).is_some_and(|found| is_reachable(found, &context.connection));
     let partitions = topic
         .partitions()
         .map(|(index, partition)| {
             let leader = broker.cluster.known_leader(partition).filter(|leader| live(*leader).is_some());
-            let told = leader.filter(|leader| can_be_told(*leader));
-            let error = match (leader, told) {
+            let reachable_leader = leader.filter(|leader| is_usable(*leader));
+            let error = match (leader, reachable_leader) {
                 (_, Some(_)) => ErrorCode::None,
                 (Some(_), None) if LISTENER_NOT_FOUND_FROM <= context.version() => {
                     ErrorCode::ListenerNotFound
@@ -275,14 +279,14 @@ fn describe(
             MetadataResponsePartition {
                 error_code: error.code(),
                 partition_index: index.get(),
-                leader_id: told.map_or(-1, NodeId::get),
+                leader_id: reachable_leader.map_or(-1, NodeId::get),
                 leader_epoch: partition.leader_epoch.get(),
                 replica_nodes: partition.replicas.iter().map(|node| node.get()).collect(),
                 isr_nodes: partition.isr.iter().map(|node| node.get()).collect(),
                 offline_replicas: partition
                     .replicas
                     .iter()
-                    .filter(|node| !can_be_told(**node))
+                    .filter(|node| !is_usable(**node))
                     .map(|node| node.get())
                     .collect(),
             }

@@ -13,10 +13,9 @@ mod alter_partition_reassignments;
 mod alter_replica_log_dirs;
 mod alter_user_scram_credentials;
 mod api_versions;
-mod asker;
 mod authorized_operations;
+mod config_audit;
 mod config_changes;
-mod config_lines;
 mod config_proposals;
 mod create_acls;
 mod create_partitions;
@@ -38,6 +37,7 @@ mod describe_transactions;
 mod describe_user_scram_credentials;
 mod elect_leaders;
 mod end_txn;
+mod entry;
 mod fetch;
 mod find_coordinator;
 mod heartbeat;
@@ -62,7 +62,7 @@ mod outcomes;
 mod planned_change;
 mod produce;
 mod repeats;
-mod row;
+mod requester;
 mod sasl_authenticate;
 mod sasl_handshake;
 mod sync_group;
@@ -84,95 +84,96 @@ use crate::connection::Connection;
 use crate::context::RequestContext;
 use crate::reply::{Reply, Responder};
 
-pub use row::{Needs, Offer, Operation, Quota, Resource};
+pub use entry::{ApiSpec, Operation, Quota, RequiredAcl, Resource};
 
-use row::Row;
+use entry::ApiEntry;
 
 /// What clients are told that this broker can do, in the order of the keys. An API stands here when its handler
 /// works in every version named.
-pub(crate) const APIS: &[Row] = &[
-    Row::of::<produce::Produce>(),
-    Row::of::<fetch::Fetch>(),
-    Row::of::<list_offsets::ListOffsets>(),
-    Row::of::<metadata::Metadata>(),
-    Row::of::<offset_commit::OffsetCommit>(),
-    Row::of::<offset_fetch::OffsetFetch>(),
-    Row::of::<find_coordinator::FindCoordinator>(),
-    Row::of::<join_group::JoinGroup>(),
-    Row::of::<heartbeat::Heartbeat>(),
-    Row::of::<leave_group::LeaveGroup>(),
-    Row::of::<sync_group::SyncGroup>(),
-    Row::of::<describe_groups::DescribeGroups>(),
-    Row::of::<list_groups::ListGroups>(),
-    Row::of::<sasl_handshake::SaslHandshake>(),
-    Row::of::<api_versions::ApiVersions>(),
-    Row::of::<create_topics::CreateTopics>(),
-    Row::of::<delete_topics::DeleteTopics>(),
-    Row::of::<delete_records::DeleteRecords>(),
-    Row::of::<init_producer_id::InitProducerId>(),
-    Row::of::<offset_for_leader_epoch::OffsetForLeaderEpoch>(),
-    Row::of::<add_partitions_to_txn::AddPartitionsToTxn>(),
-    Row::of::<add_offsets_to_txn::AddOffsetsToTxn>(),
-    Row::of::<end_txn::EndTxn>(),
-    Row::of::<write_txn_markers::WriteTxnMarkers>(),
-    Row::of::<txn_offset_commit::TxnOffsetCommit>(),
-    Row::of::<describe_acls::DescribeAcls>(),
-    Row::of::<create_acls::CreateAcls>(),
-    Row::of::<delete_acls::DeleteAcls>(),
-    Row::of::<describe_configs::DescribeConfigs>(),
-    Row::of::<alter_configs::AlterConfigs>(),
-    Row::of::<alter_replica_log_dirs::AlterReplicaLogDirs>(),
-    Row::of::<describe_log_dirs::DescribeLogDirs>(),
-    Row::of::<sasl_authenticate::SaslAuthenticate>(),
-    Row::of::<create_partitions::CreatePartitions>(),
-    Row::of::<delete_groups::DeleteGroups>(),
-    Row::of::<elect_leaders::ElectLeaders>(),
-    Row::of::<incremental_alter_configs::IncrementalAlterConfigs>(),
-    Row::of::<alter_partition_reassignments::AlterPartitionReassignments>(),
-    Row::of::<list_partition_reassignments::ListPartitionReassignments>(),
-    Row::of::<offset_delete::OffsetDelete>(),
-    Row::of::<describe_client_quotas::DescribeClientQuotas>(),
-    Row::of::<alter_client_quotas::AlterClientQuotas>(),
-    Row::of::<describe_user_scram_credentials::DescribeUserScramCredentials>(),
-    Row::of::<alter_user_scram_credentials::AlterUserScramCredentials>(),
-    Row::of::<describe_quorum::DescribeQuorum>(),
-    Row::of::<update_features::UpdateFeatures>(),
-    Row::of::<describe_cluster::DescribeCluster>(),
-    Row::of::<describe_producers::DescribeProducers>(),
-    Row::of::<unregister_broker::UnregisterBroker>(),
-    Row::of::<describe_transactions::DescribeTransactions>(),
-    Row::of::<list_transactions::ListTransactions>(),
-    Row::of::<list_config_resources::ListConfigResources>(),
-    Row::of::<describe_topic_partitions::DescribeTopicPartitions>(),
+pub(crate) const APIS: &[ApiEntry] = &[
+    ApiEntry::of::<produce::Produce>(),
+    ApiEntry::of::<fetch::Fetch>(),
+    ApiEntry::of::<list_offsets::ListOffsets>(),
+    ApiEntry::of::<metadata::Metadata>(),
+    ApiEntry::of::<offset_commit::OffsetCommit>(),
+    ApiEntry::of::<offset_fetch::OffsetFetch>(),
+    ApiEntry::of::<find_coordinator::FindCoordinator>(),
+    ApiEntry::of::<join_group::JoinGroup>(),
+    ApiEntry::of::<heartbeat::Heartbeat>(),
+    ApiEntry::of::<leave_group::LeaveGroup>(),
+    ApiEntry::of::<sync_group::SyncGroup>(),
+    ApiEntry::of::<describe_groups::DescribeGroups>(),
+    ApiEntry::of::<list_groups::ListGroups>(),
+    ApiEntry::of::<sasl_handshake::SaslHandshake>(),
+    ApiEntry::of::<api_versions::ApiVersions>(),
+    ApiEntry::of::<create_topics::CreateTopics>(),
+    ApiEntry::of::<delete_topics::DeleteTopics>(),
+    ApiEntry::of::<delete_records::DeleteRecords>(),
+    ApiEntry::of::<init_producer_id::InitProducerId>(),
+    ApiEntry::of::<offset_for_leader_epoch::OffsetForLeaderEpoch>(),
+    ApiEntry::of::<add_partitions_to_txn::AddPartitionsToTxn>(),
+    ApiEntry::of::<add_offsets_to_txn::AddOffsetsToTxn>(),
+    ApiEntry::of::<end_txn::EndTxn>(),
+    ApiEntry::of::<write_txn_markers::WriteTxnMarkers>(),
+    ApiEntry::of::<txn_offset_commit::TxnOffsetCommit>(),
+    ApiEntry::of::<describe_acls::DescribeAcls>(),
+    ApiEntry::of::<create_acls::CreateAcls>(),
+    ApiEntry::of::<delete_acls::DeleteAcls>(),
+    ApiEntry::of::<describe_configs::DescribeConfigs>(),
+    ApiEntry::of::<alter_configs::AlterConfigs>(),
+    ApiEntry::of::<alter_replica_log_dirs::AlterReplicaLogDirs>(),
+    ApiEntry::of::<describe_log_dirs::DescribeLogDirs>(),
+    ApiEntry::of::<sasl_authenticate::SaslAuthenticate>(),
+    ApiEntry::of::<create_partitions::CreatePartitions>(),
+    ApiEntry::of::<delete_groups::DeleteGroups>(),
+    ApiEntry::of::<elect_leaders::ElectLeaders>(),
+    ApiEntry::of::<incremental_alter_configs::IncrementalAlterConfigs>(),
+    ApiEntry::of::<alter_partition_reassignments::AlterPartitionReassignments>(),
+    ApiEntry::of::<list_partition_reassignments::ListPartitionReassignments>(),
+    ApiEntry::of::<offset_delete::OffsetDelete>(),
+    ApiEntry::of::<describe_client_quotas::DescribeClientQuotas>(),
+    ApiEntry::of::<alter_client_quotas::AlterClientQuotas>(),
+    ApiEntry::of::<describe_user_scram_credentials::DescribeUserScramCredentials>(),
+    ApiEntry::of::<alter_user_scram_credentials::AlterUserScramCredentials>(),
+    ApiEntry::of::<describe_quorum::DescribeQuorum>(),
+    ApiEntry::of::<update_features::UpdateFeatures>(),
+    ApiEntry::of::<describe_cluster::DescribeCluster>(),
+    ApiEntry::of::<describe_producers::DescribeProducers>(),
+    ApiEntry::of::<unregister_broker::UnregisterBroker>(),
+    ApiEntry::of::<describe_transactions::DescribeTransactions>(),
+    ApiEntry::of::<list_transactions::ListTransactions>(),
+    ApiEntry::of::<list_config_resources::ListConfigResources>(),
+    ApiEntry::of::<describe_topic_partitions::DescribeTopicPartitions>(),
 ];
 
 /// What clients are told that this broker can do, in the order of the keys.
-pub const OFFERS: [Offer; APIS.len()] = {
-    let mut offers = [APIS[0].offer; APIS.len()];
+pub const OFFERS: [ApiSpec; APIS.len()] = {
+    let mut specs = [APIS[0].spec; APIS.len()];
     let mut at = 1;
     while at < APIS.len() {
-        offers[at] = APIS[at].offer;
+        specs[at] = APIS[at].spec;
         at += 1;
     }
-    offers
+    specs
 };
 
-fn row(api_key: ApiKey) -> Option<&'static Row> {
-    APIS.iter().find(|row| row.offer.api_key == api_key)
+fn entry(api_key: ApiKey) -> Option<&'static ApiEntry> {
+    APIS.iter().find(|entry| entry.spec.api_key == api_key)
 }
 
 /// What may be asked for before somebody has logged in.
-const LOGIN_APIS: [ApiKey; 3] = [ApiKey::ApiVersions, ApiKey::SaslHandshake, ApiKey::SaslAuthenticate];
+const PRE_AUTHENTICATION_APIS: [ApiKey; 3] =
+    [ApiKey::ApiVersions, ApiKey::SaslHandshake, ApiKey::SaslAuthenticate];
 
 /// Whether a request, as it comes without its length, has to see what those before it on its connection have done. Kafka runs
 /// all requests of a connection one after the other, and clients read what they have just written: `OffsetFetch` right behind
 /// `OffsetCommit`. Until somebody has logged in, everything waits.
 pub fn waits_for_earlier(connection: &Connection, frame: &[u8]) -> bool {
-    if connection.is_new() || connection.expects_token() {
+    if connection.awaits_authentication() || connection.expects_token() {
         return true;
     }
     let api_key = frame.first_chunk().and_then(|key| ApiKey::from_key(i16::from_be_bytes(*key)));
-    !api_key.and_then(row).is_some_and(|row| row.runs_beside_earlier)
+    !api_key.and_then(entry).is_some_and(|entry| entry.runs_beside_earlier)
 }
 
 impl Broker {
@@ -197,7 +198,7 @@ fn dispatch(
     responder: Responder,
 ) {
     if connection.expects_token() {
-        sasl_authenticate::take_bare(broker, now, connection, &frame, responder);
+        sasl_authenticate::handle_raw_token(broker, now, connection, &frame, responder);
         return;
     }
     let mut frame = frame.freeze();
@@ -217,8 +218,8 @@ fn dispatch(
     let frame_bytes = frame.len();
     let header_bytes = frame_bytes.saturating_sub(reader.remaining());
     let (api_key, version) = (header.api_key, header.api_version);
-    if !connection.is_open(now.monotonic) && !LOGIN_APIS.contains(&api_key) {
-        let reason = if connection.is_new() {
+    if !connection.is_open(now.monotonic) && !PRE_AUTHENTICATION_APIS.contains(&api_key) {
+        let reason = if connection.awaits_authentication() {
             "without authenticating: set its security.protocol to SASL_SSL or SASL_PLAINTEXT, and set \
              sasl.mechanism"
         } else {
@@ -227,7 +228,7 @@ fn dispatch(
         responder(Reply::Close(format!("the client sent {api_key} {reason}")));
         return;
     }
-    let Some(row) = row(api_key).filter(|row| row.offer.has(version)) else {
+    let Some(entry) = entry(api_key).filter(|entry| entry.spec.has(version)) else {
         if api_key == ApiKey::ApiVersions {
             broker.quotas.charge_refusal(now.monotonic, connection);
             api_versions::refuse_version(header.correlation_id, responder);
@@ -236,7 +237,7 @@ fn dispatch(
         }
         return;
     };
-    if broker.guard.refuses_node(connection, api_key) {
+    if broker.access_control.refuses_node(connection, api_key) {
         responder(Reply::Close(format!("a cluster node sent {api_key}, which is not allowed between nodes")));
         return;
     }
@@ -245,7 +246,7 @@ fn dispatch(
     let memory_limit = broker.quotas.request_memory_of(connection, header.client_id.as_deref());
     let connection = Arc::clone(connection);
     let context =
-        RequestContext::new(now, connection, header, frame_bytes, row.offer.quota, memory_limit, responder);
+        RequestContext::new(now, connection, header, frame_bytes, entry.spec.quota, memory_limit, responder);
     broker.quotas.charge_request(&context, frame.len());
-    (row.run)(broker, context, frame);
+    (entry.run)(broker, context, frame);
 }

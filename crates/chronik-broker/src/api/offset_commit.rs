@@ -6,10 +6,10 @@ use chronik_protocol::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
 use chronik_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
-use chronik_security::Resource as Secured;
+use chronik_security::Resource as AclResource;
 use chronik_types::{ErrorCode, TOPIC_NAME_BYTES_MAX};
 
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::groups::AllowedTopics;
@@ -23,23 +23,24 @@ impl Api for OffsetCommit {
 
     const VERSIONS: (i16, i16) = (2, 10);
     const RUNS_BESIDE_EARLIER: bool = true;
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Read, resource: Resource::Group });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Read, resource: Resource::Group });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: OffsetCommitRequest) {
         let topics = request.topics.iter().map(|topic| (topic.name.as_str(), topic.partitions.len()));
         let Some(context) = context.within_memory(record_key_bytes(&request.group_id, topics)) else {
             return;
         };
-        let rights = broker.guard.rights(&context);
-        if !rights.may(Operation::Read, Secured::group(&request.group_id)) {
+        let permissions = broker.access_control.permissions(&context);
+        if !permissions.authorize(Operation::Read, AclResource::group(&request.group_id)) {
             context.reply(&refused(&request, ErrorCode::GroupAuthorizationFailed));
             return;
         }
-        broker.groups.run(context, &request.group_id, |coordinator, now, asked| {
+        broker.groups.run(context, &request.group_id, |coordinator, now, caller| {
             // Looked at once it is the group's turn: a topic that was deleted before has had its offsets deleted too.
             let topics = broker.groups.topics();
-            let topics = AllowedTopics { topics, rights, operation: Operation::Read, are_named: true };
-            coordinator.offset_commit(now, asked, &request, &topics)
+            let topics = AllowedTopics { topics, permissions, operation: Operation::Read, are_named: true };
+            coordinator.offset_commit(now, caller, &request, &topics)
         });
     }
 }

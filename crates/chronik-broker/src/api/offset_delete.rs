@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use chronik_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
-use chronik_security::Resource as Secured;
+use chronik_security::Resource as AclResource;
 use chronik_types::ErrorCode;
 
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::groups::AllowedTopics;
@@ -19,19 +19,20 @@ impl Api for OffsetDelete {
     type Response = OffsetDeleteResponse;
 
     const VERSIONS: (i16, i16) = (0, 0);
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Delete, resource: Resource::Group });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Delete, resource: Resource::Group });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: OffsetDeleteRequest) {
-        let rights = broker.guard.rights(&context);
-        if !rights.may(Operation::Delete, Secured::group(&request.group_id)) {
+        let permissions = broker.access_control.permissions(&context);
+        if !permissions.authorize(Operation::Delete, AclResource::group(&request.group_id)) {
             let error_code = ErrorCode::GroupAuthorizationFailed.code();
             context.reply(&OffsetDeleteResponse { error_code, ..Default::default() });
             return;
         }
         let topics = broker.groups.topics();
-        let topics = AllowedTopics { topics, rights, operation: Operation::Read, are_named: true };
-        broker.groups.run(context, &request.group_id, |coordinator, now, asked| {
-            coordinator.offset_delete(now, asked, &request, &topics)
+        let topics = AllowedTopics { topics, permissions, operation: Operation::Read, are_named: true };
+        broker.groups.run(context, &request.group_id, |coordinator, now, caller| {
+            coordinator.offset_delete(now, caller, &request, &topics)
         });
     }
 }

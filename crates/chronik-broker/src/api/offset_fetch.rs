@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use chronik_coordinator::{offset_fetch_groups, offset_fetch_response, refuse_offset_fetch};
 use chronik_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
-use chronik_security::Resource as Secured;
+use chronik_security::Resource as AclResource;
 use chronik_types::ErrorCode;
 
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::groups::AllowedTopics;
@@ -25,7 +25,8 @@ impl Api for OffsetFetch {
     type Response = OffsetFetchResponse;
 
     const VERSIONS: (i16, i16) = (1, 10);
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Describe, resource: Resource::Group });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Describe, resource: Resource::Group });
 
     fn too_large(request: OffsetFetchRequest, version: i16, error: ErrorCode) -> Option<OffsetFetchResponse> {
         let groups = offset_fetch_groups(request, version);
@@ -44,13 +45,13 @@ impl Api for OffsetFetch {
             // A group that is named again is answered once: names cost a client little, and offsets a lot.
             .filter(|group| named.insert(group.group_id.clone()))
             .map(|group| {
-                let rights = broker.guard.rights(&context);
-                if !rights.may(Operation::Describe, Secured::group(&group.group_id)) {
+                let permissions = broker.access_control.permissions(&context);
+                if !permissions.authorize(Operation::Describe, AclResource::group(&group.group_id)) {
                     return refuse_offset_fetch(group, version, ErrorCode::GroupAuthorizationFailed);
                 }
                 let topics = AllowedTopics {
                     topics: broker.groups.topics(),
-                    rights,
+                    permissions,
                     operation: Operation::Describe,
                     are_named: group.topics.is_some(),
                 };

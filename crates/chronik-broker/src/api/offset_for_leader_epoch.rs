@@ -9,10 +9,10 @@ use chronik_protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderTopicResult,
 };
 use chronik_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
-use chronik_security::Resource as Secured;
+use chronik_security::Resource as AclResource;
 use chronik_types::{ErrorCode, LeaderEpoch};
 
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
@@ -24,16 +24,18 @@ impl Api for OffsetForLeaderEpoch {
     type Response = OffsetForLeaderEpochResponse;
 
     const VERSIONS: (i16, i16) = (2, 4);
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Describe, resource: Resource::Topic });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Describe, resource: Resource::Topic });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: OffsetForLeaderEpochRequest) {
-        let rights = broker.guard.rights(&context);
-        let may_see_all = rights.has(Operation::ClusterAction, Secured::CLUSTER);
+        let permissions = broker.access_control.permissions(&context);
+        let may_see_all = permissions.allows(Operation::ClusterAction, AclResource::CLUSTER);
         let topics = request
             .topics
             .into_iter()
             .map(|topic| {
-                let is_allowed = may_see_all || rights.may(Operation::Describe, Secured::topic(&topic.topic));
+                let is_allowed = may_see_all
+                    || permissions.authorize(Operation::Describe, AclResource::topic(&topic.topic));
                 let partitions = topic.partitions.iter().map(|partition| {
                     let response = EpochEndOffset { partition: partition.partition, ..Default::default() };
                     let found = if is_allowed {

@@ -33,17 +33,17 @@ type Finish<T> = Box<dyn FnOnce(RequestContext, Vec<Option<T>>) + Send>;
 
 /// The outcomes that one request waits for, by their position. Clones stand for the same request.
 pub(super) struct Outcomes<T: Send + 'static> {
-    waiting: Arc<Waiting<Asked<T>>>,
-    came_at: Now,
+    waiting: Arc<Waiting<PendingRequest<T>>>,
+    received_at: Now,
 }
 
 impl<T: Send + 'static> Clone for Outcomes<T> {
     fn clone(&self) -> Self {
-        Self { waiting: Arc::clone(&self.waiting), came_at: self.came_at }
+        Self { waiting: Arc::clone(&self.waiting), received_at: self.received_at }
     }
 }
 
-struct Asked<T> {
+struct PendingRequest<T> {
     context: RequestContext,
     outcomes: Vec<Option<T>>,
     missing_count: usize,
@@ -79,27 +79,27 @@ impl<T: Send + 'static> Outcomes<T> {
         count: usize,
         finish: Finish<T>,
     ) -> Self {
-        let came_at = context.now;
+        let received_at = context.now;
         let outcomes = std::iter::repeat_with(|| None).take(count).collect();
-        let asked = Asked { context, outcomes, missing_count: count, finish };
+        let pending = PendingRequest { context, outcomes, missing_count: count, finish };
         // No answer here depends on the time at which the wait ends.
-        let answer = |asked: Asked<T>, _now| (asked.finish)(asked.context, asked.outcomes);
-        let waiting = Waiting::new(&broker.cluster, connection, |_| asked, answer);
-        Self { waiting, came_at }
+        let respond = |pending: PendingRequest<T>, _now| (pending.finish)(pending.context, pending.outcomes);
+        let waiting = Waiting::new(&broker.cluster, connection, |_| pending, respond);
+        Self { waiting, received_at }
     }
 
     /// Notes an outcome, once for each position. The last one answers the request.
     pub(super) fn set(&self, position: usize, outcome: T) {
-        let is_complete = self.waiting.look(|asked| {
-            if let Some(place) = asked.outcomes.get_mut(position)
-                && place.replace(outcome).is_none()
+        let is_complete = self.waiting.with_request(|pending| {
+            if let Some(slot) = pending.outcomes.get_mut(position)
+                && slot.replace(outcome).is_none()
             {
-                asked.missing_count = asked.missing_count.saturating_sub(1);
+                pending.missing_count = pending.missing_count.saturating_sub(1);
             }
-            asked.missing_count == 0
+            pending.missing_count == 0
         });
         if is_complete == Some(true) {
-            self.waiting.end(self.came_at);
+            self.waiting.end(self.received_at);
         }
     }
 
@@ -107,16 +107,16 @@ impl<T: Send + 'static> Outcomes<T> {
     /// everything has been begun. A timeout of 0 or less waits for nothing.
     pub(super) fn wait(&self, timeout_ms: i32) {
         match u64::try_from(timeout_ms) {
-            Ok(0) | Err(_) => self.waiting.end(self.came_at),
-            Ok(timeout_ms) => self.wait_until(Some(self.came_at.monotonic.plus_ms(timeout_ms))),
+            Ok(0) | Err(_) => self.waiting.end(self.received_at),
+            Ok(timeout_ms) => self.wait_until(Some(self.received_at.monotonic.plus_ms(timeout_ms))),
         }
     }
 
     /// The same until a deadline, or without one for as long as it takes.
     pub(super) fn wait_until(&self, deadline: Option<MonotonicMs>) {
-        match (self.waiting.look(|asked| asked.missing_count), deadline) {
+        match (self.waiting.with_request(|pending| pending.missing_count), deadline) {
             (None, _) => {}
-            (Some(0), _) => self.waiting.end(self.came_at),
+            (Some(0), _) => self.waiting.end(self.received_at),
             (Some(_), Some(deadline)) => self.waiting.park(deadline),
             (Some(_), None) => self.waiting.park_without_deadline(),
         }

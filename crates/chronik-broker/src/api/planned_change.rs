@@ -10,41 +10,42 @@ use crate::broker::Broker;
 use crate::cluster::Planned;
 use crate::context::RequestContext;
 
-use super::asker::Asker;
 use super::outcomes::Outcomes;
+use super::requester::Requester;
 
 /// How long a client waits for the change, in milliseconds: these requests do not say.
 const TIMEOUT_MS: i32 = 30_000;
 
-/// Makes the change; `answer` is told what `plan` has come to, or why nothing was done. `audited` gives the lines for the audit log,
+/// Makes the change; `respond` is told what `plan` has come to, or why nothing was done. `audited` gives the lines for the audit log,
 /// which are written even if the client has left.
 pub(super) fn run<T: Send + 'static>(
     broker: &Arc<Broker>,
     context: RequestContext,
     mut plan: impl FnMut(&MetadataImage) -> Planned<T> + Send + 'static,
     audited: fn(&T) -> Vec<String>,
-    answer: impl FnOnce(RequestContext, Result<T, Refusal>) + Send + 'static,
+    respond: impl FnOnce(RequestContext, Result<T, Refusal>) + Send + 'static,
 ) {
-    let answer = move |context: RequestContext, mut outcomes: Vec<Option<Result<T, Refusal>>>| {
-        let late = || Err(Refusal::new(ErrorCode::RequestTimedOut, "The change was not applied in time."));
-        answer(context, outcomes.pop().flatten().unwrap_or_else(late));
+    let respond = move |context: RequestContext, mut outcomes: Vec<Option<Result<T, Refusal>>>| {
+        let timed_out =
+            || Err(Refusal::new(ErrorCode::RequestTimedOut, "The change was not applied in time."));
+        respond(context, outcomes.pop().flatten().unwrap_or_else(timed_out));
     };
-    let asker = Asker::of(&context);
-    let outcomes = Outcomes::new(broker, context, 1, Box::new(answer));
-    let told = outcomes.clone();
+    let requester = Requester::of(&context);
+    let outcomes = Outcomes::new(broker, context, 1, Box::new(respond));
+    let pending = outcomes.clone();
     let cluster = Arc::clone(&broker.cluster);
     broker.cluster.with_fresh_image(move |image| match image {
         Ok(image) => {
             let done = move |outcome: Result<T, ProposeError>| {
                 for line in outcome.iter().flat_map(audited) {
-                    tracing::info!(target: "audit", "{line} for {asker}");
+                    tracing::info!(target: "audit", "{line} for {requester}");
                 }
-                told.set(0, outcome.map_err(|error| Refusal::from(&error)));
+                pending.set(0, outcome.map_err(|error| Refusal::from(&error)));
             };
             let plan = move |image: &MetadataImage, _is_last| plan(image);
             cluster.propose_planned(None, &image, Box::new(plan), Box::new(done));
         }
-        Err(error) => told.set(0, Err(Refusal::from(&error))),
+        Err(error) => pending.set(0, Err(Refusal::from(&error))),
     });
     outcomes.wait(TIMEOUT_MS);
 }

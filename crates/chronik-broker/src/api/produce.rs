@@ -23,19 +23,19 @@ use chronik_protocol::produce::{
     ProduceTopicResponse, RecordError, TOPIC_ID_VERSION, TopicRef,
 };
 use chronik_protocol::records::{BatchHeader, parse_client_batch};
-use chronik_security::Resource as Secured;
+use chronik_security::Resource as AclResource;
 use chronik_types::{ErrorCode, NodeId, Now, Offset, PartitionIndex, validate_topic_name};
 use smallvec::SmallVec;
 
-use crate::api::row::{Api, Needs, Operation, Quota, Resource};
+use crate::api::entry::{Api, Operation, Quota, RequiredAcl, Resource};
+use crate::authorization::TopicPermissions;
 use crate::broker::Broker;
 use crate::context::RequestContext;
-use crate::controller::AskedBy;
+use crate::controller::CreationTrigger;
 use crate::first_batches::Sequence;
 use crate::partition::{Confirmation, Partition};
 use crate::reply::Response;
-use crate::rights::TopicRights;
-use crate::transactions::admission::{Asker, NotAdmitted, TransactionalBatch};
+use crate::transactions::admission::{NotAdmitted, RequestKind, TransactionalBatch};
 
 use super::leader_hints::LeaderHints;
 use super::metadata::may_create_topic;
@@ -69,7 +69,7 @@ struct Validated {
 }
 
 /// An accepted batch on its way into the log, and where its outcome goes.
-struct UnderWay {
+struct PendingAppend {
     broker: Arc<Broker>,
     outcomes: Outcomes<ProducePartitionResponse>,
     position: usize,
@@ -87,7 +87,8 @@ impl Api for Produce {
 
     const VERSIONS: (i16, i16) = (0, 13);
     const RUNS_BESIDE_EARLIER: bool = true;
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Write, resource: Resource::Topic });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Write, resource: Resource::Topic });
     const QUOTA: Quota = Quota::Produce;
 
     #[cfg(test)]
@@ -104,8 +105,8 @@ impl Api for Produce {
         let acks = request.acks;
         let topics = keep_last(request.topics);
         match authorize(broker, &context, request.transactional_id, &topics) {
-            Ok((transactional_id, topic_rights)) => {
-                let validated = validate(broker, &context, &image, topic_rights, topics, acks);
+            Ok((transactional_id, topic_permissions)) => {
+                let validated = validate(broker, &context, &image, topic_permissions, topics, acks);
                 append(broker, context, validated, transactional_id, acks, timeout_ms);
             }
             Err(code) => refuse_all(broker, context, topics, acks, code),
@@ -120,17 +121,17 @@ fn authorize<'a>(
     context: &RequestContext,
     transactional_id: Option<String>,
     topics: &[ProduceTopic],
-) -> Result<(Option<Arc<str>>, TopicRights<'a>), ErrorCode> {
+) -> Result<(Option<Arc<str>>, TopicPermissions<'a>), ErrorCode> {
     let transactional_id = transaction_of(transactional_id, topics)?;
-    let topic_rights = broker.guard.topics(context, Operation::Write);
+    let topic_permissions = broker.access_control.topics(context, Operation::Write);
     if let Some(id) = &transactional_id
-        && !topic_rights
-            .rights_if_any()
-            .is_none_or(|rights| rights.may(Operation::Write, Secured::transactional_id(id)))
+        && !topic_permissions.permissions_if_enabled().is_none_or(|permissions| {
+            permissions.authorize(Operation::Write, AclResource::transactional_id(id))
+        })
     {
         return Err(ErrorCode::TransactionalIdAuthorizationFailed);
     }
-    Ok((transactional_id, topic_rights))
+    Ok((transactional_id, topic_permissions))
 }
 
 /// Accepts or rejects the batch of each partition, and starts the automatic creation of missing topics.
@@ -138,7 +139,7 @@ fn validate(
     broker: &Broker,
     context: &RequestContext,
     image: &MetadataImage,
-    topic_rights: TopicRights<'_>,
+    topic_permissions: TopicPermissions<'_>,
     requested_topics: Vec<ProduceTopic>,
     acks: i16,
 ) -> Validated {
@@ -147,7 +148,7 @@ fn validate(
     let mut topics = Vec::with_capacity(requested_topics.len());
     for (topic_at, topic) in requested_topics.into_iter().enumerate() {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
-        if !may_write(image, &topic_rights, &topic.topic) {
+        if !may_write(image, &topic_permissions, &topic.topic) {
             let refused = |wanted: &ProducePartition| {
                 ProducePartitionResponse::error(wanted.index, ErrorCode::TopicAuthorizationFailed)
             };
@@ -156,7 +157,7 @@ fn validate(
             continue;
         }
         for (partition_at, wanted) in topic.partitions.into_iter().enumerate() {
-            let request = Wanted { topic: &topic.topic, index: wanted.index, acks };
+            let request = PartitionRequest { topic: &topic.topic, index: wanted.index, acks };
             let sequence = wanted.records.as_ref().and_then(|records| sequence_of(records));
             match check(broker, context, image, &request, wanted.records).and_then(|checked| {
                 in_order(broker, context.now, &request, sequence, &checked.0).map(|()| checked)
@@ -175,7 +176,7 @@ fn validate(
                         broker.partitions.first_batches.refused(now, &topic.topic, wanted.index, sequence);
                     }
                     if let (ErrorCode::UnknownTopicOrPartition, TopicRef::Name(name)) = (code, &topic.topic)
-                        && may_auto_create(broker, context, image, &topic_rights, name)
+                        && may_auto_create(broker, context, image, &topic_permissions, name)
                     {
                         missing.insert(name.clone());
                     }
@@ -187,9 +188,9 @@ fn validate(
         }
         topics.push(ProduceTopicResponse { topic: topic.topic, partitions });
     }
-    drop(topic_rights);
+    drop(topic_permissions);
     if !missing.is_empty() && broker.cluster.config.auto_create_topics_enable {
-        broker.controller.auto_create_topics(missing, AskedBy::Produce, Box::new(|_| ()));
+        broker.controller.auto_create_topics(missing, CreationTrigger::Produce, Box::new(|_| ()));
     }
     Validated { accepted, slots, topics }
 }
@@ -199,13 +200,15 @@ fn may_auto_create(
     broker: &Broker,
     context: &RequestContext,
     image: &MetadataImage,
-    topic_rights: &TopicRights<'_>,
+    topic_permissions: &TopicPermissions<'_>,
     name: &str,
 ) -> bool {
     image.topic(name).is_none()
         && validate_topic_name(name).is_ok()
         && !is_internal_topic(name)
-        && topic_rights.rights_if_any().is_none_or(|rights| may_create_topic(rights, name))
+        && topic_permissions
+            .permissions_if_enabled()
+            .is_none_or(|permissions| may_create_topic(permissions, name))
         && !broker.partitions.deleted_topics.may_include(image, name, context.now.monotonic)
 }
 
@@ -238,21 +241,21 @@ fn append(
     let unwritten_count = Arc::new(AtomicUsize::new(accepted.len()));
     for (position, Accepted { partition, records, sequence }) in accepted.into_iter().enumerate() {
         let (broker, outcomes) = (Arc::clone(broker), outcomes.clone());
-        let batch = UnderWay { broker, outcomes, position, partition, sequence, version };
+        let batch = PendingAppend { broker, outcomes, position, partition, sequence, version };
         let Some(header) = transactional_id.as_ref().and_then(|_| transactional_header(&records)) else {
             batch.append(now, records, AppendOrigin::Client, confirmation, &unwritten_count);
             continue;
         };
         let partition = Arc::clone(&batch.partition);
         let unwritten_count = Arc::clone(&unwritten_count);
-        let append = move |now: Now, decided: Result<AppendOrigin, NotAdmitted>| match decided {
+        let append = move |now: Now, admission: Result<AppendOrigin, NotAdmitted>| match admission {
             Ok(origin) => batch.append(now, records, origin, confirmation, &unwritten_count),
             Err(why) => batch.refuse(now, why),
         };
         transactional.push(TransactionalBatch { partition, header, append: Box::new(append) });
     }
     if let Some(transactional_id) = transactional_id {
-        broker.admissions.admit(now, Asker::Produce(version), &transactional_id, transactional);
+        broker.admissions.admit(now, RequestKind::Produce(version), &transactional_id, transactional);
     }
     if unwritten_count.load(Ordering::Relaxed) == 0 {
         connection.note_frame_released();
@@ -262,18 +265,18 @@ fn append(
 }
 
 /// Whether the client may write to a topic. An id that no topic has is told as such: nobody learns a name by it.
-fn may_write(image: &MetadataImage, rights: &TopicRights<'_>, topic: &TopicRef) -> bool {
+fn may_write(image: &MetadataImage, permissions: &TopicPermissions<'_>, topic: &TopicRef) -> bool {
     match topic {
-        _ if rights.is_open() => true,
-        TopicRef::Name(name) => {
-            image.topic(name).map_or_else(|| rights.may_name(name), |topic| rights.may(topic))
-        }
-        TopicRef::Id(id) => image.topic_by_id(*id).is_none_or(|topic| rights.may(topic)),
+        _ if permissions.is_open() => true,
+        TopicRef::Name(name) => image
+            .topic(name)
+            .map_or_else(|| permissions.authorize_name(name), |topic| permissions.authorize(topic)),
+        TopicRef::Id(id) => image.topic_by_id(*id).is_none_or(|topic| permissions.authorize(topic)),
     }
 }
 
 /// One partition of a request, as far as the checks need it.
-struct Wanted<'a> {
+struct PartitionRequest<'a> {
     topic: &'a TopicRef,
     index: PartitionIndex,
     acks: i16,
@@ -357,7 +360,7 @@ fn refuse_all(
 }
 
 /// A refusal that Kafka sends without words.
-fn wordless(code: ErrorCode) -> Refusal {
+fn without_message(code: ErrorCode) -> Refusal {
     Refusal::new(code, String::new())
 }
 
@@ -367,23 +370,26 @@ fn check(
     broker: &Broker,
     context: &RequestContext,
     image: &MetadataImage,
-    wanted: &Wanted<'_>,
+    wanted: &PartitionRequest<'_>,
     records: Option<BytesMut>,
 ) -> Result<(Arc<Partition>, BytesMut), Refusal> {
     let topic = match wanted.topic {
         TopicRef::Name(name) => {
-            image.topic(name).ok_or_else(|| wordless(ErrorCode::UnknownTopicOrPartition))?
+            image.topic(name).ok_or_else(|| without_message(ErrorCode::UnknownTopicOrPartition))?
         }
-        TopicRef::Id(id) => image.topic_by_id(*id).ok_or_else(|| wordless(ErrorCode::UnknownTopicId))?,
+        TopicRef::Id(id) => {
+            image.topic_by_id(*id).ok_or_else(|| without_message(ErrorCode::UnknownTopicId))?
+        }
     };
-    let state = topic.partition(wanted.index).ok_or_else(|| wordless(ErrorCode::UnknownTopicOrPartition))?;
+    let state =
+        topic.partition(wanted.index).ok_or_else(|| without_message(ErrorCode::UnknownTopicOrPartition))?;
     let Some(records) = records else {
         return Err(Refusal::new(ErrorCode::InvalidRecord, "the request has no records for this partition"));
     };
     parse_client_batch(&records, context.version())
         .map_err(|error| Refusal::new(error.error_code(), error.to_string()))?;
     if !(-1..=1).contains(&wanted.acks) {
-        return Err(wordless(ErrorCode::InvalidRequiredAcks));
+        return Err(without_message(ErrorCode::InvalidRequiredAcks));
     }
     let is_admin = context.header.client_id.as_deref() == Some(ADMIN_CLIENT_ID);
     if is_internal_topic(&topic.name) && !is_admin {
@@ -392,14 +398,14 @@ fn check(
             format!("Cannot append to internal topic {}", topic.name),
         ));
     }
-    let partition = broker.partitions.partition_of(topic, wanted.index).map_err(wordless)?;
-    partition.check_leader().map_err(wordless)?;
+    let partition = broker.partitions.partition_of(topic, wanted.index).map_err(without_message)?;
+    partition.check_leader().map_err(without_message)?;
     if wanted.acks == ACKS_ALL {
         // A topic with fewer replicas than its minimum asks for all of them.
         let min = broker.cluster.min_insync_replicas(image, &topic.name).min(state.settled_count());
         check_in_sync(min, state.isr.len(), broker.cluster.node_id())?;
     }
-    Ok((partition, own(records, context.frame_bytes)))
+    Ok((partition, detach(records, context.frame_bytes)))
 }
 
 /// Where an idempotent producer's batch stands among its others.
@@ -416,7 +422,7 @@ fn sequence_of(records: &[u8]) -> Option<Sequence> {
 fn in_order(
     broker: &Broker,
     now: Now,
-    wanted: &Wanted<'_>,
+    wanted: &PartitionRequest<'_>,
     sequence: Option<Sequence>,
     partition: &Partition,
 ) -> Result<(), Refusal> {
@@ -443,7 +449,7 @@ fn in_order(
 
 /// Batches live on in the tail ring, each holding the memory of the whole request. One that is a small part of its
 /// request is copied out, so that it does not hold more than twice what it is counted for.
-fn own(records: BytesMut, frame_bytes: usize) -> BytesMut {
+fn detach(records: BytesMut, frame_bytes: usize) -> BytesMut {
     if records.len() < frame_bytes / 2 { BytesMut::from(records.as_ref()) } else { records }
 }
 
@@ -476,7 +482,7 @@ fn fill(
         Err(error) => {
             slot.error_code = error.error_code();
             slot.error_message = Some(error.to_string());
-            if tells_log_start(slot.error_code) {
+            if includes_log_start(slot.error_code) {
                 slot.log_start_offset = log_start_offset;
             }
             if let AppendError::Records(refused) = &error {
@@ -486,7 +492,7 @@ fn fill(
     }
 }
 
-impl UnderWay {
+impl PendingAppend {
     /// Appends the batch, and counts it off `unwritten_count` unless it may have stayed in the queue.
     fn append(
         self,
@@ -499,7 +505,7 @@ impl UnderWay {
         let partition = Arc::clone(&self.partition);
         let done = move |now: Now, result: Result<Appended, AppendError>| {
             if let Err(error) = &result {
-                self.note_refused(now, error.error_code());
+                self.record_rejection(now, error.error_code());
             }
             let mut outcome = ProducePartitionResponse::error(self.partition.index, ErrorCode::None);
             // The minimum is looked at again now: with fewer in sync the records may yet be committed, or not.
@@ -520,17 +526,17 @@ impl UnderWay {
     }
 
     /// The coordinator of the transaction has refused the batch.
-    fn refuse(self, now: Now, NotAdmitted { code, told }: NotAdmitted) {
-        self.note_refused(now, code);
+    fn refuse(self, now: Now, NotAdmitted { code, coordinator_error }: NotAdmitted) {
+        self.record_rejection(now, code);
         let mut outcome = ProducePartitionResponse::error(self.partition.index, code);
         outcome.error_message = Some(format!(
-            "cannot verify that this partition belongs to the transaction: the coordinator returned {told}"
+            "cannot verify that this partition belongs to the transaction: the coordinator returned {coordinator_error}"
         ));
         self.outcomes.set(self.position, outcome);
     }
 
     /// Where the batch is refused for what passes, those of its producer that come meanwhile wait for it (ADR 14).
-    fn note_refused(&self, now: Now, code: ErrorCode) {
+    fn record_rejection(&self, now: Now, code: ErrorCode) {
         if !code.is_retriable() {
             return;
         }
@@ -549,7 +555,7 @@ impl UnderWay {
 }
 
 /// Whether Kafka gives the log's first offset along with this error.
-fn tells_log_start(code: ErrorCode) -> bool {
+fn includes_log_start(code: ErrorCode) -> bool {
     !matches!(
         code,
         ErrorCode::UnknownTopicOrPartition
@@ -587,9 +593,9 @@ fn hint_leaders(
             TopicRef::Id(id) => image.topic_by_id(*id),
         };
         for partition in &mut topic.partitions {
-            let place = (named.map(AsRef::as_ref), partition.index);
+            let topic_partition = (named.map(AsRef::as_ref), partition.index);
             let code = partition.error_code;
-            partition.current_leader = hints.hint(broker, &context.connection, &image, place, code);
+            partition.current_leader = hints.hint(broker, &context.connection, &image, topic_partition, code);
         }
     }
     hints.endpoints()

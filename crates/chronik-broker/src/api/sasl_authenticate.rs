@@ -9,11 +9,11 @@ use bytes::{BufMut as _, BytesMut};
 use chronik_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 use chronik_types::{ErrorCode, Now};
 
-use crate::api::row::Api;
+use crate::api::entry::Api;
+use crate::authentication::AuthOutcome;
 use crate::broker::Broker;
 use crate::connection::Connection;
 use crate::context::RequestContext;
-use crate::login::Verdict;
 use crate::reply::{Reply, Responder, Response};
 use crate::waiting::Waiting;
 
@@ -21,7 +21,7 @@ use crate::waiting::Waiting;
 pub(super) struct SaslAuthenticate;
 
 /// Why a connection ends on which somebody was not let in.
-const NOT_LET_IN: &str = "authentication failed";
+const AUTHENTICATION_FAILED: &str = "authentication failed";
 
 impl Api for SaslAuthenticate {
     type Request = SaslAuthenticateRequest;
@@ -31,8 +31,8 @@ impl Api for SaslAuthenticate {
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: SaslAuthenticateRequest) {
         let (connection, now) = (Arc::clone(&context.connection), context.now);
-        if !connection.with_login(|login| login.expects_message()) {
-            let why = if connection.is_new() {
+        if !connection.with_sasl_state(|sasl| sasl.expects_message()) {
+            let why = if connection.awaits_authentication() {
                 "SaslAuthenticate request received before SaslHandshake"
             } else {
                 "SaslAuthenticate request received after successful authentication"
@@ -45,12 +45,12 @@ impl Api for SaslAuthenticate {
             return;
         }
         let cluster = Arc::clone(&broker.cluster);
-        let answer = move |verdict| {
-            let (auth_bytes, session_lifetime_ms) = match verdict {
-                Verdict::GoesOn(bytes) => (bytes, 0),
-                Verdict::In { answer, lifetime_ms } => (answer, lifetime_ms),
-                Verdict::Disconnect(reason) => return context.close_because(reason),
-                Verdict::Out(text) => {
+        let respond = move |outcome| {
+            let (auth_bytes, session_lifetime_ms) = match outcome {
+                AuthOutcome::Challenge(bytes) => (bytes, 0),
+                AuthOutcome::Success { token, lifetime_ms } => (token, lifetime_ms),
+                AuthOutcome::Disconnect(reason) => return context.close_because(reason),
+                AuthOutcome::Rejected(text) => {
                     // Whoever guesses passwords waits between two.
                     let response = SaslAuthenticateResponse {
                         error_code: ErrorCode::SaslAuthenticationFailed.code(),
@@ -60,7 +60,7 @@ impl Api for SaslAuthenticate {
                     let connection = Arc::clone(&context.connection);
                     let delay_ms = cluster.config.security.failed_login_delay_ms;
                     let finish = |(context, response): (RequestContext, SaslAuthenticateResponse), _now| {
-                        context.reply_and_close(&response, NOT_LET_IN.to_owned());
+                        context.reply_and_close(&response, AUTHENTICATION_FAILED.to_owned());
                     };
                     Waiting::new(&cluster, Some(&connection), |_| (context, response), finish)
                         .park(now.monotonic.plus_ms(delay_ms));
@@ -73,12 +73,12 @@ impl Api for SaslAuthenticate {
                 ..Default::default()
             });
         };
-        broker.logins.take(now, &connection, &request.auth_bytes, Box::new(answer));
+        broker.authenticator.evaluate(now, &connection, &request.auth_bytes, Box::new(respond));
     }
 }
 
 /// Takes a message that came without a header.
-pub(super) fn take_bare(
+pub(super) fn handle_raw_token(
     broker: &Arc<Broker>,
     now: Now,
     connection: &Arc<Connection>,
@@ -87,17 +87,18 @@ pub(super) fn take_bare(
 ) {
     let client = Arc::clone(connection);
     let cluster = Arc::clone(&broker.cluster);
-    let answer = move |verdict| {
-        let bytes = match verdict {
-            Verdict::GoesOn(bytes) => bytes,
-            Verdict::In { answer, .. } => {
+    let respond = move |outcome| {
+        let bytes = match outcome {
+            AuthOutcome::Challenge(bytes) => bytes,
+            AuthOutcome::Success { token, .. } => {
                 client.expect_token(false);
-                answer
+                token
             }
-            Verdict::Disconnect(reason) => return responder(Reply::Close(reason)),
-            Verdict::Out(_) => {
+            AuthOutcome::Disconnect(reason) => return responder(Reply::Close(reason)),
+            AuthOutcome::Rejected(_) => {
                 let delay_ms = cluster.config.security.failed_login_delay_ms;
-                let finish = |responder: Responder, _now| responder(Reply::Close(NOT_LET_IN.to_owned()));
+                let finish =
+                    |responder: Responder, _now| responder(Reply::Close(AUTHENTICATION_FAILED.to_owned()));
                 Waiting::new(&cluster, Some(&client), |_| responder, finish)
                     .park(now.monotonic.plus_ms(delay_ms));
                 return;
@@ -108,5 +109,5 @@ pub(super) fn take_bare(
         frame.put_slice(&bytes);
         responder(Reply::Response(Response::from(frame.freeze())));
     };
-    broker.logins.take(now, connection, message, Box::new(answer));
+    broker.authenticator.evaluate(now, connection, message, Box::new(respond));
 }

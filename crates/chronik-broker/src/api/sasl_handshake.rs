@@ -7,11 +7,11 @@ use chronik_protocol::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
 use chronik_security::Mechanism;
 use chronik_types::ErrorCode;
 
-use crate::api::row::Api;
+use crate::api::entry::Api;
+use crate::authentication::Authenticator;
 use crate::broker::Broker;
 use crate::connection::Step;
 use crate::context::RequestContext;
-use crate::login::Logins;
 
 /// The row of this API.
 pub(super) struct SaslHandshake;
@@ -24,7 +24,7 @@ impl Api for SaslHandshake {
 
     fn handle(_broker: &Arc<Broker>, context: RequestContext, request: SaslHandshakeRequest) {
         let connection = Arc::clone(&context.connection);
-        if !Logins::may_begin(&connection, context.now.monotonic) {
+        if !Authenticator::may_begin(&connection, context.now.monotonic) {
             let error_code = ErrorCode::IllegalSaslState.code();
             context.reply(&SaslHandshakeResponse { error_code, ..Default::default() });
             return;
@@ -40,9 +40,9 @@ impl Api for SaslHandshake {
             );
             return;
         };
-        connection.with_login(|login| {
-            let before = login.session.as_ref().map(|session| session.mechanism);
-            login.step = match before.filter(|before| *before != mechanism) {
+        connection.with_sasl_state(|sasl| {
+            let before = sasl.session.as_ref().map(|session| session.mechanism);
+            sasl.step = match before.filter(|before| *before != mechanism) {
                 Some(before) => Step::Refused(format!(
                     "SASL mechanism '{mechanism}' requested by client is not supported for re-authentication of \
                      mechanism '{before}'"

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use chronik_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
-use chronik_security::Resource as Secured;
+use chronik_security::Resource as AclResource;
 use chronik_types::ErrorCode;
 
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
@@ -18,16 +18,21 @@ impl Api for SyncGroup {
     type Response = SyncGroupResponse;
 
     const VERSIONS: (i16, i16) = (0, 5);
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Read, resource: Resource::Group });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Read, resource: Resource::Group });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: SyncGroupRequest) {
-        if !broker.guard.rights(&context).may(Operation::Read, Secured::group(&request.group_id)) {
+        if !broker
+            .access_control
+            .permissions(&context)
+            .authorize(Operation::Read, AclResource::group(&request.group_id))
+        {
             let error_code = ErrorCode::GroupAuthorizationFailed.code();
             context.reply(&SyncGroupResponse { error_code, ..Default::default() });
             return;
         }
-        broker.groups.run(context, &request.group_id, |coordinator, now, asked| {
-            coordinator.sync_group(now, asked, &request)
+        broker.groups.run(context, &request.group_id, |coordinator, now, caller| {
+            coordinator.sync_group(now, caller, &request)
         });
     }
 }

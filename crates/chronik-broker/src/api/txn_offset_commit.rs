@@ -9,15 +9,15 @@ use chronik_protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 use chronik_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
-use chronik_security::Resource as Secured;
+use chronik_security::Resource as AclResource;
 use chronik_types::{ErrorCode, Now, ProducerEpoch, ProducerId};
 
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::api::offset_commit::record_key_bytes;
-use crate::api::row::{Api, Needs, Operation, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::groups::AllowedTopics;
-use crate::transactions::admission::{Asker, NotAdmitted, TransactionalBatch, header_of_offsets};
+use crate::transactions::admission::{NotAdmitted, RequestKind, TransactionalBatch, header_of_offsets};
 
 /// The row of this API.
 pub(super) struct TxnOffsetCommit;
@@ -27,17 +27,20 @@ impl Api for TxnOffsetCommit {
     type Response = TxnOffsetCommitResponse;
 
     const VERSIONS: (i16, i16) = (0, 5);
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Read, resource: Resource::Group });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Read, resource: Resource::Group });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: TxnOffsetCommitRequest) {
         let topics = request.topics.iter().map(|topic| (topic.name.as_str(), topic.partitions.len()));
         let Some(context) = context.within_memory(record_key_bytes(&request.group_id, topics)) else {
             return;
         };
-        let rights = broker.guard.rights(&context);
-        let refusal = if !rights.may(Operation::Write, Secured::transactional_id(&request.transactional_id)) {
+        let permissions = broker.access_control.permissions(&context);
+        let refusal = if !permissions
+            .authorize(Operation::Write, AclResource::transactional_id(&request.transactional_id))
+        {
             Some(ErrorCode::TransactionalIdAuthorizationFailed)
-        } else if !rights.may(Operation::Read, Secured::group(&request.group_id)) {
+        } else if !permissions.authorize(Operation::Read, AclResource::group(&request.group_id)) {
             Some(ErrorCode::GroupAuthorizationFailed)
         } else if request.group_id.is_empty() {
             // Before the transaction hears of it, as on Kafka. Offsets without transaction may have no group.
@@ -65,16 +68,16 @@ impl Api for TxnOffsetCommit {
             Err(why) => context.reply(&refused(&request, why.code)),
         };
         let batch = TransactionalBatch { partition, header, append: Box::new(append) };
-        broker.admissions.admit(now, Asker::TxnOffsetCommit(version), &transactional_id, vec![batch]);
+        broker.admissions.admit(now, RequestKind::TxnOffsetCommit(version), &transactional_id, vec![batch]);
     }
 }
 
 fn commit(broker: &Broker, context: RequestContext, origin: AppendOrigin, request: &TxnOffsetCommitRequest) {
-    let rights = broker.guard.rights(&context);
-    broker.groups.run_as(context, origin.for_producer(), &request.group_id, |coordinator, now, asked| {
+    let permissions = broker.access_control.permissions(&context);
+    broker.groups.run_as(context, origin.for_producer(), &request.group_id, |coordinator, now, caller| {
         let topics = broker.groups.topics();
-        let topics = AllowedTopics { topics, rights, operation: Operation::Read, are_named: true };
-        coordinator.txn_offset_commit(now, asked, request, &topics)
+        let topics = AllowedTopics { topics, permissions, operation: Operation::Read, are_named: true };
+        coordinator.txn_offset_commit(now, caller, request, &topics)
     });
 }
 

@@ -14,7 +14,7 @@ use chronik_metadata::{
 use chronik_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use chronik_types::{ErrorCode, NodeId};
 
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::cluster::Planned;
 use crate::context::RequestContext;
@@ -27,7 +27,8 @@ impl Api for UnregisterBroker {
     type Response = UnregisterBrokerResponse;
 
     const VERSIONS: (i16, i16) = (0, 0);
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Alter, resource: Resource::Cluster });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Alter, resource: Resource::Cluster });
 
     fn refused(
         _request: UnregisterBrokerRequest,
@@ -55,14 +56,14 @@ impl Api for UnregisterBroker {
 }
 
 fn plan(image: &MetadataImage, node: NodeId) -> Planned<Result<(), Refusal>> {
-    match wish(image, node) {
+    match decommission_command(image, node) {
         Ok(command) => Planned { commands: command.into_iter().collect(), outcome: Ok(()) },
         Err(refusal) => Planned { commands: Vec::new(), outcome: Err(refusal) },
     }
 }
 
 /// What puts a node on the list of those that leave, if it is not on it.
-fn wish(image: &MetadataImage, node: NodeId) -> Result<Option<Command>, Refusal> {
+fn decommission_command(image: &MetadataImage, node: NodeId) -> Result<Option<Command>, Refusal> {
     let registered = image.broker(node);
     if registered.is_none() && image.member(node).is_none() {
         let message = format!("Broker ID {node} is not currently registered.");

@@ -9,7 +9,7 @@ use chronik_protocol::messages::update_features_response::UpdatableFeatureResult
 use chronik_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use chronik_types::ErrorCode;
 
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::cluster::Planned;
 use crate::context::RequestContext;
@@ -21,7 +21,7 @@ const UPGRADE: i8 = 1;
 /// The last kind.
 const UNSAFE_DOWNGRADE: i8 = 3;
 /// The first version without a result for each feature.
-const TOLD_AS_A_WHOLE_FROM: i16 = 2;
+const SINGLE_RESULT_FROM: i16 = 2;
 
 /// The row of this API.
 pub(super) struct UpdateFeatures;
@@ -31,7 +31,8 @@ impl Api for UpdateFeatures {
     type Response = UpdateFeaturesResponse;
 
     const VERSIONS: (i16, i16) = (0, 2);
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Alter, resource: Resource::Cluster });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Alter, resource: Resource::Cluster });
 
     fn refused(
         _request: UpdateFeaturesRequest,
@@ -46,10 +47,10 @@ impl Api for UpdateFeatures {
         let (version, timeout_ms) = (context.version(), request.timeout_ms);
         let names: Vec<String> =
             request.feature_updates.iter().map(|update| update.feature.clone()).collect();
-        let answer = move |context: RequestContext, mut outcomes: Vec<Option<Result<(), Refusal>>>| {
-            let late = || Err(Refusal::new(ErrorCode::RequestTimedOut, "The feature update timed out."));
-            let response = match outcomes.pop().flatten().unwrap_or_else(late) {
-                Ok(()) if version < TOLD_AS_A_WHOLE_FROM => {
+        let respond = move |context: RequestContext, mut outcomes: Vec<Option<Result<(), Refusal>>>| {
+            let timed_out = || Err(Refusal::new(ErrorCode::RequestTimedOut, "The feature update timed out."));
+            let response = match outcomes.pop().flatten().unwrap_or_else(timed_out) {
+                Ok(()) if version < SINGLE_RESULT_FROM => {
                     let result = |feature| UpdatableFeatureResult { feature, ..Default::default() };
                     UpdateFeaturesResponse {
                         results: names.into_iter().map(result).collect(),
@@ -65,8 +66,8 @@ impl Api for UpdateFeatures {
             };
             context.reply(&response);
         };
-        let outcomes = Outcomes::new(broker, context, 1, Box::new(answer));
-        let told = outcomes.clone();
+        let outcomes = Outcomes::new(broker, context, 1, Box::new(respond));
+        let pending = outcomes.clone();
         let cluster = Arc::clone(&broker.cluster);
         broker.cluster.with_fresh_image(move |image| match image {
             Ok(image) => {
@@ -75,11 +76,11 @@ impl Api for UpdateFeatures {
                     Err(refusal) => Planned { commands: Vec::new(), outcome: Err(refusal) },
                 };
                 let done = move |outcome: Result<Result<(), Refusal>, ProposeError>| {
-                    told.set(0, outcome.unwrap_or_else(|error| Err(Refusal::from(&error))));
+                    pending.set(0, outcome.unwrap_or_else(|error| Err(Refusal::from(&error))));
                 };
                 cluster.propose_planned(None, &image, Box::new(plan), Box::new(done));
             }
-            Err(error) => told.set(0, Err(Refusal::from(&error))),
+            Err(error) => pending.set(0, Err(Refusal::from(&error))),
         });
         outcomes.wait(timeout_ms);
     }

@@ -8,10 +8,10 @@ use chronik_protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
 use chronik_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
-use chronik_security::Resource as Secured;
+use chronik_security::Resource as AclResource;
 use chronik_types::ErrorCode;
 
-use crate::api::row::{Api, Needs, Operation, Resource};
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
@@ -24,12 +24,13 @@ impl Api for WriteTxnMarkers {
 
     const VERSIONS: (i16, i16) = (1, 2);
     const RUNS_BESIDE_EARLIER: bool = true;
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Write, resource: Resource::Resource });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Write, resource: Resource::Resource });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: WriteTxnMarkersRequest) {
-        let rights = broker.guard.rights(&context);
-        let may_write = rights.has(Operation::Alter, Secured::CLUSTER)
-            || rights.may(Operation::ClusterAction, Secured::CLUSTER);
+        let permissions = broker.access_control.permissions(&context);
+        let may_write = permissions.allows(Operation::Alter, AclResource::CLUSTER)
+            || permissions.authorize(Operation::ClusterAction, AclResource::CLUSTER);
         if !may_write {
             context.reply(&refused(&request));
             return;

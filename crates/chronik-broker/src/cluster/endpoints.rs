@@ -20,13 +20,13 @@ impl Cluster {
         if let Some(listener) = &connection.listener {
             let external = self.config.external_endpoints.iter().find(|one| *one.listener == **listener);
             if is_own && external.is_some_and(|external| external.host.is_none()) {
-                return Some(dialled(connection));
+                return Some(local_endpoint(connection));
             }
             let endpoint = registered.endpoints.iter().find(|endpoint| *endpoint.listener == **listener)?;
             return Some((endpoint.host.clone(), i32::try_from(endpoint.port).ok()?));
         }
         if is_own && self.config.advertised.is_none() {
-            return Some(dialled(connection));
+            return Some(local_endpoint(connection));
         }
         let endpoint = registered.endpoints.first()?;
         Some((endpoint.host.clone(), i32::try_from(endpoint.port).ok()?))
@@ -37,15 +37,15 @@ impl Cluster {
     /// where this one is not in service either.
     pub(crate) fn controller_id(&self, image: &MetadataImage, connection: &Connection) -> i32 {
         let leader = self.metadata.quorum().leader;
-        let can_be_told = |node: &NodeId| {
+        let is_usable = |node: &NodeId| {
             image.broker(*node).is_some_and(|broker| !broker.fenced && is_reachable(broker, connection))
         };
-        leader.filter(can_be_told).or(Some(self.node_id()).filter(can_be_told)).map_or(-1, NodeId::get)
+        leader.filter(is_usable).or(Some(self.node_id()).filter(is_usable)).map_or(-1, NodeId::get)
     }
 }
 
 /// The address under which a client has found this broker.
-fn dialled(connection: &Connection) -> (String, i32) {
+fn local_endpoint(connection: &Connection) -> (String, i32) {
     // A socket that listens on IPv6 shows IPv4 clients in a form for IPv6; they want to hear their own.
     (connection.local.ip().to_canonical().to_string(), i32::from(connection.local.port()))
 }

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use super::Cluster;
 
 /// How long a broker is named after it was fenced, in milliseconds: Kafka's `broker.session.timeout.ms`.
-const NAMED_MS: u64 = 9_000;
+const LISTED_MS: u64 = 9_000;
 
 /// Which brokers were fenced lately, as this one has seen it happen.
 #[derive(Debug, Default)]
@@ -27,33 +27,33 @@ pub(crate) struct LostBrokers {
 
 #[derive(Debug, Default)]
 struct Seen {
-    in_service: BTreeSet<NodeId>,
+    unfenced: BTreeSet<NodeId>,
     fenced_at: BTreeMap<NodeId, MonotonicMs>,
 }
 
 impl LostBrokers {
     /// Notes who has come into service, and who has left it.
-    pub(crate) fn note(&self, image: &MetadataImage, delta: &Delta, now: MonotonicMs) {
+    pub(crate) fn record(&self, image: &MetadataImage, delta: &Delta, now: MonotonicMs) {
         let mut seen = self.seen.lock();
         for &node in &delta.brokers_changed {
             if image.broker(node).is_some_and(|broker| !broker.fenced) {
-                seen.in_service.insert(node);
+                seen.unfenced.insert(node);
                 seen.fenced_at.remove(&node);
-            } else if seen.in_service.remove(&node) {
+            } else if seen.unfenced.remove(&node) {
                 seen.fenced_at.insert(node, now);
             }
         }
     }
 
     /// Whether clients are still told where this broker is.
-    pub(crate) fn is_named(&self, broker: &BrokerImage, now: MonotonicMs) -> bool {
+    pub(crate) fn is_listed(&self, broker: &BrokerImage, now: MonotonicMs) -> bool {
         if !broker.fenced {
             return true;
         }
         let seen = self.seen.lock();
         // An image says that a broker is fenced a moment before that is noted here.
-        seen.in_service.contains(&broker.id)
-            || seen.fenced_at.get(&broker.id).is_some_and(|fenced_at| now < fenced_at.plus_ms(NAMED_MS))
+        seen.unfenced.contains(&broker.id)
+            || seen.fenced_at.get(&broker.id).is_some_and(|fenced_at| now < fenced_at.plus_ms(LISTED_MS))
     }
 }
 
@@ -61,7 +61,7 @@ impl Cluster {
     /// Leaves a fenced broker out of Metadata responses at once, instead of after the usual delay.
     pub fn stop_naming(&self, node: NodeId) {
         let mut seen = self.lost_brokers.seen.lock();
-        seen.in_service.remove(&node);
+        seen.unfenced.remove(&node);
         seen.fenced_at.remove(&node);
     }
 

@@ -181,9 +181,9 @@ impl Cluster {
     }
 
     /// Whether a broker may be gone without anybody's having said so: there is no majority that could, and no connection to it.
-    pub(crate) fn is_out_of_sight(&self, node: NodeId) -> bool {
-        let is_away = || self.controller_link.get().is_some_and(|link| !link.is_connected(node));
-        node != self.node_id() && !self.is_in_contact(self.clock.now().monotonic) && is_away()
+    pub(crate) fn is_unreachable_without_quorum(&self, node: NodeId) -> bool {
+        let is_disconnected = || self.controller_link.get().is_some_and(|link| !link.is_connected(node));
+        node != self.node_id() && !self.is_in_contact(self.clock.now().monotonic) && is_disconnected()
     }
 }
 

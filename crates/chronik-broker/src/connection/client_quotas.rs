@@ -29,7 +29,7 @@ pub(crate) struct ClientQuotas {
 impl ClientQuotas {
     /// The quota of this kind, if the client has one.
     pub(crate) fn of(&self, kind: QuotaKind) -> Option<&SpentQuota> {
-        let place = QuotaKind::ALL.iter().position(|other| *other == kind)?;
-        self.quotas.get(place)?.as_ref()
+        let position = QuotaKind::ALL.iter().position(|other| *other == kind)?;
+        self.quotas.get(position)?.as_ref()
     }
 }

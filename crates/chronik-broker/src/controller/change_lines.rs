@@ -30,7 +30,7 @@ const NAMES_PER_LINE_BYTES_MAX: usize = 4 << 10;
 
 /// A node that does not lead keeps at most so many lines, and always those of the last entry. One proposal changes 20,000
 /// partitions at most, and the leader's next heartbeat, 100 ms later, says that they were told.
-const LINES_KEPT_MAX: usize = 64 << 10;
+const UNLOGGED_LINES_MAX: usize = 64 << 10;
 
 /// Why a leader or an ISR is another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,9 +40,9 @@ enum Cause {
     /// It has given up its leadership and left the ISR while it stays in service.
     DiskFull(NodeId),
     /// It has registered again after an end that may have taken records (KIP-966).
-    MayHaveLost(NodeId),
+    MayHaveLostRecords(NodeId),
     /// Of those that may lead none is in service.
-    NobodyIsLeft,
+    NoEligibleReplica,
     /// A leader from outside the ISR: records may be lost.
     Unclean,
     Preferred,
@@ -54,8 +54,8 @@ enum Cause {
     CaughtUp(NodeId),
     Lagging(NodeId),
     /// The partition was moved away from it.
-    GaveAway(NodeId),
-    Moved,
+    Removed(NodeId),
+    Elected,
 }
 
 impl fmt::Display for Cause {
@@ -64,8 +64,8 @@ impl fmt::Display for Cause {
             Self::Fenced(node) => write!(f, "broker {node} is fenced"),
             Self::Stopping(node) => write!(f, "broker {node} is stopping"),
             Self::DiskFull(node) => write!(f, "the disk of broker {node} is full"),
-            Self::MayHaveLost(node) => write!(f, "broker {node} may have lost records"),
-            Self::NobodyIsLeft => f.write_str("no eligible replica is active"),
+            Self::MayHaveLostRecords(node) => write!(f, "broker {node} may have lost records"),
+            Self::NoEligibleReplica => f.write_str("no eligible replica is active"),
             Self::Unclean => f.write_str("unclean election, records may be lost"),
             Self::Preferred => f.write_str("it is the preferred leader"),
             Self::Returned(node) => write!(f, "broker {node} is active again"),
@@ -73,35 +73,35 @@ impl fmt::Display for Cause {
             Self::Eligible(node) => write!(f, "replica {node} was eligible to lead"),
             Self::CaughtUp(node) => write!(f, "replica {node} has caught up"),
             Self::Lagging(node) => write!(f, "replica {node} has fallen behind"),
-            Self::GaveAway(node) => write!(f, "broker {node} is no longer a replica"),
-            Self::Moved => f.write_str("it was elected"),
+            Self::Removed(node) => write!(f, "broker {node} is no longer a replica"),
+            Self::Elected => f.write_str("it was elected"),
         }
     }
 }
 
 /// What the image says of a broker, as far as it is a cause of anything.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Standing {
+struct BrokerState {
     epoch: BrokerEpoch,
     is_fenced: bool,
     is_stopping: bool,
 }
 
 /// All brokers' standings.
-type Standings = BTreeMap<NodeId, Standing>;
+type BrokerStates = BTreeMap<NodeId, BrokerState>;
 
 /// Tells changes as they are applied.
 #[derive(Debug, Default)]
 pub(crate) struct ChangeLines {
     /// What the brokers' standings were after the last change.
-    standings: Mutex<Standings>,
+    broker_states: Mutex<BrokerStates>,
     /// What the leader is not known to have told, where that is another node.
-    kept: Mutex<Kept>,
+    unlogged: Mutex<Unlogged>,
 }
 
 impl ChangeLines {
     /// Tells what an entry of the metadata log changes, where this node leads it and it is news.
-    pub(crate) fn tell(&self, cluster: &Cluster, image: &MetadataImage, delta: &Delta, is_replayed: bool) {
+    pub(crate) fn log(&self, cluster: &Cluster, image: &MetadataImage, delta: &Delta, is_replayed: bool) {
         self.follow(&cluster.metadata.quorum(), image, delta, is_replayed, |line| tracing::info!("{line}"));
     }
 
@@ -111,40 +111,40 @@ impl ChangeLines {
         image: &MetadataImage,
         delta: &Delta,
         is_replayed: bool,
-        mut tell: impl FnMut(fmt::Arguments<'_>),
+        mut log: impl FnMut(fmt::Arguments<'_>),
     ) {
-        let before = self.take_standings(image, delta);
+        let before = self.update_broker_states(image, delta);
         let lines: Vec<Line> = if is_replayed {
             Vec::new()
         } else {
             delta.partitions_changed.iter().flat_map(|change| lines(&before, image, change)).collect()
         };
-        let mut kept = self.kept.lock();
-        kept.push(Entry { index: image.applied_index(), term: image.applied_term(), lines });
-        kept.forget(quorum.leader_applied_index);
+        let mut unlogged = self.unlogged.lock();
+        unlogged.push(Entry { index: image.applied_index(), term: image.applied_term(), lines });
+        unlogged.forget(quorum.leader_applied_index);
         // After a failover this node may apply the new controller's entries before it learns that it was deposed. The new
         // controller logs those.
         if !quorum.is_leader || quorum.term < image.applied_term() {
             return;
         }
-        for Entry { term, lines, .. } in kept.entries.drain(..) {
+        for Entry { term, lines, .. } in unlogged.entries.drain(..) {
             let earlier = Earlier((term < quorum.term).then_some(term));
-            tell_lines(lines, |line| tell(format_args!("{line}{earlier}")));
+            log_lines(lines, |line| log(format_args!("{line}{earlier}")));
         }
-        kept.line_count = 0;
+        unlogged.line_count = 0;
     }
 
     /// The brokers' standings before a change, for those after it.
-    fn take_standings(&self, image: &MetadataImage, delta: &Delta) -> Standings {
-        let mut standings = self.standings.lock();
+    fn update_broker_states(&self, image: &MetadataImage, delta: &Delta) -> BrokerStates {
+        let mut broker_states = self.broker_states.lock();
         if delta.brokers_changed.is_empty() && delta.partitions_changed.is_empty() {
-            return Standings::new();
+            return BrokerStates::new();
         }
-        let before = standings.clone();
+        let before = broker_states.clone();
         for node in &delta.brokers_changed {
-            match standing(image, *node) {
-                Some(now) => standings.insert(*node, now),
-                None => standings.remove(node),
+            match broker_state(image, *node) {
+                Some(now) => broker_states.insert(*node, now),
+                None => broker_states.remove(node),
             };
         }
         before
@@ -161,26 +161,26 @@ struct Entry {
 
 /// Entries that nobody is known to have told, in order.
 #[derive(Debug, Default)]
-struct Kept {
+struct Unlogged {
     entries: VecDeque<Entry>,
     line_count: usize,
 }
 
-impl Kept {
+impl Unlogged {
     fn push(&mut self, entry: Entry) {
         if entry.lines.is_empty() {
             return;
         }
         self.line_count += entry.lines.len();
         self.entries.push_back(entry);
-        while LINES_KEPT_MAX < self.line_count && 1 < self.entries.len() {
+        while UNLOGGED_LINES_MAX < self.line_count && 1 < self.entries.len() {
             self.pop();
         }
     }
 
     /// The leader has told everything up to here.
-    fn forget(&mut self, told_index: LogIndex) {
-        while self.entries.front().is_some_and(|entry| entry.index <= told_index) {
+    fn forget(&mut self, logged_index: LogIndex) {
+        while self.entries.front().is_some_and(|entry| entry.index <= logged_index) {
             self.pop();
         }
     }
@@ -215,9 +215,9 @@ impl fmt::Display for Earlier {
     }
 }
 
-fn standing(image: &MetadataImage, node: NodeId) -> Option<Standing> {
+fn broker_state(image: &MetadataImage, node: NodeId) -> Option<BrokerState> {
     let broker = image.broker(node)?;
-    Some(Standing {
+    Some(BrokerState {
         epoch: broker.epoch,
         is_fenced: broker.fenced,
         is_stopping: broker.in_controlled_shutdown,
@@ -226,11 +226,11 @@ fn standing(image: &MetadataImage, node: NodeId) -> Option<Standing> {
 
 /// What has changed of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum What {
+enum ChangeKind {
     Leader(Option<NodeId>),
     Isr,
     /// It is on its way to other nodes.
-    Moving,
+    Reassigning,
     /// Other nodes hold it, or the same in another order.
     Replicas,
 }
@@ -241,7 +241,7 @@ struct Line {
     topic: Arc<str>,
     partition: PartitionIndex,
     new: Arc<PartitionImage>,
-    what: What,
+    kind: ChangeKind,
     causes: Vec<Cause>,
 }
 
@@ -249,18 +249,18 @@ impl fmt::Display for Line {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { topic, partition, new, .. } = self;
         let (leader_epoch, partition_epoch) = (new.leader_epoch, new.partition_epoch);
-        match self.what {
-            What::Leader(Some(leader)) => {
+        match self.kind {
+            ChangeKind::Leader(Some(leader)) => {
                 write!(f, "Leader of {topic}-{partition} is now {leader} (leader epoch {leader_epoch})")?;
             }
-            What::Leader(None) => {
+            ChangeKind::Leader(None) => {
                 write!(f, "{topic}-{partition} has no leader (leader epoch {leader_epoch})")?;
             }
-            What::Isr => {
+            ChangeKind::Isr => {
                 let isr = list(&new.isr);
                 write!(f, "ISR of {topic}-{partition} is now {isr} (partition epoch {partition_epoch})")?;
             }
-            What::Moving => {
+            ChangeKind::Reassigning => {
                 let origin = list(new.moving.as_ref().map_or(&[], |moving| &moving.origin));
                 let target = list(new.target());
                 write!(
@@ -268,7 +268,7 @@ impl fmt::Display for Line {
                     "Reassigning {topic}-{partition} from {origin} to {target} (partition epoch {partition_epoch})"
                 )?;
             }
-            What::Replicas => {
+            ChangeKind::Replicas => {
                 let replicas = list(&new.replicas);
                 write!(
                     f,
@@ -281,30 +281,30 @@ impl fmt::Display for Line {
 }
 
 /// A partition by its topic's name.
-type Place = (Arc<str>, PartitionIndex);
+type PartitionName = (Arc<str>, PartitionIndex);
 
 /// Tells the first lines one by one, and the others together: which partitions have changed in the same way for the same
 /// causes.
-fn tell_lines(lines: Vec<Line>, mut tell: impl FnMut(fmt::Arguments<'_>)) {
-    let mut others: BTreeMap<(What, Vec<Cause>), Vec<Place>> = BTreeMap::new();
+fn log_lines(lines: Vec<Line>, mut log: impl FnMut(fmt::Arguments<'_>)) {
+    let mut others: BTreeMap<(ChangeKind, Vec<Cause>), Vec<PartitionName>> = BTreeMap::new();
     for (number, line) in lines.into_iter().enumerate() {
         if number < LINES_PER_CHANGE_MAX {
-            tell(format_args!("{line}"));
+            log(format_args!("{line}"));
         } else {
-            others.entry((line.what, line.causes)).or_default().push((line.topic, line.partition));
+            others.entry((line.kind, line.causes)).or_default().push((line.topic, line.partition));
         }
     }
-    for ((what, causes), places) in &others {
+    for ((kind, causes), partitions) in &others {
         let causes = Causes(causes);
-        for names in names(places) {
-            match what {
-                What::Leader(Some(leader)) => {
-                    tell(format_args!("Leader of {names} is now {leader}: {causes}"));
+        for names in names(partitions) {
+            match kind {
+                ChangeKind::Leader(Some(leader)) => {
+                    log(format_args!("Leader of {names} is now {leader}: {causes}"));
                 }
-                What::Leader(None) => tell(format_args!("{names} have no leader: {causes}")),
-                What::Isr => tell(format_args!("ISR of {names} has changed: {causes}")),
-                What::Moving => tell(format_args!("Reassigning {names}")),
-                What::Replicas => tell(format_args!("Replicas of {names} have changed")),
+                ChangeKind::Leader(None) => log(format_args!("{names} have no leader: {causes}")),
+                ChangeKind::Isr => log(format_args!("ISR of {names} has changed: {causes}")),
+                ChangeKind::Reassigning => log(format_args!("Reassigning {names}")),
+                ChangeKind::Replicas => log(format_args!("Replicas of {names} have changed")),
             }
         }
     }
@@ -312,9 +312,9 @@ fn tell_lines(lines: Vec<Line>, mut tell: impl FnMut(fmt::Arguments<'_>)) {
 
 /// Names partitions, which come topic by topic and by their numbers, as `orders-[0,3,7-12], payments-[1]`, in as many
 /// lines as they need.
-fn names(places: &[Place]) -> Vec<String> {
+fn names(partitions: &[PartitionName]) -> Vec<String> {
     let (mut lines, mut line) = (Vec::new(), String::new());
-    for of_topic in places.chunk_by(|one, other| one.0 == other.0) {
+    for of_topic in partitions.chunk_by(|one, other| one.0 == other.0) {
         let mut is_open = false;
         for run in of_topic.chunk_by(|one, other| one.1.get().checked_add(1) == Some(other.1.get())) {
             let ([(topic, first), ..], [.., (_, last)]) = (run, run) else { continue };
@@ -344,37 +344,43 @@ fn names(places: &[Place]) -> Vec<String> {
 }
 
 /// The changes of one partition: of its leader, of its ISR, and of who holds it.
-fn lines(before: &Standings, image: &MetadataImage, change: &PartitionChange) -> impl Iterator<Item = Line> {
-    let away = |node: NodeId| why_away(before.get(&node).copied(), standing(image, node), node);
-    let line = |what, causes| {
+fn lines(
+    before: &BrokerStates,
+    image: &MetadataImage,
+    change: &PartitionChange,
+) -> impl Iterator<Item = Line> {
+    let unavailable =
+        |node: NodeId| unavailability_cause(before.get(&node).copied(), broker_state(image, node), node);
+    let line = |kind, causes| {
         let (topic, new) = (Arc::clone(&change.topic), Arc::clone(&change.new));
-        Line { topic, partition: change.partition, new, what, causes }
+        Line { topic, partition: change.partition, new, kind, causes }
     };
     let (old, new) = (change.old.as_deref(), &*change.new);
     let leader = old.filter(|old| old.leader != new.leader);
-    let leader = leader.map(|old| line(What::Leader(new.leader), leader_causes(&away, old, new)));
+    let leader =
+        leader.map(|old| line(ChangeKind::Leader(new.leader), leader_causes(&unavailable, old, new)));
     let isr = old.filter(|old| old.isr != new.isr && !old.isr.is_empty());
-    let isr = isr.map(|old| line(What::Isr, isr_causes(&away, old, new)));
+    let isr = isr.map(|old| line(ChangeKind::Isr, isr_causes(&unavailable, old, new)));
     let moving = old.filter(|old| old.moving != new.moving && new.moving.is_some());
-    let held =
+    let replicas_changed =
         old.filter(|old| new.moving.is_none() && (old.moving.is_some() || old.replicas != new.replicas));
-    let moving = moving.map(|_| line(What::Moving, Vec::new()));
-    let held = held.map(|_| line(What::Replicas, Vec::new()));
-    leader.into_iter().chain(isr).chain(moving).chain(held)
+    let moving = moving.map(|_| line(ChangeKind::Reassigning, Vec::new()));
+    let replicas_changed = replicas_changed.map(|_| line(ChangeKind::Replicas, Vec::new()));
+    leader.into_iter().chain(isr).chain(moving).chain(replicas_changed)
 }
 
 fn leader_causes(
-    away: &impl Fn(NodeId) -> Option<Cause>,
+    unavailable: &impl Fn(NodeId) -> Option<Cause>,
     old: &PartitionImage,
     new: &PartitionImage,
 ) -> Vec<Cause> {
-    let cause = leader_cause(away, old, new);
+    let cause = leader_cause(unavailable, old, new);
     let may_lack = new.is_recovering && new.leader.is_some() && cause != Cause::Unclean;
     [cause].into_iter().chain(may_lack.then_some(Cause::MayLackRecords)).collect()
 }
 
 fn leader_cause(
-    away: &impl Fn(NodeId) -> Option<Cause>,
+    unavailable: &impl Fn(NodeId) -> Option<Cause>,
     old: &PartitionImage,
     new: &PartitionImage,
 ) -> Cause {
@@ -385,20 +391,20 @@ fn leader_cause(
     {
         return Cause::Unclean;
     }
-    let gave_away = old.leader.filter(|leader| !new.replicas.contains(leader)).map(Cause::GaveAway);
-    let left = gave_away.or_else(|| old.leader.and_then(away));
+    let removed = old.leader.filter(|leader| !new.replicas.contains(leader)).map(Cause::Removed);
+    let left = removed.or_else(|| old.leader.and_then(unavailable));
     match (left, old.leader, new.leader) {
         (Some(cause), _, _) => cause,
         (None, None, Some(leader)) => Cause::Returned(leader),
         (None, Some(former), Some(_)) if !new.isr.contains(&former) => Cause::DiskFull(former),
         (None, Some(_), Some(leader)) if new.replicas.first() == Some(&leader) => Cause::Preferred,
-        (None, _, Some(_)) => Cause::Moved,
-        (None, _, None) => Cause::NobodyIsLeft,
+        (None, _, Some(_)) => Cause::Elected,
+        (None, _, None) => Cause::NoEligibleReplica,
     }
 }
 
 fn isr_causes(
-    away: &impl Fn(NodeId) -> Option<Cause>,
+    unavailable: &impl Fn(NodeId) -> Option<Cause>,
     old: &PartitionImage,
     new: &PartitionImage,
 ) -> Vec<Cause> {
@@ -411,32 +417,36 @@ fn isr_causes(
     {
         return vec![Cause::Unclean];
     }
-    let nobody_stays = left.len() == old.isr.len();
+    let all_left = left.len() == old.isr.len();
     let why_joined = |node: NodeId| {
-        if nobody_stays && old.elr.contains(&node) { Cause::Eligible(node) } else { Cause::CaughtUp(node) }
+        if all_left && old.elr.contains(&node) { Cause::Eligible(node) } else { Cause::CaughtUp(node) }
     };
     let why_left = |node: NodeId| {
         if new.replicas.contains(&node) {
-            away(node).unwrap_or(if old.leader == Some(node) {
+            unavailable(node).unwrap_or(if old.leader == Some(node) {
                 Cause::DiskFull(node)
             } else {
                 Cause::Lagging(node)
             })
         } else {
-            Cause::GaveAway(node)
+            Cause::Removed(node)
         }
     };
     let left = left.into_iter().map(why_left);
     let causes: Vec<Cause> = left.chain(joined.into_iter().map(why_joined)).collect();
-    if causes.is_empty() { vec![Cause::Moved] } else { causes }
+    if causes.is_empty() { vec![Cause::Elected] } else { causes }
 }
 
 /// Why a broker is not to be relied on, if so. Who is unfenced by the same entry that takes it from its partitions was
 /// fenced until then.
-fn why_away(before: Option<Standing>, now: Option<Standing>, node: NodeId) -> Option<Cause> {
+fn unavailability_cause(
+    before: Option<BrokerState>,
+    now: Option<BrokerState>,
+    node: NodeId,
+) -> Option<Cause> {
     let now = now?;
     if before.is_some_and(|before| before.epoch != now.epoch) {
-        Some(Cause::MayHaveLost(node))
+        Some(Cause::MayHaveLostRecords(node))
     } else if now.is_fenced || before.is_some_and(|before| before.is_fenced) {
         Some(Cause::Fenced(node))
     } else if now.is_stopping {
@@ -512,52 +522,52 @@ mod tests {
         }
     }
 
-    fn standings(image: &MetadataImage) -> Standings {
-        image.brokers().filter_map(|broker| Some((broker.id, standing(image, broker.id)?))).collect()
+    fn broker_states(image: &MetadataImage) -> BrokerStates {
+        image.brokers().filter_map(|broker| Some((broker.id, broker_state(image, broker.id)?))).collect()
     }
 
     /// What is told of changes of one entry.
-    fn told_of(before: &Standings, image: &MetadataImage, changes: &[PartitionChange]) -> Vec<String> {
-        let mut told = Vec::new();
+    fn logged_for(before: &BrokerStates, image: &MetadataImage, changes: &[PartitionChange]) -> Vec<String> {
+        let mut logged = Vec::new();
         let lines = changes.iter().flat_map(|change| lines(before, image, change));
-        tell_lines(lines.collect(), |line| told.push(line.to_string()));
-        told
+        log_lines(lines.collect(), |line| logged.push(line.to_string()));
+        logged
     }
 
-    fn told_after(
+    fn logged_after(
         four_was_fenced: bool,
         old: (Option<i32>, &[i32]),
         new: (Option<i32>, &[i32]),
     ) -> Vec<String> {
         let image = image();
-        let mut before = standings(&image);
+        let mut before = broker_states(&image);
         // As it was before an entry that moves its partitions and unfences it.
         if let Some(four) = before.get_mut(&NodeId(4)) {
             four.is_fenced = four_was_fenced;
         }
-        told_of(&before, &image, &[change("orders", 0, state(old.0, old.1), state(new.0, new.1))])
+        logged_for(&before, &image, &[change("orders", 0, state(old.0, old.1), state(new.0, new.1))])
     }
 
-    fn told(old: (Option<i32>, &[i32]), new: (Option<i32>, &[i32])) -> Vec<String> {
-        told_after(false, old, new)
+    fn logged(old: (Option<i32>, &[i32]), new: (Option<i32>, &[i32])) -> Vec<String> {
+        logged_after(false, old, new)
     }
 
     #[test]
     fn who_is_back_with_the_same_entry_was_fenced_until_then() {
         let old = (Some(4), &[3, 4][..]);
         assert_eq!(
-            told_after(true, old, (Some(3), &[3])),
+            logged_after(true, old, (Some(3), &[3])),
             [
                 "Leader of orders-0 is now 3 (leader epoch 7): broker 4 is fenced",
                 "ISR of orders-0 is now [3] (partition epoch 5): broker 4 is fenced"
             ]
         );
         assert_eq!(
-            told_after(true, (Some(4), &[4]), (None, &[4])),
+            logged_after(true, (Some(4), &[4]), (None, &[4])),
             ["orders-0 has no leader (leader epoch 7): broker 4 is fenced"]
         );
         assert_eq!(
-            told((Some(4), &[4]), (None, &[4])),
+            logged((Some(4), &[4]), (None, &[4])),
             ["orders-0 has no leader (leader epoch 7): no eligible replica is active"]
         );
     }
@@ -565,7 +575,7 @@ mod tests {
     #[test]
     fn all_causes_of_a_change_are_told() {
         assert_eq!(
-            told((Some(3), &[1, 2, 3]), (Some(3), &[3, 4])),
+            logged((Some(3), &[1, 2, 3]), (Some(3), &[3, 4])),
             [
                 "ISR of orders-0 is now [3, 4] (partition epoch 5): broker 1 is fenced, broker 2 is stopping, replica 4 has caught up"
             ]
@@ -575,10 +585,10 @@ mod tests {
     #[test]
     fn kip_966_a_broker_that_has_registered_again_may_have_lost_records() {
         let node = NodeId(4);
-        let now = standing(&image(), node);
-        let before = now.map(|now| Standing { epoch: BrokerEpoch(now.epoch.get() - 1), ..now });
-        assert_eq!(why_away(before, now, node), Some(Cause::MayHaveLost(node)));
-        assert_eq!(Cause::MayHaveLost(node).to_string(), "broker 4 may have lost records");
+        let now = broker_state(&image(), node);
+        let before = now.map(|now| BrokerState { epoch: BrokerEpoch(now.epoch.get() - 1), ..now });
+        assert_eq!(unavailability_cause(before, now, node), Some(Cause::MayHaveLostRecords(node)));
+        assert_eq!(Cause::MayHaveLostRecords(node).to_string(), "broker 4 may have lost records");
     }
 
     /// Applies an entry that makes the ISR of as many partitions smaller, as a node that leads in a term or follows, and
@@ -600,9 +610,9 @@ mod tests {
         let shrunk = |index| change(&topic, index, state(Some(3), &[3, 4]), state(Some(3), &[3]));
         let delta = Delta { partitions_changed: (0..count).map(shrunk).collect(), ..Delta::default() };
         let image = MetadataImage::default().skip(LogIndex(entry.0), Term(entry.1));
-        let mut told = Vec::new();
-        lines.follow(&quorum, &image, &delta, false, |line| told.push(line.to_string()));
-        told
+        let mut logged = Vec::new();
+        lines.follow(&quorum, &image, &delta, false, |line| logged.push(line.to_string()));
+        logged
     }
 
     #[test]
@@ -636,43 +646,43 @@ mod tests {
 
     #[test]
     fn what_is_kept_is_bounded() {
-        let kept = |lines: &ChangeLines| {
-            let kept = lines.kept.lock();
-            (kept.line_count, kept.entries.len())
+        let unlogged = |lines: &ChangeLines| {
+            let unlogged = lines.unlogged.lock();
+            (unlogged.line_count, unlogged.entries.len())
         };
         let lines = ChangeLines::default();
         for index in 1..=70 {
             follow(&lines, (index, 1), 1_000, None, 0);
         }
-        assert_eq!(kept(&lines), (65_000, 65));
+        assert_eq!(unlogged(&lines), (65_000, 65));
         follow(&lines, (71, 1), 70_000, None, 0);
-        assert_eq!(kept(&lines), (70_000, 1));
+        assert_eq!(unlogged(&lines), (70_000, 1));
         follow(&lines, (72, 1), 0, None, 71);
-        assert_eq!(kept(&lines), (0, 0));
+        assert_eq!(unlogged(&lines), (0, 0));
     }
 
     #[test]
     fn kip_966_who_comes_from_the_elr_has_not_caught_up() {
         let image = image();
-        let told = |old: PartitionImage, elr: &[i32], new: PartitionImage| {
+        let logged = |old: PartitionImage, elr: &[i32], new: PartitionImage| {
             let old = PartitionImage { elr: nodes(elr), ..old };
-            told_of(&standings(&image), &image, &[change("orders", 0, old, new)])
+            logged_for(&broker_states(&image), &image, &[change("orders", 0, old, new)])
         };
         assert_eq!(
-            told(state(Some(1), &[1]), &[3], state(Some(3), &[3])),
+            logged(state(Some(1), &[1]), &[3], state(Some(3), &[3])),
             [
                 "Leader of orders-0 is now 3 (leader epoch 7): broker 1 is fenced",
                 "ISR of orders-0 is now [3] (partition epoch 5): broker 1 is fenced, replica 3 was eligible to lead"
             ]
         );
         assert_eq!(
-            told(state(None, &[1]), &[3, 4], state(None, &[3, 4])),
+            logged(state(None, &[1]), &[3, 4], state(None, &[3, 4])),
             ["ISR of orders-0 is now [3, 4] (partition epoch 5): \
                  broker 1 is fenced, replica 3 was eligible to lead, replica 4 was eligible to lead"],
             "the last of the ISR has lost records"
         );
         assert_eq!(
-            told(state(Some(3), &[1, 3]), &[4], state(Some(3), &[3, 4])),
+            logged(state(Some(3), &[1, 3]), &[4], state(Some(3), &[3, 4])),
             [
                 "ISR of orders-0 is now [3, 4] (partition epoch 5): broker 1 is fenced, replica 4 has caught up"
             ],
@@ -684,13 +694,13 @@ mod tests {
     fn kip_704_a_leader_that_may_lack_records_is_told_as_such() {
         let image = image();
         let recovering = |leader| PartitionImage { is_recovering: true, ..state(leader, &[3]) };
-        let told = |old, new| told_of(&standings(&image), &image, &[change("orders", 0, old, new)]);
+        let logged = |old, new| logged_for(&broker_states(&image), &image, &[change("orders", 0, old, new)]);
         assert_eq!(
-            told(recovering(None), recovering(Some(3))),
+            logged(recovering(None), recovering(Some(3))),
             ["Leader of orders-0 is now 3 (leader epoch 7): broker 3 is active again, it may lack records"]
         );
         assert_eq!(
-            told(state(None, &[1]), recovering(Some(3))),
+            logged(state(None, &[1]), recovering(Some(3))),
             [
                 "Leader of orders-0 is now 3 (leader epoch 7): unclean election, records may be lost",
                 "ISR of orders-0 is now [3] (partition epoch 5): unclean election, records may be lost"
@@ -705,7 +715,7 @@ mod tests {
         let recovering = |leader, isr: &[i32]| PartitionImage { is_recovering: true, ..state(leader, isr) };
         let change = change("orders", 0, recovering(None, &[]), recovering(Some(3), &[3]));
         assert_eq!(
-            told_of(&standings(&image), &image, &[change]),
+            logged_for(&broker_states(&image), &image, &[change]),
             ["Leader of orders-0 is now 3 (leader epoch 7): unclean election, records may be lost"]
         );
     }
@@ -740,41 +750,41 @@ mod tests {
             }
         }
         let image = image();
-        let told = told_of(&standings(&image), &image, &changes);
-        let (first, others) = told.split_at(LINES_PER_CHANGE_MAX);
+        let logged = logged_for(&broker_states(&image), &image, &changes);
+        let (first, others) = logged.split_at(LINES_PER_CHANGE_MAX);
         assert!(first.iter().all(|line| line.contains(" epoch ")), "one by one");
 
         let mut found: BTreeMap<&str, Vec<(String, i32)>> = BTreeMap::new();
         for line in others {
             assert!(line.len() < NAMES_PER_LINE_BYTES_MAX + 100, "{} bytes", line.len());
             let line = line.strip_suffix(": broker 1 is fenced").unwrap();
-            let (what, names) = if let Some(names) = line.strip_suffix(" have no leader") {
+            let (kind, names) = if let Some(names) = line.strip_suffix(" have no leader") {
                 ("none", names)
             } else if let Some(names) = line.strip_suffix(" has changed") {
                 ("isr", names.strip_prefix("ISR of ").unwrap())
             } else {
                 ("led", line.strip_suffix(" is now 3").unwrap().strip_prefix("Leader of ").unwrap())
             };
-            found.entry(what).or_default().extend(named(names));
+            found.entry(kind).or_default().extend(named(names));
         }
         for line in first {
-            let (what, name) = if let Some(rest) = line.strip_prefix("ISR of ") {
+            let (kind, name) = if let Some(rest) = line.strip_prefix("ISR of ") {
                 ("isr", rest)
             } else {
                 ("led", line.strip_prefix("Leader of ").unwrap())
             };
             let (topic, index) = name.split_once(' ').unwrap().0.rsplit_once('-').unwrap();
-            found.entry(what).or_default().push((topic.to_owned(), index.parse().unwrap()));
+            found.entry(kind).or_default().push((topic.to_owned(), index.parse().unwrap()));
         }
         let mut wanted: BTreeMap<&str, Vec<(String, i32)>> = BTreeMap::new();
         for topic in &topics {
-            let place = |index| (topic.clone(), index);
-            wanted.entry("isr").or_default().extend((0..4_000).map(place));
-            wanted.entry("led").or_default().extend((0..4_000).step_by(2).map(place));
-            wanted.entry("none").or_default().extend((4_000..4_100).map(place));
+            let name_of = |index| (topic.clone(), index);
+            wanted.entry("isr").or_default().extend((0..4_000).map(name_of));
+            wanted.entry("led").or_default().extend((0..4_000).step_by(2).map(name_of));
+            wanted.entry("none").or_default().extend((4_000..4_100).map(name_of));
         }
-        for places in found.values_mut().chain(wanted.values_mut()) {
-            places.sort();
+        for partitions in found.values_mut().chain(wanted.values_mut()) {
+            partitions.sort();
         }
         assert!(found == wanted, "every partition, once");
         assert!(others.len() < 20, "{} lines", others.len());
@@ -782,10 +792,10 @@ mod tests {
 
     #[test]
     fn partitions_are_named_compactly() {
-        let check = |places: &[(&str, i32)], wanted: &[&str]| {
-            let places: Vec<_> =
-                places.iter().map(|(topic, index)| ((*topic).into(), PartitionIndex(*index))).collect();
-            assert_eq!(names(&places), wanted);
+        let check = |partitions: &[(&str, i32)], wanted: &[&str]| {
+            let partitions: Vec<_> =
+                partitions.iter().map(|(topic, index)| ((*topic).into(), PartitionIndex(*index))).collect();
+            assert_eq!(names(&partitions), wanted);
         };
         check(&[], &[]);
         check(&[("orders", 3)], &["orders-[3]"]);
@@ -797,46 +807,46 @@ mod tests {
     #[test]
     fn each_change_is_told_with_its_cause() {
         assert_eq!(
-            told((Some(1), &[1, 3]), (Some(3), &[3])),
+            logged((Some(1), &[1, 3]), (Some(3), &[3])),
             [
                 "Leader of orders-0 is now 3 (leader epoch 7): broker 1 is fenced",
                 "ISR of orders-0 is now [3] (partition epoch 5): broker 1 is fenced"
             ]
         );
         assert_eq!(
-            told((Some(2), &[2, 3]), (Some(3), &[3])),
+            logged((Some(2), &[2, 3]), (Some(3), &[3])),
             [
                 "Leader of orders-0 is now 3 (leader epoch 7): broker 2 is stopping",
                 "ISR of orders-0 is now [3] (partition epoch 5): broker 2 is stopping"
             ]
         );
         assert_eq!(
-            told((Some(4), &[3, 4]), (Some(3), &[3, 4])),
+            logged((Some(4), &[3, 4]), (Some(3), &[3, 4])),
             ["Leader of orders-0 is now 3 (leader epoch 7): it is the preferred leader"]
         );
         assert_eq!(
-            told((Some(1), &[1]), (None, &[1])),
+            logged((Some(1), &[1]), (None, &[1])),
             ["orders-0 has no leader (leader epoch 7): broker 1 is fenced"]
         );
         assert_eq!(
-            told((None, &[3]), (Some(3), &[3])),
+            logged((None, &[3]), (Some(3), &[3])),
             ["Leader of orders-0 is now 3 (leader epoch 7): broker 3 is active again"]
         );
         assert_eq!(
-            told((Some(3), &[3, 4]), (Some(3), &[3])),
+            logged((Some(3), &[3, 4]), (Some(3), &[3])),
             ["ISR of orders-0 is now [3] (partition epoch 5): replica 4 has fallen behind"]
         );
         assert_eq!(
-            told((Some(3), &[3]), (Some(3), &[3, 4])),
+            logged((Some(3), &[3]), (Some(3), &[3, 4])),
             ["ISR of orders-0 is now [3, 4] (partition epoch 5): replica 4 has caught up"]
         );
         assert_eq!(
-            told((None, &[1]), (Some(4), &[4])),
+            logged((None, &[1]), (Some(4), &[4])),
             [
                 "Leader of orders-0 is now 4 (leader epoch 7): unclean election, records may be lost",
                 "ISR of orders-0 is now [4] (partition epoch 5): unclean election, records may be lost"
             ]
         );
-        assert_eq!(told((Some(3), &[]), (Some(3), &[3, 4])), Vec::<String>::new(), "a new partition");
+        assert_eq!(logged((Some(3), &[]), (Some(3), &[3, 4])), Vec::<String>::new(), "a new partition");
     }
 }

@@ -4,7 +4,7 @@
 //! it out of the ISRs in which others remain. From then on nothing is waited for on its account, so that its end is no
 //! event for anybody. What nobody else has in sync it leads until the end.
 //!
-//! Before that, what it leads takes no more records, and the others get what they lack still (`holding.rs`).
+//! Before that, what it leads takes no more records, and the others get what they lack still (`append_pause.rs`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,22 +14,22 @@ use chronik_metadata::{BeginControlledShutdown, Command, MetadataImage, ProposeE
 use chronik_types::NodeId;
 
 use super::Controller;
-use super::holding::{self, Held};
+use super::append_pause::{self, PausedAppends};
 use crate::cluster::{Cluster, Planned};
 use crate::partition::Partition;
 
 /// Called once with the number of partitions that this broker still leads, or with why nothing was handed over.
-pub type HandedOver = Box<dyn FnOnce(Result<usize, ProposeError>) + Send>;
+pub type HandoverCallback = Box<dyn FnOnce(Result<usize, ProposeError>) + Send>;
 
 impl Controller {
     /// Hands over what this broker leads. `done` is called when this node has applied that: whoever waits for a
     /// partition that moved has been told the new leader by then. A broker that is not registered has nothing to hand
     /// over.
-    pub fn hand_over(self: &Arc<Self>, done: HandedOver) {
+    pub fn hand_over(self: &Arc<Self>, done: HandoverCallback) {
         let controller = Arc::clone(self);
-        let ready = move |held: Held| {
-            let done: HandedOver = Box::new(move |outcome| {
-                drop(held);
+        let ready = move |paused: PausedAppends| {
+            let done: HandoverCallback = Box::new(move |outcome| {
+                drop(paused);
                 done(outcome);
             });
             // The newest image saves a plan that would meet other partition epochs.
@@ -39,7 +39,7 @@ impl Controller {
                 Err(error) => done(Err(error)),
             });
         };
-        holding::hold(&self.cluster, self.led_with_others(), Box::new(ready));
+        append_pause::pause(&self.cluster, self.led_with_others(), Box::new(ready));
     }
 
     /// If the cluster has committed this broker's handover, the number of partitions that it still leads. The apply thread may not
@@ -70,7 +70,7 @@ impl Controller {
         partitions
     }
 
-    fn propose_hand_over(self: &Arc<Self>, image: &MetadataImage, done: HandedOver) {
+    fn propose_hand_over(self: &Arc<Self>, image: &MetadataImage, done: HandoverCallback) {
         let controller = Arc::clone(self);
         let plan = move |image: &MetadataImage, is_last: bool| {
             let commands = controller.plan_hand_over(image, is_last);
@@ -92,12 +92,13 @@ impl Controller {
         if !is_last {
             // Nobody is elected here who lacks anything: the broker can still do better than that.
             let stopping = BTreeSet::from([own.id]);
-            let news = BrokerChanges { stopping, returned: self.just_returned(), ..BrokerChanges::default() };
+            let broker_changes =
+                BrokerChanges { stopping, returned: self.just_returned(), ..BrokerChanges::default() };
             let rules = |topic: &Arc<str>| TopicRules {
                 is_unclean_allowed: false,
                 min_insync: self.cluster.min_insync_replicas(image, topic),
             };
-            commands.extend(elections(image, &news, &rules));
+            commands.extend(elections(image, &broker_changes, &rules));
         }
         commands
     }

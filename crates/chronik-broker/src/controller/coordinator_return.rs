@@ -19,10 +19,10 @@ use chronik_types::{MonotonicMs, NodeId, Now, PartitionIndex};
 use super::Controller;
 
 /// How long a partition of groups that are not at rest is left to its leader, in milliseconds.
-const RESTLESS_MS: u64 = 60_000;
+const UNSTABLE_WAIT_MS_MAX: u64 = 60_000;
 
 /// How soon a broker looks again at groups that were not at rest, in milliseconds.
-const REST_CHECK_MS: u64 = 250;
+const STABILITY_CHECK_MS: u64 = 250;
 
 /// What waits for groups to come to rest.
 #[derive(Debug, Default)]
@@ -54,7 +54,7 @@ impl CoordinatorReturns {
         self.waiting = elections.iter().map(since).collect();
         let is_overdue = |election: &SetPartitionLeader| {
             let since = self.waiting.get(&PartitionIndex(election.partition));
-            since.is_some_and(|since| RESTLESS_MS <= now.since_ms(*since))
+            since.is_some_and(|since| UNSTABLE_WAIT_MS_MAX <= now.since_ms(*since))
         };
         elections.into_iter().filter(is_overdue).map(Command::from).collect()
     }
@@ -78,11 +78,11 @@ impl Controller {
         if elections.is_empty() {
             return None;
         }
-        let again = Some(now.monotonic.plus_ms(REST_CHECK_MS));
+        let again = Some(now.monotonic.plus_ms(STABILITY_CHECK_MS));
         let unsettled = self.unsettled(now.monotonic);
         elections.retain(|election| {
             let is_settled = election.leader.is_some_and(|node| !unsettled.contains(&NodeId(node)));
-            is_settled && self.groups.are_at_rest(now, topic.id, PartitionIndex(election.partition))
+            is_settled && self.groups.are_stable(now, topic.id, PartitionIndex(election.partition))
         });
         if elections.is_empty()
             || self

@@ -18,7 +18,7 @@ use chronik_types::{MonotonicMs, NodeId, Now};
 use parking_lot::Mutex;
 
 use super::Controller;
-use super::holding::{self, Held};
+use super::append_pause::{self, PausedAppends};
 use crate::cluster::Planned;
 use crate::partition::Partition;
 
@@ -128,21 +128,21 @@ impl Controller {
         }
         failover.is_withdrawing.store(true, Ordering::Release);
         let controller = Arc::clone(self);
-        let propose = move |held: Held| controller.propose_withdrawal(Arc::new(held));
-        holding::hold(&self.cluster, self.led_with_others(), Box::new(propose));
+        let propose = move |paused: PausedAppends| controller.propose_withdrawal(Arc::new(paused));
+        append_pause::pause(&self.cluster, self.led_with_others(), Box::new(propose));
         Some(again)
     }
 
-    fn propose_withdrawal(self: Arc<Self>, held: Arc<Held>) {
+    fn propose_withdrawal(self: Arc<Self>, paused: Arc<PausedAppends>) {
         // Held until the outcome is known: if the metadata log has no space either, others lead without this broker learning of it.
-        let (planner, led, cluster) = (Arc::clone(&self), Arc::clone(&held), Arc::clone(&self.cluster));
+        let (planner, led, cluster) = (Arc::clone(&self), Arc::clone(&paused), Arc::clone(&self.cluster));
         let plan = move |image: &MetadataImage, _is_last: bool| {
             let commands = planner.plan_withdrawal(image, &led.partitions);
             let count = |name: &str| commands.iter().filter(|command| command.name() == name).count();
             Planned { outcome: (count("SetPartitionLeader"), count("UpdateIsr")), commands }
         };
         let done = move |outcome: Result<(usize, usize), ProposeError>| {
-            held.release();
+            paused.release();
             match outcome {
                 Ok((_, 0)) => {}
                 Ok((leadership_count, isr_count)) => tracing::warn!(

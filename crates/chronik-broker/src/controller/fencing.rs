@@ -59,19 +59,19 @@ impl Controller {
             .map(|change| change.node())
             .collect();
         // Before anybody is back in service: a broker that was away leaves the ISRs first, whatever it has lost.
-        let news = BrokerChanges {
+        let broker_changes = BrokerChanges {
             fenced,
             returned: self.just_returned(),
             unheard: self.unheard_brokers(image),
             ..BrokerChanges::default()
         };
-        let moves = elections(image, &news, &|topic| self.cluster.topic_rules(image, topic));
+        let moves = elections(image, &broker_changes, &|topic| self.cluster.topic_rules(image, topic));
         if !moves.is_empty() {
             tracing::debug!("Moving leaderships to active brokers: {} changes", moves.len());
         }
         let first_return = commands.iter().position(|command| command.name() == "UnfenceBroker");
-        let place = first_return.unwrap_or(commands.len());
-        commands.splice(place..place, moves);
+        let position = first_return.unwrap_or(commands.len());
+        commands.splice(position..position, moves);
         commands
     }
 }

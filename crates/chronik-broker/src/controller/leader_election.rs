@@ -34,10 +34,10 @@ const SETTLED_MS_MIN: u64 = 3_000;
 
 /// For how long one that has returned is passed over where others can lead, in milliseconds. After that time without an attempt
 /// librdkafka begins anew (`reconnect.backoff.max.ms`).
-const PASSED_OVER_MS: u64 = 10_000;
+const RECONNECT_BACKOFF_MS: u64 = 10_000;
 
 /// How soon it looks again while a proposal is under way, in milliseconds.
-const AGAIN_MS: u64 = 100;
+const RETRY_MS: u64 = 100;
 
 /// What has been seen to.
 #[derive(Debug, Default)]
@@ -50,9 +50,9 @@ struct State {
     is_proposing: bool,
     preferred_at: Option<MonotonicMs>,
     /// The brokers in service by their registration, and what is known of those that this process has seen come back.
-    in_service: BTreeMap<NodeId, (BrokerEpoch, Option<Return>)>,
+    active: BTreeMap<NodeId, (BrokerEpoch, Option<Return>)>,
     /// Since when brokers are out of service that were in it.
-    away: BTreeMap<NodeId, MonotonicMs>,
+    offline_since: BTreeMap<NodeId, MonotonicMs>,
     /// All that have ever been in service.
     known: BTreeSet<NodeId>,
     coordinators: CoordinatorReturns,
@@ -67,38 +67,38 @@ struct Return {
 }
 
 impl Return {
-    fn after(away_ms: u64, now: MonotonicMs) -> Self {
-        let settling_ms = away_ms.saturating_mul(4).clamp(SETTLED_MS_MIN, PASSED_OVER_MS);
+    fn after(offline_ms: u64, now: MonotonicMs) -> Self {
+        let settling_ms = offline_ms.saturating_mul(4).clamp(SETTLED_MS_MIN, RECONNECT_BACKOFF_MS);
         Self { at: now, settled_at: now.plus_ms(settling_ms) }
     }
 }
 
 impl State {
     /// Notes who is in service; when the last of them will have been for long enough, if that is to come.
-    fn note_service(&mut self, now: MonotonicMs, image: &MetadataImage) -> Option<MonotonicMs> {
+    fn track_active_brokers(&mut self, now: MonotonicMs, image: &MetadataImage) -> Option<MonotonicMs> {
         let is_active = |node: &NodeId, epoch: &BrokerEpoch| {
             image.broker(*node).is_some_and(|broker| broker.is_active() && broker.epoch == *epoch)
         };
-        self.in_service.retain(|node, (epoch, _)| {
+        self.active.retain(|node, (epoch, _)| {
             let is_active = is_active(node, epoch);
             if !is_active {
-                self.away.insert(*node, now);
+                self.offline_since.insert(*node, now);
             }
             is_active
         });
         for broker in image.active_brokers() {
-            if let Entry::Vacant(entry) = self.in_service.entry(broker.id) {
+            if let Entry::Vacant(entry) = self.active.entry(broker.id) {
                 // No client is in reconnect backoff for a broker that this process sees for the first time: it may lead at once.
                 let has_returned = !self.known.insert(broker.id);
-                let away_ms = self.away.remove(&broker.id).map_or(0, |since| now.since_ms(since));
-                entry.insert((broker.epoch, has_returned.then(|| Return::after(away_ms, now))));
+                let offline_ms = self.offline_since.remove(&broker.id).map_or(0, |since| now.since_ms(since));
+                entry.insert((broker.epoch, has_returned.then(|| Return::after(offline_ms, now))));
             }
         }
         self.returns().map(|(_, returned)| returned.settled_at).filter(|at| now < *at).max()
     }
 
     fn returns(&self) -> impl Iterator<Item = (NodeId, Return)> {
-        self.in_service.iter().filter_map(|(node, (_, returned))| Some((*node, (*returned)?)))
+        self.active.iter().filter_map(|(node, (_, returned))| Some((*node, (*returned)?)))
     }
 
     /// Who has come back into service so lately that no partition goes back to them yet.
@@ -133,36 +133,37 @@ impl ElectionInputs {
 
 impl LeaderElection {
     /// Configs have changed, and with them perhaps who may lead; or a partition is new, or has no leader in service.
-    pub(crate) fn look_again(&self) {
+    pub(crate) fn invalidate(&self) {
         self.0.lock().settled = None;
     }
 
     /// Looks at, or notes, what waits for groups to come to rest.
-    pub(super) fn with_coordinators<T>(&self, look: impl FnOnce(&mut CoordinatorReturns) -> T) -> T {
-        look(&mut self.0.lock().coordinators)
+    pub(super) fn with_coordinators<T>(&self, access: impl FnOnce(&mut CoordinatorReturns) -> T) -> T {
+        access(&mut self.0.lock().coordinators)
     }
 }
 
 impl Controller {
     /// Sees to it that partitions are led by brokers in service; says when to look again.
-    pub(super) fn oversee(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
+    pub(super) fn run_elections(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
         // An image that is looked at under the lock is as new as whatever has asked for another look.
         let mut state = self.leader_election.0.lock();
         let (quorum, image) = (self.cluster.metadata.quorum(), self.cluster.metadata.image());
-        let settled_at = state.note_service(now.monotonic, &image);
+        let settled_at = state.track_active_brokers(now.monotonic, &image);
         if !quorum.is_leader || image.applied_term() != quorum.term {
             state.coordinators.forget_waiting();
             return None;
         }
-        let again = Some(now.monotonic.plus_ms(AGAIN_MS));
+        let again = Some(now.monotonic.plus_ms(RETRY_MS));
         if state.is_proposing {
             return again;
         }
         let inputs = ElectionInputs::of(quorum.term, &image);
         if state.settled.as_ref() != Some(&inputs) {
-            let returned = state.returned_within(PASSED_OVER_MS, now.monotonic);
-            let news = BrokerChanges { returned, ..BrokerChanges::default() };
-            let commands = elections(&image, &news, &|topic| self.cluster.topic_rules(&image, topic));
+            let returned = state.returned_within(RECONNECT_BACKOFF_MS, now.monotonic);
+            let broker_changes = BrokerChanges { returned, ..BrokerChanges::default() };
+            let commands =
+                elections(&image, &broker_changes, &|topic| self.cluster.topic_rules(&image, topic));
             if commands.is_empty() {
                 state.settled = Some(inputs);
             } else {
@@ -204,7 +205,10 @@ impl Controller {
 
     /// Who has come back into service so lately that some clients do not try to reach it yet, and when.
     pub(super) fn just_returned(&self) -> BTreeMap<NodeId, MonotonicMs> {
-        self.leader_election.0.lock().returned_within(PASSED_OVER_MS, self.cluster.clock.now().monotonic)
+        self.leader_election
+            .0
+            .lock()
+            .returned_within(RECONNECT_BACKOFF_MS, self.cluster.clock.now().monotonic)
     }
 
     /// Who has come back into service so lately that no partition goes back to them yet.

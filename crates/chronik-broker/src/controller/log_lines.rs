@@ -15,7 +15,7 @@ use crate::cluster::Cluster;
 
 /// A change with more new partitions than this tells the first of them one by one and the others by their number: a
 /// thread that writes tens of thousands of lines does nothing else meanwhile.
-const PARTITIONS_TOLD_MAX: usize = 256;
+const PARTITIONS_LOGGED_MAX: usize = 256;
 
 /// Tells assignments as they are applied.
 #[derive(Debug, Default)]
@@ -44,7 +44,7 @@ impl AssignmentLines {
     }
 
     /// Tells what a change of the image assigns.
-    pub(crate) fn tell(&self, cluster: &Cluster, image: &MetadataImage, delta: &Delta) {
+    pub(crate) fn log(&self, cluster: &Cluster, image: &MetadataImage, delta: &Delta) {
         if !self.has_started.swap(true, Ordering::Relaxed) || !cluster.is_in_cluster() {
             return;
         }
@@ -57,24 +57,24 @@ impl AssignmentLines {
             return;
         }
         let is_controller = cluster.metadata.is_leader();
-        let mut told_count = 0;
+        let mut logged_count = 0;
         for partitions in new.chunk_by(|one, other| one.topic_id == other.topic_id) {
-            let told_max = PARTITIONS_TOLD_MAX.saturating_sub(told_count).min(partitions.len());
-            told_count += told_max;
-            tell_topic(partitions, told_max, is_controller);
+            let logged_max = PARTITIONS_LOGGED_MAX.saturating_sub(logged_count).min(partitions.len());
+            logged_count += logged_max;
+            log_topic(partitions, logged_max, is_controller);
         }
     }
 }
 
-fn tell_topic(partitions: &[&PartitionChange], told_max: usize, is_controller: bool) {
+fn log_topic(partitions: &[&PartitionChange], logged_max: usize, is_controller: bool) {
     let Some(first) = partitions.first() else { return };
     let (topic, count) = (&*first.topic, partitions.len());
-    let (told, others) = partitions.split_at(told_max);
+    let (logged, others) = partitions.split_at(logged_max);
     if is_controller {
         let factor = first.new.replicas.len();
         tracing::info!(name: PROGRESS, "Assigning topic '{topic}': {count} partitions, RF={factor}");
     }
-    for change in told {
+    for change in logged {
         if let Some(leader) = change.new.leader {
             tracing::info!(
                 name: PROGRESS,
@@ -89,7 +89,7 @@ fn tell_topic(partitions: &[&PartitionChange], told_max: usize, is_controller: b
         return;
     }
     tracing::info!(name: PROGRESS, "Successfully assigned {count} partitions for topic '{topic}'");
-    for change in told {
+    for change in logged {
         let state = &change.new;
         tracing::info!(
             name: PROGRESS,

@@ -17,20 +17,20 @@ use super::Controller;
 const MEMBERS_FORMAT: u32 = 3;
 
 /// How soon it is tried again where a proposal has come to nothing, in milliseconds.
-const AGAIN_MS: u64 = 1_000;
+const RETRY_MS: u64 = 1_000;
 
 /// What this node has proposed last, and when.
 #[derive(Debug, Default)]
 pub(super) struct Membership {
-    founders: Mutex<Option<(Term, MonotonicMs)>>,
+    initial_members: Mutex<Option<(Term, MonotonicMs)>>,
     own: Mutex<Option<MonotonicMs>>,
     removal: Mutex<Option<MonotonicMs>>,
 }
 
 impl Controller {
     /// Has the metadata say who belongs to the cluster; says when to look again.
-    pub(super) fn mind_members(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
-        [self.write_founders(now), self.write_own_place(now), self.end_removals(now)]
+    pub(super) fn maintain_membership(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
+        [self.admit_initial_members(now), self.update_own_member(now), self.end_removals(now)]
             .into_iter()
             .flatten()
             .min()
@@ -43,9 +43,9 @@ impl Controller {
             return None;
         }
         // A node that has given up its vote says so in no entry of the image.
-        let again = Some(now.monotonic.plus_ms(AGAIN_MS));
+        let again = Some(now.monotonic.plus_ms(RETRY_MS));
         let mut proposed = self.membership.removal.lock();
-        if proposed.is_some_and(|at| now.monotonic < at.plus_ms(AGAIN_MS)) {
+        if proposed.is_some_and(|at| now.monotonic < at.plus_ms(RETRY_MS)) {
             return again;
         }
         let min_insync_of = |topic: &str| self.cluster.min_insync_replicas(&image, &topic.into());
@@ -53,23 +53,23 @@ impl Controller {
         if !commands.is_empty() {
             *proposed = Some(now.monotonic);
             let batch = CommandBatch::new(commands);
-            self.cluster.metadata.propose_as_leader(quorum.term, batch, Box::new(tell));
+            self.cluster.metadata.propose_as_leader(quorum.term, batch, Box::new(log_failure));
         }
         again
     }
 
     /// Writes down all who vote, where nobody is a member yet.
-    fn write_founders(&self, now: Now) -> Option<MonotonicMs> {
+    fn admit_initial_members(&self, now: Now) -> Option<MonotonicMs> {
         let (quorum, image) = (self.cluster.metadata.quorum(), self.cluster.metadata.image());
         if !quorum.is_leader || image.format_version() < MEMBERS_FORMAT || image.members().len() != 0 {
             return None;
         }
-        let mut proposed = self.membership.founders.lock();
+        let mut proposed = self.membership.initial_members.lock();
         if let Some((term, at)) = *proposed
             && term == quorum.term
-            && now.monotonic < at.plus_ms(AGAIN_MS)
+            && now.monotonic < at.plus_ms(RETRY_MS)
         {
-            return Some(at.plus_ms(AGAIN_MS));
+            return Some(at.plus_ms(RETRY_MS));
         }
         let voters = quorum.voters.iter().chain(&quorum.learners);
         // All of them or nobody: who is left out could not register any more.
@@ -78,8 +78,12 @@ impl Controller {
         let commands = commands?;
         *proposed = Some((quorum.term, now.monotonic));
         drop(proposed);
-        self.cluster.metadata.propose_as_leader(quorum.term, CommandBatch::new(commands), Box::new(tell));
-        Some(now.monotonic.plus_ms(AGAIN_MS))
+        self.cluster.metadata.propose_as_leader(
+            quorum.term,
+            CommandBatch::new(commands),
+            Box::new(log_failure),
+        );
+        Some(now.monotonic.plus_ms(RETRY_MS))
     }
 
     /// A node as this one has known it from its start. Which disk it has it says itself.
@@ -95,7 +99,7 @@ impl Controller {
     }
 
     /// Writes down where this node is and which disk it has, where the metadata has something else.
-    fn write_own_place(&self, now: Now) -> Option<MonotonicMs> {
+    fn update_own_member(&self, now: Now) -> Option<MonotonicMs> {
         let config = &self.cluster.config;
         let image = self.cluster.metadata.image();
         let known = image.member(config.node_id)?;
@@ -109,7 +113,7 @@ impl Controller {
             return None;
         }
         let mut proposed = self.membership.own.lock();
-        if let Some(again) = proposed.map(|at| at.plus_ms(AGAIN_MS))
+        if let Some(again) = proposed.map(|at| at.plus_ms(RETRY_MS))
             && now.monotonic < again
         {
             return Some(again);
@@ -117,19 +121,19 @@ impl Controller {
         *proposed = Some(now.monotonic);
         drop(proposed);
         let command = AdmitNode::new(&own).replacing(known.disk_id);
-        self.cluster.metadata.propose(CommandBatch::new(vec![command.into()]), Box::new(tell));
-        Some(now.monotonic.plus_ms(AGAIN_MS))
+        self.cluster.metadata.propose(CommandBatch::new(vec![command.into()]), Box::new(log_failure));
+        Some(now.monotonic.plus_ms(RETRY_MS))
     }
 }
 
-fn tell<T>(outcome: Result<T, ProposeError>) {
+fn log_failure<T>(outcome: Result<T, ProposeError>) {
     if let Err(error) = outcome {
         tracing::debug!("Cannot update the cluster membership; will retry: {error}");
     }
 }
 
 /// Tells in the log who has left the cluster.
-pub(super) fn tell_removed(image: &MetadataImage, delta: &Delta) {
+pub(super) fn log_removed_members(image: &MetadataImage, delta: &Delta) {
     for node in delta.members_changed.iter().filter(|node| image.member(**node).is_none()) {
         tracing::info!("Node {node} has left the cluster");
     }

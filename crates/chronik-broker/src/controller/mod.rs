@@ -1,20 +1,20 @@
 //! What this broker does as the controller of its cluster, and for its own place in it: it proposes what `chronik-controller`
 //! decides, again where the metadata has changed meanwhile.
 
+mod append_pause;
 mod balance;
 mod change_lines;
 mod controlled_shutdown;
 mod coordinator_return;
 mod disk_failover;
-mod duties;
 mod fencing;
-mod holding;
+mod initialization;
 mod leader_election;
 mod log_lines;
 mod membership;
-mod moves;
 mod new_partitions;
 mod quorum;
+mod reassignments;
 mod registration;
 mod secured;
 mod topic_creation;
@@ -27,29 +27,29 @@ use chronik_types::{BrokerEpoch, LogIndex, NodeId, Term};
 
 use crate::cluster::Cluster;
 use crate::groups::Groups;
-use crate::last_life::PreviousLife;
 use crate::partitions::Partitions;
+use crate::registration_file::PreviousLife;
 use crate::replication::Followers;
 
 use balance::Balance;
 pub use balance::BalanceStatus;
 use change_lines::ChangeLines;
-pub use controlled_shutdown::HandedOver;
+pub use controlled_shutdown::HandoverCallback;
 use disk_failover::DiskFailover;
-use duties::Duties;
+use initialization::Initialization;
 use leader_election::LeaderElection;
 use log_lines::AssignmentLines;
 use membership::Membership;
-use moves::Moves;
-use quorum::QuorumKeeper;
-pub(crate) use topic_creation::AskedBy;
+use quorum::QuorumMaintenance;
+use reassignments::Reassignments;
+pub(crate) use topic_creation::CreationTrigger;
 
 /// What is known of the processes of this node before this one.
-pub(crate) struct Past {
+pub(crate) struct RestartState {
     /// Under what the logs were last written, if nothing of them can have been lost since.
-    pub(crate) previous_life: Option<PreviousLife>,
+    pub(crate) previous_registration: Option<PreviousLife>,
     /// Whether no process of this node has ever been registered with these log directories.
-    pub(crate) is_first_life: bool,
+    pub(crate) is_first_incarnation: bool,
     /// The last registration that these log directories know of, whatever they have lost since.
     pub(crate) disk_epoch: Option<BrokerEpoch>,
 }
@@ -59,15 +59,15 @@ pub struct Controller {
     cluster: Arc<Cluster>,
     partitions: Arc<Partitions>,
     groups: Arc<Groups>,
-    followers: Arc<Followers>,
-    past: Past,
+    fetchers: Arc<Followers>,
+    restart_state: RestartState,
     disk_failover: DiskFailover,
-    duties: Duties,
+    initialization: Initialization,
     leader_election: LeaderElection,
-    moves: Moves,
+    reassignments: Reassignments,
     balance: Balance,
     membership: Membership,
-    quorum_keeper: QuorumKeeper,
+    quorum_maintenance: QuorumMaintenance,
     assignment_lines: AssignmentLines,
     change_lines: ChangeLines,
     /// This broker was registered, and may find that an earlier life of it is all the same.
@@ -78,23 +78,23 @@ pub struct Controller {
 impl Controller {
     pub(crate) fn new(
         groups: Arc<Groups>,
-        followers: Arc<Followers>,
-        past: Past,
+        fetchers: Arc<Followers>,
+        restart_state: RestartState,
         partitions: &Arc<Partitions>,
     ) -> Self {
         Self {
             cluster: Arc::clone(&partitions.cluster),
             partitions: Arc::clone(partitions),
             groups,
-            followers,
-            past,
+            fetchers,
+            restart_state,
             disk_failover: DiskFailover::default(),
-            duties: Duties::default(),
+            initialization: Initialization::default(),
             leader_election: LeaderElection::default(),
-            moves: Moves::default(),
+            reassignments: Reassignments::default(),
             balance: Balance::new(&partitions.cluster.metadata.image()),
             membership: Membership::default(),
-            quorum_keeper: QuorumKeeper::default(),
+            quorum_maintenance: QuorumMaintenance::default(),
             assignment_lines: AssignmentLines::default(),
             change_lines: ChangeLines::default(),
             has_registered: AtomicBool::new(false),
@@ -113,26 +113,26 @@ impl Controller {
     }
 
     /// Tells in the log what a change of the image assigns and elects.
-    pub(crate) fn tell(&self, image: &MetadataImage, delta: &Delta, is_replayed: bool) {
-        self.assignment_lines.tell(&self.cluster, image, delta);
-        self.change_lines.tell(&self.cluster, image, delta, is_replayed);
+    pub(crate) fn log_changes(&self, image: &MetadataImage, delta: &Delta, is_replayed: bool) {
+        self.assignment_lines.log(&self.cluster, image, delta);
+        self.change_lines.log(&self.cluster, image, delta, is_replayed);
         if !is_replayed && self.cluster.metadata.is_leader() {
-            membership::tell_removed(image, delta);
+            membership::log_removed_members(image, delta);
         }
     }
 
     /// Looks at elections again where a change of the image may have left something to do.
     pub(crate) fn follow_image(&self, image: &MetadataImage, delta: &Delta) {
         self.balance.follow_image(delta);
-        if !delta.configs_changed.is_empty() || needs_a_look(image, delta) {
-            self.leader_election.look_again();
+        if !delta.configs_changed.is_empty() || may_need_election(image, delta) {
+            self.leader_election.invalidate();
         }
     }
 }
 
 /// Whether a partition is new, or has no leader in service now. What was planned before a broker was fenced may count on it,
 /// and nobody would come back to that.
-fn needs_a_look(image: &MetadataImage, delta: &Delta) -> bool {
+fn may_need_election(image: &MetadataImage, delta: &Delta) -> bool {
     let is_active = |leader: NodeId| image.broker(leader).is_some_and(|broker| broker.is_active());
     let mut changed = delta.partitions_changed.iter();
     changed.any(|change| change.old.is_none() || !change.new.leader.is_some_and(is_active))

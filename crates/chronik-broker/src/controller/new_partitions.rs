@@ -30,7 +30,7 @@ impl Controller {
                     if 1 < proposals_left =>
                 {
                     let placer = Placer::new(&controller.cluster.metadata.image());
-                    controller.propose_within(proposals_left - 1, in_sync_now(&placer, commands), done);
+                    controller.propose_within(proposals_left - 1, with_current_isr(&placer, commands), done);
                 }
                 outcome => done(outcome),
             }),
@@ -39,7 +39,7 @@ impl Controller {
 }
 
 /// The same partitions, led by and in sync on those of their replicas that are in service.
-fn in_sync_now(placer: &Placer, commands: Vec<Command>) -> Vec<Command> {
+fn with_current_isr(placer: &Placer, commands: Vec<Command>) -> Vec<Command> {
     let mut renewed = Vec::with_capacity(commands.len());
     for command in commands {
         match &command.kind {

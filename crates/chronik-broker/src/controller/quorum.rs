@@ -11,25 +11,25 @@ use parking_lot::Mutex;
 use super::Controller;
 
 /// How often the controller looks whether there is something to change, in milliseconds.
-const LOOK_MS: u64 = 1_000;
+const CHECK_INTERVAL_MS: u64 = 1_000;
 /// How soon it looks again after a proposal, in milliseconds.
-const AGAIN_MS: u64 = 100;
+const RETRY_MS: u64 = 100;
 
 /// What this controller has seen of the quorum's nodes.
 #[derive(Debug, Default)]
-pub(super) struct QuorumKeeper(Mutex<Seen>);
+pub(super) struct QuorumMaintenance(Mutex<Seen>);
 
 #[derive(Debug, Default)]
 struct Seen {
     /// The term that this node leads, and since when.
     led: Option<(Term, MonotonicMs)>,
     /// The brokers in service by their registration, and since when.
-    in_service: BTreeMap<NodeId, (BrokerEpoch, MonotonicMs)>,
+    active: BTreeMap<NodeId, (BrokerEpoch, MonotonicMs)>,
 }
 
 impl Seen {
     /// Notes who leads and who is in service; since when this node leads.
-    fn note(&mut self, now: MonotonicMs, term: Term, image: &MetadataImage) -> MonotonicMs {
+    fn update(&mut self, now: MonotonicMs, term: Term, image: &MetadataImage) -> MonotonicMs {
         let led_since = match self.led {
             Some((known, since)) if known == term => since,
             _ => {
@@ -37,12 +37,12 @@ impl Seen {
                 now
             }
         };
-        let before = std::mem::take(&mut self.in_service);
+        let before = std::mem::take(&mut self.active);
         let active = image.active_brokers().map(|broker| {
             let known = before.get(&broker.id).filter(|(epoch, _)| *epoch == broker.epoch);
             (broker.id, known.copied().unwrap_or((broker.epoch, now)))
         });
-        self.in_service = active.collect();
+        self.active = active.collect();
         led_since
     }
 
@@ -50,7 +50,7 @@ impl Seen {
     fn health(&self, now: MonotonicMs, quorum: &QuorumState) -> BTreeMap<NodeId, NodeHealth> {
         let led_since = self.led.map_or(now, |(_, since)| since);
         let health = quorum.replicas.iter().map(|replica| {
-            let served_since = self.in_service.get(&replica.node).map_or(now, |(_, since)| *since);
+            let served_since = self.active.get(&replica.node).map_or(now, |(_, since)| *since);
             let health = NodeHealth {
                 silent_ms: now.since_ms(replica.last_fetch.unwrap_or(led_since)),
                 has_all: replica.last_caught_up.is_some_and(|at| now.since_ms(at) < LIVING_MS),
@@ -65,14 +65,14 @@ impl Seen {
 impl Controller {
     /// Proposes the next change of the quorum, where there is one to make; says when to look again. A cluster whose metadata names no
     /// members keeps the voters that it has begun with.
-    pub(super) fn keep_quorum(&self, now: Now) -> Option<MonotonicMs> {
+    pub(super) fn maintain_quorum(&self, now: Now) -> Option<MonotonicMs> {
         let (quorum, image) = (self.cluster.metadata.quorum(), self.cluster.metadata.image());
         if !quorum.is_leader || image.members().len() == 0 {
             return None;
         }
         let now = now.monotonic;
-        let mut seen = self.quorum_keeper.0.lock();
-        let settled_at = seen.note(now, quorum.term, &image).plus_ms(LIVING_MS);
+        let mut seen = self.quorum_maintenance.0.lock();
+        let settled_at = seen.update(now, quorum.term, &image).plus_ms(LIVING_MS);
         let health = seen.health(now, &quorum);
         drop(seen);
         let leaving = image.leaving();
@@ -95,14 +95,14 @@ impl Controller {
         if now < settled_at && !is_join {
             return Some(settled_at);
         }
-        let Some(change) = change else { return Some(now.plus_ms(LOOK_MS)) };
+        let Some(change) = change else { return Some(now.plus_ms(CHECK_INTERVAL_MS)) };
         tracing::debug!(?change, "Changing the metadata quorum");
-        let told = move |outcome: Result<(), _>| {
+        let done = move |outcome: Result<(), _>| {
             if let Err(error) = outcome {
                 tracing::debug!(?change, "Cannot change the metadata quorum; will retry: {error}");
             }
         };
-        self.cluster.metadata.change_quorum(quorum.term, change, Box::new(told));
-        Some(now.plus_ms(AGAIN_MS))
+        self.cluster.metadata.change_quorum(quorum.term, change, Box::new(done));
+        Some(now.plus_ms(RETRY_MS))
     }
 }

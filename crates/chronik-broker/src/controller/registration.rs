@@ -36,19 +36,19 @@ impl Controller {
     /// that they have not, the cluster would count on what nobody has looked at.
     pub fn waits_for_room(&self) -> bool {
         self.cluster.is_in_cluster()
-            && self.previous_life().is_some()
+            && self.previous_registration().is_some()
             && self.partitions.logs.waits_for_room()
     }
 
     /// What the logs hold, if nothing of it can have been lost since it was written.
-    fn previous_life(&self) -> Option<&PreviousLife> {
-        self.past.previous_life.as_ref().filter(|_| !self.partitions.logs.has_lost_records())
+    fn previous_registration(&self) -> Option<&PreviousLife> {
+        self.restart_state.previous_registration.as_ref().filter(|_| !self.partitions.logs.has_lost_records())
     }
 
     /// Registers this broker anew where the image shows an earlier life of it: a message of that life that was late has
     /// put it back, and nobody would hear of this one. Says when to look again, for as long as that is so: the proposal
     /// may fail.
-    pub(crate) fn mind_registration(
+    pub(crate) fn check_registration(
         self: &Arc<Self>,
         now: Now,
         image: &MetadataImage,
@@ -97,13 +97,13 @@ impl Controller {
         registration.rack.clone_from(&self.cluster.config.rack);
         if self.cluster.is_in_cluster() {
             // A node without others has no better copy of anything.
-            let previous = self.previous_life();
+            let previous = self.previous_registration();
             registration.previous_broker_epoch =
-                Some(previous.map_or(UNKNOWN_EPOCH, |life| life.epoch.get()));
-            let incarnations = previous.iter().flat_map(|life| &life.incarnations);
+                Some(previous.map_or(UNKNOWN_EPOCH, |registration| registration.epoch.get()));
+            let incarnations = previous.iter().flat_map(|registration| &registration.incarnations);
             registration.previous_incarnations = incarnations.copied().map(Into::into).collect();
-            registration.disk_epoch = self.past.disk_epoch.map(BrokerEpoch::get);
-            registration.has_nothing = self.past.is_first_life
+            registration.disk_epoch = self.restart_state.disk_epoch.map(BrokerEpoch::get);
+            registration.has_nothing = self.restart_state.is_first_incarnation
                 && self.partitions.logs.logs().is_empty()
                 && self.partitions.logs.failed().is_empty();
         }
@@ -114,8 +114,8 @@ impl Controller {
         commands.push(registration.into());
         if !self.cluster.is_in_cluster() {
             commands.push(UnfenceBroker::new(self.cluster.node_id(), None).into());
-            if self.previous_life().is_none() {
-                self.begin_epochs();
+            if self.previous_registration().is_none() {
+                self.bump_leader_epochs();
             }
         }
         self.cluster.metadata.set_broker_incarnation(self.cluster.incarnation);
@@ -129,7 +129,7 @@ impl Controller {
 
     /// Leads in other epochs from now on, as this node may have lost records and has nobody who would be elected in its stead:
     /// who has read those finds out, and does not go on behind what is written in their place (KIP-320).
-    fn begin_epochs(&self) {
+    fn bump_leader_epochs(&self) {
         let image = self.cluster.metadata.image();
         let led = image
             .topics()
@@ -142,14 +142,14 @@ impl Controller {
             })
             .collect();
         for commands in commands.chunks(EPOCHS_PER_ENTRY) {
-            let told = Box::new(|outcome: Result<_, ProposeError>| {
+            let done = Box::new(|outcome: Result<_, ProposeError>| {
                 if let Err(error) = outcome {
                     tracing::warn!(
                         "Cannot bump leader epochs, so consumers may not detect that this node lost records: {error}"
                     );
                 }
             });
-            self.cluster.metadata.propose(CommandBatch::new(commands.to_vec()), told);
+            self.cluster.metadata.propose(CommandBatch::new(commands.to_vec()), done);
         }
     }
 }

@@ -10,23 +10,23 @@ use super::Controller;
 /// The first format that can say it.
 const FORMAT: u32 = 4;
 /// How long to wait after a proposal that failed, in milliseconds.
-const AGAIN_MS: u64 = 1_000;
+const RETRY_MS: u64 = 1_000;
 
 impl Controller {
     /// Has the metadata say what this node's configuration does, if this node leads.
-    pub(super) fn note_security(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
+    pub(super) fn persist_secured_flag(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
         let noted = self.cluster.config.security.noted?;
         let (image, quorum) = (self.cluster.metadata.image(), self.cluster.metadata.quorum());
         if !quorum.is_leader || image.format_version() < FORMAT || image.is_secured() == noted {
             return None;
         }
-        let told = Box::new(move |outcome: Result<_, _>| match outcome {
+        let done = Box::new(move |outcome: Result<_, _>| match outcome {
             Ok(_) if noted => tracing::info!("This cluster is secured from now on"),
             Ok(_) => tracing::warn!("This cluster is no longer secured: all clients have full access"),
             Err(error) => tracing::debug!("Cannot record whether the cluster is secured: {error}"),
         });
         let batch = CommandBatch::new(vec![SetSecured::new(noted).into()]);
-        self.cluster.metadata.propose_as_leader(quorum.term, batch, told);
-        Some(now.monotonic.plus_ms(AGAIN_MS))
+        self.cluster.metadata.propose_as_leader(quorum.term, batch, done);
+        Some(now.monotonic.plus_ms(RETRY_MS))
     }
 }

@@ -15,7 +15,7 @@ use super::Controller;
 
 /// What named a topic that does not exist, and so asks for its creation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum AskedBy {
+pub(crate) enum CreationTrigger {
     /// A producer's records. A topic that was deleted lately is not made again for them (ADR 4).
     Produce,
     /// A request that Kafka creates topics for.
@@ -98,7 +98,7 @@ impl Controller {
             return;
         }
         let names = std::iter::once(name.to_owned()).collect();
-        self.auto_create_topics(names, AskedBy::Lookup, Box::new(move |_| then()));
+        self.auto_create_topics(names, CreationTrigger::Lookup, Box::new(move |_| then()));
     }
 
     /// Makes topics that a client named and that do not exist, with the broker's defaults; `done` hears which could
@@ -106,13 +106,13 @@ impl Controller {
     pub(crate) fn auto_create_topics(
         self: &Arc<Self>,
         mut names: BTreeSet<String>,
-        asked_by: AskedBy,
+        trigger: CreationTrigger,
         done: AutoCreated,
     ) {
         let controller = Arc::clone(self);
         self.cluster.with_fresh_image(move |image| match image {
             Ok(image) => {
-                if asked_by == AskedBy::Produce {
+                if trigger == CreationTrigger::Produce {
                     // The topic may have been there when the request was looked at, on another node.
                     let now = controller.cluster.clock.now().monotonic;
                     names.retain(|name| !controller.partitions.deleted_topics.may_include(&image, name, now));

@@ -158,7 +158,7 @@ impl<C: Coordinator> Load<C> {
                 };
                 // One record that cannot be read must not keep all others of its partition from being served.
                 if let Err(error) = self.coordinator.replay(record.offset, producer, &copied) {
-                    self.log_passed_over(record.offset, &error);
+                    self.log_skipped(record.offset, &error);
                 }
                 self.record_count = self.record_count.saturating_add(1);
             }
@@ -175,11 +175,11 @@ impl<C: Coordinator> Load<C> {
         match marker {
             Ok(Some(marker)) => self.coordinator.replay_marker(offset, producer, marker),
             Ok(None) => {}
-            Err(error) => self.log_passed_over(offset, &error),
+            Err(error) => self.log_skipped(offset, &error),
         }
     }
 
-    fn log_passed_over(&self, offset: Offset, error: &dyn std::error::Error) {
+    fn log_skipped(&self, offset: Offset, error: &dyn std::error::Error) {
         tracing::error!(
             topic = &*self.partition.topic,
             partition = self.partition.index.get(),

@@ -14,7 +14,7 @@ use parking_lot::{Mutex, RwLock};
 use crate::partitions::Partitions;
 use crate::timers::Expire;
 
-use super::Errands;
+use super::ActionRunner;
 use super::load::{CHUNK_BYTES_MAX, Load, LoadError, Progress};
 use super::shard::Shard;
 use super::topic_deletions::TopicDeletions;
@@ -38,7 +38,7 @@ const FIRST_RETRY_MS: u64 = 100;
 pub(super) struct Loader<C: Coordinator> {
     partitions: Weak<Partitions>,
     /// Who does what the coordinators cannot do by their logs.
-    pub(super) errands: Arc<dyn Errands<C>>,
+    pub(super) actions: Arc<dyn ActionRunner<C>>,
     pub(super) deletions: TopicDeletions,
     /// The settings in force.
     config: RwLock<C::Config>,
@@ -64,11 +64,15 @@ struct Job<C: Coordinator> {
 }
 
 impl<C: Coordinator> Loader<C> {
-    pub(super) fn new(partitions: Weak<Partitions>, config: C::Config, errands: Arc<dyn Errands<C>>) -> Self {
+    pub(super) fn new(
+        partitions: Weak<Partitions>,
+        config: C::Config,
+        actions: Arc<dyn ActionRunner<C>>,
+    ) -> Self {
         let queue = Queue { waiting: VecDeque::new(), armed: None };
         Self {
             partitions,
-            errands,
+            actions,
             deletions: TopicDeletions::default(),
             config: RwLock::new(config),
             queue: Mutex::new(queue),
@@ -111,22 +115,22 @@ impl<C: Coordinator> Loader<C> {
 
     /// A request needs `shard`, which is loaded before all others then. If its log is empty, as that of a new topic is, it is
     /// loaded by this call, so that the first request to a new topic need not be sent again.
-    pub(super) fn hurry(self: &Arc<Self>, partitions: &Partitions, shard: &Arc<Shard<C>>) {
-        if let Some(job) = self.take_unbegun(shard) {
+    pub(super) fn prioritize(self: &Arc<Self>, partitions: &Partitions, shard: &Arc<Shard<C>>) {
+        if let Some(job) = self.take_unstarted(shard) {
             self.begin_first(partitions, job);
         }
     }
 
-    /// [`Loader::hurry`], with something that happens while the job is out of the queue.
+    /// [`Loader::prioritize`], with something that happens while the job is out of the queue.
     #[cfg(test)]
-    pub(super) fn hurry_around(
+    pub(super) fn prioritize_around(
         self: &Arc<Self>,
         partitions: &Partitions,
         shard: &Arc<Shard<C>>,
-        meanwhile: impl FnOnce(),
+        interleaved: impl FnOnce(),
     ) {
-        let job = self.take_unbegun(shard).expect("the load has not started");
-        meanwhile();
+        let job = self.take_unstarted(shard).expect("the load has not started");
+        interleaved();
         self.begin_first(partitions, job);
     }
 
@@ -141,7 +145,7 @@ impl<C: Coordinator> Loader<C> {
         }
     }
 
-    fn take_unbegun(&self, shard: &Arc<Shard<C>>) -> Option<Job<C>> {
+    fn take_unstarted(&self, shard: &Arc<Shard<C>>) -> Option<Job<C>> {
         let mut queue = self.queue.lock();
         let position =
             queue.waiting.iter().position(|job| job.load.is_none() && Arc::ptr_eq(&job.shard, shard))?;
@@ -225,7 +229,7 @@ impl<C: Coordinator> Job<C> {
                         RETRY_MS
                     },
                 })?;
-                let end = partition.end_of_decisions(partitions.cluster.clock.now());
+                let end = partition.coordinator_log_end(partitions.cluster.clock.now());
                 let end = end.ok_or(Abandoned { retry_ms: NOT_COMMITTED_PAUSE_MS })?;
                 Ok(none.insert(Load::new(partition, loader.new_coordinator(partitions), end)))
             }
@@ -259,7 +263,7 @@ impl<C: Coordinator> Job<C> {
                 C::STATE
             );
         }
-        self.shard.become_loaded(now, load.partition, load.coordinator);
+        self.shard.finish_loading(now, load.partition, load.coordinator);
     }
 }
 

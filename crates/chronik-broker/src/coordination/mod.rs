@@ -28,21 +28,21 @@ use crate::context::RequestContext;
 use crate::partitions::Partitions;
 
 use loader::Loader;
-use shard::Place;
-pub(crate) use shard::{Answer, Shard};
+use shard::ShardId;
+pub(crate) use shard::{ResponseCallback, Shard};
 
 /// Does what coordinators ask for beside their log.
-pub(crate) trait Errands<C: Coordinator>: Send + Sync {
+pub(crate) trait ActionRunner<C: Coordinator>: Send + Sync {
     /// Begins an errand of `shard`, whose coordinator is told the outcome. Called with no lock held.
-    fn run(&self, now: Now, shard: &Arc<Shard<C>>, errand: C::Errand);
+    fn run(&self, now: Now, shard: &Arc<Shard<C>>, action: C::Errand);
 }
 
 /// For coordinators that ask for nothing.
-pub(crate) struct NoErrands;
+pub(crate) struct NoActions;
 
-impl<C: Coordinator<Errand = Infallible>> Errands<C> for NoErrands {
-    fn run(&self, _now: Now, _shard: &Arc<Shard<C>>, errand: Infallible) {
-        match errand {}
+impl<C: Coordinator<Errand = Infallible>> ActionRunner<C> for NoActions {
+    fn run(&self, _now: Now, _shard: &Arc<Shard<C>>, action: Infallible) {
+        match action {}
     }
 }
 
@@ -59,11 +59,15 @@ pub(crate) struct Shards<C: Coordinator> {
 
 impl<C: Coordinator> Shards<C> {
     /// No shards, with the settings that the broker has started with.
-    pub(crate) fn new(partitions: Weak<Partitions>, config: C::Config, errands: Arc<dyn Errands<C>>) -> Self {
+    pub(crate) fn new(
+        partitions: Weak<Partitions>,
+        config: C::Config,
+        actions: Arc<dyn ActionRunner<C>>,
+    ) -> Self {
         Self {
             by_partition: RwLock::new(BTreeMap::new()),
             changing: Mutex::new(()),
-            loader: Arc::new(Loader::new(partitions, config, errands)),
+            loader: Arc::new(Loader::new(partitions, config, actions)),
         }
     }
 
@@ -83,7 +87,7 @@ impl<C: Coordinator> Shards<C> {
     /// The leader of the partition whose coordinator coordinates `key`, as far as this broker knows.
     pub(crate) fn leader(partitions: &Partitions, key: &str) -> Option<NodeId> {
         let image = partitions.cluster.metadata.image();
-        let (topic_id, index) = home_of::<C>(&image, key)?;
+        let (topic_id, index) = partition_of_key::<C>(&image, key)?;
         partitions.cluster.known_leader(image.topic_by_id(topic_id)?.partition(index)?)
     }
 
@@ -106,13 +110,13 @@ impl<C: Coordinator> Shards<C> {
     pub(crate) fn coordinating(&self, partitions: &Partitions, now: Now, key: &str) -> Arc<Shard<C>> {
         self.find(partitions, now, key).unwrap_or_else(|error| {
             tracing::debug!(topic = C::TOPIC, key, %error, "this broker is not the coordinator for the key");
-            Arc::new(Shard::elsewhere(partitions, &self.loader))
+            Arc::new(Shard::not_coordinator(partitions, &self.loader))
         })
     }
 
     fn find(&self, partitions: &Partitions, now: Now, key: &str) -> Result<Arc<Shard<C>>, ErrorCode> {
         let image = partitions.cluster.metadata.image();
-        let (topic_id, index) = home_of::<C>(&image, key).ok_or(ErrorCode::NotCoordinator)?;
+        let (topic_id, index) = partition_of_key::<C>(&image, key).ok_or(ErrorCode::NotCoordinator)?;
         let topic = image.topic_by_id(topic_id).ok_or(ErrorCode::NotCoordinator)?;
         let partition = topic.partition(index).ok_or(ErrorCode::NotCoordinator)?;
         self.led(partitions, now, topic_id, index, partition)
@@ -170,7 +174,7 @@ impl<C: Coordinator> Shards<C> {
             }
         };
         if shard.is_loading(now) {
-            self.loader.hurry(partitions, &shard);
+            self.loader.prioritize(partitions, &shard);
         }
         Ok(shard)
     }
@@ -185,19 +189,19 @@ impl<C: Coordinator> Shards<C> {
         for change in delta.partitions_changed.iter().filter(|change| &*change.topic == C::TOPIC) {
             self.follow_image(partitions, now, change.topic_id, change.partition);
         }
-        for place in self.loader.deletions.places() {
-            let shard = self.follow_image(partitions, now, place.topic_id, place.index);
-            match shard.filter(|shard| shard.leader_epoch() == place.leader_epoch) {
+        for shard_id in self.loader.deletions.shard_ids() {
+            let shard = self.follow_image(partitions, now, shard_id.topic_id, shard_id.index);
+            match shard.filter(|shard| shard.leader_epoch() == shard_id.leader_epoch) {
                 Some(shard) => shard.flush_deletions(now),
                 // Another coordinator may have stored offsets for a new topic of the same name since.
-                None => drop(self.loader.deletions.take(place)),
+                None => drop(self.loader.deletions.take(shard_id)),
             }
         }
     }
 
     /// Records the topics that an entry deletes for the shards that this broker leads in `image`. Called on the Raft thread, so it
     /// takes no lock that is held during IO.
-    pub(crate) fn note_deletions(&self, cluster: &Cluster, image: &MetadataImage, delta: &Delta) {
+    pub(crate) fn record_deletions(&self, cluster: &Cluster, image: &MetadataImage, delta: &Delta) {
         // A snapshot may delete a topic and bring a new one of the same name. The coordinators' state under that name belongs to
         // the new topic by then.
         let gone = delta.topics_deleted.iter().filter(|topic| image.topic(&topic.name).is_none());
@@ -209,14 +213,14 @@ impl<C: Coordinator> Shards<C> {
         let Some(topic) = image.topic(C::TOPIC) else { return };
         for (index, state) in topic.partitions().filter(|(_, state)| state.leader == Some(cluster.node_id()))
         {
-            let place = Place { topic_id: topic.id, index, leader_epoch: state.leader_epoch };
-            self.loader.deletions.add(place, &names);
+            let shard_id = ShardId { topic_id: topic.id, index, leader_epoch: state.leader_epoch };
+            self.loader.deletions.add(shard_id, &names);
         }
     }
 
     /// Retires the shards of partitions that another replica may lead by now, since this broker has no contact with the
     /// cluster.
-    pub(crate) fn lose_contact(&self, now: Now, image: &MetadataImage) {
+    pub(crate) fn on_lease_lost(&self, now: Now, image: &MetadataImage) {
         self.retire_where(now, |(topic_id, index)| {
             let partition = image.topic_by_id(topic_id).and_then(|topic| topic.partition(index));
             partition.is_some_and(|partition| partition.replicas.len() > 1)
@@ -258,8 +262,8 @@ impl<C: Coordinator> Shards<C> {
         }
         let refuse = current.map(Shard::retire);
         let next = led.map(|partition| {
-            let place = Place { topic_id, index, leader_epoch: partition.leader_epoch };
-            Arc::new(Shard::new(partitions, &self.loader, place))
+            let shard_id = ShardId { topic_id, index, leader_epoch: partition.leader_epoch };
+            Arc::new(Shard::new(partitions, &self.loader, shard_id))
         });
         if let Some(shard) = &next {
             self.by_partition.write().insert(key, Arc::clone(shard));
@@ -274,18 +278,18 @@ impl<C: Coordinator> Shards<C> {
         next
     }
 
-    /// Hurries the load of a key's shard, which has not begun, as a request does; `meanwhile` happens in the middle of that.
+    /// Hurries the load of a key's shard, which has not begun, as a request does; `interleaved` happens in the middle of that.
     #[cfg(test)]
-    pub(crate) fn hurry_around(&self, partitions: &Partitions, key: &str, meanwhile: impl FnOnce()) {
+    pub(crate) fn prioritize_around(&self, partitions: &Partitions, key: &str, interleaved: impl FnOnce()) {
         let (topic_id, index) =
-            home_of::<C>(&partitions.cluster.metadata.image(), key).expect("the topic exists");
+            partition_of_key::<C>(&partitions.cluster.metadata.image(), key).expect("the topic exists");
         let shard = self.get(topic_id, index).expect("this broker leads the partition");
-        self.loader.hurry_around(partitions, &shard, meanwhile);
+        self.loader.prioritize_around(partitions, &shard, interleaved);
     }
 }
 
 /// What a coordinator is told of a request beside its body.
-pub(crate) fn asked_by(cluster: &Cluster, context: &RequestContext) -> CoordinatorContext {
+pub(crate) fn coordinator_context(cluster: &Cluster, context: &RequestContext) -> CoordinatorContext {
     CoordinatorContext {
         request_id: RequestId(cluster.next_parked_id()),
         api_version: context.version(),
@@ -296,7 +300,7 @@ pub(crate) fn asked_by(cluster: &Cluster, context: &RequestContext) -> Coordinat
 }
 
 /// The partition whose leader coordinates `key`.
-fn home_of<C: Coordinator>(image: &MetadataImage, key: &str) -> Option<(TopicId, PartitionIndex)> {
+fn partition_of_key<C: Coordinator>(image: &MetadataImage, key: &str) -> Option<(TopicId, PartitionIndex)> {
     let topic = image.topic(C::TOPIC)?;
     let partition_count = i32::try_from(topic.partitions().count()).unwrap_or(i32::MAX);
     partition_for(key, partition_count).map(|index| (topic.id, PartitionIndex(index)))

@@ -23,23 +23,23 @@ use super::loader::Loader;
 use super::writes::{Writes, encode, is_certain};
 
 /// Sends the answer to one request.
-pub(crate) type Answer<R> = Box<dyn FnOnce(R) + Send>;
+pub(crate) type ResponseCallback<R> = Box<dyn FnOnce(R) + Send>;
 
 /// One partition of an internal topic, as long as this broker leads it in one epoch.
 pub(crate) struct Shard<C: Coordinator> {
     loader: Weak<Loader<C>>,
-    /// `None` for a shard that refuses everything, see [`Shard::elsewhere`].
-    place: Option<Place>,
+    /// `None` for a shard that refuses everything, see [`Shard::not_coordinator`].
+    id: Option<ShardId>,
     state: Mutex<State<C>>,
     /// Outcomes of writes that the coordinator has not been told. Bounded by its own bound on pending writes.
-    decided: Mutex<Vec<Decided>>,
+    outcomes: Mutex<Vec<WriteOutcome>>,
     /// The requests that the coordinator holds; it completes each of them, also one whose client is gone.
-    waiting: Mutex<BTreeMap<RequestId, Held<C::Response>>>,
+    waiting: Mutex<BTreeMap<RequestId, PendingRequest<C::Response>>>,
 }
 
 /// A partition, and the leader epoch of a shard of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place {
+pub(super) struct ShardId {
     pub(super) topic_id: TopicId,
     pub(super) index: PartitionIndex,
     pub(super) leader_epoch: LeaderEpoch,
@@ -70,42 +70,42 @@ enum Phase {
 }
 
 /// The outcome of a write.
-struct Decided {
+struct WriteOutcome {
     generation: u64,
     write: WriteId,
     outcome: Result<Appended, AppendError>,
 }
 
 /// A request that waits for the coordinator, and its response once that is there.
-type Held<R> = Arc<Waiting<(Answer<R>, Option<R>)>>;
+type PendingRequest<R> = Arc<Waiting<(ResponseCallback<R>, Option<R>)>>;
 
 /// What a coordinator has left to be done once the shard's lock is free.
-struct Leftovers<C: Coordinator> {
-    answers: Vec<(Held<C::Response>, C::Response)>,
-    errands: Vec<C::Errand>,
+struct DeferredWork<C: Coordinator> {
+    responses: Vec<(PendingRequest<C::Response>, C::Response)>,
+    actions: Vec<C::Errand>,
 }
 
-impl<C: Coordinator> Default for Leftovers<C> {
+impl<C: Coordinator> Default for DeferredWork<C> {
     fn default() -> Self {
-        Self { answers: Vec::new(), errands: Vec::new() }
+        Self { responses: Vec::new(), actions: Vec::new() }
     }
 }
 
 impl<C: Coordinator> Shard<C> {
     /// The shard of a partition that this broker has begun to lead. It has read nothing yet.
-    pub(super) fn new(partitions: &Partitions, loader: &Arc<Loader<C>>, place: Place) -> Self {
-        Self::with(loader, Some(place), Phase::Loading, loader.new_coordinator(partitions))
+    pub(super) fn new(partitions: &Partitions, loader: &Arc<Loader<C>>, shard_id: ShardId) -> Self {
+        Self::with(loader, Some(shard_id), Phase::Loading, loader.new_coordinator(partitions))
     }
 
     /// A shard that refuses everything with `NOT_COORDINATOR`.
-    pub(super) fn elsewhere(partitions: &Partitions, loader: &Arc<Loader<C>>) -> Self {
+    pub(super) fn not_coordinator(partitions: &Partitions, loader: &Arc<Loader<C>>) -> Self {
         let mut coordinator = loader.new_coordinator(partitions);
         let effects = coordinator.unload();
         debug_assert!(effects.is_empty(), "a new coordinator has no pending requests");
         Self::with(loader, None, Phase::Retired, coordinator)
     }
 
-    fn with(loader: &Arc<Loader<C>>, place: Option<Place>, phase: Phase, coordinator: C) -> Self {
+    fn with(loader: &Arc<Loader<C>>, shard_id: Option<ShardId>, phase: Phase, coordinator: C) -> Self {
         let state = State {
             coordinator,
             phase,
@@ -117,9 +117,9 @@ impl<C: Coordinator> Shard<C> {
         };
         Self {
             loader: Arc::downgrade(loader),
-            place,
+            id: shard_id,
             state: Mutex::new(state),
-            decided: Mutex::default(),
+            outcomes: Mutex::default(),
             waiting: Mutex::default(),
         }
     }
@@ -128,41 +128,42 @@ impl<C: Coordinator> Shard<C> {
         self.loader.upgrade()?.partitions()
     }
 
-    /// The epoch in which this broker leads the partition, −1 for [`Shard::elsewhere`].
+    /// The epoch in which this broker leads the partition, −1 for [`Shard::not_coordinator`].
     pub(crate) fn leader_epoch(&self) -> LeaderEpoch {
-        self.place.map_or(LeaderEpoch::NONE, |place| place.leader_epoch)
+        self.id.map_or(LeaderEpoch::NONE, |shard_id| shard_id.leader_epoch)
     }
 
     /// Whether the log still has to be read.
     pub(super) fn is_loading(self: &Arc<Self>, now: Now) -> bool {
         let is_loading = self.state.lock().phase == Phase::Loading;
-        self.take_in(now);
+        self.deliver_outcomes(now);
         is_loading
     }
 
     /// The partition to load from, once it has taken up the lead in this shard's epoch: before that, its log may still be
     /// truncated and get the records of another leader. Any other reason why there is none is logged.
     pub(super) fn open(&self, partitions: &Partitions) -> Result<Arc<Partition>, ErrorCode> {
-        let place = self.place.ok_or(ErrorCode::NotCoordinator)?;
+        let shard_id = self.id.ok_or(ErrorCode::NotCoordinator)?;
         // Until this process is registered, it was an earlier process of this node that was elected. A log that is made now
         // would hide that the disk has been replaced.
         if partitions.cluster.registered_epoch().is_none() {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
-        let opened = partitions.partition_by_id(place.topic_id, place.index.get()).and_then(|partition| {
-            partition.check_leader()?;
-            if partition.leader_epoch() != place.leader_epoch {
-                return Err(ErrorCode::NotLeaderOrFollower);
-            }
-            Ok(partition)
-        });
+        let opened =
+            partitions.partition_by_id(shard_id.topic_id, shard_id.index.get()).and_then(|partition| {
+                partition.check_leader()?;
+                if partition.leader_epoch() != shard_id.leader_epoch {
+                    return Err(ErrorCode::NotLeaderOrFollower);
+                }
+                Ok(partition)
+            });
         opened.inspect_err(|error| {
             // The image is there a moment before the partition has taken it up.
             if *error != ErrorCode::NotLeaderOrFollower {
                 tracing::error!(
                     topic = C::TOPIC,
-                    partition = place.index.get(),
-                    leader_epoch = place.leader_epoch.get(),
+                    partition = shard_id.index.get(),
+                    leader_epoch = shard_id.leader_epoch.get(),
                     %error,
                     "cannot open the coordinator log of {}",
                     C::KIND
@@ -172,9 +173,9 @@ impl<C: Coordinator> Shard<C> {
     }
 
     /// The log has been read into `coordinator`: requests are served from now on.
-    pub(super) fn become_loaded(self: &Arc<Self>, now: Now, partition: Arc<Partition>, coordinator: C) {
+    pub(super) fn finish_loading(self: &Arc<Self>, now: Now, partition: Arc<Partition>, coordinator: C) {
         let Some(loader) = self.loader.upgrade() else { return };
-        let mut leftovers = Leftovers::default();
+        let mut deferred = DeferredWork::default();
         {
             let mut state = self.state.lock();
             if state.phase != Phase::Loading {
@@ -188,14 +189,14 @@ impl<C: Coordinator> Shard<C> {
             state.phase = Phase::Loaded;
             state.generation = state.generation.wrapping_add(1);
             let effects = state.coordinator.loaded(now);
-            self.carry_out(&mut state, now, AppendOrigin::Coordinator, effects, &mut leftovers);
+            self.apply_effects(&mut state, now, AppendOrigin::Coordinator, effects, &mut deferred);
             let deleted = std::mem::take(&mut state.deleted_topics);
             if !deleted.is_empty() {
                 let effects = state.coordinator.topics_deleted(now, &deleted);
-                self.carry_out(&mut state, now, AppendOrigin::Coordinator, effects, &mut leftovers);
+                self.apply_effects(&mut state, now, AppendOrigin::Coordinator, effects, &mut deferred);
             }
         }
-        self.after(now, leftovers);
+        self.after(now, deferred);
     }
 
     /// Settings have changed.
@@ -205,20 +206,20 @@ impl<C: Coordinator> Shard<C> {
             state.coordinator.set_config(now, config.clone());
             self.rearm(&mut state);
         }
-        self.take_in(now);
+        self.deliver_outcomes(now);
     }
 
-    /// Has the coordinator handle a request. `answer` is called once, unless the client closes its `connection` first; a
+    /// Has the coordinator handle a request. `respond` is called once, unless the client closes its `connection` first; a
     /// request of this broker itself has none.
     pub(crate) fn submit(
         self: &Arc<Self>,
         now: Now,
         id: RequestId,
         connection: Option<&Arc<Connection>>,
-        answer: Answer<C::Response>,
+        respond: ResponseCallback<C::Response>,
         run: impl FnOnce(&mut C) -> Effects<C::Response>,
     ) {
-        self.submit_as(now, AppendOrigin::Coordinator, id, connection, answer, run);
+        self.submit_as(now, AppendOrigin::Coordinator, id, connection, respond, run);
     }
 
     /// The same for a request that writes in the transaction of a producer, or ends it: what it writes is appended as `origin`.
@@ -228,17 +229,17 @@ impl<C: Coordinator> Shard<C> {
         origin: AppendOrigin,
         id: RequestId,
         connection: Option<&Arc<Connection>>,
-        answer: Answer<C::Response>,
+        respond: ResponseCallback<C::Response>,
         run: impl FnOnce(&mut C) -> Effects<C::Response>,
     ) {
         // Without partitions the broker is gone, and its connections with it.
         let Some(partitions) = self.partitions() else { return };
-        let finish = |(answer, response): (Answer<C::Response>, Option<C::Response>), _| {
+        let finish = |(respond, response): (ResponseCallback<C::Response>, Option<C::Response>), _| {
             if let Some(response) = response {
-                answer(response);
+                respond(response);
             }
         };
-        let waiting = Waiting::new(&partitions.cluster, connection, |_| (answer, None), finish);
+        let waiting = Waiting::new(&partitions.cluster, connection, |_| (respond, None), finish);
         self.waiting.lock().insert(id, Arc::clone(&waiting));
         self.run(now, origin, |state| run(&mut state.coordinator));
         if !waiting.is_over() {
@@ -247,14 +248,14 @@ impl<C: Coordinator> Shard<C> {
     }
 
     /// Tells the coordinator something that nobody waits for.
-    pub(crate) fn tell(self: &Arc<Self>, now: Now, run: impl FnOnce(&mut C) -> Effects<C::Response>) {
+    pub(crate) fn notify(self: &Arc<Self>, now: Now, run: impl FnOnce(&mut C) -> Effects<C::Response>) {
         self.run(now, AppendOrigin::Coordinator, |state| run(&mut state.coordinator));
     }
 
     /// The partition, while its coordinator is loaded.
     pub(crate) fn partition(self: &Arc<Self>, now: Now) -> Option<Arc<Partition>> {
         let partition = self.state.lock().partition.clone();
-        self.take_in(now);
+        self.deliver_outcomes(now);
         partition
     }
 
@@ -262,47 +263,49 @@ impl<C: Coordinator> Shard<C> {
     pub(crate) fn read<T>(self: &Arc<Self>, now: Now, read: impl FnOnce(&C) -> T) -> T {
         self.flush_deletions(now);
         let found = read(&self.state.lock().coordinator);
-        self.take_in(now);
+        self.deliver_outcomes(now);
         found
     }
 
     /// Reads from the coordinator, unless the shard is in use: its lock may wait for the disk, and not every thread may.
     pub(crate) fn try_read<T>(self: &Arc<Self>, now: Now, read: impl FnOnce(&C) -> T) -> Option<T> {
         let found = read(&self.state.try_lock()?.coordinator);
-        self.take_in(now);
+        self.deliver_outcomes(now);
         Some(found)
     }
 
     /// Applies the pending topic deletions, if there are any.
     pub(super) fn flush_deletions(self: &Arc<Self>, now: Now) {
-        let pending = self.loader.upgrade().zip(self.place);
-        if pending.is_some_and(|(loader, place)| loader.deletions.contains(place)) {
+        let pending = self.loader.upgrade().zip(self.id);
+        if pending.is_some_and(|(loader, shard_id)| loader.deletions.contains(shard_id)) {
             self.run(now, AppendOrigin::Coordinator, |_| Effects::default());
         }
     }
 
-    fn apply_deletions(self: &Arc<Self>, state: &mut State<C>, now: Now, leftovers: &mut Leftovers<C>) {
-        let pending = self.loader.upgrade().zip(self.place);
-        let Some(names) = pending.and_then(|(loader, place)| loader.deletions.take(place)) else { return };
+    fn apply_deletions(self: &Arc<Self>, state: &mut State<C>, now: Now, deferred: &mut DeferredWork<C>) {
+        let pending = self.loader.upgrade().zip(self.id);
+        let Some(names) = pending.and_then(|(loader, shard_id)| loader.deletions.take(shard_id)) else {
+            return;
+        };
         if state.phase == Phase::Loading {
             state.deleted_topics.extend(names);
         } else {
             let effects = state.coordinator.topics_deleted(now, &names);
-            self.carry_out(state, now, AppendOrigin::Coordinator, effects, leftovers);
+            self.apply_effects(state, now, AppendOrigin::Coordinator, effects, deferred);
         }
     }
 
     /// This broker does not lead the partition any more: every request that waits is refused with `NOT_COORDINATOR`, by what is
     /// given. That is called with no lock held, since a refused request of this broker asks for the next shard at once.
     pub(super) fn retire(self: Arc<Self>) -> impl FnOnce(Now) {
-        let mut leftovers = Leftovers::default();
-        self.unload(&mut self.state.lock(), Phase::Retired, &mut leftovers);
-        move |now| self.after(now, leftovers)
+        let mut deferred = DeferredWork::default();
+        self.unload(&mut self.state.lock(), Phase::Retired, &mut deferred);
+        move |now| self.after(now, deferred)
     }
 
-    fn unload(&self, state: &mut State<C>, phase: Phase, leftovers: &mut Leftovers<C>) {
+    fn unload(&self, state: &mut State<C>, phase: Phase, deferred: &mut DeferredWork<C>) {
         let effects = state.coordinator.unload();
-        leftovers.errands.extend(state.coordinator.take_errands());
+        deferred.actions.extend(state.coordinator.take_errands());
         let loader = self.loader.upgrade();
         let reachable = loader.as_ref().and_then(|loader| Some((loader, loader.partitions()?)));
         if phase == Phase::Loading
@@ -321,7 +324,7 @@ impl<C: Coordinator> Shard<C> {
         {
             partitions.cluster.timers.disarm(key);
         }
-        self.collect(effects.completions, leftovers);
+        self.collect(effects.completions, deferred);
     }
 
     fn run(
@@ -330,26 +333,26 @@ impl<C: Coordinator> Shard<C> {
         origin: AppendOrigin,
         run: impl FnOnce(&mut State<C>) -> Effects<C::Response>,
     ) {
-        let mut leftovers = Leftovers::default();
+        let mut deferred = DeferredWork::default();
         {
             let mut state = self.state.lock();
-            self.apply_deletions(&mut state, now, &mut leftovers);
+            self.apply_deletions(&mut state, now, &mut deferred);
             let effects = run(&mut state);
-            self.carry_out(&mut state, now, origin, effects, &mut leftovers);
+            self.apply_effects(&mut state, now, origin, effects, &mut deferred);
         }
-        self.after(now, leftovers);
+        self.after(now, deferred);
     }
 
     /// Appends the writes, collects the answers and errands, and sets the timer anew.
-    fn carry_out(
+    fn apply_effects(
         self: &Arc<Self>,
         state: &mut State<C>,
         now: Now,
         origin: AppendOrigin,
         effects: Effects<C::Response>,
-        leftovers: &mut Leftovers<C>,
+        deferred: &mut DeferredWork<C>,
     ) {
-        self.collect(effects.completions, leftovers);
+        self.collect(effects.completions, deferred);
         let mut writes = VecDeque::from(effects.writes);
         while let Some(Write { id, batch }) = writes.pop_front() {
             let batch = match encode(now, &batch) {
@@ -357,7 +360,7 @@ impl<C: Coordinator> Shard<C> {
                 Err(error) => {
                     tracing::error!(topic = C::TOPIC, "cannot encode a state change of {}: {error}", C::KIND);
                     let effects = state.coordinator.failed(now, id, ErrorCode::UnknownServerError);
-                    self.collect(effects.completions, leftovers);
+                    self.collect(effects.completions, deferred);
                     // Their ids are the highest, so they are appended last.
                     writes.extend(effects.writes);
                     continue;
@@ -371,70 +374,70 @@ impl<C: Coordinator> Shard<C> {
                 self.leader_epoch(),
                 PendingBatch { batch, origin },
                 Box::new(move |now, outcome| {
-                    shard.decided.lock().push(Decided { generation, write: id, outcome });
-                    shard.take_in(now);
+                    shard.outcomes.lock().push(WriteOutcome { generation, write: id, outcome });
+                    shard.deliver_outcomes(now);
                 }),
             );
         }
-        leftovers.errands.extend(state.coordinator.take_errands());
+        deferred.actions.extend(state.coordinator.take_errands());
         self.rearm(state);
     }
 
-    fn collect(&self, completions: Vec<Completion<C::Response>>, leftovers: &mut Leftovers<C>) {
+    fn collect(&self, completions: Vec<Completion<C::Response>>, deferred: &mut DeferredWork<C>) {
         if completions.is_empty() {
             return;
         }
         let mut waiting = self.waiting.lock();
         for Completion { request_id, response } in completions {
-            leftovers.answers.extend(waiting.remove(&request_id).map(|found| (found, response)));
+            deferred.responses.extend(waiting.remove(&request_id).map(|found| (found, response)));
         }
     }
 
     /// Does what is left, and tells the coordinator of outcomes that came while the lock was held.
-    fn after(self: &Arc<Self>, now: Now, leftovers: Leftovers<C>) {
-        self.finish(now, leftovers);
-        self.take_in(now);
+    fn after(self: &Arc<Self>, now: Now, deferred: DeferredWork<C>) {
+        self.finish(now, deferred);
+        self.deliver_outcomes(now);
     }
 
     /// Sends the answers, and has the errands run.
-    fn finish(self: &Arc<Self>, now: Now, Leftovers { answers, errands }: Leftovers<C>) {
-        for (waiting, response) in answers {
-            waiting.look(|(_, place)| *place = Some(response));
+    fn finish(self: &Arc<Self>, now: Now, DeferredWork { responses, actions }: DeferredWork<C>) {
+        for (waiting, response) in responses {
+            waiting.with_request(|(_, slot)| *slot = Some(response));
             waiting.end(now);
         }
-        if !errands.is_empty()
+        if !actions.is_empty()
             && let Some(loader) = self.loader.upgrade()
         {
-            for errand in errands {
-                loader.errands.run(now, self, errand);
+            for action in actions {
+                loader.actions.run(now, self, action);
             }
         }
     }
 
     /// Tells the coordinator the outcomes of its writes, unless another thread holds the lock: every thread calls this after it
     /// has released the lock, so that no outcome is left behind.
-    fn take_in(self: &Arc<Self>, now: Now) {
-        while !self.decided.lock().is_empty() {
-            let mut leftovers = Leftovers::default();
+    fn deliver_outcomes(self: &Arc<Self>, now: Now) {
+        while !self.outcomes.lock().is_empty() {
+            let mut deferred = DeferredWork::default();
             {
                 let Some(mut state) = self.state.try_lock() else { return };
-                let decided = std::mem::take(&mut *self.decided.lock());
-                for decided in decided {
-                    if decided.generation == state.generation {
-                        self.decide_one(&mut state, now, decided, &mut leftovers);
+                let outcomes = std::mem::take(&mut *self.outcomes.lock());
+                for outcome in outcomes {
+                    if outcome.generation == state.generation {
+                        self.apply_outcome(&mut state, now, outcome, &mut deferred);
                     }
                 }
             }
-            self.finish(now, leftovers);
+            self.finish(now, deferred);
         }
     }
 
-    fn decide_one(
+    fn apply_outcome(
         self: &Arc<Self>,
         state: &mut State<C>,
         now: Now,
-        Decided { write, outcome, .. }: Decided,
-        leftovers: &mut Leftovers<C>,
+        WriteOutcome { write, outcome, .. }: WriteOutcome,
+        deferred: &mut DeferredWork<C>,
     ) {
         let refused = match &outcome {
             // A marker of a transaction that has ended already. Another may be open by now.
@@ -444,15 +447,15 @@ impl<C: Coordinator> Shard<C> {
         };
         if let Some(error) = refused {
             let effects = state.coordinator.failed(now, write, error);
-            self.carry_out(state, now, AppendOrigin::Coordinator, effects, leftovers);
+            self.apply_effects(state, now, AppendOrigin::Coordinator, effects, deferred);
         }
         let committed_at = match outcome {
             Ok(appended) => refused.is_none().then_some(appended.first_offset),
             Err(_) if refused.is_some() => None,
             Err(error) => {
                 // Only the log can tell whether the write is in it: it is read again.
-                self.log_undecided(&error);
-                self.unload(state, Phase::Loading, leftovers);
+                self.log_unknown_outcome(&error);
+                self.unload(state, Phase::Loading, deferred);
                 if let Some(loader) = self.loader.upgrade()
                     && let Some(partitions) = loader.partitions()
                 {
@@ -463,7 +466,7 @@ impl<C: Coordinator> Shard<C> {
         };
         for (write, first_offset) in state.writes.decide(write, committed_at) {
             let effects = state.coordinator.committed(now, write, first_offset);
-            self.carry_out(state, now, AppendOrigin::Coordinator, effects, leftovers);
+            self.apply_effects(state, now, AppendOrigin::Coordinator, effects, deferred);
         }
     }
 
@@ -479,12 +482,12 @@ impl<C: Coordinator> Shard<C> {
             let state = self.state.lock();
             (state.generation, state.writes.undecided(position).expect("the write is in flight"))
         };
-        self.decided.lock().push(Decided { generation, write, outcome });
-        self.take_in(now);
+        self.outcomes.lock().push(WriteOutcome { generation, write, outcome });
+        self.deliver_outcomes(now);
     }
 
-    fn log_undecided(&self, error: &AppendError) {
-        let partition = self.place.map(|place| place.index.get());
+    fn log_unknown_outcome(&self, error: &AppendError) {
+        let partition = self.id.map(|shard_id| shard_id.index.get());
         if matches!(error, AppendError::Undecided { .. }) {
             // So ends every lead that another broker takes over.
             tracing::debug!(topic = C::TOPIC, partition, "reloading the coordinator from its log: {error}");

@@ -8,27 +8,27 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
 
-use super::shard::Place;
+use super::shard::ShardId;
 
 /// The names of deleted topics, for each shard that this broker led at the deletion. The apply thread empties it.
 #[derive(Default)]
-pub(super) struct TopicDeletions(Mutex<BTreeMap<Place, BTreeSet<String>>>);
+pub(super) struct TopicDeletions(Mutex<BTreeMap<ShardId, BTreeSet<String>>>);
 
 impl TopicDeletions {
-    pub(super) fn add(&self, place: Place, names: &BTreeSet<String>) {
-        self.0.lock().entry(place).or_default().extend(names.iter().cloned());
+    pub(super) fn add(&self, shard_id: ShardId, names: &BTreeSet<String>) {
+        self.0.lock().entry(shard_id).or_default().extend(names.iter().cloned());
     }
 
-    pub(super) fn contains(&self, place: Place) -> bool {
-        self.0.lock().contains_key(&place)
+    pub(super) fn contains(&self, shard_id: ShardId) -> bool {
+        self.0.lock().contains_key(&shard_id)
     }
 
-    pub(super) fn take(&self, place: Place) -> Option<BTreeSet<String>> {
-        self.0.lock().remove(&place)
+    pub(super) fn take(&self, shard_id: ShardId) -> Option<BTreeSet<String>> {
+        self.0.lock().remove(&shard_id)
     }
 
     /// The shards that have deletions to apply.
-    pub(super) fn places(&self) -> Vec<Place> {
+    pub(super) fn shard_ids(&self) -> Vec<ShardId> {
         self.0.lock().keys().copied().collect()
     }
 }

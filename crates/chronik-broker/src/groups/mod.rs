@@ -16,11 +16,11 @@ use chronik_metadata::{Delta, MetadataImage};
 use chronik_security::{Operation, Resource};
 use chronik_types::{ErrorCode, LeaderEpoch, Now, PartitionIndex, TopicId};
 
+use crate::authorization::Permissions;
 use crate::context::RequestContext;
-use crate::coordination::{Answer, NoErrands, Shard, Shards, asked_by};
+use crate::coordination::{NoActions, ResponseCallback, Shard, Shards, coordinator_context};
 use crate::partition::{MarkerDone, TransactionEnd};
 use crate::partitions::Partitions;
-use crate::rights::Rights;
 
 /// The groups that this broker coordinates.
 pub struct Groups {
@@ -53,7 +53,7 @@ impl Topics for ImageTopics {
 /// The metadata image for a client that may not do this to every topic.
 pub(crate) struct AllowedTopics<'a> {
     pub(crate) topics: ImageTopics,
-    pub(crate) rights: Rights<'a>,
+    pub(crate) permissions: Permissions<'a>,
     pub(crate) operation: Operation,
     /// Whether the client has named topics, and hears of those that it may not have. Otherwise they are left out.
     pub(crate) are_named: bool,
@@ -71,9 +71,9 @@ impl Topics for AllowedTopics<'_> {
     fn is_allowed(&self, name: &str) -> bool {
         let topic = Resource::topic(name);
         if self.are_named {
-            self.rights.may(self.operation, topic)
+            self.permissions.authorize(self.operation, topic)
         } else {
-            self.rights.shows(self.operation, topic)
+            self.permissions.is_visible(self.operation, topic)
         }
     }
 
@@ -87,13 +87,13 @@ impl Groups {
     pub(crate) fn new(partitions: &Arc<Partitions>, config: GroupConfig) -> Self {
         Self {
             partitions: Arc::clone(partitions),
-            shards: Shards::new(Arc::downgrade(partitions), config, Arc::new(NoErrands)),
+            shards: Shards::new(Arc::downgrade(partitions), config, Arc::new(NoActions)),
         }
     }
 
     /// Records the topics that an entry deletes, so that their offsets are deleted. Called on the Raft thread.
-    pub(crate) fn note_deletions(&self, image: &MetadataImage, delta: &Delta) {
-        self.shards.note_deletions(&self.partitions.cluster, image, delta);
+    pub(crate) fn record_deletions(&self, image: &MetadataImage, delta: &Delta) {
+        self.shards.record_deletions(&self.partitions.cluster, image, delta);
     }
 
     /// Follows a change of the image.
@@ -103,14 +103,14 @@ impl Groups {
 
     /// Sends away the members of groups that another broker may coordinate by now, since this one has no contact with the
     /// cluster.
-    pub(crate) fn lose_contact(&self, now: Now) {
-        self.shards.lose_contact(now, &self.partitions.cluster.metadata.image());
+    pub(crate) fn on_lease_lost(&self, now: Now) {
+        self.shards.on_lease_lost(now, &self.partitions.cluster.metadata.image());
     }
 
-    /// Hurries the load of a group's shard, which has not begun, as a request does; `meanwhile` happens in the middle of that.
+    /// Hurries the load of a group's shard, which has not begun, as a request does; `interleaved` happens in the middle of that.
     #[cfg(test)]
-    pub(crate) fn hurry_around(&self, group_id: &str, meanwhile: impl FnOnce()) {
-        self.shards.hurry_around(&self.partitions, group_id, meanwhile);
+    pub(crate) fn prioritize_around(&self, group_id: &str, interleaved: impl FnOnce()) {
+        self.shards.prioritize_around(&self.partitions, group_id, interleaved);
     }
 
     /// What the coordinator asks of the image as it is now.
@@ -137,7 +137,7 @@ impl Groups {
 
     /// Whether another broker may take over the groups of a partition that this one leads without any client's noticing. Where
     /// the shard is in use the answer is no, and the controller asks again: it must not wait for the shard's disk.
-    pub(crate) fn are_at_rest(&self, now: Now, topic_id: TopicId, index: PartitionIndex) -> bool {
+    pub(crate) fn are_stable(&self, now: Now, topic_id: TopicId, index: PartitionIndex) -> bool {
         let shard = self.shards.get(topic_id, index);
         shard
             .and_then(|shard| shard.try_read(now, |coordinator| coordinator.is_at_rest(now)))
@@ -189,12 +189,12 @@ impl Groups {
         run: impl FnOnce(&mut GroupCoordinator, Now, &GroupContext) -> Effects<Response>,
     ) {
         let shard = self.shard_of(context.now, group_id);
-        let asked = asked_by(&self.partitions.cluster, &context);
+        let caller = coordinator_context(&self.partitions.cluster, &context);
         let (now, connection) = (context.now, Arc::clone(&context.connection));
-        let answer: Answer<Response> = Box::new(move |response| reply::send(context, response));
-        shard.submit_as(now, origin, asked.request_id, Some(&connection), answer, |coordinator| {
+        let respond: ResponseCallback<Response> = Box::new(move |response| reply::send(context, response));
+        shard.submit_as(now, origin, caller.request_id, Some(&connection), respond, |coordinator| {
             // The request may have waited for the shard while that waited for its disk, and is heard only now.
-            run(coordinator, self.partitions.cluster.clock.now(), &asked)
+            run(coordinator, self.partitions.cluster.clock.now(), &caller)
         });
     }
 
@@ -221,7 +221,7 @@ impl Groups {
         };
         let cluster = Arc::clone(&self.partitions.cluster);
         let request_id = RequestId(cluster.next_parked_id());
-        let answer = Box::new(move |response| {
+        let respond = Box::new(move |response| {
             let Response::Ended(code) = response else { return };
             let is_elsewhere = matches!(
                 code,
@@ -239,7 +239,7 @@ impl Groups {
             };
             done(cluster.clock.now(), code);
         });
-        shard.submit_as(now, end.origin, request_id, None, answer, |coordinator| {
+        shard.submit_as(now, end.origin, request_id, None, respond, |coordinator| {
             coordinator.end_transaction(now, request_id, end.producer, end.marker)
         });
     }

@@ -23,7 +23,7 @@ pub(super) fn send(context: RequestContext, response: Response) {
             "late transactional offset commit: the producer has switched to a newer connection".to_owned(),
         ),
         Response::Ended(_) => {
-            context.close_because("the coordinator returned a marker result for a client request".to_owned())
+            context.close_because("the coordinator returned a marker result for a client request".to_owned());
         }
     }
 }

@@ -10,13 +10,12 @@
 //! 4. [`Node::enter_service`]: it registers, and waits until its cluster counts on it.
 //! 5. [`Node::leave`]: it hands over what it leads; then [`Node::shut_down`].
 
-mod duty;
 mod metadata;
 mod running;
 mod shutdown;
 mod startup;
+mod task;
 
-pub use duty::{Duty, Wake};
 pub use metadata::{
     METADATA_DIR, METADATA_LOCK, OpenMetadata, OpenMetadataError, Quorum, open_metadata,
     open_metadata_with_timeouts,
@@ -24,3 +23,4 @@ pub use metadata::{
 pub use running::{Node, NodeParts, ShutDownError};
 pub use shutdown::Exit;
 pub use startup::Entry;
+pub use task::{Duty, Wake};

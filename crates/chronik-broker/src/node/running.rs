@@ -7,16 +7,16 @@ use chronik_metadata::{MetadataImage, MetadataLog};
 use chronik_types::{LogIndex, MonotonicMs, Now, Term};
 use thiserror::Error;
 
-use crate::assembly::{Recovered, Surroundings};
+use crate::assembly::{BrokerDeps, Recovered};
 use crate::broker::Broker;
 use crate::clock::SharedClock;
 use crate::config::BrokerConfig;
-use crate::last_life::LastLife;
 use crate::partitions::MetadataQueue;
 use crate::peer::PeerClient;
+use crate::registration_file::LastLife;
 
-use super::duty::{Duty, Wake};
 use super::metadata::Quorum;
+use super::task::{Duty, Wake};
 
 /// What a node is made of.
 pub struct NodeParts {
@@ -49,7 +49,7 @@ pub struct Node {
     pub(super) raft: Arc<dyn Quorum>,
     pub(super) metadata: Arc<MetadataQueue>,
     pub(super) clock: SharedClock,
-    last_life: LastLife,
+    registration_file: LastLife,
 }
 
 /// Why the end of a node was not noted: the next process takes this one for killed, and nothing is lost by that.
@@ -78,10 +78,10 @@ impl Node {
     /// Puts a node together. Its duties are called from now on when they are due.
     pub fn start(parts: NodeParts) -> Self {
         let NodeParts { config, recovered, raft, metadata, replayed_to, peers, clock, seed, wake } = parts;
-        let (logs, last_life) = (Arc::clone(&recovered.logs), recovered.last_life.clone());
-        let waker = |duty: Duty| {
+        let (logs, registration_file) = (Arc::clone(&recovered.logs), recovered.registration_file.clone());
+        let waker = |task: Duty| {
             let wake = Arc::clone(&wake);
-            move || wake(duty, MonotonicMs(0))
+            move || wake(task, MonotonicMs(0))
         };
         let metadata = Arc::new(MetadataQueue::new(metadata, Box::new(waker(Duty::Apply))));
         logs.flush_queue().set_waker(Box::new(waker(Duty::Sync)));
@@ -89,7 +89,7 @@ impl Node {
         logs.hold_deletions();
         let broker = recovered.into_broker(
             config,
-            Surroundings {
+            BrokerDeps {
                 metadata: Arc::clone(&metadata),
                 replayed_to,
                 image_changed: Box::new(waker(Duty::Controller)),
@@ -109,7 +109,7 @@ impl Node {
         broker.start_replica_checks(clock.now());
         logs.set_maintenance_waker(Box::new(waker(Duty::Maintenance)));
         logs.set_scrub_waker(Box::new(waker(Duty::Scrub)));
-        Self { broker, logs, raft, metadata, clock, last_life }
+        Self { broker, logs, raft, metadata, clock, registration_file }
     }
 
     /// The last thing that a node does, once no request is left: syncs, writes the checkpoint, closes what is open.
@@ -118,6 +118,6 @@ impl Node {
         self.broker.apply_metadata();
         // Where a sync has failed, the directory is offline, and whoever listens to that has given up the record.
         self.logs.shutdown(now)?;
-        Ok(self.last_life.end(self.broker.cluster.registered_epoch())?)
+        Ok(self.registration_file.end(self.broker.cluster.registered_epoch())?)
     }
 }

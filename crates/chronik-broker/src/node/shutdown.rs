@@ -47,28 +47,28 @@ impl Node {
     /// Begins to hand over what this node leads. A single node has nobody to hand over to.
     pub fn begin_to_leave(&self, now: Now) -> Exit {
         let outcome = Outcome::default();
-        let told = Arc::clone(&outcome);
-        self.broker.controller.hand_over(Box::new(move |handed_over| *told.lock() = Some(handed_over)));
+        let slot = Arc::clone(&outcome);
+        self.broker.controller.hand_over(Box::new(move |handed_over| *slot.lock() = Some(handed_over)));
         Exit { began: now.monotonic, hand_over_ms_max: HAND_OVER_MS_MAX, stage: Stage::HandingOver(outcome) }
     }
 
     /// Takes the node a step further, and says when the next one is due; `None` when its clients may be sent away. `connected`
     /// are the nodes that it reaches.
-    pub fn leave(&self, exit: &mut Exit, connected: &[NodeId], now: Now) -> Option<MonotonicMs> {
+    pub fn leave(&self, shutdown: &mut Exit, connected: &[NodeId], now: Now) -> Option<MonotonicMs> {
         let now = now.monotonic;
         let lingering = Stage::Lingering { until: now.plus_ms(LINGER_MS) };
-        match &exit.stage {
+        match &shutdown.stage {
             Stage::HandingOver(outcome) => {
-                let took_ms = now.since_ms(exit.began);
+                let took_ms = now.since_ms(shutdown.began);
                 let outcome = outcome.lock().take();
-                if outcome.is_none() && took_ms < exit.hand_over_ms_max {
+                if outcome.is_none() && took_ms < shutdown.hand_over_ms_max {
                     return Some(now.plus_ms(CHECK_MS));
                 }
                 // With many partitions on busy cores the apply thread may still be at work. It goes on meanwhile.
                 match outcome.or_else(|| self.broker.controller.committed_hand_over().map(Ok)) {
                     None => tracing::warn!(
                         "Stopping without handing over leaderships: no quorum within {} ms",
-                        exit.hand_over_ms_max
+                        shutdown.hand_over_ms_max
                     ),
                     Some(Ok(0)) => {
                         tracing::info!("Handed over all leaderships in {took_ms} ms");
@@ -79,7 +79,7 @@ impl Node {
                     ),
                     Some(Err(error)) => tracing::warn!("Stopping without handing over leaderships: {error}"),
                 }
-                exit.stage = match self.successor(connected) {
+                shutdown.stage = match self.successor(connected) {
                     Some(to) => {
                         self.raft.transfer_leadership(to);
                         Stage::Transferring { to, until: now.plus_ms(SUCCESSOR_MS_MAX) }
@@ -91,7 +91,7 @@ impl Node {
             // A successor that is told is there at once; one that has to find out takes its time.
             Stage::Transferring { to, until } => {
                 if *until <= now || self.raft.quorum().leader == Some(*to) {
-                    exit.stage = lingering;
+                    shutdown.stage = lingering;
                 }
                 Some(now.plus_ms(CHECK_MS))
             }

@@ -20,14 +20,14 @@ use super::running::Node;
 pub struct Entry {
     stage: Stage,
     /// The cluster is asked at the moment for what it has decided.
-    is_asking: Arc<AtomicBool>,
+    is_barrier_in_flight: Arc<AtomicBool>,
 }
 
 #[derive(Default)]
 enum Stage {
     #[default]
     Unregistered,
-    Asked(Arc<Mutex<Option<Result<(), ProposeError>>>>),
+    Registering(Arc<Mutex<Option<Result<(), ProposeError>>>>),
     Registered,
     Serving,
 }
@@ -41,58 +41,59 @@ impl Entry {
 
 impl Node {
     /// Takes the node a step further, and says whether it serves. An error means that it never will.
-    pub fn enter_service(&self, entry: &mut Entry, now: Now) -> Result<bool, ProposeError> {
+    pub fn enter_service(&self, startup: &mut Entry, now: Now) -> Result<bool, ProposeError> {
         let broker = &self.broker;
-        if matches!(entry.stage, Stage::Unregistered) && broker.controller.may_register() {
+        if matches!(startup.stage, Stage::Unregistered) && broker.controller.may_register() {
             let outcome = Arc::new(Mutex::new(None));
-            let told = Arc::clone(&outcome);
-            broker.controller.register(Box::new(move |registered| *told.lock() = Some(registered.map(drop))));
-            entry.stage = Stage::Asked(outcome);
+            let slot = Arc::clone(&outcome);
+            broker.controller.register(Box::new(move |registered| *slot.lock() = Some(registered.map(drop))));
+            startup.stage = Stage::Registering(outcome);
         }
-        if let Stage::Asked(outcome) = &entry.stage {
+        if let Stage::Registering(outcome) = &startup.stage {
             let outcome = outcome.lock().take();
             match outcome {
                 None => {}
-                Some(Ok(())) => entry.stage = Stage::Registered,
+                Some(Ok(())) => startup.stage = Stage::Registered,
                 // Neither mends itself.
                 Some(Err(error @ (ProposeError::Stopped { .. } | ProposeError::CannotApply(_)))) => {
                     return Err(error);
                 }
                 Some(Err(error)) => {
                     tracing::debug!("Registration failed; will retry: {error}");
-                    entry.stage = Stage::Unregistered;
+                    startup.stage = Stage::Unregistered;
                 }
             }
         }
         // Also where this node cannot register, for want of the room that deletions make.
-        let are_settings_known = self.knows_newest_settings(entry);
+        let are_settings_known = self.has_current_configs(startup);
         let is_in_contact = broker.cluster.is_in_contact(now.monotonic);
         if are_settings_known
-            && matches!(entry.stage, Stage::Registered)
+            && matches!(startup.stage, Stage::Registered)
             && is_in_contact
             && broker.cluster.is_in_service()
             && broker.cluster.is_initialized()
         {
             // Only now is the image as new as the cluster's, and says what belongs to whom.
-            broker.partitions.retire_strays();
+            broker.partitions.clean_up_stray_logs();
             broker.groups.load(now);
             broker.transactions.load(now);
-            entry.stage = Stage::Serving;
+            startup.stage = Stage::Serving;
         }
-        Ok(entry.is_serving())
+        Ok(startup.is_serving())
     }
 
     /// Whether the cluster has said what it has decided, so that what may go of the logs goes by settings that are in force. Asks,
     /// unless a question is under way.
-    fn knows_newest_settings(&self, entry: &Entry) -> bool {
+    fn has_current_configs(&self, startup: &Entry) -> bool {
         let are_known = !self.logs.holds_deletions();
-        if !are_known && !entry.is_asking.swap(true, Ordering::AcqRel) {
-            let (logs, is_asking) = (Arc::clone(&self.logs), Arc::clone(&entry.is_asking));
+        if !are_known && !startup.is_barrier_in_flight.swap(true, Ordering::AcqRel) {
+            let (logs, is_barrier_in_flight) =
+                (Arc::clone(&self.logs), Arc::clone(&startup.is_barrier_in_flight));
             self.metadata.barrier(Box::new(move |outcome| {
                 if outcome.is_ok() {
                     logs.allow_deletions();
                 }
-                is_asking.store(false, Ordering::Release);
+                is_barrier_in_flight.store(false, Ordering::Release);
             }));
         }
         are_known

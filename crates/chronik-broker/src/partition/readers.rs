@@ -12,16 +12,16 @@ use super::{Partition, Watcher};
 
 /// How long a consumer may read from a follower before it asks the leader again, in milliseconds. Java's and librdkafka's do so
 /// after 5 minutes, and franz-go's after 30.
-const STAY_MS_MAX: u64 = 31 * 60_000;
+const FOLLOWER_READ_MS_MAX: u64 = 31 * 60_000;
 
 /// Which of the committed records a reader wants (`isolation.level`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Isolation {
     /// All of them (`read_uncommitted`).
     #[default]
-    Committed,
+    ReadUncommitted,
     /// Those before the first transaction that may yet be aborted (`read_committed`).
-    Decided,
+    ReadCommitted,
 }
 
 /// One who waits, and what for.
@@ -36,7 +36,7 @@ type Reader = (Isolation, Arc<dyn Watcher>);
 pub(super) struct Readers {
     waiting: Mutex<BTreeMap<u64, Reader>>,
     /// Up to where everything was decided when readers were last told.
-    decided_up_to: AtomicI64,
+    stable_up_to: AtomicI64,
     /// Bytes that were committed since, while a transaction held them back.
     held_back_bytes: AtomicU64,
 }
@@ -57,28 +57,28 @@ impl Readers {
 
     /// The high watermark has moved over so many bytes.
     pub(super) fn wake(&self, now: Now, bytes: u64, log: &Log) {
-        self.wake_for(now, bytes, self.decided(bytes, log));
+        self.wake_for(now, bytes, self.newly_stable(bytes, log));
     }
 
     /// How many bytes have become decided with these; 0 where none have.
-    fn decided(&self, bytes: u64, log: &Log) -> u64 {
+    fn newly_stable(&self, bytes: u64, log: &Log) -> u64 {
         if log.first_unstable_offset().is_none() && self.held_back_bytes.load(Ordering::Acquire) == 0 {
-            self.decided_up_to.store(log.high_watermark().get(), Ordering::Release);
+            self.stable_up_to.store(log.high_watermark().get(), Ordering::Release);
             return bytes;
         }
         self.held_back_bytes.fetch_add(bytes, Ordering::AcqRel);
-        let decided_up_to = log.last_stable_offset(log.high_watermark()).get();
-        if self.decided_up_to.swap(decided_up_to, Ordering::AcqRel) == decided_up_to {
+        let stable_up_to = log.last_stable_offset(log.high_watermark()).get();
+        if self.stable_up_to.swap(stable_up_to, Ordering::AcqRel) == stable_up_to {
             return 0;
         }
         // Of two threads that come at once one may have taken what both have brought.
         self.held_back_bytes.swap(0, Ordering::AcqRel).max(1)
     }
 
-    fn wake_for(&self, now: Now, committed_bytes: u64, decided_bytes: u64) {
+    fn wake_for(&self, now: Now, committed_bytes: u64, stable_bytes: u64) {
         let has_arrived = |isolation, watcher: &Arc<dyn Watcher>| match isolation {
-            Isolation::Committed => watcher.arrived(committed_bytes),
-            Isolation::Decided => 0 < decided_bytes && watcher.arrived(decided_bytes),
+            Isolation::ReadUncommitted => watcher.arrived(committed_bytes),
+            Isolation::ReadCommitted => 0 < stable_bytes && watcher.arrived(stable_bytes),
         };
         let ready: Vec<Arc<dyn Watcher>> = self
             .waiting
@@ -95,7 +95,7 @@ impl Readers {
 
 /// The followers that this leader has sent consumers to.
 #[derive(Debug, Default)]
-pub(super) struct SentReaders {
+pub(super) struct Redirects {
     /// So that those who have sent nobody need not look further.
     is_any: AtomicBool,
     /// When a consumer was sent to each of them last.
@@ -111,8 +111,8 @@ impl Partition {
     /// Says why consumers cannot read here from a follower, if so. One that is not in sync may lag for ever, one without contact
     /// does not know whether it is, and one with a hole in its log would pass over records.
     pub(crate) fn check_follower(&self) -> Result<(), ErrorCode> {
-        let is_whole = || self.log.hole_within().is_none();
-        if self.is_in_sync.load(Ordering::Acquire) && !self.may_be_replaced() && is_whole() {
+        let has_no_hole = || self.log.hole_within().is_none();
+        if self.is_in_sync.load(Ordering::Acquire) && !self.may_be_deposed() && has_no_hole() {
             Ok(())
         } else {
             Err(ErrorCode::NotLeaderOrFollower)
@@ -132,7 +132,7 @@ impl Partition {
     /// Whom of `nodes` a consumer is to read this offset from, where this broker leads: the one in sync that is furthest ahead.
     /// What is deleted here is read from nobody; and a leader that may have been replaced knows nobody's state.
     pub(crate) fn preferred_of(&self, nodes: &[NodeId], offset: Offset) -> Option<NodeId> {
-        if nodes.is_empty() || offset < self.log.log_start_offset() || self.may_be_replaced() {
+        if nodes.is_empty() || offset < self.log.log_start_offset() || self.may_be_deposed() {
             return None;
         }
         let mut replicas = self.replicas.lock();
@@ -147,16 +147,16 @@ impl Partition {
     }
 
     /// A consumer has been sent to a follower.
-    pub(crate) fn note_sent(&self, now: MonotonicMs, node: NodeId) {
-        self.sent_readers.at.lock().insert(node, now);
-        self.sent_readers.is_any.store(true, Ordering::Release);
+    pub(crate) fn record_redirect(&self, now: MonotonicMs, node: NodeId) {
+        self.redirects.at.lock().insert(node, now);
+        self.redirects.is_any.store(true, Ordering::Release);
     }
 
     /// Whether consumers may be reading from a follower. It is told then at once of what is committed, and not only when there are
     /// more records: they wait for that.
     pub(crate) fn may_have_readers(&self, now: MonotonicMs, node: NodeId) -> bool {
-        let sent_at = || self.sent_readers.at.lock().get(&node).copied();
-        self.sent_readers.is_any.load(Ordering::Acquire)
-            && sent_at().is_some_and(|at| now.since_ms(at) <= STAY_MS_MAX)
+        let sent_at = || self.redirects.at.lock().get(&node).copied();
+        self.redirects.is_any.load(Ordering::Acquire)
+            && sent_at().is_some_and(|at| now.since_ms(at) <= FOLLOWER_READ_MS_MAX)
     }
 }

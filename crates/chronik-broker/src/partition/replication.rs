@@ -29,7 +29,7 @@ pub(super) struct Deferred {
 
 /// What a leader answered to a fetch of this partition.
 #[derive(Clone, Debug)]
-pub(crate) struct LeaderAnswer {
+pub(crate) struct LeaderResponse {
     /// The epoch in which the follower asked.
     pub(crate) leader_epoch: LeaderEpoch,
     /// Where it asked from.
@@ -41,9 +41,9 @@ pub(crate) struct LeaderAnswer {
     pub(crate) records: Bytes,
 }
 
-impl LeaderAnswer {
+impl LeaderResponse {
     /// Whether the leader has served the fetch: it has neither refused it nor found that the logs diverge.
-    pub(crate) fn is_told(&self) -> bool {
+    pub(crate) fn is_served(&self) -> bool {
         self.error.is_none() && self.diverging.is_none()
     }
 }
@@ -65,14 +65,14 @@ pub(crate) enum Applied {
 }
 
 /// What the image says of the brokers and the topic's settings.
-pub(crate) struct Standing<'a> {
+pub(crate) struct LeaderContext<'a> {
     pub(crate) image: &'a MetadataImage,
     /// Whether this process is registered, and not an earlier one of this node.
     pub(crate) is_registered: bool,
     pub(crate) settings: LeaderSettings,
 }
 
-impl Membership for Standing<'_> {
+impl Membership for LeaderContext<'_> {
     fn live_epoch(&self, node: NodeId) -> Option<BrokerEpoch> {
         self.image.broker(node).filter(|broker| broker.is_active()).map(|broker| broker.epoch)
     }
@@ -102,7 +102,7 @@ impl OwnLog for Own<'_> {
 }
 
 impl Partition {
-    pub(super) fn cut_at_hole(&self, now: Now, hole: Offset) -> Result<(), LogError> {
+    pub(super) fn truncate_at_hole(&self, now: Now, hole: Offset) -> Result<(), LogError> {
         tracing::warn!(
             "Truncating {}-{} from offset {} to {hole}: records are missing from there and will be fetched \
              from the leader",
@@ -110,23 +110,23 @@ impl Partition {
             self.index,
             self.log.log_end_offset(),
         );
-        self.cut_to(now, hole)
+        self.truncate_to(now, hole)
     }
 
     /// A compacted log that is cut below its high watermark begins anew. What is left might lack what records had replaced that
     /// are cut off, and have what they had deleted, where the leader has compacted those away.
-    fn cut_to(&self, now: Now, offset: Offset) -> Result<(), LogError> {
-        let begins_anew = self.log.config().cleanup_policy.compact && offset < self.high_watermark();
-        if begins_anew {
+    fn truncate_to(&self, now: Now, offset: Offset) -> Result<(), LogError> {
+        let restarts = self.log.config().cleanup_policy.compact && offset < self.high_watermark();
+        if restarts {
             tracing::info!(
                 "Replicating {}-{} again from the start, because its log is compacted",
                 self.topic,
                 self.index
             );
         }
-        self.log.truncate_to(now, if begins_anew { Offset::ZERO } else { offset })?;
-        self.copy_sync.owe_if(begins_anew);
-        self.note_high_watermark(self.high_watermark().min(self.log.log_end_offset()));
+        self.log.truncate_to(now, if restarts { Offset::ZERO } else { offset })?;
+        self.initial_sync.begin_if(restarts);
+        self.set_follower_high_watermark(self.high_watermark().min(self.log.log_end_offset()));
         Ok(())
     }
 
@@ -176,17 +176,17 @@ impl Partition {
     }
 
     /// Deletes everything below an offset here, and calls `done` once no live replica holds any of it. The log
-    /// names `asker`.
-    pub(crate) fn trim(self: &Arc<Self>, before: Offset, asker: Arc<str>, done: TrimmedDone) {
+    /// names `requester`.
+    pub(crate) fn trim(self: &Arc<Self>, before: Offset, requester: Arc<str>, done: TrimmedDone) {
         let partition = Arc::clone(self);
-        self.once_identified(move |now| partition.trim_now(now, before, &asker, done));
+        self.after_identity_sync(move |now| partition.trim_now(now, before, &requester, done));
     }
 
-    fn trim_now(self: &Arc<Self>, now: Now, before: Offset, asker: &str, done: TrimmedDone) {
+    fn trim_now(self: &Arc<Self>, now: Now, before: Offset, requester: &str, done: TrimmedDone) {
         let start = self.log.log_start_offset();
         match self.log.delete_records(before) {
             Ok(new_start) if start < new_start => tracing::info!(
-                "{}-{} starts at offset {new_start} now, no longer at {start}: records were deleted for {asker}",
+                "{}-{} starts at offset {new_start} now, no longer at {start}: records were deleted for {requester}",
                 self.topic,
                 self.index,
             ),
@@ -239,8 +239,8 @@ impl Partition {
     }
 
     /// Brokers have entered or left service.
-    pub(crate) fn membership_changed(self: &Arc<Self>, now: Now, standing: &Standing<'_>) {
-        self.with_leader(now, |leader| leader.membership_changed(now.monotonic, standing));
+    pub(crate) fn membership_changed(self: &Arc<Self>, now: Now, leader_context: &LeaderContext<'_>) {
+        self.with_leader(now, |leader| leader.membership_changed(now.monotonic, leader_context));
     }
 
     /// Looks for replicas that have fallen behind, and proposes again what has no known outcome.
@@ -264,7 +264,7 @@ impl Partition {
     }
 
     /// Whether a broker is being given the partition, and reads it from its beginning.
-    pub(crate) fn is_copied_to(&self, node: NodeId) -> bool {
+    pub(crate) fn is_initial_sync_target(&self, node: NodeId) -> bool {
         self.replicas.lock().leader().is_some_and(|leader| leader.is_copied_to(node))
     }
 
@@ -288,7 +288,7 @@ impl Partition {
     }
 
     /// Whether any other broker holds a replica.
-    pub(crate) fn is_replicated(&self) -> bool {
+    pub(crate) fn leads_followers(&self) -> bool {
         self.replicas.lock().leader().is_some_and(|leader| leader.is_replicated())
     }
 
@@ -317,36 +317,36 @@ impl Partition {
     }
 
     /// Takes in what the leader answered.
-    pub(crate) fn apply_answer(self: &Arc<Self>, now: Now, answer: LeaderAnswer) -> Applied {
-        let (asked_from, leaders_mark) =
-            (answer.fetched_from, answer.is_told().then_some(answer.high_watermark));
-        let size_bytes = answer.records.len() as u64;
+    pub(crate) fn apply_response(self: &Arc<Self>, now: Now, response: LeaderResponse) -> Applied {
+        let (fetched_from, leader_high_watermark) =
+            (response.fetched_from, response.is_served().then_some(response.high_watermark));
+        let size_bytes = response.records.len() as u64;
         let high_watermark = self.high_watermark();
         let apply = || {
             let follows = matches!(
                 self.replicas.lock().role,
-                Role::Follower { leader_epoch, .. } if leader_epoch == answer.leader_epoch
+                Role::Follower { leader_epoch, .. } if leader_epoch == response.leader_epoch
             );
-            let goes_on = follows && !self.lifecycle.is_removed();
-            goes_on.then(|| self.apply_in_order(now, answer))
+            let still_follows = follows && !self.lifecycle.is_removed();
+            still_follows.then(|| self.apply_in_order(now, response))
         };
         let applied = self.without_appends(now, apply, |applied| {
             self.wake_readers(now, high_watermark);
-            self.go_on_after(asked_from, applied)
+            self.position_after(fetched_from, applied)
         });
         match applied {
-            Applied::At(_) => self.sync_copy(leaders_mark, size_bytes),
+            Applied::At(_) => self.flush_initial_sync(leader_high_watermark, size_bytes),
             // The records were appended before the error, and the next fetch tells the leader of them.
-            Applied::Wait { position, .. } if asked_from < position.fetch_offset => {
-                self.sync_copy(None, size_bytes);
+            Applied::Wait { position, .. } if fetched_from < position.fetch_offset => {
+                self.flush_initial_sync(None, size_bytes);
             }
             Applied::Wait { .. } | Applied::Over => {}
         }
         applied
     }
 
-    /// Where to go on after an answer that was asked for from `asked_from`; `applied` is how long to wait, in milliseconds.
-    fn go_on_after(&self, asked_from: Offset, applied: Option<Result<u64, AppendError>>) -> Applied {
+    /// Where to go on after an answer that was asked for from `fetched_from`; `applied` is how long to wait, in milliseconds.
+    fn position_after(&self, fetched_from: Offset, applied: Option<Result<u64, AppendError>>) -> Applied {
         let Some(applied) = applied else { return Applied::Over };
         match applied {
             Ok(delay_ms) => {
@@ -363,34 +363,34 @@ impl Partition {
                 if self.log.check_usable().is_err() {
                     // What was appended last may never get to the disk. Asking from its end would tell the leader
                     // that it is there.
-                    position.fetch_offset = position.fetch_offset.min(asked_from);
+                    position.fetch_offset = position.fetch_offset.min(fetched_from);
                 }
                 Applied::Wait { position, delay_ms: STORAGE_BACKOFF_MS }
             }
         }
     }
 
-    fn apply_in_order(&self, now: Now, answer: LeaderAnswer) -> Result<u64, AppendError> {
+    fn apply_in_order(&self, now: Now, response: LeaderResponse) -> Result<u64, AppendError> {
         self.log.check_usable()?;
-        let told = Answer {
-            error: answer.error,
-            log_start_offset: answer.log_start_offset,
-            diverging: answer.diverging,
+        let summary = Answer {
+            error: response.error,
+            log_start_offset: response.log_start_offset,
+            diverging: response.diverging,
         };
         if self.log.hole().is_some() {
-            self.settle_hole(now, &told)?;
+            self.settle_hole(now, &summary)?;
             return Ok(if self.log.hole().is_some() { BACKOFF_MS } else { 0 });
         }
-        match follower::next_step(&Own(&self.log), answer.fetched_from, &told) {
+        match follower::next_step(&Own(&self.log), response.fetched_from, &summary) {
             Step::Wait { delay_ms } => Ok(delay_ms),
             Step::Append => {
-                if !answer.records.is_empty() {
-                    self.begin_with_batch(now, answer.log_start_offset, &answer.records)?;
-                    let len_bytes = answer.records.len() as u64;
-                    let appended = self.log.append_as_follower(now, answer.records, answer.leader_epoch);
+                if !response.records.is_empty() {
+                    self.begin_with_batch(now, response.log_start_offset, &response.records)?;
+                    let len_bytes = response.records.len() as u64;
+                    let appended = self.log.append_as_follower(now, response.records, response.leader_epoch);
                     if let Err(AppendError::Log(LogError::DiskFull { .. })) = &appended {
                         // What is committed, or gone at the leader, may go here too, and make room.
-                        self.follow_marks(answer.high_watermark, answer.log_start_offset)?;
+                        self.follow_leader_offsets(response.high_watermark, response.log_start_offset)?;
                     }
                     let appended = appended?;
                     self.replicas.lock().wrote(self.log.log_end_offset(), len_bytes, None);
@@ -400,7 +400,7 @@ impl Partition {
                         self.log.sync_up_to(up_to)?;
                     }
                 }
-                self.follow_marks(answer.high_watermark, answer.log_start_offset)?;
+                self.follow_leader_offsets(response.high_watermark, response.log_start_offset)?;
                 Ok(0)
             }
             Step::TruncateTo(offset) => {
@@ -410,15 +410,15 @@ impl Partition {
                     self.topic,
                     self.index,
                     self.log.log_end_offset(),
-                    answer.leader_epoch,
+                    response.leader_epoch,
                 );
-                self.cut_to(now, offset)?;
+                self.truncate_to(now, offset)?;
                 Ok(0)
             }
             Step::StartAt(offset) => {
                 // What a compacted log keeps from before that has no other place.
                 let is_compacted = self.log.config().cleanup_policy.compact;
-                let leader_start = answer.log_start_offset;
+                let leader_start = response.log_start_offset;
                 let begins_earlier = is_compacted && (Offset::ZERO..offset).contains(&leader_start);
                 let offset = if begins_earlier { leader_start } else { offset };
                 tracing::info!(
@@ -428,18 +428,22 @@ impl Partition {
                     self.index,
                 );
                 self.log.truncate_fully_and_start_at(now, offset)?;
-                self.copy_sync.owe_if(true);
-                self.note_high_watermark(offset);
+                self.initial_sync.begin_if(true);
+                self.set_follower_high_watermark(offset);
                 Ok(0)
             }
         }
     }
 
     /// Moves the high watermark and the start to where the leader has them, within this log.
-    fn follow_marks(&self, high_watermark: Offset, log_start_offset: Offset) -> Result<(), LogError> {
+    fn follow_leader_offsets(
+        &self,
+        high_watermark: Offset,
+        log_start_offset: Offset,
+    ) -> Result<(), LogError> {
         let high_watermark = follower::high_watermark(high_watermark, self.log.log_end_offset());
         if self.high_watermark() < high_watermark {
-            self.note_high_watermark(high_watermark);
+            self.set_follower_high_watermark(high_watermark);
         }
         if self.log.log_start_offset() < log_start_offset {
             self.log.delete_records(log_start_offset.min(self.high_watermark()))?;
@@ -449,16 +453,16 @@ impl Partition {
 
     /// Takes in what the leader says of a log that begins later than it did. Where the leader's begins no earlier, nothing is
     /// missing at the beginning; what is missing further on is missing still.
-    fn settle_hole(&self, now: Now, answer: &Answer) -> Result<(), LogError> {
-        let is_told = answer.error.is_none() || answer.error == ErrorCode::OffsetOutOfRange;
-        if !is_told || answer.log_start_offset < Offset::ZERO {
+    fn settle_hole(&self, now: Now, response: &Answer) -> Result<(), LogError> {
+        let is_served = response.error.is_none() || response.error == ErrorCode::OffsetOutOfRange;
+        if !is_served || response.log_start_offset < Offset::ZERO {
             return Ok(());
         }
-        if self.log.log_start_offset() <= answer.log_start_offset {
+        if self.log.log_start_offset() <= response.log_start_offset {
             self.log.forget_late_beginning()?;
         }
         match self.log.hole() {
-            Some(hole) if self.may_cut.load(Ordering::Acquire) => self.cut_at_hole(now, hole),
+            Some(hole) if self.may_truncate.load(Ordering::Acquire) => self.truncate_at_hole(now, hole),
             Some(_) | None => Ok(()),
         }
     }
@@ -477,7 +481,7 @@ impl Partition {
     }
 
     /// A follower's high watermark: what it was told, within its own log.
-    fn note_high_watermark(&self, high_watermark: Offset) {
+    fn set_follower_high_watermark(&self, high_watermark: Offset) {
         self.high_watermark.store(high_watermark.get(), Ordering::SeqCst);
         self.log.set_high_watermark(high_watermark);
     }

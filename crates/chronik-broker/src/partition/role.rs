@@ -16,7 +16,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::Partition;
 use super::replicas::{Committing, Role, Trimming, fail};
-use super::replication::{Deferred, Standing};
+use super::replication::{Deferred, LeaderContext};
 
 /// How long a role change waits for a write to the partition before it is postponed. A write that hangs must not delay the
 /// other partitions.
@@ -60,10 +60,10 @@ enum Wake {
 
 impl Partition {
     /// Takes the role that the newest image gives this partition, or applies the changes within its role.
-    pub(crate) fn take_up(
+    pub(crate) fn update_role(
         self: &Arc<Self>,
         now: Now,
-        standing_in: impl FnOnce(&MetadataImage) -> Standing<'_>,
+        leader_context_in: impl FnOnce(&MetadataImage) -> LeaderContext<'_>,
     ) -> Result<(), RoleChangeError> {
         let mut completions = Completions::default();
         let outcome = self.lock_for_role_change(&self.changing_role).and_then(|_changing_role| {
@@ -71,9 +71,9 @@ impl Partition {
             let Some(state) = self.state_in(&image).filter(|_| !self.lifecycle.is_removed()) else {
                 return Ok(());
             };
-            let outcome = self.change_role(now, state, &standing_in(&image), &mut completions);
+            let outcome = self.change_role(now, state, &leader_context_in(&image), &mut completions);
             if !matches!(outcome, Err(RoleChangeError::Postponed)) {
-                self.is_behind.store(outcome.is_err(), Ordering::Release);
+                self.role_change_failed.store(outcome.is_err(), Ordering::Release);
             }
             outcome
         });
@@ -88,7 +88,7 @@ impl Partition {
         match wake {
             Wake::None => {}
             Wake::Consumers => self.readers.wake_all(now),
-            Wake::All => self.wake_everyone(now),
+            Wake::All => self.wake_all(now),
         }
         if drains {
             self.drain(now);
@@ -124,17 +124,17 @@ impl Partition {
         &self,
         now: Now,
         state: &PartitionImage,
-        standing: &Standing<'_>,
+        leader_context: &LeaderContext<'_>,
         completions: &mut Completions,
     ) -> Result<(), RoleChangeError> {
         let node = self.services.node_id;
-        self.is_shared.store(state.replicas.len() > 1, Ordering::Release);
-        if self.leaves_isr(standing.is_registered && state.isr.contains(&node)) {
+        self.is_replicated.store(state.replicas.len() > 1, Ordering::Release);
+        if self.leaves_isr(leader_context.is_registered && state.isr.contains(&node)) {
             completions.wake = Wake::Consumers;
         }
         match state.leader {
-            Some(leader) if leader == node && standing.is_registered => {
-                self.lead(now, state, standing, completions)
+            Some(leader) if leader == node && leader_context.is_registered => {
+                self.lead(now, state, leader_context, completions)
             }
             // An earlier process was elected. Whether this one still has what that one had, the cluster decides when it
             // registers; until then it must add nothing to that epoch, not even its beginning.
@@ -144,10 +144,10 @@ impl Partition {
                 let is_counted_on = state.isr.contains(&node) || state.elr.contains(&node);
                 let is_empty = self.log.log_end_offset() <= self.log.log_start_offset();
                 // After a restart in the middle of a copy too.
-                let is_copied = !is_counted_on && is_empty || state.is_copying(node);
-                self.copy_sync.owe_if(is_copied);
-                let may_cut = standing.is_registered && !is_counted_on;
-                self.follow(now, leader, state.leader_epoch, may_cut, completions)
+                let is_initial_sync = !is_counted_on && is_empty || state.is_copying(node);
+                self.initial_sync.begin_if(is_initial_sync);
+                let may_truncate = leader_context.is_registered && !is_counted_on;
+                self.follow(now, leader, state.leader_epoch, may_truncate, completions)
             }
         }
     }
@@ -158,7 +158,7 @@ impl Partition {
         &self,
         now: Now,
         state: &PartitionImage,
-        standing: &Standing<'_>,
+        leader_context: &LeaderContext<'_>,
         completions: &mut Completions,
     ) -> Result<(), RoleChangeError> {
         let term = LeaderTerm {
@@ -171,7 +171,7 @@ impl Partition {
             partition_epoch: state.partition_epoch,
         };
         // An append that is blocked on a slow disk must not delay the metadata.
-        if let Some(deferred) = self.take_up_changes(now, &term, standing) {
+        if let Some(deferred) = self.update_leader_state(now, &term, leader_context) {
             completions.deferred = deferred;
             return Ok(());
         }
@@ -191,14 +191,14 @@ impl Partition {
             now.monotonic,
             self.services.node_id,
             &term,
-            standing,
+            leader_context,
             end,
             self.high_watermark(),
-            standing.settings,
+            leader_context.settings,
         );
         // Alone in sync, it has committed what it has.
         let appended = leader.appended(now.monotonic, end);
-        let configured = leader.configure(now.monotonic, standing.settings);
+        let configured = leader.configure(now.monotonic, leader_context.settings);
         let effects = Effects {
             high_watermark: configured.high_watermark.or(appended.high_watermark),
             propose: configured.propose,
@@ -212,12 +212,17 @@ impl Partition {
     }
 
     /// Takes up what has changed within the epoch in which this broker leads; nothing, where it does not lead in it.
-    fn take_up_changes(&self, now: Now, term: &LeaderTerm, standing: &Standing<'_>) -> Option<Deferred> {
+    fn update_leader_state(
+        &self,
+        now: Now,
+        term: &LeaderTerm,
+        leader_context: &LeaderContext<'_>,
+    ) -> Option<Deferred> {
         let mut replicas = self.replicas.lock();
         let leader = replicas.leader().filter(|leader| leader.leader_epoch() == term.leader_epoch)?;
         let changed = leader.changed(now.monotonic, term);
-        let entered = leader.membership_changed(now.monotonic, standing);
-        let configured = leader.configure(now.monotonic, standing.settings);
+        let entered = leader.membership_changed(now.monotonic, leader_context);
+        let configured = leader.configure(now.monotonic, leader_context.settings);
         let high_watermark = configured.high_watermark.or(entered.high_watermark).or(changed.high_watermark);
         let effects = Effects { high_watermark, propose: changed.propose.or(configured.propose) };
         Some(self.follow_up(&mut replicas, effects))
@@ -233,10 +238,10 @@ impl Partition {
         now: Now,
         leader: Option<NodeId>,
         leader_epoch: LeaderEpoch,
-        may_cut: bool,
+        may_truncate: bool,
         completions: &mut Completions,
     ) -> Result<(), RoleChangeError> {
-        if self.goes_on_following(leader, leader_epoch, may_cut) {
+        if self.already_follows(leader, leader_epoch, may_truncate) {
             return Ok(());
         }
         let _appending = self.lock_for_role_change(&self.appending)?;
@@ -244,9 +249,9 @@ impl Partition {
         if leader_epoch < self.leader_epoch() {
             return Ok(());
         }
-        self.may_cut.store(may_cut, Ordering::Release);
-        let hole = self.log.hole_within().filter(|_| may_cut && leader.is_some());
-        let outcome = hole.map_or(Ok(()), |hole| self.cut_at_hole(now, hole));
+        self.may_truncate.store(may_truncate, Ordering::Release);
+        let hole = self.log.hole_within().filter(|_| may_truncate && leader.is_some());
+        let outcome = hole.map_or(Ok(()), |hole| self.truncate_at_hole(now, hole));
         // Without the cut it must not follow; it is tried again.
         let leader = leader.filter(|_| outcome.is_ok());
         let mut replicas = self.replicas.lock();
@@ -264,12 +269,12 @@ impl Partition {
 
     /// Whether it follows in this way already and has nothing to cut. What it writes for its leader meanwhile must not keep
     /// the metadata waiting.
-    fn goes_on_following(&self, leader: Option<NodeId>, leader_epoch: LeaderEpoch, may_cut: bool) -> bool {
-        let is_to_be_cut = may_cut && self.log.hole_within().is_some();
-        let goes_on = !is_to_be_cut && self.replicas.lock().follows(leader, leader_epoch);
-        if goes_on {
-            self.may_cut.store(may_cut, Ordering::Release);
+    fn already_follows(&self, leader: Option<NodeId>, leader_epoch: LeaderEpoch, may_truncate: bool) -> bool {
+        let must_truncate = may_truncate && self.log.hole_within().is_some();
+        let is_unchanged = !must_truncate && self.replicas.lock().follows(leader, leader_epoch);
+        if is_unchanged {
+            self.may_truncate.store(may_truncate, Ordering::Release);
         }
-        goes_on
+        is_unchanged
     }
 }

@@ -26,7 +26,7 @@ pub(crate) struct TransactionEnd {
 
 impl Partition {
     /// What aborts an open transaction that no coordinator knows, as long as the log has doubts about it.
-    pub(crate) fn end_of_doubted(&self, producer_id: ProducerId) -> Option<TransactionEnd> {
+    pub(crate) fn abort_of_hanging(&self, producer_id: ProducerId) -> Option<TransactionEnd> {
         let mut open = self.log.open_transactions().into_iter();
         let open = open.find(|open| open.producer_id == producer_id)?;
         Some(TransactionEnd {

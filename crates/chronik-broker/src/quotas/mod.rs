@@ -138,7 +138,7 @@ impl Quotas {
     }
 
     /// Has the client pay for an answer, unless it has to wait for that: it gets an empty one then.
-    pub(crate) fn affords(&self, context: &RequestContext, amount: u64) -> bool {
+    pub(crate) fn try_charge_fetch(&self, context: &RequestContext, amount: u64) -> bool {
         let Some(quotas) = self.of(context).filter(|_| context.quota == Quota::Fetch) else { return true };
         let Some(SpentQuota { rate, meter }) = quotas.of(QuotaKind::Fetch) else { return true };
         let now = context.now.monotonic;
@@ -156,7 +156,7 @@ impl Quotas {
     pub(crate) fn amount_max(&self, context: &RequestContext) -> i32 {
         let quotas = self.of(context).filter(|_| context.quota == Quota::Fetch);
         let rate = quotas.as_ref().and_then(|quotas| quotas.of(QuotaKind::Fetch)).map(|quota| quota.rate);
-        rate.map_or(i32::MAX, |rate| whole(rate * (number_of_ms(BURST_MS) / 1_000.0)).max(1))
+        rate.map_or(i32::MAX, |rate| saturating_i32(rate * (number_of_ms(BURST_MS) / 1_000.0)).max(1))
     }
 
     /// Has the client pay for the time that the broker's threads have had with a request. That request's answer may have gone, so
@@ -204,9 +204,9 @@ impl Quotas {
         }
         let connection = &context.connection;
         let client_id = context.header.client_id.as_deref().unwrap_or_default();
-        let is_node = connection.id == ConnectionId::PASSED_ON || self.is_node(connection, client_id);
+        let is_node = connection.id == ConnectionId::FORWARDED || self.is_node(connection, client_id);
         // A client that has yet to log in is no user: it would share the quota of ANONYMOUS with every stranger.
-        if is_node || connection.is_new() {
+        if is_node || connection.awaits_authentication() {
             return None;
         }
         let image = self.cluster.metadata.image();
@@ -220,7 +220,7 @@ impl Quotas {
             return Some(known);
         }
         let known = Arc::new(self.look_up(&image, context.now.monotonic, principal, client_id));
-        connection.remember_quotas(Arc::clone(&known));
+        connection.cache_quotas(Arc::clone(&known));
         Some(known)
     }
 
@@ -248,17 +248,17 @@ impl Quotas {
         ClientQuotas { changed_at, principal, client_id: client_id.to_owned(), quotas }
     }
 
-    fn meter(&self, now: MonotonicMs, kind: Option<QuotaKind>, whose: QuotaEntity) -> Arc<QuotaMeter> {
+    fn meter(&self, now: MonotonicMs, kind: Option<QuotaKind>, entity: QuotaEntity) -> Arc<QuotaMeter> {
         let mut meters = self.meters.lock();
-        if let Some(meter) = meters.get(&(kind, whose.clone())) {
+        if let Some(meter) = meters.get(&(kind, entity.clone())) {
             return Arc::clone(meter);
         }
         if METERS_MAX <= meters.len() {
             // One that nothing is spent of is like a new one, unless a connection holds it.
             meters.retain(|_, meter| !meter.is_free(now.0) || 1 < Arc::strong_count(meter));
         }
-        let whose = if meters.len() < METERS_MAX { whose } else { QuotaEntity::default() };
-        Arc::clone(meters.entry((kind, whose)).or_default())
+        let entity = if meters.len() < METERS_MAX { entity } else { QuotaEntity::default() };
+        Arc::clone(meters.entry((kind, entity)).or_default())
     }
 }
 
@@ -295,6 +295,6 @@ fn number_of_ms(ms: u64) -> f64 {
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
-fn whole(amount: f64) -> i32 {
+fn saturating_i32(amount: f64) -> i32 {
     amount as i32
 }

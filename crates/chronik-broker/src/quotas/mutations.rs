@@ -17,14 +17,14 @@ pub(crate) struct Mutations {
     connection: Arc<Connection>,
     muted: Arc<MutedConnections>,
     now: MonotonicMs,
-    is_told: bool,
+    rejects: bool,
 }
 
 impl Quotas {
     /// What a request may change; anything, where its API does not count changes.
     pub(crate) fn mutations(&self, context: &RequestContext) -> Mutations {
-        let (quotas, is_told) = match context.quota {
-            Quota::Mutation { told_from } => (self.of(context), told_from <= context.version()),
+        let (quotas, rejects) = match context.quota {
+            Quota::Mutation { rejects_from } => (self.of(context), rejects_from <= context.version()),
             Quota::Request | Quota::Produce | Quota::Fetch => (None, false),
         };
         Mutations {
@@ -32,7 +32,7 @@ impl Quotas {
             connection: Arc::clone(&context.connection),
             muted: Arc::clone(&self.muted),
             now: context.now.monotonic,
-            is_told,
+            rejects,
         }
     }
 }
@@ -43,13 +43,13 @@ impl Mutations {
         let quota = self.quotas.as_ref().and_then(|quotas| quotas.of(QuotaKind::Mutation));
         let Some(SpentQuota { rate, meter }) = quota else { return Ok(()) };
         let debt_ms = meter.debt_ms(self.now.0, *rate, MUTATION_BURST_MS);
-        if self.is_told && debt_ms != 0 {
+        if self.rejects && debt_ms != 0 {
             self.muted.mute(&self.connection, self.now, debt_ms);
             let message = "The throttling quota has been exceeded.";
             return Err(Refusal::new(ErrorCode::ThrottlingQuotaExceeded, message));
         }
         let throttle_ms = meter.spend(self.now.0, number(partition_count), *rate, MUTATION_BURST_MS);
-        if !self.is_told {
+        if !self.rejects {
             self.muted.mute(&self.connection, self.now, throttle_ms);
         }
         Ok(())

@@ -32,9 +32,9 @@ pub struct PartitionBounds {
 }
 
 /// Called once with what the leader has told.
-pub type BoundsTold = Box<dyn FnOnce(BTreeMap<TopicPartition, PartitionBounds>) + Send>;
+pub type BoundsCallback = Box<dyn FnOnce(BTreeMap<TopicPartition, PartitionBounds>) + Send>;
 
-type OffsetsTold = Box<dyn FnOnce(BTreeMap<TopicPartition, i64>) + Send>;
+type OffsetsCallback = Box<dyn FnOnce(BTreeMap<TopicPartition, i64>) + Send>;
 
 impl Followers {
     /// Asks a leader where these partitions begin and end. Those that it does not lead are missing in the answer, and all
@@ -43,9 +43,9 @@ impl Followers {
         self: &Arc<Self>,
         leader: NodeId,
         partitions: &Arc<[TopicPartition]>,
-        done: BoundsTold,
+        done: BoundsCallback,
     ) {
-        let followers = Arc::clone(self);
+        let fetchers = Arc::clone(self);
         let of_ends = Arc::clone(partitions);
         let with_starts = move |starts: BTreeMap<TopicPartition, i64>| {
             let with_ends = move |mut ends: BTreeMap<TopicPartition, i64>| {
@@ -55,33 +55,39 @@ impl Followers {
                 });
                 done(bounds.collect());
             };
-            followers.ask_offsets(leader, &of_ends, LATEST, Box::new(with_ends));
+            fetchers.request_offsets(leader, &of_ends, LATEST, Box::new(with_ends));
         };
-        self.ask_offsets(leader, partitions, EARLIEST, Box::new(with_starts));
+        self.request_offsets(leader, partitions, EARLIEST, Box::new(with_starts));
     }
 
-    fn ask_offsets(&self, leader: NodeId, partitions: &[TopicPartition], place: i64, done: OffsetsTold) {
+    fn request_offsets(
+        &self,
+        leader: NodeId,
+        partitions: &[TopicPartition],
+        timestamp: i64,
+        done: OffsetsCallback,
+    ) {
         let address = endpoint_of(&self.cluster.metadata.image(), leader);
-        let (Some(address), Ok(frame)) = (address, encode(CONSUMER, partitions, place)) else {
+        let (Some(address), Ok(frame)) = (address, encode(CONSUMER, partitions, timestamp)) else {
             done(BTreeMap::new());
             return;
         };
-        let answered = move |answer: Result<Bytes, PeerError>| {
-            let offsets = answer.map_err(|error| error.to_string());
+        let on_response = move |result: Result<Bytes, PeerError>| {
+            let offsets = result.map_err(|error| error.to_string());
             let offsets = offsets.and_then(|frame| decode(&frame).map_err(|error| error.to_string()));
             done(offsets.unwrap_or_else(|error| {
                 tracing::debug!("cannot list offsets on broker {leader}: {error}");
                 BTreeMap::new()
             }));
         };
-        self.peers.call(leader, Lane::Bounds, address, frame, Box::new(answered));
+        self.peers.call(leader, Lane::Bounds, address, frame, Box::new(on_response));
     }
 }
 
 pub(super) fn encode(
     replica_id: i32,
     partitions: &[TopicPartition],
-    place: i64,
+    timestamp: i64,
 ) -> Result<Bytes, FrameError> {
     let topic = |of_topic: &[TopicPartition]| ListOffsetsTopic {
         name: of_topic.first().map(|first| first.topic.to_string()).unwrap_or_default(),
@@ -90,7 +96,7 @@ pub(super) fn encode(
             .map(|partition| ListOffsetsPartition {
                 partition_index: partition.partition.get(),
                 current_leader_epoch: LeaderEpoch::NONE.get(),
-                timestamp: place,
+                timestamp,
             })
             .collect(),
     };
@@ -103,9 +109,11 @@ fn decode(frame: &Bytes) -> Result<BTreeMap<TopicPartition, i64>, FrameError> {
     let (_, response) = decode_response::<ListOffsetsResponse>(frame, VERSION)?;
     let offsets = response.topics.into_iter().flat_map(|topic| {
         let name: Arc<str> = topic.name.as_str().into();
-        let is_told = |code| ErrorCode::from_code(code) == Some(ErrorCode::None);
-        let told = topic.partitions.into_iter().filter(move |told| is_told(told.error_code));
-        told.map(move |told| (TopicPartition::new(Arc::clone(&name), told.partition_index), told.offset))
+        let is_ok = |code| ErrorCode::from_code(code) == Some(ErrorCode::None);
+        let found = topic.partitions.into_iter().filter(move |partition| is_ok(partition.error_code));
+        found.map(move |partition| {
+            (TopicPartition::new(Arc::clone(&name), partition.partition_index), partition.offset)
+        })
     });
     Ok(offsets.collect())
 }

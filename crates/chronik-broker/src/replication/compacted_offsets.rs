@@ -113,12 +113,12 @@ impl Followers {
                 complete(queries, None);
                 continue;
             };
-            let followers = Arc::downgrade(self);
+            let fetchers = Arc::downgrade(self);
             let done = move |response: Result<Bytes, PeerError>| {
                 let decoded = response.ok().and_then(|frame| decode_response(&frame, VERSION).ok());
                 complete(queries, decoded.map(|(_, response)| response));
-                if let Some(followers) = followers.upgrade() {
-                    followers.send_queries(node);
+                if let Some(fetchers) = fetchers.upgrade() {
+                    fetchers.send_queries(node);
                 }
             };
             self.peers.call(node, Lane::Compaction, address, frame, Box::new(done));

@@ -16,11 +16,11 @@ use crate::peer::{CLIENT_ID, Lane, PeerError, endpoint_of};
 const VERSION: i16 = 4;
 
 /// Called once with what the broker has told, if it has.
-pub(crate) type DiskTold = Box<dyn FnOnce(Option<DiskReport>) + Send>;
+pub(crate) type DiskReportCallback = Box<dyn FnOnce(Option<DiskReport>) + Send>;
 
 impl Followers {
     /// Asks a broker, this one too, how full its disk is. For one question at a time to each.
-    pub(crate) fn ask_disk(&self, broker: NodeId, done: DiskTold) {
+    pub(crate) fn request_disk_report(&self, broker: NodeId, done: DiskReportCallback) {
         let image = self.cluster.metadata.image();
         if broker == self.cluster.node_id() {
             done(self.own_disk(&image));
@@ -34,12 +34,12 @@ impl Followers {
             done(None);
             return;
         };
-        let answered = move |answer: Result<Bytes, PeerError>| {
-            let told = answer.map_err(|error| error.to_string()).and_then(|frame| {
+        let on_response = move |result: Result<Bytes, PeerError>| {
+            let decoded = result.map_err(|error| error.to_string()).and_then(|frame| {
                 let response = decode_response::<DescribeLogDirsResponse>(&frame, VERSION);
                 response.map(|(_, response)| response).map_err(|error| error.to_string())
             });
-            done(told.map_or_else(
+            done(decoded.map_or_else(
                 |error| {
                     tracing::debug!("cannot get the disk usage of broker {broker}: {error}");
                     None
@@ -47,7 +47,7 @@ impl Followers {
                 |response| report(&image, &response),
             ));
         };
-        self.peers.call(broker, Lane::Disks, address, frame, Box::new(answered));
+        self.peers.call(broker, Lane::Disks, address, frame, Box::new(on_response));
     }
 
     fn own_disk(&self, image: &MetadataImage) -> Option<DiskReport> {
@@ -68,9 +68,9 @@ fn report(image: &MetadataImage, response: &DescribeLogDirsResponse) -> Option<D
     let disk =
         Disk { free_bytes: dir.usable_bytes.try_into().ok()?, size_bytes: dir.total_bytes.try_into().ok()? };
     let mut held = BTreeMap::new();
-    for told in &dir.topics {
-        let Some(topic) = image.topic(&told.name) else { continue };
-        for partition in &told.partitions {
+    for reported in &dir.topics {
+        let Some(topic) = image.topic(&reported.name) else { continue };
+        for partition in &reported.partitions {
             let bytes = u64::try_from(partition.partition_size).unwrap_or(0);
             held.insert((topic.id, PartitionIndex(partition.partition_index)), bytes);
         }

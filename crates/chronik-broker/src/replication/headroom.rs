@@ -20,13 +20,13 @@ const SLOWDOWN_MAX: u64 = 5;
 /// No copy is slowed down below this rate, in bytes per second. It takes a few percent of one core.
 const RATE_MIN: u64 = 10_000_000;
 /// How often the log says that copies are slowed down, in milliseconds.
-const TELL_EVERY_MS: u64 = 600_000;
+const LOG_INTERVAL_MS: u64 = 600_000;
 
 /// What the cores of this node have to spare for copies.
 #[derive(Default)]
 pub(super) struct Headroom {
     gauge: OnceLock<IdleGauge>,
-    told_at: Mutex<Option<MonotonicMs>>,
+    logged_at: Mutex<Option<MonotonicMs>>,
 }
 
 impl Headroom {
@@ -40,7 +40,7 @@ impl Headroom {
     pub(super) fn charged_bytes(&self, now: MonotonicMs, rate: u64, gained_bytes: u64) -> u64 {
         let Some(idle_percent) = self.gauge.get().and_then(|gauge| gauge(now)) else { return 0 };
         let allowed = allowed_rate(rate, idle_percent);
-        if allowed <= rate / 2 && self.is_time_to_tell(now) {
+        if allowed <= rate / 2 && self.is_time_to_log(now) {
             tracing::info!(
                 "Slowing reassignments to this node to about {} of {} MB/s to protect client traffic: its \
                  CPU is {idle_percent} % idle. A throttle set with kafka-reassign-partitions.sh applies \
@@ -53,11 +53,11 @@ impl Headroom {
         u64::try_from(charged).unwrap_or(u64::MAX)
     }
 
-    fn is_time_to_tell(&self, now: MonotonicMs) -> bool {
-        let mut told_at = self.told_at.lock();
-        let is_time = told_at.is_none_or(|at| TELL_EVERY_MS <= now.since_ms(at));
+    fn is_time_to_log(&self, now: MonotonicMs) -> bool {
+        let mut logged_at = self.logged_at.lock();
+        let is_time = logged_at.is_none_or(|at| LOG_INTERVAL_MS <= now.since_ms(at));
         if is_time {
-            *told_at = Some(now);
+            *logged_at = Some(now);
         }
         is_time
     }
@@ -88,8 +88,8 @@ mod tests {
     #[test]
     fn the_log_tells_of_it_every_ten_minutes() {
         let headroom = Headroom::default();
-        let told =
-            [0, 1, 9, 10, 19, 25].map(|minutes| headroom.is_time_to_tell(MonotonicMs(minutes * 60_000)));
-        assert_eq!(told, [true, false, false, true, false, true]);
+        let logged =
+            [0, 1, 9, 10, 19, 25].map(|minutes| headroom.is_time_to_log(MonotonicMs(minutes * 60_000)));
+        assert_eq!(logged, [true, false, false, true, false, true]);
     }
 }

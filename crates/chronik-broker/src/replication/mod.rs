@@ -1,15 +1,15 @@
 //! This broker as a follower: whom it fetches from, over which connections, and what it does with the answers.
 
 mod bounds;
+mod channel;
 mod compacted_offsets;
-mod copies;
 mod disk_use;
 mod headroom;
-mod lane;
+mod initial_syncs;
 mod repair;
 mod request;
 mod throttle;
-mod unreached;
+mod unreachable;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -25,19 +25,19 @@ use crate::partitions::Partitions;
 use crate::peer::{Lane, PeerClient};
 use crate::timers::Expire;
 
-pub use bounds::{BoundsTold, PartitionBounds};
+pub use bounds::{BoundsCallback, PartitionBounds};
 pub use headroom::IdleGauge;
 
+use channel::ChannelState;
 use compacted_offsets::CompactedOffsetQueries;
 pub(crate) use compacted_offsets::{COMPACTED_OFFSET, metadata_stamp};
-use copies::{Copies, Entry};
 use headroom::Headroom;
-use lane::LaneState;
+use initial_syncs::{InitialSyncs, Placement};
 pub(crate) use repair::Repairs;
 pub(crate) use request::ANY_REPLICA_READER;
 pub use request::is_from_node;
 use throttle::Throttle;
-use unreached::{Told, Unreached};
+use unreachable::{UnreachableLeader, UnreachableLeaders};
 
 /// A partition, as fetchers name it.
 pub(crate) type Key = (TopicId, PartitionIndex);
@@ -48,7 +48,7 @@ const LAG_CHECKS_PER_LIMIT: u64 = 4;
 /// The longest pause between two looks, in milliseconds: proposals whose outcome is unknown are made again then.
 const CHECK_MS_MAX: u64 = 1_000;
 
-type SharedLane = Arc<Mutex<LaneState>>;
+type SharedChannel = Arc<Mutex<ChannelState>>;
 
 /// What this broker follows.
 pub struct Followers {
@@ -62,19 +62,19 @@ pub struct Followers {
     /// and again, at most as many as there are such logs. Held while it is decided from whom a partition is fetched, so
     /// that the newest image decides last. Partitions with a postponed role change wait here too.
     blocked: Mutex<BTreeSet<Key>>,
-    lanes: Mutex<BTreeMap<(NodeId, Lane), SharedLane>>,
-    unreached: Unreached,
+    channels: Mutex<BTreeMap<(NodeId, Lane), SharedChannel>>,
+    unreachable: UnreachableLeaders,
     throttle: Throttle,
     headroom: Headroom,
-    copies: Copies,
+    initial_syncs: InitialSyncs,
     compacted_offset_queries: CompactedOffsetQueries,
 }
 
 /// The lanes of one leader over which partitions are followed.
-struct Lanes<'a> {
-    moves: &'a mut LaneState,
-    newcomers: &'a mut LaneState,
-    main: &'a mut LaneState,
+struct Channels<'a> {
+    initial_sync: &'a mut ChannelState,
+    catch_up: &'a mut ChannelState,
+    main: &'a mut ChannelState,
 }
 
 impl Followers {
@@ -87,11 +87,11 @@ impl Followers {
             peers,
             followed: Mutex::default(),
             blocked: Mutex::default(),
-            lanes: Mutex::default(),
-            unreached: Unreached::default(),
+            channels: Mutex::default(),
+            unreachable: UnreachableLeaders::default(),
             throttle: Throttle::default(),
             headroom: Headroom::default(),
-            copies: Copies::default(),
+            initial_syncs: InitialSyncs::default(),
             compacted_offset_queries: CompactedOffsetQueries::default(),
         }
     }
@@ -102,30 +102,30 @@ impl Followers {
         debug_assert!(is_first, "the idle gauge is set once");
     }
 
-    fn lane(&self, leader: NodeId, lane: Lane) -> SharedLane {
-        Arc::clone(self.lanes.lock().entry((leader, lane)).or_default())
+    fn channel(&self, leader: NodeId, channel: Lane) -> SharedChannel {
+        Arc::clone(self.channels.lock().entry((leader, channel)).or_default())
     }
 
     /// Stops fetching a partition, wherever it is fetched from.
     fn stop(&self, key: &Key) {
         let Some((leader, _)) = self.followed.lock().remove(key) else { return };
         // One that goes over from one lane to the next meanwhile would be missed in both.
-        self.with_lanes(leader, |lanes| {
-            lanes.moves.stop(key);
-            lanes.newcomers.stop(key);
-            lanes.main.stop(key);
+        self.with_channels(leader, |channels| {
+            channels.initial_sync.stop(key);
+            channels.catch_up.stop(key);
+            channels.main.stop(key);
         });
-        self.copies.leave(key);
+        self.initial_syncs.leave(key);
     }
 
     /// Holds the lanes of a leader, in the order in which partitions go through them: whoever holds two takes them in this order.
-    fn with_lanes<T>(&self, leader: NodeId, run: impl FnOnce(Lanes<'_>) -> T) -> T {
-        let [moves, newcomers, main] =
-            [Lane::Moves, Lane::Newcomers, Lane::Main].map(|lane| self.lane(leader, lane));
-        let mut moves = moves.lock();
-        let mut newcomers = newcomers.lock();
+    fn with_channels<T>(&self, leader: NodeId, run: impl FnOnce(Channels<'_>) -> T) -> T {
+        let [initial_sync, catch_up, main] =
+            [Lane::Moves, Lane::Newcomers, Lane::Main].map(|channel| self.channel(leader, channel));
+        let mut initial_sync = initial_sync.lock();
+        let mut catch_up = catch_up.lock();
         let mut main = main.lock();
-        run(Lanes { moves: &mut moves, newcomers: &mut newcomers, main: &mut main })
+        run(Channels { initial_sync: &mut initial_sync, catch_up: &mut catch_up, main: &mut main })
     }
 }
 
@@ -138,7 +138,7 @@ impl Followers {
                 let key = (topic.id, index);
                 self.blocked.lock().remove(&key);
                 self.stop(&key);
-                self.copies.forget(&key);
+                self.initial_syncs.forget(&key);
             }
         }
         for change in &delta.partitions_changed {
@@ -150,7 +150,7 @@ impl Followers {
         touched.extend(delta.brokers_changed.iter().copied().filter(|node| *node != self.cluster.node_id()));
         if delta.brokers_changed.contains(&self.cluster.node_id()) {
             // Now that this broker is registered, leaders may be asked.
-            touched.extend(self.lanes.lock().keys().map(|(leader, _)| *leader));
+            touched.extend(self.channels.lock().keys().map(|(leader, _)| *leader));
         }
         touched.extend(self.begin_waiting(image));
         self.fetch_at_once(touched);
@@ -159,9 +159,9 @@ impl Followers {
     fn fetch_at_once(self: &Arc<Self>, leaders: BTreeSet<NodeId>) {
         let now = self.cluster.clock.now();
         for leader in leaders {
-            for lane in Lane::ALL {
-                self.lane(leader, lane).lock().try_at_once();
-                self.pump(now, leader, lane);
+            for channel in Lane::ALL {
+                self.channel(leader, channel).lock().try_at_once();
+                self.send_next(now, leader, channel);
             }
         }
     }
@@ -183,7 +183,7 @@ impl Followers {
         let Some(leader) = leader else {
             self.stop(&key);
             if !state.is_copying(self.cluster.node_id()) {
-                self.copies.forget(&key);
+                self.initial_syncs.forget(&key);
             }
             return None;
         };
@@ -221,12 +221,12 @@ impl Followers {
             && position.log_start_offset < position.fetch_offset
             && let Ok(partition) = self.partitions.partition_of(topic, index)
         {
-            partition.sync_copy(None, 0);
+            partition.flush_initial_sync(None, 0);
         }
         self.followed.lock().insert(key, (leader, state.leader_epoch));
-        let entry = self.copies.enter(key, state, self.cluster.node_id());
-        let Entry::Into(lane) = entry else { return None };
-        self.follow_in(image, leader, lane, key, position);
+        let entry = self.initial_syncs.enter(key, state, self.cluster.node_id());
+        let Placement::Into(channel) = entry else { return None };
+        self.follow_in(image, leader, channel, key, position);
         Some(leader)
     }
 
@@ -235,15 +235,15 @@ impl Followers {
         &self,
         image: &MetadataImage,
         leader: NodeId,
-        lane: Lane,
+        channel: Lane,
         key: Key,
         position: FetchPosition,
     ) {
         let rates = self.copy_rates(image, key);
-        let state = self.lane(leader, lane);
+        let state = self.channel(leader, channel);
         let mut state = state.lock();
-        if lane == Lane::Moves || !rates.is_empty() {
-            state.follow_slowly(key, position, rates);
+        if channel == Lane::Moves || !rates.is_empty() {
+            state.follow_throttled(key, position, rates);
         } else {
             state.follow(key, position);
         }
@@ -280,16 +280,17 @@ impl Followers {
 
     /// How many leaders this broker has been unable to fetch from for longer than a restart takes.
     pub fn unreached_leader_count(&self) -> usize {
-        self.unreached.told_count()
+        self.unreachable.warned_count()
     }
 
     /// Warns of leaders that have been out of reach for long.
-    fn tell_unreached_leaders(&self, now: Now) {
-        if self.unreached.is_empty() {
+    fn warn_of_unreachable_leaders(&self, now: Now) {
+        if self.unreachable.is_empty() {
             return;
         }
         let followed = self.followed.lock().values().map(|(leader, _)| *leader).collect();
-        for Told { leader, lasted_ms, reason } in self.unreached.due(now.monotonic, &followed) {
+        for UnreachableLeader { leader, lasted_ms, reason } in self.unreachable.due(now.monotonic, &followed)
+        {
             tracing::warn!(
                 "Records of broker {leader} have not been replicated to this node for {} s: {reason}. Make \
                  that address reachable from this node, or correct it in CHRONIK_CLUSTER_PEERS",
@@ -302,36 +303,36 @@ impl Followers {
     pub(crate) fn start_checks(self: &Arc<Self>, now: Now) {
         let pause_ms =
             (self.cluster.config.replica_lag_time_max_ms / LAG_CHECKS_PER_LIMIT).clamp(1, CHECK_MS_MAX);
-        let check = ReplicaCheck { followers: Arc::downgrade(self), pause_ms };
+        let check = ReplicaCheck { fetchers: Arc::downgrade(self), pause_ms };
         self.cluster.timers.arm(now.monotonic.plus_ms(pause_ms), Arc::new(check));
     }
 }
 
 /// Looks for replicas that have fallen behind, again and again.
 struct ReplicaCheck {
-    followers: Weak<Followers>,
+    fetchers: Weak<Followers>,
     pause_ms: u64,
 }
 
 impl Expire for ReplicaCheck {
     fn expire(self: Arc<Self>, now: Now) {
-        let Some(followers) = self.followers.upgrade().filter(|followers| !followers.cluster.is_stopping())
+        let Some(fetchers) = self.fetchers.upgrade().filter(|fetchers| !fetchers.cluster.is_stopping())
         else {
             return;
         };
-        for partition in followers.partitions.open_partitions() {
-            if partition.is_behind.load(Ordering::Acquire) {
-                followers.partitions.take_up_again(now, &partition);
+        for partition in fetchers.partitions.open_partitions() {
+            if partition.role_change_failed.load(Ordering::Acquire) {
+                fetchers.partitions.refresh_role(now, &partition);
             }
-            if partition.is_replicated() {
+            if partition.leads_followers() {
                 partition.check_replicas(now);
             }
         }
-        followers.follow_blocked();
-        let waited = followers.begin_waiting(&followers.cluster.metadata.image());
-        followers.fetch_at_once(waited);
-        followers.tell_unreached_leaders(now);
-        followers.partitions.first_batches.forget_old(now.monotonic);
-        followers.cluster.timers.arm(now.monotonic.plus_ms(self.pause_ms), self);
+        fetchers.follow_blocked();
+        let waited = fetchers.begin_waiting(&fetchers.cluster.metadata.image());
+        fetchers.fetch_at_once(waited);
+        fetchers.warn_of_unreachable_leaders(now);
+        fetchers.partitions.first_batches.forget_old(now.monotonic);
+        fetchers.cluster.timers.arm(now.monotonic.plus_ms(self.pause_ms), self);
     }
 }

@@ -21,13 +21,13 @@ use crate::peer::{Lane, PeerError, endpoint_of};
 pub(crate) struct Repairs {
     scrubber: Mutex<Scrubber>,
     /// Whether another replica is being asked. What is found damaged meanwhile is found again.
-    is_asking: AtomicBool,
+    is_request_in_flight: AtomicBool,
 }
 
 impl Repairs {
     pub(crate) fn new(logs: &Arc<LogManager>, options: ScrubberOptions) -> Self {
         let scrubber = Scrubber::new(Arc::clone(logs), options);
-        Self { scrubber: Mutex::new(scrubber), is_asking: AtomicBool::new(false) }
+        Self { scrubber: Mutex::new(scrubber), is_request_in_flight: AtomicBool::new(false) }
     }
 }
 
@@ -37,12 +37,12 @@ impl Followers {
     pub fn scrub(self: &Arc<Self>, now: Now) -> MonotonicMs {
         let ScrubStep { next, damage } = self.repairs.scrubber.lock().step(now);
         if let Some(damage) = damage {
-            self.ask_for_repair(damage);
+            self.request_repair(damage);
         }
         next
     }
 
-    fn ask_for_repair(self: &Arc<Self>, damage: Damage) {
+    fn request_repair(self: &Arc<Self>, damage: Damage) {
         let image = self.cluster.metadata.image();
         let sources = self.other_replicas(&image, &damage);
         let (partition, offset) = (damage.log.topic_partition(), damage.offset);
@@ -60,25 +60,25 @@ impl Followers {
         }
         if sources.is_empty()
             || self.cluster.is_stopping()
-            || self.repairs.is_asking.swap(true, Ordering::AcqRel)
+            || self.repairs.is_request_in_flight.swap(true, Ordering::AcqRel)
         {
             return;
         }
         // One after the other, and then all of them again.
-        let question = damage.count_question();
-        let (round, at) = (question / sources.len(), question % sources.len());
+        let request_number = damage.count_question();
+        let (round, at) = (request_number / sources.len(), request_number % sources.len());
         let wanted_offset = damage.wanted_offset(round);
-        let asked = sources.get(at).and_then(|source| Some((*source, endpoint_of(&image, *source)?)));
+        let target = sources.get(at).and_then(|source| Some((*source, endpoint_of(&image, *source)?)));
         let frame = encode_repair(damage.log.topic_id(), partition.partition, wanted_offset);
-        let (Some((source, address)), Ok(frame)) = (asked, frame) else {
-            self.repairs.is_asking.store(false, Ordering::Release);
+        let (Some((source, address)), Ok(frame)) = (target, frame) else {
+            self.repairs.is_request_in_flight.store(false, Ordering::Release);
             return;
         };
-        let followers = Arc::downgrade(self);
-        let done = Box::new(move |answer: Result<Bytes, PeerError>| {
-            let Some(followers) = followers.upgrade() else { return };
-            repair(&damage, source, answer);
-            followers.repairs.is_asking.store(false, Ordering::Release);
+        let fetchers = Arc::downgrade(self);
+        let done = Box::new(move |response: Result<Bytes, PeerError>| {
+            let Some(fetchers) = fetchers.upgrade() else { return };
+            repair(&damage, source, response);
+            fetchers.repairs.is_request_in_flight.store(false, Ordering::Release);
         });
         self.peers.call(source, Lane::Repairs, address, frame, done);
     }
@@ -88,7 +88,7 @@ impl Followers {
         let topic = image.topic_by_id(damage.log.topic_id());
         let index = damage.log.topic_partition().partition;
         let Some(state) = topic.and_then(|topic| topic.partition(index)) else { return Vec::new() };
-        let is_active = |node: &NodeId| image.broker(*node).is_some_and(|followers| followers.is_active());
+        let is_active = |node: &NodeId| image.broker(*node).is_some_and(|broker| broker.is_active());
         let mut sources: Vec<NodeId> = Vec::new();
         for node in state.leader.iter().chain(state.isr.iter()).chain(state.replicas.iter()) {
             if *node != self.cluster.node_id() && is_active(node) && !sources.contains(node) {
@@ -101,11 +101,11 @@ impl Followers {
 
 /// Takes in what another replica has answered. Where it has not helped, the place is found damaged again, and another one is
 /// asked.
-fn repair(damage: &Damage, source: NodeId, answer: Result<Bytes, PeerError>) {
+fn repair(damage: &Damage, source: NodeId, response: Result<Bytes, PeerError>) {
     let partition = damage.log.topic_partition();
     let offset = damage.offset;
-    let records = match answer.map(|frame| decode(&frame)) {
-        Ok(Ok(answered)) => answered.partitions.into_iter().find_map(|(_, data)| data.records),
+    let records = match response.map(|frame| decode(&frame)) {
+        Ok(Ok(decoded)) => decoded.partitions.into_iter().find_map(|(_, data)| data.records),
         Ok(Err(error)) => {
             tracing::debug!("cannot decode the repair response of broker {source} for {partition}: {error}");
             None

@@ -11,7 +11,7 @@ use chronik_replication::{FetchPlan, FetchPosition};
 use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 
 use super::Key;
-use crate::partition::LeaderAnswer;
+use crate::partition::LeaderResponse;
 use crate::peer::CLIENT_ID;
 
 /// Names topics by id, says the broker's epoch, and carries where logs part ways.
@@ -139,14 +139,14 @@ pub(super) fn encode_repair(
 }
 
 /// A leader's answer.
-pub(super) struct Answered {
+pub(super) struct DecodedResponse {
     pub(super) error: ErrorCode,
     pub(super) session_id: i32,
     pub(super) partitions: Vec<(Key, PartitionData)>,
 }
 
 /// Reads an answer.
-pub(super) fn decode(frame: &Bytes) -> Result<Answered, FrameError> {
+pub(super) fn decode(frame: &Bytes) -> Result<DecodedResponse, FrameError> {
     let (_, response) = decode_response::<FetchResponse>(frame, VERSION)?;
     let partitions = response
         .responses
@@ -160,18 +160,18 @@ pub(super) fn decode(frame: &Bytes) -> Result<Answered, FrameError> {
         })
         .collect();
     let error = ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError);
-    Ok(Answered { error, session_id: response.session_id, partitions })
+    Ok(DecodedResponse { error, session_id: response.session_id, partitions })
 }
 
-/// What the answer means for a partition that was asked for at `asked`.
-pub(super) fn answer_of(asked: FetchPosition, data: PartitionData) -> LeaderAnswer {
+/// What the answer means for a partition that was asked for at `requested`.
+pub(super) fn to_leader_response(requested: FetchPosition, data: PartitionData) -> LeaderResponse {
     let diverging = (data.diverging_epoch.end_offset >= 0).then_some(EpochEnd {
         leader_epoch: LeaderEpoch(data.diverging_epoch.epoch),
         end_offset: Offset(data.diverging_epoch.end_offset),
     });
-    LeaderAnswer {
-        leader_epoch: asked.current_leader_epoch,
-        fetched_from: asked.fetch_offset,
+    LeaderResponse {
+        leader_epoch: requested.current_leader_epoch,
+        fetched_from: requested.fetch_offset,
         error: ErrorCode::from_code(data.error_code).unwrap_or(ErrorCode::UnknownServerError),
         high_watermark: Offset(data.high_watermark),
         log_start_offset: Offset(data.log_start_offset),

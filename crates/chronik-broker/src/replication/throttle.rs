@@ -16,7 +16,7 @@ use chronik_metadata::{ConfigResource, MetadataImage, PartitionImage};
 use chronik_types::{MonotonicMs, NodeId, PartitionIndex};
 use parking_lot::Mutex;
 
-use super::lane::LaneState;
+use super::channel::ChannelState;
 use super::{Followers, Key};
 use crate::config::MOVE_BYTES_PER_SECOND;
 
@@ -31,9 +31,9 @@ const PAUSE_MS_MAX: u64 = 10_000;
 /// For how long it is taken for known how fast partitions may be copied, and who copies from whom, in milliseconds.
 const RATES_KNOWN_MS: u64 = 1_000;
 /// An answer holds what may be copied in this time, in milliseconds, or in two round trips to a leader that is further away.
-const ANSWER_MS: u64 = 5;
+const RESPONSE_MS: u64 = 5;
 /// Smaller answers would save producers no time, and cost more requests.
-const ANSWER_BYTES_MIN: u64 = 128 << 10;
+const RESPONSE_BYTES_MIN: u64 = 128 << 10;
 
 /// Whose time copies take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,12 +59,13 @@ pub(super) struct Throttle {
 
 impl Throttle {
     /// Counts bytes from when they were asked for, so that their time on the way is a part of the pause.
-    fn spend(&self, asked_at: MonotonicMs, bytes: u64, rates: impl IntoIterator<Item = (Account, u64)>) {
+    fn spend(&self, requested_at: MonotonicMs, bytes: u64, rates: impl IntoIterator<Item = (Account, u64)>) {
         let mut accounts = self.free_at_us.lock();
-        accounts.retain(|_, free_at_us| asked_at < MonotonicMs(*free_at_us / 1_000).plus_ms(PAUSE_MS_MAX));
+        accounts
+            .retain(|_, free_at_us| requested_at < MonotonicMs(*free_at_us / 1_000).plus_ms(PAUSE_MS_MAX));
         for (account, rate) in rates {
             let free_at_us = accounts.entry((account, rate)).or_default();
-            let from_us = asked_at.0.saturating_mul(1_000).max(*free_at_us);
+            let from_us = requested_at.0.saturating_mul(1_000).max(*free_at_us);
             *free_at_us = from_us.saturating_add(bytes.saturating_mul(1_000_000) / rate.max(1));
         }
     }
@@ -99,9 +100,9 @@ fn accounts(rates: &Rates, with_cores: bool) -> impl Iterator<Item = (Account, u
 }
 
 /// How large an answer may be for a partition that is copied at these rates; `None` where no rate bounds it.
-pub(super) fn answer_bytes_max(rates: &Rates, round_trip_ms: u64) -> Option<u64> {
-    let ms = ANSWER_MS.max(round_trip_ms.saturating_mul(2));
-    Some((rates.values().min()?.saturating_mul(ms) / 1_000).max(ANSWER_BYTES_MIN))
+pub(super) fn response_bytes_max(rates: &Rates, round_trip_ms: u64) -> Option<u64> {
+    let ms = RESPONSE_MS.max(round_trip_ms.saturating_mul(2));
+    Some((rates.values().min()?.saturating_mul(ms) / 1_000).max(RESPONSE_BYTES_MIN))
 }
 
 fn copiers(image: &MetadataImage) -> BTreeMap<NodeId, u64> {
@@ -174,8 +175,8 @@ impl Followers {
 
     /// What bounds partitions that move where nobody has set a throttle.
     fn usual_rate(&self, state: &PartitionImage) -> Option<u64> {
-        let is_given = state.is_copying(self.cluster.node_id());
-        is_given.then(|| self.cluster.balance_config().move_bytes_per_second)
+        let is_added = state.is_copying(self.cluster.node_id());
+        is_added.then(|| self.cluster.balance_config().move_bytes_per_second)
     }
 
     /// Counts what has come of a partition that is copied.
@@ -183,13 +184,13 @@ impl Followers {
         &self,
         now: MonotonicMs,
         image: &MetadataImage,
-        state: &mut LaneState,
+        state: &mut ChannelState,
         key: &Key,
         size_bytes: u64,
     ) {
         self.look_up_rates(now, image, state);
-        if let Some(rates) = state.copies.get(key) {
-            self.throttle.spend(state.asked_at, size_bytes, accounts(rates, false));
+        if let Some(rates) = state.throttled.get(key) {
+            self.throttle.spend(state.requested_at, size_bytes, accounts(rates, false));
         }
     }
 
@@ -198,37 +199,40 @@ impl Followers {
     pub(super) fn count_gained(
         &self,
         now: MonotonicMs,
-        lane: &Mutex<LaneState>,
+        channel: &Mutex<ChannelState>,
         key: Key,
         gained_bytes: u64,
     ) {
-        let (asked_at, rate) = {
-            let mut state = lane.lock();
-            state.note_gain(key, 0 < gained_bytes);
-            (state.asked_at, state.copies.get(&key).and_then(|rates| rates.get(&Account::Cores).copied()))
+        let (requested_at, rate) = {
+            let mut state = channel.lock();
+            state.record_gain(key, 0 < gained_bytes);
+            (
+                state.requested_at,
+                state.throttled.get(&key).and_then(|rates| rates.get(&Account::Cores).copied()),
+            )
         };
         // The gauge may read a file, and the lane of the replicas in sync takes this lane's lock too.
         if let Some(rate) = rate {
             let charged_bytes = self.headroom.charged_bytes(now, rate, gained_bytes);
-            self.throttle.spend(asked_at, charged_bytes, [(Account::Cores, rate)]);
+            self.throttle.spend(requested_at, charged_bytes, [(Account::Cores, rate)]);
         }
     }
 
-    fn look_up_rates(&self, now: MonotonicMs, image: &MetadataImage, state: &mut LaneState) {
+    fn look_up_rates(&self, now: MonotonicMs, image: &MetadataImage, state: &mut ChannelState) {
         let is_known = |at: MonotonicMs| now.since_ms(at) < RATES_KNOWN_MS;
-        if state.copies.is_empty() || state.rates_known_at.is_some_and(is_known) {
+        if state.throttled.is_empty() || state.rates_known_at.is_some_and(is_known) {
             return;
         }
-        for (key, rates) in &mut state.copies {
+        for (key, rates) in &mut state.throttled {
             *rates = self.copy_rates(image, *key);
         }
         state.rates_known_at = Some(now);
     }
 
     /// Leaves alone what is copied, each partition while there was enough at its rate.
-    pub(super) fn hold_copies(&self, now: MonotonicMs, image: &MetadataImage, state: &mut LaneState) {
+    pub(super) fn delay_throttled(&self, now: MonotonicMs, image: &MetadataImage, state: &mut ChannelState) {
         self.look_up_rates(now, image, state);
-        state.hold_copies(|rates, is_gaining| self.throttle.held_until(now, accounts(rates, is_gaining)));
+        state.delay_throttled(|rates, is_gaining| self.throttle.held_until(now, accounts(rates, is_gaining)));
     }
 }
 

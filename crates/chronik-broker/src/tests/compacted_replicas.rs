@@ -22,7 +22,7 @@ use super::followers::{
 use super::leadership::{apply, lead, three_brokers};
 use super::{Fixture, code};
 use crate::clock::Clock as _;
-use crate::partition::LeaderAnswer;
+use crate::partition::LeaderResponse;
 use crate::{Lane, PeerAnswer, PeerClient};
 
 /// A batch of one record with a key; without a value it deletes that.
@@ -71,7 +71,7 @@ fn follow_to_the_end(follower: &Fixture, leader: &Fixture, epoch: i32) {
         if diverging.is_none() && records.is_empty() && code(told.error_code) == ErrorCode::None {
             return;
         }
-        let answer = LeaderAnswer {
+        let answer = LeaderResponse {
             diverging,
             records,
             error: code(told.error_code),
@@ -96,7 +96,7 @@ fn kip_101_a_copy_of_a_compacted_log_takes_no_record_for_its_own_that_it_never_h
     // The copy: offset 1 was compacted away.
     lead(&leader, 2);
     let records = stamped(keyed("other", Some("value")), 2, 1);
-    assert_eq!(take(&leader, LeaderAnswer { records, ..answer(1, 1, 3) }), (3, 1));
+    assert_eq!(take(&leader, LeaderResponse { records, ..answer(1, 1, 3) }), (3, 1));
     lead(&leader, 1);
     lead(&returning, 2);
     update_isr(&returning, &[2, 3]);
@@ -113,7 +113,7 @@ fn kip_320_a_consumer_is_told_of_no_truncation_where_records_were_compacted_away
     write(&leader, keyed("k", Some("value"))).unwrap();
     lead(&leader, 2);
     let records = stamped(keyed("other", Some("value")), 2, 1);
-    assert_eq!(take(&leader, LeaderAnswer { records, ..answer(1, 1, 3) }), (3, 1));
+    assert_eq!(take(&leader, LeaderResponse { records, ..answer(1, 1, 3) }), (3, 1));
     lead(&leader, 1);
     let mut request = follower_request(2, (2, 0));
     request.replica_state = ReplicaState { replica_id: -1, replica_epoch: -1 };
@@ -138,7 +138,7 @@ fn what_is_cut_below_where_it_was_cleaned_has_the_older_records_again() {
         lead(fixture, 2);
         let end = i64::try_from(count).unwrap();
         let records = records[..count].concat().into();
-        assert_eq!(take(fixture, LeaderAnswer { records, ..answer(1, 0, end) }), (end, 1));
+        assert_eq!(take(fixture, LeaderResponse { records, ..answer(1, 0, end) }), (end, 1));
     }
     // The last segment is closed before.
     follower.pass(1_000);
@@ -157,14 +157,14 @@ fn a_replica_that_has_nothing_in_common_with_its_leader_begins_where_that_does()
     let (leader, follower) = (compacted(), compacted());
     lead(&leader, 2);
     let records = [stamped(keyed("k", Some("value")), 0, 1), stamped(keyed("other", Some("value")), 1, 1)];
-    assert_eq!(take(&leader, LeaderAnswer { records: records.concat().into(), ..answer(1, 0, 2) }), (2, 1));
+    assert_eq!(take(&leader, LeaderResponse { records: records.concat().into(), ..answer(1, 0, 2) }), (2, 1));
     lead(&leader, 1);
     write(&leader, keyed("new", Some("value"))).unwrap();
     lead(&follower, 2);
     let partition = follower.partition("shared", 0);
     partition.log().truncate_fully_and_start_at(follower.clock.now(), Offset(3)).unwrap();
     let records = stamped(keyed("lost", Some("value")), 3, 1);
-    assert_eq!(take(&follower, LeaderAnswer { records, ..answer(1, 3, 4) }), (4, 1));
+    assert_eq!(take(&follower, LeaderResponse { records, ..answer(1, 3, 4) }), (4, 1));
     lead(&follower, 3);
     follow_to_the_end(&follower, &leader, 2);
     assert_eq!(partition.log().log_start_offset(), Offset(0));
@@ -183,10 +183,13 @@ fn a_replica_that_is_cut_where_records_are_missing_brings_no_deleted_key_back() 
     ];
     lead(&leader, 2);
     let left = records[2].clone();
-    assert_eq!(take(&leader, LeaderAnswer { records: left, ..answer(1, 0, 3) }), (3, 1));
+    assert_eq!(take(&leader, LeaderResponse { records: left, ..answer(1, 0, 3) }), (3, 1));
     lead(&leader, 1);
     lead(&follower, 2);
-    assert_eq!(take(&follower, LeaderAnswer { records: records.concat().into(), ..answer(1, 0, 3) }), (3, 1));
+    assert_eq!(
+        take(&follower, LeaderResponse { records: records.concat().into(), ..answer(1, 0, 3) }),
+        (3, 1)
+    );
     assert_eq!(state(&follower), state(&leader));
     let follower = restart_with_hole(follower, 1);
     lead(&follower, 3);
@@ -216,7 +219,7 @@ fn compacted_up_to(count: i64) -> Fixture {
     let fixture = compacted();
     lead(&fixture, 2);
     let records: Vec<Bytes> = (0..count).map(|offset| stamped(keyed("k", Some("v")), offset, 1)).collect();
-    take(&fixture, LeaderAnswer { records: records.concat().into(), ..answer(1, 0, count) });
+    take(&fixture, LeaderResponse { records: records.concat().into(), ..answer(1, 0, count) });
     fixture.pass(1_000);
     fixture.clean_logs();
     fixture
@@ -266,7 +269,7 @@ fn the_removal_bound_is_the_lowest_compacted_offset_and_zero_if_a_replica_is_unk
 fn initial_sync_from_broker_2(fixture: Fixture, first: BytesMut) -> Fixture {
     lead(&fixture, 2);
     update_isr(&fixture, &[2, 3]);
-    let response = LeaderAnswer { records: stamped(first, 0, 1), ..answer(1, 0, 10) };
+    let response = LeaderResponse { records: stamped(first, 0, 1), ..answer(1, 0, 10) };
     fixture.partition("shared", 0).apply_from(fixture.clock.now(), NodeId(2), true, response);
     fixture
 }
@@ -275,7 +278,8 @@ fn initial_sync_from_broker_2(fixture: Fixture, first: BytesMut) -> Fixture {
 fn continue_from(fixture: &Fixture, leader: i32, is_added: bool) -> i64 {
     let partition = fixture.partition("shared", 0);
     let epoch = partition.leader_epoch().get();
-    let response = LeaderAnswer { records: stamped(keyed("other", Some("v")), 5, 1), ..answer(epoch, 1, 10) };
+    let response =
+        LeaderResponse { records: stamped(keyed("other", Some("v")), 5, 1), ..answer(epoch, 1, 10) };
     partition.apply_from(fixture.clock.now(), NodeId(leader), is_added, response);
     partition.log().log_end_offset().get()
 }

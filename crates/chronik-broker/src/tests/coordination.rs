@@ -16,7 +16,7 @@ use chronik_types::{ErrorCode, MonotonicMs, Now, Offset, PartitionIndex, Produce
 use super::leadership::apply;
 use super::{Fixture, NODE, without_deadlock};
 use crate::clock::Clock as _;
-use crate::coordination::{NoErrands, Shard, Shards};
+use crate::coordination::{NoActions, Shard, Shards};
 
 /// Adds up the numbers in its log. Those of a transaction count once it is committed. All state changes through `replay`.
 #[derive(Default)]
@@ -142,7 +142,7 @@ fn a_coordinator_knows_after_a_load_what_the_one_before_knew() {
     let fixture = Fixture::new();
     fixture.create_topic("sums", 1, &[]);
     let coordinators =
-        || Shards::<Adder>::new(Arc::downgrade(&fixture.broker.partitions), (), Arc::new(NoErrands));
+        || Shards::<Adder>::new(Arc::downgrade(&fixture.broker.partitions), (), Arc::new(NoActions));
     let before = coordinators();
     let shard = before.coordinating(&fixture.broker.partitions, fixture.clock.now(), "any");
     assert_eq!(write(&fixture, &shard, numbers(None, &[1, 2])), Ok(3));
@@ -170,7 +170,7 @@ fn a_request_that_a_retired_shard_refuses_may_ask_for_the_next_shard() {
         let fixture = Fixture::new();
         fixture.create_topic("sums", 1, &[]);
         let (partitions, now) = (Arc::clone(&fixture.broker.partitions), fixture.clock.now());
-        let shards = Arc::new(Shards::<Adder>::new(Arc::downgrade(&partitions), (), Arc::new(NoErrands)));
+        let shards = Arc::new(Shards::<Adder>::new(Arc::downgrade(&partitions), (), Arc::new(NoActions)));
         let find = move || shards.coordinating(&partitions, now, "any");
         let (first, find_again, (sender, answer)) = (find(), find.clone(), mpsc::channel());
         let ask_again =

@@ -25,14 +25,14 @@ impl Syncs {
 #[derive(Clone, Default)]
 pub(super) struct TestDisk {
     below: SimDisk,
-    meanwhile: Meanwhile,
+    interleaved: Meanwhile,
     syncs: Syncs,
 }
 
 impl TestDisk {
     /// Has `work` done in the middle of the next write, by the thread that writes.
     pub(super) fn within_next_write(&self, work: impl FnOnce() + Send + 'static) {
-        *self.meanwhile.lock() = Some(Box::new(work));
+        *self.interleaved.lock() = Some(Box::new(work));
     }
 
     /// What this thread has synced since it asked last.
@@ -44,7 +44,7 @@ impl TestDisk {
 
     /// Whether that write has not come yet.
     pub(super) fn awaits_write(&self) -> bool {
-        self.meanwhile.lock().is_some()
+        self.interleaved.lock().is_some()
     }
 }
 
@@ -63,8 +63,8 @@ impl DiskLayer for TestDisk {
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let below = Disk::open(&self.below, path, mode)?;
-        let (meanwhile, syncs) = (Arc::clone(&self.meanwhile), self.syncs.clone());
-        Ok(Arc::new(TestFile { below, meanwhile, syncs, path: path.to_owned() }))
+        let (interleaved, syncs) = (Arc::clone(&self.interleaved), self.syncs.clone());
+        Ok(Arc::new(TestFile { below, interleaved, syncs, path: path.to_owned() }))
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
@@ -93,14 +93,14 @@ impl FileSystem for TestFileSystem {
 
 struct TestFile {
     below: Arc<dyn DiskFile>,
-    meanwhile: Meanwhile,
+    interleaved: Meanwhile,
     syncs: Syncs,
     path: PathBuf,
 }
 
 impl TestFile {
     fn begin_write(&self) {
-        let work = self.meanwhile.lock().take();
+        let work = self.interleaved.lock().take();
         if let Some(work) = work {
             work();
         }

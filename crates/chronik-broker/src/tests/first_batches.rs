@@ -10,7 +10,7 @@ use super::leadership::{
     TOPIC, apply, batch, fetched, lead, numbered, produce, produce_batch, produce_with, three_brokers,
 };
 use super::{Fixture, Pending, code, response};
-use crate::partition::{Applied, LeaderAnswer};
+use crate::partition::{Applied, LeaderResponse};
 
 const INDEX: PartitionIndex = PartitionIndex(0);
 
@@ -59,7 +59,7 @@ fn a_first_batch_that_went_to_another_leader_is_not_waited_for() {
     let partition = fixture.partition("shared", 0);
     let records = batch(BatchOptions { partition_leader_epoch: LeaderEpoch(1), ..numbered(0) });
     let position = partition.fetch_position();
-    let answer = LeaderAnswer {
+    let answer = LeaderResponse {
         leader_epoch: position.current_leader_epoch,
         fetched_from: position.fetch_offset,
         error: ErrorCode::None,
@@ -68,7 +68,7 @@ fn a_first_batch_that_went_to_another_leader_is_not_waited_for() {
         diverging: None,
         records,
     };
-    let applied = partition.apply_answer(fixture.broker.cluster.clock.now(), answer);
+    let applied = partition.apply_response(fixture.broker.cluster.clock.now(), answer);
     assert!(matches!(applied, Applied::At(_)), "{applied:?}");
     lead(&fixture, 1);
     let pending = produce_with(&fixture, 9, numbered(1));

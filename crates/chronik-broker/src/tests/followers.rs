@@ -22,7 +22,7 @@ use super::leadership::{TOPIC, apply, create_shared, fetched, lead, lead_topic, 
 use super::{Fixture, LOG_DIR, code, response};
 use crate::clock::Clock as _;
 use crate::node::Duty;
-use crate::partition::{Applied, Confirmation, LeaderAnswer, Partition};
+use crate::partition::{Applied, Confirmation, LeaderResponse, Partition};
 
 /// A batch of one record.
 pub(super) fn batch(value: &str) -> BytesMut {
@@ -53,8 +53,8 @@ pub(super) fn stamped(mut batch: BytesMut, offset: i64, epoch: i32) -> Bytes {
 }
 
 /// An answer without records to a fetch from `from` in `epoch`.
-pub(super) fn answer(epoch: i32, from: i64, high_watermark: i64) -> LeaderAnswer {
-    LeaderAnswer {
+pub(super) fn answer(epoch: i32, from: i64, high_watermark: i64) -> LeaderResponse {
+    LeaderResponse {
         leader_epoch: LeaderEpoch(epoch),
         fetched_from: Offset(from),
         error: ErrorCode::None,
@@ -65,14 +65,14 @@ pub(super) fn answer(epoch: i32, from: i64, high_watermark: i64) -> LeaderAnswer
     }
 }
 
-fn diverging(epoch: i32, from: i64, (at_epoch, end): (i32, i64)) -> LeaderAnswer {
+fn diverging(epoch: i32, from: i64, (at_epoch, end): (i32, i64)) -> LeaderResponse {
     let end = EpochEnd { leader_epoch: LeaderEpoch(at_epoch), end_offset: Offset(end) };
-    LeaderAnswer { diverging: Some(end), ..answer(epoch, from, 0) }
+    LeaderResponse { diverging: Some(end), ..answer(epoch, from, 0) }
 }
 
 /// Takes in an answer; where it goes on, and the epoch of its last record.
-pub(super) fn take(fixture: &Fixture, answer: LeaderAnswer) -> (i64, i32) {
-    let applied = fixture.partition("shared", 0).apply_answer(fixture.clock.now(), answer);
+pub(super) fn take(fixture: &Fixture, answer: LeaderResponse) -> (i64, i32) {
+    let applied = fixture.partition("shared", 0).apply_response(fixture.clock.now(), answer);
     let (Applied::At(position) | Applied::Wait { position, .. }) = applied else {
         panic!("it follows: {applied:?}")
     };
@@ -82,7 +82,7 @@ pub(super) fn take(fixture: &Fixture, answer: LeaderAnswer) -> (i64, i32) {
 /// Takes in a first record from the leader of epoch 1.
 pub(super) fn follow_first(fixture: &Fixture, value: &str) {
     let records = stamped(batch(value), 0, 1);
-    assert_eq!(take(fixture, LeaderAnswer { records, ..answer(1, 0, 1) }), (1, 1));
+    assert_eq!(take(fixture, LeaderResponse { records, ..answer(1, 0, 1) }), (1, 1));
 }
 
 /// What a client writes to `shared-0` with `acks=1`.
@@ -129,11 +129,11 @@ fn kip_101_a_followers_high_watermark_is_its_leaders_within_its_log_and_is_kept(
     let fixture = three_brokers();
     lead(&fixture, 2);
     let records = [stamped(batch("a"), 0, 1), stamped(batch("b"), 1, 1)].concat().into();
-    assert_eq!(take(&fixture, LeaderAnswer { records, ..answer(1, 0, 5) }), (2, 1));
+    assert_eq!(take(&fixture, LeaderResponse { records, ..answer(1, 0, 5) }), (2, 1));
     let high_watermark = |fixture: &Fixture| fixture.partition("shared", 0).high_watermark();
     assert_eq!(high_watermark(&fixture), Offset(2), "no further than its own log");
     let records = stamped(batch("c"), 2, 1);
-    assert_eq!(take(&fixture, LeaderAnswer { records, ..answer(1, 2, 1) }), (3, 1));
+    assert_eq!(take(&fixture, LeaderResponse { records, ..answer(1, 2, 1) }), (3, 1));
     assert_eq!(high_watermark(&fixture), Offset(2), "a leader that knows less takes nothing back");
     // The next leader knows less too at first; what lies above is not cut for that.
     lead(&fixture, 3);
@@ -151,10 +151,10 @@ fn a_follower_without_room_learns_what_is_committed_and_what_is_gone() {
     let fixture = three_brokers();
     lead(&fixture, 2);
     let records = [stamped(batch("a"), 0, 1), stamped(batch("b"), 1, 1)].concat().into();
-    assert_eq!(take(&fixture, LeaderAnswer { records, ..answer(1, 0, 0) }), (2, 1));
+    assert_eq!(take(&fixture, LeaderResponse { records, ..answer(1, 0, 0) }), (2, 1));
     fixture.disk.set_capacity_bytes(Some(fixture.disk.used_bytes()));
     let records = stamped(batch("c"), 2, 1);
-    let told = LeaderAnswer { records, log_start_offset: Offset(1), ..answer(1, 2, 3) };
+    let told = LeaderResponse { records, log_start_offset: Offset(1), ..answer(1, 2, 3) };
     assert_eq!(take(&fixture, told), (2, 1));
     let partition = fixture.partition("shared", 0);
     assert_eq!((partition.log().log_start_offset(), partition.high_watermark()), (Offset(1), Offset(2)));
@@ -167,7 +167,10 @@ fn a_follower_with_a_hole_in_its_log_goes_on_from_the_hole() {
     let fixture = three_brokers();
     lead(&fixture, 2);
     let records = [stamped(batch("a"), 0, 1), stamped(batch("b"), 1, 1), stamped(batch("c"), 2, 1)];
-    assert_eq!(take(&fixture, LeaderAnswer { records: records.concat().into(), ..answer(1, 0, 3) }), (3, 1));
+    assert_eq!(
+        take(&fixture, LeaderResponse { records: records.concat().into(), ..answer(1, 0, 3) }),
+        (3, 1)
+    );
     let fixture = restart_with_hole(fixture, 1);
     assert_eq!(
         hole(&fixture),
@@ -178,7 +181,7 @@ fn a_follower_with_a_hole_in_its_log_goes_on_from_the_hole() {
     assert_eq!(hole(&fixture), (1, None, (1, 1)));
     assert_eq!(fixture.partition("shared", 0).high_watermark(), Offset(1));
     let records = records[1..].concat().into();
-    assert_eq!(take(&fixture, LeaderAnswer { records, ..answer(1, 1, 3) }), (3, 1));
+    assert_eq!(take(&fixture, LeaderResponse { records, ..answer(1, 1, 3) }), (3, 1));
     update_isr(&fixture, &[1, 2, 3]);
 
     let fixture = restart_with_hole(fixture, 1);
@@ -200,22 +203,22 @@ fn a_follower_that_has_lost_the_beginning_of_its_log_fetches_it_where_the_leader
         partition.log().truncate_fully_and_start_at(fixture.clock.now(), Offset(1)).unwrap();
         drop(partition);
         let behind = records[1..].concat().into();
-        assert_eq!(take(&fixture, LeaderAnswer { records: behind, ..answer(1, 1, 3) }), (3, 1));
+        assert_eq!(take(&fixture, LeaderResponse { records: behind, ..answer(1, 1, 3) }), (3, 1));
         let fixture = restart_with_hole(fixture, 0);
         assert_eq!(hole(&fixture), (3, Some(0), (0, -1)));
         fixture
     };
     let fixture = late();
-    assert_eq!(take(&fixture, LeaderAnswer { log_start_offset: Offset(1), ..answer(1, 0, 3) }), (3, 1));
+    assert_eq!(take(&fixture, LeaderResponse { log_start_offset: Offset(1), ..answer(1, 0, 3) }), (3, 1));
     assert_eq!(hole(&fixture), (3, None, (3, 1)), "what came before is deleted");
 
     let fixture = late();
-    let all = || LeaderAnswer { records: records.concat().into(), ..answer(1, 0, 3) };
+    let all = || LeaderResponse { records: records.concat().into(), ..answer(1, 0, 3) };
     assert_eq!(take(&fixture, all()), (0, -1));
     assert_eq!(hole(&fixture), (3, Some(0), (0, -1)), "it is in the ISR");
     update_isr(&fixture, &[2, 3]);
     assert_eq!(hole(&fixture), (3, Some(0), (0, -1)), "it waits for what the leader says");
-    let not_known = LeaderAnswer {
+    let not_known = LeaderResponse {
         error: ErrorCode::NotLeaderOrFollower,
         log_start_offset: Offset(-1),
         ..answer(1, 0, 0)
@@ -239,12 +242,12 @@ fn a_follower_that_lacks_more_than_its_beginning_is_cut_where_that_is_missing() 
         partition.log().truncate_fully_and_start_at(fixture.clock.now(), Offset(1)).unwrap();
         drop(partition);
         let behind = records[1..].concat().into();
-        assert_eq!(take(&fixture, LeaderAnswer { records: behind, ..answer(1, 1, 4) }), (4, 1));
+        assert_eq!(take(&fixture, LeaderResponse { records: behind, ..answer(1, 1, 4) }), (4, 1));
         let fixture = restart_with_holes(fixture, "0\n2\n");
         assert_eq!(hole(&fixture), (4, Some(0), (0, -1)));
         fixture
     };
-    let out_of_range = || LeaderAnswer {
+    let out_of_range = || LeaderResponse {
         error: ErrorCode::OffsetOutOfRange,
         log_start_offset: Offset(1),
         ..answer(1, 0, 4)
@@ -252,7 +255,7 @@ fn a_follower_that_lacks_more_than_its_beginning_is_cut_where_that_is_missing() 
     let go_on = |fixture: &Fixture| {
         assert_eq!(hole(fixture), (2, None, (2, 1)));
         let records = records[2..].concat().into();
-        assert_eq!(take(fixture, LeaderAnswer { records, ..answer(1, 2, 4) }), (4, 1));
+        assert_eq!(take(fixture, LeaderResponse { records, ..answer(1, 2, 4) }), (4, 1));
     };
     // The leader answers before it has left the ISR,
     let fixture = late();
@@ -361,7 +364,7 @@ fn kip_279_logs_that_parted_more_than_once_are_cut_epoch_by_epoch() {
         let records = told.records.unwrap_or_default();
         position = take(
             &follower,
-            LeaderAnswer { diverging, records, ..answer(4, position.0, told.high_watermark) },
+            LeaderResponse { diverging, records, ..answer(4, position.0, told.high_watermark) },
         );
         if diverging.is_some() {
             cuts.push(position);
@@ -416,7 +419,7 @@ fn kip_98_a_cut_follower_that_leads_knows_its_producers_as_its_log_has_them() {
     let fixture = three_brokers();
     lead(&fixture, 2);
     let records = [stamped(idempotent(0, "a"), 0, 1), stamped(idempotent(1, "b"), 1, 1)].concat().into();
-    take(&fixture, LeaderAnswer { records, ..answer(1, 0, 1) });
+    take(&fixture, LeaderResponse { records, ..answer(1, 0, 1) });
     lead(&fixture, 3);
     assert_eq!(take(&fixture, diverging(2, 2, (1, 1))), (1, 1));
     lead(&fixture, 1);
@@ -486,7 +489,7 @@ fn kip_516_what_was_fetched_of_a_deleted_topic_is_not_written_to_the_next_of_its
     let fixture = three_brokers();
     lead(&fixture, 2);
     let records = stamped(batch("old"), 0, 1);
-    take(&fixture, LeaderAnswer { records, ..answer(1, 0, 1) });
+    take(&fixture, LeaderResponse { records, ..answer(1, 0, 1) });
     let old = fixture.partition("shared", 0);
     let next_id = TopicId(8);
     apply(&fixture, vec![DeleteTopic::new(TOPIC).into()]);
@@ -495,8 +498,8 @@ fn kip_516_what_was_fetched_of_a_deleted_topic_is_not_written_to_the_next_of_its
         lead_topic(&fixture, next_id, node);
     }
     // It has been under way for a while, and its epoch is that of the new topic too.
-    let late = LeaderAnswer { records: stamped(batch("late"), 1, 1), ..answer(1, 1, 2) };
-    assert_eq!(old.apply_answer(fixture.clock.now(), late), Applied::Over);
+    let late = LeaderResponse { records: stamped(batch("late"), 1, 1), ..answer(1, 1, 2) };
+    assert_eq!(old.apply_response(fixture.clock.now(), late), Applied::Over);
     let new = fixture.partition("shared", 0);
     assert_eq!((new.topic_id, new.log().topic_id()), (next_id, next_id));
     assert_eq!((new.log().log_end_offset(), new.high_watermark()), (Offset(0), Offset(0)));
@@ -632,7 +635,7 @@ fn kip_516_directories_of_another_topic_are_set_aside_and_those_of_none_stay() {
         fixture.broker.partitions.partition_by_name(topic, 0).map(|found| found.high_watermark())
     };
     assert_eq!(served("again"), Err(ErrorCode::InconsistentTopicId), "not before it is set aside");
-    fixture.broker.partitions.retire_strays();
+    fixture.broker.partitions.clean_up_stray_logs();
     assert_eq!(served("again"), Ok(Offset(0)), "the new topic is empty");
     assert_eq!(served("gone"), Err(ErrorCode::UnknownTopicOrPartition));
     let names = || {
@@ -727,7 +730,7 @@ fn kip_516_a_log_that_is_opened_while_strays_are_set_aside_is_none_of_them() {
         slow_writes(&fixture.disk, 60);
         std::thread::scope(|scope| {
             scope.spawn(|| while open().is_err() {});
-            fixture.broker.partitions.retire_strays();
+            fixture.broker.partitions.clean_up_stray_logs();
         });
         let partition = open().expect("it is open");
         assert!(
@@ -746,6 +749,6 @@ fn a_follower_copies_a_batch_that_is_larger_than_segments_are_by_now() {
     let smaller = SetConfig::new(&resource, "segment.bytes".to_owned(), Some((1 << 20).to_string()));
     apply(&fixture, vec![smaller.into()]);
     let records = stamped(batch(&"x".repeat(2 << 20)), 0, 1);
-    let went_on = take(&fixture, LeaderAnswer { records, ..answer(1, 0, 1) });
+    let went_on = take(&fixture, LeaderResponse { records, ..answer(1, 0, 1) });
     assert_eq!(went_on, (1, 1), "it asks for the same batch for ever");
 }

@@ -12,7 +12,7 @@ use chronik_types::{BrokerEpoch, LeaderEpoch, Offset};
 use super::followers::{answer, batch, follow_first, stamped, take};
 use super::leadership::{apply, lead, three_brokers};
 use crate::LastLife;
-use crate::partition::LeaderAnswer;
+use crate::partition::LeaderResponse;
 
 /// The first of two batches finds room, and the file of the leader epochs, which the second one needs, does not.
 #[test]
@@ -26,7 +26,7 @@ fn what_a_follower_without_room_has_taken_is_on_its_disk_when_its_next_fetch_say
     let first = stamped(batch("b"), 1, 1);
     fixture.disk.set_capacity_bytes(Some(fixture.disk.used_bytes() + first.len() as u64));
     let records = [first, stamped(batch("c"), 2, 2)].concat().into();
-    let (fetch_offset, _) = take(&fixture, LeaderAnswer { records, ..answer(2, 1, 1) });
+    let (fetch_offset, _) = take(&fixture, LeaderResponse { records, ..answer(2, 1, 1) });
     let recovery_point = fixture.partition("shared", 0).log().recovery_point();
     assert!(
         Offset(fetch_offset) <= recovery_point,
@@ -43,11 +43,11 @@ fn a_follower_without_room_is_cut_where_its_leader_has_another_history() {
     lead(&fixture, 2);
     follow_first(&fixture, "a");
     let records = stamped(batch("b"), 1, 1);
-    assert_eq!(take(&fixture, LeaderAnswer { records, ..answer(1, 1, 1) }), (2, 1));
+    assert_eq!(take(&fixture, LeaderResponse { records, ..answer(1, 1, 1) }), (2, 1));
     fixture.disk.set_capacity_bytes(Some(fixture.disk.used_bytes()));
     lead(&fixture, 3);
     let end = EpochEnd { leader_epoch: LeaderEpoch(1), end_offset: Offset(1) };
-    assert_eq!(take(&fixture, LeaderAnswer { diverging: Some(end), ..answer(2, 2, 1) }), (1, 1));
+    assert_eq!(take(&fixture, LeaderResponse { diverging: Some(end), ..answer(2, 2, 1) }), (1, 1));
 }
 
 /// A disk with a quota, which is used up where the disk below is full.
@@ -86,7 +86,7 @@ fn a_process_that_begins_with_its_quota_used_up_is_known() {
     let disk = SimDisk::new();
     disk.create_dir_all(Path::new("/data")).unwrap();
     let record = LastLife::new(Arc::new(Quota(disk.clone())), Path::new("/data"), "boot".to_owned());
-    record.note(BrokerEpoch(7), true).unwrap();
+    record.persist(BrokerEpoch(7), true).unwrap();
     disk.set_capacity_bytes(Some(disk.used_bytes()));
     record.begin(record.previous().as_ref(), 1).expect("it is written over");
 }
@@ -99,7 +99,7 @@ fn a_record_that_was_written_over_tells_of_no_clean_end_that_is_over() {
         disk.create_dir_all(Path::new("/data")).unwrap();
         disk.sync_dir(Path::new("/")).unwrap();
         let on = |boot: &str| LastLife::new(Arc::new(disk.clone()), Path::new("/data"), boot.to_owned());
-        on("a").note(BrokerEpoch(7), true).unwrap();
+        on("a").persist(BrokerEpoch(7), true).unwrap();
         for incarnation in 0..seed % 70 {
             let record = on("a");
             record.begin(record.previous().as_ref(), u128::from(incarnation)).unwrap();
@@ -111,7 +111,7 @@ fn a_record_that_was_written_over_tells_of_no_clean_end_that_is_over() {
         let is_noting = seed % 3 == 0;
         if is_noting {
             disk.stop_after(seed / 3 % 8);
-            drop(record.note(BrokerEpoch(8), false));
+            drop(record.persist(BrokerEpoch(8), false));
         }
         disk.crash(Crash::PowerLoss { seed });
         assert_eq!(on("c").previous(), None, "seed {seed}");

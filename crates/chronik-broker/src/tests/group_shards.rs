@@ -165,7 +165,7 @@ fn a_shard_is_not_loaded_before_its_partition_has_begun_its_epoch() {
         ahead = ahead.apply(index, ahead.applied_term(), &batch).unwrap().image;
     }
     // Whoever asks for the partition has it take up what the image says, but for a disk that keeps it from that.
-    fixture.partition(OFFSETS_TOPIC, home().get()).is_behind.store(true, Ordering::Release);
+    fixture.partition(OFFSETS_TOPIC, home().get()).role_change_failed.store(true, Ordering::Release);
     *fixture.metadata.ahead.lock() = Some(Arc::new(ahead));
     let busy = Err(ErrorCode::CoordinatorLoadInProgress);
     assert_eq!(committed_or_error(&fixture, "g"), busy);
@@ -387,7 +387,7 @@ fn a_shard_whose_turn_comes_while_somebody_hurries_it_is_loaded() {
     load_all(&fixture);
     set_leader(&fixture, None);
     set_leader(&fixture, Some(NODE));
-    fixture.broker.groups.hurry_around("g", || fixture.pass(1));
+    fixture.broker.groups.prioritize_around("g", || fixture.pass(1));
     load_all(&fixture);
     assert_eq!(committed(&fixture, &["g"]), [7]);
 }

@@ -29,7 +29,7 @@ use parking_lot::Mutex;
 
 use super::{Fixture, NODE, Pending, code, response};
 use crate::config::{BrokerConfig, ClusterNode};
-use crate::partition::{Applied, Confirmation, Isolation, LeaderAnswer, Watcher};
+use crate::partition::{Applied, Confirmation, Isolation, LeaderResponse, Watcher};
 
 pub(super) const TOPIC: TopicId = TopicId(7);
 pub(super) const INDEX: PartitionIndex = PartitionIndex(0);
@@ -243,7 +243,7 @@ fn acks_all_is_told_when_too_few_are_in_sync_at_the_end() {
     let alone = UpdateIsr::new(TOPIC, INDEX, &[NodeId(1)], None).into();
     fixture.partition("shared", 0).watch(
         u64::MAX,
-        Isolation::Committed,
+        Isolation::ReadUncommitted,
         Arc::new(Meanwhile(Arc::clone(&fixture.metadata), alone)),
     );
     fetched(&fixture, 2, 1, 0);
@@ -363,7 +363,7 @@ fn kip_98_a_duplicate_is_answered_with_its_first_offset_after_the_lead_has_moved
             partition_leader_epoch: leader_epoch,
             ..numbered(sequence)
         };
-        let answer = LeaderAnswer {
+        let answer = LeaderResponse {
             leader_epoch,
             fetched_from: Offset(i64::from(sequence)),
             error: ErrorCode::None,
@@ -372,7 +372,7 @@ fn kip_98_a_duplicate_is_answered_with_its_first_offset_after_the_lead_has_moved
             diverging: None,
             records: batch(options),
         };
-        let applied = partition.apply_answer(fixture.broker.cluster.clock.now(), answer);
+        let applied = partition.apply_response(fixture.broker.cluster.clock.now(), answer);
         assert!(matches!(applied, Applied::At(_)), "{applied:?}");
     }
     lead(&fixture, 1);
@@ -474,7 +474,7 @@ fn follow_one(fixture: &Fixture, asked_from: Offset) -> Applied {
         ..BatchOptions::default()
     });
     builder.append(TimestampMs(1_000_000), None, Some(b"value"), &[]).unwrap();
-    let answer = LeaderAnswer {
+    let answer = LeaderResponse {
         leader_epoch: position.current_leader_epoch,
         fetched_from: asked_from,
         error: ErrorCode::None,
@@ -483,7 +483,7 @@ fn follow_one(fixture: &Fixture, asked_from: Offset) -> Applied {
         diverging: None,
         records: builder.finish().unwrap().freeze(),
     };
-    partition.apply_answer(fixture.broker.cluster.clock.now(), answer)
+    partition.apply_response(fixture.broker.cluster.clock.now(), answer)
 }
 
 #[test]
@@ -522,7 +522,7 @@ fn begins_within_a_batch(record_count: usize) {
     lead(&fixture, 2);
     let partition = fixture.partition("shared", 0);
     let leader_epoch = partition.fetch_position().current_leader_epoch;
-    let answer = |error, fetched_from, records| LeaderAnswer {
+    let answer = |error, fetched_from, records| LeaderResponse {
         leader_epoch,
         fetched_from: Offset(fetched_from),
         error,
@@ -545,12 +545,12 @@ fn begins_within_a_batch(record_count: usize) {
     };
     let now = fixture.broker.cluster.clock.now();
     if record_count == 0 {
-        partition.apply_answer(now, answer(ErrorCode::OffsetOutOfRange, 0, Bytes::new()));
+        partition.apply_response(now, answer(ErrorCode::OffsetOutOfRange, 0, Bytes::new()));
     } else {
         partition.log().append_as_follower(now, batch(0, record_count), LeaderEpoch(1)).unwrap();
     }
     assert_eq!(partition.fetch_position().fetch_offset, Offset(2), "the leader's log begins there");
-    let applied = partition.apply_answer(now, answer(ErrorCode::None, 2, batch(1, 3)));
+    let applied = partition.apply_response(now, answer(ErrorCode::None, 2, batch(1, 3)));
     let Applied::At(position) = applied else { panic!("{applied:?}") };
     assert_eq!((position.log_start_offset, position.fetch_offset), (Offset(2), Offset(4)));
 }

@@ -81,13 +81,13 @@ fn a_broker_is_named_before_its_end_is_noted() {
     let lost_brokers = LostBrokers::default();
     let (image, now) = (fixture.image(), fixture.clock.now().monotonic);
     let delta = Delta { brokers_changed: vec![NodeId(2)], ..Delta::default() };
-    lost_brokers.note(&image, &delta, now);
+    lost_brokers.record(&image, &delta, now);
     apply(&fixture, vec![FenceBroker::new(NodeId(2), None).into()]);
     let fenced = fixture.image();
     let broker = fenced.broker(NodeId(2)).unwrap();
-    assert!(broker.fenced && lost_brokers.is_named(broker, now));
-    lost_brokers.note(&fenced, &delta, now);
-    assert!(lost_brokers.is_named(broker, now) && !lost_brokers.is_named(broker, now.plus_ms(9_000)));
+    assert!(broker.fenced && lost_brokers.is_listed(broker, now));
+    lost_brokers.record(&fenced, &delta, now);
+    assert!(lost_brokers.is_listed(broker, now) && !lost_brokers.is_listed(broker, now.plus_ms(9_000)));
 }
 
 /// librdkafka asks as soon as its connection to the coordinator ends, and then waits for whoever is named, dead or alive.

@@ -213,7 +213,7 @@ fn a_topic_created_again_while_the_apply_thread_lags_gets_a_new_log() {
 fn merged_reassignments_delete_a_log_only_if_the_last_one_takes_it_away() {
     let others = &ALL[1..];
     let fixture = with_partitions(2, 2, others);
-    fixture.broker.partitions.retire_strays();
+    fixture.broker.partitions.clean_up_stray_logs();
     fixture.hold_applies();
     apply(&fixture, vec![assign(&fixture, 0, others), assign(&fixture, 1, others)]);
     apply(&fixture, vec![assign(&fixture, 0, &ALL)]);
@@ -226,7 +226,7 @@ fn merged_reassignments_delete_a_log_only_if_the_last_one_takes_it_away() {
 fn a_log_is_kept_if_a_newer_image_assigns_its_partition_again() {
     let others = &ALL[1..];
     let fixture = with_partitions(1, 2, others);
-    fixture.broker.partitions.retire_strays();
+    fixture.broker.partitions.clean_up_stray_logs();
     fixture.hold_applies();
     apply(&fixture, vec![assign(&fixture, 0, others)]);
     // The next delta is not among those that the apply thread takes.

@@ -12,7 +12,7 @@ use super::Fixture;
 use super::followers::{answer, batch, stamped, take, write};
 use super::leadership::{TOPIC, lead, three_brokers};
 use crate::clock::Clock as _;
-use crate::partition::{Confirmation, LeaderAnswer};
+use crate::partition::{Confirmation, LeaderResponse};
 
 /// How long a thread is waited for that does not come if something is wrong.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -65,7 +65,7 @@ fn change_isr_within_next_write(fixture: &Fixture, isr: &'static [i32]) -> Arc<M
 /// Takes in a record from the leader of this epoch.
 fn take_record(fixture: &Fixture, epoch: i32, offset: i64) {
     let records = stamped(batch("copied"), offset, epoch);
-    let went_on = take(fixture, LeaderAnswer { records, ..answer(epoch, offset, offset) });
+    let went_on = take(fixture, LeaderResponse { records, ..answer(epoch, offset, offset) });
     assert_eq!(went_on, (offset + 1, epoch));
 }
 

@@ -7,7 +7,7 @@ use chronik_protocol::messages::CreateTopicsRequest;
 use super::Fixture;
 use crate::api::{APIS, OFFERS};
 use crate::reply::Reply;
-use crate::{Needs, Operation, Quota, Resource};
+use crate::{Operation, Quota, RequiredAcl, Resource};
 
 /// The first version of Produce that is more than an offer (KAFKA-18659).
 const PRODUCE_FROM: i16 = 3;
@@ -17,9 +17,9 @@ fn every_offered_version_is_answered() {
     let fixture = Fixture::new();
     for row in APIS {
         // The first versions of Produce are no more than an offer (KAFKA-18659).
-        let from = if row.offer.api_key == ApiKey::Produce { PRODUCE_FROM } else { row.offer.min_version };
-        for version in from..=row.offer.max_version {
-            (row.try_out)(&fixture, version);
+        let from = if row.spec.api_key == ApiKey::Produce { PRODUCE_FROM } else { row.spec.min_version };
+        for version in from..=row.spec.max_version {
+            (row.send_sample)(&fixture, version);
         }
     }
 }
@@ -70,10 +70,13 @@ fn who_reads_what_was_written_waits_for_it() {
 #[test]
 fn each_api_says_what_kafka_asks_for_and_what_it_counts() {
     let offer = |api_key: ApiKey| OFFERS.into_iter().find(|offer| offer.api_key == api_key).unwrap();
-    let write = Needs { operation: Operation::Write, resource: Resource::Topic };
-    assert_eq!((offer(ApiKey::Produce).needs, offer(ApiKey::Produce).quota), (Some(write), Quota::Produce));
+    let write = RequiredAcl { operation: Operation::Write, resource: Resource::Topic };
+    assert_eq!(
+        (offer(ApiKey::Produce).required_acl, offer(ApiKey::Produce).quota),
+        (Some(write), Quota::Produce)
+    );
     let open: Vec<ApiKey> =
-        OFFERS.into_iter().filter(|offer| offer.needs.is_none()).map(|offer| offer.api_key).collect();
+        OFFERS.into_iter().filter(|offer| offer.required_acl.is_none()).map(|offer| offer.api_key).collect();
     let always =
         [ApiKey::SaslHandshake, ApiKey::ApiVersions, ApiKey::SaslAuthenticate, ApiKey::DescribeCluster];
     assert_eq!(open, always, "nobody has to have a right for these");

@@ -20,7 +20,7 @@ use super::followers::{answer, batch, only, restart_with_hole, stamped, take, up
 use super::leadership::{INDEX, TOPIC, apply, create_shared, fetched, lead};
 use super::{Fixture, Pending, code, response};
 use crate::config::{BrokerConfig, ClusterNode};
-use crate::partition::LeaderAnswer;
+use crate::partition::LeaderResponse;
 use crate::{Answered, ControllerLink};
 
 /// What consumers ask with. Racks are told from version 11 on.
@@ -71,10 +71,10 @@ fn following() -> Fixture {
 }
 
 /// What the leader of epoch 1 answers: records of these offsets, and what is committed.
-fn records(offsets: std::ops::Range<i64>, high_watermark: i64) -> LeaderAnswer {
+fn records(offsets: std::ops::Range<i64>, high_watermark: i64) -> LeaderResponse {
     let from = offsets.start;
     let records = offsets.map(|offset| stamped(batch("value"), offset, 1)).collect::<Vec<Bytes>>();
-    LeaderAnswer { records: records.concat().into(), ..answer(1, from, high_watermark) }
+    LeaderResponse { records: records.concat().into(), ..answer(1, from, high_watermark) }
 }
 
 fn request(rack: &str, fetch_offset: i64, max_wait_ms: i32) -> FetchRequest {
@@ -380,12 +380,12 @@ fn what_a_follower_has_cut_away_is_not_read_and_waits_count_anew() {
     let fixture = following();
     lead(&fixture, 3);
     let end = EpochEnd { leader_epoch: LeaderEpoch(1), end_offset: Offset(1) };
-    take(&fixture, LeaderAnswer { diverging: Some(end), ..answer(2, 3, 0) });
+    take(&fixture, LeaderResponse { diverging: Some(end), ..answer(2, 3, 0) });
     assert_eq!(ask(&fixture, "a", 0), (ErrorCode::None, -1, size(1)));
     let min_bytes = i32::try_from(size(1)).unwrap();
     let waiting = fixture.send(VERSION, &FetchRequest { min_bytes, ..request("a", 1, 10_000) });
     let next = stamped(batch("value"), 1, 2);
-    take(&fixture, LeaderAnswer { records: next, ..answer(2, 1, 1) });
+    take(&fixture, LeaderResponse { records: next, ..answer(2, 1, 1) });
     assert!(waiting.lock().is_none());
     take(&fixture, answer(2, 2, 2));
     assert_eq!(told_later(&waiting), (ErrorCode::None, -1, size(1)));

@@ -33,14 +33,14 @@ use super::leadership::{
 };
 use super::{Fixture, LOG_DIR, code, response, without_deadlock};
 use crate::config::BrokerConfig;
-use crate::partition::{Confirmation, LeaderAnswer};
+use crate::partition::{Confirmation, LeaderResponse};
 use crate::partitions::Partitions;
 
 /// Brokers 1, 2 and 3 hold `shared-0`, which broker 1 leads; broker 4 has nothing.
 fn four_brokers() -> Fixture {
     let fixture = three_brokers();
     fixture.add_broker(4, false);
-    fixture.broker.partitions.retire_strays();
+    fixture.broker.partitions.clean_up_stray_logs();
     fixture
 }
 
@@ -261,7 +261,7 @@ fn a_log_is_deleted_only_by_news() {
     drop(fixture.partition("shared", 0));
     give_away(&fixture);
     assert!(has_log(&fixture), "it may have come back since");
-    fixture.broker.partitions.retire_strays();
+    fixture.broker.partitions.clean_up_stray_logs();
     assert!(!has_log(&fixture));
     assert!(!has_stray(&fixture), "its room is free again");
 }
@@ -274,7 +274,7 @@ fn a_log_that_the_metadata_has_never_given_this_broker_is_set_aside() {
     drop(fixture.partition("shared", 0));
     give_away(&fixture);
     let logs = Arc::clone(&fixture.broker.partitions.logs);
-    Partitions::new(Arc::clone(&fixture.broker.cluster), logs).retire_strays();
+    Partitions::new(Arc::clone(&fixture.broker.cluster), logs).clean_up_stray_logs();
     assert!(!has_log(&fixture) && has_stray(&fixture));
 }
 
@@ -285,7 +285,7 @@ fn a_log_that_goes_in_a_forced_recovery_is_set_aside() {
     lead(&fixture, 2);
     drop(fixture.partition("shared", 0));
     give_away(&fixture);
-    fixture.broker.partitions.retire_strays();
+    fixture.broker.partitions.clean_up_stray_logs();
     assert!(!has_log(&fixture) && has_stray(&fixture));
 }
 
@@ -316,13 +316,13 @@ fn a_log_that_went_and_came_back_in_replayed_entries_is_kept_and_cut_where_it_di
     lead(&fixture, 2);
     follow_first(&fixture, "kept");
     let records = stamped(batch(BatchOptions::default()).into(), 1, 1);
-    assert_eq!(take(&fixture, LeaderAnswer { records, ..answer(1, 1, 1) }), (2, 1));
+    assert_eq!(take(&fixture, LeaderResponse { records, ..answer(1, 1, 1) }), (2, 1));
     give_away(&fixture);
     reassign(&fixture, &[2, 3, 1]);
-    fixture.broker.partitions.retire_strays();
+    fixture.broker.partitions.clean_up_stray_logs();
     assert_eq!(fixture.partition("shared", 0).log().log_end_offset(), Offset(2));
     let diverging = Some(EpochEnd { leader_epoch: LeaderEpoch(1), end_offset: Offset(1) });
-    assert_eq!(take(&fixture, LeaderAnswer { diverging, ..answer(held(&fixture).1, 2, 1) }), (1, 1));
+    assert_eq!(take(&fixture, LeaderResponse { diverging, ..answer(held(&fixture).1, 2, 1) }), (1, 1));
 }
 
 #[test]
@@ -391,7 +391,7 @@ fn a_producer_that_was_idle_during_a_move_goes_on_at_once_at_the_new_replica() {
     give_away(&fixture);
     reassign(&fixture, &[1]);
     let records = stamped(batch(numbered(7)).into(), 0, 1);
-    take(&fixture, LeaderAnswer { records, ..answer(held(&fixture).1, 0, 1) });
+    take(&fixture, LeaderResponse { records, ..answer(held(&fixture).1, 0, 1) });
     apply(&fixture, vec![UpdateIsr::new(TOPIC, INDEX, &[1, 2, 3].map(NodeId), None).into()]);
     lead(&fixture, 1);
     run(&fixture);

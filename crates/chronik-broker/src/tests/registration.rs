@@ -56,7 +56,7 @@ fn a_broker_registers_again_until_it_is_registered() {
     let endpoints = fixture.image().broker(NODE).unwrap().endpoints.clone();
     apply(&fixture, vec![RegisterBroker::new(NODE, 99, endpoints).into()]);
     let minded =
-        || fixture.broker.controller.mind_registration(fixture.broker.cluster.clock.now(), &fixture.image());
+        || fixture.broker.controller.check_registration(fixture.broker.cluster.clock.now(), &fixture.image());
     fixture.metadata.hold();
     assert!(minded().is_some(), "it looks again");
     assert!(minded().is_some(), "and while a proposal is under way");

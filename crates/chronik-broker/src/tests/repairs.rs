@@ -18,7 +18,7 @@ use super::leadership::{TOPIC, lead, three_brokers};
 use super::{Fixture, LOG_DIR, code, response};
 use crate::clock::Clock as _;
 use crate::node::Duty;
-use crate::partition::LeaderAnswer;
+use crate::partition::LeaderResponse;
 use crate::{Lane, PeerAnswer, PeerClient};
 
 /// Two batches, of which a follower knows that they are committed.
@@ -31,7 +31,7 @@ fn follower() -> Fixture {
     let fixture = three_brokers();
     lead(&fixture, 2);
     let records = records().concat().into();
-    assert_eq!(take(&fixture, LeaderAnswer { records, ..answer(1, 0, 2) }), (2, 1));
+    assert_eq!(take(&fixture, LeaderResponse { records, ..answer(1, 0, 2) }), (2, 1));
     fixture
 }
 

@@ -355,7 +355,7 @@ fn every_api_refuses_whoever_has_no_right() {
     be(&mut fixture, "eve");
     let heard = ask_for_everything(&fixture);
     let needing: Vec<ApiKey> =
-        OFFERS.iter().filter(|offer| offer.needs.is_some()).map(|offer| offer.api_key).collect();
+        OFFERS.iter().filter(|offer| offer.required_acl.is_some()).map(|offer| offer.api_key).collect();
     assert_eq!(heard.iter().map(|(api_key, _)| *api_key).collect::<Vec<_>>(), needing);
     for (api_key, error) in heard {
         let found = NOT_OF_CLUSTER.iter().find(|(_, api_keys)| api_keys.contains(&api_key));
@@ -412,7 +412,7 @@ fn what_is_passed_on_carries_who_has_asked() {
     let mut fixture = secured(Authorization::Enforced);
     allow(&fixture, "alice", Operation::Describe, CLUSTER);
     let mut ask = |passed_on_for: &str| {
-        fixture.connection = Arc::new(Connection::new(ConnectionId::PASSED_ON, LOCAL, LOCAL));
+        fixture.connection = Arc::new(Connection::new(ConnectionId::FORWARDED, LOCAL, LOCAL));
         let request = DescribeQuorumRequest::default();
         let frame = encode_request(77, Some(passed_on_for), &request, 1).unwrap();
         let pending = fixture.send_frame(&frame.slice(FRAME_LENGTH_BYTES..));

@@ -18,22 +18,22 @@ use parking_lot::Mutex;
 use super::produce::request;
 use super::{Fixture, Pending, code, response};
 use crate::clock::Clock as _;
-use crate::transactions::admission::{Coordinators, Question, Told};
-use crate::transactions::orphans::{Known, Orphans, Witnesses};
+use crate::transactions::admission::{Coordinators, VerificationCallback, VerificationRequest};
+use crate::transactions::hanging::{ActiveProducers, ActiveProducersCallback, HangingTransactions};
 
 /// Coordinators that answer when they are told to.
 #[derive(Default)]
-struct Asked(Mutex<Vec<(Question, Told)>>);
+struct Asked(Mutex<Vec<(VerificationRequest, VerificationCallback)>>);
 
 impl Coordinators for Asked {
-    fn ask(&self, _now: Now, question: Question, told: Told) {
+    fn verify(&self, _now: Now, question: VerificationRequest, told: VerificationCallback) {
         self.0.lock().push((question, told));
     }
 }
 
 impl Asked {
     /// Answers the oldest question about each of its partitions.
-    fn answer(&self, fixture: &Fixture, code: ErrorCode) -> Question {
+    fn answer(&self, fixture: &Fixture, code: ErrorCode) -> VerificationRequest {
         let (question, told) = self.0.lock().remove(0);
         told(fixture.clock.now(), question.partitions.iter().map(|_| code).collect());
         question
@@ -48,7 +48,7 @@ fn fixture() -> (Fixture, Arc<Asked>) {
     let fixture = Fixture::new();
     fixture.create_topic("a", 2, &[]);
     let asked = Arc::new(Asked::default());
-    fixture.broker.admissions.ask_others(Arc::clone(&asked) as Arc<dyn Coordinators>);
+    fixture.broker.admissions.set_coordinators(Arc::clone(&asked) as Arc<dyn Coordinators>);
     (fixture, asked)
 }
 
@@ -344,12 +344,12 @@ fn an_open_transaction_can_be_aborted_by_what_is_told_of_it() {
 /// The coordinators of a cluster that know these producers, or that cannot be asked.
 struct Knowing(Mutex<Option<BTreeSet<ProducerId>>>);
 
-impl Witnesses for Knowing {
+impl ActiveProducers for Knowing {
     fn timeout_ms_max(&self) -> u64 {
         600_000
     }
 
-    fn ask(&self, now: Now, _producers: BTreeSet<ProducerId>, told: Known) {
+    fn query(&self, now: Now, _producers: BTreeSet<ProducerId>, told: ActiveProducersCallback) {
         told(now, self.0.lock().clone());
     }
 }
@@ -359,9 +359,9 @@ impl Witnesses for Knowing {
 fn what_no_coordinator_knows_is_aborted_in_the_end() {
     let (fixture, _) = fixture();
     let knowing = Arc::new(Knowing(Mutex::new(None)));
-    let witnesses = Arc::clone(&knowing) as Arc<dyn Witnesses>;
+    let active_producers = Arc::clone(&knowing) as Arc<dyn ActiveProducers>;
     let receiver = &fixture.broker.marker_receiver;
-    Orphans::watch(fixture.clock.now(), &fixture.broker.partitions, receiver, witnesses);
+    HangingTransactions::watch(fixture.clock.now(), &fixture.broker.partitions, receiver, active_producers);
     for producer_id in [7, 8] {
         let options = BatchOptions {
             producer_id: ProducerId(producer_id),

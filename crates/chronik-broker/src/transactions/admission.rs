@@ -31,14 +31,14 @@ const RETRIES_MS_MAX: u64 = 100;
 
 /// Whoever finds the coordinators of transactions.
 pub(crate) trait Coordinators: Send + Sync {
-    /// Asks the coordinator of a transaction. `told` is called once, from any thread, before this returns perhaps, and at the latest
+    /// Asks the coordinator of a transaction. `code` is called once, from any thread, before this returns perhaps, and at the latest
     /// when no client would wait any longer.
-    fn ask(&self, now: Now, question: Question, told: Told);
+    fn verify(&self, now: Now, request: VerificationRequest, done: VerificationCallback);
 }
 
 /// What a coordinator is asked, as with `AddPartitionsToTxn` from version 4 on.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Question {
+pub(crate) struct VerificationRequest {
     pub(crate) transactional_id: Arc<str>,
     pub(crate) producer: Producer,
     pub(crate) partitions: Vec<TopicPartition>,
@@ -48,18 +48,18 @@ pub(crate) struct Question {
 
 /// Called with the error code of each partition, in the order of the question: what the coordinator says, or `NETWORK_EXCEPTION` where
 /// it cannot be reached.
-pub(crate) type Told = Box<dyn FnOnce(Now, Vec<ErrorCode>) + Send>;
+pub(crate) type VerificationCallback = Box<dyn FnOnce(Now, Vec<ErrorCode>) + Send>;
 
 /// The request that a batch comes with, which says what it may ask for and which errors its client knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Asker {
+pub(crate) enum RequestKind {
     /// A `Produce` of this version.
     Produce(i16),
     /// A `TxnOffsetCommit` of this version.
     TxnOffsetCommit(i16),
 }
 
-impl Asker {
+impl RequestKind {
     /// Whether the client leaves it to partitions to join its transactions, whose epochs rise then (`transaction.version` 2).
     pub(crate) fn adds(self) -> bool {
         match self {
@@ -69,12 +69,12 @@ impl Asker {
     }
 
     /// What the client hears of an answer of the coordinator.
-    pub(crate) fn error(self, told: ErrorCode) -> ErrorCode {
+    pub(crate) fn error(self, code: ErrorCode) -> ErrorCode {
         let knows_abortable = match self {
             Self::Produce(version) => 11 <= version,
             Self::TxnOffsetCommit(version) => 4 <= version,
         };
-        match (self, told) {
+        match (self, code) {
             (_, ErrorCode::ProducerFenced) => ErrorCode::InvalidProducerEpoch,
             (_, ErrorCode::TransactionAbortable) if !knows_abortable => ErrorCode::InvalidTxnState,
             // Tried again, without a look for another leader.
@@ -89,7 +89,7 @@ impl Asker {
                 ErrorCode::NotEnoughReplicas
             }
             (Self::TxnOffsetCommit(_), ErrorCode::NetworkException) => ErrorCode::CoordinatorLoadInProgress,
-            (_, told) => told,
+            (_, code) => code,
         }
     }
 }
@@ -100,7 +100,7 @@ pub(crate) struct NotAdmitted {
     /// What the client is told.
     pub(crate) code: ErrorCode,
     /// What the coordinator has said.
-    pub(crate) told: ErrorCode,
+    pub(crate) coordinator_error: ErrorCode,
 }
 
 /// Appends a batch, or tells its client why not.
@@ -142,13 +142,13 @@ pub(crate) fn header_of_offsets(
 }
 
 /// What a batch needs to be appended with, if its coordinator has to be asked first.
-fn needed(partition: &Partition, header: &BatchHeader, asker: Asker) -> Option<Admission> {
+fn needed(partition: &Partition, header: &BatchHeader, kind: RequestKind) -> Option<Admission> {
     let log = partition.log();
     if log.has_open_transaction(header.producer_id, header.producer_epoch) {
         return None;
     }
     let admission = log.needs_admission(header, partition.leader_epoch())?;
-    Some(if asker.adds() { admission.beginning_at_zero() } else { admission })
+    Some(if kind.adds() { admission.beginning_at_zero() } else { admission })
 }
 
 /// A producer in a partition.
@@ -157,13 +157,13 @@ type Key = (ProducerId, TopicId, PartitionIndex);
 /// A batch that waits for its coordinator, or for one before it that does.
 struct Waiting {
     batch: TransactionalBatch,
-    asker: Asker,
+    kind: RequestKind,
     transactional_id: Arc<str>,
 }
 
 impl Waiting {
     fn front(&self) -> Front {
-        Front { partition: Arc::clone(&self.batch.partition), header: self.batch.header, asker: self.asker }
+        Front { partition: Arc::clone(&self.batch.partition), header: self.batch.header, kind: self.kind }
     }
 }
 
@@ -171,12 +171,12 @@ impl Waiting {
 struct Front {
     partition: Arc<Partition>,
     header: BatchHeader,
-    asker: Asker,
+    kind: RequestKind,
 }
 
 impl Front {
     fn needed(&self) -> Option<Admission> {
-        needed(&self.partition, &self.header, self.asker)
+        needed(&self.partition, &self.header, self.kind)
     }
 }
 
@@ -185,7 +185,7 @@ enum Next {
     /// A batch that the answer is about.
     Decided(Waiting),
     /// One of another epoch, with a question of its own.
-    Undecided(Asked, Front),
+    Undecided(PendingVerification, Front),
 }
 
 /// The batches that wait. Bounded by the requests that connections may have under way.
@@ -211,7 +211,7 @@ impl Admissions {
 
     /// From now on others are asked.
     #[cfg(test)]
-    pub(crate) fn ask_others(&self, coordinators: Arc<dyn Coordinators>) {
+    pub(crate) fn set_coordinators(&self, coordinators: Arc<dyn Coordinators>) {
         *self.coordinators.lock() = coordinators;
     }
 
@@ -220,28 +220,29 @@ impl Admissions {
     pub(crate) fn admit(
         self: &Arc<Self>,
         now: Now,
-        asker: Asker,
+        kind: RequestKind,
         transactional_id: &Arc<str>,
         batches: Vec<TransactionalBatch>,
     ) {
-        let mut question: Option<Asked> = None;
+        let mut pending: Option<PendingVerification> = None;
         for batch in batches {
-            let waiting = Waiting { batch, asker, transactional_id: Arc::clone(transactional_id) };
+            let waiting = Waiting { batch, kind, transactional_id: Arc::clone(transactional_id) };
             let Some(waiting) = self.wait_behind(waiting) else { continue };
-            match needed(&waiting.batch.partition, &waiting.batch.header, asker) {
+            match needed(&waiting.batch.partition, &waiting.batch.header, kind) {
                 None => (waiting.batch.append)(now, Ok(AppendOrigin::Client)),
                 Some(admission) => {
                     let key = waiting.batch.key();
-                    let question = question.get_or_insert_with(|| Asked::new(self, now, &waiting));
+                    let pending =
+                        pending.get_or_insert_with(|| PendingVerification::new(self, now, &waiting));
                     let partition = Arc::clone(&waiting.batch.partition);
                     if self.begin_queue(key, waiting) {
-                        question.add(&partition, key, admission);
+                        pending.add(&partition, key, admission);
                     }
                 }
             }
         }
-        if let Some(question) = question.filter(|question| !question.places.is_empty()) {
-            Arc::new(question).expire(now);
+        if let Some(pending) = pending.filter(|pending| !pending.queues.is_empty()) {
+            Arc::new(pending).expire(now);
         }
     }
 
@@ -267,9 +268,9 @@ impl Admissions {
     }
 
     /// What the first batch that waits needs, where that is not what its coordinator was asked for.
-    fn needed_instead(&self, key: Key, asked_for: Admission) -> Option<(Arc<Partition>, Admission)> {
+    fn needed_instead(&self, key: Key, requested: Admission) -> Option<(Arc<Partition>, Admission)> {
         let front = self.waiting.lock().get(&key)?.front()?.front();
-        let admission = front.needed().filter(|needed| *needed != asked_for)?;
+        let admission = front.needed().filter(|needed| *needed != requested)?;
         Some((front.partition, admission))
     }
 
@@ -281,20 +282,21 @@ impl Admissions {
         epoch: ProducerEpoch,
         decided: Result<AppendOrigin, ErrorCode>,
     ) {
-        let (mut question, front) = loop {
+        let (mut pending, front) = loop {
             match self.next(now, key, epoch) {
-                Some(Next::Decided(Waiting { batch, asker, .. })) => {
-                    let told = |told| NotAdmitted { code: asker.error(told), told };
-                    (batch.append)(now, decided.map_err(told));
+                Some(Next::Decided(Waiting { batch, kind, .. })) => {
+                    let not_admitted =
+                        |error| NotAdmitted { code: kind.error(error), coordinator_error: error };
+                    (batch.append)(now, decided.map_err(not_admitted));
                 }
-                Some(Next::Undecided(question, front)) => break (question, front),
+                Some(Next::Undecided(pending, front)) => break (pending, front),
                 None => return,
             }
         };
         match front.needed() {
             Some(admission) => {
-                question.add(&front.partition, key, admission);
-                Arc::new(question).expire(now);
+                pending.add(&front.partition, key, admission);
+                Arc::new(pending).expire(now);
             }
             // The log says what is the matter with it.
             None => self.decide(now, key, front.header.producer_epoch, Ok(AppendOrigin::Client)),
@@ -314,37 +316,37 @@ impl Admissions {
         if let Some(decided) = others.pop_front_if(|next| next.batch.header.producer_epoch == epoch) {
             return Some(Next::Decided(decided));
         }
-        others.front().map(|next| Next::Undecided(Asked::new(self, now, next), next.front()))
+        others.front().map(|next| Next::Undecided(PendingVerification::new(self, now, next), next.front()))
     }
 }
 
 /// A question that is under way.
-struct Asked {
+struct PendingVerification {
     admissions: Arc<Admissions>,
-    question: Question,
+    request: VerificationRequest,
     /// Where batches wait for each partition's answer, and what they are appended with.
-    places: Vec<(Key, Admission)>,
+    queues: Vec<(Key, Admission)>,
     /// Up to when it is asked again.
     retried_until: MonotonicMs,
     /// Whether its answer is taken as it is, whatever markers have come meanwhile.
     is_last: bool,
 }
 
-impl Asked {
+impl PendingVerification {
     /// A question about the transaction of a batch, and no partition yet.
     fn new(admissions: &Arc<Admissions>, now: Now, waiting: &Waiting) -> Self {
         let BatchHeader { producer_id: id, producer_epoch: epoch, .. } = waiting.batch.header;
-        let question = Question {
+        let request = VerificationRequest {
             transactional_id: Arc::clone(&waiting.transactional_id),
             producer: Producer { id, epoch },
             partitions: Vec::new(),
-            adds: waiting.asker.adds(),
+            adds: waiting.kind.adds(),
         };
         let retried_until = now.monotonic.plus_ms(RETRIES_MS_MAX);
         Self {
             admissions: Arc::clone(admissions),
-            question,
-            places: Vec::new(),
+            request,
+            queues: Vec::new(),
             retried_until,
             is_last: false,
         }
@@ -352,13 +354,13 @@ impl Asked {
 
     fn add(&mut self, partition: &Partition, key: Key, admission: Admission) {
         let name = TopicPartition { topic: Arc::clone(&partition.topic), partition: partition.index };
-        self.question.partitions.push(name);
-        self.places.push((key, admission));
+        self.request.partitions.push(name);
+        self.queues.push((key, admission));
     }
 
-    fn answered(self: Arc<Self>, now: Now, told: &[ErrorCode]) {
-        let is_busy = told.contains(&ErrorCode::ConcurrentTransactions);
-        if self.question.adds && is_busy && now.monotonic < self.retried_until {
+    fn on_response(self: Arc<Self>, now: Now, codes: &[ErrorCode]) {
+        let is_busy = codes.contains(&ErrorCode::ConcurrentTransactions);
+        if self.request.adds && is_busy && now.monotonic < self.retried_until {
             // The coordinator is about to finish the transaction before. That a client tries again takes longer.
             let timers = &self.admissions.cluster.timers;
             timers.arm(now.monotonic.plus_ms(RETRY_MS), Arc::clone(&self) as Arc<dyn Expire>);
@@ -366,43 +368,43 @@ impl Asked {
         }
         let mut again = Self {
             admissions: Arc::clone(&self.admissions),
-            question: Question { partitions: Vec::new(), ..self.question.clone() },
-            places: Vec::new(),
+            request: VerificationRequest { partitions: Vec::new(), ..self.request.clone() },
+            queues: Vec::new(),
             retried_until: self.retried_until,
             is_last: true,
         };
-        let told = told.iter().copied().chain(std::iter::repeat(ErrorCode::NetworkException));
+        let codes = codes.iter().copied().chain(std::iter::repeat(ErrorCode::NetworkException));
         // A node that cannot write its metadata log does not learn that it was replaced, and may have asked its own outdated shard.
         let may_be_outdated = self.admissions.cluster.disk_state() != DiskState::Healthy;
-        let told = told.map(|told| {
-            let is_about_state = matches!(told, ErrorCode::TransactionAbortable | ErrorCode::InvalidTxnState);
-            if may_be_outdated && is_about_state { ErrorCode::CoordinatorNotAvailable } else { told }
+        let codes = codes.map(|code| {
+            let is_about_state = matches!(code, ErrorCode::TransactionAbortable | ErrorCode::InvalidTxnState);
+            if may_be_outdated && is_about_state { ErrorCode::CoordinatorNotAvailable } else { code }
         });
-        for ((key, admission), told) in self.places.iter().zip(told) {
+        for ((key, admission), code) in self.queues.iter().zip(codes) {
             // A coordinator that was busy agrees after the marker of the transaction before, which has voided what was asked for. Only the
             // coordinator can tell that marker from this transaction's own.
-            if told.is_none()
+            if code.is_none()
                 && !self.is_last
                 && let Some((partition, admission)) = self.admissions.needed_instead(*key, *admission)
             {
                 again.add(&partition, *key, admission);
                 continue;
             }
-            let decided = if told.is_none() { Ok(AppendOrigin::Admitted(*admission)) } else { Err(told) };
-            self.admissions.decide(now, *key, self.question.producer.epoch, decided);
+            let decided = if code.is_none() { Ok(AppendOrigin::Admitted(*admission)) } else { Err(code) };
+            self.admissions.decide(now, *key, self.request.producer.epoch, decided);
         }
-        if !again.places.is_empty() {
+        if !again.queues.is_empty() {
             Arc::new(again).expire(now);
         }
     }
 }
 
-impl Expire for Asked {
+impl Expire for PendingVerification {
     /// Asks, for the first time or again.
     fn expire(self: Arc<Self>, now: Now) {
         let coordinators = Arc::clone(&self.admissions.coordinators.lock());
-        let question = self.question.clone();
-        coordinators.ask(now, question, Box::new(move |now, told| self.answered(now, &told)));
+        let request = self.request.clone();
+        coordinators.verify(now, request, Box::new(move |now, codes| self.on_response(now, &codes)));
     }
 }
 
@@ -420,9 +422,9 @@ mod tests {
             (5, ErrorCode::ProducerFenced, ErrorCode::InvalidProducerEpoch),
             (5, ErrorCode::NotCoordinator, ErrorCode::NotCoordinator),
         ];
-        for (version, told, expected) in cases {
-            assert_eq!(Asker::TxnOffsetCommit(version).error(told), expected, "{told} in {version}");
+        for (version, code, expected) in cases {
+            assert_eq!(RequestKind::TxnOffsetCommit(version).error(code), expected, "{code} in {version}");
         }
-        assert!(!Asker::TxnOffsetCommit(4).adds() && Asker::TxnOffsetCommit(5).adds());
+        assert!(!RequestKind::TxnOffsetCommit(4).adds() && RequestKind::TxnOffsetCommit(5).adds());
     }
 }

@@ -33,27 +33,27 @@ const VERSION: i16 = 2;
 /// How long to wait before a marker is sent again that was not placed, in milliseconds. A change of leaders ends the wait.
 const RETRY_MS: u64 = 100;
 /// After how long the log tells that a transaction does not end, in milliseconds.
-const TOLD_AFTER_MS: u64 = 30_000;
+const WARN_AFTER_MS: u64 = 30_000;
 
 /// The end of one transaction, on its way.
-struct End {
+struct EndingTransaction {
     shard: Arc<TransactionShard>,
     markers: Markers,
     since: Now,
-    is_told: AtomicBool,
+    has_warned: AtomicBool,
 }
 
 /// One marker that is to be placed.
-struct Order {
-    end: Arc<End>,
+struct PendingMarker {
+    end: Arc<EndingTransaction>,
     topic: Arc<str>,
     partition: i32,
     /// The epoch of the leader that it is sent to.
     leader_epoch: LeaderEpoch,
 }
 
-impl Order {
-    fn place(&self) -> (Arc<str>, i32) {
+impl PendingMarker {
+    fn key(&self) -> (Arc<str>, i32) {
         (Arc::clone(&self.topic), self.partition)
     }
 }
@@ -64,12 +64,12 @@ pub(crate) struct MarkerSender {
     receiver: Arc<MarkerReceiver>,
     peers: Arc<Peers>,
     /// Markers that other brokers place. Bounded by the partitions of the transactions that are open.
-    queues: Queues<Order, 1>,
-    late_queues: Queues<Order, 1>,
+    queues: Queues<PendingMarker, 1>,
+    slow_queues: Queues<PendingMarker, 1>,
     /// The partitions in which a marker takes long, so that others do not wait for it.
-    late: Mutex<BTreeSet<(Arc<str>, i32)>>,
+    slow: Mutex<BTreeSet<(Arc<str>, i32)>>,
     /// Markers that are tried again later, or when leaders change.
-    postponed: Mutex<Vec<Order>>,
+    postponed: Mutex<Vec<PendingMarker>>,
 }
 
 impl MarkerSender {
@@ -79,24 +79,28 @@ impl MarkerSender {
             receiver,
             peers,
             queues: Queues::default(),
-            late_queues: Queues::default(),
-            late: Mutex::default(),
+            slow_queues: Queues::default(),
+            slow: Mutex::default(),
             postponed: Mutex::default(),
         })
     }
 
     /// Has the markers of an end placed. The coordinator is told of each.
-    pub(super) fn place(self: &Arc<Self>, now: Now, shard: &Arc<TransactionShard>, markers: Markers) {
+    pub(super) fn write(self: &Arc<Self>, now: Now, shard: &Arc<TransactionShard>, markers: Markers) {
         let partitions = markers.partitions.clone();
-        let end =
-            Arc::new(End { shard: Arc::clone(shard), markers, since: now, is_told: AtomicBool::new(false) });
-        let order = |(topic, partition): (&Arc<str>, i32)| Order {
+        let end = Arc::new(EndingTransaction {
+            shard: Arc::clone(shard),
+            markers,
+            since: now,
+            has_warned: AtomicBool::new(false),
+        });
+        let marker = |(topic, partition): (&Arc<str>, i32)| PendingMarker {
             end: Arc::clone(&end),
             topic: Arc::clone(topic),
             partition,
             leader_epoch: LeaderEpoch::NONE,
         };
-        self.send(now, partitions.iter().map(order).collect());
+        self.send(now, partitions.iter().map(marker).collect());
     }
 
     /// Leaders have changed, or topics are gone: what waits for that goes on.
@@ -107,118 +111,119 @@ impl MarkerSender {
         }
     }
 
-    fn send(self: &Arc<Self>, now: Now, orders: Vec<Order>) {
+    fn send(self: &Arc<Self>, now: Now, pending: Vec<PendingMarker>) {
         let image = self.cluster.metadata.image();
         let (mut missing, mut local, mut postponed) = (Vec::new(), Vec::new(), Vec::new());
         let mut touched = BTreeSet::new();
-        for mut order in orders {
-            let state =
-                image.topic(&order.topic).and_then(|topic| topic.partition(PartitionIndex(order.partition)));
+        for mut marker in pending {
+            let state = image
+                .topic(&marker.topic)
+                .and_then(|topic| topic.partition(PartitionIndex(marker.partition)));
             let Some(state) = state else {
-                missing.push(order);
+                missing.push(marker);
                 continue;
             };
-            order.leader_epoch = state.leader_epoch;
+            marker.leader_epoch = state.leader_epoch;
             match self.cluster.known_leader(state) {
-                None => postponed.push(order),
-                Some(leader) if leader == self.cluster.node_id() => local.push(order),
+                None => postponed.push(marker),
+                Some(leader) if leader == self.cluster.node_id() => local.push(marker),
                 Some(leader) => {
-                    let is_late = self.late.lock().contains(&order.place());
-                    let queues = if is_late { &self.late_queues } else { &self.queues };
-                    queues.push(leader, order);
-                    touched.insert((leader, is_late));
+                    let is_slow = self.slow.lock().contains(&marker.key());
+                    let queues = if is_slow { &self.slow_queues } else { &self.queues };
+                    queues.push(leader, marker);
+                    touched.insert((leader, is_slow));
                 }
             }
         }
         self.postpone(now, postponed);
         if !missing.is_empty() {
-            self.look_again(missing);
+            self.recheck_missing(missing);
         }
-        for (leader, is_late) in touched {
-            self.pump(leader, is_late);
+        for (leader, is_slow) in touched {
+            self.send_next(leader, is_slow);
         }
-        for order in local {
+        for marker in local {
             let sender = Arc::clone(self);
-            let (topic, partition) = order.place();
-            let only_in = Some(order.leader_epoch);
-            let end = end_of(&order.end);
-            let done = move |now, code| sender.outcome(now, vec![(order, code)]);
+            let (topic, partition) = marker.key();
+            let only_in = Some(marker.leader_epoch);
+            let end = end_of(&marker.end);
+            let done = move |now, code| sender.outcome(now, vec![(marker, code)]);
             self.receiver.end(now, &topic, partition, only_in, end, Box::new(done));
         }
     }
 
     /// Partitions that this broker does not know: they are deleted, or newer than what it knows of the cluster.
-    fn look_again(self: &Arc<Self>, orders: Vec<Order>) {
+    fn recheck_missing(self: &Arc<Self>, pending: Vec<PendingMarker>) {
         let sender = Arc::clone(self);
         self.cluster.with_fresh_image(move |image| {
             let now = sender.cluster.clock.now();
             let Ok(image) = image else {
-                sender.postpone(now, orders);
+                sender.postpone(now, pending);
                 return;
             };
-            let is_there = |order: &Order| {
-                let topic = image.topic(&order.topic);
-                topic.is_some_and(|topic| topic.partition(PartitionIndex(order.partition)).is_some())
+            let is_there = |marker: &PendingMarker| {
+                let topic = image.topic(&marker.topic);
+                topic.is_some_and(|topic| topic.partition(PartitionIndex(marker.partition)).is_some())
             };
-            let (there, gone): (Vec<_>, Vec<_>) = orders.into_iter().partition(is_there);
-            sender.outcome(now, gone.into_iter().map(|order| (order, ErrorCode::None)).collect());
+            let (there, gone): (Vec<_>, Vec<_>) = pending.into_iter().partition(is_there);
+            sender.outcome(now, gone.into_iter().map(|marker| (marker, ErrorCode::None)).collect());
             // Not at once: the image that this broker goes by may be a moment behind the one that it was just shown.
             sender.postpone(now, there);
         });
     }
 
     /// Sends a broker what has gathered for it, unless it has not answered the last request.
-    fn pump(self: &Arc<Self>, to: NodeId, is_late: bool) {
-        let queues = if is_late { &self.late_queues } else { &self.queues };
-        let Some((at, mut orders)) = queues.take(to) else { return };
-        let request = request_of(&mut orders);
+    fn send_next(self: &Arc<Self>, to: NodeId, is_slow: bool) {
+        let queues = if is_slow { &self.slow_queues } else { &self.queues };
+        let Some((at, mut pending)) = queues.take(to) else { return };
+        let request = request_of(&mut pending);
         let sender = Arc::clone(self);
-        let lane = if is_late { Lane::LateMarkers } else { Lane::Markers };
+        let channel = if is_slow { Lane::LateMarkers } else { Lane::Markers };
         let done = move |now: Now, response: Option<WriteTxnMarkersResponse>| {
-            let queues = if is_late { &sender.late_queues } else { &sender.queues };
+            let queues = if is_slow { &sender.slow_queues } else { &sender.queues };
             queues.release(to, at);
-            let outcomes = outcomes_of(orders, response.unwrap_or_default());
+            let outcomes = outcomes_of(pending, response.unwrap_or_default());
             sender.outcome(now, outcomes);
-            sender.pump(to, is_late);
+            sender.send_next(to, is_slow);
         };
-        self.peers.ask(to, lane, &request, VERSION, done);
+        self.peers.send(to, channel, &request, VERSION, done);
     }
 
-    fn outcome(self: &Arc<Self>, now: Now, outcomes: Vec<(Order, ErrorCode)>) {
-        let mut placed: BTreeMap<usize, (Arc<End>, PartitionSet)> = BTreeMap::new();
+    fn outcome(self: &Arc<Self>, now: Now, outcomes: Vec<(PendingMarker, ErrorCode)>) {
+        let mut placed: BTreeMap<usize, (Arc<EndingTransaction>, PartitionSet)> = BTreeMap::new();
         let mut postponed = Vec::new();
-        for (order, code) in outcomes {
+        for (marker, code) in outcomes {
             // A later epoch is given to nobody before this transaction has ended everywhere: so it has ended here.
             if matches!(code, ErrorCode::None | ErrorCode::InvalidProducerEpoch) {
-                self.late.lock().remove(&order.place());
-                let key = Arc::as_ptr(&order.end).addr();
+                self.slow.lock().remove(&marker.key());
+                let key = Arc::as_ptr(&marker.end).addr();
                 let (_, partitions) =
-                    placed.entry(key).or_insert_with(|| (Arc::clone(&order.end), PartitionSet::default()));
-                partitions.insert(&order.topic, order.partition);
+                    placed.entry(key).or_insert_with(|| (Arc::clone(&marker.end), PartitionSet::default()));
+                partitions.insert(&marker.topic, marker.partition);
                 continue;
             }
-            let (topic, partition) = order.place();
+            let (topic, partition) = marker.key();
             tracing::debug!("cannot write a transaction marker to {topic}-{partition} yet: {code}");
             if code == ErrorCode::RequestTimedOut {
-                self.late.lock().insert((topic, partition));
+                self.slow.lock().insert((topic, partition));
             }
-            postponed.push(order);
+            postponed.push(marker);
         }
         self.postpone(now, postponed);
         for (end, partitions) in placed.into_values() {
             let number = end.markers.number;
-            end.shard.tell(now, |coordinator| coordinator.markers_placed(now, number, &partitions));
+            end.shard.notify(now, |coordinator| coordinator.markers_placed(now, number, &partitions));
         }
     }
 
-    fn postpone(self: &Arc<Self>, now: Now, orders: Vec<Order>) {
-        if orders.is_empty() {
+    fn postpone(self: &Arc<Self>, now: Now, pending: Vec<PendingMarker>) {
+        if pending.is_empty() {
             return;
         }
         let is_first = {
             let mut postponed = self.postponed.lock();
             let is_first = postponed.is_empty();
-            postponed.extend(orders);
+            postponed.extend(pending);
             is_first
         };
         if is_first {
@@ -231,29 +236,29 @@ impl MarkerSender {
 impl Expire for MarkerSender {
     /// Sends again what is still wanted.
     fn expire(self: Arc<Self>, now: Now) {
-        let mut orders = std::mem::take(&mut *self.postponed.lock());
+        let mut pending = std::mem::take(&mut *self.postponed.lock());
         if self.cluster.is_stopping() {
             return;
         }
-        orders.retain(|order| {
-            let End { shard, markers, since, is_told } = &*order.end;
+        pending.retain(|marker| {
+            let EndingTransaction { shard, markers, since, has_warned } = &*marker.end;
             let is_wanted = shard.read(now, |coordinator| coordinator.awaits_markers(markers.number));
             if is_wanted
-                && TOLD_AFTER_MS <= now.monotonic.since_ms(since.monotonic)
-                && !is_told.swap(true, Ordering::Relaxed)
+                && WARN_AFTER_MS <= now.monotonic.since_ms(since.monotonic)
+                && !has_warned.swap(true, Ordering::Relaxed)
             {
                 tracing::warn!(
                     transactional_id = &*markers.transactional_id,
                     "cannot complete a transaction, because its marker cannot be written to {}-{}: \
                      read_committed consumers are blocked there, and the producer cannot start another \
                      transaction",
-                    order.topic,
-                    order.partition
+                    marker.topic,
+                    marker.partition
                 );
             }
             is_wanted
         });
-        self.send(now, orders);
+        self.send(now, pending);
     }
 }
 
@@ -261,7 +266,7 @@ fn control_type(markers: &Markers) -> ControlType {
     if markers.commits { ControlType::Commit } else { ControlType::Abort }
 }
 
-fn end_of(end: &End) -> TransactionEnd {
+fn end_of(end: &EndingTransaction) -> TransactionEnd {
     let markers = &end.markers;
     TransactionEnd {
         producer: markers.producer,
@@ -277,19 +282,19 @@ fn end_of(end: &End) -> TransactionEnd {
 }
 
 /// The request for these markers, which are put in the order of the request.
-fn request_of(orders: &mut [Order]) -> WriteTxnMarkersRequest {
-    orders.sort_by(|one, other| {
-        let key = |order: &Order| Arc::as_ptr(&order.end).addr();
+fn request_of(pending: &mut [PendingMarker]) -> WriteTxnMarkersRequest {
+    pending.sort_by(|one, other| {
+        let key = |marker: &PendingMarker| Arc::as_ptr(&marker.end).addr();
         (key(one), &one.topic, one.partition).cmp(&(key(other), &other.topic, other.partition))
     });
     let mut request = WriteTxnMarkersRequest::default();
-    for of_end in orders.chunk_by(|one, other| Arc::ptr_eq(&one.end, &other.end)) {
-        let Some(Order { end, .. }) = of_end.first() else { continue };
+    for of_end in pending.chunk_by(|one, other| Arc::ptr_eq(&one.end, &other.end)) {
+        let Some(PendingMarker { end, .. }) = of_end.first() else { continue };
         let topics =
             of_end.chunk_by(|one, other| one.topic == other.topic).map(|of_topic| WritableTxnMarkerTopic {
-                name: of_topic.first().map(|order| order.topic.to_string()).unwrap_or_default(),
-                partition_indexes: of_topic.iter().map(|order| order.partition).collect(),
-                leader_epochs: of_topic.iter().map(|order| order.leader_epoch.get()).collect(),
+                name: of_topic.first().map(|marker| marker.topic.to_string()).unwrap_or_default(),
+                partition_indexes: of_topic.iter().map(|marker| marker.partition).collect(),
+                leader_epochs: of_topic.iter().map(|marker| marker.leader_epoch.get()).collect(),
             });
         request.markers.push(WritableTxnMarker {
             producer_id: end.markers.producer.id.get(),
@@ -305,16 +310,19 @@ fn request_of(orders: &mut [Order]) -> WriteTxnMarkersRequest {
 }
 
 /// What has become of the markers of a request, which the answer names in their order.
-fn outcomes_of(orders: Vec<Order>, response: WriteTxnMarkersResponse) -> Vec<(Order, ErrorCode)> {
-    let told = response.markers.into_iter().flat_map(|marker| marker.topics);
-    let told = told.flat_map(|topic| topic.partitions).map(|partition| {
+fn outcomes_of(
+    pending: Vec<PendingMarker>,
+    response: WriteTxnMarkersResponse,
+) -> Vec<(PendingMarker, ErrorCode)> {
+    let codes = response.markers.into_iter().flat_map(|marker| marker.topics);
+    let codes = codes.flat_map(|topic| topic.partitions).map(|partition| {
         let code = ErrorCode::from_code(partition.error_code).unwrap_or(ErrorCode::UnknownServerError);
         (partition.partition_index, code)
     });
-    let mut told = told.map(Some).chain(std::iter::repeat(None));
-    let outcome = |order: Order| {
-        let code = told.next().flatten().filter(|(partition, _)| *partition == order.partition);
-        (order, code.map_or(ErrorCode::NetworkException, |(_, code)| code))
+    let mut codes = codes.map(Some).chain(std::iter::repeat(None));
+    let outcome = |marker: PendingMarker| {
+        let code = codes.next().flatten().filter(|(partition, _)| *partition == marker.partition);
+        (marker, code.map_or(ErrorCode::NetworkException, |(_, code)| code))
     };
-    orders.into_iter().map(outcome).collect()
+    pending.into_iter().map(outcome).collect()
 }

@@ -3,18 +3,18 @@
 //! The rules of transactional ids are those of [`TransactionCoordinator`], and `coordination` runs it; here the requests and their
 //! answers find the way to it and back, and it finds the way to partitions:
 //!
-//! - A partition asks before a batch opens a transaction in it (`admission`), by way of `questions` where another broker coordinates.
+//! - A partition asks before a batch opens a transaction in it (`admission`), by way of `verifier` where another broker coordinates.
 //! - A coordinator tells partitions how a transaction ends (`markers`); each broker takes that in by its `receiver`.
 //! - What stays open without a coordinator that knows of it is aborted in the end (`orphans`).
 
+mod active_producers;
 pub(crate) mod admission;
+pub(crate) mod hanging;
 mod markers;
-pub(crate) mod orphans;
 pub(crate) mod peers;
-mod questions;
 pub(crate) mod receiver;
 mod reply;
-mod witnesses;
+mod verification;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,15 +29,15 @@ use chronik_types::{ErrorCode, Now, ProducerId};
 
 use crate::connection::ConnectionId;
 use crate::context::RequestContext;
-use crate::coordination::{Answer, Errands, Shard, Shards, asked_by};
+use crate::coordination::{ActionRunner, ResponseCallback, Shard, Shards, coordinator_context};
 use crate::partitions::Partitions;
 use crate::producer_ids::ProducerIds;
 
-use admission::{Coordinators, Question, Told};
+use admission::{Coordinators, VerificationCallback, VerificationRequest};
 use markers::MarkerSender;
 use peers::Peers;
-use questions::Questions;
 use receiver::MarkerReceiver;
+use verification::Verifier;
 
 /// One partition of `__transaction_state` that this broker leads.
 pub(crate) type TransactionShard = Shard<TransactionCoordinator>;
@@ -48,7 +48,7 @@ pub struct Transactions {
     /// Those of `__transaction_state`.
     shards: Shards<TransactionCoordinator>,
     markers: Arc<MarkerSender>,
-    questions: Arc<Questions>,
+    verifier: Arc<Verifier>,
     peers: Arc<Peers>,
 }
 
@@ -59,17 +59,17 @@ struct Runner {
     markers: Arc<MarkerSender>,
 }
 
-impl Errands<TransactionCoordinator> for Runner {
-    fn run(&self, now: Now, shard: &Arc<TransactionShard>, errand: Errand) {
-        match errand {
+impl ActionRunner<TransactionCoordinator> for Runner {
+    fn run(&self, now: Now, shard: &Arc<TransactionShard>, action: Errand) {
+        match action {
             Errand::ProducerId { ticket } => {
                 let (shard, cluster) = (Arc::clone(shard), Arc::clone(&self.partitions.cluster));
                 self.producer_ids.allocate(Box::new(move |allocated| {
                     let now = cluster.clock.now();
-                    shard.tell(now, |coordinator| coordinator.producer_id(now, ticket, allocated));
+                    shard.notify(now, |coordinator| coordinator.producer_id(now, ticket, allocated));
                 }));
             }
-            Errand::Markers(markers) => self.markers.place(now, shard, markers),
+            Errand::Markers(markers) => self.markers.write(now, shard, markers),
             Errand::EndConnection(connection) => {
                 self.partitions.cluster.end_connection(ConnectionId(connection));
             }
@@ -96,7 +96,7 @@ impl Transactions {
             partitions: Arc::clone(partitions),
             shards: Shards::new(Arc::downgrade(partitions), config, Arc::new(runner)),
             markers,
-            questions: Questions::new(partitions, Arc::clone(&peers)),
+            verifier: Verifier::new(partitions, Arc::clone(&peers)),
             peers,
         })
     }
@@ -111,8 +111,8 @@ impl Transactions {
 
     /// Sends away the producers whose transactions another broker may coordinate by now, since this one has no contact with the
     /// cluster.
-    pub(crate) fn lose_contact(&self, now: Now) {
-        self.shards.lose_contact(now, &self.partitions.cluster.metadata.image());
+    pub(crate) fn on_lease_lost(&self, now: Now) {
+        self.shards.on_lease_lost(now, &self.partitions.cluster.metadata.image());
     }
 
     /// Begins to load every shard that this broker leads, so that transactions time out, and those that were ending go on with it,
@@ -137,12 +137,13 @@ impl Transactions {
         run: impl FnOnce(&mut TransactionCoordinator, Now, &CoordinatorContext) -> Effects<TransactionResponse>,
     ) {
         let shard = self.shard_of(context.now, transactional_id);
-        let asked = asked_by(&self.partitions.cluster, &context);
+        let caller = coordinator_context(&self.partitions.cluster, &context);
         let (now, connection) = (context.now, Arc::clone(&context.connection));
-        let answer: Answer<TransactionResponse> = Box::new(move |response| reply::send(context, response));
-        shard.submit(now, asked.request_id, Some(&connection), answer, |coordinator| {
+        let respond: ResponseCallback<TransactionResponse> =
+            Box::new(move |response| reply::send(context, response));
+        shard.submit(now, caller.request_id, Some(&connection), respond, |coordinator| {
             // The request may have waited for the shard while that waited for its disk.
-            run(coordinator, self.partitions.cluster.clock.now(), &asked)
+            run(coordinator, self.partitions.cluster.clock.now(), &caller)
         });
     }
 
@@ -193,7 +194,7 @@ impl Transactions {
 }
 
 impl Coordinators for Transactions {
-    fn ask(&self, now: Now, question: Question, told: Told) {
-        self.questions.ask(now, &self.shards, question, told);
+    fn verify(&self, now: Now, request: VerificationRequest, done: VerificationCallback) {
+        self.verifier.verify(now, &self.shards, request, done);
     }
 }

@@ -23,10 +23,10 @@ impl Peers {
     }
 
     /// Asks a broker. `done` is called once, with nothing where there is no answer, and before this returns perhaps.
-    pub(super) fn ask<Q: Message, R: Message>(
+    pub(super) fn send<Q: Message, R: Message>(
         &self,
         to: NodeId,
-        lane: Lane,
+        channel: Lane,
         request: &Q,
         version: i16,
         done: impl FnOnce(Now, Option<R>) + Send + 'static,
@@ -38,8 +38,8 @@ impl Peers {
             return;
         };
         let cluster = Arc::clone(&self.cluster);
-        let answered = move |answer| {
-            let answer = match answer {
+        let on_response = move |result| {
+            let decoded = match result {
                 Ok(frame) => match decode_response(&frame, version) {
                     Ok((_, response)) => Some(response),
                     Err(error) => {
@@ -52,9 +52,9 @@ impl Peers {
                     None
                 }
             };
-            done(cluster.clock.now(), answer);
+            done(cluster.clock.now(), decoded);
         };
-        self.client.call(to, lane, address, frame, Box::new(answered));
+        self.client.call(to, channel, address, frame, Box::new(on_response));
     }
 }
 

@@ -50,35 +50,35 @@ impl MarkerReceiver {
             for (topic_at, topic) in marker.topics.iter().enumerate() {
                 for (partition_at, index) in topic.partition_indexes.iter().enumerate() {
                     let only_in = topic.leader_epochs.get(partition_at).copied().map(LeaderEpoch);
-                    let place = Place { marker: marker_at, topic: topic_at, partition: partition_at };
-                    ends.push((place, topic.name.clone(), *index, only_in, end));
+                    let slot = ResponseSlot { marker: marker_at, topic: topic_at, partition: partition_at };
+                    ends.push((slot, topic.name.clone(), *index, only_in, end));
                 }
             }
         }
         // Only coordinators name leader epochs.
         let is_of_coordinator = ends.iter().any(|(.., only_in, _)| only_in.is_some());
-        let answer = Answer {
-            response: undecided(request),
+        let pending = PendingResponse {
+            response: timed_out_response(request),
             // One more until all have been handed out.
             missing_count: ends.len() + 1,
             done: Some(done),
             timer: None,
         };
-        let gathering =
-            Arc::new(Gathering { partitions: Arc::clone(&self.partitions), answer: Mutex::new(answer) });
-        for (place, topic, index, only_in, end) in ends {
-            let told = Arc::clone(&gathering);
+        let writes =
+            Arc::new(MarkerWrites { partitions: Arc::clone(&self.partitions), pending: Mutex::new(pending) });
+        for (slot, topic, index, only_in, end) in ends {
+            let collector = Arc::clone(&writes);
             self.end(
                 now,
                 &topic,
                 index,
                 only_in,
                 end,
-                Box::new(move |_, code| told.set(Some((place, code)))),
+                Box::new(move |_, code| collector.set(Some((slot, code)))),
             );
         }
-        gathering.wait_at_most(now, if is_of_coordinator { WAIT_MS } else { OPERATOR_WAIT_MS });
-        gathering.set(None);
+        writes.wait_at_most(now, if is_of_coordinator { WAIT_MS } else { OPERATOR_WAIT_MS });
+        writes.set(None);
     }
 
     /// Ends a transaction in one partition. `done` hears `NONE` once the marker is committed, and so it does where there was nothing to
@@ -120,7 +120,7 @@ fn end_of(marker: &WritableTxnMarker) -> TransactionEnd {
 }
 
 /// The answer, as long as nothing is committed.
-fn undecided(request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
+fn timed_out_response(request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
     let partition = |partition_index| WritableTxnMarkerPartitionResult {
         partition_index,
         error_code: ErrorCode::RequestTimedOut.code(),
@@ -141,29 +141,29 @@ fn undecided(request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
 
 /// Where the outcome of a marker goes in the answer.
 #[derive(Clone, Copy, Debug)]
-struct Place {
+struct ResponseSlot {
     marker: usize,
     topic: usize,
     partition: usize,
 }
 
 /// A request whose markers are on their way into the logs.
-struct Gathering {
+struct MarkerWrites {
     partitions: Arc<Partitions>,
-    answer: Mutex<Answer>,
+    pending: Mutex<PendingResponse>,
 }
 
-struct Answer {
+struct PendingResponse {
     response: WriteTxnMarkersResponse,
     missing_count: usize,
     done: Option<MarkersWritten>,
     timer: Option<TimerKey>,
 }
 
-impl Answer {
-    fn fill(&mut self, place: Place, code: ErrorCode) -> Option<()> {
-        let topic = self.response.markers.get_mut(place.marker)?.topics.get_mut(place.topic)?;
-        topic.partitions.get_mut(place.partition)?.error_code = code.code();
+impl PendingResponse {
+    fn fill(&mut self, slot: ResponseSlot, code: ErrorCode) -> Option<()> {
+        let topic = self.response.markers.get_mut(slot.marker)?.topics.get_mut(slot.topic)?;
+        topic.partitions.get_mut(slot.partition)?.error_code = code.code();
         Some(())
     }
 
@@ -172,19 +172,19 @@ impl Answer {
     }
 }
 
-impl Gathering {
+impl MarkerWrites {
     /// Notes an outcome, or that all have been handed out; the last one answers.
-    fn set(&self, outcome: Option<(Place, ErrorCode)>) {
-        let answered = {
-            let mut answer = self.answer.lock();
-            if let Some((place, code)) = outcome {
+    fn set(&self, outcome: Option<(ResponseSlot, ErrorCode)>) {
+        let completed = {
+            let mut pending = self.pending.lock();
+            if let Some((slot, code)) = outcome {
                 // Where the answer has left there is no place any more.
-                let _filled: Option<()> = answer.fill(place, code);
+                let _filled: Option<()> = pending.fill(slot, code);
             }
-            answer.missing_count = answer.missing_count.saturating_sub(1);
-            if answer.missing_count == 0 { answer.take() } else { None }
+            pending.missing_count = pending.missing_count.saturating_sub(1);
+            if pending.missing_count == 0 { pending.take() } else { None }
         };
-        if let Some((done, response, timer)) = answered {
+        if let Some((done, response, timer)) = completed {
             if let Some(timer) = timer {
                 self.partitions.cluster.timers.disarm(timer);
             }
@@ -194,18 +194,18 @@ impl Gathering {
 
     /// Answers after this time with what is there by then.
     fn wait_at_most(self: &Arc<Self>, now: Now, wait_ms: u64) {
-        if 1 < self.answer.lock().missing_count {
+        if 1 < self.pending.lock().missing_count {
             let deadline = now.monotonic.plus_ms(wait_ms);
             let timer = self.partitions.cluster.timers.arm(deadline, Arc::clone(self) as Arc<dyn Expire>);
-            self.answer.lock().timer = Some(timer);
+            self.pending.lock().timer = Some(timer);
         }
     }
 }
 
-impl Expire for Gathering {
+impl Expire for MarkerWrites {
     fn expire(self: Arc<Self>, _now: Now) {
-        let answered = self.answer.lock().take();
-        if let Some((done, response, _)) = answered {
+        let completed = self.pending.lock().take();
+        if let Some((done, response, _)) = completed {
             done(response);
         }
     }

@@ -19,8 +19,8 @@ use chronik_protocol::messages::{FetchRequest, FetchResponse};
 use chronik_replication::INELIGIBLE_EPOCH;
 use chronik_types::{BrokerEpoch, ErrorCode, LogIndex, MonotonicMs, NodeId, TopicId};
 
+use crate::api::entry::{Api, Operation, Quota, RequiredAcl, Resource};
 use crate::api::repeats::may_repeat;
-use crate::api::row::{Api, Needs, Operation, Quota, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::fetch_session::{FetchContext, PartitionFetch, SessionKey, SessionRequest};
@@ -28,7 +28,7 @@ use crate::partition::Isolation;
 use crate::replication::ANY_REPLICA_READER;
 
 use rack::Rack;
-use read::{FetchLimits, Replica, Target, note_replica, read_all};
+use read::{FetchLimits, Replica, Target, read_all, record_follower_fetch};
 
 /// The isolation level of consumers that want decided records only.
 const READ_COMMITTED: i8 = 1;
@@ -54,8 +54,8 @@ impl FetchPlan {
 
     /// Leaves out the topics that the client may not read, whether they exist or not.
     fn check_topics(&mut self, broker: &Broker, context: &RequestContext) {
-        let rights = broker.guard.topics(context, Operation::Read);
-        if rights.is_open() {
+        let permissions = broker.access_control.topics(context, Operation::Read);
+        if permissions.is_open() {
             return;
         }
         let image = broker.cluster.metadata.image();
@@ -63,9 +63,12 @@ impl FetchPlan {
         for target in &mut self.targets {
             let key = &target.key;
             let is_allowed = if by_id {
-                image.topic_by_id(key.topic_id).is_none_or(|topic| rights.may(topic))
+                image.topic_by_id(key.topic_id).is_none_or(|topic| permissions.authorize(topic))
             } else {
-                image.topic(&key.topic).map_or_else(|| rights.may_name(&key.topic), |topic| rights.may(topic))
+                image.topic(&key.topic).map_or_else(
+                    || permissions.authorize_name(&key.topic),
+                    |topic| permissions.authorize(topic),
+                )
             };
             if !is_allowed {
                 target.partition = Err(ErrorCode::TopicAuthorizationFailed);
@@ -74,13 +77,13 @@ impl FetchPlan {
     }
 
     /// Looks again at what the client may have, where ACLs have changed while it waited.
-    fn check_again(&mut self, broker: &Broker, context: &RequestContext) {
+    fn reauthorize(&mut self, broker: &Broker, context: &RequestContext) {
         let acls_changed_at = broker.cluster.metadata.image().acls_changed_at();
         if self.acls_changed_at == acls_changed_at {
             return;
         }
         match self.limits.replica {
-            Some(replica) if !broker.guard.may_copy_as(context, replica.node) => self.deny_all(),
+            Some(replica) if !broker.access_control.may_fetch_as(context, replica.node) => self.deny_all(),
             Some(_) => {}
             None => self.check_topics(broker, context),
         }
@@ -99,7 +102,7 @@ impl FetchPlan {
         read_there.peek().is_some() && {
             let session = session.lock();
             read_there
-                .any(|(key, partition)| session.told_high_watermark(key) < partition.high_watermark().get())
+                .any(|(key, partition)| session.sent_high_watermark(key) < partition.high_watermark().get())
         }
     }
 }
@@ -113,7 +116,8 @@ impl Api for Fetch {
 
     const VERSIONS: (i16, i16) = (4, 18);
     const RUNS_BESIDE_EARLIER: bool = true;
-    const NEEDS: Option<Needs> = Some(Needs { operation: Operation::Read, resource: Resource::Topic });
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Read, resource: Resource::Topic });
     const QUOTA: Quota = Quota::Fetch;
 
     fn run(broker: &Arc<Broker>, context: RequestContext, body: Bytes) {
@@ -129,18 +133,18 @@ impl Api for Fetch {
             min_bytes: request.min_bytes.min(max_bytes),
             max_bytes,
             isolation: if request.isolation_level == READ_COMMITTED {
-                Isolation::Decided
+                Isolation::ReadCommitted
             } else {
-                Isolation::Committed
+                Isolation::ReadUncommitted
             },
-            replica: replica.filter(|replica| broker.guard.may_copy_as(&context, replica.node)),
+            replica: replica.filter(|replica| broker.access_control.may_fetch_as(&context, replica.node)),
             any_replica: [request.replica_id, request.replica_state.replica_id].contains(&ANY_REPLICA_READER),
             rack: Rack::of(broker, &context.connection, &request),
             record_memory: Arc::clone(&broker.record_memory),
         };
-        let is_stranger = replica.is_some() && limits.replica.is_none();
+        let is_unauthorized_follower = replica.is_some() && limits.replica.is_none();
         let by_id = version >= TOPIC_ID_VERSION;
-        let owner = broker.guard.session_owner(&context.connection);
+        let owner = broker.access_control.session_owner(&context.connection);
         let (named, forgotten) = name_partitions(broker, &request, by_id);
         let session_request = SessionRequest {
             session_id: request.session_id,
@@ -164,14 +168,14 @@ impl Api for Fetch {
         let targets = wanted.into_iter().map(|(key, fetch)| target(broker, key, fetch, by_id)).collect();
         let acls_changed_at = broker.cluster.metadata.image().acls_changed_at();
         let mut plan = FetchPlan { limits, session, targets, seen_ends: Vec::new(), acls_changed_at };
-        if is_stranger {
+        if is_unauthorized_follower {
             plan.deny_all();
         } else if plan.limits.replica.is_none() {
             plan.check_topics(broker, &context);
         }
         if let Some(replica) = plan.limits.replica {
             for target in &plan.targets {
-                note_replica(context.now, replica, target);
+                record_follower_fetch(context.now, replica, target);
             }
         }
         // Looked at before the data is read: whatever comes later is news to a fetch that parks.
@@ -186,7 +190,7 @@ impl Api for Fetch {
             || plan.owes_high_watermark(context.now.monotonic)
         {
             if is_time_up {
-                reading.give_up();
+                reading.time_out();
             }
             respond::fetched(broker, context, &plan, reading);
         } else {
@@ -219,10 +223,10 @@ fn known_follower(broker: &Broker, replica: Replica) -> Option<NodeId> {
 }
 
 /// Reads again and answers with what there is now.
-fn answer(broker: &Broker, context: RequestContext, plan: &FetchPlan, is_time_up: bool) {
+fn read_and_respond(broker: &Broker, context: RequestContext, plan: &FetchPlan, is_time_up: bool) {
     let mut reading = read_all(&plan.limits, &plan.targets);
     if is_time_up {
-        reading.give_up();
+        reading.time_out();
     }
     respond::fetched(broker, context, plan, reading);
 }

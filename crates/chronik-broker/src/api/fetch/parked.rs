@@ -11,7 +11,7 @@ use crate::partition::{Partition, Watcher};
 use crate::waiting::Waiting;
 
 use super::read::read_all;
-use super::{FetchPlan, answer};
+use super::{FetchPlan, read_and_respond};
 
 /// How often a fetch that parks reads again because more came while it read.
 const READS_MAX: usize = 4;
@@ -24,14 +24,14 @@ struct Arrivals {
 
 impl Arrivals {
     /// Counts what has become readable; says whether there is enough now.
-    fn note(&self, bytes: u64) -> bool {
+    fn add(&self, bytes: u64) -> bool {
         let before = self.counted_bytes.fetch_add(bytes.min(u64::from(u32::MAX)), Ordering::AcqRel);
         bytes == u64::MAX || before.saturating_add(bytes) >= self.needed_bytes
     }
 
     /// Counts what came before anybody was told of it, by reading once more. `read` gives how many bytes there are and
     /// whether they are enough, nothing where the fetch has ended; says whether they are.
-    fn count_unnoted(&self, mut read: impl FnMut() -> Option<(u64, bool)>) -> bool {
+    fn count_missed(&self, mut read: impl FnMut() -> Option<(u64, bool)>) -> bool {
         for _ in 0..READS_MAX {
             let counted = self.counted_bytes.load(Ordering::Acquire);
             let Some((bytes, is_enough)) = read() else { return false };
@@ -52,7 +52,7 @@ impl Arrivals {
 }
 
 /// A fetch that found fewer bytes than it asked for.
-struct Unanswered {
+struct PendingFetch {
     context: RequestContext,
     plan: FetchPlan,
     watches: Watches,
@@ -75,7 +75,7 @@ impl Drop for Watches {
 /// What the partitions tell.
 struct ParkedFetch {
     arrivals: Arrivals,
-    waiting: Arc<Waiting<Unanswered>>,
+    waiting: Arc<Waiting<PendingFetch>>,
 }
 
 /// Parks a fetch that has found `found_bytes` so far, for at most `max_wait_ms`.
@@ -92,18 +92,18 @@ pub(super) fn park(broker: &Arc<Broker>, context: RequestContext, plan: FetchPla
         .collect();
     let partitions = || seen.iter().map(|(partition, _)| Arc::clone(partition)).collect();
     let mut own_id = 0;
-    let unanswered = |id| {
+    let pending = |id| {
         own_id = id;
-        Unanswered { context, plan, watches: Watches { id, partitions: partitions() } }
+        PendingFetch { context, plan, watches: Watches { id, partitions: partitions() } }
     };
-    let answering = Arc::clone(broker);
+    let responding = Arc::clone(broker);
     let waiting =
-        Waiting::new(&broker.cluster, Some(&connection), unanswered, move |unanswered: Unanswered, now| {
-            let Unanswered { mut context, mut plan, watches } = unanswered;
+        Waiting::new(&broker.cluster, Some(&connection), pending, move |pending: PendingFetch, now| {
+            let PendingFetch { mut context, mut plan, watches } = pending;
             drop(watches);
             context.now = now;
-            plan.check_again(&answering, &context);
-            answer(&answering, context, &plan, deadline <= now.monotonic);
+            plan.reauthorize(&responding, &context);
+            read_and_respond(&responding, context, &plan, deadline <= now.monotonic);
         });
     let parked = Arc::new(ParkedFetch {
         arrivals: Arrivals {
@@ -126,10 +126,13 @@ pub(super) fn park(broker: &Arc<Broker>, context: RequestContext, plan: FetchPla
     let has_moved = seen.iter().any(|(partition, seen)| {
         limits.end_of(partition).get() != *seen
             || limits.check_role(partition).is_err()
-            || partition.may_be_replaced()
+            || partition.may_be_deposed()
     });
     let owes_high_watermark = || {
-        parked.waiting.look(|unanswered| unanswered.plan.owes_high_watermark(now.monotonic)).unwrap_or(false)
+        parked
+            .waiting
+            .with_request(|pending| pending.plan.owes_high_watermark(now.monotonic))
+            .unwrap_or(false)
     };
     if broker.cluster.is_stopping() || has_moved && parked.has_enough() || owes_high_watermark() {
         parked.waiting.end(now);
@@ -143,8 +146,8 @@ pub(super) fn park(broker: &Arc<Broker>, context: RequestContext, plan: FetchPla
 impl ParkedFetch {
     /// Whether what can be read now answers the fetch.
     fn has_enough(&self) -> bool {
-        self.arrivals.count_unnoted(|| {
-            self.waiting.look(|Unanswered { plan, .. }| {
+        self.arrivals.count_missed(|| {
+            self.waiting.with_request(|PendingFetch { plan, .. }| {
                 let reading = read_all(&plan.limits, &plan.targets);
                 (reading.bytes, reading.is_enough(&plan.limits))
             })
@@ -154,7 +157,7 @@ impl ParkedFetch {
 
 impl Watcher for ParkedFetch {
     fn arrived(&self, bytes: u64) -> bool {
-        self.arrivals.note(bytes)
+        self.arrivals.add(bytes)
     }
 
     fn wake(self: Arc<Self>, now: Now) {
@@ -175,9 +178,9 @@ mod tests {
     #[test]
     fn what_came_between_reading_and_watching_counts() {
         let arrivals = needs(100);
-        assert!(!arrivals.count_unnoted(|| Some((60, false))));
-        assert!(!arrivals.note(39));
-        assert!(arrivals.note(1));
+        assert!(!arrivals.count_missed(|| Some((60, false))));
+        assert!(!arrivals.add(39));
+        assert!(arrivals.add(1));
     }
 
     #[test]
@@ -185,24 +188,24 @@ mod tests {
         let arrivals = needs(100);
         let mut reads = [(60, Some(10)), (70, None)].into_iter();
         let read = || {
-            let (bytes, meanwhile) = reads.next().unwrap();
-            if let Some(meanwhile) = meanwhile {
-                assert!(!arrivals.note(meanwhile));
+            let (bytes, interleaved) = reads.next().unwrap();
+            if let Some(interleaved) = interleaved {
+                assert!(!arrivals.add(interleaved));
             }
             Some((bytes, false))
         };
-        assert!(!arrivals.count_unnoted(read));
-        assert!(!arrivals.note(29));
-        assert!(arrivals.note(1));
+        assert!(!arrivals.count_missed(read));
+        assert!(!arrivals.add(29));
+        assert!(arrivals.add(1));
     }
 
     #[test]
     fn a_fetch_that_something_comes_for_again_and_again_is_answered() {
         let arrivals = needs(1 << 40);
-        assert!(arrivals.count_unnoted(|| {
-            arrivals.note(1);
+        assert!(arrivals.count_missed(|| {
+            arrivals.add(1);
             Some((1, false))
         }));
-        assert!(!needs(1).count_unnoted(|| None));
+        assert!(!needs(1).count_missed(|| None));
     }
 }

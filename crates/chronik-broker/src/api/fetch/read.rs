@@ -6,7 +6,7 @@ use chronik_log::{AbortedTransaction, EpochEndOffset, LogError, ReadData, ReadRe
 use chronik_replication::FollowerFetch;
 use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Now, Offset};
 
-use crate::fetch_session::{PartitionFetch, SessionKey, Told, Turn};
+use crate::fetch_session::{PartitionFetch, PartitionSummary, SessionKey, Turn};
 use crate::partition::{Isolation, Partition};
 use crate::reply::{RecordLease, RecordMemory};
 
@@ -44,8 +44,8 @@ impl FetchLimits {
     pub(crate) fn end_of(&self, partition: &Partition) -> Offset {
         match (self.replica, self.isolation) {
             (Some(_), _) => partition.log().log_end_offset(),
-            (None, Isolation::Committed) => partition.high_watermark(),
-            (None, Isolation::Decided) => partition.last_stable_offset(),
+            (None, Isolation::ReadUncommitted) => partition.high_watermark(),
+            (None, Isolation::ReadCommitted) => partition.last_stable_offset(),
         }
     }
 
@@ -88,7 +88,7 @@ impl Target {
 
 /// Takes in how far a follower has come: it has everything below the offset that it asks for. A follower whose log
 /// parts ways with this one has not.
-pub(crate) fn note_replica(now: Now, replica: Replica, target: &Target) {
+pub(crate) fn record_follower_fetch(now: Now, replica: Replica, target: &Target) {
     let Ok(partition) = &target.partition else { return };
     let fetch = &target.fetch;
     let is_current = partition.check_role().is_ok()
@@ -152,13 +152,13 @@ impl Outcome {
     }
 
     /// Whether the client is told to go on elsewhere: in its log, or at another replica.
-    fn has_direction(&self) -> bool {
+    fn is_redirect(&self) -> bool {
         self.diverging_epoch.is_some() || self.preferred_replica.is_some()
     }
 
     /// What a fetch session needs to know of it.
-    pub(crate) fn told(&self) -> Told {
-        Told {
+    pub(crate) fn summary(&self) -> PartitionSummary {
+        PartitionSummary {
             high_watermark: self.high_watermark,
             log_start_offset: self.log_start_offset,
             turn: match self.len_bytes {
@@ -166,7 +166,7 @@ impl Outcome {
                 0 => Turn::None,
                 _ => Turn::Records,
             },
-            has_direction: self.has_direction(),
+            is_redirect: self.is_redirect(),
             is_error: self.error != ErrorCode::None,
         }
     }
@@ -189,7 +189,7 @@ impl Reading {
 
     /// The time is up. Whoever wants more than a follower knows to be committed goes back to the leader: not before, or it
     /// would go back and forth between the two while other partitions have records.
-    pub(crate) fn give_up(&mut self) {
+    pub(crate) fn time_out(&mut self) {
         for outcome in self.outcomes.iter_mut().filter(|outcome| outcome.is_ahead) {
             *outcome = Outcome::error(ErrorCode::OffsetNotAvailable);
         }
@@ -218,7 +218,7 @@ pub(crate) fn read_all(limits: &FetchLimits, targets: &[Target]) -> Reading {
                 let wanted = remaining.min(u64::try_from(target.fetch.max_bytes).unwrap_or(0));
                 let outcome = read_one(limits, partition, &target.fetch, wanted, reading.bytes);
                 reading.is_urgent |=
-                    outcome.error != ErrorCode::None || outcome.has_direction() || outcome.has_more;
+                    outcome.error != ErrorCode::None || outcome.is_redirect() || outcome.has_more;
                 outcome
             }
         };
@@ -238,7 +238,7 @@ fn read_one(
     let read = try_read(limits, partition, fetch, max_bytes, preceding_bytes);
     let has_records = read.as_ref().is_ok_and(|outcome| outcome.len_bytes > 0);
     let is_client = limits.replica.is_none() && !limits.any_replica;
-    if is_client && !has_records && partition.may_be_replaced() {
+    if is_client && !has_records && partition.may_be_deposed() {
         // What is committed stays so. That there is nothing more, only the leader knows.
         return Outcome::error(ErrorCode::NotLeaderOrFollower);
     }
@@ -288,7 +288,7 @@ fn try_read(
         preferred_replica,
         data: ReadData::Empty,
         lease: None,
-        aborted: (limits.isolation == Isolation::Decided).then(Vec::new),
+        aborted: (limits.isolation == Isolation::ReadCommitted).then(Vec::new),
         len_bytes: 0,
         has_more: false,
         is_at_end: false,
@@ -297,7 +297,7 @@ fn try_read(
     if outcome.is_ahead {
         return Ok(outcome);
     }
-    if outcome.has_direction() {
+    if outcome.is_redirect() {
         partition.check_role()?;
         partition.check_leader_epoch(fetch.current_leader_epoch)?;
         return Ok(outcome);
@@ -308,13 +308,13 @@ fn try_read(
         at_least_one_batch: preceding_bytes == 0,
         upper_bound_offset: match limits.replica {
             Some(_) => log.log_end_offset(),
-            None if limits.isolation == Isolation::Decided => last_stable_offset,
+            None if limits.isolation == Isolation::ReadCommitted => last_stable_offset,
             None => high_watermark,
         },
     };
     let read_from = |source| match limits.isolation {
-        Isolation::Committed => log.read_from(request, source).map(|read| (read, None)),
-        Isolation::Decided => {
+        Isolation::ReadUncommitted => log.read_from(request, source).map(|read| (read, None)),
+        Isolation::ReadCommitted => {
             log.read_decided_from(request, source).map(|(read, aborted)| (read, Some(aborted)))
         }
     };
@@ -342,12 +342,12 @@ fn try_read(
             if let ReadData::File(region) = &mut outcome.data {
                 log.hold_for_response(region);
             }
-            partition.note_read(true);
+            partition.record_read(true);
             Ok(outcome)
         }
         Err(error) => {
             // A client asks again and again; the log says it once.
-            if !matches!(error, LogError::OffsetOutOfRange { .. }) && partition.note_read(false) {
+            if !matches!(error, LogError::OffsetOutOfRange { .. }) && partition.record_read(false) {
                 tracing::warn!(
                     topic = &*partition.topic,
                     partition = partition.index.get(),
@@ -356,7 +356,7 @@ fn try_read(
                 );
             }
             // Another replica's bytes take the place of what is damaged, and the client finds them when it comes again.
-            let is_repaired = matches!(error, LogError::Corrupt { .. }) && partition.is_shared();
+            let is_repaired = matches!(error, LogError::Corrupt { .. }) && partition.is_replicated();
             Err(if is_repaired { ErrorCode::KafkaStorageError } else { error.error_code() })
         }
     }
@@ -395,12 +395,12 @@ fn divergence(
     if fetch.fetch_offset < log.log_start_offset().get() {
         return Err(ErrorCode::OffsetOutOfRange);
     }
-    let parts_ways = |end: &EpochEndOffset| {
+    let diverges = |end: &EpochEndOffset| {
         end.leader_epoch.get() < fetch.last_fetched_epoch || end.end_offset.get() < fetch.fetch_offset
     };
-    let end = Some(end).filter(parts_ways);
+    let end = Some(end).filter(diverges);
     if end.is_none() || is_replica {
         return Ok(end);
     }
-    Ok(log.end_offset_for_readers(LeaderEpoch(fetch.last_fetched_epoch)).filter(parts_ways))
+    Ok(log.end_offset_for_readers(LeaderEpoch(fetch.last_fetched_epoch)).filter(diverges))
 }

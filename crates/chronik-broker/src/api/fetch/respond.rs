@@ -56,7 +56,7 @@ pub(super) fn error(context: RequestContext, error: ErrorCode) {
 
 /// Answers with what was read; in a session, only with what is new.
 pub(super) fn fetched(broker: &Broker, context: RequestContext, plan: &FetchPlan, reading: Reading) {
-    if plan.limits.replica.is_none() && !broker.quotas.affords(&context, reading.bytes) {
+    if plan.limits.replica.is_none() && !broker.quotas.try_charge_fetch(&context, reading.bytes) {
         // It comes again for this once it has waited. A session goes on, and none begins.
         let session_id = match &plan.session {
             FetchContext::Incremental(session) => session.lock().id(),
@@ -71,14 +71,14 @@ pub(super) fn fetched(broker: &Broker, context: RequestContext, plan: &FetchPlan
         FetchContext::Full => {
             let partitions = plan.targets.iter().map(|target| (target.key.clone(), target.fetch));
             let follower = plan.limits.replica.and_then(|replica| known_follower(broker, replica));
-            let owner = broker.guard.session_owner(&context.connection);
+            let owner = broker.access_control.session_owner(&context.connection);
             broker.fetch_sessions.create(context.now.monotonic, follower, owner, by_id, partitions)
         }
         FetchContext::Incremental(session) => Some(Arc::clone(session)),
     };
     let mut session = shared_session.as_ref().map(|session| session.lock());
     let session_id = session.as_ref().map_or(0, |session| session.id());
-    let says_everything = !matches!(plan.session, FetchContext::Incremental(_));
+    let is_full_response = !matches!(plan.session, FetchContext::Incremental(_));
     let mut topics: Vec<FetchTopicResponse<RecordData>> = Vec::new();
     let mut last: Option<&SessionKey> = None;
     let image = broker.cluster.metadata.image();
@@ -87,52 +87,53 @@ pub(super) fn fetched(broker: &Broker, context: RequestContext, plan: &FetchPlan
         if let Ok(partition) = &target.partition {
             partition.traffic.fetched(outcome.error.is_none(), outcome.len_bytes);
             if let Some(node) = outcome.preferred_replica {
-                partition.note_sent(context.now.monotonic, node);
+                partition.record_redirect(context.now.monotonic, node);
             }
             let offset = Offset(target.fetch.fetch_offset);
             if let (ReadData::File(region), Some(replica)) = (&outcome.data, plan.limits.replica)
-                && partition.is_copied_to(replica.node)
+                && partition.is_initial_sync_target(replica.node)
             {
                 region.copy_through();
             }
             if matches!(outcome.data, ReadData::File(_))
-                && partition.is_given_again(plan.limits.replica.is_some(), offset)
+                && partition.is_repeated_read(plan.limits.replica.is_some(), offset)
             {
                 // Whoever asks for what it was given may have found it damaged.
                 partition.log().suspect(offset);
             }
         }
-        let is_news = session.as_mut().is_none_or(|session| session.tell(&target.key, &outcome.told()));
-        if !says_everything && !is_news {
+        let has_changed =
+            session.as_mut().is_none_or(|session| session.update(&target.key, &outcome.summary()));
+        if !is_full_response && !has_changed {
             continue;
         }
         let same_topic =
             last.is_some_and(|last| last.topic_id == target.key.topic_id && last.topic == target.key.topic);
         last = Some(&target.key);
         let error = outcome.error;
-        let mut answer = partition_answer(target.key.partition, outcome);
+        let mut partition_response = to_partition_response(target.key.partition, outcome);
         if !error.is_none() {
             let topic =
                 if by_id { image.topic_by_id(target.key.topic_id) } else { image.topic(&target.key.topic) };
-            let place = (topic.map(AsRef::as_ref), PartitionIndex(target.key.partition));
-            let mut hint = |error| hints.hint(broker, &context.connection, &image, place, error);
-            answer.current_leader = hint(error);
+            let topic_partition = (topic.map(AsRef::as_ref), PartitionIndex(target.key.partition));
+            let mut hint = |error| hints.hint(broker, &context.connection, &image, topic_partition, error);
+            partition_response.current_leader = hint(error);
             let is_sent_back =
                 matches!(error, ErrorCode::NotLeaderOrFollower | ErrorCode::OffsetNotAvailable);
             if is_sent_back && plan.limits.rack != Rack::Unnamed {
                 let leader = hint(ErrorCode::NotLeaderOrFollower).map(|leader| leader.leader_id);
-                answer.preferred_read_replica = leader.unwrap_or(NO_REPLICA);
+                partition_response.preferred_read_replica = leader.unwrap_or(NO_REPLICA);
             }
         }
         match topics.last_mut() {
-            Some(topic) if same_topic => topic.partitions.push(answer),
+            Some(topic) if same_topic => topic.partitions.push(partition_response),
             Some(_) | None => {
                 let topic = if by_id {
                     TopicRef::Id(target.key.topic_id)
                 } else {
                     TopicRef::Name(target.key.topic.to_string())
                 };
-                topics.push(FetchTopicResponse { topic, partitions: vec![answer] });
+                topics.push(FetchTopicResponse { topic, partitions: vec![partition_response] });
             }
         }
     }
@@ -141,23 +142,23 @@ pub(super) fn fetched(broker: &Broker, context: RequestContext, plan: &FetchPlan
     send(context, FetchResponse { session_id, topics, node_endpoints, ..Default::default() });
 }
 
-fn partition_answer(index: i32, outcome: Outcome) -> FetchPartitionResponse<RecordData> {
-    let mut answer = FetchPartitionResponse::error(PartitionIndex(index), outcome.error);
-    answer.high_watermark = Offset(outcome.high_watermark);
-    answer.last_stable_offset = Offset(outcome.last_stable_offset);
-    answer.log_start_offset = Offset(outcome.log_start_offset);
-    answer.diverging_epoch = outcome
+fn to_partition_response(index: i32, outcome: Outcome) -> FetchPartitionResponse<RecordData> {
+    let mut partition_response = FetchPartitionResponse::error(PartitionIndex(index), outcome.error);
+    partition_response.high_watermark = Offset(outcome.high_watermark);
+    partition_response.last_stable_offset = Offset(outcome.last_stable_offset);
+    partition_response.log_start_offset = Offset(outcome.log_start_offset);
+    partition_response.diverging_epoch = outcome
         .diverging_epoch
         .map(|end| EpochEndOffset { epoch: end.leader_epoch, end_offset: end.end_offset });
-    answer.preferred_read_replica = outcome.preferred_replica.unwrap_or(NO_REPLICA);
-    answer.aborted_transactions = outcome.aborted.map(|aborted| {
-        let told = aborted.iter().map(|found| AbortedTransaction {
+    partition_response.preferred_read_replica = outcome.preferred_replica.unwrap_or(NO_REPLICA);
+    partition_response.aborted_transactions = outcome.aborted.map(|aborted| {
+        let transactions = aborted.iter().map(|found| AbortedTransaction {
             producer_id: found.producer_id,
             first_offset: found.first_offset,
         });
-        told.collect()
+        transactions.collect()
     });
-    answer.records = match outcome.data {
+    partition_response.records = match outcome.data {
         ReadData::Empty => Vec::new(),
         ReadData::Memory(mut batches) => {
             if let Some(lease) = outcome.lease {
@@ -167,7 +168,7 @@ fn partition_answer(index: i32, outcome: Outcome) -> FetchPartitionResponse<Reco
         }
         ReadData::File(region) => vec![RecordData::File(region)],
     };
-    answer
+    partition_response
 }
 
 fn send(context: RequestContext, mut response: FetchResponse<RecordData>) {

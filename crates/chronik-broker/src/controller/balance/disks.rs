@@ -11,11 +11,11 @@ use parking_lot::Mutex;
 use super::Controller;
 
 /// How often each is asked, in milliseconds.
-const ASK_MS: u64 = 30_000;
+const REQUEST_INTERVAL_MS: u64 = 30_000;
 /// How long a plan waits for an answer, in milliseconds. Who says nothing has an unknown disk.
-const AWAITED_MS: u64 = 2_000;
+const RESPONSE_WAIT_MS: u64 = 2_000;
 /// An older report is no reason to relieve a disk, in milliseconds. One answer may be missed.
-const RECENT_MS: u64 = 3 * ASK_MS;
+const RECENT_MS: u64 = 3 * REQUEST_INTERVAL_MS;
 
 /// What is known of disks.
 #[derive(Debug, Default)]
@@ -23,12 +23,12 @@ pub(super) struct Disks(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    told: Arc<BTreeMap<NodeId, DiskReport>>,
+    reports: Arc<BTreeMap<NodeId, DiskReport>>,
     /// When each was asked last, and whether it has answered.
-    asked: BTreeMap<NodeId, (MonotonicMs, bool)>,
+    requested: BTreeMap<NodeId, (MonotonicMs, bool)>,
     /// When each report was asked for.
-    told_at: BTreeMap<NodeId, MonotonicMs>,
-    has_news: bool,
+    reported_at: BTreeMap<NodeId, MonotonicMs>,
+    has_changes: bool,
 }
 
 impl Disks {
@@ -40,79 +40,84 @@ impl Disks {
     /// Until when a plan waits for brokers that have said nothing yet.
     pub(super) fn awaited_until(&self, now: MonotonicMs) -> Option<MonotonicMs> {
         let state = self.0.lock();
-        let unheard = state.asked.iter().filter(|(node, _)| !state.told.contains_key(node));
-        let awaited = unheard.filter(|(_, (_, has_answered))| !has_answered);
-        awaited.map(|(_, (at, _))| at.plus_ms(AWAITED_MS)).filter(|until| now < *until).max()
+        let unreported = state.requested.iter().filter(|(node, _)| !state.reports.contains_key(node));
+        let awaited = unreported.filter(|(_, (_, has_responded))| !has_responded);
+        awaited.map(|(_, (at, _))| at.plus_ms(RESPONSE_WAIT_MS)).filter(|until| now < *until).max()
     }
 
     /// A broker's disk, if the broker has reported it lately.
     pub(super) fn recent(&self, now: MonotonicMs, node: NodeId) -> Option<Disk> {
         let state = self.0.lock();
-        let is_recent = now.since_ms(*state.told_at.get(&node)?) <= RECENT_MS;
-        state.told.get(&node).filter(|_| is_recent).map(|report| report.disk)
+        let is_recent = now.since_ms(*state.reported_at.get(&node)?) <= RECENT_MS;
+        state.reports.get(&node).filter(|_| is_recent).map(|report| report.disk)
     }
 
     /// What a plan is to know of disks.
     pub(super) fn reports(&self, image: &MetadataImage) -> Reports {
-        let told = {
+        let reports = {
             let mut state = self.0.lock();
-            state.has_news = false;
-            Arc::clone(&state.told)
+            state.has_changes = false;
+            Arc::clone(&state.reports)
         };
-        Reports::default().with_disks(image, &told)
+        Reports::default().with_disks(image, &reports)
     }
 
     /// The same, where there is news.
-    pub(super) fn news(&self, image: &MetadataImage) -> Option<Reports> {
-        self.has_news().then(|| self.reports(image))
+    pub(super) fn new_reports(&self, image: &MetadataImage) -> Option<Reports> {
+        self.has_changes().then(|| self.reports(image))
     }
 
     /// Whether a broker has reported its disk since reports were last asked for.
-    pub(super) fn has_news(&self) -> bool {
-        self.0.lock().has_news
+    pub(super) fn has_changes(&self) -> bool {
+        self.0.lock().has_changes
     }
 
     /// Notes who is to be asked now; when the next is.
     fn due(&self, now: MonotonicMs, image: &MetadataImage) -> (Vec<NodeId>, Option<MonotonicMs>) {
         let mut state = self.0.lock();
-        state.asked.retain(|node, _| image.broker(*node).is_some());
-        if state.told.keys().any(|node| image.broker(*node).is_none()) {
+        state.requested.retain(|node, _| image.broker(*node).is_some());
+        if state.reports.keys().any(|node| image.broker(*node).is_none()) {
             // Another machine may join under the id of a removed node.
-            Arc::make_mut(&mut state.told).retain(|node, _| image.broker(*node).is_some());
-            state.told_at.retain(|node, _| image.broker(*node).is_some());
+            Arc::make_mut(&mut state.reports).retain(|node, _| image.broker(*node).is_some());
+            state.reported_at.retain(|node, _| image.broker(*node).is_some());
         }
         let mut due = Vec::new();
         for broker in image.active_brokers() {
-            let is_due = state.asked.get(&broker.id).is_none_or(|(at, has_answered)| {
+            let is_due = state.requested.get(&broker.id).is_none_or(|(at, has_responded)| {
                 // One question at a time: whoever does not answer is asked again when that is certain.
-                *has_answered && at.plus_ms(ASK_MS) <= now
+                *has_responded && at.plus_ms(REQUEST_INTERVAL_MS) <= now
             });
             if is_due {
-                state.asked.insert(broker.id, (now, false));
+                state.requested.insert(broker.id, (now, false));
                 due.push(broker.id);
             }
         }
-        let next = state.asked.values().map(|(at, _)| at.plus_ms(ASK_MS)).filter(|at| now < *at).min();
+        let next = state
+            .requested
+            .values()
+            .map(|(at, _)| at.plus_ms(REQUEST_INTERVAL_MS))
+            .filter(|at| now < *at)
+            .min();
         (due, next)
     }
 
-    fn note(&self, node: NodeId, report: Option<DiskReport>) {
+    fn record(&self, node: NodeId, report: Option<DiskReport>) {
         let mut state = self.0.lock();
         // It may come when another node is the controller.
-        let Some((asked_at, has_answered)) = state.asked.get_mut(&node) else { return };
-        *has_answered = true;
-        let asked_at = *asked_at;
+        let Some((requested_at, has_responded)) = state.requested.get_mut(&node) else { return };
+        *has_responded = true;
+        let requested_at = *requested_at;
         if let Some(report) = report {
-            state.told_at.insert(node, asked_at);
-            Arc::make_mut(&mut state.told).insert(node, report);
-            state.has_news = true;
+            state.reported_at.insert(node, requested_at);
+            Arc::make_mut(&mut state.reports).insert(node, report);
+            state.has_changes = true;
         }
     }
 }
 
 impl Controller {
     /// Asks brokers how full their disks are, where it is time; says when it is again.
-    pub(super) fn ask_for_disks(
+    pub(super) fn request_disk_reports(
         self: &Arc<Self>,
         now: MonotonicMs,
         image: &MetadataImage,
@@ -120,8 +125,8 @@ impl Controller {
         let (due, next) = self.balance.disks.due(now, image);
         for node in due {
             let controller = Arc::clone(self);
-            let told = move |report| controller.balance.disks.note(node, report);
-            self.followers.ask_disk(node, Box::new(told));
+            let done = move |report| controller.balance.disks.record(node, report);
+            self.fetchers.request_disk_report(node, Box::new(done));
         }
         next
     }

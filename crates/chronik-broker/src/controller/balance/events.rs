@@ -12,7 +12,7 @@ use crate::config::BalanceConfig;
 
 /// A controller that has evened out what there was goes on to other things. Another node takes it that this is so when nothing has moved
 /// for this long, in milliseconds.
-const FORGOTTEN_AFTER_MS: u64 = 600_000;
+const EVENT_EXPIRY_MS: u64 = 600_000;
 
 /// What has happened.
 #[derive(Debug, Default)]
@@ -21,7 +21,7 @@ pub(super) struct Events {
     known: Option<BTreeSet<NodeId>>,
     racks: Racks,
     /// Since when nodes are out of service.
-    away: BTreeMap<NodeId, MonotonicMs>,
+    offline: BTreeMap<NodeId, MonotonicMs>,
     /// Those that have been for so long that others get their replicas.
     gone: BTreeSet<NodeId>,
     /// The nodes that were to leave at the last look.
@@ -39,7 +39,7 @@ pub(super) struct Events {
 }
 
 /// The node that is to get its share, where that is the cause.
-fn newcomer(cause: Cause) -> Option<NodeId> {
+fn joining_node(cause: Cause) -> Option<NodeId> {
     match cause {
         Cause::Joined(node) | Cause::Returned(node) | Cause::RackChanged(node) => Some(node),
         Cause::Leaves(_)
@@ -57,7 +57,7 @@ impl Events {
     }
 
     /// Notes who is there. Gives when the next node will have been away for too long, or in service for long enough.
-    pub(super) fn note(
+    pub(super) fn update(
         &mut self,
         now: MonotonicMs,
         image: &MetadataImage,
@@ -67,7 +67,7 @@ impl Events {
             self.moved_at = now;
         }
         let is_registered = |node: &NodeId| image.broker(*node).is_some();
-        self.away.retain(|node, _| is_registered(node));
+        self.offline.retain(|node, _| is_registered(node));
         self.gone.retain(is_registered);
         let settled_at = now.plus_ms(config.settling_ms);
         self.follow_list(image, settled_at);
@@ -76,20 +76,20 @@ impl Events {
             self.uneven.insert(Cause::RackChanged(node), settled_at);
             self.has_new_event = true;
         }
-        let is_first_look = self.known.is_none();
+        let is_first_update = self.known.is_none();
         let known = self.known.get_or_insert_default();
         known.retain(is_registered);
         // Nodes that found a cluster together find nothing that they could have a share of.
-        let is_founded = image.topics().any(|topic| &*topic.name != META_TOPIC);
+        let is_bootstrapped = image.topics().any(|topic| &*topic.name != META_TOPIC);
         let mut next = Vec::new();
         for broker in image.brokers() {
             let node = broker.id;
-            if known.insert(node) && is_founded && !is_first_look {
+            if known.insert(node) && is_bootstrapped && !is_first_update {
                 self.uneven.insert(Cause::Joined(node), settled_at);
                 self.has_new_event = true;
             }
             if broker.is_active() {
-                self.away.remove(&node);
+                self.offline.remove(&node);
                 if self.gone.remove(&node) {
                     self.uneven.insert(Cause::Returned(node), settled_at);
                     self.has_new_event = true;
@@ -99,7 +99,7 @@ impl Events {
             for cause in [Cause::Joined(node), Cause::Returned(node), Cause::RackChanged(node)] {
                 self.uneven.entry(cause).and_modify(|due| *due = settled_at);
             }
-            let gone_at = self.away.entry(node).or_insert(now).plus_ms(config.replace_after_ms);
+            let gone_at = self.offline.entry(node).or_insert(now).plus_ms(config.replace_after_ms);
             if gone_at <= now {
                 self.has_new_event |= self.gone.insert(node);
             } else {
@@ -115,12 +115,12 @@ impl Events {
     fn follow_list(&mut self, image: &MetadataImage, settled_at: MonotonicMs) {
         let listed = joining(image);
         for node in self.listed.iter().filter(|node| !listed.contains(node)) {
-            self.uneven.retain(|cause, _| newcomer(*cause) != Some(*node));
+            self.uneven.retain(|cause, _| joining_node(*cause) != Some(*node));
             self.served.remove(node);
         }
         for node in listed.iter().filter(|node| image.broker(**node).is_some() && !self.served.contains(node))
         {
-            if !self.uneven.keys().any(|cause| newcomer(*cause) == Some(*node)) {
+            if !self.uneven.keys().any(|cause| joining_node(*cause) == Some(*node)) {
                 self.uneven.insert(Cause::Joined(*node), settled_at);
                 self.has_new_event = true;
             }
@@ -147,8 +147,8 @@ impl Events {
     }
 
     /// The nodes that are to get their share: what the metadata is to list.
-    pub(super) fn newcomers(&self) -> BTreeSet<NodeId> {
-        self.uneven.keys().copied().filter_map(newcomer).collect()
+    pub(super) fn joining_nodes(&self) -> BTreeSet<NodeId> {
+        self.uneven.keys().copied().filter_map(joining_node).collect()
     }
 
     /// What is known better of nodes than that they are in service, or are not.
@@ -165,7 +165,7 @@ impl Events {
     }
 
     /// From now on replicas are to be evened out. Where the node that left or was gone has returned, they are once it has settled.
-    pub(super) fn call_for_balance(&mut self, now: MonotonicMs, cause: Cause) {
+    pub(super) fn schedule_rebalance(&mut self, now: MonotonicMs, cause: Cause) {
         if let Cause::Leaves(node) | Cause::Gone(node) = cause
             && self.uneven.contains_key(&Cause::Returned(node))
             && !self.leaving.contains(&node)
@@ -182,9 +182,10 @@ impl Events {
     }
 
     /// All is even that was due.
-    pub(super) fn are_done(&mut self, causes: &[Cause]) {
+    pub(super) fn mark_done(&mut self, causes: &[Cause]) {
         self.uneven.retain(|cause, _| !causes.contains(cause));
-        let served = causes.iter().copied().filter_map(newcomer).filter(|node| self.listed.contains(node));
+        let served =
+            causes.iter().copied().filter_map(joining_node).filter(|node| self.listed.contains(node));
         self.served.extend(served);
     }
 
@@ -192,8 +193,8 @@ impl Events {
     pub(super) fn forget_old(&mut self, now: MonotonicMs) {
         let (moved_at, listed) = (self.moved_at, &self.listed);
         self.uneven.retain(|cause, due| {
-            newcomer(*cause).is_some_and(|node| listed.contains(&node))
-                || now < moved_at.max(*due).plus_ms(FORGOTTEN_AFTER_MS)
+            joining_node(*cause).is_some_and(|node| listed.contains(&node))
+                || now < moved_at.max(*due).plus_ms(EVENT_EXPIRY_MS)
         });
     }
 }

@@ -54,7 +54,7 @@ const BALANCE_FORMAT: u32 = 3;
 /// The shortest time between two plans, in milliseconds: each looks at all partitions.
 const PLAN_PAUSE_MS: u64 = 1_000;
 /// How soon it looks again while a proposal is under way, in milliseconds.
-const AGAIN_MS: u64 = 100;
+const RETRY_MS: u64 = 100;
 /// How often the log says what is waited for, in milliseconds: throttles are forgotten.
 const REMINDER_MS: u64 = 86_400_000;
 /// Configs of topics that name replicas which are to be copied slowly.
@@ -67,10 +67,10 @@ type Key = (TopicId, PartitionIndex);
 #[derive(Debug, Default)]
 pub(super) struct Balance {
     /// Something has changed that a plan may depend on.
-    has_news: AtomicBool,
+    has_changes: AtomicBool,
     is_proposing: AtomicBool,
     /// Where partitions go by the moves that have begun. One that goes elsewhere has been taken over by an operator.
-    begun: Mutex<BTreeMap<Key, Vec<NodeId>>>,
+    started: Mutex<BTreeMap<Key, Vec<NodeId>>>,
     disks: Disks,
     /// Held by the controller's thread while it plans.
     state: Mutex<State>,
@@ -85,9 +85,9 @@ struct State {
     planned_for: Option<PlanInputs>,
     planned_at: Option<MonotonicMs>,
     /// The last plan found no room for some replica. The metadata does not tell when there is some: reports of disks do.
-    lacks_room: bool,
+    lacks_disk_space: bool,
     /// Partitions that an operator has taken over, until the next event of a node.
-    left_alone: BTreeSet<Key>,
+    excluded: BTreeSet<Key>,
     /// Why replicas that are urgent are not placed, by the last plan.
     stalls: Stalls,
     /// What is waited for, and when the log said so.
@@ -117,7 +117,7 @@ struct PlanInputs {
 /// Why replicas are not evened out yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Obstacle {
-    Away(NodeId),
+    Offline(NodeId),
     Reassignment,
     Throttle,
 }
@@ -125,7 +125,7 @@ enum Obstacle {
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Away(node) => write!(f, "node {node} is offline"),
+            Self::Offline(node) => write!(f, "node {node} is offline"),
             Self::Reassignment => f.write_str("a manual reassignment is in progress"),
             Self::Throttle => f.write_str(
                 "replication is throttled. Remove the throttle with kafka-reassign-partitions.sh --verify, \
@@ -138,8 +138,8 @@ impl fmt::Display for Obstacle {
 impl Obstacle {
     /// What is in the way, beside nodes that are gone or leave.
     fn of(image: &MetadataImage, states: &BTreeMap<NodeId, NodeState>) -> Option<Self> {
-        let away = image.brokers().find(|broker| !broker.is_active() && !states.contains_key(&broker.id));
-        let away = away.map(|broker| Self::Away(broker.id));
+        let offline = image.brokers().find(|broker| !broker.is_active() && !states.contains_key(&broker.id));
+        let offline = offline.map(|broker| Self::Offline(broker.id));
         let has_reassignment = || image.moving().any(|(_, _, state)| is_moved_by_operator(state));
         let is_throttled = || {
             let mut configs = image.config_resources().map(|(_, configs)| configs);
@@ -147,7 +147,8 @@ impl Obstacle {
                 THROTTLE_LISTS.iter().any(|name| configs.get(*name).is_some_and(|list| !list.is_empty()))
             })
         };
-        away.or_else(|| has_reassignment().then_some(Self::Reassignment))
+        offline
+            .or_else(|| has_reassignment().then_some(Self::Reassignment))
             .or_else(|| is_throttled().then_some(Self::Throttle))
     }
 }
@@ -176,14 +177,14 @@ impl Balance {
             || !delta.configs_changed.is_empty()
             || delta.partitions_changed.iter().any(has_moved)
         {
-            self.has_news.store(true, Ordering::Release);
+            self.has_changes.store(true, Ordering::Release);
         }
     }
 
     /// Which partitions an operator has taken over since they began to move.
     fn taken_over(&self, image: &MetadataImage) -> Vec<Key> {
         let mut taken_over = Vec::new();
-        let mut begun = self.begun.lock();
+        let mut started = self.started.lock();
         // An earlier controller may have begun a move. A cancelled move is automatic too, and leads back to its origin.
         for (topic, index, state) in image.moving() {
             if state
@@ -191,18 +192,18 @@ impl Balance {
                 .as_ref()
                 .is_some_and(|moving| moving.is_automatic && moving.target != moving.origin)
             {
-                begun.insert((topic.id, index), state.target().to_vec());
+                started.insert((topic.id, index), state.target().to_vec());
             }
         }
-        begun.retain(|key, target| {
+        started.retain(|key, target| {
             let state = image.topic_by_id(key.0).and_then(|topic| topic.partition(key.1));
             let Some(state) = state else { return false };
-            let is_on_its_way = state.moving.as_ref().is_some_and(|moving| moving.is_automatic);
+            let is_in_progress = state.moving.as_ref().is_some_and(|moving| moving.is_automatic);
             let is_as_planned = state.target() == &**target;
             if !is_as_planned {
                 taken_over.push(*key);
             }
-            is_as_planned && is_on_its_way
+            is_as_planned && is_in_progress
         });
         taken_over
     }
@@ -210,7 +211,7 @@ impl Balance {
 
 impl State {
     /// What begins next of the work under way; nothing where there is none, or no more.
-    fn go_on(&mut self, now: MonotonicMs, image: &MetadataImage, inputs: &PlanInputs) -> Option<Vec<Move>> {
+    fn advance(&mut self, now: MonotonicMs, image: &MetadataImage, inputs: &PlanInputs) -> Option<Vec<Move>> {
         let work = self.work.as_mut()?;
         let cause = work.cause;
         let obstacle = Obstacle::of(image, &inputs.states).filter(|_| !work.is_urgent);
@@ -219,16 +220,16 @@ impl State {
             return Some(Vec::new());
         }
         self.obstacle = None;
-        let begun = work.begin(image);
+        let started = work.begin(image);
         // A move to a node that is gone may never end, even if that node has had the partition: the next plan finds another node.
-        let is_in_vain = |state: &PartitionImage| {
+        let targets_lost_node = |state: &PartitionImage| {
             state.target().iter().any(|node| inputs.states.get(node) == Some(&NodeState::Gone))
         };
-        let is_moving = image
-            .moving()
-            .any(|(_, _, state)| !is_moved_by_operator(state) && can_move(state) && !is_in_vain(state));
-        if !begun.is_empty() || is_moving || work.waiting_count() > 0 {
-            return Some(begun);
+        let is_moving = image.moving().any(|(_, _, state)| {
+            !is_moved_by_operator(state) && can_move(state) && !targets_lost_node(state)
+        });
+        if !started.is_empty() || is_moving || work.waiting_count() > 0 {
+            return Some(started);
         }
         tracing::info!("Balancing finished: {cause}");
         self.end_work(now);
@@ -239,17 +240,17 @@ impl State {
         let Some(Work { cause, is_urgent, .. }) = self.work.take() else { return };
         // What others got in a hurry they share out now.
         if is_urgent && cause != Cause::TooFewReplicas {
-            self.events.call_for_balance(now, cause);
+            self.events.schedule_rebalance(now, cause);
         }
     }
 
     /// The controller plans no move of a partition that an operator has reassigned or cancelled, until the next event of a node.
-    fn leave_alone(&mut self, taken_over: Vec<Key>) {
-        if self.events.take_new_event() && !self.left_alone.is_empty() {
-            self.left_alone.clear();
+    fn exclude(&mut self, taken_over: Vec<Key>) {
+        if self.events.take_new_event() && !self.excluded.is_empty() {
+            self.excluded.clear();
             self.planned_for = None;
         }
-        self.left_alone.extend(taken_over);
+        self.excluded.extend(taken_over);
     }
 
     /// What is to be done now, if anything is.
@@ -264,12 +265,12 @@ impl State {
         let observed = Observed::new(image, &reports);
         let is_free = |change: &Move| {
             let state = image.topic_by_id(change.topic).and_then(|topic| topic.partition(change.index));
-            let is_left_alone = self.left_alone.contains(&(change.topic, change.index));
-            state.is_some_and(|state| Stall::of(state, is_left_alone).is_none())
+            let is_excluded = self.excluded.contains(&(change.topic, change.index));
+            state.is_some_and(|state| Stall::of(state, is_excluded).is_none())
         };
         let mut repair = observed.repair();
-        self.lacks_room = repair.unplaced.iter().any(|unplaced| unplaced.reason == Reason::DisksFull);
-        self.stalls.update(Stalls::of_repair(image, &inputs.states, &repair, &self.left_alone));
+        self.lacks_disk_space = repair.unplaced.iter().any(|unplaced| unplaced.reason == Reason::DisksFull);
+        self.stalls.update(Stalls::of_repair(image, &inputs.states, &repair, &self.excluded));
         repair.moves.retain(is_free);
         let cause = repair.moves.iter().map(|change| cause_of(change, &inputs.states)).min();
         if let Some(cause) = cause {
@@ -293,7 +294,7 @@ impl State {
         let mut plan = observed.plan();
         plan.moves.retain(is_free);
         if plan.moves.is_empty() {
-            self.events.are_done(&inputs.causes);
+            self.events.mark_done(&inputs.causes);
             return None;
         }
         Some(Work::new(cause, false, plan, reports.disks))
@@ -305,7 +306,7 @@ impl State {
             self.drift.forget_all();
             return false;
         }
-        self.drift.look(now, image, |node| disks.recent(now, node))
+        self.drift.check(now, image, |node| disks.recent(now, node))
     }
 
     /// What is to be done about a full disk or uneven leads, where no node has come or gone.
@@ -341,9 +342,9 @@ impl State {
     }
 
     fn wait_for(&mut self, now: MonotonicMs, cause: Cause, obstacle: Obstacle) {
-        let is_told =
-            self.obstacle.is_some_and(|(told, at)| told == obstacle && now < at.plus_ms(REMINDER_MS));
-        if !is_told {
+        let is_logged =
+            self.obstacle.is_some_and(|(logged, at)| logged == obstacle && now < at.plus_ms(REMINDER_MS));
+        if !is_logged {
             tracing::info!("Balancing is postponed ({cause}): {obstacle}");
             self.obstacle = Some((obstacle, now));
         }
@@ -362,7 +363,7 @@ fn cause_of(change: &Move, states: &BTreeMap<NodeId, NodeState>) -> Cause {
 }
 
 /// The moves that were begun because a node was gone or was to leave, and need not go on now that it is back.
-fn needless(
+fn obsolete_moves(
     image: &MetadataImage,
     states: &BTreeMap<NodeId, NodeState>,
     returned: &BTreeSet<NodeId>,
@@ -403,24 +404,24 @@ impl Controller {
         }
         let (now, config) = (now.monotonic, self.cluster.balance_config());
         let mut state = self.balance.state.lock();
-        let next = state.events.note(now, &image, &config);
-        let reminder = state.obstacle.map(|(_, told_at)| told_at.plus_ms(REMINDER_MS));
+        let next = state.events.update(now, &image, &config);
+        let reminder = state.obstacle.map(|(_, logged_at)| logged_at.plus_ms(REMINDER_MS));
         let next = next.into_iter().chain(reminder).min();
         if !quorum.is_leader || image.format_version() < BALANCE_FORMAT {
             state.events.forget_old(now);
             *state = State { events: std::mem::take(&mut state.events), ..State::default() };
-            self.balance.begun.lock().clear();
+            self.balance.started.lock().clear();
             self.balance.disks.forget();
-            self.balance.has_news.store(true, Ordering::Release);
+            self.balance.has_changes.store(true, Ordering::Release);
             return None;
         }
-        let again = Some(now.plus_ms(AGAIN_MS));
+        let again = Some(now.plus_ms(RETRY_MS));
         if is_proposing {
             return again;
         }
-        state.leave_alone(self.balance.taken_over(&image));
-        if let Some(command) = list_joining(&image, &state.events.newcomers()) {
-            self.write_down(quorum.term, command);
+        state.exclude(self.balance.taken_over(&image));
+        if let Some(command) = list_joining(&image, &state.events.joining_nodes()) {
+            self.propose_joining_list(quorum.term, command);
             return again;
         }
         if !config.is_enabled {
@@ -429,20 +430,21 @@ impl Controller {
             state.stalls.update(Stalls::while_disabled(&image));
             return None;
         }
-        let next = self.ask_for_disks(now, &image).into_iter().chain(next).min();
+        let next = self.request_disk_reports(now, &image).into_iter().chain(next).min();
         let has_drifted = state.has_drifted(now, &image, &self.balance.disks);
-        let may_have_room = state.lacks_room && self.balance.disks.has_news();
-        let has_news = self.balance.has_news.swap(false, Ordering::AcqRel) || has_drifted || may_have_room;
+        let may_have_disk_space = state.lacks_disk_space && self.balance.disks.has_changes();
+        let has_changes =
+            self.balance.has_changes.swap(false, Ordering::AcqRel) || has_drifted || may_have_disk_space;
         let inputs = PlanInputs { states: state.events.states(&image), causes: state.events.due(now) };
         let is_other = state.planned_for.as_ref() != Some(&inputs);
         let is_to_remind = reminder.is_some_and(|at| at <= now);
-        if !has_news && !is_other && !is_to_remind {
+        if !has_changes && !is_other && !is_to_remind {
             return next;
         }
         let returned: BTreeSet<NodeId> = state.events.just_returned(now).collect();
-        let needless = needless(&image, &inputs.states, &returned);
-        if !needless.is_empty() {
-            self.take_back(quorum.term, &image, needless);
+        let obsolete_moves = obsolete_moves(&image, &inputs.states, &returned);
+        if !obsolete_moves.is_empty() {
+            self.cancel_moves(quorum.term, &image, obsolete_moves);
             return again;
         }
         if is_other {
@@ -450,20 +452,20 @@ impl Controller {
             state.end_work(now);
         }
         if let Some(work) = &mut state.work
-            && let Some(reports) = self.balance.disks.news(&image)
+            && let Some(reports) = self.balance.disks.new_reports(&image)
         {
             work.disks = reports.disks;
         }
-        if let Some(begun) = state.go_on(now, &image, &inputs) {
-            if !begun.is_empty() {
-                self.begin(quorum.term, &image, begun);
+        if let Some(started) = state.advance(now, &image, &inputs) {
+            if !started.is_empty() {
+                self.begin(quorum.term, &image, started);
                 return again;
             }
             return next;
         }
         let pause_ends = state.planned_at.map(|at| at.plus_ms(PLAN_PAUSE_MS)).filter(|at| now < *at);
         if let Some(waits_until) = pause_ends.or_else(|| self.balance.disks.awaited_until(now).and(again)) {
-            self.balance.has_news.store(true, Ordering::Release);
+            self.balance.has_changes.store(true, Ordering::Release);
             return Some(waits_until);
         }
         state.planned_at = Some(now);
@@ -471,20 +473,20 @@ impl Controller {
         state.planned_for = Some(inputs);
         let Some(work) = &mut state.work else { return next };
         tracing::info!("Balancing started: {}: {}", work.cause, work.summary);
-        let begun = work.begin(&image);
-        self.begin(quorum.term, &image, begun);
+        let started = work.begin(&image);
+        self.begin(quorum.term, &image, started);
         again
     }
 
     /// Has the metadata list who is to get its share.
-    fn write_down(self: &Arc<Self>, term: Term, list: SetConfig) {
+    fn propose_joining_list(self: &Arc<Self>, term: Term, list: SetConfig) {
         self.balance.is_proposing.store(true, Ordering::Release);
         let controller = Arc::clone(self);
         let done = move |outcome: Result<_, ProposeError>| {
             if let Err(error) = outcome {
                 tracing::debug!("Cannot update cluster.nodes.joining; will retry: {error}");
             }
-            controller.balance.has_news.store(true, Ordering::Release);
+            controller.balance.has_changes.store(true, Ordering::Release);
             controller.balance.is_proposing.store(false, Ordering::Release);
         };
         let batch = CommandBatch::new(vec![list.into()]);
@@ -497,26 +499,26 @@ impl Controller {
         let plan = move |image: &MetadataImage, _is_last| {
             let min_insync_of = |topic: &str| controller.cluster.min_insync_replicas(image, &topic.into());
             let mut requested = RequestedReassignments::new(image, true, &min_insync_of);
-            let mut begun: Vec<(Key, Vec<NodeId>)> = Vec::with_capacity(moves.len());
+            let mut started: Vec<(Key, Vec<NodeId>)> = Vec::with_capacity(moves.len());
             for Move { topic, index, origin, target, .. } in &moves {
                 let Some(topic) = image.topic_by_id(*topic) else { continue };
                 if topic.partition(*index).is_some_and(|state| state.target() == &**origin) {
                     requested.balance(topic, *index, target);
-                    begun.push(((topic.id, *index), target.clone()));
+                    started.push(((topic.id, *index), target.clone()));
                 }
             }
-            Planned { commands: requested.into_commands(), outcome: begun }
+            Planned { commands: requested.into_commands(), outcome: started }
         };
         self.propose_moves(term, image, plan);
     }
 
     /// Leads partitions back to where they come from.
-    fn take_back(self: &Arc<Self>, term: Term, image: &MetadataImage, keys: Vec<Key>) {
+    fn cancel_moves(self: &Arc<Self>, term: Term, image: &MetadataImage, keys: Vec<Key>) {
         tracing::info!(
             "Cancelling the reassignment of {} partitions: the node that was lost or being decommissioned is back",
             keys.len()
         );
-        self.balance.begun.lock().retain(|key, _| !keys.contains(key));
+        self.balance.started.lock().retain(|key, _| !keys.contains(key));
         let controller = Arc::clone(self);
         let plan = move |image: &MetadataImage, _is_last| {
             let min_insync_of = |topic: &str| controller.cluster.min_insync_replicas(image, &topic.into());
@@ -550,10 +552,10 @@ impl Controller {
         let controller = Arc::clone(self);
         let done = move |outcome: Result<Vec<_>, ProposeError>| {
             match outcome {
-                Ok(begun) => controller.balance.begun.lock().extend(begun),
+                Ok(started) => controller.balance.started.lock().extend(started),
                 Err(error) => tracing::debug!("Cannot start reassignments; will retry: {error}"),
             }
-            controller.balance.has_news.store(true, Ordering::Release);
+            controller.balance.has_changes.store(true, Ordering::Release);
             controller.balance.is_proposing.store(false, Ordering::Release);
         };
         self.cluster.propose_planned(Some(term), image, Box::new(plan), Box::new(done));

@@ -14,7 +14,7 @@ use super::{Key, is_moved_by_operator};
 /// Why a partition does not get the replica that it needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Stall {
-    NoRoom,
+    DisksFull,
     TooFewNodes,
     NoLeader,
     Reassignment,
@@ -24,10 +24,10 @@ pub(super) enum Stall {
 
 impl Stall {
     /// What keeps a planned move of this partition from beginning.
-    pub(super) fn of(state: &PartitionImage, is_left_alone: bool) -> Option<Self> {
+    pub(super) fn of(state: &PartitionImage, is_excluded: bool) -> Option<Self> {
         if is_moved_by_operator(state) {
             Some(Self::Reassignment)
-        } else if is_left_alone {
+        } else if is_excluded {
             Some(Self::Cancelled)
         } else {
             (!can_move(state)).then_some(Self::NoLeader)
@@ -40,7 +40,7 @@ impl From<Reason> for Stall {
         match reason {
             Reason::NothingLeft => Self::NoLeader,
             Reason::TooFewNodes => Self::TooFewNodes,
-            Reason::DisksFull => Self::NoRoom,
+            Reason::DisksFull => Self::DisksFull,
         }
     }
 }
@@ -48,7 +48,7 @@ impl From<Reason> for Stall {
 impl fmt::Display for Stall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::NoRoom => {
+            Self::DisksFull => {
                 "the disks of the other nodes are too full. Free disk space on them, or add a node"
             }
             Self::TooFewNodes => {
@@ -81,7 +81,7 @@ impl Stalls {
         image: &MetadataImage,
         states: &BTreeMap<NodeId, NodeState>,
         repair: &Plan,
-        left_alone: &BTreeSet<Key>,
+        excluded: &BTreeSet<Key>,
     ) -> Self {
         let unplaced = repair.unplaced.iter().map(|it| ((it.topic, it.index), Some(Stall::from(it.reason))));
         let moves = repair.moves.iter().map(|change| ((change.topic, change.index), None));
@@ -98,7 +98,7 @@ impl Stalls {
             let is_misled =
                 unplaced == Some(Stall::NoLeader) && state.leader.is_some() && state.moving.is_some();
             let unplaced = if is_misled { Some(Stall::Reassignment) } else { unplaced };
-            let Some(stall) = unplaced.or_else(|| Stall::of(state, left_alone.contains(&key))) else {
+            let Some(stall) = unplaced.or_else(|| Stall::of(state, excluded.contains(&key))) else {
                 continue;
             };
             let lost = state.target().iter().filter(|node| states.contains_key(node));
@@ -172,8 +172,8 @@ mod tests {
     #[test]
     fn a_stall_is_logged_once_however_its_count_changes() {
         let cause = Cause::Leaves(NodeId(3));
-        let known = Stalls([((cause, Stall::NoRoom), 5)].into());
-        let newer = Stalls([((cause, Stall::NoRoom), 4), ((cause, Stall::Cancelled), 1)].into());
+        let known = Stalls([((cause, Stall::DisksFull), 5)].into());
+        let newer = Stalls([((cause, Stall::DisksFull), 4), ((cause, Stall::Cancelled), 1)].into());
         let line = format!("node 3 leaves, with 1 partition left: {}", Stall::Cancelled);
         assert_eq!(newer.lines_beyond(&known), [line]);
     }

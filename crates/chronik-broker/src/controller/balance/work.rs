@@ -10,7 +10,7 @@ use chronik_types::NodeId;
 /// How many partitions are on their way to a node. It copies fewer at once, and finds the next ones waiting.
 const ARRIVING_MAX: usize = 8;
 /// The most moves that begin at once. Most are other leaders or fewer replicas then, for which nothing is copied.
-const BEGUN_AT_ONCE_MAX: usize = 1_000;
+const STARTED_AT_ONCE_MAX: usize = 1_000;
 
 /// A plan, as far as it has not begun.
 #[derive(Debug)]
@@ -43,13 +43,13 @@ impl Work {
                 *arriving.entry(*node).or_default() += 1;
             }
         }
-        let mut begun = Vec::new();
+        let mut started = Vec::new();
         self.waiting.retain_mut(|change| {
             let state = image.topic_by_id(change.topic).and_then(|topic| topic.partition(change.index));
             let is_as_planned =
                 |state: &&Arc<PartitionImage>| state.target() == &*change.origin && can_move(state);
             let Some(state) = state.filter(is_as_planned) else { return false };
-            if BEGUN_AT_ONCE_MAX <= begun.len() || is_on_its_way(state, change) {
+            if STARTED_AT_ONCE_MAX <= started.len() || is_in_progress(state, change) {
                 return true;
             }
             if let Some(node) = change.added().next() {
@@ -66,10 +66,10 @@ impl Work {
             let step = Move { target: next_list(change), ..change.clone() };
             let is_last = step.target == change.target;
             change.origin.clone_from(&step.target);
-            begun.push(step);
+            started.push(step);
             !is_last
         });
-        begun
+        started
     }
 }
 
@@ -80,7 +80,7 @@ pub(super) fn can_move(state: &PartitionImage) -> bool {
 }
 
 /// Whether a node is being given the partition that is to have it by this move too.
-fn is_on_its_way(state: &PartitionImage, change: &Move) -> bool {
+fn is_in_progress(state: &PartitionImage, change: &Move) -> bool {
     state.replicas.iter().any(|node| state.is_copying(*node) && change.target.contains(node))
 }
 

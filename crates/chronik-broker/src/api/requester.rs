@@ -13,13 +13,13 @@ const CLIENT_ID_CHARS_MAX: usize = 100;
 
 /// The client behind a request: `client 'admin-1' at 10.0.0.7:50312`, with `User:alice, ` before it where somebody has logged in.
 #[derive(Clone, Debug)]
-pub(super) struct Asker {
+pub(super) struct Requester {
     principal: Arc<Principal>,
     client_id: String,
     address: SocketAddr,
 }
 
-impl Asker {
+impl Requester {
     pub(super) fn of(context: &RequestContext) -> Self {
         let client_id = context.header.client_id.as_deref().unwrap_or_default();
         let client_id = client_id.chars().take(CLIENT_ID_CHARS_MAX).flat_map(char::escape_debug).collect();
@@ -27,7 +27,7 @@ impl Asker {
     }
 }
 
-impl fmt::Display for Asker {
+impl fmt::Display for Requester {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if *self.principal != Principal::anonymous() {
             write!(f, "{}, ", self.principal)?;

@@ -9,10 +9,10 @@ pub use chronik_security::Operation;
 use chronik_security::ResourceType;
 use chronik_types::{ErrorCode, LimitReached};
 
+use crate::authorization::refusal;
 use crate::broker::Broker;
 pub use crate::context::Quota;
 use crate::context::RequestContext;
-use crate::rights::refusal;
 
 /// One API. Its file implements this, and the table of `api/mod.rs` names it.
 pub(super) trait Api {
@@ -27,7 +27,7 @@ pub(super) trait Api {
     const RUNS_BESIDE_EARLIER: bool = false;
     /// What Kafka's ACLs ask for first; `None` where anybody may ask. What is wanted of the cluster is looked at before the request is
     /// run, and its handler looks at everything else.
-    const NEEDS: Option<Needs> = None;
+    const REQUIRED_ACL: Option<RequiredAcl> = None;
     /// Which quota of Kafka its requests count for. The bytes of a request are charged before it is run; of an answer and of changes
     /// the handler tells the amount.
     const QUOTA: Quota = Quota::Request;
@@ -67,8 +67,11 @@ pub(super) trait Api {
         if let Some((context, request)) = context.decode_or(&body, refuse) {
             // The message owns what it needs; the frame's memory goes back now.
             drop(body);
-            if let Some(Needs { operation, resource: Resource::Cluster }) = Self::NEEDS
-                && !broker.guard.rights(&context).may(operation, chronik_security::Resource::CLUSTER)
+            if let Some(RequiredAcl { operation, resource: Resource::Cluster }) = Self::REQUIRED_ACL
+                && !broker
+                    .access_control
+                    .permissions(&context)
+                    .authorize(operation, chronik_security::Resource::CLUSTER)
             {
                 let (error, text) = refusal(ResourceType::Cluster);
                 match Self::refused(request, error, text) {
@@ -84,32 +87,32 @@ pub(super) trait Api {
 
 /// An API as the table of all APIs has it.
 #[derive(Clone, Copy)]
-pub(crate) struct Row {
-    pub(crate) offer: Offer,
+pub(crate) struct ApiEntry {
+    pub(crate) spec: ApiSpec,
     pub(super) runs_beside_earlier: bool,
     pub(super) run: fn(&Arc<Broker>, RequestContext, Bytes),
     /// Sends a request of a version, and reads the answer.
     #[cfg(test)]
-    pub(crate) try_out: fn(&crate::tests::Fixture, i16),
+    pub(crate) send_sample: fn(&crate::tests::Fixture, i16),
 }
 
-impl Row {
+impl ApiEntry {
     pub(super) const fn of<A: Api>() -> Self {
         let Some(api_key) = ApiKey::from_key(A::Request::API_KEY) else {
             panic!("the request type has an unknown API key");
         };
         Self {
-            offer: Offer {
+            spec: ApiSpec {
                 api_key,
                 min_version: A::VERSIONS.0,
                 max_version: A::VERSIONS.1,
-                needs: A::NEEDS,
+                required_acl: A::REQUIRED_ACL,
                 quota: A::QUOTA,
             },
             runs_beside_earlier: A::RUNS_BESIDE_EARLIER,
             run: A::run,
             #[cfg(test)]
-            try_out: |fixture, version| {
+            send_sample: |fixture, version| {
                 let _: A::Response = fixture.call(version, &A::sample());
             },
         }
@@ -118,7 +121,7 @@ impl Row {
 
 /// One API that is offered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Offer {
+pub struct ApiSpec {
     /// The API.
     pub api_key: ApiKey,
     /// The first version that clients are told of.
@@ -126,12 +129,12 @@ pub struct Offer {
     /// The last version.
     pub max_version: i16,
     /// What Kafka's ACLs ask for first.
-    pub needs: Option<Needs>,
+    pub required_acl: Option<RequiredAcl>,
     /// Which quota of Kafka its requests count for.
     pub quota: Quota,
 }
 
-impl Offer {
+impl ApiSpec {
     /// Whether this version is offered.
     pub fn has(&self, version: i16) -> bool {
         (self.min_version..=self.max_version).contains(&version)
@@ -140,7 +143,7 @@ impl Offer {
 
 /// An operation on a resource, as Kafka's ACLs grant it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Needs {
+pub struct RequiredAcl {
     /// The operation.
     pub operation: Operation,
     /// The kind of resource that the request names.

@@ -33,7 +33,7 @@ const CHECK_MS: u64 = 50;
 
 /// The state of the leader's duties.
 #[derive(Debug, Default)]
-pub(crate) struct Duties(Mutex<State>);
+pub(crate) struct Initialization(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -58,29 +58,40 @@ enum Phase {
 impl Controller {
     /// Does what is due of the controller's duties, and says when to look again unless the metadata changes before.
     pub fn run(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
-        let noted = self.note_security(now);
+        let security = self.persist_secured_flag(now);
         if !self.cluster.is_in_cluster() {
-            return noted;
+            return security;
         }
-        let minded = self.mind_registration(now, &self.cluster.metadata.image());
+        let registration = self.check_registration(now, &self.cluster.metadata.image());
         let withdrawn = self.withdraw_if_disk_is_full(now);
         let initialized = self.initialize(now);
         // After a full outage, the broker that has not returned is the only one that still looks active. Elections wait until it is
         // heard or fenced, or they would leave it alone in every ISR.
-        let overseen = if self.unheard_brokers(&self.cluster.metadata.image()).is_empty() {
-            self.oversee(now)
+        let elections = if self.unheard_brokers(&self.cluster.metadata.image()).is_empty() {
+            self.run_elections(now)
         } else {
             Some(now.monotonic.plus_ms(CHECK_MS))
         };
         let returned = self.return_coordinators(now);
-        let moved = self.end_moves(now);
+        let moved = self.complete_reassignments(now);
         let balanced = self.balance(now);
-        let members = self.mind_members(now);
-        let kept = self.keep_quorum(now);
-        [noted, minded, withdrawn, initialized, overseen, returned, moved, balanced, members, kept]
-            .into_iter()
-            .flatten()
-            .min()
+        let members = self.maintain_membership(now);
+        let quorum = self.maintain_quorum(now);
+        [
+            security,
+            registration,
+            withdrawn,
+            initialized,
+            elections,
+            returned,
+            moved,
+            balanced,
+            members,
+            quorum,
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     fn initialize(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
@@ -96,7 +107,7 @@ impl Controller {
             // The first entry of the term comes, and wakes this.
             return None;
         }
-        let mut state = self.duties.0.lock();
+        let mut state = self.initialization.0.lock();
         if state.term != quorum.term {
             state.term = quorum.term;
             if quorum.is_leader {
@@ -173,7 +184,7 @@ impl Controller {
 
     /// One topic of the initialization has been assigned, or not.
     fn assigned(&self, term: Term, failed: bool) {
-        let mut state = self.duties.0.lock();
+        let mut state = self.initialization.0.lock();
         if state.term != term {
             return;
         }
@@ -200,7 +211,7 @@ impl Controller {
         // It gets the others as soon as there are brokers for them.
         let mut commands: Vec<Command> = vec![CreateTopic::new(META_TOPIC, topic_id, 1, wanted_count).into()];
         commands.extend(placer.assignment_commands(topic_id, 0, &replicas, None));
-        tell_proposed(placer, META_TOPIC, &replicas);
+        log_proposed(placer, META_TOPIC, &replicas);
         Some(CommandBatch::new(commands))
     }
 }
@@ -214,11 +225,11 @@ fn plan_assignment(placer: &mut Placer, topic: &TopicImage) -> Option<CommandBat
     let factor = placer.reachable(topic.requested_replication_factor);
     let count = topic.requested_partition_count.max(1);
     let replicas = placer.place_topic(count, factor).ok()?;
-    tell_proposed(placer, &topic.name, &replicas);
+    log_proposed(placer, &topic.name, &replicas);
     Some(CommandBatch::new(placer.assignment_commands(topic.id, 0, &replicas, None)))
 }
 
-fn tell_proposed(placer: &Placer, topic: &str, replicas: &[Vec<NodeId>]) {
+fn log_proposed(placer: &Placer, topic: &str, replicas: &[Vec<NodeId>]) {
     for (index, nodes) in replicas.iter().enumerate() {
         let isr = placer.in_service(nodes);
         let leader = isr.first().map_or(-1, |node| node.get());

@@ -10,9 +10,9 @@ use bytes::Bytes;
 use chronik_replication::{FetchPosition, Fetcher, follower};
 use chronik_types::{ErrorCode, MonotonicMs, NodeId, Now};
 
-use super::request::{Answered, Bounds, answer_of, decode, encode};
-use super::throttle::{Rates, answer_bytes_max};
-use super::{Followers, Key, Lanes};
+use super::request::{Bounds, DecodedResponse, decode, encode, to_leader_response};
+use super::throttle::{Rates, response_bytes_max};
+use super::{Channels, Followers, Key};
 use crate::partition::Applied;
 use crate::peer::{Lane, PeerError, endpoint_of};
 use crate::timers::{Expire, TimerKey};
@@ -23,14 +23,14 @@ const BACKOFF_MS_MIN: u64 = 20;
 const BACKOFF_MS_MAX: u64 = 500;
 /// How long a leader may hold a request for newcomers. They go over to the main lane when that asks next, and until
 /// then this is what a producer may wait for them.
-const NEWCOMERS_WAIT_MS: i32 = 10;
+const CATCH_UP_WAIT_MS: i32 = 10;
 
 /// How soon a partition is looked at again that is being synced, in milliseconds.
 const SYNC_CHECK_MS: u64 = 5;
 
 /// The state of a lane.
 #[derive(Default)]
-pub(super) struct LaneState {
+pub(super) struct ChannelState {
     fetcher: Fetcher<Key>,
     /// Those of the newcomers that have caught up, ready for the main lane.
     caught_up: BTreeSet<Key>,
@@ -38,14 +38,14 @@ pub(super) struct LaneState {
     /// one, or gives no records, may only mean that the answer was full before its turn came.
     behind: BTreeSet<Key>,
     /// Those that are copied no faster than is allowed until they have had everything once, and how fast that is.
-    pub(super) copies: BTreeMap<Key, Rates>,
+    pub(super) throttled: BTreeMap<Key, Rates>,
     /// Those of the copies whose last records have brought them no nearer to the end of the log than they were before.
     not_gaining: BTreeSet<Key>,
     pub(super) rates_known_at: Option<MonotonicMs>,
     /// Those of which nothing is asked for until what there is has been synced.
     syncing: BTreeSet<Key>,
     /// When the last request was sent.
-    pub(super) asked_at: MonotonicMs,
+    pub(super) requested_at: MonotonicMs,
     /// The shortest time that an answer has taken on this connection, in milliseconds.
     round_trip_ms: Option<u64>,
     failure_count: u32,
@@ -54,34 +54,34 @@ pub(super) struct LaneState {
     timer: Option<TimerKey>,
 }
 
-impl LaneState {
+impl ChannelState {
     pub(super) fn follow(&mut self, key: Key, position: FetchPosition) {
         self.caught_up.remove(&key);
         self.behind.remove(&key);
-        self.copies.remove(&key);
+        self.throttled.remove(&key);
         self.not_gaining.remove(&key);
         self.syncing.remove(&key);
         self.fetcher.follow(key, position);
     }
 
     /// Follows one that is copied no faster than is allowed.
-    pub(super) fn follow_slowly(&mut self, key: Key, position: FetchPosition, rates: Rates) {
+    pub(super) fn follow_throttled(&mut self, key: Key, position: FetchPosition, rates: Rates) {
         self.follow(key, position);
-        self.copies.insert(key, rates);
+        self.throttled.insert(key, rates);
     }
 
     /// Notes whether the last records of a copy have brought it nearer to the end of the log.
-    pub(super) fn note_gain(&mut self, key: Key, has_gained: bool) {
+    pub(super) fn record_gain(&mut self, key: Key, has_gained: bool) {
         if has_gained {
             self.not_gaining.remove(&key);
-        } else if self.copies.contains_key(&key) {
+        } else if self.throttled.contains_key(&key) {
             self.not_gaining.insert(key);
         }
     }
 
     /// Leaves each copy alone until the time that `until` gives for its rates, and for whether it gains ground.
-    pub(super) fn hold_copies(&mut self, until: impl Fn(&Rates, bool) -> Option<MonotonicMs>) {
-        for (key, rates) in &self.copies {
+    pub(super) fn delay_throttled(&mut self, until: impl Fn(&Rates, bool) -> Option<MonotonicMs>) {
+        for (key, rates) in &self.throttled {
             if let Some(until) = until(rates, !self.not_gaining.contains(key)) {
                 self.fetcher.delay(key, until);
             }
@@ -91,7 +91,7 @@ impl LaneState {
     /// How large the answer to the request under way may be, where a rate bounds all of its partitions. Producers may wait for any other.
     fn copied_bytes_max(&self) -> Option<i32> {
         let bytes_max = self.fetcher.asked().try_fold(0, |most: u64, key| {
-            Some(most.max(answer_bytes_max(self.copies.get(&key)?, self.round_trip_ms.unwrap_or(0))?))
+            Some(most.max(response_bytes_max(self.throttled.get(&key)?, self.round_trip_ms.unwrap_or(0))?))
         });
         bytes_max?.try_into().ok()
     }
@@ -102,7 +102,7 @@ impl LaneState {
     }
 
     /// Leaves alone those that are still being synced.
-    fn hold_unsynced(&mut self, now: MonotonicMs, is_syncing: impl Fn(Key) -> bool) {
+    fn delay_unflushed(&mut self, now: MonotonicMs, is_syncing: impl Fn(Key) -> bool) {
         self.syncing.retain(|key| is_syncing(*key));
         for key in &self.syncing {
             self.fetcher.delay(key, now.plus_ms(SYNC_CHECK_MS));
@@ -112,14 +112,14 @@ impl LaneState {
     pub(super) fn stop(&mut self, key: &Key) {
         self.caught_up.remove(key);
         self.behind.remove(key);
-        self.copies.remove(key);
+        self.throttled.remove(key);
         self.not_gaining.remove(key);
         self.syncing.remove(key);
         self.fetcher.stop(key);
     }
 
     /// Hands a partition to the lane `next`, which waits for the same sync. False where this lane does not follow the partition.
-    pub(super) fn pass_on(&mut self, key: Key, next: &mut Self) -> bool {
+    pub(super) fn transfer(&mut self, key: Key, next: &mut Self) -> bool {
         let Some(position) = self.fetcher.position(&key) else { return false };
         next.follow(key, position);
         if self.syncing.contains(&key) {
@@ -146,28 +146,28 @@ impl LaneState {
 
 /// Sends again when a pause is over.
 struct Retry {
-    followers: Weak<Followers>,
+    fetchers: Weak<Followers>,
     leader: NodeId,
-    lane: Lane,
+    channel: Lane,
 }
 
 impl Expire for Retry {
     fn expire(self: Arc<Self>, now: Now) {
-        if let Some(followers) = self.followers.upgrade() {
-            followers.lane(self.leader, self.lane).lock().timer = None;
-            followers.pump(now, self.leader, self.lane);
+        if let Some(fetchers) = self.fetchers.upgrade() {
+            fetchers.channel(self.leader, self.channel).lock().timer = None;
+            fetchers.send_next(now, self.leader, self.channel);
         }
     }
 }
 
 impl Followers {
     /// Sends the next request of a lane, if there is something to ask for and nothing under way.
-    pub(super) fn pump(self: &Arc<Self>, now: Now, leader: NodeId, lane: Lane) {
+    pub(super) fn send_next(self: &Arc<Self>, now: Now, leader: NodeId, channel: Lane) {
         if self.cluster.is_stopping() {
             return;
         }
-        if lane == Lane::Main {
-            self.take_over_newcomers(leader);
+        if channel == Lane::Main {
+            self.promote_caught_up(leader);
         }
         let image = self.cluster.metadata.image();
         let Some(address) = endpoint_of(&image, leader) else { return };
@@ -178,34 +178,34 @@ impl Followers {
             return;
         };
         let mut bounds = Bounds {
-            max_wait_ms: if lane == Lane::Main {
+            max_wait_ms: if channel == Lane::Main {
                 self.cluster.config.replica_fetch_wait_max_ms
             } else {
-                NEWCOMERS_WAIT_MS
+                CATCH_UP_WAIT_MS
             },
             max_bytes: self.cluster.config.replica_fetch_response_max_bytes,
             partition_max_bytes: self.cluster.config.replica_fetch_max_bytes,
         };
         let frame = {
-            let state = self.lane(leader, lane);
+            let state = self.channel(leader, channel);
             let mut state = state.lock();
             if let Some(until) = state.not_before.filter(|until| now.monotonic < *until) {
-                self.rearm(&mut state, leader, lane, until);
+                self.rearm(&mut state, leader, channel, until);
                 return;
             }
             state.not_before = None;
-            self.hold_copies(now.monotonic, &image, &mut state);
-            if lane == Lane::Moves {
-                self.hold_for_room(now.monotonic, &mut state);
+            self.delay_throttled(now.monotonic, &image, &mut state);
+            if channel == Lane::Moves {
+                self.pause_if_disk_is_low(now.monotonic, &mut state);
             }
-            state.hold_unsynced(now.monotonic, |key| self.partitions.is_syncing(key));
+            state.delay_unflushed(now.monotonic, |key| self.partitions.is_syncing(key));
             let Some(plan) = state.fetcher.next_request(now.monotonic) else {
                 if let Some(resume) = state.fetcher.next_resume().filter(|_| !state.fetcher.is_in_flight()) {
-                    self.rearm(&mut state, leader, lane, resume);
+                    self.rearm(&mut state, leader, channel, resume);
                 }
                 return;
             };
-            state.asked_at = now.monotonic;
+            state.requested_at = now.monotonic;
             bounds.max_bytes = bounds.max_bytes.min(state.copied_bytes_max().unwrap_or(i32::MAX));
             match encode(self.cluster.node_id(), self.cluster.fetch_epoch(own.epoch), bounds, &plan) {
                 Ok(frame) => frame,
@@ -213,73 +213,73 @@ impl Followers {
                     tracing::error!("cannot encode a fetch request for broker {leader}: {error}");
                     state.failed(now.monotonic);
                     let until = state.not_before.unwrap_or(now.monotonic);
-                    self.rearm(&mut state, leader, lane, until);
+                    self.rearm(&mut state, leader, channel, until);
                     return;
                 }
             }
         };
-        let followers = Arc::downgrade(self);
-        let done = Box::new(move |answer: Result<Bytes, PeerError>| {
-            if let Some(followers) = followers.upgrade() {
-                followers.answered(leader, lane, answer);
+        let fetchers = Arc::downgrade(self);
+        let done = Box::new(move |response: Result<Bytes, PeerError>| {
+            if let Some(fetchers) = fetchers.upgrade() {
+                fetchers.on_response(leader, channel, response);
             }
         });
-        self.peers.call(leader, lane, address, frame, done);
+        self.peers.call(leader, channel, address, frame, done);
     }
 
-    fn rearm(self: &Arc<Self>, state: &mut LaneState, leader: NodeId, lane: Lane, at: MonotonicMs) {
+    fn rearm(self: &Arc<Self>, state: &mut ChannelState, leader: NodeId, channel: Lane, at: MonotonicMs) {
         if let Some(timer) = state.timer.take() {
             self.cluster.timers.disarm(timer);
         }
-        let retry = Retry { followers: Arc::downgrade(self), leader, lane };
+        let retry = Retry { fetchers: Arc::downgrade(self), leader, channel };
         state.timer = Some(self.cluster.timers.arm(at, Arc::new(retry)));
     }
 
     /// Partitions that have caught up are fetched with all others from now on.
-    fn take_over_newcomers(&self, leader: NodeId) {
-        self.with_lanes(leader, |Lanes { newcomers, main, .. }| {
+    fn promote_caught_up(&self, leader: NodeId) {
+        self.with_channels(leader, |Channels { catch_up, main, .. }| {
             if main.fetcher.is_in_flight() {
                 return;
             }
-            for key in std::mem::take(&mut newcomers.caught_up) {
-                newcomers.pass_on(key, main);
+            for key in std::mem::take(&mut catch_up.caught_up) {
+                catch_up.transfer(key, main);
             }
         });
     }
 
     /// Partitions of the main lane that lack committed records are fetched with the newcomers until they have them, so that
     /// they take nothing of the answers that others wait for. For them nobody waits: no replica in sync lacks any.
-    fn hand_back(&self, leader: NodeId, keys: &[Key]) {
-        self.with_lanes(leader, |Lanes { newcomers, main, .. }| {
+    fn demote_lagging(&self, leader: NodeId, keys: &[Key]) {
+        self.with_channels(leader, |Channels { catch_up, main, .. }| {
             for key in keys {
-                if main.pass_on(*key, newcomers) {
-                    newcomers.behind.insert(*key);
+                if main.transfer(*key, catch_up) {
+                    catch_up.behind.insert(*key);
                 }
             }
         });
     }
 
-    fn answered(self: &Arc<Self>, leader: NodeId, lane: Lane, answer: Result<Bytes, PeerError>) {
+    fn on_response(self: &Arc<Self>, leader: NodeId, channel: Lane, response: Result<Bytes, PeerError>) {
         let now = self.cluster.clock.now();
-        let answered = answer.and_then(|frame| {
+        let decoded = response.and_then(|frame| {
             decode(&frame).map_err(|error| PeerError(format!("cannot decode its response: {error}")))
         });
-        let state = self.lane(leader, lane);
-        match answered {
-            Ok(answered) if answered.error.is_none() => {
-                let session_id = answered.session_id;
-                self.work_off(now, leader, lane, answered);
+        let state = self.channel(leader, channel);
+        match decoded {
+            Ok(decoded) if decoded.error.is_none() => {
+                let session_id = decoded.session_id;
+                self.process_response(now, leader, channel, decoded);
                 let mut state = state.lock();
                 state.fetcher.answered(session_id);
                 state.failure_count = 0;
-                let took_ms = now.monotonic.since_ms(state.asked_at);
+                let took_ms = now.monotonic.since_ms(state.requested_at);
                 state.round_trip_ms = Some(state.round_trip_ms.map_or(took_ms, |ms| ms.min(took_ms)));
                 drop(state);
-                if let Some(lasted_ms) = self.unreached.answered(now.monotonic, leader) {
+                if let Some(lasted_ms) = self.unreachable.succeeded(now.monotonic, leader) {
                     tracing::info!("Broker {leader} is reachable again after {} s", lasted_ms / 1_000);
                 }
             }
-            Ok(Answered { error, .. }) => {
+            Ok(DecodedResponse { error, .. }) => {
                 tracing::debug!("broker {leader} rejected a fetch: {error}");
                 let mut state = state.lock();
                 let is_session = matches!(
@@ -295,72 +295,73 @@ impl Followers {
                     state.failed(now.monotonic);
                     drop(state);
                     let reason = format!("it rejects fetch requests: {error}");
-                    self.unreached.failed(now.monotonic, leader, reason);
+                    self.unreachable.failed(now.monotonic, leader, reason);
                 }
             }
             Err(error) => {
                 tracing::debug!("no response from broker {leader}: {error}");
                 state.lock().failed(now.monotonic);
-                self.unreached.failed(now.monotonic, leader, error.0);
+                self.unreachable.failed(now.monotonic, leader, error.0);
             }
         }
         let now = self.cluster.clock.now();
-        self.pump(now, leader, lane);
-        let main_is_idle = lane == Lane::Newcomers && {
-            let main = self.lane(leader, Lane::Main);
+        self.send_next(now, leader, channel);
+        let main_is_idle = channel == Lane::Newcomers && {
+            let main = self.channel(leader, Lane::Main);
             let main = main.lock();
             !main.fetcher.is_in_flight()
         };
         if main_is_idle {
-            self.pump(now, leader, Lane::Main);
+            self.send_next(now, leader, Lane::Main);
         }
     }
 
     /// Gives each partition its part of the answer, and notes where it stands then.
-    fn work_off(self: &Arc<Self>, now: Now, leader: NodeId, lane: Lane, answered: Answered) {
-        let state = self.lane(leader, lane);
+    fn process_response(self: &Arc<Self>, now: Now, leader: NodeId, channel: Lane, decoded: DecodedResponse) {
+        let state = self.channel(leader, channel);
         let image = self.cluster.metadata.image();
         let mut named = BTreeSet::new();
         let mut fallen_behind = Vec::new();
         let mut copied = Vec::new();
-        for (key, data) in answered.partitions {
-            if lane != Lane::Main {
+        for (key, data) in decoded.partitions {
+            if channel != Lane::Main {
                 named.insert(key);
             }
-            let Some(asked) = state.lock().fetcher.told(&key) else { continue };
-            let answer = answer_of(asked, data);
-            let high_watermark = answer.high_watermark;
-            let size_bytes = answer.records.len() as u64;
-            let is_told = answer.is_told();
-            let is_caught_up = is_told && answer.records.is_empty() && high_watermark <= asked.fetch_offset;
+            let Some(requested) = state.lock().fetcher.told(&key) else { continue };
+            let response = to_leader_response(requested, data);
+            let high_watermark = response.high_watermark;
+            let size_bytes = response.records.len() as u64;
+            let is_served = response.is_served();
+            let is_caught_up =
+                is_served && response.records.is_empty() && high_watermark <= requested.fetch_offset;
             let (topic_id, index) = key;
             let Some(topic) = image.topic_by_id(topic_id) else { continue };
-            let applied = if is_caught_up && self.partitions.is_untouched(topic, index, asked) {
+            let applied = if is_caught_up && self.partitions.is_untouched(topic, index, requested) {
                 // Nobody has written to it: it is not opened for that, so that idle partitions cost next to nothing.
-                Applied::At(asked)
+                Applied::At(requested)
             } else {
                 match self.partitions.partition_of(topic, index) {
                     Ok(partition) => {
                         let node = self.cluster.node_id();
                         let is_added = topic.partition(index).is_some_and(|state| state.is_copying(node));
-                        partition.apply_from(now, leader, is_added, answer)
+                        partition.apply_from(now, leader, is_added, response)
                     }
                     Err(error) => {
                         tracing::debug!("cannot follow {}-{index}: {error}", topic.name);
                         let delay_ms = follower::STORAGE_BACKOFF_MS;
-                        Applied::Wait { position: asked, delay_ms }
+                        Applied::Wait { position: requested, delay_ms }
                     }
                 }
             };
             let is_syncing = self.partitions.is_syncing(key);
             let end = match &applied {
                 Applied::At(position) => position.fetch_offset.get(),
-                Applied::Wait { .. } | Applied::Over => asked.fetch_offset.get(),
+                Applied::Wait { .. } | Applied::Over => requested.fetch_offset.get(),
             };
             let missing = high_watermark.get().saturating_sub(end);
-            if lane == Lane::Moves && 0 < size_bytes {
-                let record_count = end.saturating_sub(asked.fetch_offset.get());
-                let gained_bytes = self.copies.gained_bytes(&key, size_bytes, record_count, missing);
+            if channel == Lane::Moves && 0 < size_bytes {
+                let record_count = end.saturating_sub(requested.fetch_offset.get());
+                let gained_bytes = self.initial_syncs.gained_bytes(&key, size_bytes, record_count, missing);
                 self.count_gained(now.monotonic, &state, key, gained_bytes);
             }
             let mut state = state.lock();
@@ -372,21 +373,21 @@ impl Followers {
                 Applied::At(position) => {
                     state.fetcher.moved(&key, position);
                     let is_behind = position.fetch_offset < high_watermark;
-                    match lane {
+                    match channel {
                         Lane::Main if is_behind => fallen_behind.push(key),
                         Lane::Newcomers | Lane::Moves if is_behind => {
                             state.behind.insert(key);
                             state.caught_up.remove(&key);
-                            if lane == Lane::Moves {
-                                self.tell_lost_ground(now.monotonic, &image, key, missing);
+                            if channel == Lane::Moves {
+                                self.warn_if_not_gaining(now.monotonic, &image, key, missing);
                             }
                         }
-                        Lane::Newcomers | Lane::Moves if !is_told => drop(state.behind.remove(&key)),
+                        Lane::Newcomers | Lane::Moves if !is_served => drop(state.behind.remove(&key)),
                         // Once that is on the disk the leader is asked again, and says whether there is more. It may wait for this
                         // replica from then on, and its producers with it: nothing slows this one down any more.
                         Lane::Newcomers | Lane::Moves if is_syncing => {
                             state.behind.remove(&key);
-                            state.copies.remove(&key);
+                            state.throttled.remove(&key);
                         }
                         Lane::Moves => {
                             state.behind.remove(&key);
@@ -394,7 +395,7 @@ impl Followers {
                         }
                         Lane::Newcomers => {
                             state.behind.remove(&key);
-                            state.copies.remove(&key);
+                            state.throttled.remove(&key);
                             // With records too: a producer may wait for the next ones by now.
                             state.caught_up.insert(key);
                         }
@@ -417,32 +418,33 @@ impl Followers {
                 }
                 // Its new leader is told by the image. Until then, or until this broker can follow that, nobody is asked in vain.
                 Applied::Over => {
-                    let is_same_epoch =
-                        |position: FetchPosition| position.current_leader_epoch == asked.current_leader_epoch;
+                    let is_same_epoch = |position: FetchPosition| {
+                        position.current_leader_epoch == requested.current_leader_epoch
+                    };
                     if state.fetcher.position(&key).is_some_and(is_same_epoch) {
                         state.fetcher.delay(&key, now.monotonic.plus_ms(follower::BACKOFF_MS));
                     }
                 }
             }
         }
-        if matches!(lane, Lane::Newcomers | Lane::Moves) {
+        if matches!(channel, Lane::Newcomers | Lane::Moves) {
             // In a session the leader is silent about those of whom there is nothing new.
             let mut state = state.lock();
             let silent =
                 state.fetcher.asked().filter(|key| !named.contains(key) && !state.behind.contains(key));
             let silent: Vec<Key> = silent.collect();
-            if lane == Lane::Moves {
+            if channel == Lane::Moves {
                 copied.extend(silent);
             } else {
                 state.caught_up.extend(silent);
             }
         }
         if !copied.is_empty() {
-            self.take_over_copies(leader, &copied);
+            self.promote_synced(leader, &copied);
         }
         if !fallen_behind.is_empty() {
-            self.hand_back(leader, &fallen_behind);
-            self.pump(now, leader, Lane::Newcomers);
+            self.demote_lagging(leader, &fallen_behind);
+            self.send_next(now, leader, Lane::Newcomers);
         }
     }
 }
@@ -477,31 +479,31 @@ mod tests {
     /// Somebody stops a partition while it is about to go over from one lane to the other.
     fn stop_while(begins_in: Lane, go_over: impl Fn(&Followers, NodeId) + Sync) {
         let fixture = three_brokers();
-        let followers = &fixture.broker.followers;
+        let fetchers = &fixture.broker.followers;
         let leader = NodeId(2);
         let position = position();
         let epoch = position.current_leader_epoch;
-        let lanes = [Lane::Newcomers, Lane::Main].map(|lane| followers.lane(leader, lane));
+        let channels = [Lane::Newcomers, Lane::Main].map(|channel| fetchers.channel(leader, channel));
         // Nobody says anything: it is a wait.
-        let (_silent, nobody) = mpsc::channel::<()>();
-        for held in &lanes {
-            followers.followed.lock().insert(key(), (leader, epoch));
+        let (_silent, receiver) = mpsc::channel::<()>();
+        for held in &channels {
+            fetchers.followed.lock().insert(key(), (leader, epoch));
             {
-                let lane = followers.lane(leader, begins_in);
-                let mut lane = lane.lock();
-                lane.fetcher.follow(key(), position);
-                lane.caught_up.insert(key());
+                let channel = fetchers.channel(leader, begins_in);
+                let mut channel = channel.lock();
+                channel.fetcher.follow(key(), position);
+                channel.caught_up.insert(key());
             }
             thread::scope(|scope| {
                 let held = held.lock();
-                scope.spawn(|| followers.stop(&key()));
-                assert!(nobody.recv_timeout(PAUSE).is_err());
-                scope.spawn(|| go_over(followers, leader));
-                assert!(nobody.recv_timeout(PAUSE).is_err());
+                scope.spawn(|| fetchers.stop(&key()));
+                assert!(receiver.recv_timeout(PAUSE).is_err());
+                scope.spawn(|| go_over(fetchers, leader));
+                assert!(receiver.recv_timeout(PAUSE).is_err());
                 drop(held);
             });
-            for lane in &lanes {
-                assert_eq!(lane.lock().fetcher.position(&key()), None);
+            for channel in &channels {
+                assert_eq!(channel.lock().fetcher.position(&key()), None);
             }
         }
     }
@@ -509,21 +511,21 @@ mod tests {
     #[test]
     fn a_partition_that_is_handed_back_still_waits_for_its_sync() {
         let fixture = three_brokers();
-        let followers = &fixture.broker.followers;
-        let main = followers.lane(NodeId(2), Lane::Main);
+        let fetchers = &fixture.broker.followers;
+        let main = fetchers.channel(NodeId(2), Lane::Main);
         main.lock().follow(key(), position());
         main.lock().wait_for_sync(key());
-        followers.hand_back(NodeId(2), &[key()]);
-        assert_eq!(followers.lane(NodeId(2), Lane::Newcomers).lock().syncing, [key()].into());
+        fetchers.demote_lagging(NodeId(2), &[key()]);
+        assert_eq!(fetchers.channel(NodeId(2), Lane::Newcomers).lock().syncing, [key()].into());
     }
 
     #[test]
     fn who_stops_while_newcomers_go_over_is_fetched_in_no_lane() {
-        stop_while(Lane::Newcomers, Followers::take_over_newcomers);
+        stop_while(Lane::Newcomers, Followers::promote_caught_up);
     }
 
     #[test]
     fn who_stops_while_it_is_handed_back_is_fetched_in_no_lane() {
-        stop_while(Lane::Main, |followers, leader| followers.hand_back(leader, &[key()]));
+        stop_while(Lane::Main, |fetchers, leader| fetchers.demote_lagging(leader, &[key()]));
     }
 }

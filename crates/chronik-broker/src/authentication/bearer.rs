@@ -15,8 +15,8 @@ pub(super) fn token(message: &[u8]) -> Result<(&str, Option<&str>), Failure> {
     }
     let value = pairs.split('\u{1}').find_map(|pair| pair.strip_prefix("auth=")).ok_or(unreadable)?;
     let (scheme, token) = value.split_once(' ').ok_or(unreadable)?;
-    let is_whole = scheme.eq_ignore_ascii_case("bearer") && !token.is_empty();
-    if is_whole { Ok((token, claimed)) } else { Err(unreadable) }
+    let is_valid = scheme.eq_ignore_ascii_case("bearer") && !token.is_empty();
+    if is_valid { Ok((token, claimed)) } else { Err(unreadable) }
 }
 
 #[cfg(test)]

@@ -26,7 +26,7 @@ const FILE: &str = "registration";
 const VERSION: &str = "version=1";
 
 /// The room that the file keeps on the disk: more than it ever says, with as many processes as it names.
-const ROOM_BYTES: u64 = 4096;
+const PREALLOCATED_BYTES: u64 = 4096;
 
 /// How many processes may have begun, one after the other, without hearing of a registration. One before these that is
 /// registered after all counts as a loss, which costs a replica its place in the ISR until it has caught up.
@@ -56,7 +56,7 @@ pub struct LastLife {
 struct Process {
     incarnation: Option<u128>,
     /// Nothing that it notes is to be believed.
-    is_given_up: bool,
+    is_invalidated: bool,
 }
 
 impl LastLife {
@@ -70,12 +70,12 @@ impl LastLife {
     pub fn previous(&self) -> Option<PreviousLife> {
         let record = Record::parse(&self.disk.read_file(&self.path).ok()?)?;
         let is_same_boot = !record.boot_id.is_empty() && record.boot_id == self.boot_id;
-        (record.is_clean || is_same_boot).then_some(record.life)
+        (record.is_clean || is_same_boot).then_some(record.registration)
     }
 
     /// The last registration that this disk knows of, whatever it has lost since.
     pub fn disk_epoch(&self) -> Option<BrokerEpoch> {
-        Record::parse(&self.disk.read_file(&self.path).ok()?).map(|record| record.life.epoch)
+        Record::parse(&self.disk.read_file(&self.path).ok()?).map(|record| record.registration.epoch)
     }
 
     /// Whether no process has ever heard of its registration on this disk.
@@ -89,7 +89,7 @@ impl LastLife {
     pub fn begin(&self, previous: Option<&PreviousLife>, incarnation: u128) -> io::Result<()> {
         let mut process = self.process.lock();
         process.incarnation = Some(incarnation);
-        match previous.filter(|_| !process.is_given_up) {
+        match previous.filter(|_| !process.is_invalidated) {
             Some(PreviousLife { epoch, incarnations }) => {
                 let forgotten = incarnations.len().saturating_sub(INCARNATIONS_MAX - 1);
                 let incarnations = incarnations.iter().skip(forgotten).copied().chain([incarnation]);
@@ -97,31 +97,31 @@ impl LastLife {
             }
             // There is nothing to forget, and the next process is to know that too.
             None if self.is_first() => Ok(()),
-            None => self.forget(),
+            None => self.invalidate(),
         }
     }
 
     /// Notes that the logs were closed in good order, under this registration, or under none that this process has heard of.
     pub fn end(&self, epoch: Option<BrokerEpoch>) -> io::Result<()> {
         if let Some(epoch) = epoch {
-            return self.note(epoch, true);
+            return self.persist(epoch, true);
         }
         let process = self.process.lock();
         match self.previous() {
-            Some(life) if !process.is_given_up => self.write(life, true),
+            Some(registration) if !process.is_invalidated => self.write(registration, true),
             Some(_) | None => Ok(()),
         }
     }
 
     /// The logs may lack something from now on, whatever this process notes later.
-    pub fn give_up(&self) -> io::Result<()> {
+    pub fn invalidate_permanently(&self) -> io::Result<()> {
         let mut process = self.process.lock();
-        process.is_given_up = true;
-        self.forget()
+        process.is_invalidated = true;
+        self.invalidate()
     }
 
     /// The logs may lack something, until the next registration has told so.
-    pub fn forget(&self) -> io::Result<()> {
+    pub fn invalidate(&self) -> io::Result<()> {
         // Of no boot, so that nobody believes it. Whose disk it is is known for as long as there is room to say it.
         let known = self.disk.read_file(&self.path).ok().and_then(|contents| Record::parse(&contents));
         let text = known.map_or_else(String::new, |known| {
@@ -136,32 +136,32 @@ impl LastLife {
     }
 
     /// Who notes the registrations of this process.
-    pub fn keeper(&self) -> RegistrationKeeper {
-        RegistrationKeeper { record: self.clone(), noted: Mutex::default() }
+    pub fn tracker(&self) -> RegistrationTracker {
+        RegistrationTracker { record: self.clone(), persisted: Mutex::default() }
     }
 
     /// Notes the registration under which the logs are written from now on, or were when they were closed. This process
     /// may be registered once more without hearing of it.
-    pub fn note(&self, epoch: BrokerEpoch, is_clean: bool) -> io::Result<()> {
+    pub fn persist(&self, epoch: BrokerEpoch, is_clean: bool) -> io::Result<()> {
         let process = self.process.lock();
-        if process.is_given_up {
+        if process.is_invalidated {
             return Ok(());
         }
         self.write(PreviousLife { epoch, incarnations: process.incarnation.into_iter().collect() }, is_clean)
     }
 
-    fn write(&self, life: PreviousLife, is_clean: bool) -> io::Result<()> {
-        let record = Record { life, boot_id: self.boot_id.clone(), is_clean };
+    fn write(&self, registration: PreviousLife, is_clean: bool) -> io::Result<()> {
+        let record = Record { registration, boot_id: self.boot_id.clone(), is_clean };
         let text = record.to_text();
         match self.disk.replace_file(&self.path, text.as_bytes()) {
             Ok(()) => {
                 let file = self.disk.open(&self.path, OpenMode::ReadWrite);
-                if let Err(error) = file.and_then(|file| file.reserve(ROOM_BYTES)) {
+                if let Err(error) = file.and_then(|file| file.reserve(PREALLOCATED_BYTES)) {
                     tracing::debug!("Cannot preallocate the registration file: {error}");
                 }
                 Ok(())
             }
-            Err(error) if is_disk_full(&error) => self.write_over(text.as_bytes()),
+            Err(error) if is_disk_full(&error) => self.overwrite(text.as_bytes()),
             Err(error) => Err(error),
         }
     }
@@ -169,7 +169,7 @@ impl LastLife {
     /// Writes the record over the old one. What is left of a longer one lies behind the end of this one. Should the power fail
     /// in the middle, what is found is of a boot that is over, or no record, or says that the logs were closed in good order:
     /// then nothing was written to them since, or they are closed now.
-    fn write_over(&self, contents: &[u8]) -> io::Result<()> {
+    fn overwrite(&self, contents: &[u8]) -> io::Result<()> {
         let file = self.disk.open(&self.path, OpenMode::ReadWrite)?;
         file.reserve(contents.len() as u64)?;
         file.write_all_at(contents, 0)?;
@@ -189,7 +189,7 @@ pub(crate) fn report(outcome: io::Result<()>) {
 
 /// What the file says.
 struct Record {
-    life: PreviousLife,
+    registration: PreviousLife,
     boot_id: String,
     is_clean: bool,
 }
@@ -208,7 +208,11 @@ impl Record {
             match lines.next()? {
                 // The last line shows that the file is whole.
                 "end" => {
-                    return Some(Self { life: PreviousLife { epoch, incarnations }, boot_id, is_clean });
+                    return Some(Self {
+                        registration: PreviousLife { epoch, incarnations },
+                        boot_id,
+                        is_clean,
+                    });
                 }
                 line => {
                     let digits = line.strip_prefix("incarnation=")?;
@@ -219,7 +223,7 @@ impl Record {
     }
 
     fn to_text(&self) -> String {
-        let Self { life: PreviousLife { epoch, incarnations }, boot_id, is_clean } = self;
+        let Self { registration: PreviousLife { epoch, incarnations }, boot_id, is_clean } = self;
         let mut lines = vec![
             VERSION.to_owned(),
             format!("broker.epoch={epoch}"),
@@ -234,21 +238,21 @@ impl Record {
 
 /// Keeps the record up to date while the process runs. It hears of each registration before anybody counts on what this
 /// process replicates under it: the end of a process that was heard of and had noted nothing would look like a loss.
-pub struct RegistrationKeeper {
+pub struct RegistrationTracker {
     record: LastLife,
-    noted: Mutex<Option<BrokerEpoch>>,
+    persisted: Mutex<Option<BrokerEpoch>>,
 }
 
-impl RegistrationKeeper {
+impl RegistrationTracker {
     /// This process's registration in the newest image. Writes to the disk where it is a new one.
-    pub fn see(&self, epoch: Option<BrokerEpoch>) {
+    pub fn observe(&self, epoch: Option<BrokerEpoch>) {
         let Some(new) = epoch else { return };
-        let mut noted = self.noted.lock();
-        if *noted == epoch {
+        let mut persisted = self.persisted.lock();
+        if *persisted == epoch {
             return;
         }
-        *noted = epoch;
-        if let Err(error) = self.record.note(new, false) {
+        *persisted = epoch;
+        if let Err(error) = self.record.persist(new, false) {
             tracing::warn!(
                 "Cannot persist this node's registration. After its next start, the node will have to catch \
                  up as if it had lost records: {error}"
@@ -274,7 +278,7 @@ mod tests {
     }
 
     fn epoch(record: &LastLife) -> Option<BrokerEpoch> {
-        record.previous().map(|life| life.epoch)
+        record.previous().map(|registration| registration.epoch)
     }
 
     /// A process may be registered after its end, when nobody is left to note that.
@@ -301,7 +305,7 @@ mod tests {
         assert_eq!(on("c").previous(), None, "the last of them may have written, and lost it with the power");
         third.end(None).unwrap();
         assert_eq!(on("c").previous(), known(7, &[1, 2, u128::MAX]), "but it has ended in good order");
-        third.note(BrokerEpoch(9), false).unwrap();
+        third.persist(BrokerEpoch(9), false).unwrap();
         assert_eq!(on("b").previous(), known(9, &[u128::MAX]));
         for incarnation in 0..100 {
             begin("b", incarnation);
@@ -311,8 +315,8 @@ mod tests {
         on("b").begin(None, 3).unwrap();
         assert_eq!(on("b").previous(), None, "its logs were found damaged");
         let failing = on("b");
-        failing.note(BrokerEpoch(11), false).unwrap();
-        failing.give_up().unwrap();
+        failing.persist(BrokerEpoch(11), false).unwrap();
+        failing.invalidate_permanently().unwrap();
         failing.begin(known(11, &[]).as_ref(), 3).unwrap();
         failing.end(None).unwrap();
         assert_eq!(on("b").previous(), None);
@@ -322,15 +326,15 @@ mod tests {
     #[test]
     fn processes_that_are_started_and_killed_on_a_full_disk_are_known() {
         let (disk, on) = machine();
-        on("a").note(BrokerEpoch(7), true).unwrap();
+        on("a").persist(BrokerEpoch(7), true).unwrap();
         disk.set_capacity_bytes(Some(disk.used_bytes()));
-        for life in 0..100 {
+        for registration in 0..100 {
             let record = on("a");
             let previous = record.previous().unwrap();
-            assert_eq!(previous.epoch, BrokerEpoch(7 + life / 70));
+            assert_eq!(previous.epoch, BrokerEpoch(7 + registration / 70));
             record.begin(Some(&previous), u128::MAX).unwrap();
-            if life == 69 {
-                record.note(BrokerEpoch(8), false).expect("the record is shorter now");
+            if registration == 69 {
+                record.persist(BrokerEpoch(8), false).expect("the record is shorter now");
             }
         }
         assert_eq!(on("a").previous().unwrap().incarnations.len(), 31);
@@ -341,19 +345,19 @@ mod tests {
     fn each_registration_is_noted_once_and_none_after_a_loss() {
         let (disk, on) = machine();
         let record = on("boot");
-        let keeper = record.keeper();
-        keeper.see(None);
+        let tracker = record.tracker();
+        tracker.observe(None);
         assert_eq!(epoch(&record), None);
-        keeper.see(Some(BrokerEpoch(7)));
+        tracker.observe(Some(BrokerEpoch(7)));
         assert_eq!(epoch(&record), Some(BrokerEpoch(7)));
         let before = disk.operation_count();
-        keeper.see(Some(BrokerEpoch(7)));
-        keeper.see(None);
+        tracker.observe(Some(BrokerEpoch(7)));
+        tracker.observe(None);
         assert_eq!(disk.operation_count(), before, "nothing is new");
-        keeper.see(Some(BrokerEpoch(9)));
+        tracker.observe(Some(BrokerEpoch(9)));
         assert_eq!(epoch(&record), Some(BrokerEpoch(9)));
-        record.give_up().expect("it is forgotten");
-        keeper.see(Some(BrokerEpoch(11)));
+        record.invalidate_permanently().expect("it is forgotten");
+        tracker.observe(Some(BrokerEpoch(11)));
         assert_eq!(epoch(&record), None);
     }
 
@@ -362,27 +366,27 @@ mod tests {
     fn only_a_whole_record_of_this_boot_or_of_a_clean_end_counts() {
         let (disk, on) = machine();
         assert_eq!(epoch(&on("a")), None, "there is none");
-        on("a").note(BrokerEpoch(7), false).unwrap();
+        on("a").persist(BrokerEpoch(7), false).unwrap();
         assert_eq!(epoch(&on("a")), Some(BrokerEpoch(7)), "the process was killed");
         assert_eq!(epoch(&on("b")), None, "the machine has started again");
-        on("b").note(BrokerEpoch(9), true).unwrap();
+        on("b").persist(BrokerEpoch(9), true).unwrap();
         assert_eq!(epoch(&on("c")), Some(BrokerEpoch(9)), "it was closed before that");
-        on("c").forget().unwrap();
+        on("c").invalidate().unwrap();
         assert_eq!(epoch(&on("c")), None);
         assert_eq!(on("d").disk_epoch(), Some(BrokerEpoch(9)), "whose disk it is is known all the same");
         let failing = on("c");
-        failing.note(BrokerEpoch(9), false).unwrap();
+        failing.persist(BrokerEpoch(9), false).unwrap();
         assert_eq!(epoch(&on("c")), Some(BrokerEpoch(9)), "it has registered since, and told so");
-        failing.give_up().unwrap();
-        failing.clone().note(BrokerEpoch(9), true).unwrap();
+        failing.invalidate_permanently().unwrap();
+        failing.clone().persist(BrokerEpoch(9), true).unwrap();
         assert_eq!(epoch(&on("c")), None, "its disk has failed");
-        on("").note(BrokerEpoch(9), false).unwrap();
+        on("").persist(BrokerEpoch(9), false).unwrap();
         assert_eq!(epoch(&on("")), None, "boots cannot be told apart");
-        on("a").note(BrokerEpoch(11), false).unwrap();
+        on("a").persist(BrokerEpoch(11), false).unwrap();
         on("a").begin(on("a").previous().as_ref(), 12).unwrap();
-        let whole = disk.read_file(&Path::new(DIR).join(FILE)).unwrap();
-        for len in 0..whole.len() - 1 {
-            disk.replace_file(&Path::new(DIR).join(FILE), &whole[..len]).unwrap();
+        let contents = disk.read_file(&Path::new(DIR).join(FILE)).unwrap();
+        for len in 0..contents.len() - 1 {
+            disk.replace_file(&Path::new(DIR).join(FILE), &contents[..len]).unwrap();
             assert_eq!(epoch(&on("a")), None, "cut off after {len} bytes");
         }
     }

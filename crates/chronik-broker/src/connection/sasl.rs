@@ -6,7 +6,7 @@ use chronik_security::{Mechanism, Principal, ScramServer};
 use chronik_types::MonotonicMs;
 
 /// How soon after a log-in the next one may begin on the same connection, in milliseconds, as in Kafka.
-const LOGIN_PAUSE_MS: u64 = 1_000;
+const REAUTHENTICATION_INTERVAL_MS_MIN: u64 = 1_000;
 
 /// What the client is to send next.
 #[derive(Debug, Default)]
@@ -44,14 +44,14 @@ pub(crate) struct Session {
 
 /// The log-in of one connection.
 #[derive(Debug, Default)]
-pub(crate) struct Login {
+pub(crate) struct SaslState {
     /// What comes next.
     pub(crate) step: Step,
     /// Who is in. It stays while the same user logs in again.
     pub(crate) session: Option<Session>,
 }
 
-impl Login {
+impl SaslState {
     /// Whether a message of SASL may come.
     pub(crate) fn expects_message(&self) -> bool {
         !matches!(self.step, Step::Handshake)
@@ -59,8 +59,9 @@ impl Login {
 
     /// Whether a log-in may begin: nobody is in, or the session has an end and is older than a second. Others have nothing to prove.
     pub(crate) fn may_begin(&self, now: MonotonicMs) -> bool {
-        let is_due =
-            |session: &Session| session.ends_at.is_some() && LOGIN_PAUSE_MS <= now.since_ms(session.began_at);
+        let is_due = |session: &Session| {
+            session.ends_at.is_some() && REAUTHENTICATION_INTERVAL_MS_MIN <= now.since_ms(session.began_at)
+        };
         self.session.as_ref().is_none_or(is_due)
     }
 }

@@ -16,14 +16,14 @@ use chronik_security::{
 use chronik_types::{MonotonicMs, Now, TimestampMs};
 use parking_lot::Mutex;
 
-use crate::audit::shown;
+use crate::audit::sanitize;
 use crate::cluster::Cluster;
 use crate::connection::{Connection, Session, Step};
 
 pub(crate) use passwords::Passwords;
 
 /// How much of a name that somebody claims is shown.
-const SHOWN_CHARS: usize = 64;
+const LOGGED_CHARS_MAX: usize = 64;
 /// What a client is told whose token is not taken; it answers with one byte, and hears then that it failed.
 const TOKEN_REFUSED: &[u8] = br#"{"status":"invalid_token"}"#;
 
@@ -36,28 +36,28 @@ pub type TokenCheck =
 
 /// What a message of a client has come to.
 #[derive(Debug)]
-pub(crate) enum Verdict {
+pub(crate) enum AuthOutcome {
     /// The client has to send another one; this is for it.
-    GoesOn(Vec<u8>),
+    Challenge(Vec<u8>),
     /// The client is in.
-    In {
+    Success {
         /// What proves the server to it.
-        answer: Vec<u8>,
+        token: Vec<u8>,
         /// After how long it has to log in again, in milliseconds; 0 for never.
         lifetime_ms: u64,
     },
     /// It is not, and is told this.
-    Out(String),
+    Rejected(String),
     /// The credentials could not be checked, and the connection is closed without a response; the text is for the log. Kafka's Java
     /// client treats every error code in a SASL response as fatal, and retries after a disconnect.
     Disconnect(String),
 }
 
 /// Hears the verdict, at once or later.
-pub(crate) type Told = Box<dyn FnOnce(Verdict) + Send>;
+pub(crate) type AuthCallback = Box<dyn FnOnce(AuthOutcome) + Send>;
 
 /// Who may come in.
-pub(crate) struct Logins {
+pub(crate) struct Authenticator {
     cluster: Arc<Cluster>,
     passwords: Arc<Passwords>,
     token_check: OnceLock<TokenCheck>,
@@ -73,17 +73,17 @@ struct Attempt {
 
 impl Attempt {
     /// The verdict, in the same words for every reason.
-    fn failed(&self) -> Verdict {
-        let is_again = self.connection.with_login(|login| login.session.is_some());
-        let what = if is_again { "re-authentication" } else { "authentication" };
-        Verdict::Out(format!(
+    fn failed(&self) -> AuthOutcome {
+        let is_reauthentication = self.connection.with_sasl_state(|sasl| sasl.session.is_some());
+        let what = if is_reauthentication { "re-authentication" } else { "authentication" };
+        AuthOutcome::Rejected(format!(
             "Authentication failed during {what} due to invalid credentials with SASL mechanism {}",
             self.mechanism
         ))
     }
 }
 
-impl Logins {
+impl Authenticator {
     /// With `seed` goes what ends with the process.
     pub(crate) fn new(cluster: &Arc<Cluster>, seed: &[u8; 32]) -> Self {
         Self {
@@ -115,65 +115,73 @@ impl Logins {
     }
 
     /// Takes the next message of a client that has chosen its mechanism.
-    pub(crate) fn take(self: &Arc<Self>, now: Now, connection: &Arc<Connection>, message: &[u8], told: Told) {
-        let step = connection.with_login(|login| std::mem::take(&mut login.step));
+    pub(crate) fn evaluate(
+        self: &Arc<Self>,
+        now: Now,
+        connection: &Arc<Connection>,
+        message: &[u8],
+        done: AuthCallback,
+    ) {
+        let step = connection.with_sasl_state(|sasl| std::mem::take(&mut sasl.step));
         let attempt = |mechanism| Attempt { connection: Arc::clone(connection), mechanism, now };
         match step {
-            Step::Handshake => told(Verdict::Out("No SASL mechanism has been selected".to_owned())),
-            Step::Refused(text) => told(Verdict::Out(text)),
+            Step::Handshake => done(AuthOutcome::Rejected("No SASL mechanism has been selected".to_owned())),
+            Step::Refused(text) => done(AuthOutcome::Rejected(text)),
             // The byte that answers a refused token, which is counted and logged already.
-            Step::Wait(mechanism) => told(attempt(mechanism).failed()),
+            Step::Wait(mechanism) => done(attempt(mechanism).failed()),
             Step::First(mechanism @ Mechanism::Scram(scram)) => {
-                told(self.begin_scram(&attempt(mechanism), scram, message));
+                done(self.begin_scram(&attempt(mechanism), scram, message));
             }
-            Step::First(mechanism @ Mechanism::Plain) => self.take_plain(attempt(mechanism), message, told),
+            Step::First(mechanism @ Mechanism::Plain) => {
+                self.evaluate_plain(attempt(mechanism), message, done);
+            }
             Step::First(mechanism @ Mechanism::OAuthBearer) => {
-                told(self.take_token(&attempt(mechanism), message));
+                done(self.evaluate_token(&attempt(mechanism), message));
             }
             Step::Proof { user, server } => {
                 let attempt = attempt(Mechanism::Scram(server.mechanism()));
-                told(match server.finish(message) {
-                    Ok(answer) => self.let_in(&attempt, Principal::user(user), None, answer),
-                    Err(failure) => self.refuse(&attempt, Some(&user), failure),
+                done(match server.finish(message) {
+                    Ok(token) => self.start_session(&attempt, Principal::user(user), None, token),
+                    Err(failure) => self.reject(&attempt, Some(&user), failure),
                 });
             }
         }
     }
 
-    fn begin_scram(&self, attempt: &Attempt, scram: ScramMechanism, message: &[u8]) -> Verdict {
+    fn begin_scram(&self, attempt: &Attempt, scram: ScramMechanism, message: &[u8]) -> AuthOutcome {
         let first = match ClientFirst::parse(message) {
             Ok(first) => first,
-            Err(failure) => return self.refuse(attempt, None, failure),
+            Err(failure) => return self.reject(attempt, None, failure),
         };
         let found = self.passwords.credential(&self.cluster.metadata.image(), &first.user, scram);
         let nonce: Vec<u8> = [self.cluster.random.next_u128(), self.cluster.random.next_u128()]
             .iter()
             .flat_map(|random| random.to_be_bytes())
             .collect();
-        let (server, answer) =
+        let (server, token) =
             ScramServer::begin(scram, &first, found.credential, found.is_known, &digits(&nonce));
-        attempt.connection.with_login(|login| login.step = Step::Proof { user: first.user, server });
-        Verdict::GoesOn(answer)
+        attempt.connection.with_sasl_state(|sasl| sasl.step = Step::Proof { user: first.user, server });
+        AuthOutcome::Challenge(token)
     }
 
-    fn take_plain(self: &Arc<Self>, attempt: Attempt, message: &[u8], told: Told) {
+    fn evaluate_plain(self: &Arc<Self>, attempt: Attempt, message: &[u8], done: AuthCallback) {
         let login = match PlainLogin::parse(message) {
             Ok(login) => login,
-            Err(failure) => return told(self.refuse(&attempt, None, failure)),
+            Err(failure) => return done(self.reject(&attempt, None, failure)),
         };
-        attempt.connection.with_login(|login| login.step = Step::Wait(attempt.mechanism));
-        let logins = Arc::clone(self);
+        attempt.connection.with_sasl_state(|sasl| sasl.step = Step::Wait(attempt.mechanism));
+        let authenticator = Arc::clone(self);
         let (user, connection) = (login.user.clone(), Arc::clone(&attempt.connection));
         let checked = move |outcome: Result<(), Failure>| {
-            told(match outcome {
-                Ok(()) => logins.let_in(&attempt, Principal::user(user), None, Vec::new()),
-                Err(failure) => logins.refuse(&attempt, Some(&user), failure),
+            done(match outcome {
+                Ok(()) => authenticator.start_session(&attempt, Principal::user(user), None, Vec::new()),
+                Err(failure) => authenticator.reject(&attempt, Some(&user), failure),
             });
         };
         self.passwords.check(&self.cluster.metadata.image(), login, connection, Box::new(checked));
     }
 
-    fn take_token(&self, attempt: &Attempt, message: &[u8]) -> Verdict {
+    fn evaluate_token(&self, attempt: &Attempt, message: &[u8]) -> AuthOutcome {
         let outcome = bearer::token(message).and_then(|(token, claimed)| {
             let check = self.token_check.get().ok_or(Failure::new("no token validator is configured"))?;
             let (principal, ends_at) = check(token, attempt.now.wall)?;
@@ -183,34 +191,34 @@ impl Logins {
             Ok((principal, ends_at))
         });
         match outcome {
-            Ok((principal, ends_at)) => self.let_in(attempt, principal, Some(ends_at), Vec::new()),
-            Err(failure) if failure.is_temporary() => self.refuse(attempt, None, failure),
+            Ok((principal, ends_at)) => self.start_session(attempt, principal, Some(ends_at), Vec::new()),
+            Err(failure) if failure.is_temporary() => self.reject(attempt, None, failure),
             Err(failure) => {
-                self.tell(attempt, None, failure);
-                attempt.connection.with_login(|login| login.step = Step::Wait(attempt.mechanism));
-                Verdict::GoesOn(TOKEN_REFUSED.to_vec())
+                self.record_failure(attempt, None, failure);
+                attempt.connection.with_sasl_state(|sasl| sasl.step = Step::Wait(attempt.mechanism));
+                AuthOutcome::Challenge(TOKEN_REFUSED.to_vec())
             }
         }
     }
 
     /// Lets somebody in, unless another user or another mechanism has the connection already.
-    fn let_in(
+    fn start_session(
         &self,
         attempt: &Attempt,
         principal: Principal,
         token_ends_at: Option<TimestampMs>,
-        answer: Vec<u8>,
-    ) -> Verdict {
-        let before = attempt.connection.with_login(|login| {
-            login.session.as_ref().map(|session| (session.mechanism, Arc::clone(&session.principal)))
+        token: Vec<u8>,
+    ) -> AuthOutcome {
+        let before = attempt.connection.with_sasl_state(|sasl| {
+            sasl.session.as_ref().map(|session| (session.mechanism, Arc::clone(&session.principal)))
         });
         if let Some((_, before)) = before.filter(|(_, before)| **before != principal) {
-            self.tell(
+            self.record_failure(
                 attempt,
                 Some(principal.name()),
                 Failure::new("the connection is authenticated as a different user"),
             );
-            return Verdict::Out(format!(
+            return AuthOutcome::Rejected(format!(
                 "Cannot change principals during re-authentication from {}.{}: {}.{}",
                 before.kind(),
                 before.name(),
@@ -230,33 +238,34 @@ impl Logins {
             attempt.mechanism,
             attempt.connection.peer
         );
-        attempt.connection.let_in(Session {
+        attempt.connection.start_session(Session {
             mechanism: attempt.mechanism,
             principal: Arc::new(principal),
             began_at,
             ends_at: lifetime_ms.map(|lifetime_ms| began_at.plus_ms(lifetime_ms)),
         });
-        Verdict::In { answer, lifetime_ms: lifetime_ms.unwrap_or_default() }
+        AuthOutcome::Success { token, lifetime_ms: lifetime_ms.unwrap_or_default() }
     }
 
     /// What a client hears who is not let in. The reason is for the log alone: it would tell who there is.
-    fn refuse(&self, attempt: &Attempt, user: Option<&str>, failure: Failure) -> Verdict {
+    fn reject(&self, attempt: &Attempt, user: Option<&str>, failure: Failure) -> AuthOutcome {
         if failure.is_temporary() {
             let mechanism = attempt.mechanism;
-            return Verdict::Disconnect(format!(
+            return AuthOutcome::Disconnect(format!(
                 "{mechanism} authentication is temporarily unavailable, and the client will retry: {failure}"
             ));
         }
-        self.tell(attempt, user, failure);
+        self.record_failure(attempt, user, failure);
         attempt.failed()
     }
 
-    fn tell(&self, attempt: &Attempt, user: Option<&str>, failure: Failure) {
+    fn record_failure(&self, attempt: &Attempt, user: Option<&str>, failure: Failure) {
         self.count(attempt.mechanism, false);
-        let claimed = user.map(|user| format!(" as '{}'", shown(user, SHOWN_CHARS))).unwrap_or_default();
+        let claimed =
+            user.map(|user| format!(" as '{}'", sanitize(user, LOGGED_CHARS_MAX))).unwrap_or_default();
         let address = attempt.connection.peer.ip();
         let listener = attempt.connection.listener.as_deref().unwrap_or("PLAINTEXT");
-        self.cluster.audit.tell(
+        self.cluster.audit.log(
             attempt.now.monotonic,
             &format!(
                 "Failed authentication{claimed} with {} from {address} on {listener}: {failure}",
@@ -265,14 +274,14 @@ impl Logins {
         );
     }
 
-    fn count(&self, mechanism: Mechanism, is_in: bool) {
+    fn count(&self, mechanism: Mechanism, succeeded: bool) {
         let mut counts = self.counts.lock();
-        let count = counts.entry((mechanism, is_in)).or_default();
+        let count = counts.entry((mechanism, succeeded)).or_default();
         *count = count.saturating_add(1);
     }
 
     /// Whether this client may begin to log in now.
     pub(crate) fn may_begin(connection: &Connection, now: MonotonicMs) -> bool {
-        !connection.access.mechanisms.is_empty() && connection.with_login(|login| login.may_begin(now))
+        !connection.access.mechanisms.is_empty() && connection.with_sasl_state(|sasl| sasl.may_begin(now))
     }
 }

@@ -30,42 +30,42 @@ const CHECK_MS_MAX: u64 = 1_000;
 
 /// Whether the operator has been told that there is no contact.
 #[derive(Debug, Default)]
-pub(crate) struct Contact {
+pub(crate) struct QuorumLease {
     is_lost: AtomicBool,
 }
 
 impl Broker {
     /// From now on those who wait for this broker are told when it may have been replaced. Called once.
-    pub(crate) fn start_contact_checks(self: &Arc<Self>, now: Now) {
+    pub(crate) fn start_lease_checks(self: &Arc<Self>, now: Now) {
         if self.cluster.is_in_cluster() {
             self.cluster
                 .timers
-                .arm(now.monotonic.plus_ms(CHECK_MS), Arc::new(ContactCheck(Arc::downgrade(self))));
+                .arm(now.monotonic.plus_ms(CHECK_MS), Arc::new(LeaseCheck(Arc::downgrade(self))));
         }
     }
 
     /// Tells everybody who waits for this broker to look elsewhere.
-    fn send_waiting_away(self: &Arc<Self>, now: Now) {
-        if !self.contact.is_lost.swap(true, Ordering::AcqRel) {
+    fn fail_waiting_requests(self: &Arc<Self>, now: Now) {
+        if !self.quorum_lease.is_lost.swap(true, Ordering::AcqRel) {
             tracing::warn!(
                 "This node lost contact with the metadata quorum; rejecting writes to partitions that may \
                  have a new leader"
             );
         }
         for partition in self.partitions.open_partitions() {
-            partition.lose_contact(now);
+            partition.on_lease_lost(now);
         }
         // At each look: contact may have come back since the last one, and groups with it. They come last, as a shard may wait for
         // its own log's disk.
-        self.groups.lose_contact(now);
-        self.transactions.lose_contact(now);
+        self.groups.on_lease_lost(now);
+        self.transactions.on_lease_lost(now);
     }
 }
 
 /// Looks whether contact is lost, when it would be if nothing were heard.
-struct ContactCheck(Weak<Broker>);
+struct LeaseCheck(Weak<Broker>);
 
-impl Expire for ContactCheck {
+impl Expire for LeaseCheck {
     fn expire(self: Arc<Self>, now: Now) {
         let Some(broker) = self.0.upgrade().filter(|broker| !broker.cluster.is_stopping()) else { return };
         let until = broker.cluster.metadata.contact_until();
@@ -73,7 +73,7 @@ impl Expire for ContactCheck {
         let next = if until == MonotonicMs(0) {
             now.monotonic.plus_ms(CHECK_MS)
         } else if broker.cluster.is_in_contact(now.monotonic) {
-            if broker.contact.is_lost.swap(false, Ordering::AcqRel) {
+            if broker.quorum_lease.is_lost.swap(false, Ordering::AcqRel) {
                 tracing::info!("This node regained contact with the metadata quorum");
                 // Members' sessions run from now on, whether they come back or not.
                 broker.groups.load(now);
@@ -81,7 +81,7 @@ impl Expire for ContactCheck {
             }
             until.plus_ms(1).min(now.monotonic.plus_ms(CHECK_MS_MAX))
         } else {
-            broker.send_waiting_away(now);
+            broker.fail_waiting_requests(now);
             now.monotonic.plus_ms(CHECK_MS)
         };
         broker.cluster.timers.arm(next, self);

@@ -19,60 +19,60 @@ use crate::timers::Expire;
 use super::receiver::MarkerReceiver;
 
 /// How often leaders look, in milliseconds.
-const LOOK_MS: u64 = 60_000;
+const CHECK_INTERVAL_MS: u64 = 60_000;
 /// What a coordinator may take to end a transaction whose time is up, in milliseconds.
 const GRACE_MS: u64 = 60_000;
 
 /// Called once with the producers that have a transaction under way; `None` where some coordinator could not be asked.
-pub(crate) type Known = Box<dyn FnOnce(Now, Option<BTreeSet<ProducerId>>) + Send>;
+pub(crate) type ActiveProducersCallback = Box<dyn FnOnce(Now, Option<BTreeSet<ProducerId>>) + Send>;
 
 /// Whoever can ask all coordinators of the cluster.
-pub(crate) trait Witnesses: Send + Sync {
+pub(crate) trait ActiveProducers: Send + Sync {
     /// The longest that a transaction may take, in milliseconds (`transaction.max.timeout.ms`).
     fn timeout_ms_max(&self) -> u64;
 
-    /// Asks which of these producers have a transaction under way. `told` is called with no lock held, before this returns perhaps.
-    fn ask(&self, now: Now, producers: BTreeSet<ProducerId>, told: Known);
+    /// Asks which of these producers have a transaction under way. `done` is called with no lock held, before this returns perhaps.
+    fn query(&self, now: Now, producers: BTreeSet<ProducerId>, done: ActiveProducersCallback);
 }
 
 /// A transaction in a partition, which nothing but its end changes.
 type Key = (TopicId, PartitionIndex, ProducerId, Offset);
 
 /// Looks for such transactions in the partitions that this broker leads.
-pub(crate) struct Orphans {
+pub(crate) struct HangingTransactions {
     partitions: Arc<Partitions>,
     receiver: Arc<MarkerReceiver>,
-    witnesses: Arc<dyn Witnesses>,
+    active_producers: Arc<dyn ActiveProducers>,
     /// Since when each transaction is known to be open here. What batches say of their time is their producers' word.
     open_since: Mutex<BTreeMap<Key, MonotonicMs>>,
     /// Those that no coordinator knew at the last answer.
     unknown: Mutex<BTreeSet<Key>>,
 }
 
-impl Orphans {
+impl HangingTransactions {
     /// Looks from now on, for as long as the broker lives.
     pub(crate) fn watch(
         now: Now,
         partitions: &Arc<Partitions>,
         receiver: &Arc<MarkerReceiver>,
-        witnesses: Arc<dyn Witnesses>,
+        active_producers: Arc<dyn ActiveProducers>,
     ) {
         let (partitions, receiver) = (Arc::clone(partitions), Arc::clone(receiver));
         let (open_since, unknown) = (Mutex::default(), Mutex::default());
-        let orphans = Arc::new(Self { partitions, receiver, witnesses, open_since, unknown });
-        orphans.arm(now);
+        let checker = Arc::new(Self { partitions, receiver, active_producers, open_since, unknown });
+        checker.arm(now);
     }
 
     fn arm(self: Arc<Self>, now: Now) {
         let cluster = Arc::clone(&self.partitions.cluster);
         if !cluster.is_stopping() {
-            cluster.timers.arm(now.monotonic.plus_ms(LOOK_MS), self);
+            cluster.timers.arm(now.monotonic.plus_ms(CHECK_INTERVAL_MS), self);
         }
     }
 
     /// The transactions that have been open for too long.
     fn overdue(&self, now: Now) -> Vec<(Arc<Partition>, ProducerId, Offset)> {
-        let limit_ms = self.witnesses.timeout_ms_max().saturating_add(GRACE_MS);
+        let limit_ms = self.active_producers.timeout_ms_max().saturating_add(GRACE_MS);
         let mut open_since = self.open_since.lock();
         let mut open = BTreeMap::new();
         let mut overdue = Vec::new();
@@ -94,31 +94,31 @@ impl Orphans {
         overdue
     }
 
-    fn look(self: &Arc<Self>, now: Now) {
-        let mut doubted = self.overdue(now);
+    fn check(self: &Arc<Self>, now: Now) {
+        let mut suspects = self.overdue(now);
         // From here on whoever goes on with one of them asks its coordinator first, and so ends the doubts.
-        doubted.retain(|(partition, producer_id, first_offset)| {
+        suspects.retain(|(partition, producer_id, first_offset)| {
             partition.log().doubt_transaction(*producer_id, *first_offset)
         });
-        if doubted.is_empty() {
+        if suspects.is_empty() {
             return;
         }
-        let producers = doubted.iter().map(|(_, producer_id, _)| *producer_id).collect();
-        let orphans = Arc::clone(self);
-        let told = move |now, known: Option<BTreeSet<ProducerId>>| {
+        let producers = suspects.iter().map(|(_, producer_id, _)| *producer_id).collect();
+        let checker = Arc::clone(self);
+        let done = move |now, known: Option<BTreeSet<ProducerId>>| {
             let Some(known) = known else { return };
-            doubted.retain(|(_, producer_id, _)| !known.contains(producer_id));
+            suspects.retain(|(_, producer_id, _)| !known.contains(producer_id));
             let key = |(partition, producer_id, first_offset): &(Arc<Partition>, ProducerId, Offset)| {
                 (partition.topic_id, partition.index, *producer_id, *first_offset)
             };
-            let unknown = doubted.iter().map(key).collect();
-            let unknown_before = std::mem::replace(&mut *orphans.unknown.lock(), unknown);
-            for orphan in doubted.iter().filter(|orphan| unknown_before.contains(&key(orphan))) {
-                let (partition, producer_id, first_offset) = orphan;
-                abort(&orphans.receiver, now, partition, *producer_id, *first_offset);
+            let unknown = suspects.iter().map(key).collect();
+            let unknown_before = std::mem::replace(&mut *checker.unknown.lock(), unknown);
+            for suspect in suspects.iter().filter(|suspect| unknown_before.contains(&key(suspect))) {
+                let (partition, producer_id, first_offset) = suspect;
+                abort(&checker.receiver, now, partition, *producer_id, *first_offset);
             }
         };
-        self.witnesses.ask(now, producers, Box::new(told));
+        self.active_producers.query(now, producers, Box::new(done));
     }
 }
 
@@ -135,16 +135,16 @@ fn abort(
         partition.topic,
         partition.index,
     );
-    if let Some(end) = partition.end_of_doubted(producer_id) {
+    if let Some(end) = partition.abort_of_hanging(producer_id) {
         let epoch = Some(partition.leader_epoch());
         // Where that fails it is looked at again.
         receiver.end(now, &partition.topic, partition.index.get(), epoch, end, Box::new(|_, _| ()));
     }
 }
 
-impl Expire for Orphans {
+impl Expire for HangingTransactions {
     fn expire(self: Arc<Self>, now: Now) {
-        self.look(now);
+        self.check(now);
         self.arm(now);
     }
 }

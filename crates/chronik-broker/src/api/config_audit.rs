@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use chronik_metadata::SetConfig;
 
-use super::asker::Asker;
+use super::requester::Requester;
 use crate::broker::Broker;
 use crate::config::{LogLevel, resource_type};
 use crate::context::RequestContext;
@@ -16,37 +16,37 @@ const LINES_PER_REQUEST_MAX: usize = 100;
 const VALUE_CHARS_MAX: usize = 500;
 
 /// The lines of one request. What is over their bound is told when the last part of the request is done.
-pub(super) struct ConfigLines {
-    asked_by: String,
+pub(super) struct ConfigAudit {
+    requester: String,
     change_count: AtomicUsize,
 }
 
-impl ConfigLines {
+impl ConfigAudit {
     /// For the client that sent this request.
     pub(super) fn of(context: &RequestContext) -> Arc<Self> {
-        Arc::new(Self::new(Asker::of(context).to_string()))
+        Arc::new(Self::new(Requester::of(context).to_string()))
     }
 
-    fn new(asked_by: String) -> Self {
-        Self { asked_by, change_count: AtomicUsize::new(0) }
+    fn new(requester: String) -> Self {
+        Self { requester, change_count: AtomicUsize::new(0) }
     }
 
     /// Tells of a config that has been changed.
-    pub(super) fn tell(&self, broker: &Broker, change: &SetConfig) {
-        let is_sensitive = is_brokers(change) && broker.cluster.configs.is_sensitive(&change.key);
-        self.say(&text_of(change, is_sensitive));
+    pub(super) fn log_change(&self, broker: &Broker, change: &SetConfig) {
+        let is_sensitive = is_broker_config(change) && broker.cluster.configs.is_sensitive(&change.key);
+        self.log(&text_of(change, is_sensitive));
     }
 
     /// Tells of a logger whose level has been changed.
-    pub(super) fn tell_level(&self, logger: &str, level: Option<LogLevel>) {
-        let logger = shown(logger, VALUE_CHARS_MAX);
-        self.say(&match level {
+    pub(super) fn log_level_change(&self, logger: &str, level: Option<LogLevel>) {
+        let logger = sanitize(logger, VALUE_CHARS_MAX);
+        self.log(&match level {
             None => format!("Log level of {logger} removed"),
             Some(level) => format!("Log level of {logger} set to {}", level.name()),
         });
     }
 
-    fn say(&self, what: &str) {
+    fn log(&self, what: &str) {
         if let Some(line) = self.line(what) {
             tracing::info!(target: "audit::configs", "{line}");
         }
@@ -54,18 +54,18 @@ impl ConfigLines {
 
     /// The line for one more change, unless there have been too many.
     fn line(&self, what: &str) -> Option<String> {
-        let is_told = self.change_count.fetch_add(1, Ordering::Relaxed) < LINES_PER_REQUEST_MAX;
-        is_told.then(|| format!("{what} by {}", self.asked_by))
+        let is_logged = self.change_count.fetch_add(1, Ordering::Relaxed) < LINES_PER_REQUEST_MAX;
+        is_logged.then(|| format!("{what} by {}", self.requester))
     }
 
     /// The line for the changes that had none.
     fn last_line(&self) -> Option<String> {
         let more = self.change_count.load(Ordering::Relaxed).saturating_sub(LINES_PER_REQUEST_MAX);
-        (more > 0).then(|| format!("{more} more configs changed by {}", self.asked_by))
+        (more > 0).then(|| format!("{more} more configs changed by {}", self.requester))
     }
 }
 
-impl Drop for ConfigLines {
+impl Drop for ConfigAudit {
     fn drop(&mut self) {
         if let Some(line) = self.last_line() {
             tracing::info!(target: "audit::configs", "{line}");
@@ -73,26 +73,26 @@ impl Drop for ConfigLines {
     }
 }
 
-fn is_brokers(change: &SetConfig) -> bool {
+fn is_broker_config(change: &SetConfig) -> bool {
     change.resource_type == i32::from(resource_type::BROKER)
 }
 
 fn text_of(change: &SetConfig, is_sensitive: bool) -> String {
     let resource = match change.resource_name.as_str() {
-        "" if is_brokers(change) => "all brokers".to_owned(),
-        id if is_brokers(change) => format!("broker {id}"),
+        "" if is_broker_config(change) => "all brokers".to_owned(),
+        id if is_broker_config(change) => format!("broker {id}"),
         name => format!("topic '{name}'"),
     };
-    let name = shown(&change.key, VALUE_CHARS_MAX);
+    let name = sanitize(&change.key, VALUE_CHARS_MAX);
     match &change.value {
         None => format!("Config {name} of {resource} removed"),
         Some(_) if is_sensitive => format!("Config {name} of {resource} set to a value that is not shown"),
-        Some(value) => format!("Config {name} of {resource} set to '{}'", shown(value, VALUE_CHARS_MAX)),
+        Some(value) => format!("Config {name} of {resource} set to '{}'", sanitize(value, VALUE_CHARS_MAX)),
     }
 }
 
 /// The beginning of a client's text, on one line.
-fn shown(text: &str, chars_max: usize) -> String {
+fn sanitize(text: &str, chars_max: usize) -> String {
     text.chars().take(chars_max).flat_map(char::escape_debug).collect()
 }
 
@@ -118,10 +118,10 @@ mod tests {
 
     #[test]
     fn thousands_of_changes_are_few_lines() {
-        let lines = ConfigLines::new("client 'admin' at 10.0.0.1:77".to_owned());
-        let told: Vec<String> = (0..5_000).filter_map(|_| lines.line("Config x changed")).collect();
-        assert_eq!(told.len(), LINES_PER_REQUEST_MAX);
-        assert_eq!(told[0], "Config x changed by client 'admin' at 10.0.0.1:77");
+        let lines = ConfigAudit::new("client 'admin' at 10.0.0.1:77".to_owned());
+        let logged: Vec<String> = (0..5_000).filter_map(|_| lines.line("Config x changed")).collect();
+        assert_eq!(logged.len(), LINES_PER_REQUEST_MAX);
+        assert_eq!(logged[0], "Config x changed by client 'admin' at 10.0.0.1:77");
         let last = lines.last_line().unwrap();
         assert_eq!(last, "4900 more configs changed by client 'admin' at 10.0.0.1:77");
     }

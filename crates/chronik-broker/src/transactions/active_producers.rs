@@ -11,26 +11,26 @@ use parking_lot::Mutex;
 use crate::peer::Lane;
 
 use super::Transactions;
-use super::orphans::{Known, Witnesses};
+use super::hanging::{ActiveProducers, ActiveProducersCallback};
 
 /// `ListTransactions` as brokers send it to each other.
 const VERSION: i16 = 0;
 /// The states in which a transaction may still have records in a partition.
-const UNDER_WAY: [&str; 3] = ["Ongoing", "PrepareCommit", "PrepareAbort"];
+const ACTIVE_STATES: [&str; 3] = ["Ongoing", "PrepareCommit", "PrepareAbort"];
 
 /// The answers that are there. `None` once somebody could not be asked.
 struct Gathered {
     missing: BTreeSet<NodeId>,
     known: Option<BTreeSet<ProducerId>>,
-    told: Option<Known>,
+    done: Option<ActiveProducersCallback>,
 }
 
-impl Witnesses for Transactions {
+impl ActiveProducers for Transactions {
     fn timeout_ms_max(&self) -> u64 {
         u64::try_from(self.shards.config().transaction_max_timeout_ms).unwrap_or(0)
     }
 
-    fn ask(&self, now: Now, producers: BTreeSet<ProducerId>, told: Known) {
+    fn query(&self, now: Now, producers: BTreeSet<ProducerId>, done: ActiveProducersCallback) {
         let cluster = &self.partitions.cluster;
         let image = cluster.metadata.image();
         let topic = image.topic(TransactionCoordinator::TOPIC);
@@ -40,41 +40,46 @@ impl Witnesses for Transactions {
             .map(|(_, partition)| cluster.known_leader(partition))
             .collect();
         let Some(leaders) = leaders else {
-            told(now, None);
+            done(now, None);
             return;
         };
         if leaders.is_empty() {
             // There has never been a coordinator.
-            told(now, Some(BTreeSet::new()));
+            done(now, Some(BTreeSet::new()));
             return;
         }
         let request = ListTransactionsRequest {
-            state_filters: UNDER_WAY.map(str::to_owned).to_vec(),
+            state_filters: ACTIVE_STATES.map(str::to_owned).to_vec(),
             producer_id_filters: producers.into_iter().map(ProducerId::get).collect(),
             ..Default::default()
         };
         let gathered = Arc::new(Mutex::new(Gathered {
             missing: leaders.clone(),
             known: Some(BTreeSet::new()),
-            told: Some(told),
+            done: Some(done),
         }));
         for leader in leaders {
             if leader == cluster.node_id() {
-                take_in(&gathered, now, leader, Some(self.list(now, &request)));
+                add_response(&gathered, now, leader, Some(self.list(now, &request)));
                 continue;
             }
             let gathered = Arc::clone(&gathered);
-            self.peers.ask(leader, Lane::LateMarkers, &request, VERSION, move |now, response| {
-                take_in(&gathered, now, leader, response);
+            self.peers.send(leader, Lane::LateMarkers, &request, VERSION, move |now, response| {
+                add_response(&gathered, now, leader, response);
             });
         }
     }
 }
 
 /// Notes what one broker knows; the last one ends the question.
-fn take_in(gathered: &Mutex<Gathered>, now: Now, from: NodeId, response: Option<ListTransactionsResponse>) {
+fn add_response(
+    gathered: &Mutex<Gathered>,
+    now: Now,
+    from: NodeId,
+    response: Option<ListTransactionsResponse>,
+) {
     let response = response.filter(|response| response.error_code == ErrorCode::None.code());
-    let (told, known) = {
+    let (done, known) = {
         let mut gathered = gathered.lock();
         gathered.missing.remove(&from);
         match (&mut gathered.known, response) {
@@ -86,9 +91,9 @@ fn take_in(gathered: &Mutex<Gathered>, now: Now, from: NodeId, response: Option<
         if !gathered.missing.is_empty() {
             return;
         }
-        (gathered.told.take(), gathered.known.take())
+        (gathered.done.take(), gathered.known.take())
     };
-    if let Some(told) = told {
-        told(now, known);
+    if let Some(done) = done {
+        done(now, known);
     }
 }

@@ -13,7 +13,7 @@ use chronik_log::LogError;
 use chronik_replication::follower::STORAGE_BACKOFF_MS;
 use chronik_types::{NodeId, Now};
 
-use crate::partition::{Applied, LeaderAnswer, Partition};
+use crate::partition::{Applied, LeaderResponse, Partition};
 
 impl Partition {
     /// Applies a fetch response of `leader`, or empties the log if it must not be continued from that leader. `is_added` says whether
@@ -23,18 +23,18 @@ impl Partition {
         now: Now,
         leader: NodeId,
         is_added: bool,
-        response: LeaderAnswer,
+        response: LeaderResponse,
     ) -> Applied {
-        let copy = &self.copy_sync;
-        if !copy.is_owed.load(Ordering::Acquire) || !response.is_told() {
-            return self.apply_answer(now, response);
+        let copy = &self.initial_sync;
+        if !copy.is_active.load(Ordering::Acquire) || !response.is_served() {
+            return self.apply_response(now, response);
         }
         let source = *copy.source.lock();
         let may_miss_records =
             source.map_or(is_added, |source| source != leader && !self.log.open_transactions().is_empty());
         if may_miss_records && self.log.config().cleanup_policy.compact {
             let restarted =
-                self.without_appends(now, || self.restart_copy(now, leader, &response), |done| done);
+                self.without_appends(now, || self.restart_initial_sync(now, leader, &response), |done| done);
             if let Err(error) = restarted {
                 tracing::warn!(
                     topic = &*self.topic,
@@ -45,14 +45,19 @@ impl Partition {
             }
         }
         // After a restart the response does not continue the log, and is ignored.
-        let applied = self.apply_answer(now, response);
+        let applied = self.apply_response(now, response);
         if applied != Applied::Over {
             *copy.source.lock() = Some(leader);
         }
         applied
     }
 
-    fn restart_copy(&self, now: Now, leader: NodeId, response: &LeaderAnswer) -> Result<(), LogError> {
+    fn restart_initial_sync(
+        &self,
+        now: Now,
+        leader: NodeId,
+        response: &LeaderResponse,
+    ) -> Result<(), LogError> {
         let end = self.log.log_end_offset();
         // A replica that ends below the high watermark is not in the ISR, and is not about to enter it.
         let is_incomplete = self.log.log_start_offset() < end && end < response.high_watermark;

@@ -18,16 +18,16 @@ use super::hash_queue::{Added, CheckId, Checked, HashQueue, WAITER_BYTES, Waiter
 use crate::connection::Connection;
 
 /// How many users are known again. Past it the memory begins anew.
-const REMEMBERED_MAX: usize = 10_000;
+const CACHED_MAX: usize = 10_000;
 /// What is told where the user or the password is wrong.
-const WRONG: Failure = Failure::new("unknown user or wrong password");
+const INVALID_CREDENTIALS: Failure = Failure::new("unknown user or wrong password");
 
 /// The users of the configuration, and what is known of others.
 pub(crate) struct Passwords {
     configured: BTreeMap<String, Configured>,
     /// Ends with the process.
-    memory_key: [u8; 32],
-    remembered: Mutex<BTreeMap<String, [u8; 32]>>,
+    cache_key: [u8; 32],
+    verified: Mutex<BTreeMap<String, [u8; 32]>>,
     queue: Mutex<HashQueue>,
     worker: OnceLock<Worker>,
 }
@@ -47,15 +47,15 @@ pub(super) struct Found {
 
 impl Passwords {
     pub(super) fn new(users: &[(String, Secret)], seed: &[u8; 32]) -> Self {
-        let memory_key = keyed_hash(seed, &[b"passwords"]);
+        let cache_key = keyed_hash(seed, &[b"passwords"]);
         let configured = users.iter().map(|(user, password)| {
             let credentials = ScramMechanism::ALL.map(|mechanism| (mechanism, OnceLock::new())).into();
             (user.clone(), Configured { password: password.clone(), credentials })
         });
         Self {
             configured: configured.collect(),
-            memory_key,
-            remembered: Mutex::default(),
+            cache_key,
+            verified: Mutex::default(),
             queue: Mutex::default(),
             worker: OnceLock::new(),
         }
@@ -91,7 +91,7 @@ impl Passwords {
     /// The credential that an unknown user seems to have. Its salt comes from the cluster's id, which is random and equal on all
     /// nodes. Any client is shown salts, so one that came from a password would let it guess that offline.
     fn decoy(&self, image: &MetadataImage, user: &str, mechanism: ScramMechanism) -> Arc<ScramCredential> {
-        let key = image.cluster_id().map_or(self.memory_key.as_slice(), str::as_bytes);
+        let key = image.cluster_id().map_or(self.cache_key.as_slice(), str::as_bytes);
         Arc::new(ScramCredential::of_nobody(mechanism, key, user))
     }
 
@@ -106,33 +106,37 @@ impl Passwords {
         let PlainLogin { user, password } = login;
         if let Some(known) = self.configured.get(&user) {
             // Hashes of the same length take the same time to compare, whatever is in them.
-            let hash = |password: &Secret| keyed_hash(&self.memory_key, &[password.expose().as_bytes()]);
-            return checked(if hash(&known.password) == hash(&password) { Ok(()) } else { Err(WRONG) });
+            let hash = |password: &Secret| keyed_hash(&self.cache_key, &[password.expose().as_bytes()]);
+            return checked(if hash(&known.password) == hash(&password) {
+                Ok(())
+            } else {
+                Err(INVALID_CREDENTIALS)
+            });
         }
         // A user may have credentials of different passwords: either lets in, as either does by SCRAM.
         let stored: Vec<(ScramMechanism, Arc<ScramCredential>)> = ScramMechanism::ALL
             .into_iter()
             .filter_map(|mechanism| Some((mechanism, Arc::clone(image.scram_credential(&user, mechanism)?))))
             .collect();
-        let memory_key = self.memory_key;
+        let cache_key = self.cache_key;
         let tag = move |credential: &ScramCredential, password: &Secret| {
-            keyed_hash(&memory_key, &[&credential.stored_key, password.expose().as_bytes()])
+            keyed_hash(&cache_key, &[&credential.stored_key, password.expose().as_bytes()])
         };
-        let remembered = self.remembered.lock().get(&user).copied();
-        if remembered.is_some_and(|known| stored.iter().any(|(_, stored)| tag(stored, &password) == known)) {
+        let verified = self.verified.lock().get(&user).copied();
+        if verified.is_some_and(|known| stored.iter().any(|(_, stored)| tag(stored, &password) == known)) {
             return checked(Ok(()));
         }
         let passwords = Arc::clone(self);
         // The answer to somebody who is not there takes as long.
-        let nobody = || {
+        let decoy = || {
             let mechanism = ScramMechanism::Sha256;
             (mechanism, self.decoy(image, &user, mechanism))
         };
-        let candidates = if stored.is_empty() { vec![nobody()] } else { stored };
+        let candidates = if stored.is_empty() { vec![decoy()] } else { stored };
         let mut parts = vec![user.as_bytes(), password.expose().as_bytes()];
         let size_bytes = parts.iter().map(|part| part.len()).sum::<usize>().saturating_add(WAITER_BYTES);
         parts.extend(candidates.iter().map(|(_, credential)| &*credential.stored_key));
-        let id = keyed_hash(&memory_key, &parts);
+        let id = keyed_hash(&cache_key, &parts);
         let added = self.queue.lock().add(id, Waiter { connection, size_bytes, checked });
         match added {
             Added::First => {}
@@ -146,12 +150,12 @@ impl Passwords {
             if abandoned.is_some() {
                 return;
             }
-            let right =
+            let matching =
                 candidates.iter().find(|(mechanism, stored)| stored.is_of(*mechanism, password.expose()));
-            if let Some((_, credential)) = right {
-                passwords.remember(user, tag(credential, &password));
+            if let Some((_, credential)) = matching {
+                passwords.cache(user, tag(credential, &password));
             }
-            passwords.complete(&id, if right.is_some() { Ok(()) } else { Err(WRONG) });
+            passwords.complete(&id, if matching.is_some() { Ok(()) } else { Err(INVALID_CREDENTIALS) });
         });
         let Some(worker) = self.worker.get() else { return hash() };
         if !worker(hash) {
@@ -167,11 +171,11 @@ impl Passwords {
         }
     }
 
-    fn remember(&self, user: String, tag: [u8; 32]) {
-        let mut remembered = self.remembered.lock();
-        if REMEMBERED_MAX <= remembered.len() {
-            remembered.clear();
+    fn cache(&self, user: String, tag: [u8; 32]) {
+        let mut verified = self.verified.lock();
+        if CACHED_MAX <= verified.len() {
+            verified.clear();
         }
-        remembered.insert(user, tag);
+        verified.insert(user, tag);
     }
 }

@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 use super::Connection;
 
 /// Characters that are kept of each word.
-const WORD_CHARS_MAX: usize = 100;
+const FIELD_CHARS_MAX: usize = 100;
 
 /// A client's own words, which nobody checks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,15 +20,15 @@ pub struct Introduction {
 
 impl Connection {
     /// Notes what the client says first. It may say other things later.
-    pub(crate) fn introduce(&self, client_id: &str, software: &str, version: &str) {
+    pub(crate) fn set_client_info(&self, client_id: &str, software: &str, version: &str) {
         let [client_id, software, version] =
-            [client_id, software, version].map(|word| word.chars().take(WORD_CHARS_MAX).collect());
+            [client_id, software, version].map(|field| field.chars().take(FIELD_CHARS_MAX).collect());
         // It has done so before.
-        drop(self.introduction.set(Introduction { client_id, software, version }));
+        drop(self.client_info.set(Introduction { client_id, software, version }));
     }
 
     /// What it has said; `None` where it has said nothing yet.
     pub fn introduction(&self) -> Option<&Introduction> {
-        OnceLock::get(&self.introduction)
+        OnceLock::get(&self.client_info)
     }
 }

@@ -23,9 +23,9 @@ const PIECE_BYTES_MAX: u64 = 32 << 20;
 
 /// How far a copy is synced.
 #[derive(Debug, Default)]
-pub(super) struct CopySync {
+pub(super) struct InitialSyncFlush {
     /// The log is being copied, and its last sync has not begun.
-    is_owed: AtomicBool,
+    is_active: AtomicBool,
     /// The bytes that have come since the last sync began.
     piece_bytes: AtomicU64,
     is_piece_syncing: AtomicBool,
@@ -35,19 +35,19 @@ pub(super) struct CopySync {
     source: Mutex<Option<NodeId>>,
 }
 
-impl CopySync {
+impl InitialSyncFlush {
     /// Notes that the log is copied from its beginning, if it is.
-    pub(super) fn owe_if(&self, is_copied: bool) {
-        self.is_owed.fetch_or(is_copied, Ordering::AcqRel);
+    pub(super) fn begin_if(&self, is_initial_sync: bool) {
+        self.is_active.fetch_or(is_initial_sync, Ordering::AcqRel);
     }
 }
 
 impl Partition {
     /// Begins the sync that an answer of `size_bytes` has made due. `high_watermark` is the leader's; `None` where it is not known whether
     /// the copy has all that is committed, as after a cut, an error or a restart.
-    pub(crate) fn sync_copy(self: &Arc<Self>, high_watermark: Option<Offset>, size_bytes: u64) {
-        let copy = &self.copy_sync;
-        if !copy.is_owed.load(Ordering::Acquire) {
+    pub(crate) fn flush_initial_sync(self: &Arc<Self>, high_watermark: Option<Offset>, size_bytes: u64) {
+        let copy = &self.initial_sync;
+        if !copy.is_active.load(Ordering::Acquire) {
             return;
         }
         let piece_bytes = copy.piece_bytes.fetch_add(size_bytes, Ordering::AcqRel).saturating_add(size_bytes);
@@ -55,7 +55,7 @@ impl Partition {
         let is_piece = high_watermark.is_some_and(|high_watermark| end < high_watermark);
         // An empty copy ends too: its next record comes as to any replica in sync, and a producer may wait for it.
         if high_watermark.is_some() && !is_piece {
-            copy.is_owed.store(false, Ordering::Release);
+            copy.is_active.store(false, Ordering::Release);
         }
         if end <= self.log.log_start_offset() {
             return;
@@ -68,12 +68,12 @@ impl Partition {
         copy.piece_bytes.store(0, Ordering::Release);
         let partition = Arc::clone(self);
         let synced = move |outcome: Result<Offset, LogError>| {
-            let copy = &partition.copy_sync;
+            let copy = &partition.initial_sync;
             match outcome {
                 // The log directory is offline, and the fetch goes on waiting.
                 Err(_) => {}
                 Ok(_) if is_piece => {
-                    if copy.is_owed.load(Ordering::Acquire) {
+                    if copy.is_active.load(Ordering::Acquire) {
                         partition.log.forget_end(piece_bytes, copy.piece_bytes.load(Ordering::Acquire));
                     }
                     copy.is_piece_syncing.store(false, Ordering::Release);
@@ -87,7 +87,7 @@ impl Partition {
 
     /// Whether the next fetch waits for a sync.
     pub(crate) fn is_syncing(&self) -> bool {
-        let copy = &self.copy_sync;
+        let copy = &self.initial_sync;
         0 < copy.awaited_count.load(Ordering::Acquire)
             || copy.is_piece_syncing.load(Ordering::Acquire)
                 && PIECE_BYTES_MAX <= copy.piece_bytes.load(Ordering::Acquire)

@@ -24,13 +24,13 @@ const CATCH_UP_MS_MAX: u64 = 500;
 const CATCH_UP_CHECK_MS: u64 = 1;
 
 /// Partitions of which this broker writes nothing, until they are released or this is dropped.
-pub(super) struct Held {
+pub(super) struct PausedAppends {
     pub(super) partitions: Vec<Arc<Partition>>,
     cluster: Arc<Cluster>,
     is_released: AtomicBool,
 }
 
-impl Held {
+impl PausedAppends {
     /// What has waited is written, or refused where another leads.
     pub(super) fn release(&self) {
         if self.is_released.swap(true, Ordering::AcqRel) {
@@ -51,55 +51,57 @@ impl Held {
     }
 }
 
-impl Expire for Held {
+impl Expire for PausedAppends {
     fn expire(self: Arc<Self>, _now: Now) {
         self.release();
     }
 }
 
-impl Drop for Held {
+impl Drop for PausedAppends {
     fn drop(&mut self) {
         self.release();
     }
 }
 
 /// Goes on with what is held.
-type Ready = Box<dyn FnOnce(Held) + Send>;
+type Ready = Box<dyn FnOnce(PausedAppends) + Send>;
 
 /// Holds `partitions`, and calls `ready` once all replicas in sync have everything, or have had the time for it.
-pub(super) fn hold(cluster: &Arc<Cluster>, partitions: Vec<Arc<Partition>>, ready: Ready) {
+pub(super) fn pause(cluster: &Arc<Cluster>, partitions: Vec<Arc<Partition>>, ready: Ready) {
     for partition in &partitions {
         partition.hold_appends();
     }
     let now = cluster.clock.now();
     let catch_up_ms = CATCH_UP_MS.saturating_add(partitions.len() as u64 / PARTITIONS_PER_MS);
     let until = now.monotonic.plus_ms(catch_up_ms.min(CATCH_UP_MS_MAX));
-    let held = Held { partitions, cluster: Arc::clone(cluster), is_released: AtomicBool::new(false) };
-    let waiting = Mutex::new(Some((held, ready)));
+    let paused =
+        PausedAppends { partitions, cluster: Arc::clone(cluster), is_released: AtomicBool::new(false) };
+    let waiting = Mutex::new(Some((paused, ready)));
     Arc::new(CatchingUp { cluster: Arc::downgrade(cluster), until, waiting }).expire(now);
 }
 
 struct CatchingUp {
     cluster: Weak<Cluster>,
     until: MonotonicMs,
-    waiting: Mutex<Option<(Held, Ready)>>,
+    waiting: Mutex<Option<(PausedAppends, Ready)>>,
 }
 
 impl Expire for CatchingUp {
     fn expire(self: Arc<Self>, now: Now) {
         let Some(cluster) = self.cluster.upgrade() else { return };
         let mut waiting = self.waiting.lock();
-        let is_behind = |held: &Held| !held.partitions.iter().all(|partition| partition.is_all_committed());
+        let is_behind =
+            |paused: &PausedAppends| !paused.partitions.iter().all(|partition| partition.is_all_committed());
         let has_time = now.monotonic < self.until && !cluster.is_stopping();
-        if has_time && waiting.as_ref().is_some_and(|(held, _)| is_behind(held)) {
+        if has_time && waiting.as_ref().is_some_and(|(paused, _)| is_behind(paused)) {
             drop(waiting);
             cluster.timers.arm(now.monotonic.plus_ms(CATCH_UP_CHECK_MS), self);
             return;
         }
         let taken = waiting.take();
         drop(waiting);
-        if let Some((held, ready)) = taken {
-            ready(held);
+        if let Some((paused, ready)) = taken {
+            ready(paused);
         }
     }
 }

@@ -8,7 +8,7 @@ use chronik_types::{LogIndex, TopicId};
 
 /// The topics that a client may read and write to, as far as it has used them, for as long as no ACL changes.
 #[derive(Clone, Debug)]
-pub(crate) struct KnownTopics {
+pub(crate) struct AuthorizedTopics {
     /// The change of ACLs up to which this holds.
     pub(crate) acls_changed_at: LogIndex,
     /// Whose rights these are.
@@ -17,7 +17,7 @@ pub(crate) struct KnownTopics {
     writable: BTreeSet<TopicId>,
 }
 
-impl KnownTopics {
+impl AuthorizedTopics {
     /// None yet.
     pub(crate) fn new(acls_changed_at: LogIndex, principal: Arc<Principal>) -> Self {
         Self { acls_changed_at, principal, readable: BTreeSet::new(), writable: BTreeSet::new() }

@@ -52,8 +52,8 @@ pub type Wake = Arc<dyn Fn(Duty, MonotonicMs) + Send + Sync>;
 
 impl Node {
     /// Does what is due of a duty, and says when it wants to run again unless it is woken before.
-    pub fn run(&self, duty: Duty, now: Now) -> Option<MonotonicMs> {
-        match duty {
+    pub fn run(&self, task: Duty, now: Now) -> Option<MonotonicMs> {
+        match task {
             Duty::Timers => self.broker.run_timers(now),
             Duty::Controller => self.broker.controller.run(now),
             Duty::Maintenance => {

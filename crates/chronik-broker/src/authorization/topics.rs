@@ -1,0 +1,102 @@
+//! The rights that Produce and Fetch look at for each topic. What a connection was allowed once is remembered until ACLs change: a
+//! look at one set then, without a lock that others take.
+
+use std::cell::{OnceCell, RefCell};
+use std::sync::Arc;
+
+use chronik_metadata::TopicImage;
+use chronik_protocol::api::ApiKey;
+use chronik_security::{Operation, Resource};
+use chronik_types::TopicId;
+
+use super::{AccessControl, Permissions};
+use crate::connection::{AuthorizedTopics, Connection};
+
+/// How many topics a connection remembers. One takes some 20 bytes; beyond it, each request decides anew.
+const CACHED_MAX: usize = 20_000;
+
+/// Which topics one client may read or write.
+pub(crate) struct TopicPermissions<'a> {
+    access_control: &'a AccessControl,
+    connection: Arc<Connection>,
+    api_key: ApiKey,
+    operation: Operation,
+    /// `None` where everybody may do everything.
+    cached: Option<Arc<AuthorizedTopics>>,
+    /// Made where something is not known.
+    permissions: OnceCell<Permissions<'a>>,
+    newly_authorized: RefCell<Vec<TopicId>>,
+}
+
+impl<'a> TopicPermissions<'a> {
+    pub(super) fn new(
+        access_control: &'a AccessControl,
+        connection: &Arc<Connection>,
+        api_key: ApiKey,
+        operation: Operation,
+    ) -> Self {
+        let cached = (!access_control.is_off() && connection.access.node.is_none()).then(|| {
+            let acls_changed_at = access_control.cluster.metadata.image().acls_changed_at();
+            let principal = connection.principal();
+            let cached = connection.authorized_topics().filter(|cached| {
+                cached.acls_changed_at == acls_changed_at && Arc::ptr_eq(&cached.principal, &principal)
+            });
+            cached.unwrap_or_else(|| Arc::new(AuthorizedTopics::new(acls_changed_at, principal)))
+        });
+        Self {
+            access_control,
+            connection: Arc::clone(connection),
+            api_key,
+            operation,
+            cached,
+            permissions: OnceCell::new(),
+            newly_authorized: RefCell::default(),
+        }
+    }
+
+    /// Whether the client may use a topic that exists. A refusal is counted and told.
+    pub(crate) fn authorize(&self, topic: &TopicImage) -> bool {
+        let Some(cached) = &self.cached else { return true };
+        if cached.topics(self.operation).contains(&topic.id) {
+            return true;
+        }
+        let resource = Resource::topic(&topic.name);
+        if self.permissions().allows(self.operation, resource) {
+            self.newly_authorized.borrow_mut().push(topic.id);
+            return true;
+        }
+        self.permissions().deny(self.operation, resource)
+    }
+
+    /// The same for a name that no topic has.
+    pub(crate) fn authorize_name(&self, name: &str) -> bool {
+        self.cached.is_none() || self.permissions().authorize(self.operation, Resource::topic(name))
+    }
+
+    /// Whether everybody may do everything.
+    pub(crate) fn is_open(&self) -> bool {
+        self.cached.is_none()
+    }
+
+    /// All rights of the client; `None` where everybody may do everything.
+    pub(crate) fn permissions_if_enabled(&self) -> Option<&Permissions<'a>> {
+        self.cached.as_ref().map(|_| self.permissions())
+    }
+
+    fn permissions(&self) -> &Permissions<'a> {
+        self.permissions.get_or_init(|| self.access_control.permissions_of(&self.connection, self.api_key))
+    }
+}
+
+impl Drop for TopicPermissions<'_> {
+    fn drop(&mut self) {
+        let newly_authorized = self.newly_authorized.take();
+        let Some(cached) = self.cached.take().filter(|_| !newly_authorized.is_empty()) else { return };
+        let mut cached = (*cached).clone();
+        let topics = cached.topics_mut(self.operation);
+        if topics.len().saturating_add(newly_authorized.len()) <= CACHED_MAX {
+            topics.extend(newly_authorized);
+            self.connection.cache_authorized_topics(cached);
+        }
+    }
+}
