@@ -1,5 +1,5 @@
-//! The tree of commands.
-#![expect(clippy::doc_markdown, reason = "these words are for the help, which shows them as they are")]
+//! The top-level command and the options that all commands share.
+#![expect(clippy::doc_markdown, reason = "these doc comments are help text, printed verbatim")]
 
 use std::time::Duration;
 
@@ -11,14 +11,14 @@ use crate::commands::{
     topic,
 };
 
-/// Asks clusters of Chronik and of Apache Kafka how they are, and changes them.
+/// Inspect and manage Chronik and Kafka clusters.
 #[derive(Debug, Parser)]
 #[command(
     name = "chronik",
     version,
     max_term_width = 110,
-    after_help = "Exit codes: 0 done, 1 the cluster refused, 2 wrong arguments, 3 no answer in time, 10 not well.\n\n\
-                  Examples:\n  chronik status\n  chronik topic list"
+    after_help = "Exit codes: 0 success, 1 request rejected, 2 invalid arguments, 3 timed out or unreachable, 10 \
+     unhealthy.\n\nExamples:\n  chronik status\n  chronik topic list"
 )]
 pub(crate) struct Arguments {
     #[command(flatten)]
@@ -27,21 +27,20 @@ pub(crate) struct Arguments {
     pub(crate) command: Command,
 }
 
-/// What every command takes.
+/// Options that every command accepts.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Common options")]
 pub(crate) struct Common {
-    /// Nodes of the cluster, of which one that answers is enough. [env: CHRONIK_BOOTSTRAP] [default: localhost]
+    /// Connect to any of these bootstrap servers. [env: CHRONIK_BOOTSTRAP] [default: localhost]
     #[arg(short, long, alias = "bootstrap-server", global = true, value_name = "HOST[:PORT],…")]
     pub(crate) bootstrap: Option<String>,
-    /// A section of ~/.config/chronik/profiles.toml that has the addresses. [env: CHRONIK_PROFILE]
+    /// Use this profile from ~/.config/chronik/profiles.toml. [env: CHRONIK_PROFILE]
     #[arg(long, global = true, value_name = "NAME")]
     pub(crate) profile: Option<String>,
-    /// A file with Kafka's settings for clients that says how to log in: `security.protocol`, `sasl.mechanism` and so on.
-    /// [env: CHRONIK_COMMAND_CONFIG]
+    /// Read TLS and SASL settings from a Kafka client properties file. [env: CHRONIK_COMMAND_CONFIG]
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) command_config: Option<String>,
-    /// What to print: text for people, or JSON.
+    /// Set the output format.
     #[arg(
         long,
         global = true,
@@ -51,10 +50,10 @@ pub(crate) struct Common {
         hide_possible_values = true
     )]
     pub(crate) format: Format,
-    /// How long an answer may take.
+    /// Wait at most this long for a response.
     #[arg(long, global = true, value_parser = span, default_value = "10s", value_name = "TIME")]
     pub(crate) timeout: Duration,
-    /// When to use colours; NO_COLOR turns them off too.
+    /// Choose when to use colors; 'auto' honors NO_COLOR.
     #[arg(
         long,
         global = true,
@@ -66,23 +65,23 @@ pub(crate) struct Common {
     pub(crate) color: Color,
 }
 
-/// What answers look like.
+/// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// For people.
+    /// Text and tables.
     Text,
-    /// For programs.
+    /// JSON, one document per line.
     Json,
 }
 
-/// When to use colours.
+/// When to use colors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Color {
-    /// On a terminal.
+    /// Only on a terminal.
     Auto,
-    /// Everywhere.
+    /// Always.
     Always,
-    /// Nowhere.
+    /// Never.
     Never,
 }
 
@@ -108,21 +107,21 @@ pub(crate) enum Command {
     Log(log::Command),
     Console(console::Arguments),
     Completions(completions::Arguments),
-    /// Prints docs/commands.md.
+    /// Print docs/commands.md.
     #[command(hide = true)]
     CommandsDocs,
     #[command(subcommand, hide = true)]
     Cluster(ClusterCommand),
 }
 
-/// What other tools call it.
+/// Aliases of `status` that other Kafka tools use.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
     #[command(alias = "health", alias = "info")]
     Status(status::Arguments),
 }
 
-/// A time span on the command line.
+/// Parses a duration argument.
 pub(crate) fn span(text: &str) -> Result<Duration, String> {
-    parse_span(text).ok_or_else(|| "a time looks like 30s, 5m or 2h".to_owned())
+    parse_span(text).ok_or_else(|| "expected a duration such as 30s, 5m or 2h".to_owned())
 }

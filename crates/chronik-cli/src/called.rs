@@ -1,27 +1,27 @@
-//! One file, two names: whether the program was called to run a node or as a tool.
+//! Decides whether the binary runs as a node or as the CLI, from its name and first argument.
 
 use std::ffi::OsString;
 use std::path::Path;
 
-/// The name that always means the tool.
+/// The program name that selects the CLI.
 const TOOL: &str = "chronik";
-/// Words that are for the node's own command line.
+/// Subcommands that the node's own argument parser handles.
 const NODE_WORDS: [&str; 4] = ["health", "quorum", "client-properties", "config-docs"];
-/// The word that runs a node under either name.
+/// The subcommand that runs a node under either program name.
 const SERVER: &str = "server";
 
-/// What the program was called for.
+/// The mode in which the binary was invoked, with the arguments for that mode.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Called {
-    /// To run a node, or to ask one about its health, with these arguments.
+    /// Run a node, or one of the node's own subcommands such as `health`.
     Node(Vec<OsString>),
-    /// As a tool, with these arguments.
+    /// Run the CLI.
     Tool(Vec<OsString>),
 }
 
 impl Called {
-    /// Looks at the name of the program and at its first argument: `chronik-server` with nothing or flags runs a node, and
-    /// with a word it is the tool.
+    /// Selects the mode. `chronik-server` runs a node if it has no arguments or starts with a flag, and runs the CLI if
+    /// it starts with a subcommand.
     pub fn from_arguments(arguments: impl IntoIterator<Item = OsString>) -> Self {
         let mut arguments: Vec<OsString> = arguments.into_iter().collect();
         let name = arguments.first().and_then(|path| Path::new(path).file_stem());
@@ -33,7 +33,7 @@ impl Called {
                 Self::Node(arguments)
             }
             Some(word) if NODE_WORDS.contains(&word) => Self::Node(arguments),
-            // A shell that asks for completions begins with two dashes.
+            // A shell's completion request starts with `--`.
             Some(word) if !word.starts_with('-') || word == "--" => Self::Tool(arguments),
             Some(_) | None if is_tool => Self::Tool(arguments),
             Some(_) | None => Self::Node(arguments),
@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_name_and_the_first_word_decide() {
+    fn program_name_and_first_argument_select_the_mode() {
         let check = |line: &str, wanted: &str| {
             let called = Called::from_arguments(line.split(' ').map(OsString::from));
             let (role, arguments) = match called {

@@ -1,4 +1,4 @@
-//! Completion on the command line: commands and options by clap, and topics, groups and nodes as the cluster names them.
+//! Shell completion. clap completes commands and options; topics, groups and nodes are fetched from the cluster.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -14,18 +14,19 @@ use clap_complete::engine::CompletionCandidate;
 use crate::arguments::Arguments;
 use crate::profile::Target;
 
-/// The variable by which a shell asks for completions. It begins with no `CHRONIK_`, which is for settings.
+/// The variable that a shell sets to request completions. It avoids the prefix `CHRONIK_`, which is reserved for
+/// settings.
 pub(crate) const VARIABLE: &str = "_CHRONIK_COMPLETE";
-/// How long somebody who has pressed Tab waits for the cluster.
+/// How long a completion waits for the cluster.
 const ANSWER_MAX: Duration = Duration::from_millis(300);
 
-/// Answers a shell that asks for completions; whether one did.
+/// Handles a shell's completion request. Returns false if this invocation is not one.
 pub(crate) fn answer(arguments: &[OsString]) -> Result<bool, clap::Error> {
     let current = std::env::current_dir().ok();
     CompleteEnv::with_factory(Arguments::command).var(VARIABLE).try_complete(arguments, current.as_deref())
 }
 
-/// The name that this program was called by, for scripts that call it again.
+/// Returns the path and file name by which this program was invoked, for use in the completion script.
 pub(crate) fn program() -> (String, String) {
     let path = std::env::args().next().unwrap_or_else(|| "chronik".to_owned());
     let name = Path::new(&path).file_name().and_then(OsStr::to_str).unwrap_or("chronik").to_owned();
@@ -49,7 +50,7 @@ pub(crate) fn nodes(current: &OsStr) -> Vec<CompletionCandidate> {
     candidates(current, |client, _| Some(client.nodes().iter().map(|node| node.id.to_string()).collect()))
 }
 
-/// What the cluster names that begins like this. Where it does not answer at once there is nothing to offer.
+/// Returns the names from `fetch` that start with `current`, or none if the cluster does not respond in time.
 fn candidates(
     current: &OsStr,
     ask: impl FnOnce(&Client, Deadline) -> Option<Vec<String>>,

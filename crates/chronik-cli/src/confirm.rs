@@ -1,4 +1,4 @@
-//! Changes: what will happen is shown, then somebody agrees, then it happens.
+//! Confirmation of changes: print the plan, prompt, then apply it.
 
 use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
 
@@ -9,25 +9,25 @@ use crate::error::{CliError, Exit};
 use crate::output::{Table, note};
 use crate::session::Session;
 
-/// How a change is agreed to.
+/// The options that control confirmation.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct Consent {
-    /// Do it without asking.
+    /// Apply the change without prompting.
     #[arg(short, long)]
     yes: bool,
-    /// Only show what would happen.
+    /// Show the change without applying it.
     #[arg(long, conflicts_with = "yes")]
     dry_run: bool,
 }
 
-/// What will happen.
+/// The changes that a command is about to make.
 #[derive(Debug)]
 pub(crate) struct Plan<R> {
-    /// The changes, for programs.
+    /// The changes for JSON output.
     pub(crate) changes: Vec<R>,
-    /// The same for people.
+    /// The changes for text output.
     pub(crate) table: Table,
-    /// What is gone for good then, by name.
+    /// The names of the resources that are deleted permanently.
     pub(crate) deletes: Vec<String>,
 }
 
@@ -38,7 +38,7 @@ struct Answer<'a, R> {
 }
 
 impl Consent {
-    /// Ends a command that has found nothing to change. Programs get their document all the same.
+    /// Finishes a command that has nothing to change. JSON output still gets a document.
     pub(crate) fn nothing_to_do(session: &mut Session) -> Result<Exit, CliError> {
         if session.is_json() {
             session.output.json(&Answer::<()> { changes: &[], is_applied: false })?;
@@ -46,7 +46,7 @@ impl Consent {
         Ok(Exit::Done)
     }
 
-    /// Shows a plan, asks, and does it.
+    /// Prints the plan, prompts for confirmation, and calls `apply` if the user confirms.
     pub(crate) fn carry_out<R: Serialize>(
         self,
         session: &mut Session,
@@ -70,15 +70,18 @@ impl Consent {
         Ok(Exit::Done)
     }
 
-    /// Whether somebody agrees. In a profile of a production system the name of what is deleted has to be typed.
+    /// Returns whether the user confirms. With a production profile, a deletion requires typing the names, even with
+    /// `--yes`.
     fn ask(self, session: &Session, deletes: &[String]) -> Result<bool, CliError> {
         if session.target.is_production && !deletes.is_empty() {
             let wanted = deletes.join(" ");
-            let typed = read(&format!("This is production. Type '{wanted}' to delete it: "))?;
+            let typed = read(&format!("This is a production cluster. Type '{wanted}' to delete it: "))?;
             return if typed == wanted {
                 Ok(true)
             } else {
-                Err(CliError::Usage(format!("nothing was deleted, as '{wanted}' was not typed")))
+                Err(CliError::Usage(format!(
+                    "nothing was deleted: the confirmation did not match '{wanted}'"
+                )))
             };
         }
         if self.yes {
@@ -86,7 +89,8 @@ impl Consent {
         }
         if !io::stdin().is_terminal() {
             return Err(CliError::Usage(
-                "nothing was changed, as there is no terminal to ask on; --yes agrees beforehand".to_owned(),
+                "nothing was changed: cannot prompt for confirmation without a terminal; use --yes"
+                    .to_owned(),
             ));
         }
         Ok(matches!(read("Apply? [y/N] ")?.to_lowercase().as_str(), "y" | "yes"))

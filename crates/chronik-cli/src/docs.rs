@@ -1,4 +1,4 @@
-//! `docs/commands.md`, made from the tree of commands.
+//! Generates `docs/commands.md` from the clap command tree.
 
 use std::fmt::Write as _;
 
@@ -8,12 +8,12 @@ use crate::arguments::Arguments;
 
 const HEAD: &str = include_str!("docs_head.md");
 
-/// The page.
+/// Renders the page.
 pub(crate) fn markdown() -> String {
     let mut command = Arguments::command();
     command.build();
     let mut page = HEAD.to_owned();
-    page.push_str("\n## Common options\n\nEvery command takes these.\n\n");
+    page.push_str("\n## Common options\n\nEvery command accepts these options.\n\n");
     for argument in command.get_arguments().filter(|argument| argument.is_global_set()) {
         describe(argument, &mut page);
     }
@@ -79,7 +79,7 @@ fn describe(argument: &Arg, page: &mut String) {
     write(page, format_args!("- `{name}`: {}{default}\n", sentence(&help)));
 }
 
-/// clap takes the dot off the end of a help text.
+/// Restores the final period, which clap removes from help text.
 fn sentence(text: &str) -> String {
     let text = text.replace('\n', " ");
     if text.ends_with(['.', '?', ']', '%']) { text } else { format!("{text}.") }
@@ -92,13 +92,13 @@ fn write(page: &mut String, arguments: std::fmt::Arguments<'_>) {
 #[cfg(test)]
 mod tests {
     #[test]
-    #[expect(clippy::disallowed_methods, reason = "the committed page is compared with the tree")]
-    fn the_page_is_up_to_date() {
+    #[expect(clippy::disallowed_methods, reason = "the test reads the committed page")]
+    fn committed_page_matches_the_command_tree() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/commands.md");
         let page = std::fs::read_to_string(path).unwrap_or_default();
         assert!(
             page == super::markdown(),
-            "docs/commands.md is old; chronik commands-docs > docs/commands.md"
+            "docs/commands.md is out of date; run: chronik commands-docs > docs/commands.md"
         );
     }
 }

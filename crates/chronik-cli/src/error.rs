@@ -1,26 +1,26 @@
-//! How a command ends.
+//! Command outcomes, errors and exit codes.
 
 use std::io;
 
 use chronik_admin::AdminError;
 use thiserror::Error;
 
-/// How a command ended that has done its work.
+/// The outcome of a command that ran to completion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
-    /// All is done, or all is well.
+    /// The command succeeded, or the health check passed.
     Done,
-    /// The question was whether all is well, and it is not.
+    /// The health check failed.
     NotWell,
 }
 
 impl Exit {
-    /// [`Exit::Done`] where all is well.
+    /// Returns the outcome of a health check.
     pub(crate) const fn well(is_well: bool) -> Self {
         if is_well { Self::Done } else { Self::NotWell }
     }
 
-    /// What a shell sees.
+    /// Returns the process exit code.
     pub(crate) const fn code(self) -> u8 {
         match self {
             Self::Done => 0,
@@ -29,45 +29,45 @@ impl Exit {
     }
 }
 
-/// Why a command did not do its work.
+/// The reason a command failed.
 #[derive(Debug, Error)]
 pub(crate) enum CliError {
-    /// The arguments make no sense.
+    /// The arguments are invalid.
     #[error("{0}")]
     Usage(String),
-    /// The cluster did not answer.
+    /// The cluster is unreachable or did not respond in time.
     #[error("{source}{}", origin.as_ref().map(|origin| format!(" (the address is from {origin})")).unwrap_or_default())]
     Silent {
-        /// Who gave the address, where that is in question.
+        /// The source of the bootstrap address, if the address may be wrong.
         origin: Option<String>,
-        /// What went wrong.
+        /// The underlying error.
         #[source]
         source: AdminError,
     },
-    /// The cluster answered, and said no.
+    /// The cluster rejected the request.
     #[error(transparent)]
     Refused(AdminError),
     /// A file cannot be read.
     #[error("cannot read {path}: {source}")]
     File {
-        /// The file.
+        /// The file's path.
         path: String,
-        /// What the operating system says.
+        /// The I/O error.
         #[source]
         source: io::Error,
     },
-    /// Nothing can be written any more.
+    /// Writing the output failed.
     #[error("cannot write the output: {0}")]
     Output(#[from] io::Error),
 }
 
 impl CliError {
-    /// What a command about a topic ends with that does not exist.
+    /// Returns the error for a topic that does not exist.
     pub(crate) fn no_topic(name: &str) -> Self {
         Self::Refused(AdminError::no_topic(name))
     }
 
-    /// What a shell sees. A reader that has seen enough, as `head` does, is a good end.
+    /// Returns the process exit code. A closed pipe, as with `| head`, counts as success.
     pub(crate) fn code(&self) -> u8 {
         match self {
             Self::Output(error) if error.kind() == io::ErrorKind::BrokenPipe => 0,

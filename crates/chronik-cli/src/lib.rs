@@ -1,7 +1,7 @@
-//! The command line for operators: `chronik status`, `chronik topic list`, `chronik consume orders`.
+//! The command-line tool for operators: `chronik status`, `chronik topic list`, `chronik consume orders`.
 //!
-//! It works with Chronik and with Apache Kafka. A command parses its arguments, asks `chronik-admin`, and prints the answer:
-//! a sentence first where there is a verdict, then tables; or the same answer as JSON.
+//! It works with Chronik and with Apache Kafka. Each command parses its arguments, calls `chronik-admin` and prints the
+//! result: as text (a summary line, if any, followed by tables) or as JSON.
 
 mod arguments;
 mod called;
@@ -33,12 +33,12 @@ use output::{Output, note};
 use profile::Target;
 use session::Session;
 
-/// Variables that are for this tool, and that a node passes over.
+/// Environment variables that only the CLI reads. A node ignores them.
 pub const VARIABLES: [&str; 3] =
     [profile::BOOTSTRAP_VARIABLE, profile::PROFILE_VARIABLE, profile::COMMAND_CONFIG_VARIABLE];
 
-/// Serves the pages of the console over a cluster, at a port of this machine or at the first that is free, until the process ends. It
-/// says where, or why it cannot.
+/// Serves the web console for a cluster until the process exits. It listens on the given local port, or on the first
+/// free one, and passes its URL to the callback. It returns an error message if it cannot start.
 pub type ConsoleServer = fn(Bootstrap, Option<u16>, told: &dyn Fn(&str)) -> Result<(), String>;
 
 /// Runs one command.
@@ -60,12 +60,12 @@ pub fn run(
         Ok(arguments) => arguments,
         Err(error) => {
             let code = u8::try_from(error.exit_code()).unwrap_or(2);
-            // Where nobody reads the help, nobody misses it.
+            // Ignore write errors such as a closed pipe.
             drop(error.print());
             return ExitCode::from(code);
         }
     };
-    // What is no text names no cluster.
+    // Skip variables that are not valid UTF-8.
     let variables = environment
         .into_iter()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))

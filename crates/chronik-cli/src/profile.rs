@@ -1,4 +1,5 @@
-//! Where the cluster is: flags, then variables, then the file of profiles, then this machine.
+//! Resolves the cluster to connect to: from flags, then environment variables, then the default profile, then
+//! localhost.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,26 +12,26 @@ use serde::Deserialize;
 use crate::error::CliError;
 use crate::text_file;
 
-/// The variable with the addresses.
+/// The variable that holds the bootstrap addresses.
 pub(crate) const BOOTSTRAP_VARIABLE: &str = "CHRONIK_BOOTSTRAP";
-/// The variable with the name of a profile.
+/// The variable that selects a profile.
 pub(crate) const PROFILE_VARIABLE: &str = "CHRONIK_PROFILE";
-/// The variable with the file of settings for clients.
+/// The variable that holds the path of the client properties file.
 pub(crate) const COMMAND_CONFIG_VARIABLE: &str = "CHRONIK_COMMAND_CONFIG";
-/// The variable with what secured nodes want to see over HTTP; theirs has the same name.
+/// The variable that holds the bearer token for the nodes' HTTP ports. Nodes read the same variable.
 const TOKEN_VARIABLE: &str = "CHRONIK_METRICS_TOKEN";
-/// The variable with the port of a node on this machine.
+/// The variable that holds the Kafka port of a local node.
 const PORT_VARIABLE: &str = "CHRONIK_KAFKA_PORT";
-/// The profile that counts where none is named.
+/// The profile used if none is specified.
 const DEFAULT_PROFILE: &str = "default";
 
-/// The cluster that a command is about.
+/// The cluster that a command connects to.
 #[derive(Clone, Debug)]
 pub(crate) struct Target {
     pub(crate) bootstrap: Bootstrap,
-    /// Whether a slip would hurt: deleting wants the name typed.
+    /// Whether deletions must be confirmed by typing the name.
     pub(crate) is_production: bool,
-    /// The file of client settings that the profile names.
+    /// The client properties file from the profile.
     properties: Option<PathBuf>,
 }
 
@@ -38,21 +39,21 @@ pub(crate) struct Target {
 #[serde(deny_unknown_fields)]
 struct Profile {
     bootstrap: Addresses,
-    /// The file that `--command-config` names otherwise.
+    /// The default for `--command-config`.
     properties: Option<PathBuf>,
     #[serde(default)]
     production: bool,
 }
 
 #[derive(Clone, Debug, Deserialize)]
-#[serde(untagged, expecting = "bootstrap takes addresses in quotes")]
+#[serde(untagged, expecting = "bootstrap must be a quoted string or a list of strings")]
 enum Addresses {
     Text(String),
     List(Vec<String>),
 }
 
 impl Target {
-    /// Finds the cluster. What is named on the command line comes before what lies in the environment.
+    /// Resolves the cluster. Flags take precedence over environment variables.
     pub(crate) fn find(
         bootstrap: Option<&str>,
         profile: Option<&str>,
@@ -62,7 +63,8 @@ impl Target {
             |name: &str| variables.get(name).map(|value| value.trim()).filter(|value| !value.is_empty());
         let plain = |text: &str, origin: &str| Self::at(text, origin.to_owned(), false);
         if let Some(name) = profile {
-            // Another node of the same cluster: the log-in and the guard of production stay.
+            // `-b` selects another node of the same cluster, so the profile's credentials and production flag still
+            // apply.
             let mut target = Self::of_profile(name, "--profile", variables)?;
             if let Some(text) = bootstrap {
                 target.bootstrap = plain(text, "-b")?.bootstrap;
@@ -83,7 +85,7 @@ impl Target {
         }
         match variable(PORT_VARIABLE) {
             Some(port) => plain(&format!("localhost:{port}"), PORT_VARIABLE),
-            None => plain("localhost", "the default; -b names another"),
+            None => plain("localhost", "the default; use -b to change it"),
         }
     }
 
@@ -98,7 +100,7 @@ impl Target {
             let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
             let path = path.display();
             return Err(CliError::Usage(format!(
-                "{named_by} names the profile '{name}', and {path} has {known}"
+                "profile '{name}' (from {named_by}) not found in {path}; available profiles: {known}"
             )));
         };
         Self::of(&profile, name)
@@ -113,8 +115,8 @@ impl Target {
         Ok(Self { properties: profile.properties.clone(), ..target })
     }
 
-    /// The same cluster, with the settings for connections that the command line names, or the profile, or the environment. The
-    /// password in the environment may be that of another cluster than the profile's.
+    /// Applies the client properties from the flag, the profile or the environment, in that order. The profile comes
+    /// before the environment, whose credentials may belong to another cluster.
     pub(crate) fn with_settings(
         self,
         named: Option<&str>,
@@ -134,7 +136,7 @@ impl Target {
         Ok(target)
     }
 
-    /// The same cluster, with connections that are secured as a file of settings says.
+    /// Applies the TLS and SASL settings of a properties file.
     fn secured(mut self, file: &Path) -> Result<Self, CliError> {
         let path = file.display();
         let text =
@@ -158,7 +160,7 @@ impl Target {
     }
 }
 
-/// The profiles of the user, and the file that has them or would have.
+/// Reads the user's profiles. Returns the file's path too, even if the file does not exist.
 fn read_profiles(
     variables: &BTreeMap<String, String>,
 ) -> Result<(PathBuf, BTreeMap<String, Profile>), CliError> {
@@ -188,7 +190,8 @@ fn read_profiles(
                 error.span().and_then(|span| text.get(..span.start)).unwrap_or_default().split('\n').count();
             let message = error.message().split_whitespace().collect::<Vec<_>>().join(" ");
             Err(CliError::Usage(format!(
-                "{}, line {line}: {message}; a profile looks like [prod] and below it bootstrap = \"kafka:9092\"",
+                "{}, line {line}: {message}; a profile is a section such as [prod] that contains bootstrap = \
+                 \"kafka:9092\"",
                 path.display()
             )))
         }
@@ -200,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_line_comes_before_the_environment() {
+    fn flags_take_precedence_over_variables() {
         let check = |bootstrap: Option<&str>, variables: &[(&str, &str)], address: &str, origin: &str| {
             let variables =
                 variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
@@ -211,6 +214,6 @@ mod tests {
         check(Some("a"), &[(BOOTSTRAP_VARIABLE, "b")], "a:9092", "-b");
         check(None, &[(BOOTSTRAP_VARIABLE, "b"), (PORT_VARIABLE, "1")], "b:9092", BOOTSTRAP_VARIABLE);
         check(None, &[(BOOTSTRAP_VARIABLE, ""), (PORT_VARIABLE, "1")], "localhost:1", PORT_VARIABLE);
-        check(None, &[], "localhost:9092", "the default; -b names another");
+        check(None, &[], "localhost:9092", "the default; use -b to change it");
     }
 }

@@ -1,5 +1,5 @@
-//! Reads the segment files of partitions, of Chronik and of Kafka, without a node.
-#![expect(clippy::disallowed_methods, reason = "the user names the files")]
+//! Reads Chronik and Kafka segment files directly from disk.
+#![expect(clippy::disallowed_methods, reason = "the user specifies the files")]
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read as _};
@@ -12,22 +12,22 @@ use serde::Serialize;
 
 use crate::error::CliError;
 
-/// How deep below the named directory segments are looked for.
+/// The maximum directory depth of the search for segments.
 const DEPTH_MAX: usize = 4;
-/// A batch that claims more has a damaged length.
+/// A batch length above this limit is treated as corruption.
 const BATCH_BYTES_MAX: usize = 1 << 30;
 
-/// What a segment holds, up to its first damage.
+/// The result of reading a segment up to its first corrupt batch.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Segment {
     pub(crate) file: String,
     pub(crate) record_count: u64,
     pub(crate) sound_bytes: u64,
-    /// What is wrong behind the sound bytes.
+    /// The corruption found after `sound_bytes`, if any.
     pub(crate) damage: Option<String>,
 }
 
-/// The file itself, or the segments below a directory in the order of their offsets.
+/// Returns `path` if it is a file, otherwise the segments below it, sorted by partition and base offset.
 pub(crate) fn find(path: &Path) -> Result<Vec<PathBuf>, CliError> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
@@ -48,21 +48,22 @@ pub(crate) fn find(path: &Path) -> Result<Vec<PathBuf>, CliError> {
     if found.is_empty() {
         let path = path.display();
         return Err(CliError::Usage(format!(
-            "{path} has no segments, such as orders-0/00000000000000000000.log"
+            "no segments found in {path}; expected files such as orders-0/00000000000000000000.log"
         )));
     }
     found.sort();
     Ok(found)
 }
 
-/// Topic and partition of a segment, by the name of its directory.
+/// Derives a segment's topic and partition from its directory name.
 pub(crate) fn partition_of(segment: &Path) -> Option<(String, i32)> {
     let segment = std::path::absolute(segment).ok()?;
     let (topic, partition) = segment.parent()?.file_name()?.to_str()?.rsplit_once('-')?;
     Some((topic.to_owned(), partition.parse().ok()?))
 }
 
-/// Checks each batch of a segment, and hands on its records. Markers of transactions are checked and left out.
+/// Verifies each batch of a segment and passes its records to `on_record`. Transaction markers are verified but
+/// skipped.
 pub(crate) fn read(
     path: &Path,
     mut take: impl FnMut(&Record<'_>) -> io::Result<()>,
@@ -83,11 +84,11 @@ pub(crate) fn read(
             Err(error) => break error.to_string(),
         };
         if header.size_bytes > BATCH_BYTES_MAX {
-            break format!("a batch claims {} bytes", header.size_bytes);
+            break format!("invalid batch length of {} bytes", header.size_bytes);
         }
         // The checksum does not cover the base offset.
         if Some(header.base_offset) <= last_offset {
-            break format!("offsets go back to {}", header.base_offset.get());
+            break format!("offsets are out of order: a batch starts at {}", header.base_offset.get());
         }
         fill(&mut batch, header.size_bytes)?;
         let mut records =

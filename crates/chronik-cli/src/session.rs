@@ -1,4 +1,4 @@
-//! What all commands share: the cluster, the time that an answer may take, and the output.
+//! The state that all commands share: the client, the timeout and the output.
 
 use std::time::Duration;
 
@@ -11,16 +11,16 @@ use crate::error::{CliError, Exit};
 use crate::output::Output;
 use crate::profile::Target;
 
-/// Between two looks of `--watch`.
+/// The refresh interval of `--watch`.
 const WATCH_PAUSE: Duration = Duration::from_secs(2);
 
-/// One run of the tool.
+/// One invocation of the CLI.
 #[derive(Debug)]
 pub(crate) struct Session {
     pub(crate) output: Output,
     pub(crate) format: Format,
     pub(crate) target: Target,
-    /// What serves the pages of `console`.
+    /// The HTTP server for the `console` command.
     pub(crate) console_server: ConsoleServer,
     limit: Duration,
     client: Option<Client>,
@@ -37,22 +37,22 @@ impl Session {
         Self { output, format, target, console_server, limit, client: None }
     }
 
-    /// Whether answers are to be JSON.
+    /// Returns whether the output format is JSON.
     pub(crate) const fn is_json(&self) -> bool {
         matches!(self.format, Format::Json)
     }
 
-    /// How long the cluster may be silent.
+    /// Returns the value of `--timeout`.
     pub(crate) const fn limit(&self) -> Duration {
         self.limit
     }
 
-    /// The time that one question may take, from now.
+    /// Returns the deadline for an operation that starts now.
     pub(crate) fn deadline(&self) -> Deadline {
         Deadline::after(self.limit)
     }
 
-    /// Asks the cluster something. The first question connects.
+    /// Runs an admin operation with a new deadline, connecting first if necessary.
     pub(crate) fn ask<T>(
         &mut self,
         question: impl FnOnce(&Client, Deadline) -> Result<T, AdminError>,
@@ -62,7 +62,7 @@ impl Session {
         answer.map_err(|error| self.failure(error))
     }
 
-    /// The cluster, for commands that ask it many things.
+    /// Returns a connected client, for commands that manage their own deadlines.
     pub(crate) fn connect(&mut self) -> Result<Client, CliError> {
         let deadline = self.deadline();
         self.client(deadline).map_err(|error| self.failure(error))
@@ -77,10 +77,10 @@ impl Session {
         Ok(client)
     }
 
-    /// The error as the user sees it. After a silence the next question connects anew.
+    /// Converts an admin error. If the cluster was unreachable, the next operation reconnects.
     pub(crate) fn failure(&mut self, error: AdminError) -> CliError {
         if error.is_silence() {
-            // Once the cluster has answered, the address was right.
+            // Mention the address's source only if the connection never succeeded.
             let origin = self.client.take().is_none().then(|| self.target.bootstrap.origin.clone());
             CliError::Silent { origin, source: error }
         } else {
@@ -88,8 +88,8 @@ impl Session {
         }
     }
 
-    /// Shows something once, or again and again until the user has seen enough. A cluster that is silent for a while is
-    /// not the end.
+    /// Calls `show` once, or repeatedly until interrupted if `is_watched` is set. Watching continues while the cluster
+    /// is unreachable.
     pub(crate) fn show(
         &mut self,
         is_watched: bool,
@@ -99,7 +99,7 @@ impl Session {
             return show(self);
         }
         loop {
-            // Documents follow each other, one a line.
+            // JSON documents are appended, one per line, instead of redrawn.
             if !self.is_json() {
                 self.output.begin_frame();
             }

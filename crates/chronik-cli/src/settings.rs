@@ -1,18 +1,18 @@
-//! `retention=30d`: settings as people write them, on their way to Kafka's names and numbers.
+//! Converts settings with units, such as `retention=30d`, to and from Kafka's names and values.
 
 use chronik_admin::parse_span;
 
-/// A setting and its new value; without one the cluster's holds.
+/// A setting and its new value. `None` restores the cluster default.
 pub(crate) type Change = (String, Option<String>);
 
-/// Parts words into names and settings: those with `=` are settings.
+/// Splits arguments into names and settings. Arguments that contain `=` are settings.
 pub(crate) fn split(words: &[String]) -> Result<(Vec<String>, Vec<Change>), String> {
     let (settings, names): (Vec<&String>, Vec<&String>) = words.iter().partition(|word| word.contains('='));
     let changes = settings.into_iter().map(|word| parse(word)).collect::<Result<_, _>>()?;
     Ok((names.into_iter().cloned().collect(), changes))
 }
 
-/// Takes `partitions=N` or `replicas=N`, which are no configs, out of some settings.
+/// Removes `partitions=N` or `replicas=N`, which are not Kafka configs, from `changes` and returns `N`.
 pub(crate) fn take_count<N: TryFrom<u32>>(
     changes: &mut Vec<Change>,
     name: &str,
@@ -23,16 +23,16 @@ pub(crate) fn take_count<N: TryFrom<u32>>(
     count
         .and_then(|count| N::try_from(count).ok())
         .map(Some)
-        .ok_or_else(|| format!("{name}=N takes a number"))
+        .ok_or_else(|| format!("{name}=N requires a positive integer"))
 }
 
-/// Reads `NAME=VALUE`. Times may be `30d`, sizes `10GB`; nothing behind `=` unsets.
+/// Parses `NAME=VALUE`. Durations and sizes may have units (`30d`, `10GB`). An empty value unsets the setting.
 pub(crate) fn parse(text: &str) -> Result<Change, String> {
     let Some((name, value)) = text.split_once('=').map(|(name, value)| (name.trim(), value.trim())) else {
-        return Err(format!("'{text}' is no setting; it should look like retention.ms=7d"));
+        return Err(format!("invalid setting '{text}'; expected NAME=VALUE, such as retention.ms=7d"));
     };
     if name.is_empty() {
-        return Err(format!("'{text}' has no name before its '='"));
+        return Err(format!("invalid setting '{text}': the name before '=' is missing"));
     }
     if value.is_empty() {
         return Ok((full_name(name).to_owned(), None));
@@ -49,12 +49,12 @@ pub(crate) fn parse(text: &str) -> Result<Change, String> {
     Ok((name.to_owned(), Some(number.unwrap_or_else(|| value.to_owned()))))
 }
 
-/// Kafka's name of a setting that has a short one.
+/// Expands a short setting name to Kafka's name.
 pub(crate) fn full_name(name: &str) -> &str {
     if name == "retention" { "retention.ms" } else { name }
 }
 
-/// A value as people write it: `30d` for what is stored as 2592000000.
+/// Formats a value with a unit if possible: 2592000000 ms becomes `30d`.
 pub(crate) fn shown(name: &str, value: &str) -> String {
     const UNITS_MS: [(&str, u64); 4] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000)];
     let number =
@@ -66,7 +66,7 @@ pub(crate) fn shown(name: &str, value: &str) -> String {
     unit.unwrap_or_else(|| value.to_owned())
 }
 
-/// `10GB`, `512 MiB`.
+/// Parses a size such as `10GB` or `512 MiB`.
 fn parse_size(text: &str) -> Option<u64> {
     let digits = text.trim_end_matches(|char: char| char.is_ascii_alphabetic() || char == ' ');
     let factor = match text.get(digits.len()..)?.trim() {
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_are_written_with_units() {
+    fn units_are_parsed_and_formatted() {
         let check = |text: &str, name: &str, value: Option<&str>| {
             assert_eq!(parse(text), Ok((name.to_owned(), value.map(ToOwned::to_owned))), "{text}");
         };

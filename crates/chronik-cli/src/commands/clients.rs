@@ -1,4 +1,4 @@
-//! `clients`: who is connected.
+//! `clients`: lists connected clients.
 
 use std::net::IpAddr;
 
@@ -11,18 +11,21 @@ use crate::error::{CliError, Exit};
 use crate::output::{Table, ids};
 use crate::session::Session;
 
-/// Shows who is connected, with which library, from where and as whom. Nodes that copy records from others have no name. It asks the
-/// HTTP ports of Chronik's nodes.
+/// List connected clients with their library, host and user.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  chronik clients\n  chronik clients librdkafka --format json")]
+#[command(
+    after_help = "Requires the HTTP ports of Chronik nodes. Replication connections from other nodes have no client id. \
+ --topic cannot find producers, because nodes do not track the topics they write to.\n\nExamples:\n  chronik \
+ clients\n  chronik clients librdkafka --format json"
+)]
 pub(crate) struct Arguments {
-    /// Only those in whose name, library, address or user this stands.
+    /// Show only clients whose id, library, host or user contains this text.
     #[arg(value_name = "TEXT")]
     find: Option<String>,
-    /// Only the consumers that a group has given partitions of this topic. Nodes do not note what producers write to.
+    /// Show only group members that are assigned partitions of this topic.
     #[arg(long, value_name = "TOPIC", add = ArgValueCompleter::new(topics))]
     topic: Option<String>,
-    /// Show it anew every 2 s.
+    /// Refresh every 2 s.
     #[arg(short, long)]
     watch: bool,
 }

@@ -1,4 +1,4 @@
-//! `completions`
+//! `completions`: prints a shell completion script.
 
 use clap::Args;
 use clap_complete::env::Shells;
@@ -7,13 +7,14 @@ use crate::completion::{VARIABLE, program};
 use crate::error::{CliError, Exit};
 use crate::session::Session;
 
-/// Prints the script that makes a shell complete commands, topics, groups and nodes.
+/// Print a shell completion script for commands, topics, groups and nodes.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "For bash, put this into ~/.bashrc: source <(chronik completions bash)\n\nExamples:\n  chronik completions bash\n  chronik completions zsh"
+    after_help = "For bash, add this line to ~/.bashrc: source <(chronik completions bash)\n\nExamples:\n  chronik \
+     completions bash\n  chronik completions zsh"
 )]
 pub(crate) struct Arguments {
-    /// The shell.
+    /// Generate the script for this shell.
     #[arg(value_name = "SHELL", value_parser = ["bash", "zsh", "fish", "elvish", "powershell"])]
     shell: String,
 }

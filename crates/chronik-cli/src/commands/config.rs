@@ -1,4 +1,4 @@
-//! `config`: settings of nodes, topics and groups while they run.
+//! `config`: shows and changes the dynamic configuration of nodes, topics and groups.
 
 use chronik_admin::{Config, Resource, Source, alter_configs, describe_configs};
 use clap::{Args, Subcommand};
@@ -12,7 +12,7 @@ use crate::output::{Table, dash};
 use crate::session::Session;
 use crate::settings::{Change, full_name, parse, shown};
 
-/// Shows and changes settings of nodes, topics and groups while they run.
+/// Show and change node, topic and group settings at runtime.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     Get(Get),
@@ -20,29 +20,30 @@ pub(crate) enum Command {
     Unset(Unset),
 }
 
-/// Shows settings, and who set them.
+/// Show settings and their sources.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  chronik config get --topic orders\n  chronik config get log.retention.ms --format json"
 )]
 pub(crate) struct Get {
-    /// Names. [default: what somebody has set]
+    /// Show these settings. [default: all that are set explicitly]
     #[arg(value_name = "SETTING")]
     names: Vec<String>,
-    /// Also what nobody has set.
+    /// Include settings that have their default value.
     #[arg(short, long)]
     all: bool,
     #[command(flatten)]
     of: Of,
 }
 
-/// Sets something. What belongs to all nodes counts for those that set nothing themselves.
+/// Change settings.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  chronik config set log.retention.ms=14d --yes\n  chronik config set retention.ms=1d --topic orders --dry-run"
+    after_help = "A cluster-wide value applies to every node that does not override it.\n\nExamples:\n  chronik config \
+     set log.retention.ms=14d --yes\n  chronik config set retention.ms=1d --topic orders --dry-run"
 )]
 pub(crate) struct Set {
-    /// What to set. Times may be 30d, sizes 10GB.
+    /// Set these values; units such as 30d and 10GB are accepted.
     #[arg(required = true, value_name = "SETTING=VALUE")]
     settings: Vec<String>,
     #[command(flatten)]
@@ -51,13 +52,13 @@ pub(crate) struct Set {
     consent: Consent,
 }
 
-/// Takes back what was set.
+/// Remove overrides of settings.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  chronik config unset log.retention.ms --yes\n  chronik config unset retention.ms --topic orders --dry-run"
 )]
 pub(crate) struct Unset {
-    /// Names.
+    /// Unset these settings.
     #[arg(required = true, value_name = "SETTING")]
     names: Vec<String>,
     #[command(flatten)]
@@ -66,17 +67,17 @@ pub(crate) struct Unset {
     consent: Consent,
 }
 
-/// Whose settings.
+/// The resource whose settings are shown or changed.
 #[derive(Debug, Args)]
 #[group(multiple = false)]
 pub(crate) struct Of {
-    /// Of this topic. [default: of all nodes]
+    /// Use this topic's settings. [default: the cluster-wide settings]
     #[arg(long, value_name = "TOPIC", add = ArgValueCompleter::new(topics))]
     topic: Option<String>,
-    /// Of this node alone.
+    /// Use this node's settings.
     #[arg(long, value_name = "NODE", add = ArgValueCompleter::new(nodes))]
     node: Option<i32>,
-    /// Of this consumer group.
+    /// Use this consumer group's settings.
     #[arg(long, value_name = "GROUP", add = ArgValueCompleter::new(groups))]
     group: Option<String>,
 }
@@ -103,7 +104,7 @@ struct Changed {
     of: String,
     setting: String,
     is: Option<String>,
-    /// Nothing where it is unset.
+    /// `None` if the setting is being unset.
     becomes: Option<String>,
 }
 
@@ -125,7 +126,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliEr
 fn show(session: &mut Session, get: &Get) -> Result<Exit, CliError> {
     let mut resource = get.of.resource();
     if resource == Resource::AllNodes {
-        // What all nodes have is the same on each; what the start of one says is its own.
+        // Describe one node: it reports the cluster-wide values as well as its own static configuration.
         let first = session.ask(|client, _| Ok(client.nodes().first().map(|node| node.id)))?;
         resource = first.map_or(resource, Resource::Node);
     }
@@ -142,18 +143,18 @@ fn show(session: &mut Session, get: &Get) -> Result<Exit, CliError> {
         session.output.line(documentation)?;
     }
     if configs.is_empty() {
-        session.output.line(&format!("Nobody has set anything of {}.", resource.title()))?;
+        session.output.line(&format!("No settings are set explicitly for {}.", resource.title()))?;
         return Ok(Exit::Done);
     }
-    let mut table = Table::new(&["SETTING", "VALUE", "SET BY"]);
+    let mut table = Table::new(&["SETTING", "VALUE", "SOURCE"]);
     for config in configs {
         let by = match config.source {
-            Source::Topic => "the topic",
-            Source::Group => "the group",
-            Source::Node => "the node",
-            Source::Cluster => "the cluster",
-            Source::Start => "the node's start",
-            Source::Default => "nobody",
+            Source::Topic => "topic",
+            Source::Group => "group",
+            Source::Node => "node",
+            Source::Cluster => "cluster",
+            Source::Start => "static config",
+            Source::Default => "default",
             Source::Other => "-",
         };
         let value = config.value.filter(|value| !value.is_empty()).map(|value| shown(&config.name, &value));
@@ -170,7 +171,7 @@ fn configs(session: &mut Session, resource: &Resource, names: &[String]) -> Resu
     let described = session.ask(|client, deadline| {
         let described = describe_configs(client, resources, names, deadline)?.into_iter().next();
         described.unwrap_or_else(|| Ok(Vec::new())).map_err(|reason| chronik_admin::AdminError::Refused {
-            attempt: format!("cannot show the settings of {}", resource.title()),
+            attempt: format!("cannot describe the settings of {}", resource.title()),
             reason,
         })
     })?;
@@ -178,7 +179,7 @@ fn configs(session: &mut Session, resource: &Resource, names: &[String]) -> Resu
         names.unwrap_or_default().iter().find(|name| described.iter().all(|config| config.name != **name))
     {
         return Err(CliError::Usage(format!(
-            "{} has no setting {missing}; --all shows those that there are",
+            "{} has no setting {missing}; use --all to list its settings",
             resource.title()
         )));
     }
@@ -198,7 +199,7 @@ fn change(
     let before = before.into_iter().next().and_then(Result::ok).unwrap_or_default();
     let mut plan = Plan {
         changes: Vec::new(),
-        table: Table::new(&["OF", "SETTING", "IS", "BECOMES"]),
+        table: Table::new(&["RESOURCE", "SETTING", "CURRENT", "NEW"]),
         deletes: Vec::new(),
     };
     for (setting, becomes) in changes {
@@ -209,7 +210,7 @@ fn change(
         let (setting, becomes) = (setting.clone(), becomes.clone());
         plan.changes.push(Changed { of: resource.title(), setting, is, becomes });
     }
-    // The cluster refuses what it would refuse before anybody is asked.
+    // Validate first, so that an invalid change fails before the confirmation prompt.
     session.ask(|client, deadline| alter_configs(client, resource, changes, true, deadline))?;
     consent.carry_out(session, &plan, |session| {
         session.ask(|client, deadline| alter_configs(client, resource, changes, false, deadline))

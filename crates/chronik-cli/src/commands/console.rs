@@ -1,4 +1,4 @@
-//! `console`: pages for a browser, over any Kafka cluster.
+//! `console`: serves the web console for any Kafka cluster.
 
 use clap::Args;
 
@@ -6,21 +6,23 @@ use crate::error::{CliError, Exit};
 use crate::output::note;
 use crate::session::Session;
 
-/// Shows a cluster in the browser: pages on this machine, until Ctrl-C. Chronik's nodes have them built in; this is for Apache
-/// Kafka, and for clusters whose nodes show none.
+/// Serve the web console on localhost until interrupted.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  chronik console -b kafka1:9092\n  chronik console --port 8080")]
+#[command(
+    after_help = "Chronik nodes have the console built in. Use this command for Apache Kafka, or if the built-in console is \
+ disabled.\n\nExamples:\n  chronik console -b kafka1:9092\n  chronik console --port 8080"
+)]
 pub(crate) struct Arguments {
-    /// The port on 127.0.0.1; without it the first that is free from 9644 on.
+    /// Listen on this port of 127.0.0.1. [default: the first free port from 9644]
     #[arg(long, value_name = "PORT")]
     port: Option<u16>,
 }
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
-    // A wrong address is told here, and not by the first page.
+    // Connect first, so that a wrong address is reported here instead of in the browser.
     session.connect()?;
     let bootstrap = session.target.bootstrap.clone();
-    let told = |url: &str| note(&format!("the console is at {url}; Ctrl-C ends it"));
+    let told = |url: &str| note(&format!("serving the console at {url}; press Ctrl-C to stop"));
     (session.console_server)(bootstrap, arguments.port, &told).map_err(CliError::Usage)?;
     Ok(Exit::Done)
 }

@@ -1,4 +1,4 @@
-//! `consume`: the last records of topics, or those from a place on.
+//! `consume`: prints the latest records of topics, or a range of records.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,46 +16,49 @@ use crate::error::{CliError, Exit};
 use crate::output::{Pattern, Progress, RecordFormat, RecordPrinter, note};
 use crate::session::Session;
 
-/// Records that are shown where nobody says how many, as with `tail`.
+/// The number of records shown without `-n`, as in `tail`.
 const TAIL_COUNT: usize = 10;
-/// Records that are printed together, so that their columns fit.
+/// Records are printed in batches of this size, so that table columns can be sized to fit.
 const PRINTED_AT_ONCE: usize = 100;
-/// How long a leader waits for new records before it says that there are none: alone, and where others must not wait for it.
+/// The fetch wait time with `--follow`. It is shorter with several leaders, so that an idle leader does not delay the
+/// others.
 const FOLLOW_WAIT: Duration = Duration::from_millis(500);
 const FOLLOW_WAIT_SHARED: Duration = Duration::from_millis(100);
 
-/// Shows the last records of topics, or those from a place on. In a pipe it prints the values alone.
+/// Print the latest records of topics, or read from a given position.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Times: 2h, 30m and 7d are ago; 21:30, 2026-12-21 and 2026-12-21T21:30+01:00 work too. Without a zone they \
-                  are UTC.\n\nExamples:\n  chronik consume orders -n 2\n  chronik consume orders --from 1h --grep paid --format json"
+    after_help = "If the output is piped, only the values are printed. Without -n and --from, --grep scans the whole \
+     topic.\n\nTimes are relative (2h, 30m, 7d) or absolute (21:30, 2026-12-21, 2026-12-21T21:30+01:00). The \
+     default time zone is UTC.\n\nExamples:\n  chronik consume orders -n 2\n  chronik consume orders --from \
+     1h --grep paid --format json"
 )]
 pub(crate) struct Arguments {
-    /// The topics. With --next they may be left out.
+    /// Read these topics; optional with --next.
     #[arg(value_name = "TOPIC", required_unless_present = "next", add = ArgValueCompleter::new(topics))]
     topics: Vec<String>,
-    /// So many records: the last ones, or the first ones from a place on.
+    /// Print N records: the latest, or the first from the start position.
     #[arg(short = 'n', long, value_name = "N")]
     count: Option<usize>,
-    /// Go on with what comes.
+    /// Keep printing new records as they arrive.
     #[arg(short = 'F', long)]
     follow: bool,
-    /// Where to begin: 'start', an offset or a time.
-    #[arg(long, value_name = "PLACE", conflicts_with = "next")]
+    /// Start at 'start', an offset or a time.
+    #[arg(long, value_name = "POSITION", conflicts_with = "next")]
     from: Option<Bound>,
-    /// Where to end: an offset or a time, neither of which is shown.
-    #[arg(long, value_name = "PLACE", conflicts_with = "follow")]
+    /// Stop before this offset or time.
+    #[arg(long, value_name = "POSITION", conflicts_with = "follow")]
     until: Option<Bound>,
-    /// Only these partitions.
+    /// Read only these partitions.
     #[arg(short, long, value_name = "N,…", value_delimiter = ',')]
     partitions: Vec<i32>,
-    /// The records that this consumer group reads next; without -n the first of each partition.
+    /// Start at this group's committed offsets; without -n, print one record per partition.
     #[arg(long, value_name = "GROUP", add = ArgValueCompleter::new(groups))]
     next: Option<String>,
-    /// Only records with this text in key, value or headers. Without -n and --from the whole topic is looked through.
+    /// Print only records whose key, value or headers contain this text.
     #[arg(long, value_name = "TEXT")]
     grep: Option<String>,
-    /// What to print: %t topic, %p partition, %o offset, %k key, %s value, %T time in ms, %h headers, as with kcat.
+    /// Format records as kcat does: %t topic, %p partition, %o offset, %k key, %s value, %T time in ms, %h headers.
     #[arg(short = 'f', long = "fields", value_name = "PATTERN", conflicts_with = "format")]
     fields: Option<Pattern>,
 }
@@ -120,7 +123,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     Ok(Exit::Done)
 }
 
-/// Which offsets of each partition are meant.
+/// Resolves the arguments to an offset range for each partition.
 fn ranges(
     arguments: &Arguments,
     selection: &Selection<'_>,
@@ -155,7 +158,7 @@ fn ranges(
     Ok(parts)
 }
 
-/// The first record of each partition from where a group stands.
+/// Prints the record at the group's committed offset in each partition.
 fn print_next(
     session: &mut Session,
     client: &Client,
@@ -166,14 +169,14 @@ fn print_next(
     let first = Reader::new(client.clone(), layout.clone(), parts).first_of_each(session.limit());
     let first = first.map_err(|error| session.failure(error))?;
     if first.is_empty() {
-        note("the group has read everything");
+        note("the group has no unread records");
     }
     printer.left = usize::MAX;
     printer.print(session, first)?;
     Ok(Exit::Done)
 }
 
-/// Prints what comes, for ever. Nodes may go and come back meanwhile.
+/// Prints new records until the count is reached, if any. Retries while nodes are unreachable.
 fn follow(session: &mut Session, mut reader: Reader, printer: &mut Printer<'_>) -> Result<(), CliError> {
     session.output.flush()?;
     let mut told = String::new();
@@ -200,7 +203,7 @@ fn follow(session: &mut Session, mut reader: Reader, printer: &mut Printer<'_>) 
     Ok(())
 }
 
-/// Prints what is wanted, until it is enough.
+/// Filters records and prints them up to the requested count.
 struct Printer<'a> {
     records: RecordPrinter,
     wanted: Option<&'a [u8]>,
@@ -211,7 +214,7 @@ struct Printer<'a> {
 }
 
 impl Printer<'_> {
-    /// Prints all that a reader has.
+    /// Prints the reader's remaining records.
     fn drain(&mut self, session: &mut Session, reader: &mut Reader) -> Result<(), CliError> {
         let mut records = Vec::new();
         while self.left > records.len() {

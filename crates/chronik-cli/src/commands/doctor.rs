@@ -1,4 +1,4 @@
-//! `doctor`: what is wrong, seen from here, and what helps.
+//! `doctor`: runs the diagnostic checks from this machine and prints findings with remedies.
 
 use std::collections::BTreeSet;
 
@@ -10,16 +10,19 @@ use crate::clock::now;
 use crate::error::{CliError, Exit};
 use crate::session::Session;
 
-/// Looks for trouble, and says what helps. Run it where the trouble is: on the machine or in the container of the client. It
-/// takes about 6 s, as it looks twice at what should move.
+/// Diagnose cluster and connectivity problems and suggest fixes.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  chronik doctor\n  chronik doctor advertised versions --format json")]
+#[command(
+    after_help = "Run it on the machine or in the container of the affected client. It takes about 6 s, because it samples \
+ the cluster twice to measure progress.\n\nExamples:\n  chronik doctor\n  chronik doctor advertised versions \
+ --format json"
+)]
 pub(crate) struct Arguments {
-    /// Only these checks: reach, advertised, quorum, nodes, partitions, versions, disks, loss, retention, groups, balance, limits, clocks,
-    /// data, exposed.
+    /// Run only these checks: reach, advertised, quorum, nodes, partitions, versions, disks, loss, retention, groups,
+    /// balance, limits, clocks, data, exposed.
     #[arg(value_name = "CHECK", value_parser = PossibleValuesParser::new(CHECKS), hide_possible_values = true)]
     checks: Vec<String>,
-    /// End with 10 also where something is only worth a look (!). Notes (i) never count.
+    /// Exit with code 10 on warnings (!) too; notes (i) never affect the exit code.
     #[arg(long)]
     strict: bool,
 }

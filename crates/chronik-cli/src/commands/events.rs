@@ -1,4 +1,4 @@
-//! `events`: what has happened, and why.
+//! `events`: prints recent cluster events and their causes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,21 +11,23 @@ use crate::error::{CliError, Exit};
 use crate::output::{Table, note};
 use crate::session::Session;
 
-/// Between two looks of `--follow`.
+/// The polling interval of `--follow`.
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
 
-/// Shows what has happened in the cluster, with its causes: leaders, replicas in sync, groups, nodes, settings. It asks the HTTP ports of
-/// Chronik's nodes, each of which keeps its last 2,000 events.
+/// Show recent leader, ISR, group, node and configuration changes with their causes.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  chronik events billing\n  chronik events -n 100 --format json")]
+#[command(
+    after_help = "Requires the HTTP ports of Chronik nodes. Each node keeps its latest 2,000 events.\n\nExamples:\n  chronik \
+ events billing\n  chronik events -n 100 --format json"
+)]
 pub(crate) struct Arguments {
-    /// Only what mentions one of these groups, topics or nodes.
+    /// Show only events that mention one of these groups, topics or nodes.
     #[arg(value_name = "NAME")]
     names: Vec<String>,
-    /// How many, the newest.
+    /// Show this many of the latest events.
     #[arg(short = 'n', long, default_value = "30", value_name = "COUNT")]
     count: usize,
-    /// Go on with what happens from now on.
+    /// Keep printing new events as they occur.
     #[arg(short = 'F', long)]
     follow: bool,
 }
@@ -50,7 +52,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
                 note(missing);
             }
             if found.events.is_empty() && found.missing.is_empty() && !arguments.follow {
-                note("nothing of that kind has happened since the nodes started");
+                note("no matching events since the nodes started");
             }
         }
         print(session, &found.events, is_first)?;
@@ -63,7 +65,8 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     }
 }
 
-/// Number and time of the events in each node's last answer. A node that restarts counts from 1 again.
+/// The number and time of each event in a node's last response. The time is needed because numbering restarts at 1 when
+/// a node restarts.
 #[derive(Default)]
 struct Seen(BTreeMap<i32, BTreeSet<(u64, String)>>);
 
@@ -87,7 +90,7 @@ fn print(session: &mut Session, events: &[Event], has_head: bool) -> Result<(), 
         }
         return Ok(());
     }
-    let mut table = Table::new(&["TIME (UTC)", ">NODE", "WHAT HAPPENED"]);
+    let mut table = Table::new(&["TIME (UTC)", ">NODE", "EVENT"]);
     if !has_head {
         table = table.continued();
     }

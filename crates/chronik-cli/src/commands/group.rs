@@ -1,4 +1,4 @@
-//! `group`: what there is to do with consumer groups.
+//! `group`: the consumer group subcommands.
 
 use clap::Subcommand;
 
@@ -6,7 +6,7 @@ use super::{group_delete, group_describe, group_list, group_reset};
 use crate::error::{CliError, Exit};
 use crate::session::Session;
 
-/// Lists, describes and changes consumer groups.
+/// List, describe, reset and delete consumer groups.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     #[command(visible_alias = "ls")]

@@ -1,4 +1,4 @@
-//! `group delete`
+//! `group delete`: deletes an empty consumer group.
 
 use chronik_admin::{delete_group, describe_group};
 use clap::Args;
@@ -10,13 +10,13 @@ use crate::confirm::{Consent, Plan};
 use crate::error::{CliError, Exit};
 use crate::session::Session;
 
-/// Deletes a consumer group without members: its commits are forgotten.
+/// Delete an empty consumer group and its committed offsets.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  chronik group delete billing --dry-run\n  chronik group delete billing --yes"
 )]
 pub(crate) struct Arguments {
-    /// The group.
+    /// Delete this group.
     #[arg(value_name = "GROUP", add = ArgValueCompleter::new(groups))]
     group: String,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! `group describe`: where a group stands in each partition, and who reads it.
+//! `group describe`: shows a group's offset, lag and assigned member for each partition.
 
 use std::collections::BTreeMap;
 
@@ -11,22 +11,22 @@ use crate::error::{CliError, Exit};
 use crate::output::{Table, dash};
 use crate::session::Session;
 
-/// Describes a consumer group: its members, where it stands in each partition, and how far behind it is.
+/// Show a consumer group's members, committed offsets and lag.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  chronik group describe billing --all\n  chronik group describe billing --max-lag 1000000"
 )]
 pub(crate) struct Arguments {
-    /// The group.
+    /// Describe this group.
     #[arg(value_name = "GROUP", add = ArgValueCompleter::new(groups))]
     group: String,
-    /// Also partitions without lag. In a pipe they are always there.
+    /// Include partitions without lag, as piped output always does.
     #[arg(short, long)]
     all: bool,
-    /// End with 10 where the lag is larger, or cannot be told.
+    /// Exit with code 10 if the lag exceeds N or is unknown.
     #[arg(long, value_name = "N")]
     max_lag: Option<u64>,
-    /// Show it anew every 2 s.
+    /// Refresh every 2 s.
     #[arg(short, long)]
     watch: bool,
 }
@@ -61,10 +61,10 @@ fn print(session: &mut Session, group: &GroupDetail, with_all: bool) -> Result<(
     Ok(())
 }
 
-/// Where the group stands in some of its partitions.
+/// Builds the table of the group's offsets for the given partitions.
 pub(crate) fn table<'a>(group: &GroupDetail, partitions: impl Iterator<Item = &'a GroupPartition>) -> Table {
     let names = member_names(group);
-    let mut table = Table::new(&["TOPIC", ">PARTITION", ">COMMITTED", ">NEXT", ">LAG", "MEMBER", ""]);
+    let mut table = Table::new(&["TOPIC", ">PARTITION", ">COMMITTED", ">END", ">LAG", "MEMBER", ""]);
     for partition in partitions {
         let offset =
             |offset: Option<i64>| dash(offset.and_then(|offset| u64::try_from(offset).ok()).map(grouped));
@@ -88,7 +88,7 @@ fn more_partitions(count: usize, is_all: bool) -> String {
     counted(count, &format!("{more}partition"))
 }
 
-/// `billing has no members. Its lag is 5,000.`
+/// Summarizes the group: `billing has no members. Its lag is 5,000.`
 fn sentence(group: &GroupDetail) -> String {
     let name = &group.group;
     let members = counted(group.members.len(), "member");
@@ -102,25 +102,25 @@ fn sentence(group: &GroupDetail) -> String {
     };
     let lag = match group.lag {
         Some(lag) => format!("Its lag is {}.", grouped(lag)),
-        None => "Its lag is not known, as not all nodes answer.".to_owned(),
+        None => "Its lag is unknown because some nodes did not respond.".to_owned(),
     };
     format!("{state} {lag}")
 }
 
 fn remark(partition: &GroupPartition) -> &'static str {
     match (partition.committed, partition.start, partition.end) {
-        (_, _, None) => "its leader does not answer",
-        (None, _, _) if partition.lag > Some(0) => "no commit yet: auto.offset.reset decides where it begins",
+        (_, _, None) => "leader is not responding",
+        (None, _, _) if partition.lag > Some(0) => "no committed offset; auto.offset.reset applies",
         (Some(committed), Some(start), _) if committed < start => {
             "records were deleted before they were read"
         }
-        (Some(committed), _, Some(end)) if committed > end => "the commit is beyond the end",
+        (Some(committed), _, Some(end)) if committed > end => "committed offset is beyond the log end",
         (_, _, _) => "",
     }
 }
 
-/// What members are called in the table: by what the client calls itself, and where several do so alike, by their host too,
-/// or else by their ids.
+/// Chooses a display name for each member: its client id if that is unique, otherwise its client id and host. Members
+/// that are still ambiguous get no entry and are shown by member id.
 fn member_names(group: &GroupDetail) -> BTreeMap<&str, String> {
     let mut names = BTreeMap::new();
     for candidate in [

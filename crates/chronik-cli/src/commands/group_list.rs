@@ -1,4 +1,4 @@
-//! `group list`: all consumer groups, and how far behind they are.
+//! `group list`: lists consumer groups with their lag.
 
 use std::cmp::Reverse;
 
@@ -10,17 +10,17 @@ use crate::error::{CliError, Exit};
 use crate::output::{Table, dash};
 use crate::session::Session;
 
-/// Lists consumer groups, and how far behind they are.
+/// List consumer groups with their state and lag.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  chronik group list --sort lag\n  chronik group list --format json")]
 pub(crate) struct Arguments {
-    /// Only groups whose ids contain this.
+    /// Show only groups whose id contains this text.
     #[arg(value_name = "TEXT")]
     find: Option<String>,
-    /// What comes first: ids from a to z, or the largest lag.
+    /// Sort by name, or by lag in descending order.
     #[arg(long, value_enum, default_value = "name", value_name = "name|lag", hide_possible_values = true)]
     sort: Sort,
-    /// Show it anew every 2 s.
+    /// Refresh every 2 s.
     #[arg(short, long)]
     watch: bool,
 }
@@ -73,7 +73,7 @@ fn print(session: &mut Session, groups: &[GroupSummary], missing: &[String]) -> 
     if table.is_empty() {
         session
             .output
-            .remark("there are no such groups; one is there as soon as a consumer joins it or commits")?;
+            .remark("no groups found; a group is created when a consumer joins it or commits an offset")?;
     } else {
         session.output.table(&table)?;
     }

@@ -1,4 +1,4 @@
-//! `group reset`
+//! `group reset`: resets a consumer group's committed offsets.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -18,22 +18,23 @@ use crate::error::{CliError, Exit};
 use crate::output::{Table, dash, note};
 use crate::session::Session;
 
-/// Makes a consumer group go on elsewhere: read again, or skip. The group must have no members.
+/// Reset a consumer group's offsets to replay or skip records.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  chronik group reset billing --to 2h --dry-run\n  chronik group reset billing --to start --topic orders -p 5 --yes"
+    after_help = "The group must have no active members.\n\nExamples:\n  chronik group reset billing --to 2h --dry-run\n \
+     chronik group reset billing --to start --topic orders -p 5 --yes"
 )]
 pub(crate) struct Arguments {
-    /// The group. One that does not exist yet needs --topic.
+    /// Reset this group; a new group requires --topic.
     #[arg(value_name = "GROUP", add = ArgValueCompleter::new(groups))]
     group: String,
-    /// Where it is to go on: 'start', 'end', an offset or a time.
-    #[arg(long, value_name = "PLACE")]
+    /// Reset to 'start', 'end', an offset or a time.
+    #[arg(long, value_name = "POSITION")]
     to: Bound,
-    /// Only this topic. [default: all that the group reads]
+    /// Reset only this topic. [default: all topics that the group consumes]
     #[arg(long = "topic", value_name = "TOPIC", add = ArgValueCompleter::new(topics))]
     topics: Vec<String>,
-    /// Only these partitions.
+    /// Reset only these partitions.
     #[arg(short, long, value_name = "N,…", value_delimiter = ',')]
     partitions: Vec<i32>,
     #[command(flatten)]
@@ -55,7 +56,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     let name = &arguments.group;
     let group = match session.ask(|client, deadline| describe_group(client, name, deadline)) {
         Ok(group) => Some(group),
-        // A group comes into being with its first commit.
+        // The first commit creates the group.
         Err(CliError::Refused(AdminError::Wrong(_))) if !arguments.topics.is_empty() => None,
         Err(error) => return Err(error),
     };
@@ -81,7 +82,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
 
     let mut plan = Plan {
         changes: Vec::new(),
-        table: Table::new(&["TOPIC", ">PARTITION", ">COMMITTED", ">BECOMES", ""]),
+        table: Table::new(&["TOPIC", ">PARTITION", ">COMMITTED", ">NEW", ""]),
         deletes: Vec::new(),
     };
     let mut offsets = BTreeMap::new();
@@ -113,11 +114,11 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
 }
 
 fn effect(committed: Option<i64>, becomes: i64) -> String {
-    let Some(committed) = committed else { return "the first commit".to_owned() };
+    let Some(committed) = committed else { return "first commit".to_owned() };
     let records = counted(committed.abs_diff(becomes), "record");
     let are = if committed.abs_diff(becomes) == 1 { "is" } else { "are" };
     match becomes.cmp(&committed) {
-        Ordering::Less => format!("{records} {are} read again"),
+        Ordering::Less => format!("{records} {are} replayed"),
         Ordering::Equal => "no change".to_owned(),
         Ordering::Greater => format!("{records} {are} skipped"),
     }

@@ -1,4 +1,4 @@
-//! Lines of standard input, taken as they come.
+//! Reads standard input line by line, without waiting for a full buffer.
 
 use std::io::{BufRead, BufReader, Read};
 
@@ -6,10 +6,10 @@ use bytes::Bytes;
 
 use crate::error::CliError;
 
-/// The longest line. No broker takes a record of that size without being told to.
+/// The maximum line length. It is far above any broker's default record size limit.
 const LINE_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// Reads lines, and says when it has to wait for more.
+/// A line reader that notifies its caller before it blocks.
 #[derive(Debug)]
 pub(super) struct Lines<R> {
     input: BufReader<R>,
@@ -22,12 +22,13 @@ impl<R: Read> Lines<R> {
         Self { input: BufReader::with_capacity(BUFFER_BYTES, input), number: 0 }
     }
 
-    /// The number of the last line, from 1.
+    /// Returns the 1-based number of the last line read.
     pub(super) const fn number(&self) -> usize {
         self.number
     }
 
-    /// The next line without its end. `before_waiting` runs whenever what has come is used up.
+    /// Returns the next line without its `\n`. Calls `before_waiting` whenever the buffer is empty and a read may
+    /// block.
     pub(super) fn next(
         &mut self,
         mut before_waiting: impl FnMut() -> Result<(), CliError>,
@@ -52,7 +53,10 @@ impl<R: Read> Lines<R> {
                 return Ok(Some(Bytes::from(line)));
             }
             if line.len() > LINE_BYTES_MAX {
-                return Err(CliError::Usage(format!("line {} is longer than any record", self.number + 1)));
+                return Err(CliError::Usage(format!(
+                    "line {} exceeds the maximum length of 256 MiB",
+                    self.number + 1
+                )));
             }
         }
     }
@@ -63,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_line_is_there_once() {
+    fn each_line_is_returned_once_with_its_number() {
         let mut lines = Lines::new(&b"a\n\nb\r\nlast"[..]);
         let mut waits = 0;
         let mut all = Vec::new();
@@ -78,6 +82,6 @@ mod tests {
         }
         let wanted = [(1, "a"), (2, ""), (3, "b\r"), (4, "last")];
         assert_eq!(all, wanted.map(|(number, line)| (number, Bytes::from(line))));
-        assert_eq!(waits, 3, "at the beginning, before the end of the last line, and at the end");
+        assert_eq!(waits, 3, "at the start, before the end of the last line, and at the end of the input");
     }
 }

@@ -1,4 +1,4 @@
-//! `log`: what the files of partitions hold, and whether they are sound.
+//! `log`: dumps and verifies segment files offline.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,25 +14,27 @@ use crate::output::{Progress, RecordFormat, RecordPrinter};
 use crate::segments::{self, Segment};
 use crate::session::Session;
 
-/// Reads the files of partitions, of Chronik or of Kafka. It needs no node, and changes nothing.
+/// Inspect Chronik or Kafka segment files offline, read-only.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Prints the records in segment files, also those of aborted transactions. 'produce --format json' takes its JSON.
+    /// Print the records in segment files, including those of aborted transactions.
     #[command(
-        after_help = "Examples:\n  chronik log dump chronik-data\n  chronik log dump chronik-data --format json"
+        after_help = "The JSON output is valid input for 'produce --format json'.\n\nExamples:\n  chronik log dump \
+         chronik-data\n  chronik log dump chronik-data --format json"
     )]
     Dump(Files),
-    /// Checks the checksum, offsets and records of each batch in segment files. The exit code is 10 where one is damaged; a batch
-    /// that a running node is writing looks cut off.
+    /// Verify the checksum, offsets and records of every batch in segment files.
     #[command(
-        after_help = "Examples:\n  chronik log verify chronik-data\n  chronik log verify chronik-data --format json"
+        after_help = "Exits with code 10 if a batch is corrupt. A batch that a running node is still writing appears \
+         truncated.\n\nExamples:\n  chronik log verify chronik-data\n  chronik log verify chronik-data \
+         --format json"
     )]
     Verify(Files),
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Files {
-    /// A segment, the directory of a partition, or a data directory.
+    /// Read this segment file, partition directory or data directory.
     #[arg(value_name = "FILE|DIRECTORY")]
     path: PathBuf,
 }
@@ -87,10 +89,13 @@ fn verify(session: &mut Session, path: &Path) -> Result<Exit, CliError> {
     if session.is_json() {
         session.output.json(&Answer { is_well, segments: &segments })?;
     } else {
-        let verdict =
-            if is_well { "No damage in".to_owned() } else { format!("Damage in {} of", damages.len()) };
+        let verdict = if is_well {
+            "No corruption in".to_owned()
+        } else {
+            format!("Corruption in {} of", damages.len())
+        };
         let records =
-            counted(segments.iter().map(|segment| segment.record_count).sum::<u64>(), "sound record");
+            counted(segments.iter().map(|segment| segment.record_count).sum::<u64>(), "valid record");
         session.output.line(&format!("{verdict} {}, with {records}.", counted(segments.len(), "segment")))?;
         damages.iter().try_for_each(|damage| session.output.line(damage))?;
     }

@@ -1,4 +1,4 @@
-//! One file a command.
+//! The commands, one per module, and their dispatch.
 
 pub(crate) mod clients;
 pub(crate) mod completions;

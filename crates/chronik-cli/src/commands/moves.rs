@@ -1,4 +1,4 @@
-//! `move`: partitions on their way to other nodes.
+//! `move`: lists and cancels partition reassignments.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::error::{CliError, Exit};
 use crate::output::{Table, bytes, dash, ids};
 use crate::session::Session;
 
-/// Shows partitions that move to other nodes, and has them stay where they were.
+/// List and cancel partition reassignments.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     #[command(visible_alias = "ls")]
@@ -21,25 +21,25 @@ pub(crate) enum Command {
     Cancel(CancelArguments),
 }
 
-/// Lists partitions that move, with the bytes that are left to copy.
+/// List reassignments in progress, with the bytes left to copy.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  chronik move list\n  chronik move list --format json")]
 pub(crate) struct ListArguments {
-    /// Show it anew every 2 s.
+    /// Refresh every 2 s.
     #[arg(short, long)]
     watch: bool,
 }
 
-/// Has partitions stay where they were before they began to move. What was copied is removed.
+/// Cancel reassignments, keeping the original replicas and deleting the new ones.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  chronik move cancel orders --dry-run\n  chronik move cancel --all --yes"
 )]
 pub(crate) struct CancelArguments {
-    /// The topics whose partitions stay.
+    /// Cancel the reassignments of these topics.
     #[arg(required_unless_present = "all", value_name = "TOPIC", add = ArgValueCompleter::new(topics))]
     topics: Vec<String>,
-    /// All that move.
+    /// Cancel all reassignments.
     #[arg(long, conflicts_with = "topics")]
     all: bool,
     #[command(flatten)]
@@ -58,7 +58,7 @@ fn list(session: &mut Session) -> Result<Exit, CliError> {
     if session.is_json() {
         session.output.json(&moves)?;
     } else if moves.is_empty() {
-        session.output.remark("no partition moves")?;
+        session.output.remark("no reassignments in progress")?;
     } else {
         session.output.table(&table(&moves))?;
     }
@@ -66,7 +66,8 @@ fn list(session: &mut Session) -> Result<Exit, CliError> {
 }
 
 fn table(moves: &[Move]) -> Table {
-    let mut table = Table::new(&["TOPIC", ">PARTITION", "REPLICAS THEN", "COPYING TO", "LEAVING", ">LEFT"]);
+    let mut table =
+        Table::new(&["TOPIC", ">PARTITION", "TARGET REPLICAS", "ADDING", "REMOVING", ">REMAINING"]);
     for it in moves {
         let nodes = |nodes: &[i32]| if nodes.is_empty() { "-".to_owned() } else { ids(nodes) };
         let left = dash(it.bytes_left.map(bytes));
@@ -86,12 +87,9 @@ fn cancel(session: &mut Session, arguments: &CancelArguments) -> Result<Exit, Cl
     let mut found = session.ask(moves)?;
     found.retain(|it| arguments.all || arguments.topics.contains(&it.topic));
     if found.is_empty() {
-        let what = if arguments.all {
-            "no partition".to_owned()
-        } else {
-            format!("nothing of {}", arguments.topics.join(", "))
-        };
-        session.output.remark(&format!("{what} moves"))?;
+        let scope =
+            if arguments.all { String::new() } else { format!(" for {}", arguments.topics.join(", ")) };
+        session.output.remark(&format!("no reassignments in progress{scope}"))?;
         return Consent::nothing_to_do(session);
     }
     let stay = found.iter().map(|it| (TopicPartition::new(it.topic.as_str(), it.partition), None));

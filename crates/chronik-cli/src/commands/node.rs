@@ -1,4 +1,4 @@
-//! `node`: who belongs to the cluster.
+//! `node`: the cluster membership subcommands.
 
 use clap::Subcommand;
 
@@ -6,7 +6,7 @@ use super::{node_describe, node_list, node_remove};
 use crate::error::{CliError, Exit};
 use crate::session::Session;
 
-/// Lists and describes the nodes of the cluster, and has one leave it.
+/// List, describe and decommission nodes.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     #[command(visible_alias = "ls")]

@@ -1,4 +1,4 @@
-//! `node describe`: what one node holds, and whether it may stop.
+//! `node describe`: shows a node's replicas and whether it can be stopped safely.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -14,14 +14,14 @@ use crate::error::{CliError, Exit};
 use crate::output::{Table, bytes, dash};
 use crate::session::Session;
 
-/// Describes a node: its disk, whether it may stop now, and what it holds of each topic, the largest first.
+/// Show a node's disk usage, its replicas by topic, and whether it is safe to stop.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  chronik node describe 1\n  chronik node describe 1 --format json")]
 pub(crate) struct Arguments {
-    /// The node's id.
+    /// Describe the node with this id.
     #[arg(value_name = "NODE", add = ArgValueCompleter::new(nodes))]
     node: i32,
-    /// Show it anew every 2 s.
+    /// Refresh every 2 s.
     #[arg(short, long)]
     watch: bool,
 }
@@ -32,12 +32,12 @@ struct Answer<'a> {
     node: &'a NodeSummary,
     rack: Option<&'a str>,
     may_stop: bool,
-    /// What would suffer if the node stopped.
+    /// The problems that stopping the node would cause.
     findings: &'a [Finding],
     topics: &'a [Share<'a>],
 }
 
-/// What the node holds of one topic.
+/// The node's replicas of one topic.
 #[derive(Serialize)]
 struct Share<'a> {
     topic: &'a str,
@@ -55,7 +55,7 @@ fn show(session: &mut Session, id: i32) -> Result<Exit, CliError> {
     let snapshot = session.ask(Snapshot::take)?;
     let without = Overview::without(&snapshot, id);
     let Some(node) = without.nodes.iter().find(|node| node.node == id) else {
-        let text = format!("there is no node {id}; 'chronik node list' shows all");
+        let text = format!("node {id} does not exist; run 'chronik node list' to see all nodes");
         return Err(CliError::Refused(AdminError::Wrong(text)));
     };
     let rack = snapshot.layout.nodes.iter().find(|node| node.id == id).and_then(|node| node.rack.as_deref());
@@ -73,8 +73,8 @@ fn show(session: &mut Session, id: i32) -> Result<Exit, CliError> {
     let address = node.address.as_ref().map(|address| format!(" at {address}")).unwrap_or_default();
     let rack = rack.map(|rack| format!(" in rack {rack}")).unwrap_or_default();
     let disk = node.log_bytes.zip(node.disk_free_bytes);
-    let disk =
-        disk.map(|(logs, free)| format!(" Its logs take {}, and {} are free.", bytes(logs), bytes(free)));
+    let disk = disk
+        .map(|(logs, free)| format!(" Its logs use {}; {} of disk space is free.", bytes(logs), bytes(free)));
     session.output.line(&format!(
         "Node {id}{address}{rack} is {}.{}",
         node.state.word(),
@@ -84,7 +84,7 @@ fn show(session: &mut Session, id: i32) -> Result<Exit, CliError> {
         session.output.line(&without.verdict)?;
         session.output.findings(&without.findings, false)?;
     }
-    let mut table = Table::new(&["TOPIC", ">LEADS", ">REPLICAS", ">IN SYNC", ">SIZE"]);
+    let mut table = Table::new(&["TOPIC", ">LEADERS", ">REPLICAS", ">IN SYNC", ">SIZE"]);
     for share in topics {
         let [leads, replicas, in_sync] =
             [share.leader_count, share.replica_count, share.in_sync_count].map(|count| count.to_string());

@@ -1,4 +1,4 @@
-//! `node list`
+//! `node list`: lists the cluster's nodes.
 
 use chronik_admin::{MemberNode, member_nodes};
 use clap::Args;
@@ -7,11 +7,11 @@ use crate::error::{CliError, Exit};
 use crate::output::{Table, dash};
 use crate::session::Session;
 
-/// Lists the nodes that belong to the cluster, also those that are away or about to leave.
+/// List the cluster's nodes, including offline and leaving ones.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  chronik node list\n  chronik node list --format json")]
 pub(crate) struct Arguments {
-    /// Show it anew every 2 s.
+    /// Refresh every 2 s.
     #[arg(short, long)]
     watch: bool,
 }
@@ -28,15 +28,15 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     })
 }
 
-/// Nodes for people.
+/// Builds the table of nodes.
 pub(super) fn table(nodes: &[MemberNode]) -> Table {
-    let mut table = Table::new(&["NODE", "ADDRESS", "STATE", "METADATA", ">LEADS", ">REPLICAS"]);
+    let mut table = Table::new(&["NODE", "ADDRESS", "STATE", "QUORUM ROLE", ">LEADERS", ">REPLICAS"]);
     for node in nodes {
         let state = match (node.is_in_service, node.is_leaving) {
-            (true, false) => "in service",
+            (true, false) => "active",
             (true, true) => "leaving",
-            (false, false) => "away",
-            (false, true) => "away, leaving",
+            (false, false) => "offline",
+            (false, true) => "offline, leaving",
         };
         table.row([
             node.node.to_string(),

@@ -1,4 +1,4 @@
-//! `node remove`
+//! `node remove`: decommissions a node and reports progress.
 
 use std::time::Duration;
 
@@ -15,27 +15,30 @@ use crate::error::{CliError, Exit};
 use crate::output::note;
 use crate::session::Session;
 
-/// Between two looks at how far the node has come.
+/// The interval between progress polls.
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
-/// In how many looks one after the other a node has to stay before it is taken for kept. The answers of a look come from
-/// several nodes, and one of them may not have applied yet that the node is forgotten.
+/// The number of consecutive polls in which the node must be present but not leaving before the removal counts as
+/// cancelled. One poll combines responses from several nodes, and some may not have applied the unregistration yet.
 const KEPT_LOOKS: u32 = 3;
-/// The same for a node that only the metadata quorum still names: a dead one stays its learner for 5 s after it is forgotten.
+/// The same threshold for a node that only the metadata quorum still lists. A dead node remains a learner for 5 s after
+/// it is unregistered.
 const UNREGISTERED_KEPT_LOOKS: u32 = 60;
-/// After how long without progress the command says where the reason is told, in milliseconds.
+/// The time without progress after which the command prints a hint, in milliseconds.
 const STALL_MS: u64 = 60_000;
 
-/// Has a node leave the cluster, whether it lives or not: its partitions move to the other nodes, and then it is forgotten. It goes on
-/// by itself; `chronik config unset cluster.nodes.leaving` keeps the node after all.
+/// Decommission a node, online or offline.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  chronik node remove 4 --dry-run\n  chronik node remove 4 --yes --no-wait"
+    after_help = "The cluster reassigns the node's partitions to other nodes and then unregisters it. The removal \
+     continues if this command exits. To cancel it, run 'chronik config unset \
+     cluster.nodes.leaving'.\n\nExamples:\n  chronik node remove 4 --dry-run\n  chronik node remove 4 --yes \
+     --no-wait"
 )]
 pub(crate) struct Arguments {
-    /// The node's id.
+    /// Remove the node with this id.
     #[arg(value_name = "NODE", add = ArgValueCompleter::new(nodes))]
     node: i32,
-    /// Do not wait until it has left.
+    /// Return without waiting for the removal to finish.
     #[arg(long)]
     no_wait: bool,
     #[command(flatten)]
@@ -44,12 +47,10 @@ pub(crate) struct Arguments {
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
     let node = arguments.node;
-    // All that keeps it is told before anybody is asked.
+    // Validate first, so that every obstacle is reported before the confirmation prompt.
     session.ask(|client, deadline| remove_node(client, node, true, deadline))?;
     if let Some(rack) = session.ask(|client, deadline| lost_rack(client, node, deadline))? {
-        note(&format!(
-            "without node {node} no node in service is in rack {rack}: replicas will be in fewer racks"
-        ));
+        note(&format!("node {node} is the last active node in rack {rack}: replicas will span fewer racks"));
     }
     let mut found = session.ask(member_nodes)?;
     found.retain(|member| member.node == node);
@@ -61,7 +62,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     })
 }
 
-/// Waits until the node has left, and says how far it is. A cluster that is silent for a while is not the end.
+/// Waits until the node has left the cluster and prints progress. Retries while the cluster is unreachable.
 fn wait(session: &mut Session, node: i32) -> Result<(), CliError> {
     let (began, mut first_count, mut told) = (now(), None, None);
     let (mut kept, mut stall) = (KeptLooks::default(), Stall::default());
@@ -71,7 +72,7 @@ fn wait(session: &mut Session, node: i32) -> Result<(), CliError> {
                 let Some(member) = nodes.iter().find(|member| member.node == node) else { return Ok(()) };
                 if kept.is_kept(member.is_leaving, member.address.is_some()) {
                     let text = format!(
-                        "node {node} was kept after all: cluster.nodes.leaving does not name it any more"
+                        "the removal of node {node} was cancelled: cluster.nodes.leaving no longer lists it"
                     );
                     return Err(CliError::Refused(AdminError::Wrong(text)));
                 }
@@ -83,9 +84,9 @@ fn wait(session: &mut Session, node: i32) -> Result<(), CliError> {
                 }
                 if stall.is_to_tell(member.replica_count, elapsed_ms) {
                     note(&format!(
-                        "node {node} has made no progress for a minute. GET /cluster on the controller's HTTP port shows the \
-                         copies under way, and under waits_because what holds the removal up; the controller's log has that \
-                         as \"Balancing waits\""
+                        "the removal of node {node} has made no progress for a minute. GET /cluster on the \
+                         controller's HTTP port lists the reassignments in progress, and the cause under \
+                         waits_because; the controller logs the same cause as \"Balancing waits\""
                     ));
                 }
             }
@@ -96,7 +97,7 @@ fn wait(session: &mut Session, node: i32) -> Result<(), CliError> {
     }
 }
 
-/// How far the node is, and how long the rest takes at the pace so far.
+/// Formats the remaining replicas and estimates the remaining time from the rate so far.
 fn progress(node: i32, first_count: usize, count: usize, elapsed_ms: u64) -> String {
     let moved = first_count.saturating_sub(count) as u64;
     let left_ms = elapsed_ms.saturating_mul(count as u64).checked_div(moved).filter(|ms| *ms > 0);
@@ -104,7 +105,7 @@ fn progress(node: i32, first_count: usize, count: usize, elapsed_ms: u64) -> Str
     format!("node {node} still has {}{left}", counted(count, "replica"))
 }
 
-/// Watches for a minute in which the node's count of replicas stays the same.
+/// Detects a minute in which the node's replica count does not change.
 #[derive(Debug, Default)]
 struct Stall {
     count: Option<usize>,
@@ -113,7 +114,7 @@ struct Stall {
 }
 
 impl Stall {
-    /// Takes in another look; true once, at the end of the first such minute.
+    /// Records a poll. Returns true once, at the end of the first minute without progress.
     fn is_to_tell(&mut self, count: usize, elapsed_ms: u64) -> bool {
         if self.count.replace(count) != Some(count) {
             self.changed_at_ms = elapsed_ms;
@@ -124,12 +125,12 @@ impl Stall {
     }
 }
 
-/// Counts the looks that find the node without a wish to leave.
+/// Counts consecutive polls in which the node is present but not marked as leaving.
 #[derive(Debug, Default)]
 struct KeptLooks(u32);
 
 impl KeptLooks {
-    /// Takes in another look; says whether somebody has ended the wish.
+    /// Records a poll. Returns whether the removal has been cancelled.
     fn is_kept(&mut self, is_leaving: bool, is_registered: bool) -> bool {
         self.0 = if is_leaving { 0 } else { self.0.saturating_add(1) };
         self.0 >= if is_registered { KEPT_LOOKS } else { UNREGISTERED_KEPT_LOOKS }
@@ -141,13 +142,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_time_left_follows_the_pace() {
+    fn remaining_time_is_estimated_from_the_rate() {
         assert_eq!(progress(4, 30, 30, 900), "node 4 still has 30 replicas");
         assert_eq!(progress(4, 30, 20, 5_000), "node 4 still has 20 replicas, about 10 s left");
     }
 
     #[test]
-    fn a_minute_without_progress_is_told_once() {
+    fn stall_is_reported_once() {
         let mut stall = Stall::default();
         let looks =
             [(9, 0), (9, 59_000), (8, 60_000), (8, 119_000), (8, 120_000), (7, 121_000), (7, 300_000)];
@@ -156,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_forgotten_during_a_look_is_not_kept() {
+    fn unregistration_during_a_poll_is_not_a_cancellation() {
         let mut looks = KeptLooks::default();
         assert!(
             [true, false, true, false, false].into_iter().all(|is_leaving| !looks.is_kept(is_leaving, true))
@@ -165,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_only_the_quorum_names_is_waited_for_a_minute() {
+    fn node_listed_only_by_the_quorum_gets_sixty_polls() {
         let mut looks = KeptLooks::default();
         assert_eq!((1..100).find(|_| looks.is_kept(false, false)), Some(60));
     }

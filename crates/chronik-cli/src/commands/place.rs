@@ -1,4 +1,4 @@
-//! Places in topics as people name them, and the partitions that they mean.
+//! Parses positions such as `start`, `5192` or `2h`, and selects the partitions that a command applies to.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -9,12 +9,12 @@ use chronik_types::{TimestampMs, TopicPartition};
 
 use crate::clock::now;
 
-/// One end of what is meant.
+/// A position in a partition, as given on the command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Bound {
-    /// The first record that is still there.
+    /// The log start offset.
     Start,
-    /// Behind the last record.
+    /// The log end offset.
     End,
     /// An offset.
     Offset(i64),
@@ -37,17 +37,18 @@ impl FromStr for Bound {
             return Ok(Self::Offset(offset));
         }
         let moment = parse_moment(text, now()).map(Self::Time);
-        moment.ok_or_else(|| "a place is 'start', 'end', an offset such as 5192, or a time such as 2h, 21:30 or 2026-12-21T21:30".to_owned())
+        moment.ok_or_else(|| "expected 'start', 'end', an offset such as 5192, or a time such as 2h, 21:30 or 2026-12-21T21:30".to_owned())
     }
 }
 
 impl Bound {
-    /// A time as it was understood.
+    /// Returns the time in ISO 8601 if this position is a time, to show how the argument was interpreted.
     pub(crate) fn spoken(self) -> Option<String> {
         if let Self::Time(time) = self { iso_time(time) } else { None }
     }
 
-    /// The offset of this place in each partition; a time after the last record is the end.
+    /// Resolves this position to an offset in each partition. A time after the last record gives `i64::MAX`, which
+    /// callers clamp to the end.
     pub(crate) fn offsets(
         self,
         client: &Client,
@@ -62,7 +63,7 @@ impl Bound {
             Self::Time(time) => Place::Time(time),
         };
         let found = offsets_at(client, layout, ids.iter().cloned(), place, deadline)?;
-        // ListOffsets says −1 where no record is so young.
+        // ListOffsets returns -1 if no record has that timestamp or a later one.
         let is_beyond = |offset: i64| offset < 0;
         Ok(found
             .into_iter()
@@ -71,14 +72,14 @@ impl Bound {
     }
 }
 
-/// Which partitions are meant.
+/// The partitions that a command applies to.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Selection<'a> {
-    /// These topics; none means all that the group reads.
+    /// The topics. If empty, all topics that the group consumes.
     pub(crate) topics: &'a [String],
-    /// These partitions of them; none means all.
+    /// The partitions of each topic. If empty, all partitions.
     pub(crate) partitions: &'a [i32],
-    /// The group, where one is meant.
+    /// The consumer group, if any.
     pub(crate) group: Option<&'a str>,
 }
 
@@ -102,7 +103,7 @@ impl Selection<'_> {
             {
                 let count = topic.1.partitions.len();
                 return Err(AdminError::Wrong(format!(
-                    "{} has {count} partitions, and no partition {wanted}",
+                    "partition {wanted} does not exist: {} has {count} partitions",
                     topic.0
                 )));
             }
@@ -113,7 +114,7 @@ impl Selection<'_> {
     }
 }
 
-/// Where a group goes on. Partitions without a commit are missing.
+/// Returns a group's committed offsets. Partitions without one are omitted.
 pub(crate) fn commits(
     client: &Client,
     group: &str,

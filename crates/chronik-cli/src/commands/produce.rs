@@ -1,4 +1,4 @@
-//! `produce`: writes records, from the command line, from lines, or as `consume` printed them.
+//! `produce`: writes records from an argument, a file, lines of input or the JSON output of `consume`.
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _};
@@ -16,39 +16,40 @@ use crate::error::{CliError, Exit};
 use crate::output::{Progress, note};
 use crate::session::Session;
 
-/// Writes records: one from the command line, or one a line from standard input. They are on all replicas in sync when it
-/// ends. With --format json it takes what 'consume --format json' prints, and copies it with keys, headers, times and
-/// partitions.
+/// Write one record from the command line, or one per line of standard input.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  chronik produce orders '{\"order\": 1}' -k c-419 -H trace=7f3a91\n  chronik consume orders -n 5 --format json | chronik produce refunds --format json --by-key"
+    after_help = "Records are written with acks=all. With --format json, the input is the output of 'consume --format \
+     json', and keys, headers, timestamps and partitions are preserved.\n\nExamples:\n  chronik produce \
+     orders '{\"order\": 1}' -k c-419 -H trace=7f3a91\n  chronik consume orders -n 5 --format json | chronik \
+     produce refunds --format json --by-key"
 )]
 pub(crate) struct Arguments {
-    /// The topic.
+    /// Write to this topic.
     #[arg(value_name = "TOPIC", add = ArgValueCompleter::new(topics))]
     topic: String,
-    /// The value; without one standard input is read.
+    /// Write this value instead of reading standard input.
     #[arg(value_name = "VALUE", conflicts_with_all = ["file", "null"])]
     value: Option<String>,
-    /// The key of all records.
+    /// Use this key for all records.
     #[arg(short, long, value_name = "KEY", conflicts_with = "separator")]
     key: Option<String>,
-    /// Lines are a key, this separator, and a value. \t is a tab.
+    /// Split each line into key and value at this separator; \t means tab.
     #[arg(short = 'K', long, value_name = "SEPARATOR", conflicts_with_all = ["value", "file"])]
     separator: Option<String>,
-    /// A header of all records; without '=' its value is null.
+    /// Add this header to all records; without '=', its value is null.
     #[arg(short = 'H', long = "header", value_name = "NAME=VALUE")]
     headers: Vec<String>,
-    /// A tombstone: the record of -k has no value. With -K, lines with nothing behind the separator are tombstones.
+    /// Write a tombstone for the key of -k; with -K, write empty values as tombstones.
     #[arg(long)]
     null: bool,
-    /// One record with the whole content of a file, line ends and all.
+    /// Write the entire file, including line endings, as one record.
     #[arg(long, value_name = "FILE", conflicts_with = "null")]
     file: Option<String>,
-    /// The partition; without one the key decides, as with Java's producer.
+    /// Write to this partition. [default: by key, as in the Java producer]
     #[arg(short, long, value_name = "N")]
     partition: Option<i32>,
-    /// Let the keys choose the partitions, also of JSON records that name one.
+    /// Partition by key, even if a JSON record specifies a partition.
     #[arg(long, conflicts_with = "partition")]
     by_key: bool,
 }
@@ -71,11 +72,14 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     let is_json = session.is_json();
     let is_shaped = arguments.key.is_some() || arguments.separator.is_some() || !arguments.headers.is_empty();
     if is_json && (is_shaped || arguments.null || arguments.file.is_some()) {
-        let text = "with --format json the records have their keys and headers in themselves";
+        let text = "--format json cannot be combined with -k, -K, -H, --null or --file; put keys and headers in the \
+         JSON records";
         return Err(CliError::Usage(text.to_owned()));
     }
     if arguments.null && arguments.key.is_none() && arguments.separator.is_none() {
-        return Err(CliError::Usage("--null needs a key: -k KEY, or -K SEPARATOR and lines".to_owned()));
+        return Err(CliError::Usage(
+            "--null requires a key; use -k KEY, or -K SEPARATOR with lines on standard input".to_owned(),
+        ));
     }
     let client = session.connect()?;
     let seed = now().0.unsigned_abs();
@@ -86,10 +90,10 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         progress: Progress::new(None, !io::stdin().is_terminal()),
     };
     let result = write(session, arguments, &mut writer);
-    // The line of progress goes before anything else is said.
+    // Clear the progress line before printing anything else.
     writer.progress = Progress::new(None, false);
     if result.is_err() && !writer.sent.is_empty() {
-        note(&format!("{} were written before this:", counted(writer.count(), "record")));
+        note(&format!("wrote {} before this error:", counted(writer.count(), "record")));
     }
     result?;
     print(session, &arguments.topic, &writer)?;
@@ -112,10 +116,10 @@ fn write(session: &mut Session, arguments: &Arguments, writer: &mut Writer) -> R
         return writer.send(session);
     }
     if io::stdin().is_terminal() {
-        note("one record a line; Ctrl-D ends");
+        note("enter one record per line; press Ctrl-D to finish");
     }
     let mut lines = Lines::new(io::stdin().lock());
-    // Before it waits for more input, what is there goes out.
+    // Send buffered records before blocking on more input.
     while let Some(line) = lines.next(|| writer.send(session))? {
         let record = if session.is_json() {
             if line.trim_ascii().is_empty() {
@@ -130,7 +134,7 @@ fn write(session: &mut Session, arguments: &Arguments, writer: &mut Writer) -> R
     writer.send(session)
 }
 
-/// Adds what holds for all records.
+/// Applies the headers and the partition options to a record.
 fn shape(arguments: &Arguments, mut record: NewRecord) -> NewRecord {
     record.headers.extend(arguments.headers.iter().map(|header| header_of(header)));
     record.partition = if arguments.by_key { None } else { arguments.partition.or(record.partition) };
@@ -160,23 +164,25 @@ fn parse_line(arguments: &Arguments, line: Bytes, number: usize) -> Result<NewRe
 
 fn parse_json(line: &[u8], number: usize) -> Result<NewRecord, CliError> {
     serde_json::from_slice(line).map_err(|error| {
-        // Its own line numbers count within the line.
+        // Drop serde's position: it is relative to this line, so its line number would be wrong.
         let text = error.to_string();
         let text = text.split(" at line ").next().unwrap_or_default();
-        CliError::Usage(format!("line {number} is no record as 'consume --format json' prints it: {text}"))
+        CliError::Usage(format!(
+            "line {number} is not a record in the format of 'consume --format json': {text}"
+        ))
     })
 }
 
-#[expect(clippy::disallowed_methods, reason = "the user names a file")]
+#[expect(clippy::disallowed_methods, reason = "the user specifies the file")]
 fn read_file(path: &str) -> Result<Bytes, CliError> {
     let content = std::fs::read(path).map_err(|source| CliError::File { path: path.to_owned(), source })?;
     Ok(Bytes::from(content))
 }
 
-/// A producer, and what it has written.
+/// A producer that counts the records it has written.
 struct Writer {
     producer: Producer,
-    /// First offset and number of records, by partition.
+    /// The first offset and the record count for each partition.
     sent: BTreeMap<i32, (i64, usize)>,
     progress: Progress,
 }
@@ -201,7 +207,7 @@ impl Writer {
     }
 }
 
-/// `1 record to orders: 1:4895`
+/// Prints the summary, such as `1 record to orders: 1:4895`.
 fn print(session: &mut Session, topic: &str, writer: &Writer) -> io::Result<()> {
     let count = writer.count();
     if session.is_json() {

@@ -1,4 +1,4 @@
-//! `status`: is all well?
+//! `status`: reports cluster health.
 
 use std::time::Duration;
 
@@ -13,20 +13,23 @@ use crate::error::{CliError, Exit};
 use crate::output::{Table, bytes, dash, note};
 use crate::session::Session;
 
-/// Between two looks of `--wait`.
+/// The polling interval of `--wait`.
 const WAIT_PAUSE: Duration = Duration::from_millis(500);
 
-/// Says whether all is well, and shows the nodes. The exit code is 10 where something is wrong.
+/// Check cluster health and list the nodes.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  chronik status --wait 1m\n  chronik status --format json")]
+#[command(
+    after_help = "Exits with code 10 if the cluster is unhealthy.\n\nExamples:\n  chronik status --wait 1m\n  chronik status \
+ --format json"
+)]
 pub(crate) struct Arguments {
-    /// Wait until all is well, at most so long.
+    /// Wait up to this long for the cluster to become healthy.
     #[arg(long, value_parser = span, value_name = "TIME")]
     wait: Option<Duration>,
-    /// Judge as if this node were stopped: may it stop now?
+    /// Check whether this node is safe to stop now.
     #[arg(long, value_name = "NODE", add = ArgValueCompleter::new(nodes))]
     without: Option<i32>,
-    /// Show it anew every 2 s.
+    /// Refresh every 2 s.
     #[arg(short, long, conflicts_with = "wait")]
     watch: bool,
 }
@@ -46,12 +49,15 @@ fn look(session: &mut Session, without: Option<i32>) -> Result<Overview, CliErro
     let snapshot = session.ask(Snapshot::take)?;
     let Some(node) = without else { return Ok(Overview::of(&snapshot)) };
     if !snapshot.layout.has_node(node) && !snapshot.away().contains(&node) {
-        return Err(CliError::Usage(format!("--without names node {node}, and there is no such node")));
+        return Err(CliError::Usage(format!(
+            "invalid --without: node {node} does not exist; run 'chronik node list' to see all nodes"
+        )));
     }
     Ok(Overview::without(&snapshot, node))
 }
 
-/// Looks until all is well or the time is up; then what was seen last counts. Each change of the verdict is told.
+/// Polls until the cluster is healthy or the deadline passes, and returns the last result. Prints the verdict whenever
+/// it changes.
 fn wait(session: &mut Session, without: Option<i32>, deadline: Deadline) -> Result<Overview, CliError> {
     let mut told = String::new();
     loop {
@@ -85,7 +91,7 @@ fn print(session: &mut Session, overview: &Overview, is_about_a_stop: bool) -> R
     }
     output.line(&overview.verdict)?;
     if !is_about_a_stop {
-        let heads = ["NODE", "ADDRESS", "STATE", ">LEADS", ">REPLICAS", ">LOG SIZE", ">DISK FREE"];
+        let heads = ["NODE", "ADDRESS", "STATE", ">LEADERS", ">REPLICAS", ">LOG SIZE", ">DISK FREE"];
         let mut table = Table::new(&heads);
         for node in &overview.nodes {
             let free = node.disk_free_bytes.zip(node.disk_bytes.filter(|total| *total > 0));

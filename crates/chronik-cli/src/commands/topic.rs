@@ -1,4 +1,4 @@
-//! `topic`: what there is to do with topics.
+//! `topic`: the topic subcommands.
 
 use clap::Subcommand;
 
@@ -8,7 +8,7 @@ use super::{
 use crate::error::{CliError, Exit};
 use crate::session::Session;
 
-/// Lists, describes and changes topics.
+/// List, describe and manage topics.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     #[command(visible_alias = "ls")]

@@ -1,4 +1,4 @@
-//! `topic alter`
+//! `topic alter`: changes topic settings, partition counts and replication factors.
 
 use std::collections::BTreeMap;
 
@@ -14,14 +14,16 @@ use crate::output::{Table, dash, note};
 use crate::session::Session;
 use crate::settings::{shown, split, take_count};
 
-/// Changes settings of topics, and how many partitions and replicas they have. Copies stay where they are as far as that goes; others go
-/// to the nodes that hold least, to racks without one first.
+/// Change the settings, partition count or replication factor of topics.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  chronik topic alter orders retention=14d --yes\n  chronik topic alter orders clicks partitions=24 --dry-run"
+    after_help = "SETTING= without a value restores the cluster default. If the replication factor changes, existing \
+     replicas stay in place as far as possible. New replicas go to racks without one first, then to the nodes \
+     with the fewest replicas.\n\nExamples:\n  chronik topic alter orders retention=14d --yes\n  chronik \
+     topic alter orders clicks partitions=24 --dry-run"
 )]
 pub(crate) struct Arguments {
-    /// Names, and what all of them get: SETTING=VALUE, SETTING= to have it from the cluster again, partitions=N or replicas=N.
+    /// Name the topics and the changes to apply to each: SETTING=VALUE, partitions=N or replicas=N.
     #[arg(required = true, value_name = "TOPIC|SETTING=VALUE", add = ArgValueCompleter::new(topics))]
     words: Vec<String>,
     #[command(flatten)]
@@ -33,7 +35,7 @@ struct Change {
     topic: String,
     setting: String,
     is: Option<String>,
-    /// Nothing where the cluster's value holds again.
+    /// `None` if the setting reverts to the cluster default.
     becomes: Option<String>,
 }
 
@@ -41,7 +43,9 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     let usage = |text: &str| CliError::Usage(text.to_owned());
     let (names, mut changes) = split(&arguments.words).map_err(CliError::Usage)?;
     if names.is_empty() || changes.is_empty() {
-        return Err(usage("it takes a topic and a change: chronik topic alter orders retention=14d"));
+        return Err(usage(
+            "a topic and a change are required, for example: chronik topic alter orders retention=14d",
+        ));
     }
     let partitions = take_count::<i32>(&mut changes, "partitions").map_err(CliError::Usage)?;
     let replicas = take_count::<usize>(&mut changes, "replicas").map_err(CliError::Usage)?;
@@ -49,7 +53,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     let topics = session.ask(|client, deadline| describe_topics(client, &names, deadline))?;
     let mut plan = Plan {
         changes: Vec::new(),
-        table: Table::new(&["TOPIC", "SETTING", ">IS", ">BECOMES"]),
+        table: Table::new(&["TOPIC", "SETTING", ">CURRENT", ">NEW"]),
         deletes: Vec::new(),
     };
     for topic in &topics {
@@ -64,9 +68,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
             let text = |value: &Option<String>| value.as_ref().map(|value| shown(setting, value));
             let cells = [topic.topic.clone(), setting.to_owned(), dash(text(&is))];
             plan.table.row(
-                cells
-                    .into_iter()
-                    .chain([text(&becomes).unwrap_or_else(|| "as the cluster has it".to_owned())]),
+                cells.into_iter().chain([text(&becomes).unwrap_or_else(|| "cluster default".to_owned())]),
             );
             plan.changes.push(Change {
                 topic: topic.topic.clone(),
@@ -77,7 +79,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         }
     }
 
-    // The cluster may refuse a value; then it does so before anybody is asked, and before a part is done.
+    // This runs as a dry run first, so that an invalid value fails before the prompt and before any change is applied.
     let apply = |session: &mut Session, is_rehearsal: bool| {
         session.ask(|client, deadline| {
             for name in &names {
@@ -89,7 +91,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
                 }
             }
             if let Some(count) = replicas {
-                // New partitions are there by now.
+                // Fetch the metadata again, to include the partitions that were just added.
                 let layout = Layout::of_all(client, deadline)?;
                 let mut targets = BTreeMap::new();
                 for name in &names {
@@ -98,7 +100,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
                 }
                 if !is_rehearsal && !targets.is_empty() {
                     reassign(client, &targets, deadline)?;
-                    note("copies are made in the background: chronik move list --watch");
+                    note("reassignment started; follow it with 'chronik move list --watch'");
                 }
             }
             Ok(())

@@ -1,4 +1,4 @@
-//! `topic create`
+//! `topic create`: creates topics.
 
 use chronik_admin::{NewTopic, counted, create_topics};
 use clap::Args;
@@ -10,22 +10,22 @@ use crate::error::{CliError, Exit};
 use crate::session::Session;
 use crate::settings::{split, take_count};
 
-/// Creates topics.
+/// Create topics.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  chronik topic create refunds -p 6 retention=30d\n  chronik topic create customers cleanup.policy=compact --dry-run"
 )]
 pub(crate) struct Arguments {
-    /// Names, and settings of all of them. Times may be 30d, sizes 10GB.
+    /// Name the topics and the settings for each; units such as 30d and 10GB are accepted.
     #[arg(required = true, value_name = "TOPIC|SETTING=VALUE", add = ArgValueCompleter::new(topics))]
     words: Vec<String>,
-    /// How many partitions. [default: as the cluster has it]
+    /// Set the number of partitions. [default: the cluster default]
     #[arg(short, long, value_name = "N")]
     partitions: Option<i32>,
-    /// How many copies of each partition. [default: as the cluster has it]
+    /// Set the replication factor. [default: the cluster default]
     #[arg(short, long, value_name = "N")]
     replicas: Option<i16>,
-    /// Only ask the cluster whether it would.
+    /// Validate the request without creating the topics.
     #[arg(long)]
     dry_run: bool,
 }
@@ -38,7 +38,9 @@ struct Answer<'a> {
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
     let (names, mut configs) = split(&arguments.words).map_err(CliError::Usage)?;
     if names.is_empty() {
-        return Err(CliError::Usage("there is no name; chronik topic create refunds -p 6".to_owned()));
+        return Err(CliError::Usage(
+            "a topic name is required, for example: chronik topic create refunds -p 6".to_owned(),
+        ));
     }
     let partitions =
         arguments.partitions.or(take_count(&mut configs, "partitions").map_err(CliError::Usage)?);

@@ -1,4 +1,4 @@
-//! `topic delete`
+//! `topic delete`: deletes topics.
 
 use chronik_admin::{Snapshot, delete_topics, summarize_topics};
 use clap::Args;
@@ -10,13 +10,13 @@ use crate::confirm::{Consent, Plan};
 use crate::error::{CliError, Exit};
 use crate::session::Session;
 
-/// Deletes topics with all that is in them, after it has shown what that is and who reads it.
+/// Delete topics and their records, after showing their size and consumer groups.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  chronik topic delete refunds --dry-run\n  chronik topic delete refunds --yes"
 )]
 pub(crate) struct Arguments {
-    /// The topics.
+    /// Delete these topics.
     #[arg(required = true, value_name = "TOPIC", add = ArgValueCompleter::new(topics))]
     topics: Vec<String>,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! `topic describe`: a topic, partition by partition.
+//! `topic describe`: shows a topic's settings and partitions.
 
 use chronik_admin::{PartitionDetail, TopicDetail, counted, describe_topics, grouped};
 use clap::Args;
@@ -11,16 +11,16 @@ use crate::output::{Table, bytes, dash, ids};
 use crate::session::Session;
 use crate::settings::shown;
 
-/// Describes topics: what they set themselves, and how each partition stands.
+/// Show the configuration overrides and partitions of topics.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  chronik topic describe orders\n  chronik topic describe orders --format json"
 )]
 pub(crate) struct Arguments {
-    /// The topics.
+    /// Describe these topics.
     #[arg(required = true, value_name = "TOPIC", add = ArgValueCompleter::new(topics))]
     topics: Vec<String>,
-    /// Show it anew every 2 s.
+    /// Refresh every 2 s.
     #[arg(short, long)]
     watch: bool,
 }
@@ -46,7 +46,7 @@ fn show(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> 
         }
         session.output.line(&sentence(topic))?;
         let mut table =
-            Table::new(&["PARTITION", ">LEADER", "REPLICAS", "IN SYNC", ">FIRST", ">NEXT", ">SIZE"]);
+            Table::new(&["PARTITION", ">LEADER", "REPLICAS", "IN SYNC", ">START", ">END", ">SIZE"]);
         for partition in &topic.partitions {
             table.row(row(partition));
         }
@@ -75,12 +75,15 @@ fn row(partition: &PartitionDetail) -> [String; 7] {
     ]
 }
 
-/// `payments is compacted. 3 partitions, 3 replicas, min.insync.replicas 1; the rest as the cluster has it.`
+/// Summarizes the topic: `payments is compacted. 3 partitions, 3 replicas, min.insync.replicas 1; other settings use
+/// cluster defaults.`
 fn sentence(topic: &TopicDetail) -> String {
     let name = &topic.topic;
     let kind = match topic.config("cleanup.policy") {
         Some("compact") => format!("{name} is compacted. "),
-        Some("compact,delete" | "delete,compact") => format!("{name} is compacted, and old records go too. "),
+        Some("compact,delete" | "delete,compact") => {
+            format!("{name} is compacted, and retention also applies. ")
+        }
         Some(_) | None => format!("{name}: "),
     };
     let own = topic.own_configs().filter(|config| config.name != "cleanup.policy");
@@ -91,7 +94,7 @@ fn sentence(topic: &TopicDetail) -> String {
         .collect();
     let own = if own.is_empty() { String::new() } else { format!(", {}", own.join(", ")) };
     format!(
-        "{kind}{}, {}{own}; the rest as the cluster has it.",
+        "{kind}{}, {}{own}; other settings use cluster defaults.",
         counted(topic.partitions.len(), "partition"),
         counted(topic.replica_count, "replica"),
     )

@@ -1,5 +1,5 @@
-//! `topic list`: all topics, how large they are, and who reads them.
-#![expect(clippy::doc_markdown, reason = "these words are for the help, which shows them as they are")]
+//! `topic list`: lists topics with their size and consumer groups.
+#![expect(clippy::doc_markdown, reason = "these doc comments are help text, printed verbatim")]
 
 use std::cmp::Reverse;
 
@@ -11,19 +11,19 @@ use crate::error::{CliError, Exit};
 use crate::output::{Table, bytes, dash};
 use crate::session::Session;
 
-/// Lists topics, how large they are, and who reads them.
+/// List topics with their size and consumer groups.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  chronik topic list --sort size\n  chronik topic list --all --format json"
 )]
 pub(crate) struct Arguments {
-    /// Only topics whose names contain this.
+    /// Show only topics whose name contains this text.
     #[arg(value_name = "TEXT")]
     find: Option<String>,
-    /// Also the topics of the cluster itself, such as __consumer_offsets.
+    /// Include internal topics such as __consumer_offsets.
     #[arg(short, long)]
     all: bool,
-    /// What comes first: names from a to z, or the largest.
+    /// Sort by name, or by size or record count in descending order.
     #[arg(
         long,
         value_enum,
@@ -32,7 +32,7 @@ pub(crate) struct Arguments {
         hide_possible_values = true
     )]
     sort: Sort,
-    /// Show it anew every 2 s.
+    /// Refresh every 2 s.
     #[arg(short, long)]
     watch: bool,
 }
@@ -74,9 +74,7 @@ fn print(session: &mut Session, topics: &[TopicSummary], missing: &[String]) -> 
     }
     let table = table(topics);
     if table.is_empty() {
-        session.output.remark(
-            "there are no such topics; 'chronik topic list --all' shows those of the cluster itself too",
-        )?;
+        session.output.remark("no topics found; 'chronik topic list --all' includes internal topics")?;
     } else {
         session.output.table(&table)?;
     }
@@ -86,7 +84,7 @@ fn print(session: &mut Session, topics: &[TopicSummary], missing: &[String]) -> 
     Ok(Exit::Done)
 }
 
-/// The topics, a line each.
+/// Builds the table of topics.
 pub(crate) fn table(topics: &[TopicSummary]) -> Table {
     let heads = ["TOPIC", ">PARTITIONS", ">REPLICAS", ">IN SYNC", ">RECORDS", ">SIZE", "GROUPS"];
     let mut table = Table::new(&heads);

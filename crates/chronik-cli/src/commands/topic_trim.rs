@@ -1,4 +1,4 @@
-//! `topic trim`
+//! `topic trim`: deletes a topic's old records.
 
 use std::collections::BTreeMap;
 
@@ -14,19 +14,19 @@ use crate::error::{CliError, Exit};
 use crate::output::{Table, note};
 use crate::session::Session;
 
-/// Deletes the old records of a topic, which makes room on the disks.
+/// Delete a topic's old records to free disk space.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  chronik topic trim clicks --before 2d --dry-run\n  chronik topic trim clicks --before end --yes"
 )]
 pub(crate) struct Arguments {
-    /// The topic.
+    /// Trim this topic.
     #[arg(value_name = "TOPIC", add = ArgValueCompleter::new(topics))]
     topic: String,
-    /// The first record to keep: an offset, a time, or 'end' to keep none.
-    #[arg(long, value_name = "PLACE")]
+    /// Delete records before this offset or time; 'end' deletes all records.
+    #[arg(long, value_name = "POSITION")]
     before: Bound,
-    /// Only these partitions.
+    /// Trim only these partitions.
     #[arg(short, long, value_name = "N,…", value_delimiter = ',')]
     partitions: Vec<i32>,
     #[command(flatten)]
@@ -60,7 +60,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     })?;
     let mut plan = Plan {
         changes: Vec::new(),
-        table: Table::new(&["PARTITION", ">FIRST", ">BECOMES", ""]),
+        table: Table::new(&["PARTITION", ">START", ">NEW START", ""]),
         deletes: topics.to_vec(),
     };
     let mut offsets = BTreeMap::new();
@@ -82,7 +82,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         offsets.insert(id.clone(), becomes);
     }
     if offsets.is_empty() && !session.is_json() {
-        session.output.line(&format!("{} has nothing that old.", arguments.topic))?;
+        session.output.line(&format!("{} has no records before that position.", arguments.topic))?;
         return Ok(Exit::Done);
     }
     arguments.consent.carry_out(session, &plan, |session| {

@@ -1,9 +1,9 @@
-//! Text of users on its way to a terminal: what would move the cursor or turn the line around is written out.
+//! Escapes characters in user data that could move the terminal's cursor or reverse the text direction.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
-/// The text with control characters as escapes, such as `\n` and `\u{1b}`. All else stays as it is.
+/// Replaces control characters with escapes such as `\n` and `\u{1b}`.
 pub(crate) fn clean(text: &str) -> Cow<'_, str> {
     if !text.chars().any(is_dangerous) {
         return Cow::Borrowed(text);
@@ -23,7 +23,7 @@ pub(crate) fn clean(text: &str) -> Cow<'_, str> {
     Cow::Owned(cleaned)
 }
 
-/// Control characters, line separators, and those that change the direction of what follows.
+/// Matches control characters, line separators and bidirectional formatting characters.
 fn is_dangerous(char: char) -> bool {
     char.is_control()
         || matches!(char, '\u{2028}' | '\u{2029}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_of_a_user_reaches_the_terminal_as_a_command() {
+    fn control_characters_are_escaped() {
         for (text, wanted) in [
             ("größe 日本 🎉", "größe 日本 🎉"),
             ("a\tb\r\n", "a\\tb\\r\\n"),

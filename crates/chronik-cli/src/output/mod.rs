@@ -1,4 +1,4 @@
-//! What goes where: data to standard output, all else to standard error.
+//! Command output. Data goes to standard output; everything else goes to standard error.
 
 mod clean;
 mod pattern;
@@ -19,18 +19,18 @@ pub(crate) use records::{RecordFormat, RecordPrinter};
 pub(crate) use table::Table;
 pub(crate) use units::{bytes, dash, ids};
 
-/// Standard output, and how it is to be written to.
+/// Buffered standard output with its terminal and color settings.
 #[derive(Debug)]
 pub(crate) struct Output {
     stdout: BufWriter<StdoutLock<'static>>,
     is_terminal: bool,
     has_color: bool,
-    /// Whether the next thing to be written takes the place of what is on the screen.
+    /// Whether the next write clears the screen first.
     begins_frame: bool,
 }
 
 impl Output {
-    /// `has_color` is what the user wants; without a wish colours are for terminals.
+    /// Creates the output. If `has_color` is `None`, colors are used only on a terminal.
     pub(crate) fn new(has_color: Option<bool>) -> Self {
         let is_terminal = io::stdout().is_terminal();
         Self {
@@ -41,12 +41,12 @@ impl Output {
         }
     }
 
-    /// Whether somebody looks.
+    /// Returns whether standard output is a terminal.
     pub(crate) const fn is_terminal(&self) -> bool {
         self.is_terminal
     }
 
-    /// How many characters fit on a line; `None` where nothing is to be cut.
+    /// Returns the terminal width, or `None` if lines must not be truncated.
     pub(crate) fn width(&self) -> Option<usize> {
         if !self.is_terminal {
             return None;
@@ -62,7 +62,7 @@ impl Output {
         self.stdout.write_all(bytes)
     }
 
-    /// A line of text, cleaned of control characters.
+    /// Writes a line, escaping control characters.
     pub(crate) fn line(&mut self, text: &str) -> io::Result<()> {
         self.raw(clean(text).as_bytes())?;
         self.raw(b"\n")
@@ -73,13 +73,14 @@ impl Output {
         self.raw(text.as_bytes())
     }
 
-    /// One document on a line.
+    /// Writes a JSON document on one line.
     pub(crate) fn json(&mut self, document: &impl Serialize) -> io::Result<()> {
         serde_json::to_writer(&mut self.stdout, document)?;
         self.raw(b"\n")
     }
 
-    /// Findings, each with its sign, with the check that found it where that is asked for, and below it what to do.
+    /// Writes each finding with its severity marker and, if `with_checks` is set, the name of its check. The remedy
+    /// follows on the next line.
     pub(crate) fn findings(&mut self, findings: &[Finding], with_checks: bool) -> io::Result<()> {
         for finding in findings {
             let (sign, color) = match finding.level {
@@ -102,27 +103,27 @@ impl Output {
         Ok(())
     }
 
-    /// On a terminal, what is written next takes the place of what is there: not before it is known.
+    /// Makes the next write clear the terminal. Deferring this keeps the old frame visible until the new one is ready.
     pub(crate) const fn begin_frame(&mut self) {
         self.begins_frame = self.is_terminal;
     }
 
-    /// Says something that is no data, behind the data so far.
+    /// Flushes standard output, then writes a message to standard error.
     pub(crate) fn remark(&mut self, text: &str) -> io::Result<()> {
         self.flush()?;
         note(text);
         Ok(())
     }
 
-    /// Writes what waits. A frame that has stayed empty clears the screen too.
+    /// Flushes the buffer. This also clears the screen if the current frame is empty.
     pub(crate) fn flush(&mut self) -> io::Result<()> {
         self.raw(b"")?;
         self.stdout.flush()
     }
 }
 
-/// Says something that is no data.
+/// Writes a message to standard error.
 pub(crate) fn note(text: &str) {
-    // Where nobody listens, nobody misses it.
+    // A failure to write to standard error cannot be reported.
     drop(writeln!(io::stderr().lock(), "{}", clean(text)));
 }

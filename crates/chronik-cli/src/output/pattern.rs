@@ -1,8 +1,8 @@
-//! `-f`: a pattern with kcat's letters, such as `%t %p %o %k %s\n`.
+//! The kcat-style format string of `consume -f`, such as `%t %p %o %k %s\n`.
 
 use chronik_admin::{Record, RecordHeader};
 
-/// A pattern, read once.
+/// A parsed format string.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Pattern(Vec<Part>);
 
@@ -32,7 +32,9 @@ impl std::str::FromStr for Pattern {
                     other => {
                         let other = other.map(String::from).unwrap_or_default();
                         return Err(format!(
-                            "%{other} is none of %t topic, %p partition, %o offset, %k key, %K its length, %s value, %S its length, %R the same in 4 bytes, %T time in ms, %h headers, %%"
+                            "unknown field %{other}; use %t topic, %p partition, %o offset, %k key, %K key \
+                             length, %s value, %S value length, %R value length as 4 bytes, %T time in ms, %h \
+                             headers, or %%"
                         ));
                     }
                 },
@@ -43,14 +45,14 @@ impl std::str::FromStr for Pattern {
                     Some('e') => literal.push(0x1b),
                     Some('x') => {
                         let digits: String = chars.by_ref().take(2).collect();
-                        let byte =
-                            u8::from_str_radix(&digits, 16).map_err(|_| format!("\\x{digits} is no byte"))?;
+                        let byte = u8::from_str_radix(&digits, 16)
+                            .map_err(|_| format!("invalid escape \\x{digits}; expected two hex digits"))?;
                         literal.push(byte);
                     }
                     Some('\\') => literal.push(b'\\'),
                     other => {
                         return Err(format!(
-                            "\\{} means nothing",
+                            "unknown escape \\{}; use \\n, \\r, \\t, \\e, \\xNN or \\\\",
                             other.map(String::from).unwrap_or_default()
                         ));
                     }
@@ -64,7 +66,7 @@ impl std::str::FromStr for Pattern {
 }
 
 impl Pattern {
-    /// The record as the pattern has it. `clean` is for what a user wrote, where it goes to a terminal.
+    /// Formats a record. `clean` is applied to keys, values and headers, to escape them for a terminal.
     pub(crate) fn apply(&self, record: &Record, clean: fn(&[u8]) -> Vec<u8>) -> Vec<u8> {
         let length =
             |bytes: Option<&[u8]>| bytes.map_or(-1, |bytes| i64::try_from(bytes.len()).unwrap_or(i64::MAX));
@@ -91,7 +93,7 @@ impl Pattern {
     }
 }
 
-/// `name=value,other=NULL`, as kcat writes them.
+/// Formats headers as kcat does: `name=value,other=NULL`.
 fn headers(headers: &[RecordHeader], clean: fn(&[u8]) -> Vec<u8>) -> Vec<u8> {
     let shown = headers.iter().map(|(name, value)| {
         [clean(name), b"=".to_vec(), value.as_ref().map_or_else(|| b"NULL".to_vec(), |value| clean(value))]
@@ -107,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_letters_are_kcats() {
+    fn fields_and_escapes_match_kcat() {
         let record = Record {
             topic: "orders".into(),
             partition: 3,

@@ -1,4 +1,4 @@
-//! One line about long work, on a terminal that has nothing else to show.
+//! A progress line on standard error for long operations.
 
 use std::io::{self, IsTerminal as _, Write as _};
 
@@ -7,10 +7,10 @@ use chronik_types::TimestampMs;
 
 use crate::clock::now;
 
-/// Between two changes of the line, in milliseconds. Work that is done sooner shows none.
+/// The interval between updates, in milliseconds. Shorter operations show no progress line.
 const PAUSE_MS: i64 = 1_000;
 
-/// How far the work is.
+/// The progress of an operation, counted in records.
 #[derive(Debug)]
 pub(crate) struct Progress {
     total: Option<u64>,
@@ -21,13 +21,14 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// Begins. `is_shown` is whether the terminal is free; without one nothing is shown.
+    /// Starts tracking. The line is drawn only if `is_shown` is set and standard error is a terminal. Pass false if
+    /// other output uses the terminal.
     pub(crate) fn new(total: Option<u64>, is_shown: bool) -> Self {
         let began = now();
         Self { total, done: 0, began, told: began, is_shown: is_shown && io::stderr().is_terminal() }
     }
 
-    /// So many more records are done.
+    /// Adds `count` processed records.
     pub(crate) fn advance(&mut self, count: usize) {
         self.done = self.done.saturating_add(u64::try_from(count).unwrap_or(0));
         if !self.is_shown {
@@ -36,7 +37,7 @@ impl Progress {
         let now = now();
         if now.0 - self.told.0 >= PAUSE_MS {
             self.told = now;
-            // Where nobody listens, nobody misses it.
+            // A failure to write to standard error cannot be reported.
             drop(write!(
                 io::stderr().lock(),
                 "\r\u{1b}[K{}",
@@ -58,10 +59,10 @@ fn line(done: u64, total: Option<u64>, elapsed_ms: i64) -> String {
     let elapsed_ms = u64::try_from(elapsed_ms).unwrap_or(0).max(1);
     let rate = done.saturating_mul(1000) / elapsed_ms;
     let Some(total) = total else {
-        return format!("{}, {} a second", counted(done, "record"), grouped(rate));
+        return format!("{}, {}/s", counted(done, "record"), grouped(rate));
     };
     let left = total.saturating_sub(done) / rate.max(1);
-    format!("{} of {}, {} a second, {left} s left", grouped(done), counted(total, "record"), grouped(rate))
+    format!("{} of {}, {}/s, {left} s left", grouped(done), counted(total, "record"), grouped(rate))
 }
 
 #[cfg(test)]
@@ -69,9 +70,9 @@ mod tests {
     use super::line;
 
     #[test]
-    fn it_tells_the_rate_and_the_time_left() {
-        assert_eq!(line(12_000, None, 2_000), "12,000 records, 6,000 a second");
-        assert_eq!(line(12_000, Some(30_000), 2_000), "12,000 of 30,000 records, 6,000 a second, 3 s left");
-        assert_eq!(line(0, Some(5), 0), "0 of 5 records, 0 a second, 5 s left");
+    fn line_shows_rate_and_remaining_time() {
+        assert_eq!(line(12_000, None, 2_000), "12,000 records, 6,000/s");
+        assert_eq!(line(12_000, Some(30_000), 2_000), "12,000 of 30,000 records, 6,000/s, 3 s left");
+        assert_eq!(line(0, Some(5), 0), "0 of 5 records, 0/s, 5 s left");
     }
 }

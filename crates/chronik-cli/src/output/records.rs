@@ -1,4 +1,4 @@
-//! Records on their way out: a table for people, values for pipes, or as the user says.
+//! Prints records as a table, as bare values, with a format string or as JSON.
 
 use std::io;
 use std::str::from_utf8;
@@ -10,30 +10,30 @@ use super::clean::clean;
 use super::pattern::Pattern;
 use super::{Output, Table};
 
-/// Bytes of a binary value that are shown.
+/// The number of bytes shown of a binary value.
 const BINARY_SHOWN_MAX: usize = 16;
-/// Characters of a text that are looked at for a line of a terminal. None is so wide.
+/// The maximum number of characters kept for a table cell. No terminal is this wide.
 const LINE_CHARS_MAX: usize = 4_000;
 
-/// What records look like.
+/// The output format of records.
 #[derive(Clone, Debug)]
 pub(crate) enum RecordFormat {
-    /// A line each, under a head.
+    /// A table with one row per record.
     Table,
-    /// The values alone, each with a line end.
+    /// Only the values, one per line.
     Values,
-    /// As a pattern says.
+    /// A kcat-style format string.
     Pattern(Pattern),
-    /// A JSON document on a line each.
+    /// One JSON document per line.
     Json,
 }
 
-/// Prints records as they come.
+/// Prints records incrementally.
 #[derive(Debug)]
 pub(crate) struct RecordPrinter {
     format: RecordFormat,
     with_topic: bool,
-    /// What was printed last: what comes stands below it.
+    /// The previous table, whose column widths the next one continues.
     table: Option<Table>,
 }
 
@@ -42,7 +42,7 @@ impl RecordPrinter {
         Self { format, with_topic, table: None }
     }
 
-    /// Prints some records. Columns are as wide as these need.
+    /// Prints a batch of records, widening table columns as needed.
     pub(crate) fn print(
         &mut self,
         output: &mut Output,
@@ -85,8 +85,8 @@ impl RecordPrinter {
     }
 }
 
-/// Bytes as people can tell them apart: `null`, `""` for nothing in it, text as it is, and else hexadecimal digits. A text
-/// that looks like one of these signs is in quotes.
+/// Formats bytes unambiguously: `null`, `""` if empty, UTF-8 as text, and anything else as hex. Text that looks like
+/// one of the first two is quoted.
 fn shown(bytes: Option<&[u8]>) -> String {
     let Some(bytes) = bytes else { return "null".to_owned() };
     match from_utf8(bytes) {
@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn null_empty_and_binary_look_different() {
+    fn null_empty_and_binary_are_distinguishable() {
         for (bytes, wanted) in [
             (None, "null"),
             (Some(&b""[..]), "\"\""),

@@ -1,19 +1,19 @@
-//! Tables: two blanks between columns, no frames, numbers to the right.
+//! Text tables with two spaces between columns, no borders and right-aligned numbers.
 
 use unicode_width::UnicodeWidthStr as _;
 
 use super::clean::clean;
 
-/// The width below which a column is not cut.
+/// Columns are never truncated below this width.
 const CUT_WIDTH_MIN: usize = 12;
 const GAP: &str = "  ";
 
-/// Rows under a head. Cells are cleaned of control characters.
+/// A table with a header row. Control characters in cells are escaped.
 #[derive(Clone, Debug)]
 pub(crate) struct Table {
     columns: Vec<Column>,
     rows: Vec<Vec<String>>,
-    /// Widths that columns have at least.
+    /// The minimum width of each column.
     widths_min: Vec<usize>,
 }
 
@@ -24,7 +24,7 @@ struct Column {
 }
 
 impl Table {
-    /// A table with these heads. Columns whose head begins with `>` hold numbers, and stand to the right.
+    /// Creates a table. A header that starts with `>` marks a numeric, right-aligned column.
     pub(crate) fn new(heads: &[&'static str]) -> Self {
         let column = |head: &&'static str| match head.strip_prefix('>') {
             Some(head) => Column { head, is_number: true },
@@ -33,10 +33,10 @@ impl Table {
         Self { columns: heads.iter().map(column).collect(), rows: Vec::new(), widths_min: Vec::new() }
     }
 
-    /// The same table without its head and rows, for those that come later: columns stay as wide as they are.
+    /// Returns an empty table without a header that keeps this table's column widths, for printing further rows.
     pub(crate) fn continued(&self) -> Self {
         let mut widths_min = self.widths();
-        // Nothing stands behind the last column.
+        // The last column needs no padding.
         widths_min.pop();
         let columns = self.columns.iter().map(|column| Column { head: "", ..column.clone() });
         Self { columns: columns.collect(), rows: Vec::new(), widths_min }
@@ -50,7 +50,7 @@ impl Table {
         self.rows.is_empty()
     }
 
-    /// The lines. With a width, the widest columns of text are cut until they fit.
+    /// Renders the table. If `width` is given, the widest text columns are truncated to fit.
     pub(crate) fn render(&self, width: Option<usize>) -> String {
         let mut widths = self.widths();
         if let Some(width) = width {
@@ -67,7 +67,7 @@ impl Table {
         text
     }
 
-    /// What each column needs.
+    /// Returns the natural width of each column.
     fn widths(&self) -> Vec<usize> {
         let heads = self.columns.iter().map(|column| column.head.width());
         let mut widths: Vec<usize> = heads.collect();
@@ -113,7 +113,7 @@ impl Table {
     }
 }
 
-/// The beginning of a text that fits, with a sign where something is missing.
+/// Truncates text to `width_max`, ending it with an ellipsis if anything was removed.
 fn cut(text: &str, width_max: usize) -> String {
     if text.width() <= width_max {
         return text.to_owned();
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_are_as_wide_as_what_is_seen() {
+    fn columns_use_display_width() {
         let wanted = "\
 TOPIC     SIZE  NOTE
 orders  4.4 MB
@@ -152,14 +152,14 @@ orders  4.4 MB
     }
 
     #[test]
-    fn what_comes_later_stands_below() {
+    fn continued_table_keeps_column_widths() {
         let mut later = sample().continued();
         later.row(["a".into(), "2 B".into(), "b".into()]);
         assert_eq!(later.render(None), "a          2 B  b\n");
     }
 
     #[test]
-    fn a_terminal_is_never_overrun() {
+    fn rows_are_truncated_to_the_terminal_width() {
         let wanted = "\
 TOPIC     SIZE  NOTE
 orders  4.4 MB

@@ -1,8 +1,8 @@
-//! Sizes and lists for tables.
+//! Formats sizes, optional values and id lists for tables.
 
 use std::fmt::Display;
 
-/// Bytes as people read them: `440 kB`, `5.9 MB`.
+/// Formats a size in decimal units: `440 kB`, `5.9 MB`.
 #[expect(clippy::cast_precision_loss, reason = "three digits are shown")]
 pub(crate) fn bytes(count: u64) -> String {
     const UNITS: [&str; 6] = ["kB", "MB", "GB", "TB", "PB", "EB"];
@@ -22,12 +22,12 @@ pub(crate) fn bytes(count: u64) -> String {
     if size < 99.95 { format!("{size:.1} {unit}") } else { format!("{size:.0} {unit}") }
 }
 
-/// The value, or a dash for nothing.
+/// Formats the value, or `-` for `None`.
 pub(crate) fn dash<T: Display>(value: Option<T>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
-/// `1,2,3`.
+/// Formats ids as `1,2,3`.
 pub(crate) fn ids(ids: &[i32]) -> String {
     ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }
