@@ -1,4 +1,4 @@
-//! Who is connected: by what the nodes know of their connections.
+//! Lists connected clients, as reported by the nodes' HTTP ports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,61 +8,61 @@ use serde::{Deserialize, Serialize};
 use crate::error::AdminError;
 use crate::ports::gather;
 
-/// A connection of a client to one node.
+/// A client's connection to one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Connected {
-    /// The node.
+    /// The node id.
     pub node: i32,
     /// `client.id`.
     pub client_id: String,
-    /// Library and version, such as `librdkafka 2.11.1`; empty where it does not tell.
+    /// The client library and version, such as `librdkafka 2.11.1`. Empty if the client does not report them.
     pub software: String,
-    /// The IP address that it comes from.
+    /// The client's IP address.
     pub host: String,
-    /// The principal that the client has logged in as, or that its certificate names.
+    /// The principal, from SASL or from the client certificate.
     pub user: String,
 }
 
-/// Connections that are alike.
+/// The connections that share a client id, library, host and user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientSummary {
     /// `client.id`.
     pub client_id: String,
-    /// Library and version; empty where it does not tell.
+    /// The client library and version. Empty if the client does not report them.
     pub software: String,
-    /// The IP address that it comes from.
+    /// The client's IP address.
     pub host: String,
-    /// The principal that the client has logged in as, or that its certificate names.
+    /// The principal, from SASL or from the client certificate.
     pub user: String,
-    /// How many there are.
+    /// The number of connections.
     pub connection_count: usize,
-    /// The nodes that they lead to.
+    /// The nodes that the client is connected to.
     pub nodes: Vec<i32>,
 }
 
-/// What the nodes tell of their clients.
+/// The clients of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Clients {
-    /// The clients, those with most connections first.
+    /// The clients, sorted by connection count in descending order.
     pub clients: Vec<ClientSummary>,
-    /// Sentences about nodes that do not tell.
+    /// An error message for each node that could not be queried.
     pub missing: Vec<String>,
 }
 
-/// The connections of one node, as it tells them.
+/// One node's list of its connections.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct NodeClients {
     /// The connections.
     pub connections: Vec<Connected>,
 }
 
-/// Asks all nodes who is connected.
+/// Fetches the connected clients from all nodes.
 pub fn clients(client: &Client, deadline: Deadline) -> Result<Clients, AdminError> {
     let (told, missing) = gather::<NodeClients>(client, "/api/v1/clients?own=1", "clients", deadline)?;
     Ok(Clients { clients: summarize_clients(told.into_iter().flat_map(|node| node.connections)), missing })
 }
 
-/// Joins the connections that are alike.
+/// Groups connections by client id, library, host and user.
 pub fn summarize_clients(connections: impl Iterator<Item = Connected>) -> Vec<ClientSummary> {
     let mut alike: BTreeMap<[String; 4], (usize, BTreeSet<i32>)> = BTreeMap::new();
     for Connected { node, client_id, software, host, user } in connections {
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connections_that_are_alike_are_one_client() {
+    fn matching_connections_are_grouped_into_one_client() {
         let connection = |node, client_id: &str| Connected {
             node,
             client_id: client_id.to_owned(),

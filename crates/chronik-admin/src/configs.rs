@@ -1,4 +1,4 @@
-//! Configs of topics, nodes and groups.
+//! Describes and alters the configs of topics, nodes and groups.
 
 use chronik_client::{Client, Deadline};
 use chronik_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -9,21 +9,21 @@ use serde::Serialize;
 
 use crate::error::{AdminError, error_of, reason};
 
-/// What configs belong to.
+/// A resource that has configs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Resource {
     /// A topic.
     Topic(String),
     /// One node.
     Node(i32),
-    /// All nodes: what a node has that sets nothing itself.
+    /// The cluster-wide defaults, which apply to nodes without their own value.
     AllNodes,
     /// A consumer group.
     Group(String),
 }
 
 impl Resource {
-    /// Type and name on the wire.
+    /// Returns the resource type and name used in Kafka requests.
     fn on_the_wire(&self) -> (i8, String) {
         match self {
             Self::Topic(name) => (2, name.clone()),
@@ -33,7 +33,7 @@ impl Resource {
         }
     }
 
-    /// As it stands in a sentence.
+    /// Returns the name used in messages, such as `topic orders`.
     pub fn title(&self) -> String {
         match self {
             Self::Topic(name) => format!("topic {name}"),
@@ -44,43 +44,43 @@ impl Resource {
     }
 }
 
-/// Who set a value.
+/// The source of a config value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Source {
-    /// The topic itself.
+    /// A topic override.
     Topic,
-    /// The group itself.
+    /// A group override.
     Group,
-    /// This node, at run time.
+    /// A dynamic config of this node.
     Node,
-    /// All nodes, at run time.
+    /// A dynamic cluster-wide config.
     Cluster,
-    /// The node's settings at its start.
+    /// The node's static configuration.
     Start,
-    /// No setting: it is the default.
+    /// The built-in default.
     Default,
-    /// Something that this client does not know.
+    /// A source that this client does not recognize.
     Other,
 }
 
-/// One config.
+/// A config entry.
 #[derive(Clone, Debug, Serialize)]
 pub struct Config {
-    /// Its name.
+    /// The config name.
     pub name: String,
-    /// Its value; `None` where it has none or is a secret.
+    /// The value, or `None` if it is null or sensitive.
     pub value: Option<String>,
-    /// Who set it.
+    /// The source of the value.
     pub source: Source,
-    /// Whether only a start can change it.
+    /// Whether changing it requires a restart.
     pub is_read_only: bool,
-    /// What it does, in the cluster's words.
+    /// The broker's description of the config.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub documentation: Option<String>,
 }
 
-/// The configs of each resource, in the order of the question. `names` leaves out the others.
+/// Returns the configs of each resource, in request order. If `names` is given, only those configs are returned.
 pub fn describe_configs(
     client: &Client,
     resources: &[Resource],
@@ -99,7 +99,7 @@ pub fn describe_configs(
     };
     let mut results = Vec::with_capacity(resources.len());
     if let [Resource::Node(id)] = resources {
-        // Only the node itself knows its own.
+        // A node's configs must be requested from that node.
         results = client.node(*id, &request(resources), deadline)?.results;
     } else if !resources.is_empty() {
         results = client.any(&request(resources), deadline)?.results;
@@ -132,7 +132,7 @@ impl Config {
     }
 }
 
-/// Sets configs of a resource, and unsets those without a value. With `is_rehearsal` the cluster only says whether it would.
+/// Sets configs of a resource, and unsets those whose value is `None`. With `validate_only`, nothing is changed.
 pub fn alter_configs(
     client: &Client,
     resource: &Resource,

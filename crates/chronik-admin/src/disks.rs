@@ -1,4 +1,4 @@
-//! What lies on the nodes' disks.
+//! Disk usage and partition sizes, from `DescribeLogDirs`.
 
 use std::collections::BTreeMap;
 
@@ -10,22 +10,22 @@ use chronik_types::TopicPartition;
 use crate::error::{error_of, reason};
 use crate::layout::Layout;
 
-/// What one node has on its disks.
+/// The disk usage of one node.
 #[derive(Clone, Debug, Default)]
 pub struct NodeDisks {
-    /// Bytes of all logs.
+    /// The total size of all logs.
     pub log_bytes: u64,
-    /// Bytes of the file systems; `None` where the node does not tell, as before Kafka 3.3.
+    /// The capacity of the file systems, or `None` if the broker does not report it, as before Kafka 3.3.
     pub total_bytes: Option<u64>,
-    /// Bytes that are free there.
+    /// The free space on those file systems.
     pub free_bytes: Option<u64>,
-    /// Directories that the node has given up, and why.
+    /// The failed log directories, each with its error.
     pub failed: Vec<String>,
-    /// Bytes of each partition.
+    /// The size of each partition.
     pub partitions: BTreeMap<TopicPartition, u64>,
 }
 
-/// Asks nodes for what they store: of some topics, or of all. A node that does not answer has its reason in the result.
+/// Fetches each node's disk usage for the given topics, or for all. A node that fails maps to its error message.
 pub fn disks(
     client: &Client,
     layout: &Layout,
@@ -91,7 +91,7 @@ fn read(
     NodeDisks { partitions: partitions.into_iter().collect(), ..disks }
 }
 
-/// The size of one copy of a partition: the leader's, or the largest where the leader does not tell.
+/// Returns the size of the leader's replica, or of the largest replica if the leader's size is unknown.
 pub fn copy_bytes(
     disks: &BTreeMap<i32, Result<NodeDisks, String>>,
     id: &TopicPartition,

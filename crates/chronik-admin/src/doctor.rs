@@ -1,4 +1,4 @@
-//! `doctor`: all checks at once, seen from where the trouble is.
+//! `doctor`: runs all checks from the caller's machine, so that it sees the same network as a client there.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -17,13 +17,13 @@ use crate::layout::Layout;
 use crate::offsets::{Offsets, Place, offsets_at};
 use crate::snapshot::Snapshot;
 
-/// Between two looks at what should move. A little longer than consumers take between two commits by default.
+/// The interval between the two samples. It is slightly longer than a consumer's default auto-commit interval.
 const BETWEEN_LOOKS: Duration = Duration::from_millis(5_500);
 
-/// How long an HTTP port may take: it is closed where others may not reach it.
+/// The timeout for HTTP ports. It is short because these ports are often unreachable from other machines.
 const MACHINES_MAX: Duration = Duration::from_secs(2);
 
-/// Every check, by the name that findings have.
+/// The names of all checks, as used in findings.
 pub const CHECKS: [&str; 15] = [
     "reach",
     "advertised",
@@ -42,38 +42,38 @@ pub const CHECKS: [&str; 15] = [
     "exposed",
 ];
 
-/// Checks that ask the HTTP ports of Chronik's nodes.
+/// The checks that need the HTTP ports of Chronik nodes.
 const OF_MACHINES: [&str; 4] = ["limits", "clocks", "data", "exposed"];
 
-/// Checks that need a second look.
+/// The checks that need a second sample.
 const SLOW: [&str; 3] = ["disks", "retention", "groups"];
 
-/// What the checks have found.
+/// The result of a `doctor` run.
 #[derive(Clone, Debug, Serialize)]
 pub struct Examination {
     /// Whether no finding is an error.
     pub is_well: bool,
-    /// The findings, the worst first.
+    /// The findings, most severe first.
     pub findings: Vec<Finding>,
-    /// Checks that found nothing.
+    /// The checks without findings.
     pub passed: Vec<&'static str>,
-    /// Why some checks could not look at every node, in sentences.
+    /// The reasons why some checks could not cover every node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub skipped: Vec<String>,
 }
 
-/// What a second look has seen, some seconds after the first.
+/// The cluster's state a few seconds after the first snapshot.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SecondLook {
     pub(crate) ends: Offsets,
     pub(crate) newest: Offsets,
     pub(crate) groups: Gathered,
     pub(crate) disks: BTreeMap<i32, Result<NodeDisks, String>>,
-    /// What Chronik's nodes tell; Kafka has none.
+    /// Recent events of Chronik nodes. Empty for Kafka.
     pub(crate) events: Vec<Event>,
-    /// The time between the looks.
+    /// The time between the two samples.
     pub(crate) elapsed_ms: u64,
-    /// When the first look began.
+    /// The start time of the first sample.
     pub(crate) began: TimestampMs,
 }
 
@@ -85,17 +85,17 @@ impl SecondLook {
         now: TimestampMs,
         deadline: Deadline,
     ) -> Result<Self, AdminError> {
-        // Topics may have been deleted since the first look.
+        // Topics may have been deleted since the first sample.
         let layout = Layout::of_all(client, deadline)?;
         let ids = || layout.ids();
         let ends = offsets_at(client, &layout, ids(), Place::End, deadline)?;
-        // Only where something was written meanwhile does the time of the youngest record matter.
+        // The largest timestamp matters only for partitions that were written to between the samples.
         let is_written = |id: &TopicPartition| {
             let end = |ends: &Offsets| ends.get(id).map(|found| found.offset);
             end(&snapshot.ends) < end(&ends)
         };
         let written: Vec<TopicPartition> = ids().filter(is_written).collect();
-        // Brokers before Kafka 3.0 do not know such a place.
+        // Brokers before Kafka 3.0 do not support this query.
         let newest = offsets_at(client, &layout, written, Place::Newest, deadline).unwrap_or_default();
         let (groups, disks) = (gather_groups(client, deadline), disks(client, &layout, None, deadline));
         Ok(Self {
@@ -109,13 +109,13 @@ impl SecondLook {
         })
     }
 
-    /// Commits of a group, by partition.
+    /// Returns a group's committed offsets by partition.
     pub(crate) fn commits(&self, group: &str) -> Option<&BTreeMap<TopicPartition, i64>> {
         self.groups.groups.iter().find(|other| other.id == group)?.commits.as_ref()
     }
 }
 
-/// Runs some checks, or all. `now` tells the time when it is asked, as some seconds pass.
+/// Runs the checks named in `only`, or all if it is empty. `now` is a function because the run takes several seconds.
 pub fn doctor(
     client: &Client,
     bootstrap: &Bootstrap,

@@ -1,48 +1,48 @@
-//! What can go wrong when a cluster is asked or changed.
+//! The errors of admin operations.
 
 use chronik_client::ClientError;
 use chronik_types::ErrorCode;
 use thiserror::Error;
 
-/// Why there is no result.
+/// The reason an admin operation failed.
 #[derive(Debug, Error)]
 pub enum AdminError {
-    /// No broker answered, or what one answered is no answer to the request.
+    /// No broker responded, or the response was invalid.
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// The cluster answered, and said no.
+    /// The cluster rejected the request.
     #[error("{attempt}: {reason}")]
     Refused {
-        /// What was attempted, on what.
+        /// The failed operation and its object, such as `cannot delete orders`.
         attempt: String,
-        /// Why not.
+        /// The cause.
         reason: String,
     },
-    /// No broker can do it now: the leader of a partition is away, or is being elected.
+    /// The operation is temporarily impossible, for example because a partition's leader is offline or being elected.
     #[error("{attempt}: {reason}")]
     Away {
-        /// What was attempted, on what.
+        /// The failed operation and its object.
         attempt: String,
-        /// Why not.
+        /// The cause.
         reason: String,
     },
-    /// What was asked for cannot be, whatever the cluster says.
+    /// The request is invalid, for example because it names a topic that does not exist.
     #[error("{0}")]
     Wrong(String),
 }
 
 impl AdminError {
-    /// The cluster's refusal of `attempt`, in its own words where it has some.
+    /// Builds the error for a rejected request, including the broker's message if there is one.
     pub fn refused(attempt: impl Into<String>, code: i16, message: Option<&str>) -> Self {
         Self::Refused { attempt: attempt.into(), reason: reason(code, message) }
     }
 
-    /// The error for a topic that does not exist.
+    /// Builds the error for a topic that does not exist.
     pub fn no_topic(name: &str) -> Self {
-        Self::Wrong(format!("there is no topic {name}; 'chronik topic list' shows all"))
+        Self::Wrong(format!("topic {name} does not exist; run 'chronik topic list' to see all topics"))
     }
 
-    /// Whether no node answered.
+    /// Returns whether the cluster was unreachable or temporarily unavailable.
     pub fn is_silence(&self) -> bool {
         match self {
             Self::Client(error) => error.is_silence(),
@@ -52,7 +52,7 @@ impl AdminError {
     }
 }
 
-/// An error code in words, with Kafka's name for it.
+/// Formats an error as the broker's message, if any, followed by Kafka's name for the code.
 pub fn reason(code: i16, message: Option<&str>) -> String {
     let name =
         ErrorCode::from_code(code).map_or_else(|| format!("error {code}"), |code| code.name().to_owned());
@@ -62,7 +62,7 @@ pub fn reason(code: i16, message: Option<&str>) -> String {
     }
 }
 
-/// `code`, where it is an error.
+/// Converts `code` to an error, or `None` for success. Unknown codes become `UnknownServerError`.
 pub(crate) fn error_of(code: i16) -> Option<ErrorCode> {
     match ErrorCode::from_code(code) {
         Some(ErrorCode::None) => None,

@@ -1,4 +1,4 @@
-//! Which topics and partitions there are, and who leads them.
+//! The nodes, topics and partition assignments from a `Metadata` response.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,14 +12,14 @@ use chronik_types::{ErrorCode, TopicPartition};
 use crate::error::{AdminError, error_of};
 use crate::pulse::Operations;
 
-/// The cluster as its metadata describe it.
+/// The cluster's metadata.
 #[derive(Clone, Debug, Default)]
 pub struct Layout {
     /// The cluster's id.
     pub cluster_id: Option<String>,
-    /// The node that takes changes.
+    /// The controller's node id.
     pub controller: Option<i32>,
-    /// The nodes in service.
+    /// The active nodes.
     pub nodes: Vec<Node>,
     /// Topics by name.
     pub topics: BTreeMap<Arc<str>, Topic>,
@@ -28,33 +28,33 @@ pub struct Layout {
 /// A topic.
 #[derive(Clone, Debug, Default)]
 pub struct Topic {
-    /// Whether it belongs to the cluster itself, such as `__consumer_offsets`.
+    /// Whether this is an internal topic such as `__consumer_offsets`.
     pub is_internal: bool,
-    /// Its partitions, in order.
+    /// The partitions, sorted by index.
     pub partitions: Vec<Partition>,
 }
 
 /// A partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Partition {
-    /// Its number.
+    /// The partition index.
     pub index: i32,
-    /// Who leads it; `None` while it is offline.
+    /// The leader, or `None` if the partition is offline.
     pub leader: Option<i32>,
     /// The brokers that have a replica, the preferred leader first.
     pub replicas: Vec<i32>,
-    /// Whose copy is complete.
+    /// The in-sync replicas.
     pub in_sync: Vec<i32>,
 }
 
 impl Layout {
-    /// Asks about all topics.
+    /// Fetches the metadata of all topics.
     pub fn of_all(client: &Client, deadline: Deadline) -> Result<Self, AdminError> {
         let request = MetadataRequest { topics: None, ..MetadataRequest::default() };
         Ok(Self::read(client.metadata(&request, deadline)?, client))
     }
 
-    /// The same, with the topics whose configs the user may read.
+    /// Fetches the metadata of all topics, and the names of those whose configs the user may describe.
     pub(crate) fn with_readable_configs(
         client: &Client,
         deadline: Deadline,
@@ -73,7 +73,7 @@ impl Layout {
         Ok((Self::read(answer, client), readable))
     }
 
-    /// Asks about some topics, each of which must exist.
+    /// Fetches the metadata of the named topics. Fails if one does not exist.
     pub fn of(
         client: &Client,
         names: impl IntoIterator<Item = impl Into<String>>,
@@ -97,7 +97,7 @@ impl Layout {
         Ok(Self::read(answer, client))
     }
 
-    /// Asks again about topics of an earlier layout. Those that were deleted since have no partitions.
+    /// Fetches the metadata of previously known topics. Deleted topics are returned without partitions.
     pub(crate) fn of_remaining(
         client: &Client,
         names: impl IntoIterator<Item = impl Into<String>>,
@@ -119,26 +119,26 @@ impl Layout {
         }
     }
 
-    /// One partition.
+    /// Looks up a partition.
     pub fn partition(&self, id: &TopicPartition) -> Option<&Partition> {
         let partitions = &self.topics.get(&id.topic)?.partitions;
         let place = partitions.binary_search_by_key(&id.partition.0, |partition| partition.index).ok()?;
         partitions.get(place)
     }
 
-    /// All partitions of all topics, with the names of their topics.
+    /// Iterates over all partitions with their topic names.
     pub fn partitions(&self) -> impl Iterator<Item = (&Arc<str>, &Partition)> {
         self.topics
             .iter()
             .flat_map(|(name, topic)| topic.partitions.iter().map(move |partition| (name, partition)))
     }
 
-    /// The ids of all partitions.
+    /// Iterates over the ids of all partitions.
     pub fn ids(&self) -> impl Iterator<Item = TopicPartition> {
         self.partitions().map(|(name, partition)| TopicPartition::new(Arc::clone(name), partition.index))
     }
 
-    /// Whether a node is in service.
+    /// Returns whether a node is active.
     pub fn has_node(&self, id: i32) -> bool {
         self.nodes.iter().any(|node| node.id == id)
     }
@@ -151,7 +151,7 @@ impl Topic {
         Self { is_internal: topic.is_internal, partitions }
     }
 
-    /// How many replicas its partitions have; the fewest, should they differ.
+    /// Returns the replication factor: the smallest replica count of any partition.
     pub fn replica_count(&self) -> usize {
         self.partitions.iter().map(|partition| partition.replicas.len()).min().unwrap_or(0)
     }
@@ -167,7 +167,7 @@ impl Partition {
         }
     }
 
-    /// Whether a replica lacks records.
+    /// Returns whether the partition is under-replicated.
     pub fn is_behind(&self) -> bool {
         self.in_sync.len() < self.replicas.len()
     }
@@ -181,7 +181,7 @@ fn ask_about(
     let topics = names
         .into_iter()
         .map(|name| MetadataRequestTopic { name: Some(name.into()), ..MetadataRequestTopic::default() });
-    // A question must not create what it asks about.
+    // Describing a topic must not create it.
     let request = MetadataRequest {
         topics: Some(topics.collect()),
         allow_auto_topic_creation: false,

@@ -1,7 +1,8 @@
-//! What operators ask of a cluster and change in it: typed questions, and answers with a JSON form.
+//! Admin operations and health checks for the CLI and the console, with results that serialize to JSON.
 //!
-//! It works with Chronik and with Apache Kafka, by Kafka's protocol alone. It prints nothing and reads no wall clock: who
-//! asks says what time it is. Fields of answers are only ever added, as scripts read them.
+//! The crate works with Chronik and with Apache Kafka through the Kafka protocol. Only events, clients and a few checks
+//! use Chronik's HTTP ports. It prints nothing and never reads the wall clock: callers pass in the time. Scripts depend
+//! on the JSON fields, so fields may be added but never renamed or removed.
 
 mod changes;
 mod checks;

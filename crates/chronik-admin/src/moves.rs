@@ -1,4 +1,4 @@
-//! Partitions on their way to other nodes, and where they are sent when a topic is to have more or fewer copies.
+//! Lists, starts and cancels partition reassignments, and plans them for a change of replication factor.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,26 +16,26 @@ use crate::error::{AdminError, error_of};
 use crate::layout::{Layout, Partition};
 use crate::text::counted;
 
-/// A partition whose replicas change.
+/// A partition reassignment in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Move {
     /// The topic.
     pub topic: String,
-    /// The partition's number.
+    /// The partition index.
     pub partition: i32,
-    /// The replicas in the end.
+    /// The target replicas.
     pub to: Vec<i32>,
-    /// The nodes that get a replica.
+    /// The replicas being added.
     pub adding: Vec<i32>,
-    /// The nodes whose replicas go when the others are in sync.
+    /// The replicas that are removed once the target replicas are in sync.
     pub removing: Vec<i32>,
-    /// Bytes that are yet to be copied, of all copies together; `None` where a node does not tell.
+    /// The bytes left to copy to all new replicas, or `None` if a node's size is unknown.
     pub bytes_left: Option<u64>,
-    /// Bytes that are there already.
+    /// The bytes copied so far.
     pub bytes_copied: Option<u64>,
 }
 
-/// The partitions that move now. `disks` tell how far they are.
+/// Lists the reassignments in progress, using `disks` to compute their progress.
 pub fn list_moves(
     client: &Client,
     layout: &Layout,
@@ -45,7 +45,7 @@ pub fn list_moves(
     let request = ListPartitionReassignmentsRequest { timeout_ms: 5_000, topics: None };
     let answer = client.any(&request, deadline)?;
     if error_of(answer.error_code).is_some() {
-        let attempt = "cannot list the partitions that move";
+        let attempt = "cannot list partition reassignments";
         return Err(AdminError::refused(attempt, answer.error_code, answer.error_message.as_deref()));
     }
     let mut moves = Vec::new();
@@ -78,14 +78,14 @@ pub fn list_moves(
     Ok(moves)
 }
 
-/// The partitions that move now, with what is asked of disks for that.
+/// Fetches the metadata and disk usage, then lists the reassignments in progress.
 pub fn moves(client: &Client, deadline: Deadline) -> Result<Vec<Move>, AdminError> {
     let layout = Layout::of_all(client, deadline)?;
     let disks = disks(client, &layout, None, deadline);
     list_moves(client, &layout, &disks, deadline)
 }
 
-/// Sends partitions to other nodes, or, without any, has them stay where they were.
+/// Reassigns partitions to the given replicas. `None` cancels a partition's reassignment.
 pub fn reassign(
     client: &Client,
     targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
@@ -108,13 +108,13 @@ pub fn reassign(
     };
     let answer = crate::changes::ask_controller(client, &request, deadline)?;
     if error_of(answer.error_code).is_some() {
-        let attempt = "cannot move partitions";
+        let attempt = "cannot reassign partitions";
         return Err(AdminError::refused(attempt, answer.error_code, answer.error_message.as_deref()));
     }
     for topic in &answer.responses {
         let failed = topic.partitions.iter().find(|partition| error_of(partition.error_code).is_some());
         if let Some(partition) = failed {
-            let attempt = format!("cannot move {}-{}", topic.name, partition.partition_index);
+            let attempt = format!("cannot reassign {}-{}", topic.name, partition.partition_index);
             return Err(AdminError::refused(
                 attempt,
                 partition.error_code,
@@ -125,8 +125,10 @@ pub fn reassign(
     Ok(())
 }
 
-/// Where the copies of a topic go when it is to have `count` of each partition. Copies stay where they are as far as that goes:
-/// those in sync first, the leader before all. Others go to racks that have none, and to the nodes that hold least.
+/// Plans the reassignments that give a topic the replication factor `count`.
+///
+/// Existing replicas are kept as far as possible, preferring the leader and then the in-sync replicas. New replicas go
+/// to racks without one first, then to the nodes with the fewest replicas.
 pub fn spread(
     layout: &Layout,
     topic: &str,
@@ -135,7 +137,7 @@ pub fn spread(
     if count == 0 || layout.nodes.len() < count {
         let nodes = counted(layout.nodes.len(), "node");
         return Err(AdminError::Wrong(format!(
-            "{topic} cannot have {}: each is on another node, and the cluster has {nodes} in service",
+            "{topic} cannot have {}: each replica needs its own node, and the cluster has {nodes} online",
             counted(count, "replica")
         )));
     }
@@ -166,7 +168,7 @@ fn spread_one(
         |node: i32| layout.nodes.iter().find(|other| other.id == node).and_then(|node| node.rack.as_deref());
     let mut kept = partition.replicas.clone();
     while kept.len() > count {
-        // The last that is worth least goes; the order of the others, and with it the preferred leader, stays.
+        // Drop the last of the least useful replicas. The others keep their order, and with it the preferred leader.
         let worth = |node: i32| {
             (partition.leader == Some(node), partition.in_sync.contains(&node), layout.has_node(node))
         };
@@ -222,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_stay_and_others_go_where_least_is() {
+    fn existing_replicas_stay_and_new_ones_go_to_the_least_loaded_nodes() {
         let flat = layout(&[None; 3], &[&[1], &[2], &[1, 3]]);
         check(&flat, 1, &[(2, &[1])]);
         check(&flat, 2, &[(0, &[1, 2]), (1, &[2, 3])]);
@@ -235,13 +237,13 @@ mod tests {
     }
 
     #[test]
-    fn racks_without_a_copy_come_first() {
+    fn racks_without_a_replica_are_preferred() {
         let racks = layout(&[Some("a"), Some("a"), Some("b")], &[&[1], &[3], &[3]]);
         check(&racks, 2, &[(0, &[1, 3]), (1, &[3, 2]), (2, &[3, 1])]);
     }
 
     #[test]
-    fn a_copy_that_lacks_records_goes_before_a_whole_one() {
+    fn out_of_sync_replica_is_dropped_first() {
         let mut behind = layout(&[None; 3], &[&[2, 1, 3]]);
         let topic = behind.topics.get_mut("t").unwrap();
         topic.partitions[0].in_sync = vec![2, 3];

@@ -1,4 +1,4 @@
-//! The nodes that belong to a cluster, and how one leaves it.
+//! Lists and decommissions the nodes of a cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,60 +13,62 @@ use crate::error::AdminError;
 use crate::layout::Layout;
 use crate::snapshot::{fenced, quorum};
 
-/// The config of all brokers that names those that are to leave.
+/// The cluster-wide config that lists the nodes being decommissioned.
 const LEAVING: &str = "cluster.nodes.leaving";
-/// What stays free on the disks that take over a node's logs, in percent or in bytes, whichever is less. Below that, brokers stop copying.
+/// The free space to reserve on disks that receive a node's replicas: this percentage or the byte count below,
+/// whichever is less. Brokers stop copying below that reserve.
 const KEPT_FREE_PERCENT: u64 = 5;
 const KEPT_FREE_BYTES: u64 = 10_000_000_000;
 
-/// A node that belongs to the cluster.
+/// A node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct MemberNode {
-    /// Its id.
+    /// The node id.
     pub node: i32,
-    /// The listener that clients are told; `None` where the cluster knows it no more.
+    /// The advertised address, or `None` if the cluster no longer knows it.
     pub address: Option<String>,
-    /// Whether it is in service.
+    /// Whether the node is active (unfenced).
     pub is_in_service: bool,
-    /// Whether it is about to leave the cluster.
+    /// Whether the node is being decommissioned.
     pub is_leaving: bool,
-    /// What it does for the metadata log.
+    /// The node's role in the metadata quorum.
     pub role: QuorumRole,
-    /// Partitions that it leads.
+    /// The number of partitions that the node leads.
     pub leader_count: usize,
-    /// Partitions that name this node as a replica, copied or not.
+    /// The number of replicas assigned to the node, in sync or not.
     pub replica_count: usize,
 }
 
-/// What a node does for the metadata log.
+/// A node's role in the metadata quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum QuorumRole {
-    /// It leads it.
+    /// The leader.
     Leads,
-    /// It votes.
+    /// A voter.
     Votes,
-    /// It follows without a vote.
+    /// A learner, which replicates the log but does not vote.
     Learns,
-    /// The quorum does not name this node.
+    /// Not a member of the quorum.
     None,
 }
 
 impl QuorumRole {
-    /// The word for a table.
+    /// Returns the label for text output.
     pub const fn word(self) -> &'static str {
         match self {
-            Self::Leads => "leads",
-            Self::Votes => "votes",
-            Self::Learns => "learns",
+            Self::Leads => "leader",
+            Self::Votes => "voter",
+            Self::Learns => "learner",
             Self::None => "-",
         }
     }
 }
 
-/// All nodes of the cluster, ascending.
+/// Returns all nodes of the cluster, sorted by id.
 pub fn member_nodes(client: &Client, deadline: Deadline) -> Result<Vec<MemberNode>, AdminError> {
-    // First: a node that is forgotten between the answers must not appear as a member that stays.
+    // Fetch this first. Otherwise a node that is unregistered between the requests would appear as a member that is not
+    // leaving.
     let leaving = leaving(client, deadline)?;
     let layout = Layout::of_all(client, deadline)?;
     let quorum = quorum(client, deadline).unwrap_or_default();
@@ -96,7 +98,7 @@ pub fn member_nodes(client: &Client, deadline: Deadline) -> Result<Vec<MemberNod
     Ok(nodes.collect())
 }
 
-/// The nodes that are about to leave.
+/// Returns the nodes being decommissioned.
 fn leaving(client: &Client, deadline: Deadline) -> Result<BTreeSet<i32>, AdminError> {
     let described = describe_configs(client, &[Resource::AllNodes], Some(&[LEAVING]), deadline)?;
     let configs = described.into_iter().flatten().flatten();
@@ -106,23 +108,23 @@ fn leaving(client: &Client, deadline: Deadline) -> Result<BTreeSet<i32>, AdminEr
     Ok(ids.collect())
 }
 
-/// Has a node leave the cluster, living or dead: its partitions move to the others, and then it is forgotten. Where it cannot, all
-/// reasons are in the error. With `is_rehearsal` the cluster only says whether it would.
+/// Starts decommissioning a node, online or offline. The cluster reassigns its partitions and then unregisters it. An
+/// error lists every obstacle. With `validate_only`, nothing is changed.
 pub fn remove_node(
     client: &Client,
     node: i32,
     is_rehearsal: bool,
     deadline: Deadline,
 ) -> Result<(), AdminError> {
-    // Kafka stores a setting that it does not know, whatever its value, and nothing would come of it.
+    // Detect Kafka with an invalid value: Kafka accepts any value for an unknown config, and would then do nothing.
     let nonsense = (LEAVING.to_owned(), Some("no node".to_owned()));
     match alter_configs(client, &Resource::AllNodes, &[nonsense], true, deadline) {
         Err(AdminError::Refused { .. }) => {}
         Err(error) => return Err(error),
         Ok(()) => {
             return Err(AdminError::Wrong(format!(
-                "cannot remove node {node}: only Chronik hands a node's partitions over by itself; move them with \
-                 kafka-reassign-partitions.sh"
+                "cannot remove node {node}: only Chronik decommissions nodes automatically; on Kafka, \
+                 reassign its partitions with kafka-reassign-partitions.sh"
             )));
         }
     }
@@ -143,7 +145,8 @@ pub fn remove_node(
     }
 }
 
-/// The rack of a node, where no node that stays is in it. That is no reason to keep the node. Racks are known of nodes in service only.
+/// Returns the node's rack if no remaining node is in it. This does not block the removal. Only the racks of active
+/// nodes are known.
 pub fn lost_rack(client: &Client, node: i32, deadline: Deadline) -> Result<Option<String>, AdminError> {
     let leaving = leaving(client, deadline)?;
     let layout = Layout::of(client, Vec::<String>::new(), deadline)?;
@@ -152,10 +155,11 @@ pub fn lost_rack(client: &Client, node: i32, deadline: Deadline) -> Result<Optio
     Ok(rack.filter(|rack| staying.all(|other| other.rack.as_ref() != Some(rack))))
 }
 
-/// What each node in service says of its disks.
+/// The disk usage of each active node.
 type Disks = BTreeMap<i32, Result<NodeDisks, String>>;
 
-/// Why the disks of the others cannot take what the node holds, if so. Disks that do not tell are taken for large enough.
+/// Returns an error message if the other nodes lack the disk space for this node's logs. Disks of unknown size are
+/// assumed to be large enough.
 fn missing_room(layout: &Layout, disks: &Disks, node: i32) -> Option<String> {
     let held_bytes = match disks.get(&node) {
         Some(Ok(own)) => own.log_bytes,
@@ -169,11 +173,12 @@ fn missing_room(layout: &Layout, disks: &Disks, node: i32) -> Option<String> {
     });
     let free = free.sum::<Option<u64>>().filter(|free| *free < held_bytes)?;
     Some(format!(
-        "node {node} holds {held_bytes} bytes, and the other nodes have room for {free}: free space there, or add a node first"
+        "node {node} stores {held_bytes} bytes, but the other nodes have only {free} available: free disk \
+         space on them, or add a node first"
     ))
 }
 
-/// What a silent node holds, by the largest other replica of each of its partitions.
+/// Estimates an unreachable node's log size from the largest other replica of each of its partitions.
 fn bytes_by_other_replicas(layout: &Layout, disks: &Disks, node: i32) -> u64 {
     let mut held_bytes = 0_u64;
     for (name, topic) in &layout.topics {
@@ -197,7 +202,7 @@ mod tests {
         NodeDisks { total_bytes: Some(total_bytes), free_bytes: Some(free_bytes), ..NodeDisks::default() }
     }
 
-    /// Node 1 is to leave with so many bytes, and has room to spare itself.
+    /// Checks the removal of node 1, which stores `log_bytes` and has plenty of free space itself.
     fn missing(log_bytes: u64, others: &[Result<NodeDisks, String>]) -> Option<String> {
         let own = Ok(NodeDisks { log_bytes, ..disk(1_000 * GB, 900 * GB) });
         missing_room(
@@ -208,28 +213,29 @@ mod tests {
     }
 
     #[test]
-    fn the_others_need_room_beside_what_stays_free() {
-        // They keep 5 GB, 10 GB and all that is left.
+    fn reserved_space_is_not_available() {
+        // The reserves are 5 GB, 10 GB and all the remaining space.
         let others = [disk(100 * GB, 8 * GB), disk(1_000 * GB, 14 * GB), disk(100 * GB, GB)].map(Ok);
         assert_eq!(missing(7 * GB, &others), None);
         assert_eq!(
             missing(7 * GB + 1, &others).unwrap(),
-            "node 1 holds 7000000001 bytes, and the other nodes have room for 7000000000: free space there, or add a node first"
+            "node 1 stores 7000000001 bytes, but the other nodes have only 7000000000 available: free disk \
+             space on them, or add a node first"
         );
     }
 
     #[test]
-    fn a_disk_that_does_not_tell_keeps_no_node() {
-        let (full, silent) = (Ok(disk(100 * GB, 0)), Err("no answer".to_owned()));
+    fn disk_of_unknown_size_does_not_block_removal() {
+        let (full, silent) = (Ok(disk(100 * GB, 0)), Err("no response".to_owned()));
         assert!(missing(GB, &[full.clone(), full.clone()]).is_some());
         assert_eq!(missing(GB, &[full.clone(), Ok(NodeDisks::default())]), None);
         assert_eq!(missing(GB, &[full.clone(), silent.clone()]), None);
         assert_eq!(missing_room(&Layout::default(), &[(1, silent), (2, full)].into(), 1), None);
     }
 
-    /// Node 1 has partition 0, and not partition 1. Nodes 2 and 3 have room for 3 GB each.
+    /// Node 1 hosts partition 0 but not partition 1. Nodes 2 and 3 have 3 GB available each.
     #[test]
-    fn a_dead_node_needs_the_room_that_its_partitions_take_on_other_nodes() {
+    fn offline_node_size_is_estimated_from_other_replicas() {
         let partitions = [(0, vec![1, 2, 3]), (1, vec![2, 3])].map(|(index, replicas)| Partition {
             index,
             replicas,
@@ -244,6 +250,6 @@ mod tests {
         };
         let missing = |bytes| missing_room(&layout, &[(2, holding(GB)), (3, holding(bytes))].into(), 1);
         assert_eq!(missing(6 * GB), None);
-        assert!(missing(7 * GB).unwrap().starts_with("node 1 holds 7000000000 bytes"));
+        assert!(missing(7 * GB).unwrap().starts_with("node 1 stores 7000000000 bytes"));
     }
 }

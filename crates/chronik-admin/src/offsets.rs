@@ -1,4 +1,4 @@
-//! Where partitions begin and end, asked of their leaders.
+//! Looks up partition offsets with `ListOffsets`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,26 +12,26 @@ use chronik_types::{TimestampMs, TopicPartition};
 use crate::error::{AdminError, error_of};
 use crate::layout::Layout;
 
-/// Between two questions about a partition whose leader has just changed. It is waited for as long as a silent node is.
+/// The retry backoff after a leader change. Retries last as long as the wait for an unresponsive node.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// A place in a partition.
+/// The offset to look up in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// The first record that is still there.
+    /// The log start offset.
     Start,
-    /// Behind the last record.
+    /// The high watermark.
     End,
-    /// Behind the last record that no open transaction holds back.
+    /// The last stable offset.
     StableEnd,
-    /// The first record of that time or later; the end where there is none.
+    /// The first record with this timestamp or a later one.
     Time(TimestampMs),
     /// The record with the largest timestamp.
     Newest,
 }
 
 impl Place {
-    /// How ListOffsets names it: isolation level and timestamp.
+    /// Returns the isolation level and timestamp for the `ListOffsets` request.
     const fn on_the_wire(self) -> (i8, i64) {
         match self {
             Self::Start => (0, -2),
@@ -43,20 +43,20 @@ impl Place {
     }
 }
 
-/// What a leader says of a place.
+/// The result of an offset lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Found {
-    /// The offset; −1 where no record is like that.
+    /// The offset, or -1 if no record matches.
     pub offset: i64,
-    /// The record's timestamp, for a place that is one.
+    /// The record's timestamp, for lookups by timestamp.
     pub timestamp: TimestampMs,
 }
 
-/// What was found, by partition. Partitions whose leader is away or silent are missing.
+/// Lookup results by partition. Partitions whose leader is offline or unreachable are omitted.
 pub type Offsets = BTreeMap<TopicPartition, Found>;
 
-/// Asks the leaders of partitions for a place in each. All leaders are asked at once; where a partition has just moved, its
-/// new leader is asked.
+/// Looks up an offset in each partition, querying all leaders concurrently. Retries with the new leader after a leader
+/// change.
 pub fn offsets_at(
     client: &Client,
     layout: &Layout,
@@ -83,7 +83,7 @@ pub fn offsets_at(
                         }
                         Some(error) if error.is_retriable() => moved.push(id),
                         Some(_) => {
-                            let attempt = format!("cannot ask for offsets of {id}");
+                            let attempt = format!("cannot list the offsets of {id}");
                             return Err(AdminError::refused(attempt, partition.error_code, None));
                         }
                     }
@@ -97,11 +97,11 @@ pub fn offsets_at(
         newer = Some(Layout::of_remaining(client, topics, deadline)?);
         wanted = moved;
     }
-    // The answers are sorted runs, of which a map is built faster than by insertions.
+    // The responses form sorted runs, so collecting them is faster than inserting them one by one.
     Ok(found.into_iter().collect())
 }
 
-/// What a map by partition has of one topic, in the order of the partitions.
+/// Iterates over one topic's entries in partition order.
 fn within<'a, T>(
     map: &'a BTreeMap<TopicPartition, T>,
     topic: &Arc<str>,
@@ -110,7 +110,8 @@ fn within<'a, T>(
     map.range(id(0)..=id(i32::MAX)).map(|(id, value)| (id.partition.0, value))
 }
 
-/// Looks up partitions of one topic, which have to be asked for in ascending order. The map is searched once for all of them.
+/// Returns a lookup function for one topic's partitions, which must be called with ascending indexes. It searches the
+/// map only once.
 pub(crate) fn in_order<'a, T>(
     map: &'a BTreeMap<TopicPartition, T>,
     topic: &Arc<str>,
@@ -122,14 +123,14 @@ pub(crate) fn in_order<'a, T>(
     }
 }
 
-/// Why a partition is missing in [`offsets_at`].
+/// Returns the reason why [`offsets_at`] omitted a partition.
 pub fn why_missing(client: &Client, layout: &Layout, id: &TopicPartition, deadline: Deadline) -> AdminError {
     let attempt = format!("cannot read {id}");
     let Some(leader) = layout.partition(id).and_then(|partition| partition.leader) else {
-        let reason = "it has no leader; 'chronik status' says why".to_owned();
+        let reason = "the partition has no leader; run 'chronik status' for details".to_owned();
         return AdminError::Away { attempt, reason };
     };
-    // One that was silent is not asked again: the client remembers why.
+    // If the leader was unreachable, the client returns the cached error without sending this request.
     let question = ListOffsetsRequest { replica_id: -1, ..ListOffsetsRequest::default() };
     match client.node(leader, &question, deadline) {
         Err(error) => error.into(),

@@ -1,4 +1,4 @@
-//! Is all well? The verdict, and the nodes.
+//! The cluster health summary: a verdict, the nodes and the findings.
 
 use std::collections::BTreeMap;
 
@@ -8,82 +8,80 @@ use crate::checks::{Finding, Level, check, check_without};
 use crate::snapshot::Snapshot;
 use crate::text::{counted, some_of};
 
-/// A cluster at a glance.
+/// A summary of cluster health.
 #[derive(Clone, Debug, Serialize)]
 pub struct Overview {
     /// Whether no finding is an error.
     pub is_well: bool,
-    /// How things are, in a sentence.
+    /// A one-line summary.
     pub verdict: String,
     /// The cluster's id.
     pub cluster_id: Option<String>,
-    /// The nodes, also those that are away.
+    /// All nodes, including offline ones.
     pub nodes: Vec<NodeSummary>,
-    /// What is wrong or worth a look, the worst first.
+    /// The errors and warnings, most severe first.
     pub findings: Vec<Finding>,
 }
 
-/// A node at a glance.
+/// A summary of one node.
 #[derive(Clone, Debug, Serialize)]
 pub struct NodeSummary {
-    /// Its id.
+    /// The node id.
     pub node: i32,
-    /// The listener that clients are told; `None` where the cluster knows it no more.
+    /// The advertised address, or `None` if the cluster no longer knows it.
     pub address: Option<String>,
-    /// How it is.
+    /// The node's health.
     pub state: NodeState,
-    /// Whether it decides on changes.
+    /// Whether the node is the controller.
     pub is_controller: bool,
-    /// Partitions that it leads.
+    /// The number of partitions that the node leads.
     pub leader_count: usize,
-    /// Replicas on this node.
+    /// The number of replicas on the node.
     pub replica_count: usize,
-    /// Bytes of its logs.
+    /// The total size of the node's logs.
     pub log_bytes: Option<u64>,
-    /// Bytes of its disk.
+    /// The capacity of the node's disks.
     pub disk_bytes: Option<u64>,
-    /// Bytes that are free there.
+    /// The free space on the node's disks.
     pub disk_free_bytes: Option<u64>,
 }
 
-/// How a node is.
+/// The health of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeState {
-    /// In service, and it answers.
+    /// Active and responding.
     Ready,
-    /// In service, and its disk is full.
+    /// Active, but its disk is full.
     Full,
-    /// In service, and it does not answer this client.
+    /// Active, but unreachable from this client.
     Silent,
-    /// Out of service.
+    /// Offline or fenced.
     Away,
 }
 
 impl NodeState {
-    /// The word for a table.
+    /// Returns the label for text output.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Ready => "ready",
             Self::Full => "full",
-            Self::Silent => "silent",
-            Self::Away => "away",
+            Self::Silent => "unreachable",
+            Self::Away => "offline",
         }
     }
 }
 
 impl Overview {
-    /// How the cluster is.
+    /// Summarizes the health of a cluster.
     pub fn of(snapshot: &Snapshot) -> Self {
         let findings = check(snapshot);
         let nodes = nodes(snapshot);
         let count = |level| findings.iter().filter(|finding| finding.level == level).count();
         let matters = match (count(Level::Error), count(Level::Warning)) {
             (0, 0) => String::new(),
-            (0, 1) => " 1 thing needs a look.".to_owned(),
-            (0, warnings) => format!(" {warnings} things need a look."),
-            (1, _) => " 1 thing is wrong.".to_owned(),
-            (errors, _) => format!(" {errors} things are wrong."),
+            (0, warnings) => format!(" {} found.", counted(warnings, "warning")),
+            (errors, _) => format!(" {} found.", counted(errors, "error")),
         };
         let verdict = readiness(&nodes) + &matters;
         Self {
@@ -95,17 +93,17 @@ impl Overview {
         }
     }
 
-    /// Whether a node may stop now.
+    /// Reports whether a node is safe to stop now.
     pub fn without(snapshot: &Snapshot, node: i32) -> Self {
         let findings = check_without(snapshot, node);
         let is_known = snapshot.operations.may_describe();
         let is_well = findings.is_empty() && is_known;
         let verdict = if findings.is_empty() && !is_known {
-            format!("Whether node {node} may stop is told to users with DESCRIBE on the cluster.")
+            format!("Checking whether node {node} is safe to stop requires DESCRIBE on the cluster.")
         } else if is_well {
-            format!("Node {node} may stop now: all partitions can be read and written without it.")
+            format!("Node {node} is safe to stop now: all partitions stay readable and writable without it.")
         } else {
-            format!("Node {node} must not stop now. Without it:")
+            format!("Node {node} is not safe to stop now. Without it:")
         };
         Self {
             is_well,

@@ -1,4 +1,4 @@
-//! The part of a snapshot that producers and consumers change: the ends of partitions, and where groups stand.
+//! Refreshes the parts of a snapshot that producers and consumers change: partition offsets and group state.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::groups::{Gathered, add_details, gather_groups};
 use crate::offsets::{Offsets, Place, offsets_at};
 use crate::snapshot::Snapshot;
 
-/// Some topics and groups.
+/// The topics and groups to refresh.
 #[derive(Clone, Debug, Default)]
 pub struct Selection {
     /// The topics, by name.
@@ -20,7 +20,7 @@ pub struct Selection {
     pub groups: BTreeSet<String>,
 }
 
-/// Newer offsets for a snapshot.
+/// An update to a snapshot's offsets and groups.
 #[derive(Debug)]
 pub struct Progress {
     starts: Offsets,
@@ -30,14 +30,14 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Asks for the ends of all partitions, and for all groups.
+    /// Fetches the end offsets of all partitions, and all groups.
     pub fn of_all(client: &Client, snapshot: &Snapshot, deadline: Deadline) -> Result<Self, AdminError> {
         let groups = gather_groups(client, deadline);
         let ends = offsets_at(client, &snapshot.layout, snapshot.layout.ids(), Place::End, deadline)?;
         Ok(Self { starts: Offsets::new(), ends, groups, is_of_all: true })
     }
 
-    /// Asks about some topics and groups of the snapshot.
+    /// Fetches the selected topics and groups of the snapshot.
     pub fn of(
         client: &Client,
         snapshot: &Snapshot,
@@ -62,7 +62,7 @@ impl Progress {
         Ok(Self { starts: find(Place::Start)?, ends: find(Place::End)?, groups, is_of_all: false })
     }
 
-    /// Brings the snapshot up to date.
+    /// Applies the update to the snapshot.
     pub fn apply(self, snapshot: &mut Snapshot) {
         if self.is_of_all {
             (snapshot.ends, snapshot.groups) = (self.ends, self.groups);

@@ -1,12 +1,12 @@
-//! Which nodes answer, and what the user may know of them: questions whose cost does not grow with partitions or groups.
+//! Probes node liveness and the user's permissions, with requests whose cost does not grow with partitions or groups.
 
 use std::collections::BTreeMap;
 
 use chronik_client::{Address, Client, Deadline};
 use chronik_protocol::messages::{DescribeClusterRequest, MetadataRequest};
 
-/// What the ACLs let a user do with a resource, as bits by the codes of the operations (KIP-430). Where a broker does not tell,
-/// everything is worth a try.
+/// The operations that the user is authorized for on a resource, as a bit field (KIP-430). If the broker does not
+/// report them, all operations are assumed to be allowed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Operations(Option<i32>);
 
@@ -29,12 +29,12 @@ impl Operations {
     }
 }
 
-/// What `DescribeCluster` tells.
+/// The relevant parts of a `DescribeCluster` response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Described {
-    /// The registered nodes that are out of service. Only Kafka 4.0 and later tell.
+    /// The fenced nodes. Kafka reports them from version 4.0.
     pub(crate) fenced: BTreeMap<i32, Address>,
-    /// What the user may do with the cluster; `None` where no node tells.
+    /// The user's authorized operations on the cluster, or `None` if they were not reported.
     pub(crate) operations: Option<Operations>,
 }
 
@@ -54,12 +54,12 @@ pub(crate) fn describe_cluster(client: &Client, deadline: Deadline) -> Described
     Described { fenced: fenced.collect(), operations }
 }
 
-/// What the user may do with the cluster; `None` where no node tells.
+/// Returns the user's authorized operations on the cluster, or `None` if they were not reported.
 pub fn cluster_operations(client: &Client, deadline: Deadline) -> Option<Operations> {
     describe_cluster(client, deadline).operations
 }
 
-/// Asks nodes what every user may ask. A node that does not answer has its reason in the result.
+/// Sends each node a request that needs no authorization. A node that fails maps to its error message.
 pub(crate) fn probe(
     client: &Client,
     nodes: impl Iterator<Item = i32>,

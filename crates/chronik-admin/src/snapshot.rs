@@ -1,4 +1,4 @@
-//! A whole cluster at one moment: what the checks look at.
+//! A snapshot of the whole cluster, which is the input of the checks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,54 +16,55 @@ use crate::layout::Layout;
 use crate::offsets::{Offsets, Place, offsets_at};
 use crate::pulse::{Described, Operations, describe_cluster, probe};
 
-/// A voter of the metadata log from which the leader has heard nothing for so long, in milliseconds, is away. Voters ask or
-/// answer several times a second.
+/// A voter counts as inactive if the leader has had no contact with it for this many milliseconds. Active voters
+/// exchange several messages per second.
 const VOTER_SILENT_MS: i64 = 5_000;
 
-/// All that a cluster says of itself. What a part of it does not tell is missing, and never keeps back the rest.
+/// The state of a cluster at one time. Data that cannot be fetched is omitted and does not fail the snapshot.
 #[derive(Clone, Debug, Default)]
 pub struct Snapshot {
     /// Nodes, topics, partitions.
     pub layout: Layout,
-    /// Nodes that are registered and out of service, with their addresses.
+    /// The fenced nodes and their addresses.
     pub fenced: BTreeMap<i32, Address>,
-    /// The voters of the metadata log, and whether each takes part.
+    /// The voters of the metadata quorum, and whether each is active.
     pub voters: BTreeMap<i32, bool>,
-    /// Who leads the metadata log.
+    /// The leader of the metadata quorum.
     pub quorum_leader: Option<i32>,
-    /// Whether there is such a log, and nobody leads it.
+    /// Whether the cluster has a metadata quorum without a leader.
     pub is_leaderless: bool,
-    /// What the nodes store.
+    /// The disk usage of each node.
     pub disks: BTreeMap<i32, Result<NodeDisks, String>>,
-    /// The settings of each topic that checks look at.
+    /// The topic settings that the checks need.
     pub settings: BTreeMap<Arc<str>, TopicSettings>,
     /// The groups.
     pub groups: Gathered,
-    /// Where partitions begin.
+    /// The start offset of each partition.
     pub starts: Offsets,
-    /// Where they end.
+    /// The end offset of each partition.
     pub ends: Offsets,
-    /// What the user may do with the cluster. Without `DESCRIBE` the quorum is unknown, and `disks` only tell which nodes answer.
+    /// The user's authorized operations on the cluster. Without `DESCRIBE`, the quorum is unknown and `disks` shows
+    /// only which nodes respond.
     pub operations: Operations,
 }
 
-/// The settings of a topic that checks look at.
+/// The settings of a topic that the checks need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TopicSettings {
     /// `min.insync.replicas`.
     pub min_in_sync: usize,
-    /// Whether `cleanup.policy` says that only the last record of each key stays.
+    /// Whether `cleanup.policy` includes `compact`.
     pub is_compacted: bool,
-    /// `retention.ms`, where records go by their age.
+    /// `retention.ms`, if time-based retention applies.
     pub retention_ms: Option<i64>,
-    /// `retention.bytes`, where they go by their size.
+    /// `retention.bytes`, if size-based retention applies.
     pub retention_bytes: Option<u64>,
 }
 
 impl Snapshot {
-    /// Asks for everything. It fails only where no node tells which topics there are.
+    /// Fetches a snapshot. Unreachable nodes cause an error only if no node returns the topic metadata.
     pub fn take(client: &Client, deadline: Deadline) -> Result<Self, AdminError> {
-        // What the ACLs would refuse is not asked: each refusal is a line in the audit log.
+        // Skip requests that the ACLs would deny, because each denial is written to the audit log.
         let Described { fenced, operations } = describe_cluster(client, deadline);
         let operations = operations.unwrap_or_default();
         let (mut layout, readable) = if operations.may_describe_configs() {
@@ -73,7 +74,7 @@ impl Snapshot {
         } else {
             Layout::with_readable_configs(client, deadline)?
         };
-        // Clients are told for some seconds more of a node that has ended.
+        // Metadata responses still list a node for a few seconds after it has shut down.
         layout.nodes.retain(|node| !fenced.contains_key(&node.id));
         let disks = if operations.may_describe() {
             disks(client, &layout, None, deadline)
@@ -81,7 +82,7 @@ impl Snapshot {
             let answers = probe(client, layout.nodes.iter().map(|node| node.id), deadline);
             answers.map(|(node, answer)| (node, answer.map(|()| NodeDisks::default()))).collect()
         };
-        // The question is passed on to the controller, and would wait for a silent one.
+        // `DescribeQuorum` is forwarded to the controller, so shorten the wait if the controller is unreachable.
         let is_silent = layout.controller.and_then(|node| disks.get(&node)).is_some_and(Result::is_err);
         let patience = if is_silent { deadline.at_most(deadline.straggler_max()) } else { deadline };
         let quorum = operations.may_describe().then(|| quorum(client, patience)).flatten();
@@ -101,14 +102,15 @@ impl Snapshot {
         })
     }
 
-    /// Asks whether the same nodes are fenced, and the same ones answer. It costs the same in a cluster of any size.
+    /// Checks whether the same nodes are fenced and the same nodes respond. The cost does not depend on the number of
+    /// partitions or groups.
     pub fn has_same_nodes(&self, client: &Client, deadline: Deadline) -> bool {
         fenced(client, deadline) == self.fenced
             && probe(client, self.disks.keys().copied(), deadline)
                 .all(|(node, answer)| self.disks.get(&node).map(Result::is_ok) == Some(answer.is_ok()))
     }
 
-    /// The same cluster as it would be if a node stopped: its partitions are led by who is in sync, if anybody is.
+    /// Simulates stopping a node. Its leaderships pass to another in-sync replica, if there is one.
     #[must_use]
     pub fn without(mut self, node: i32) -> Self {
         self.layout.nodes.retain(|other| other.id != node);
@@ -127,28 +129,28 @@ impl Snapshot {
         self
     }
 
-    /// How many replicas of a partition have to be in sync for `acks=all`. Kafka's brokers ask for no more than there are.
+    /// Returns the number of in-sync replicas that `acks=all` requires. Kafka caps it at the replication factor.
     pub fn needed_in_sync(&self, topic: &Arc<str>, replica_count: usize) -> Option<usize> {
         self.settings.get(topic).map(|settings| settings.min_in_sync.min(replica_count))
     }
 }
 
-/// The registered nodes that are out of service. Only Kafka 4.0 and later tell.
+/// Returns the fenced nodes. Kafka reports them from version 4.0.
 pub(crate) fn fenced(client: &Client, deadline: Deadline) -> BTreeMap<i32, Address> {
     describe_cluster(client, deadline).fenced
 }
 
-/// How the metadata log stands.
+/// The state of the metadata quorum.
 #[derive(Default)]
 pub(crate) struct Quorum {
     pub(crate) leader: Option<i32>,
-    /// The voters, and whether each takes part.
+    /// The voters, and whether each is active.
     pub(crate) voters: BTreeMap<i32, bool>,
-    /// Who follows without a vote.
+    /// The non-voting members.
     pub(crate) learners: Vec<i32>,
 }
 
-/// Asks for the quorum. There is none where `ZooKeeper` keeps the metadata, and such brokers do not know the question.
+/// Fetches the quorum state. Returns `None` if the request fails, as it does on `ZooKeeper`-based clusters.
 pub(crate) fn quorum(client: &Client, deadline: Deadline) -> Option<Quorum> {
     let request = DescribeQuorumRequest {
         topics: vec![TopicData {
@@ -166,7 +168,7 @@ pub(crate) fn quorum(client: &Client, deadline: Deadline) -> Option<Quorum> {
         return Some(Quorum::default());
     };
     let leader = partition.leader_id;
-    // The leader shows the present for itself.
+    // The leader reports its current time as its own last caught-up time.
     let learners = partition.observers.iter().map(|observer| observer.replica_id).collect();
     let voters = partition.current_voters;
     let now =
@@ -180,7 +182,7 @@ pub(crate) fn quorum(client: &Client, deadline: Deadline) -> Option<Quorum> {
     Some(Quorum { leader: Some(leader), voters: voters.collect(), learners })
 }
 
-/// The settings of some topics; none where nobody tells.
+/// Fetches the settings of the given topics, omitting those that cannot be described.
 fn topic_settings(
     client: &Client,
     readable: &[Arc<str>],

@@ -1,6 +1,6 @@
-//! Words and numbers in sentences.
+//! Formats numbers, counts and names for messages.
 
-/// A number with commas between thousands.
+/// Formats a number with thousands separators.
 pub fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::with_capacity(digits.len() + digits.len() / 3);
@@ -13,14 +13,14 @@ pub fn grouped(number: u64) -> String {
     text
 }
 
-/// `1 record`, `2 records`: a count with its noun.
+/// Formats a count with its noun: `1 record`, `2 records`.
 pub fn counted(count: impl TryInto<u64>, noun: &str) -> String {
     let count = count.try_into().unwrap_or(u64::MAX);
     let plural = if count == 1 { "" } else { "s" };
     format!("{} {noun}{plural}", grouped(count))
 }
 
-/// A name as a shell takes it, for commands that are shown.
+/// Quotes a name for use in a suggested shell command.
 pub fn shell_word(word: &str) -> String {
     let is_plain = |char: char| char.is_ascii_alphanumeric() || "._-/:=@%+,".contains(char);
     if !word.is_empty() && word.chars().all(is_plain) && !word.starts_with('-') {
@@ -30,7 +30,7 @@ pub fn shell_word(word: &str) -> String {
     }
 }
 
-/// Names for a sentence: the first few, and how many more there are.
+/// Lists the first three names, followed by the number of remaining ones.
 pub(crate) fn some_of<T: std::fmt::Display>(names: &[T]) -> String {
     const SHOWN_MAX: usize = 3;
     let shown: Vec<String> = names.iter().take(SHOWN_MAX).map(ToString::to_string).collect();
@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shell_reads_names_as_they_are() {
+    fn names_are_quoted_for_the_shell() {
         for (word, wanted) in
             [("billing", "billing"), ("a b", "'a b'"), ("it's", r"'it'\''s'"), ("", "''"), ("-x", "'-x'")]
         {

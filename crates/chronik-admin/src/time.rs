@@ -1,4 +1,4 @@
-//! Times as people write them, and as they are shown: UTC, as in the logs.
+//! Parses and formats times and durations. Times are shown in UTC, as in the logs.
 
 use std::time::Duration;
 
@@ -14,13 +14,13 @@ const DAY_MS: i64 = 24 * HOUR_MS;
 /// The Unix epoch. Civil times reach the end of the year 9999; `jiff::Timestamp` ends a day earlier.
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
-/// `2026-12-21T22:31:48.720Z`; `None` for "no time" and for years beyond 9999.
+/// Formats a time as `2026-12-21T22:31:48.720Z`. Returns `None` for negative timestamps and for years after 9999.
 pub fn iso_time(time: TimestampMs) -> Option<String> {
     let (date, clock) = parts(time)?;
     Some(format!("{date}T{clock}Z"))
 }
 
-/// `2026-12-21 22:31:48.720`, or the time of day alone where that is today.
+/// Formats a time as `2026-12-21 22:31:48.720`, omitting the date if it is today.
 pub fn short_time(time: TimestampMs, now: TimestampMs) -> String {
     match (parts(time), parts(now)) {
         (Some((date, clock)), Some((today, _))) if date == today => clock,
@@ -37,7 +37,7 @@ fn parts(time: TimestampMs) -> Option<(String, String)> {
     Some((time.date().to_string(), format!("{:.3}", time.time())))
 }
 
-/// A time span such as `30m`, `1h30m`, `7d` or `500ms`.
+/// Parses a duration such as `30m`, `1h30m`, `7d` or `500ms`.
 pub fn parse_span(text: &str) -> Option<Duration> {
     let mut rest = text;
     let mut sum_ms = 0_u64;
@@ -62,8 +62,8 @@ pub fn parse_span(text: &str) -> Option<Duration> {
     (!text.is_empty()).then(|| Duration::from_millis(sum_ms))
 }
 
-/// A moment: `2h` is two hours ago, `21:30` today or, where that is yet to come, yesterday; also
-/// `2026-12-21`, `2026-12-21T21:30`, and with a zone `2026-12-21T21:30+01:00`. Without a zone it is UTC.
+/// Parses a point in time. `2h` means two hours ago. `21:30` means today, or yesterday if that would be in the future.
+/// `2026-12-21`, `2026-12-21T21:30` and `2026-12-21T21:30+01:00` are also accepted. The default zone is UTC.
 pub fn parse_moment(text: &str, now: TimestampMs) -> Option<TimestampMs> {
     if text == "now" {
         return Some(now);
@@ -96,7 +96,7 @@ fn parse_date(text: &str) -> Option<i64> {
     i64::try_from(date.duration_since(EPOCH.date()).as_millis()).ok().filter(|ms| *ms >= 0)
 }
 
-/// `21:30`, `21:30:05` or `21:30:05.250`, as milliseconds of the day.
+/// Parses `21:30`, `21:30:05` or `21:30:05.250` as milliseconds since midnight.
 fn parse_clock(text: &str) -> Option<i64> {
     let (text, fraction) =
         text.split_once('.').map_or((text, None), |(text, fraction)| (text, Some(fraction)));
@@ -123,7 +123,7 @@ fn parse_clock(text: &str) -> Option<i64> {
     Some(hour * HOUR_MS + minute * MINUTE_MS + second.unwrap_or(0) * SECOND_MS + ms)
 }
 
-/// Takes `Z` or `+01:00` off a time of day; the zone in milliseconds before UTC.
+/// Splits `Z` or `+01:00` off a time of day. Returns the time and the zone's offset from UTC in milliseconds.
 fn split_zone(text: &str) -> Option<(&str, i64)> {
     if let Some(clock) = text.strip_suffix('Z') {
         return Some((clock, 0));
@@ -142,7 +142,7 @@ mod tests {
     const NOW: TimestampMs = TimestampMs(1_797_912_306_789);
 
     #[test]
-    fn moments_are_read_as_people_write_them() {
+    fn relative_and_absolute_times_are_parsed() {
         let check = |text: &str, wanted: Option<&str>| {
             let moment = parse_moment(text, NOW).and_then(iso_time);
             assert_eq!(moment.as_deref(), wanted, "{text}");
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_shown_can_be_read_again() {
+    fn formatted_times_round_trip() {
         for ms in [0, 951_782_400_000, 1_709_164_799_999, NOW.0, 253_402_300_799_999] {
             let time = TimestampMs(ms);
             assert_eq!(parse_moment(&iso_time(time).unwrap(), NOW), Some(time));
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn spans_have_units() {
+    fn durations_require_units() {
         assert_eq!(parse_span("5m"), Some(Duration::from_mins(5)));
         assert_eq!(parse_span("1d12h"), Some(Duration::from_hours(36)));
         for wrong in ["", "5", "m5", "-5m", "5 m", "99999999999999999999s"] {

@@ -1,4 +1,4 @@
-//! Topics: how large they are, who reads them, and how their partitions stand.
+//! Lists and describes topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,32 +14,32 @@ use crate::layout::{Layout, Partition, Topic};
 use crate::offsets::{Place, in_order, offsets_at};
 use crate::snapshot::Snapshot;
 
-/// A topic in a list.
+/// A topic's entry in the topic list.
 #[derive(Clone, Debug, Serialize)]
 pub struct TopicSummary {
-    /// Its name.
+    /// The topic name.
     pub topic: Arc<str>,
-    /// Whether it belongs to the cluster itself.
+    /// Whether this is an internal topic.
     pub is_internal: bool,
-    /// How many partitions it has.
+    /// The number of partitions.
     pub partition_count: usize,
-    /// How many copies of each.
+    /// The replication factor.
     pub replica_count: usize,
-    /// Partitions with a copy that lacks records.
+    /// The number of under-replicated partitions.
     pub behind_count: usize,
-    /// Partitions without a leader.
+    /// The number of partitions without a leader.
     pub offline_count: usize,
-    /// Offsets between the start and the end of its partitions.
+    /// The sum of end offset minus start offset over all partitions.
     pub record_count: Option<u64>,
-    /// Whether there may be fewer records than that, as compaction leaves gaps.
+    /// Whether `record_count` is only an upper bound, because compaction leaves gaps.
     pub is_record_count_bound: bool,
-    /// Bytes of one copy.
+    /// The size, counting one replica per partition.
     pub size_bytes: Option<u64>,
-    /// The groups that read it.
+    /// The groups that consume the topic.
     pub groups: Vec<String>,
 }
 
-/// The topics of a cluster, by name.
+/// Summarizes all topics, sorted by name.
 pub fn summarize_topics(snapshot: &Snapshot) -> Vec<TopicSummary> {
     let mut readers: BTreeMap<&Arc<str>, BTreeSet<&str>> = BTreeMap::new();
     for group in &snapshot.groups.groups {
@@ -72,51 +72,51 @@ pub fn summarize_topics(snapshot: &Snapshot) -> Vec<TopicSummary> {
     snapshot.layout.topics.iter().map(summarize).collect()
 }
 
-/// A topic, partition by partition.
+/// A topic with its configs and partitions.
 #[derive(Clone, Debug, Serialize)]
 pub struct TopicDetail {
-    /// Its name.
+    /// The topic name.
     pub topic: String,
-    /// How many copies of each partition.
+    /// The replication factor.
     pub replica_count: usize,
-    /// Its configs, also those that it has from the cluster.
+    /// All configs, including inherited ones.
     pub configs: Vec<Config>,
-    /// Its partitions.
+    /// The partitions.
     pub partitions: Vec<PartitionDetail>,
 }
 
 /// A partition of a topic.
 #[derive(Clone, Debug, Serialize)]
 pub struct PartitionDetail {
-    /// Its number.
+    /// The partition index.
     pub partition: i32,
-    /// Who leads it.
+    /// The leader.
     pub leader: Option<i32>,
-    /// Who has a copy.
+    /// The replicas.
     pub replicas: Vec<i32>,
-    /// Whose copy is complete.
+    /// The in-sync replicas.
     pub in_sync: Vec<i32>,
-    /// The first offset that is still there.
+    /// The log start offset.
     pub start: Option<i64>,
-    /// The next offset that a producer gets.
+    /// The log end offset.
     pub end: Option<i64>,
-    /// Bytes of one copy.
+    /// The size of one replica.
     pub size_bytes: Option<u64>,
 }
 
 impl TopicDetail {
-    /// The value of a config.
+    /// Returns the value of a config.
     pub fn config(&self, name: &str) -> Option<&str> {
         self.configs.iter().find(|config| config.name == name)?.value.as_deref()
     }
 
-    /// The configs that the topic sets itself.
+    /// Returns the topic's config overrides.
     pub fn own_configs(&self) -> impl Iterator<Item = &Config> {
         self.configs.iter().filter(|config| config.source == Source::Topic)
     }
 }
 
-/// Describes topics, in the order of their names in the question.
+/// Describes topics, in the order of `names`.
 pub fn describe_topics(
     client: &Client,
     names: &[String],

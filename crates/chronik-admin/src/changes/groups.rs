@@ -1,4 +1,4 @@
-//! Changes of groups, made by the nodes that coordinate them.
+//! Resets and deletes consumer groups through their coordinators.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use super::PAUSE;
 use crate::error::{AdminError, error_of};
 use crate::layout::Layout;
 
-/// Makes a group without members go on at the given offsets. A group that does not exist comes into being.
+/// Commits offsets for an empty group, creating the group if it does not exist.
 pub fn commit_offsets(
     client: &Client,
     group: &str,
@@ -35,7 +35,7 @@ pub fn commit_offsets(
             });
         }
     }
-    // Generation −1 and no member id say that it is no member who commits.
+    // Generation -1 and an empty member id mark a commit from outside the group.
     let request = OffsetCommitRequest {
         group_id: group.to_owned(),
         generation_id_or_member_epoch: -1,
@@ -53,7 +53,7 @@ pub fn commit_offsets(
             Some(
                 ErrorCode::UnknownMemberId | ErrorCode::RebalanceInProgress | ErrorCode::IllegalGeneration,
             ) => {
-                let words = "a member has joined it meanwhile; stop its members first";
+                let words = "a member has joined the group; stop its consumers first";
                 return Err(AdminError::refused(attempt(), failed.error_code, Some(words)));
             }
             Some(error) if error.is_retriable() && deadline.pause(PAUSE) => {}
@@ -62,7 +62,7 @@ pub fn commit_offsets(
     }
 }
 
-/// Deletes a group without members, and its commits.
+/// Deletes an empty group and its committed offsets.
 pub fn delete_group(client: &Client, group: &str, deadline: Deadline) -> Result<(), AdminError> {
     let request = DeleteGroupsRequest { groups_names: vec![group.to_owned()] };
     loop {
@@ -72,20 +72,19 @@ pub fn delete_group(client: &Client, group: &str, deadline: Deadline) -> Result<
             None => return Ok(()),
             Some(error) if error.is_retriable() && deadline.pause(PAUSE) => {}
             Some(_) => {
-                return Err(AdminError::refused(format!("cannot delete the group {group}"), code, None));
+                return Err(AdminError::refused(format!("cannot delete group {group}"), code, None));
             }
         }
     }
 }
 
-/// The node that coordinates a group. A cluster makes its log of groups when the first one is asked about, which takes a
-/// moment.
+/// Finds a group's coordinator. Retries, because the first lookup in a cluster creates `__consumer_offsets`.
 fn coordinator(client: &Client, group: &str, deadline: Deadline) -> Result<i32, AdminError> {
     loop {
         let answer = client.coordinator(group, deadline)?;
         match error_of(answer.error_code) {
             None => {
-                // The client has to know where that node is.
+                // Refresh the metadata if the client does not know that node's address.
                 if !client.nodes().iter().any(|node| node.id == answer.node_id) {
                     Layout::of(client, [""; 0], deadline)?;
                 }

@@ -1,4 +1,4 @@
-//! Changes: each is one decision of the cluster, made or refused as a whole.
+//! Operations that change topics and groups. The cluster applies or rejects each change as a whole.
 
 mod groups;
 mod topics;
@@ -13,10 +13,11 @@ pub use topics::{NewTopic, add_partitions, create_topics, delete_topics, trim};
 use crate::error::AdminError;
 use crate::layout::Layout;
 
-/// Between two tries where a coordinator or a leader is being chosen.
+/// The retry backoff while a coordinator or leader is being elected.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Asks the node that takes changes. Where `ZooKeeper` decides who that is, only one does.
+/// Sends a request to the controller, which `ZooKeeper`-based clusters require. Falls back to any node if the
+/// controller is unknown or the request was never sent.
 pub(crate) fn ask_controller<Q: Ask>(
     client: &Client,
     request: &Q,
@@ -30,7 +31,8 @@ pub(crate) fn ask_controller<Q: Ask>(
     }
 }
 
-/// The time that the cluster is given, in milliseconds: it should answer before the client gives up.
+/// Returns the broker-side timeout in milliseconds: 90% of the remaining time, so that the broker responds before the
+/// client gives up.
 pub(crate) fn timeout_ms(deadline: Deadline) -> i32 {
     let left = deadline.remaining().unwrap_or_default();
     i32::try_from(left.as_millis().saturating_mul(9) / 10).unwrap_or(i32::MAX)

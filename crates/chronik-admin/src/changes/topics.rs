@@ -1,4 +1,4 @@
-//! Changes of topics.
+//! Creates, expands, deletes and trims topics.
 
 use std::collections::BTreeMap;
 
@@ -16,19 +16,19 @@ use super::{ask_controller, timeout_ms};
 use crate::error::{AdminError, error_of};
 use crate::layout::Layout;
 
-/// A topic that was made, or would be.
+/// A topic that was created, or would be in a dry run.
 #[derive(Clone, Debug, Serialize)]
 pub struct NewTopic {
-    /// Its name.
+    /// The topic name.
     pub topic: String,
-    /// Its partitions; `None` where an old broker does not say.
+    /// The partition count, or `None` if the broker is too old to report it.
     pub partition_count: Option<i32>,
-    /// The copies of each.
+    /// The replication factor.
     pub replica_count: Option<i16>,
 }
 
-/// Makes topics with the same partitions, replicas and configs; what is `None` is as the cluster has it. With `is_rehearsal`
-/// the cluster only says whether it would.
+/// Creates topics that share a partition count, replication factor and configs. `None` selects the cluster default.
+/// With `validate_only`, nothing is created.
 pub fn create_topics(
     client: &Client,
     names: &[String],
@@ -68,7 +68,7 @@ pub fn create_topics(
     made.collect()
 }
 
-/// Gives a topic more partitions; `count` is how many it has then.
+/// Increases a topic's partition count to `count`.
 pub fn add_partitions(
     client: &Client,
     topic: &str,
@@ -84,12 +84,12 @@ pub fn add_partitions(
     let answer = ask_controller(client, &request, deadline)?;
     let failed = answer.results.iter().find(|result| error_of(result.error_code).is_some());
     failed.map_or(Ok(()), |failed| {
-        let attempt = format!("cannot give {topic} {count} partitions");
+        let attempt = format!("cannot increase the partition count of {topic} to {count}");
         Err(AdminError::refused(attempt, failed.error_code, failed.error_message.as_deref()))
     })
 }
 
-/// Deletes topics with all that is in them.
+/// Deletes topics and their records.
 pub fn delete_topics(client: &Client, names: &[String], deadline: Deadline) -> Result<(), AdminError> {
     let request = DeleteTopicsRequest {
         topic_names: names.to_vec(),
@@ -104,7 +104,7 @@ pub fn delete_topics(client: &Client, names: &[String], deadline: Deadline) -> R
     })
 }
 
-/// Deletes the records of partitions that lie before the given offsets.
+/// Deletes the records before the given offset in each partition.
 pub fn trim(
     client: &Client,
     layout: &Layout,
@@ -116,7 +116,7 @@ pub fn trim(
         let leader =
             layout.partition(id).and_then(|partition| partition.leader).ok_or_else(|| AdminError::Away {
                 attempt: format!("cannot trim {id}"),
-                reason: "it has no leader; 'chronik status' says why".to_owned(),
+                reason: "the partition has no leader; run 'chronik status' for details".to_owned(),
             })?;
         let request = requests
             .entry(leader)

@@ -1,4 +1,4 @@
-//! `advertised`: does each node send its clients to an address where it is, seen from here?
+//! The `advertised` check: each node's advertised address must lead to that node from this machine.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::text::some_of;
 
 const CHECK: &str = "advertised";
 const ADVICE: &str =
-    "set CHRONIK_ADVERTISE on that node, or CHRONIK_EXTERNAL_LISTENERS for clients outside of its network";
+    "set CHRONIK_ADVERTISE on that node, or CHRONIK_EXTERNAL_LISTENERS for clients outside its network";
 
 pub(super) fn check(client: &Client, layout: &Layout, deadline: Deadline) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -24,17 +24,22 @@ pub(super) fn check(client: &Client, layout: &Layout, deadline: Deadline) -> Vec
     }
     for (address, nodes) in &by_address {
         if nodes.len() > 1 {
-            let sentence =
-                format!("nodes {} all say {address}, and one address leads to one node", some_of(nodes));
+            let sentence = format!(
+                "nodes {} all advertise {address}, but each node needs its own address",
+                some_of(nodes)
+            );
             findings.push(Finding::error(CHECK, sentence).advise(ADVICE));
         }
         if matches!(address.host.as_str(), "0.0.0.0" | "::") {
-            let sentence =
-                format!("node {} says {}, which is no place to connect to", some_of(nodes), address.host);
+            let sentence = format!(
+                "node {} advertises {}, which clients cannot connect to",
+                some_of(nodes),
+                address.host
+            );
             findings.push(Finding::error(CHECK, sentence).advise(ADVICE));
         }
     }
-    // A node describes itself alone: another one refuses, as it is not the one that was meant.
+    // A broker only describes its own configs, so a rejection means that the address leads to another broker.
     let question = |node: i32| DescribeConfigsRequest {
         resources: vec![DescribeConfigsResource {
             resource_type: 4,
@@ -49,7 +54,7 @@ pub(super) fn check(client: &Client, layout: &Layout, deadline: Deadline) -> Vec
             Ok(answer) => {
                 let code = answer.results.first().map_or(0, |result| result.error_code);
                 if error_of(code) == Some(ErrorCode::InvalidRequest) {
-                    let sentence = format!("behind the address of node {node} answers another node");
+                    let sentence = format!("the advertised address of node {node} leads to a different node");
                     findings.push(Finding::error(CHECK, sentence).advise(ADVICE));
                 }
             }

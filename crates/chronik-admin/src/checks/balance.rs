@@ -1,4 +1,4 @@
-//! `balance`: does one partition or one node carry what others should share?
+//! The `balance` check: finds oversized partitions, and nodes with too many leaders or replicas.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,11 +10,12 @@ use crate::disks::copy_bytes;
 use crate::snapshot::Snapshot;
 
 const CHECK: &str = "balance";
-/// So many times the bytes of the others are one key, and no chance.
+/// A partition this many times larger than the others suggests a hot key.
 const TIMES_MIN: u64 = 5;
-/// Smaller partitions do no harm, however they compare.
+/// Partitions below this size are never reported.
 const BYTES_MIN: u64 = 100_000_000;
-/// Partitions that a node leads or holds beyond its share before it is told, in percent; and the fewest that count at all.
+/// A node is reported if it has more than this percentage of an even share, and at least `COUNT_MIN` leaders or
+/// replicas.
 const SHARE_PERCENT_MAX: usize = 150;
 const COUNT_MIN: usize = 10;
 
@@ -23,19 +24,19 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
         snapshot.layout.topics.keys().filter_map(|name| heavy(snapshot, name)).collect();
     let partitions = || snapshot.layout.partitions().map(|(_, partition)| partition);
     if let Some((node, count, share)) = busiest(snapshot, partitions().filter_map(|it| it.leader)) {
-        let sentence = format!("node {node} leads {count} partitions, where an even share is {share}");
+        let sentence = format!("node {node} leads {count} partitions; an even share is {share}");
         findings.push(Finding::warning(CHECK, sentence).advise(format!("chronik node describe {node}")));
     }
     if let Some((node, count, share)) =
         busiest(snapshot, partitions().flat_map(|it| it.replicas.iter().copied()))
     {
-        let sentence = format!("node {node} holds {count} replicas, where an even share is {share}");
+        let sentence = format!("node {node} hosts {count} replicas; an even share is {share}");
         findings.push(Finding::warning(CHECK, sentence).advise(format!("chronik node describe {node}")));
     }
     findings
 }
 
-/// The node that is named far more often than its share, with its count and that share.
+/// Returns the most frequent node, its count and the even share, if the count is far above that share.
 fn busiest(snapshot: &Snapshot, named: impl Iterator<Item = i32>) -> Option<(i32, usize, usize)> {
     let mut counts: BTreeMap<i32, usize> = snapshot.layout.nodes.iter().map(|node| (node.id, 0)).collect();
     for node in named {
@@ -46,7 +47,7 @@ fn busiest(snapshot: &Snapshot, named: impl Iterator<Item = i32>) -> Option<(i32
     (count >= COUNT_MIN && count * 100 > share * SHARE_PERCENT_MAX).then_some((node, count, share))
 }
 
-/// A partition that has far more bytes than the others of its topic.
+/// Reports a partition that is far larger than the others of its topic.
 fn heavy(snapshot: &Snapshot, name: &Arc<str>) -> Option<Finding> {
     let topic = snapshot.layout.topics.get(name).filter(|topic| topic.partitions.len() > 2)?;
     let sizes = topic.partitions.iter().filter_map(|partition| {
@@ -59,7 +60,8 @@ fn heavy(snapshot: &Snapshot, name: &Arc<str>) -> Option<Finding> {
     let mean = others / u64::try_from(sizes.len().saturating_sub(1)).ok()?.max(1);
     let times = largest / mean.max(1);
     (largest >= BYTES_MIN && times >= TIMES_MIN).then(|| {
-        let sentence = format!("{name}-{index} has {times} times the bytes of the others: one key?");
+        let sentence =
+            format!("{name}-{index} is {times} times the size of the other partitions; check for a hot key");
         Finding::warning(CHECK, sentence).advise(format!("chronik consume {name} -p {index} -f '%k\\n'"))
     })
 }

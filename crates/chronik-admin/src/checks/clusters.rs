@@ -1,4 +1,4 @@
-//! Part of `reach`: do the bootstrap addresses and the advertised addresses all belong to one cluster?
+//! Part of the `reach` check: the bootstrap and advertised addresses must all belong to one cluster.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! `disks`: does every log directory work, and is there room?
+//! The `disks` check: finds failed log directories, and disks that are full or filling up.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +7,10 @@ use crate::doctor::SecondLook;
 use crate::snapshot::Snapshot;
 
 const CHECK: &str = "disks";
-/// Below this share of free space, in percent, a disk is worth a look.
+/// A disk with a smaller percentage of free space gets a warning.
 const FREE_PERCENT_MIN: u64 = 10;
 const HOUR_S: u64 = 3_600;
-/// How far ahead growth is followed.
+/// How far ahead log growth is projected.
 const HOURS_MAX: u64 = 24;
 
 pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
@@ -18,18 +18,18 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
     for (id, disks) in &snapshot.disks {
         let Ok(disks) = disks else { continue };
         for failed in &disks.failed {
-            let sentence = format!("node {id} has given up a log directory: {failed}");
+            let sentence = format!("node {id} has a failed log directory: {failed}");
             findings.push(Finding::error(CHECK, sentence).about(Subject::Node(*id)));
         }
         if disks.free_bytes == Some(0) {
             let sentence =
-                format!("the disk of node {id} is full: the node takes no records until space is freed");
+                format!("the disk of node {id} is full: the node rejects writes until space is freed");
             let finding = Finding::error(CHECK, sentence).advise("chronik topic list --sort size");
             findings.push(finding.about(Subject::Node(*id)));
         } else if let Some(percent) = disks.free_percent()
             && percent < FREE_PERCENT_MIN
         {
-            let sentence = format!("the disk of node {id} has {percent} % left");
+            let sentence = format!("the disk of node {id} has {percent} % free space left");
             let finding = Finding::warning(CHECK, sentence).advise("chronik topic list --sort size");
             findings.push(finding.about(Subject::Node(*id)));
         }
@@ -37,8 +37,8 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
     findings
 }
 
-/// Disks that the logs fill within a day. Only the growth of logs counts, as far as retention lets them grow: other programs' files
-/// come and go, and so do the bursts of a replica that catches up.
+/// Reports disks that the logs will fill within a day. Only log growth counts, up to the retention limits. Other
+/// programs' files and replicas that are catching up are ignored, because their growth is temporary.
 pub(super) fn check_growth(snapshot: &Snapshot, second: &SecondLook) -> Vec<Finding> {
     let findings = second.disks.iter().filter_map(|(node, later)| {
         let (first, later) = (snapshot.disks.get(node)?.as_ref().ok()?, later.as_ref().ok()?);
@@ -62,7 +62,8 @@ pub(super) fn check_growth(snapshot: &Snapshot, second: &SecondLook) -> Vec<Find
             let (topic, _) = topics.iter().max_by_key(|(_, bytes)| **bytes)?;
             (topics.values().sum::<u128>() > u128::from(free)).then(|| {
                 let sentence = format!(
-                    "node {node} is full within {hours} h at the rate of the last seconds; {topic} grows most"
+                    "the disk of node {node} will be full within {hours} h at the current rate; {topic} is \
+                     growing fastest"
                 );
                 Finding::warning(CHECK, sentence)
                     .advise("chronik topic list --sort size")
@@ -74,7 +75,7 @@ pub(super) fn check_growth(snapshot: &Snapshot, second: &SecondLook) -> Vec<Find
 }
 
 impl crate::disks::NodeDisks {
-    /// The share of the disk that is free, in percent.
+    /// Returns the percentage of disk space that is free.
     pub fn free_percent(&self) -> Option<u64> {
         let total = self.total_bytes.filter(|total| *total > 0)?;
         Some(self.free_bytes?.saturating_mul(100) / total)

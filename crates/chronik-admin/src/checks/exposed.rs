@@ -1,4 +1,4 @@
-//! `exposed`: may clients of other machines come in without a log-in?
+//! The `exposed` check: finds listeners that accept unauthenticated clients from other machines.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -25,9 +25,11 @@ pub(super) fn check(scrapes: &[(i32, &str)]) -> Vec<Finding> {
         let noun = if nodes.len() == 1 { "node" } else { "nodes" };
         let nodes = some_of(&Vec::from_iter(nodes));
         let sentence = format!(
-            "port {port} of {noun} {nodes} asks for no log-in: without ACLs, any client that reaches it may delete topics"
+            "port {port} of {noun} {nodes} requires no authentication: without ACLs, any client that reaches \
+             it can delete topics"
         );
-        Finding::note(CHECK, sentence).advise("set CHRONIK_CLUSTER_SECRET, or CHRONIK_BIND=127.0.0.1 for this machine alone")
+        Finding::note(CHECK, sentence)
+            .advise("set CHRONIK_CLUSTER_SECRET, or CHRONIK_BIND=127.0.0.1 to accept only local clients")
     });
     findings.collect()
 }

@@ -1,4 +1,5 @@
-//! `loss`: would one lost disk lose what was acknowledged, or one stopped node stop writes?
+//! The `loss` check: finds topics for which one failed disk loses acknowledged records, or one stopped node blocks
+//! writes.
 
 use std::sync::Arc;
 
@@ -11,13 +12,13 @@ use crate::snapshot::Snapshot;
 use crate::text::some_of;
 
 pub(super) const CHECK: &str = "loss";
-/// The most topics for which `doctor` prints the command that mends them, so that its output stays short.
+/// The maximum number of topics named in a suggested command, to keep the output short.
 const ADVISED_MAX: usize = 5;
-/// Replicas with which one node may be away while records still lie on two disks.
+/// The replication factor that keeps records on two disks while one node is offline.
 const REPLICAS_WANTED: usize = 3;
 
 pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
-    // With one node there is nothing to choose.
+    // A single node cannot replicate.
     if snapshot.layout.nodes.len() < 2 {
         return Vec::new();
     }
@@ -31,20 +32,23 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
     let mut findings = Vec::new();
     let single = topics(|replicas, _| replicas == 1);
     if !single.is_empty() {
-        let sentence = format!("{}: there is one copy, which goes with its node", some_of(&single));
+        let sentence =
+            format!("{}: the replication factor is 1, so losing a node loses data", some_of(&single));
         let replicas = snapshot.layout.nodes.len().min(REPLICAS_WANTED);
         findings.push(finding(sentence, &single, &format!("replicas={replicas}")));
     }
     let loose = topics(|replicas, min| replicas > 1 && min == 1);
     if !loose.is_empty() {
-        let sentence =
-            format!("{}: min.insync.replicas is 1, so acks=all may mean one copy", some_of(&loose));
+        let sentence = format!(
+            "{}: min.insync.replicas is 1, so acks=all may write to only one replica",
+            some_of(&loose)
+        );
         findings.push(finding(sentence, &loose, "min.insync.replicas=2"));
     }
     let tight = topics(|replicas, min| replicas > 1 && min >= replicas);
     if !tight.is_empty() {
         let sentence = format!(
-            "{}: min.insync.replicas equals the replicas, so one stopped node stops all writes",
+            "{}: min.insync.replicas is not below the replication factor, so one stopped node blocks writes",
             some_of(&tight)
         );
         let advice = "add a replica, or lower min.insync.replicas";
@@ -53,16 +57,16 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
     findings
 }
 
-/// Commits of groups with fewer replicas than the cluster could give them.
+/// Reports `__consumer_offsets` if it has fewer replicas than the cluster allows, up to three.
 pub(super) fn check_offsets(snapshot: &Snapshot) -> Option<Finding> {
     let (name, topic) = snapshot.layout.topics.get_key_value("__consumer_offsets")?;
     let (replicas, wanted) = (topic.replica_count(), snapshot.layout.nodes.len().min(REPLICAS_WANTED));
     let sentence =
-        format!("{name} has {replicas} of {wanted} replicas: groups may lose their commits with a node");
+        format!("{name} has {replicas} of {wanted} replicas: losing a node may lose committed offsets");
     (replicas < wanted).then(|| finding(sentence, &[name], &format!("replicas={wanted}")))
 }
 
-/// Topics that let a replica lead which lacks records.
+/// Reports topics that allow unclean leader election.
 pub(super) fn check_elections(client: &Client, layout: &Layout, deadline: Deadline) -> Option<Finding> {
     const UNCLEAN: &str = "unclean.leader.election.enable";
     let replicated =
@@ -73,11 +77,11 @@ pub(super) fn check_elections(client: &Client, layout: &Layout, deadline: Deadli
         configs.ok()?.pop()?.value?.eq_ignore_ascii_case("true").then_some(name)
     });
     let unclean: Vec<&Arc<str>> = unclean.collect();
-    let sentence = format!("{}: {UNCLEAN} lets a replica lead that lacks records", some_of(&unclean));
+    let sentence = format!("{}: {UNCLEAN} lets an out-of-sync replica become leader", some_of(&unclean));
     (!unclean.is_empty()).then(|| finding(sentence, &unclean, &format!("{UNCLEAN}=false")))
 }
 
-/// A finding about topics, with the command that gives them a setting.
+/// Builds a finding whose remedy is the command that applies `setting` to the topics.
 fn finding(sentence: String, topics: &[&Arc<str>], setting: &str) -> Finding {
     let names: Vec<&str> = topics.iter().map(|name| &***name).collect();
     let names = if names.len() <= ADVISED_MAX { names.join(" ") } else { "TOPIC".to_owned() };

@@ -1,4 +1,5 @@
-//! `limits` and `clocks`: has each node files, memory and threads to spare, and the right time? Asked of the HTTP ports of Chronik's nodes.
+//! The `limits` and `clocks` checks: file descriptor, memory and thread usage, and clock skew. Both read `/metrics` on
+//! the HTTP ports of Chronik nodes.
 
 use std::collections::BTreeMap;
 
@@ -11,12 +12,13 @@ use crate::time::parse_moment;
 
 const LIMITS: &str = "limits";
 const CLOCKS: &str = "clocks";
-/// From this share of a limit on, in percent, a node is told.
+/// Usage above this percentage of a limit gets a warning.
 const USED_PERCENT_MAX: f64 = 80.0;
-/// A clock that is off by less cannot be told from an answer that took a moment: `Date` has whole seconds.
+/// Smaller skew cannot be distinguished from latency, because the `Date` header has a resolution of one second.
 const OFF_MS_MIN: i64 = 3_000;
 
-/// `asked_at` and `answered_at` are when the question was sent and when the last answer had come.
+/// Checks the `/metrics` responses. `sent_at` is the time of the first request, `received_at` that of the last
+/// response.
 pub(super) fn check(
     answers: &BTreeMap<i32, Result<HttpAnswer, String>>,
     asked_at: TimestampMs,
@@ -33,7 +35,8 @@ pub(super) fn check(
             let way = if off_ms > 0 { "ahead of" } else { "behind" };
             let seconds = off_ms.abs() / 1_000;
             let sentence = format!(
-                "the clock of node {node} is {seconds} s {way} the one here: retention and timestamps follow it"
+                "the clock of node {node} is {seconds} s {way} this machine's clock, which affects retention \
+                 and timestamps"
             );
             findings.push(Finding::warning(CLOCKS, sentence).about(Subject::Node(*node)));
         }
@@ -41,9 +44,9 @@ pub(super) fn check(
     findings
 }
 
-/// How far a time is from all that it could be, in milliseconds.
+/// Returns how far `date` lies outside the request's time window, in milliseconds.
 fn off(date: TimestampMs, asked_at: TimestampMs, answered_at: TimestampMs) -> i64 {
-    // 12:00:05 stands for anything up to 12:00:05.999.
+    // `Date` is rounded down: 12:00:05 covers times up to 12:00:05.999.
     let (first, last) = (asked_at.0 - 999, answered_at.0);
     if date.0 < first { date.0 - first } else { (date.0 - last).max(0) }
 }
@@ -54,18 +57,18 @@ fn limits(node: i32, text: &str) -> impl Iterator<Item = Finding> {
     };
     let files = near("process_open_fds", "process_max_fds").map(|(open, max)| {
         (
-            format!("{open} of the {max} files are open that node {node} may open"),
-            "ulimit -n 65536, before it starts",
+            format!("node {node} uses {open} of its {max} file descriptors"),
+            "run ulimit -n 65536 before starting the node",
         )
     });
     let memory = near("process_resident_memory_bytes", "chronik_memory_limit_bytes").map(|(used, max)| {
         let sentence =
-            format!("node {node} uses {:.0} of the {:.0} MB of memory that it may", used / 1e6, max / 1e6);
+            format!("node {node} uses {:.0} MB of its {:.0} MB memory limit", used / 1e6, max / 1e6);
         (sentence, "raise --memory in Docker, or MemoryMax in systemd")
     });
     let threads = near("process_threads", "chronik_threads_limit").map(|(used, max)| {
         (
-            format!("node {node} has {used} of the {max} threads that it may"),
+            format!("node {node} uses {used} of its {max} threads"),
             "raise --pids-limit in Docker, or TasksMax in systemd",
         )
     });
@@ -75,7 +78,7 @@ fn limits(node: i32, text: &str) -> impl Iterator<Item = Finding> {
     })
 }
 
-/// `Tue, 22 Dec 2026 11:59:38 GMT`.
+/// Parses an HTTP date such as `Tue, 22 Dec 2026 11:59:38 GMT`.
 fn date(text: &str) -> Option<TimestampMs> {
     const MONTHS: [&str; 12] =
         ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
@@ -90,22 +93,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn limits_of_the_control_group_are_named() {
+    fn usage_near_cgroup_limits_is_reported() {
         let used = "process_resident_memory_bytes 90000000\nprocess_threads 30\n";
         assert_eq!(limits(1, used).count(), 0);
         let text = format!("{used}chronik_memory_limit_bytes 100000000\nchronik_threads_limit 32\n");
         let found: Vec<String> = limits(1, &text).map(|finding| finding.sentence).collect();
         assert_eq!(
             found,
-            [
-                "node 1 uses 90 of the 100 MB of memory that it may",
-                "node 1 has 30 of the 32 threads that it may"
-            ]
+            ["node 1 uses 90 MB of its 100 MB memory limit", "node 1 uses 30 of its 32 threads"]
         );
     }
 
     #[test]
-    fn full_nodes_and_wrong_clocks_are_named() {
+    fn clock_skew_and_file_descriptor_usage_are_reported() {
         let now = date("Tue, 22 Dec 2026 11:59:38 GMT").unwrap();
         assert_eq!(crate::time::iso_time(now).as_deref(), Some("2026-12-22T11:59:38.000Z"));
         let look = |open: u32, date: &str, wanted: &[&str]| {
@@ -122,6 +122,6 @@ mod tests {
         look(10, "11:59:41", &[]);
         look(10, "11:59:43", &["the clock of node 1 is 3 s ahead of"]);
         look(10, "11:59:30", &["the clock of node 1 is 7 s behind"]);
-        look(801, "11:59:38", &["801 of the 1000 files"]);
+        look(801, "11:59:38", &["node 1 uses 801 of its 1000 file descriptors"]);
     }
 }

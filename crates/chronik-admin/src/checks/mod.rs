@@ -1,4 +1,4 @@
-//! Checks: each looks at a cluster for one kind of trouble, and says what to do about it.
+//! The health checks behind `status` and `doctor`. Each check detects one kind of problem and suggests a remedy.
 
 mod advertised;
 mod balance;
@@ -29,35 +29,35 @@ use crate::snapshot::Snapshot;
 pub(crate) use clusters::check as examine_clusters;
 pub use groups::rebalance_cause;
 
-/// How bad a finding is.
+/// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Level {
-    /// Something does not work, or will not with the next failure.
+    /// Something is broken, or will break with the next failure.
     Error,
-    /// Something that is worth a look.
+    /// Something needs attention.
     Warning,
-    /// Something that may well be intended. It never changes an exit code.
+    /// A condition that may be intended. It never affects the exit code.
     Note,
 }
 
-/// What a check has found.
+/// A problem that a check has detected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    /// The check, by the name that `doctor` knows it by.
+    /// The name of the check, as accepted by `doctor`.
     pub check: &'static str,
-    /// How bad it is.
+    /// The severity.
     pub level: Level,
-    /// What is the matter, in a sentence.
+    /// A one-sentence description of the problem.
     pub sentence: String,
-    /// A command or a setting that shows more, or helps.
+    /// A command or setting that helps to investigate or fix the problem.
     pub advice: Option<String>,
-    /// The topic, group or node that the finding is about; the first of them where there are several.
+    /// The affected topic, group or node. If there are several, the first.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub about: Option<Subject>,
 }
 
-/// What a finding is about.
+/// The resource that a finding concerns.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Subject {
@@ -91,7 +91,7 @@ impl Finding {
     }
 }
 
-/// All findings about a cluster, the worst first.
+/// Runs the checks that need only a snapshot. Returns the findings, most severe first.
 pub fn check(snapshot: &Snapshot) -> Vec<Finding> {
     let checks = [
         nodes::check,
@@ -108,7 +108,7 @@ pub fn check(snapshot: &Snapshot) -> Vec<Finding> {
     findings
 }
 
-/// The findings of all checks, also of those that look from here.
+/// Runs the snapshot checks and the checks that send further Kafka requests from this machine.
 pub(crate) fn examine(
     client: &Client,
     bootstrap: &Bootstrap,
@@ -128,7 +128,7 @@ pub(crate) fn examine(
     findings
 }
 
-/// The findings of the checks that compare two looks.
+/// Runs the checks that compare two samples.
 pub(crate) fn examine_changes(snapshot: &Snapshot, second: &SecondLook) -> Vec<Finding> {
     let mut findings = retention::check_age(snapshot, &second.ends, &second.newest, second.began);
     findings.extend(disks::check_growth(snapshot, second));
@@ -137,7 +137,7 @@ pub(crate) fn examine_changes(snapshot: &Snapshot, second: &SecondLook) -> Vec<F
     findings
 }
 
-/// The findings of the checks that ask HTTP ports, or why they cannot look.
+/// Runs the checks that read `/metrics`. Also returns the first reason why a node could not be checked.
 pub(crate) fn examine_machines(
     client: &Client,
     now: impl Fn() -> TimestampMs,
@@ -148,8 +148,8 @@ pub(crate) fn examine_machines(
     for (node, answer) in &mut answers {
         match answer.as_ref().map(|answer| answer.status) {
             Ok(200) | Err(_) => {}
-            Ok(401) => *answer = Err(format!("node {node} asks for a token: set CHRONIK_METRICS_TOKEN")),
-            Ok(status) => *answer = Err(format!("node {node} answers /metrics with HTTP status {status}")),
+            Ok(401) => *answer = Err(format!("node {node} requires a token: set CHRONIK_METRICS_TOKEN")),
+            Ok(status) => *answer = Err(format!("node {node} returned HTTP status {status} for /metrics")),
         }
     }
     let mut findings = machine::check(&answers, asked_at, now());
@@ -162,7 +162,7 @@ pub(crate) fn examine_machines(
     (findings, answers.into_values().find_map(Result::err))
 }
 
-/// What would suffer if a node stopped.
+/// Returns the errors that stopping `node` would cause.
 pub fn check_without(snapshot: &Snapshot, node: i32) -> Vec<Finding> {
     let then = snapshot.clone().without(node);
     let checks = [quorum::check, partitions::check_online, partitions::check_writable];

@@ -1,4 +1,4 @@
-//! `nodes`: is every node in service, and does it answer?
+//! The `nodes` check: every node must be active and reachable.
 
 use std::collections::BTreeSet;
 
@@ -20,21 +20,22 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
     match away.as_slice() {
         [] => {}
         [one] => {
-            findings.push(Finding::error(CHECK, format!("node {one} is away")).about(Subject::Node(*one)));
+            findings.push(Finding::error(CHECK, format!("node {one} is offline")).about(Subject::Node(*one)));
         }
-        several => findings.push(Finding::error(CHECK, format!("nodes {} are away", some_of(several)))),
+        several => findings.push(Finding::error(CHECK, format!("nodes {} are offline", some_of(several)))),
     }
     for (id, disks) in &snapshot.disks {
         if let Err(why) = disks {
             let is_named = why.starts_with(&format!("node {id} "));
-            let sentence = if is_named { why.clone() } else { format!("node {id} does not answer: {why}") };
+            let sentence = if is_named { why.clone() } else { format!("node {id} is unreachable: {why}") };
             findings.push(Finding::error(CHECK, sentence).about(Subject::Node(*id)));
         }
     }
     findings
 }
 
-/// Adds to the finding about a node that is away when the leader of the metadata log heard it last, where that one knows.
+/// Appends the time of the node's last metadata fetch to the finding about an offline node, if the quorum leader knows
+/// it.
 pub(super) fn add_last_heard(
     client: &Client,
     snapshot: &Snapshot,
@@ -56,7 +57,7 @@ pub(super) fn add_last_heard(
 }
 
 impl Snapshot {
-    /// Nodes that are registered or hold replicas, and are not in service.
+    /// Returns the nodes that are registered or host replicas but are not active.
     pub fn away(&self) -> BTreeSet<i32> {
         let replicas = self.layout.partitions().flat_map(|(_, partition)| partition.replicas.iter().copied());
         let mut known: BTreeSet<i32> = replicas.chain(self.fenced.keys().copied()).collect();

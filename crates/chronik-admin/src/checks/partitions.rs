@@ -1,4 +1,4 @@
-//! `partitions`: can every partition be read, and written with `acks=all`, and is every copy complete?
+//! The `partitions` check: finds partitions that are offline, below `min.insync.replicas` or under-replicated.
 
 use std::sync::Arc;
 
@@ -11,14 +11,14 @@ use crate::text::some_of;
 
 const CHECK: &str = "partitions";
 
-/// Partitions without a leader.
+/// Reports partitions without a leader.
 pub(super) fn check_online(snapshot: &Snapshot) -> Vec<Finding> {
     let offline = partitions(snapshot, |_, partition| partition.leader.is_none());
     let sentence = match offline.as_slice() {
         [] => return Vec::new(),
-        [one] => format!("{one} is offline: no replica that has all records is in service"),
+        [one] => format!("{one} is offline: no in-sync replica is available"),
         several => format!(
-            "{} partitions are offline, as no replica that has all records is in service: {}",
+            "{} partitions are offline because no in-sync replica is available: {}",
             several.len(),
             some_of(several)
         ),
@@ -26,7 +26,7 @@ pub(super) fn check_online(snapshot: &Snapshot) -> Vec<Finding> {
     vec![Finding::error(CHECK, sentence).about(first(&offline))]
 }
 
-/// Partitions with a leader that refuses `acks=all`.
+/// Reports partitions whose leader rejects `acks=all`.
 pub(super) fn check_writable(snapshot: &Snapshot) -> Vec<Finding> {
     let needed = |topic: &Arc<str>, partition: &Partition| {
         snapshot.needed_in_sync(topic, partition.replicas.len()).filter(|_| partition.leader.is_some())
@@ -40,11 +40,11 @@ pub(super) fn check_writable(snapshot: &Snapshot) -> Vec<Finding> {
             let partition = snapshot.layout.partition(one);
             let here = partition.map_or(0, |partition| partition.in_sync.len());
             let needed = partition.and_then(|partition| needed(&one.topic, partition)).unwrap_or(0);
-            format!("{one} refuses acks=all: {here} of {needed} needed replicas in sync")
+            format!("{one} rejects acks=all: {here} of {needed} required replicas in sync")
         }
         several => {
             format!(
-                "{} partitions refuse acks=all, with fewer replicas in sync than min.insync.replicas: {}",
+                "{} partitions reject acks=all because fewer than min.insync.replicas are in sync: {}",
                 several.len(),
                 some_of(several)
             )
@@ -53,20 +53,20 @@ pub(super) fn check_writable(snapshot: &Snapshot) -> Vec<Finding> {
     vec![Finding::error(CHECK, sentence).about(first(&refusing))]
 }
 
-/// Partitions with a replica that lacks records.
+/// Reports under-replicated partitions.
 pub(super) fn check_copies(snapshot: &Snapshot) -> Vec<Finding> {
     let behind = partitions(snapshot, |_, partition| partition.leader.is_some() && partition.is_behind());
     let sentence = match behind.as_slice() {
         [] => return Vec::new(),
-        [one] => format!("{one} has a replica that is not in sync"),
+        [one] => format!("{one} is under-replicated"),
         several => {
-            format!("{} partitions have replicas that are not in sync: {}", several.len(), some_of(several))
+            format!("{} partitions are under-replicated: {}", several.len(), some_of(several))
         }
     };
     vec![Finding::error(CHECK, sentence).about(first(&behind))]
 }
 
-/// The topic of the first partition.
+/// Returns the first partition's topic as the subject.
 fn first(partitions: &[TopicPartition]) -> Subject {
     Subject::Topic(partitions.first().map(|id| id.topic.to_string()).unwrap_or_default())
 }

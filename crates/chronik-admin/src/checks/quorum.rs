@@ -1,4 +1,4 @@
-//! `quorum`: do enough voters of the metadata log take part?
+//! The `quorum` check: the metadata quorum must have a leader and enough active voters.
 
 use std::cmp::Ordering;
 
@@ -10,8 +10,8 @@ const CHECK: &str = "quorum";
 
 pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
     if snapshot.is_leaderless {
-        let sentence =
-            "nobody leads the metadata log: nothing can be changed until a majority of the voters is back";
+        let sentence = "the metadata quorum has no leader: metadata changes are blocked until a majority of the voters \
+             is online";
         return vec![Finding::error(CHECK, sentence)];
     }
     let silent: Vec<i32> = snapshot.voters.iter().filter(|(_, here)| !**here).map(|(id, _)| *id).collect();
@@ -24,15 +24,17 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
         Ordering::Less => {
             let back = some_of(&silent);
             let sentence = format!(
-                "{here} of {voters} voters take part, and {majority} are needed: nothing can be changed without {back}"
+                "{here} of {voters} voters are active, but {majority} are required: metadata changes are \
+                 blocked; offline voters: {back}"
             );
             Finding::error(CHECK, sentence)
         }
         Ordering::Equal => {
-            let sentence = format!("{here} of {voters} voters take part: the next loss stops every change");
+            let sentence =
+                format!("{here} of {voters} voters are active: losing another blocks all metadata changes");
             Finding::warning(CHECK, sentence)
         }
-        Ordering::Greater => Finding::warning(CHECK, format!("{here} of {voters} voters take part")),
+        Ordering::Greater => Finding::warning(CHECK, format!("{here} of {voters} voters are active")),
     };
     vec![finding]
 }

@@ -1,4 +1,4 @@
-//! Part of `loss`: would the loss of one rack take more replicas of a partition than necessary?
+//! Part of the `loss` check: finds partitions whose replicas span fewer racks than they could.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

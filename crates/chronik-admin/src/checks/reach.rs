@@ -1,4 +1,4 @@
-//! `reach`: does a broker listen at each IP address that the given host names stand for?
+//! The `reach` check: a broker must be listening on the IP addresses that the bootstrap hosts resolve to.
 
 use chronik_client::{Bootstrap, Deadline, survey};
 
@@ -22,11 +22,13 @@ pub(super) fn check(bootstrap: &Bootstrap, deadline: Deadline) -> Vec<Finding> {
         let works = numbers.iter().find(|(_, is_open)| *is_open).map(|(number, _)| number.ip());
         let closed = numbers.iter().find(|(_, is_open)| !is_open).map(|(number, _)| number.ip());
         match (works, closed) {
-            (None, _) => findings.push(Finding::error(CHECK, format!("nobody listens at {address}"))),
-            // Clients that try one number alone fail there.
+            (None, _) => findings.push(Finding::error(CHECK, format!("nothing is listening on {address}"))),
+            // Clients that try only the first IP address fail to connect.
             (Some(works), Some(closed)) if numbers.first().is_some_and(|(_, is_open)| !is_open) => {
                 let host = &address.host;
-                let sentence = format!("{host} is {closed} first, and nobody listens there; {works} works");
+                let sentence = format!(
+                    "{host} resolves to {closed} first, but nothing is listening there; {works} works"
+                );
                 findings
                     .push(Finding::warning(CHECK, sentence).advise(format!("use {works} instead of {host}")));
             }

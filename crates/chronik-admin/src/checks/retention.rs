@@ -1,4 +1,5 @@
-//! `retention`: are records deleted before the consumers have read them, or the disks full before the records are deleted?
+//! The `retention` check: finds topics whose records expire on arrival, or whose size limit exceeds the free disk
+//! space.
 
 use std::sync::Arc;
 
@@ -12,9 +13,12 @@ use crate::text::counted;
 
 const CHECK: &str = "retention";
 
-/// Topics that are written to with timestamps older than their retention: what arrives goes at the next look of the cleaner.
-/// `later` are the ends of partitions some seconds after those of the snapshot, and `newest` the youngest records. Ages count up to
-/// `began`, before the snapshot: a record that has outlived a short retention between the looks did not arrive old.
+/// Reports topics that receive records with timestamps older than their retention time, which the next retention check
+/// deletes.
+///
+/// `later` holds the end offsets a few seconds after the snapshot, and `newest` the records with the largest
+/// timestamps. Ages are measured at `began`, before the snapshot, so that a record that expires between the two samples
+/// does not count as having arrived old.
 pub(super) fn check_age(
     snapshot: &Snapshot,
     later: &Offsets,
@@ -33,10 +37,10 @@ pub(super) fn check_age(
             let newest = newest.get(&id)?.timestamp;
             (is_written && newest.0 > 0).then(|| began.0.saturating_sub(newest.0))
         });
-        // The youngest counts: a partition may hold a few old ones among others.
+        // Use the newest record, because a few old timestamps among recent ones are harmless.
         if let Some(age_ms) = ages.min().filter(|age_ms| *age_ms > retention_ms) {
             let sentence = format!(
-                "{name}: records arrive {} old and go at once, since retention.ms is {}",
+                "{name}: records are {} old on arrival and expire immediately, because retention.ms is {}",
                 span(age_ms),
                 span(retention_ms)
             );
@@ -47,7 +51,7 @@ pub(super) fn check_age(
     findings
 }
 
-/// Topics whose `retention.bytes`, which holds for each partition, is more than their nodes have room for.
+/// Reports topics whose `retention.bytes`, which applies per partition, exceeds a node's free disk space.
 pub(super) fn check_room(snapshot: &Snapshot) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (name, topic) in &snapshot.layout.topics {
@@ -64,7 +68,8 @@ pub(super) fn check_room(snapshot: &Snapshot) -> Vec<Finding> {
             let growth: u64 = growth.fold(0, u64::saturating_add);
             if growth > free {
                 let sentence = format!(
-                    "{name}: retention.bytes holds per partition, and lets it grow by {} GB on node {node}, where {} GB are free",
+                    "{name}: retention.bytes applies per partition, so the topic can grow by {} GB on node \
+                     {node}, which has {} GB free",
                     growth / 1_000_000_000,
                     free / 1_000_000_000
                 );
@@ -76,7 +81,7 @@ pub(super) fn check_room(snapshot: &Snapshot) -> Vec<Finding> {
     findings
 }
 
-/// A time span in its largest unit, rounded: `12 days`.
+/// Formats a duration, rounded to its largest unit: `12 days`.
 fn span(ms: i64) -> String {
     let units = [(86_400_000, "day"), (3_600_000, "hour"), (60_000, "minute"), (1_000, "second")];
     let (unit_ms, unit) = units.into_iter().find(|(unit_ms, _)| ms >= *unit_ms).unwrap_or((1, "millisecond"));

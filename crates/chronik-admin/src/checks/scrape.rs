@@ -1,11 +1,11 @@
-//! Values out of the text that a node answers `/metrics` with.
+//! Extracts values from the Prometheus text that `/metrics` returns.
 
-/// The value of a metric without labels.
+/// Returns the value of a metric without labels.
 pub(super) fn metric(text: &str, name: &str) -> Option<f64> {
     text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.trim().parse().ok())
 }
 
-/// Label and value of each sample of a metric that has one label.
+/// Returns the label value and the sample value for each sample of a metric with one label.
 pub(super) fn labelled<'a>(text: &'a str, name: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
     text.lines().filter_map(move |line| {
         line.strip_prefix(name)?.strip_prefix('{')?.split_once("=\"")?.1.split_once("\"} ")

@@ -1,4 +1,4 @@
-//! The checks on clusters that are written down here.
+//! Tests of the checks against synthetic snapshots.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,8 @@ use crate::offsets::{Found, Offsets};
 use crate::overview::Overview;
 use crate::snapshot::{Snapshot, TopicSettings};
 
-/// Three voters and the nodes of `here`, with topics as `NAME MIN REPLICAS/IN-SYNC…`; the first in sync leads.
+/// Builds a cluster with three voters and the given active nodes. Each topic is `NAME MIN_ISR REPLICAS/ISR…`; the first
+/// in-sync replica is the leader.
 fn cluster(here: &[i32], topics: &[&str]) -> Snapshot {
     let address = |id: &i32| Address { host: format!("node-{id}"), port: 9092 };
     let nodes = here.iter().map(|id| Node { id: *id, address: address(id), rack: None });
@@ -51,58 +52,53 @@ fn sentences(snapshot: &Snapshot) -> Vec<String> {
 }
 
 #[test]
-fn a_whole_cluster_is_well() {
+fn healthy_cluster_has_no_findings() {
     let snapshot = cluster(&[1, 2, 3], &["orders 2 1,2,3/1,2,3 2,3,1/2,3,1"]);
     assert_eq!(sentences(&snapshot), [""; 0]);
     assert_eq!(Overview::of(&snapshot).verdict, "All 3 nodes are ready.");
 }
 
 #[test]
-fn a_missing_node_and_what_it_takes_along_are_named() {
+fn offline_node_and_its_effects_are_reported() {
     let snapshot = cluster(&[1, 3], &["orders 2 1,2,3/1,3", "audit 2 2,1/1", "notes 1 2/"]);
     let wanted = [
-        "node 2 is away",
-        "notes-0 is offline: no replica that has all records is in service",
-        "audit-0 refuses acks=all: 1 of 2 needed replicas in sync",
-        "2 partitions have replicas that are not in sync: audit-0, orders-0",
-        "2 of 3 voters take part: the next loss stops every change",
-        "notes: there is one copy, which goes with its node",
-        "audit: min.insync.replicas equals the replicas, so one stopped node stops all writes",
+        "node 2 is offline",
+        "notes-0 is offline: no in-sync replica is available",
+        "audit-0 rejects acks=all: 1 of 2 required replicas in sync",
+        "2 partitions are under-replicated: audit-0, orders-0",
+        "2 of 3 voters are active: losing another blocks all metadata changes",
+        "notes: the replication factor is 1, so losing a node loses data",
+        "audit: min.insync.replicas is not below the replication factor, so one stopped node blocks writes",
     ];
     assert_eq!(sentences(&snapshot), wanted);
     let overview = Overview::of(&snapshot);
-    assert_eq!(overview.verdict, "2 of 3 nodes are ready: node 2 is away. 4 things are wrong.");
+    assert_eq!(overview.verdict, "2 of 3 nodes are ready: node 2 is offline. 4 errors found.");
     assert!(!overview.is_well);
 }
 
 #[test]
-fn a_node_may_stop_where_the_others_suffice() {
+fn node_is_safe_to_stop_only_if_the_others_suffice() {
     let check = |here: &[i32], topics: &[&str], node: i32, wanted: &[&str]| {
         let findings = check_without(&cluster(here, topics), node);
         let sentences: Vec<&str> = findings.iter().map(|finding| finding.sentence.as_str()).collect();
         assert_eq!(sentences, wanted, "{topics:?} without {node}");
     };
     check(&[1, 2, 3], &["orders 2 1,2,3/1,2,3"], 1, &[]);
-    // A replica that is behind counts for nothing, and one that would leave may be the one too many.
+    // Node 3 is out of sync, so it can stop, but the in-sync node 1 cannot.
     check(
         &[1, 2, 3],
         &["orders 2 1,2,3/1,2"],
         1,
-        &["orders-0 refuses acks=all: 1 of 2 needed replicas in sync"],
+        &["orders-0 rejects acks=all: 1 of 2 required replicas in sync"],
     );
     check(&[1, 2, 3], &["orders 2 1,2,3/1,2"], 3, &[]);
-    // One replica is enough where there is only one; it must not stop all the same.
-    check(
-        &[1, 2, 3],
-        &["notes 2 3/3"],
-        3,
-        &["notes-0 is offline: no replica that has all records is in service"],
-    );
+    // With a replication factor of 1, one replica satisfies `min.insync.replicas`, but its node must not stop.
+    check(&[1, 2, 3], &["notes 2 3/3"], 3, &["notes-0 is offline: no in-sync replica is available"]);
     check(
         &[1, 2],
         &["orders 1 1,2/1,2"],
         2,
-        &["1 of 3 voters take part, and 2 are needed: nothing can be changed without 2, 3"],
+        &["1 of 3 voters are active, but 2 are required: metadata changes are blocked; offline voters: 2, 3"],
     );
 }
 
@@ -118,7 +114,7 @@ fn offsets(offset: i64, timestamp: i64) -> Offsets {
     Offsets::from([(orders(0), Found { offset, timestamp: TimestampMs(timestamp) })])
 }
 
-/// The disk of node 1, with so many MB free and in each partition of `orders`.
+/// Builds the disk of node 1, with its free space and the sizes of the partitions of `orders` in MB.
 fn disk(free_mb: u64, sizes_mb: &[u64]) -> BTreeMap<i32, Result<NodeDisks, String>> {
     let partitions = (0..).map(orders).zip(sizes_mb.iter().map(|mb| mb * 1_000_000)).collect();
     BTreeMap::from([(
@@ -128,31 +124,31 @@ fn disk(free_mb: u64, sizes_mb: &[u64]) -> BTreeMap<i32, Result<NodeDisks, Strin
 }
 
 #[test]
-fn a_node_with_a_full_disk_is_not_ready() {
+fn node_with_a_full_disk_is_not_ready() {
     let mut snapshot = cluster(&[1, 2, 3], &[]);
     snapshot.disks.extend(disk(0, &[]));
     assert_eq!(
         sentences(&snapshot),
-        ["the disk of node 1 is full: the node takes no records until space is freed"]
+        ["the disk of node 1 is full: the node rejects writes until space is freed"]
     );
-    assert_eq!(Overview::of(&snapshot).verdict, "2 of 3 nodes are ready: node 1 is full. 1 thing is wrong.");
+    assert_eq!(Overview::of(&snapshot).verdict, "2 of 3 nodes are ready: node 1 is full. 1 error found.");
 }
 
 #[test]
-fn only_logs_that_may_grow_fill_a_disk() {
+fn disk_forecast_counts_only_log_growth_within_retention() {
     let mut snapshot = Snapshot { disks: disk(90_000, &[100]), ..cluster(&[1], &["orders 1 1/1"]) };
     let look = |snapshot: &Snapshot, disks| {
         said(examine_changes(snapshot, &SecondLook { disks, elapsed_ms: 5_000, ..SecondLook::default() }))
     };
-    let wanted = "node 1 is full within 9 h at the rate of the last seconds; orders grows most";
+    let wanted = "the disk of node 1 will be full within 9 h at the current rate; orders is growing fastest";
     assert_eq!(look(&snapshot, disk(90_000, &[115])), [wanted]);
-    assert_eq!(look(&snapshot, disk(1_000, &[100])), [""; 0], "another program has written");
+    assert_eq!(look(&snapshot, disk(1_000, &[100])), [""; 0], "another program used the space");
     snapshot.settings.get_mut("orders").unwrap().retention_ms = Some(3_600_000);
-    assert_eq!(look(&snapshot, disk(90_000, &[115])), [""; 0], "retention deletes in time");
+    assert_eq!(look(&snapshot, disk(90_000, &[115])), [""; 0], "retention limits the growth");
 }
 
 #[test]
-fn records_are_old_by_their_arrival() {
+fn records_that_expire_on_arrival_are_reported() {
     let mut snapshot = Snapshot { ends: offsets(0, 0), ..cluster(&[1], &["orders 1 1/1"]) };
     snapshot.settings.get_mut("orders").unwrap().retention_ms = Some(1_000);
     let look = |newest| {
@@ -165,12 +161,14 @@ fn records_are_old_by_their_arrival() {
     assert_eq!(look(offsets(0, 9_000_001)), [""; 0]);
     assert_eq!(
         look(offsets(0, 1_800_000)),
-        ["orders: records arrive 2 hours old and go at once, since retention.ms is 1 second"]
+        [
+            "orders: records are 2 hours old on arrival and expire immediately, because retention.ms is 1 second"
+        ]
     );
 }
 
 #[test]
-fn retention_bytes_count_for_each_partition() {
+fn retention_bytes_applies_per_partition() {
     let mut snapshot = Snapshot { disks: disk(5_000, &[]), ..cluster(&[1], &["orders 1 1/1 1/1"]) };
     for (limit, count) in [(2_000_000_000, 0), (3_000_000_000, 1)] {
         snapshot.settings.get_mut("orders").unwrap().retention_bytes = Some(limit);
@@ -179,29 +177,29 @@ fn retention_bytes_count_for_each_partition() {
 }
 
 #[test]
-fn uneven_shares_are_named() {
+fn imbalance_is_reported() {
     let topic = format!("orders 1{}", " 1/1".repeat(12));
     let snapshot = Snapshot { disks: disk(0, &[20, 180, 20]), ..cluster(&[1, 2, 3], &[&topic]) };
     let wanted = [
-        "orders-1 has 9 times the bytes of the others: one key?",
-        "node 1 leads 12 partitions, where an even share is 4",
-        "node 1 holds 12 replicas, where an even share is 4",
+        "orders-1 is 9 times the size of the other partitions; check for a hot key",
+        "node 1 leads 12 partitions; an even share is 4",
+        "node 1 hosts 12 replicas; an even share is 4",
     ];
     assert_eq!(said(balance::check(&snapshot)), wanted);
 }
 
 #[test]
-fn commits_want_as_many_replicas_as_there_can_be() {
+fn offsets_topic_with_too_few_replicas_is_reported() {
     let look = |here: &[i32]| said(loss::check_offsets(&cluster(here, &["__consumer_offsets 1 1/1"])));
     assert_eq!(look(&[1]), [""; 0]);
     assert_eq!(
         look(&[1, 2, 3]),
-        ["__consumer_offsets has 1 of 3 replicas: groups may lose their commits with a node"]
+        ["__consumer_offsets has 1 of 3 replicas: losing a node may lose committed offsets"]
     );
 }
 
 #[test]
-fn groups_that_do_not_get_on_are_named() {
+fn idle_stalled_and_rebalancing_groups_are_reported() {
     let look = |state: &str, committed: i64, rebalanced_at: &str| {
         let member = |partitions| Member {
             id: "m".into(),
@@ -245,7 +243,7 @@ fn groups_that_do_not_get_on_are_named() {
 }
 
 #[test]
-fn what_nodes_tell_of_their_machines_is_judged() {
+fn problems_in_node_metrics_are_reported() {
     let scrape = |version, file_system, address, login| {
         format!(
             "chronik_build_info{{version=\"{version}\"}} 1\nchronik_data_dir_info{{file_system=\"{file_system}\"}} 1\n\
@@ -263,8 +261,9 @@ fn what_nodes_tell_of_their_machines_is_judged() {
     };
     assert_eq!(look(&scrapes[..2]), [""; 0]);
     let wanted = [
-        "the data of node 3 lies in the container's own layer and goes with the container (overlay)",
-        "port 3 of node 3 asks for no log-in: without ACLs, any client that reaches it may delete topics",
+        "the data directory of node 3 is in the container's writable layer and is lost when the container is \
+         removed (overlay)",
+        "port 3 of node 3 requires no authentication: without ACLs, any client that reaches it can delete topics",
         "the nodes run different releases: 1.0 on 1, 2; 1.1 on 3",
     ];
     assert_eq!(look(&scrapes), wanted);

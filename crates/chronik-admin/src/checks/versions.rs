@@ -1,4 +1,4 @@
-//! `versions`: do all nodes speak the same versions of the protocol?
+//! The `versions` check: all nodes should run the same release and support the same API versions.
 
 use std::collections::BTreeMap;
 
@@ -27,15 +27,19 @@ pub(super) fn check(client: &Client, layout: &Layout, deadline: Deadline) -> Vec
         versions.iter().filter(|(_, spoken)| is_older(spoken)).map(|(node, _)| *node).collect();
     match older.as_slice() {
         [] => Vec::new(),
-        [one] => vec![Finding::warning(CHECK, format!("node {one} is older: the upgrade is not finished"))],
+        [one] => vec![Finding::warning(
+            CHECK,
+            format!("node {one} runs an older version: the upgrade is not finished"),
+        )],
         several => {
-            let sentence = format!("nodes {} are older: the upgrade is not finished", some_of(several));
+            let sentence =
+                format!("nodes {} run an older version: the upgrade is not finished", some_of(several));
             vec![Finding::warning(CHECK, sentence)]
         }
     }
 }
 
-/// Releases of Chronik that differ, which may speak the same versions of the protocol.
+/// Reports nodes that run different Chronik releases, even if they support the same API versions.
 pub(super) fn check_builds(scrapes: &[(i32, &str)]) -> Vec<Finding> {
     let mut builds: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     for (node, text) in scrapes {

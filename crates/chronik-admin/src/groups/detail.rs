@@ -1,4 +1,4 @@
-//! One group, partition by partition.
+//! Describes one consumer group, with its offsets and lag per partition.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,42 +14,42 @@ use crate::layout::Layout;
 use crate::offsets::{Offsets, Place, offsets_at};
 use crate::text::counted;
 
-/// A group with everything that its coordinator and the leaders of its partitions tell.
+/// A group's state from its coordinator, combined with offsets from the partition leaders.
 #[derive(Clone, Debug, Serialize)]
 pub struct GroupDetail {
-    /// Its id.
+    /// The group id.
     pub group: String,
-    /// Its state by Kafka's name, such as `Stable`.
+    /// Kafka's name for the group state, such as `Stable`.
     pub state: String,
-    /// `classic` or `consumer`, by the protocol of its members.
+    /// The group protocol: `classic` or `consumer`.
     #[serde(rename = "type")]
     pub kind: String,
-    /// The node that coordinates it.
+    /// The coordinator's node id.
     pub coordinator: i32,
-    /// Records that it has not read; `None` where that is not known of some partition.
+    /// The total lag, or `None` if it is unknown for any partition.
     pub lag: Option<u64>,
-    /// Its members.
+    /// The group's members.
     pub members: Vec<Member>,
-    /// All partitions of the topics that it reads.
+    /// All partitions of the topics that the group consumes.
     pub partitions: Vec<GroupPartition>,
 }
 
-/// How a group stands in a partition.
+/// A group's position in one partition.
 #[derive(Clone, Debug, Serialize)]
 pub struct GroupPartition {
     /// The topic.
     pub topic: Arc<str>,
-    /// The partition's number.
+    /// The partition index.
     pub partition: i32,
-    /// The offset at which the group goes on; `None` without a commit.
+    /// The committed offset, if any.
     pub committed: Option<i64>,
-    /// The first offset that is still there.
+    /// The log start offset.
     pub start: Option<i64>,
-    /// The next offset that a producer gets.
+    /// The log end offset.
     pub end: Option<i64>,
-    /// Records that the group has not read.
+    /// The number of records that the group has not consumed.
     pub lag: Option<u64>,
-    /// The id of the member that reads it.
+    /// The id of the assigned member.
     pub member: Option<String>,
 }
 
@@ -57,7 +57,7 @@ pub struct GroupPartition {
 pub fn describe_group(client: &Client, id: &str, deadline: Deadline) -> Result<GroupDetail, AdminError> {
     let listed = list_groups(client, deadline);
     let Some(group) = listed.groups.into_iter().find(|group| group.id == id) else {
-        // Whether it exists may be known only by a node that is silent.
+        // The group may exist on a coordinator that did not respond.
         return Err(match listed.missing.into_iter().next() {
             Some(missing) => AdminError::Away { attempt: format!("cannot find group {id}"), reason: missing },
             None => no_group(id),
@@ -76,7 +76,7 @@ pub fn describe_group(client: &Client, id: &str, deadline: Deadline) -> Result<G
 }
 
 impl GroupDetail {
-    /// Puts together what the coordinator and the leaders have said.
+    /// Combines a group with the start and end offsets of its partitions.
     pub fn assemble(group: GatheredGroup, layout: &Layout, starts: &Offsets, ends: &Offsets) -> Self {
         let lag = group.lag(layout, starts, ends);
         let readers: BTreeMap<&TopicPartition, &str> = group
@@ -116,7 +116,8 @@ impl GroupDetail {
     }
 }
 
-/// Why a group cannot be reset whose members read on: they would commit over it. `None` where it has none.
+/// Returns the error for resetting a group with active members, which would overwrite the new offsets. Returns `None`
+/// if the group is empty.
 pub fn members_refusal(group: &GroupDetail) -> Option<AdminError> {
     const NAMED_MAX: usize = 5;
     if group.members.is_empty() {
@@ -130,6 +131,6 @@ pub fn members_refusal(group: &GroupDetail) -> Option<AdminError> {
     let members = counted(group.members.len(), "member");
     Some(AdminError::Refused {
         attempt: format!("cannot reset {}", group.group),
-        reason: format!("it has {members}, which must stop first: {names}{more}"),
+        reason: format!("the group has {members}; stop its consumers first: {names}{more}"),
     })
 }

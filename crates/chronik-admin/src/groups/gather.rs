@@ -1,4 +1,4 @@
-//! Groups as their coordinators know them: asked in a few requests, however many there are.
+//! Fetches groups from their coordinators, batching the requests per coordinator.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,46 +17,46 @@ use crate::error::{error_of, reason};
 use crate::layout::Layout;
 use crate::offsets::{Offsets, in_order};
 
-/// From this version on one `OffsetFetch` is about many groups.
+/// The first version of `OffsetFetch` that supports multiple groups.
 const MANY_GROUPS_VERSION: i16 = 8;
-/// The type of groups whose members speak the new protocol (KIP-848).
+/// The type of groups that use the KIP-848 consumer protocol.
 const CONSUMER: &str = "consumer";
-/// The type of the others, also where a broker does not know types yet.
+/// The type of classic groups. It is also assumed if a broker is too old to report types.
 const CLASSIC: &str = "classic";
 
-/// A group, and what its coordinator knows of it.
+/// A group as reported by its coordinator.
 #[derive(Clone, Debug)]
 pub struct GatheredGroup {
-    /// Its id.
+    /// The group id.
     pub id: String,
-    /// Its state by Kafka's name.
+    /// Kafka's name for the group state.
     pub state: String,
     /// `classic`, `consumer`, `share` or `streams`.
     pub kind: String,
-    /// The node that coordinates it.
+    /// The coordinator's node id.
     pub coordinator: i32,
-    /// Its members.
+    /// The group's members.
     pub members: Vec<Member>,
-    /// Where it goes on, by partition; `None` where that cannot be told.
+    /// The committed offsets, or `None` if they could not be fetched.
     pub commits: Option<BTreeMap<TopicPartition, i64>>,
 }
 
-/// All groups that could be asked about.
+/// The groups of all coordinators that responded.
 #[derive(Clone, Debug, Default)]
 pub struct Gathered {
-    /// The groups, by id.
+    /// The groups, sorted by id.
     pub groups: Vec<GatheredGroup>,
-    /// What is missing: sentences about nodes that gave no answer.
+    /// An error message for each node that could not be queried.
     pub missing: Vec<String>,
 }
 
 impl Gathered {
-    /// The group of this id.
+    /// Returns the group with this id.
     pub fn get(&self, id: &str) -> Option<&GatheredGroup> {
         self.groups.get(self.place(id)?)
     }
 
-    /// The groups that read a topic.
+    /// Returns the groups that consume a topic.
     pub fn readers_of(&self, topic: &Arc<str>) -> impl Iterator<Item = &GatheredGroup> {
         self.groups.iter().filter(move |group| group.topics().contains(topic))
     }
@@ -66,14 +66,14 @@ impl Gathered {
     }
 }
 
-/// Asks every node for the groups that it coordinates, their members and their commits.
+/// Fetches all groups with their members and committed offsets.
 pub fn gather_groups(client: &Client, deadline: Deadline) -> Gathered {
     let mut gathered = list_groups(client, deadline);
     add_details(client, &mut gathered.groups, deadline);
     gathered
 }
 
-/// Asks every node which groups it coordinates.
+/// Lists the groups that each node coordinates.
 pub(super) fn list_groups(client: &Client, deadline: Deadline) -> Gathered {
     let mut gathered = Gathered::default();
     let requests = client.nodes().into_iter().map(|node| (node.id, ListGroupsRequest::default())).collect();
@@ -88,13 +88,13 @@ pub(super) fn list_groups(client: &Client, deadline: Deadline) -> Gathered {
             Ok(answer) => reason(answer.error_code, None),
             Err(error) => error.to_string(),
         };
-        gathered.missing.push(format!("the groups that node {node} coordinates are missing: {why}"));
+        gathered.missing.push(format!("cannot list the groups that node {node} coordinates: {why}"));
     }
     gathered.groups.sort_by(|one, other| one.id.cmp(&other.id));
     gathered
 }
 
-/// Adds members and commits to groups whose coordinators are known.
+/// Fetches the members and committed offsets of listed groups.
 pub(crate) fn add_details(client: &Client, groups: &mut [GatheredGroup], deadline: Deadline) {
     add_members(client, groups, deadline);
     add_commits(client, groups, deadline);
@@ -177,7 +177,7 @@ fn add_commits(client: &Client, groups: &mut [GatheredGroup], deadline: Deadline
     }
 }
 
-/// Takes the commits out of an answer about many groups, or out of one of an older version about `only`.
+/// Extracts committed offsets from a multi-group response, or from an older single-group response for the group `only`.
 fn read_commits(
     answer: OffsetFetchResponse,
     only: Option<String>,
@@ -202,7 +202,7 @@ fn read_commits(
     }
 }
 
-/// The partitions of a topic that have a commit: −1 stands for none.
+/// Returns the committed offsets of one topic, skipping -1, which means no commit.
 fn of_topic(
     name: String,
     partitions: impl Iterator<Item = (i32, i64)>,
@@ -225,7 +225,7 @@ impl GatheredGroup {
         }
     }
 
-    /// The topics that it reads: those of its commits and of its members' partitions.
+    /// Returns the topics for which the group has committed offsets or assignments.
     pub fn topics(&self) -> BTreeSet<&Arc<str>> {
         let committed = self.commits.iter().flat_map(BTreeMap::keys);
         let assigned = self.members.iter().flat_map(|member| &member.partitions);
@@ -234,14 +234,15 @@ impl GatheredGroup {
         topics.into_iter().collect()
     }
 
-    /// Records that it has not read, over all partitions of its topics: also of those without a commit.
+    /// Returns the total lag over all partitions of the group's topics, including partitions without a committed
+    /// offset.
     pub fn lag(&self, layout: &Layout, starts: &Offsets, ends: &Offsets) -> Option<u64> {
         self.commits.as_ref()?;
         let lags = self.topics().into_iter().map(|topic| self.lag_in(topic, layout, starts, ends));
         lags.sum()
     }
 
-    /// The same for one topic.
+    /// Returns the group's lag in one topic.
     pub fn lag_in(&self, topic: &Arc<str>, layout: &Layout, starts: &Offsets, ends: &Offsets) -> Option<u64> {
         let mut commits = in_order(self.commits.as_ref()?, topic);
         let (mut starts, mut ends) = (in_order(starts, topic), in_order(ends, topic));
@@ -254,7 +255,8 @@ impl GatheredGroup {
     }
 }
 
-/// Records between a commit and the end. Where there is no commit, or retention has passed it, all that are there count.
+/// Returns the number of records from the committed offset to the end. Counts from `start` if there is no commit, or if
+/// retention has deleted the committed offset.
 pub(super) fn lag_of(committed: Option<i64>, start: i64, end: i64) -> u64 {
     let next = committed.unwrap_or(start).max(start);
     u64::try_from(end.saturating_sub(next)).unwrap_or(0)
@@ -265,7 +267,7 @@ mod tests {
     use super::lag_of;
 
     #[test]
-    fn what_is_gone_is_no_lag_and_what_was_never_read_is() {
+    fn lag_excludes_deleted_records_and_includes_uncommitted_partitions() {
         for (committed, start, end, wanted) in [
             (Some(10), 0, 30, 20),
             (None, 5, 30, 25),

@@ -1,4 +1,4 @@
-//! The members of a group, as the old protocol and the new one tell them.
+//! Group members, decoded from the classic and the KIP-848 describe responses.
 
 use bytes::Bytes;
 use chronik_protocol::messages::consumer_group_describe_response::Member as ConsumerMember;
@@ -11,16 +11,16 @@ use serde::{Serialize, Serializer};
 /// A member of a group.
 #[derive(Clone, Debug, Serialize)]
 pub struct Member {
-    /// The id that the group knows it by.
+    /// The member id.
     pub id: String,
-    /// What the client calls itself.
+    /// The client id.
     pub client_id: String,
-    /// Where it connects from.
+    /// The client's host.
     pub host: String,
-    /// Its id across restarts, where it has one.
+    /// The `group.instance.id` of a static member.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub instance_id: Option<String>,
-    /// The partitions that it reads.
+    /// The assigned partitions.
     #[serde(serialize_with = "names")]
     pub partitions: Vec<TopicPartition>,
 }
@@ -59,13 +59,12 @@ impl Member {
     }
 }
 
-/// Java writes an address as `/10.0.0.3`.
+/// Strips the slash from Java's address format, `/10.0.0.3`.
 fn without_slash(host: String) -> String {
     host.strip_prefix('/').map(ToOwned::to_owned).unwrap_or(host)
 }
 
-/// What Java's consumers, and all that follow them, put into an assignment. Other clients may put anything there, and then
-/// nothing is known.
+/// Decodes an assignment in the standard consumer protocol. Returns no partitions for any other format.
 fn assigned(assignment: &Bytes) -> Vec<TopicPartition> {
     let mut reader = Reader::new(assignment);
     let Ok(version) = reader.i16() else { return Vec::new() };

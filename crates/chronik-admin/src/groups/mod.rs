@@ -1,4 +1,4 @@
-//! Consumer groups: their members, where they stand, and how far behind.
+//! Consumer groups: members, committed offsets and lag.
 
 mod detail;
 mod gather;
@@ -15,28 +15,28 @@ use crate::error::AdminError;
 use crate::layout::Layout;
 use crate::offsets::Offsets;
 
-/// A group in a list.
+/// A group's entry in the group list.
 #[derive(Clone, Debug, Serialize)]
 pub struct GroupSummary {
-    /// Its id.
+    /// The group id.
     pub group: String,
-    /// Its state by Kafka's name, such as `Stable`.
+    /// Kafka's name for the group state, such as `Stable`.
     pub state: String,
-    /// `classic` or `consumer`, by the protocol of its members.
+    /// The group protocol: `classic` or `consumer`.
     #[serde(rename = "type")]
     pub kind: String,
-    /// The node that coordinates it.
+    /// The coordinator's node id.
     pub coordinator: i32,
-    /// How many members it has.
+    /// The number of members.
     pub member_count: usize,
-    /// Records that it has not read; `None` where some partition's leader or the coordinator does not tell.
+    /// The total lag, or `None` if the coordinator or a partition leader did not respond.
     pub lag: Option<u64>,
-    /// The topics that it reads, by commits and assignments.
+    /// The topics for which the group has committed offsets or assignments.
     pub topics: Vec<String>,
 }
 
 impl GatheredGroup {
-    /// The group in one line.
+    /// Summarizes the group.
     pub fn summary(&self, layout: &Layout, starts: &Offsets, ends: &Offsets) -> GroupSummary {
         GroupSummary {
             group: self.id.clone(),
@@ -50,7 +50,7 @@ impl GatheredGroup {
     }
 }
 
-/// What a question about a group that does not exist is answered with.
+/// Builds the error for a group that does not exist.
 pub(crate) fn no_group(id: &str) -> AdminError {
-    AdminError::Wrong(format!("there is no group {id}; 'chronik group list' shows all"))
+    AdminError::Wrong(format!("group {id} does not exist; run 'chronik group list' to see all groups"))
 }

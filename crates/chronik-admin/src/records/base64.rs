@@ -21,7 +21,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_examples_of_the_rfc_go_there_and_back() {
+    fn rfc_examples_round_trip() {
         for (bytes, text) in [
             ("", ""),
             ("f", "Zg=="),

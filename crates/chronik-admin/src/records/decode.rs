@@ -1,4 +1,4 @@
-//! From what a fetch brings to the records that a consumer sees: no markers, nothing of aborted transactions.
+//! Decodes fetched batches as a `read_committed` consumer would, skipping markers and aborted transactions.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -11,7 +11,7 @@ use chronik_types::{Offset, TopicPartition};
 
 use super::Record;
 
-/// The records of a fetched partition in `next..until`, and the offset at which the next fetch goes on.
+/// Returns the fetched records in `next..until`, and the offset for the next fetch.
 pub(super) fn records(
     id: &TopicPartition,
     data: &PartitionData,
@@ -53,10 +53,10 @@ fn copy(id: &TopicPartition, record: &StoredRecord<'_>) -> Record {
     }
 }
 
-/// Which producers' transactions are being skipped. The broker names them with the offsets at which they begin; the marker
-/// of an abort ends one.
+/// Tracks the producers whose current transaction is aborted. The broker lists each aborted transaction with its first
+/// offset; the abort marker ends it.
 struct Aborted<'a> {
-    /// By first offset.
+    /// The transactions not reached yet, sorted by descending first offset.
     to_come: Vec<&'a AbortedTransaction>,
     producers: BTreeSet<i64>,
 }
@@ -68,7 +68,7 @@ impl<'a> Aborted<'a> {
         Self { to_come, producers: BTreeSet::new() }
     }
 
-    /// Whether a batch is nothing that a consumer sees.
+    /// Returns whether a batch is a control batch or belongs to an aborted transaction.
     fn hides(&mut self, batch: &Batch<'_>, last_offset: i64) -> Result<bool, BatchError> {
         while let Some(begun) = self.to_come.pop_if(|transaction| transaction.first_offset <= last_offset) {
             self.producers.insert(begun.producer_id);

@@ -1,8 +1,5 @@
-//! Records as JSON, and back, so that nothing changes on the way: text is exact, and what is no text is base64.
-#![expect(
-    clippy::option_option,
-    reason = "a null that is there means something else than a field that is not"
-)]
+//! Lossless JSON encoding of records. UTF-8 is written as a string, and other bytes as base64.
+#![expect(clippy::option_option, reason = "an explicit null differs from an absent field")]
 
 use bytes::Bytes;
 use chronik_types::TimestampMs;
@@ -19,7 +16,7 @@ impl Serialize for Record {
         map.serialize_entry("topic", &self.topic)?;
         map.serialize_entry("partition", &self.partition)?;
         map.serialize_entry("offset", &self.offset)?;
-        // A time that no calendar has keeps its number.
+        // A timestamp outside the calendar's range is written as a number.
         match (iso_time(self.timestamp), self.timestamp) {
             (Some(text), _) => map.serialize_entry("time", &text)?,
             (None, TimestampMs::NONE) => map.serialize_entry("time", &None::<String>)?,
@@ -46,7 +43,7 @@ impl Serialize for JsonHeader<'_> {
     }
 }
 
-/// Writes bytes under the first name where they are text or null, else under the second.
+/// Writes UTF-8 or null under the first name, and other bytes as base64 under the second.
 fn put<M: serde::ser::SerializeMap>(
     map: &mut M,
     names: [&str; 2],
@@ -59,7 +56,7 @@ fn put<M: serde::ser::SerializeMap>(
     }
 }
 
-/// The fields that a record may have. Where it came from does not matter, but for its partition.
+/// The fields of an input record. `topic` and `offset` are accepted but ignored.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Fields {
@@ -97,7 +94,7 @@ enum Time {
     Number(i64),
 }
 
-/// Tells a null that is there from a field that is not.
+/// Distinguishes an explicit null from an absent field.
 fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Option<String>>, D::Error> {
     Option::<String>::deserialize(deserializer).map(Some)
 }
@@ -105,9 +102,9 @@ fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Option<S
 impl<'de> Deserialize<'de> for NewRecord {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let fields = Fields::deserialize(deserializer)?;
-        // A forgotten value must not become a tombstone, which deletes.
+        // An omitted value must not become a tombstone, which would delete the key.
         let value = take("value", fields.value, fields.value_base64)?
-            .ok_or_else(|| D::Error::custom("there is no 'value'; a tombstone has \"value\": null"))?;
+            .ok_or_else(|| D::Error::custom("'value' is missing; for a tombstone, use \"value\": null"))?;
         let headers = fields.headers.into_iter().map(|header| {
             let name = take("name", header.name, header.name_base64)?.flatten();
             let name = name.ok_or_else(|| D::Error::custom("a header has no 'name'"))?;
@@ -120,7 +117,7 @@ impl<'de> Deserialize<'de> for NewRecord {
                 let time = parse_moment(&text, TimestampMs::NONE).filter(|_| text.contains('-'));
                 Some(time.ok_or_else(|| {
                     D::Error::custom(format!(
-                        "'{text}' is no time; it should look like 2026-12-21T22:31:48.720Z"
+                        "invalid time '{text}'; expected a time such as 2026-12-21T22:31:48.720Z"
                     ))
                 })?)
             }
@@ -135,18 +132,18 @@ impl<'de> Deserialize<'de> for NewRecord {
     }
 }
 
-/// What stands under a name, as text or as base64; the outer `None` where nothing does.
+/// Decodes a field from its text or base64 form. The outer `None` means that both are absent.
 fn take<E: serde::de::Error>(
     name: &str,
     text: Option<Option<String>>,
     encoded: Option<String>,
 ) -> Result<Option<Option<Bytes>>, E> {
     match (text, encoded) {
-        (Some(_), Some(_)) => Err(E::custom(format!("'{name}' and '{name}_base64' are both there"))),
+        (Some(_), Some(_)) => Err(E::custom(format!("'{name}' and '{name}_base64' are mutually exclusive"))),
         (Some(text), None) => Ok(Some(text.map(Bytes::from))),
         (None, Some(encoded)) => {
-            let bytes =
-                base64::decode(&encoded).ok_or_else(|| E::custom(format!("'{name}_base64' is no base64")))?;
+            let bytes = base64::decode(&encoded)
+                .ok_or_else(|| E::custom(format!("'{name}_base64' is not valid base64")))?;
             Ok(Some(Some(Bytes::from(bytes))))
         }
         (None, None) => Ok(None),
@@ -174,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_comes_back_as_it_was() {
+    fn record_round_trips() {
         for (key, value, time) in [
             (None, None, 1_797_912_306_789),
             (Some(&b""[..]), Some(&b"null"[..]), 0),
@@ -194,22 +191,22 @@ mod tests {
     }
 
     #[test]
-    fn the_form_is_stable() {
+    fn json_format_is_stable() {
         let wanted = r#"{"topic":"orders","partition":3,"offset":1152921504606846976,"time":"1970-01-01T00:00:00.001Z","key":null,"value_base64":"/w==","headers":[{"name":"trace","value":"7f"},{"name":"trace","value":null},{"name_base64":"/w==","value":""}]}"#;
         assert_eq!(serde_json::to_string(&record(None, Some(b"\xff"), 1)).unwrap(), wanted);
     }
 
     #[test]
-    fn what_cannot_be_meant_is_refused() {
+    fn invalid_records_are_rejected() {
         let check = |text: &str, wanted: &str| {
             let error = serde_json::from_str::<NewRecord>(text).unwrap_err().to_string();
             assert!(error.contains(wanted), "{text}: {error}");
         };
-        check("{}", "there is no 'value'");
+        check("{}", "'value' is missing");
         check(r#"{"payload":"x"}"#, "unknown field `payload`");
-        check(r#"{"value":"x","value_base64":"eA=="}"#, "both there");
-        check(r#"{"value_base64":"x"}"#, "no base64");
+        check(r#"{"value":"x","value_base64":"eA=="}"#, "mutually exclusive");
+        check(r#"{"value_base64":"x"}"#, "not valid base64");
         check(r#"{"value":{"a":1}}"#, "expected a string");
-        check(r#"{"value":"x","time":"2h"}"#, "no time");
+        check(r#"{"value":"x","time":"2h"}"#, "invalid time");
     }
 }

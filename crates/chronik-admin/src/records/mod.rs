@@ -1,4 +1,4 @@
-//! Records: reading them in the order of their times, the last of them, and writing new ones.
+//! Reads records in timestamp order, reads the latest records, and produces records.
 
 mod base64;
 mod decode;
@@ -16,24 +16,24 @@ pub use producer::{BATCH_BYTES_MAX, NewRecord, Producer, Sent};
 pub use reader::{Range, Reader};
 pub use tail::last_records;
 
-/// A header of a record. Names may be there twice.
+/// A record header. Names may repeat.
 pub type RecordHeader = (Bytes, Option<Bytes>);
 
-/// A record as it lies in a partition.
+/// A record read from a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Its topic.
+    /// The topic.
     pub topic: Arc<str>,
-    /// Its partition.
+    /// The partition index.
     pub partition: i32,
-    /// Its place there.
+    /// The offset.
     pub offset: i64,
-    /// Its time; −1 where it has none.
+    /// The timestamp, or -1 if the record has none.
     pub timestamp: TimestampMs,
-    /// Its key.
+    /// The key.
     pub key: Option<Bytes>,
-    /// Its value; `None` is a tombstone, and no empty text.
+    /// The value. `None` is a tombstone, which differs from an empty value.
     pub value: Option<Bytes>,
-    /// Its headers, in order.
+    /// The headers, in order.
     pub headers: Vec<RecordHeader>,
 }

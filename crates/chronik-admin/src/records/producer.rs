@@ -1,4 +1,4 @@
-//! Writing records: in batches, once each, to the partitions that Java's producer chooses.
+//! An idempotent, batching producer that partitions keys as the Java producer does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,58 +16,58 @@ use super::RecordHeader;
 use crate::error::{AdminError, error_of, reason};
 use crate::layout::Layout;
 
-/// Bytes of records that are collected before they are sent. Half of what a topic takes in one batch by default.
+/// The number of bytes buffered before a send: half of a topic's default `max.message.bytes`.
 pub const BATCH_BYTES_MAX: usize = 512 * 1024;
-/// Bytes that the batch format adds to keys and values of a record, at most, without headers.
+/// The maximum encoding overhead of a record, excluding headers.
 const RECORD_EXTRA_BYTES: usize = 32;
-/// Between two tries where a partition has no leader for a moment, or too few replicas.
+/// The retry backoff while a partition has no leader or too few in-sync replicas.
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// A record to be written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewRecord {
-    /// Its partition; without one the key decides.
+    /// The partition. If `None`, it is chosen by key.
     pub partition: Option<i32>,
-    /// Its time; without one the present.
+    /// The timestamp. If `None`, the send time is used.
     pub timestamp: Option<TimestampMs>,
-    /// Its key.
+    /// The key.
     pub key: Option<Bytes>,
-    /// Its value; `None` is a tombstone.
+    /// The value. `None` is a tombstone.
     pub value: Option<Bytes>,
-    /// Its headers, in order.
+    /// The headers, in order.
     pub headers: Vec<RecordHeader>,
 }
 
-/// Where records went that were sent together.
+/// The location of a batch that was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sent {
     /// The partition.
     pub partition: i32,
-    /// The offset of the first.
+    /// The offset of the first record.
     pub first_offset: i64,
-    /// How many there are.
+    /// The number of records.
     pub count: usize,
 }
 
-/// Writes to one topic. What is sent again after a broken connection is stored once.
+/// Writes to one topic. Batches that are retried after a connection failure are not duplicated.
 #[derive(Debug)]
 pub struct Producer {
     client: Client,
     layout: Layout,
     topic: Arc<str>,
-    /// What brokers know it by.
+    /// The producer id and epoch.
     identity: (ProducerId, ProducerEpoch),
     /// Sequence number of the next record, by partition.
     sequences: BTreeMap<i32, i32>,
-    /// What waits to be sent, by partition.
+    /// The buffered records, by partition.
     waiting: BTreeMap<i32, Vec<NewRecord>>,
     waiting_bytes: usize,
-    /// Chooses the partition of records without a key: another one for each batch.
+    /// Selects the partition for records without a key. It advances with each send.
     turn: usize,
 }
 
 impl Producer {
-    /// Will write to a topic. `seed` decides where records without keys begin.
+    /// Creates a producer for a topic. `seed` selects the first partition for records without a key.
     pub fn new(client: Client, topic: &str, seed: u64, deadline: Deadline) -> Result<Self, AdminError> {
         let layout = Layout::of(&client, [topic], deadline)?;
         let request = InitProducerIdRequest {
@@ -83,7 +83,11 @@ impl Producer {
                 None => break answer,
                 Some(error) if error.is_retriable() && deadline.pause(PAUSE) => {}
                 Some(_) => {
-                    return Err(AdminError::refused("cannot begin to produce", answer.error_code, None));
+                    return Err(AdminError::refused(
+                        "cannot initialize the producer",
+                        answer.error_code,
+                        None,
+                    ));
                 }
             }
         };
@@ -99,7 +103,7 @@ impl Producer {
         })
     }
 
-    /// Takes a record. Whether it is time to [send](Self::send).
+    /// Buffers a record. Returns true if the buffer is full and the caller should [send](Self::send).
     pub fn add(&mut self, record: NewRecord) -> Result<bool, AdminError> {
         let count = self.layout.topics.get(&self.topic).map_or(0, |topic| topic.partitions.len());
         let wrong = |text: String| Err(AdminError::Wrong(text));
@@ -110,8 +114,8 @@ impl Producer {
             (Some(partition), _) => {
                 let topic = &self.topic;
                 return wrong(format!(
-                    "{topic} has {count} partitions, and no partition {partition}; \
-                                      --by-key chooses partitions anew"
+                    "partition {partition} does not exist: {topic} has {count} partitions; use --by-key to \
+                     partition by key instead"
                 ));
             }
             (None, Some(key)) => partition_of_key(key, i32::try_from(count).unwrap_or(i32::MAX)).unwrap_or(0),
@@ -126,15 +130,15 @@ impl Producer {
         Ok(self.waiting_bytes >= BATCH_BYTES_MAX)
     }
 
-    /// Sends what waits, and comes back when the cluster has it on all replicas in sync. `now` is the time of records
-    /// without one.
+    /// Sends the buffered records and waits until all in-sync replicas have them. `now` is used for records without a
+    /// timestamp.
     pub fn send(&mut self, now: TimestampMs, deadline: Deadline) -> Result<Vec<Sent>, AdminError> {
         self.waiting_bytes = 0;
         self.turn = self.turn.wrapping_add(1);
         let mut parts: Vec<(i32, Vec<NewRecord>)> = std::mem::take(&mut self.waiting).into_iter().collect();
         let mut sent = Vec::new();
         while !parts.is_empty() {
-            // One batch a partition at a time, as their order counts.
+            // Send one batch per partition at a time, to preserve their order.
             let mut round = BTreeMap::new();
             let mut later = Vec::new();
             for (partition, records) in parts {
@@ -151,7 +155,7 @@ impl Producer {
         Ok(sent)
     }
 
-    /// Sends one batch to each partition. A batch to be sent again comes back, split where it was too large.
+    /// Sends one batch to each partition. Returns the batches to retry, split in half if they were too large.
     fn send_round(
         &mut self,
         round: BTreeMap<i32, Vec<NewRecord>>,
@@ -191,7 +195,7 @@ impl Producer {
                     again.push((partition, second));
                 }
                 Some(ErrorCode::MessageTooLarge) => {
-                    let advice = "the record is larger than max.message.bytes of the topic allows";
+                    let advice = "the record exceeds the topic's max.message.bytes";
                     return Err(AdminError::refused(attempt(), outcome.error_code, Some(advice)));
                 }
                 Some(error) if error.is_retriable() => {
@@ -213,7 +217,7 @@ impl Producer {
             if !deadline.pause(PAUSE) {
                 return Err(trouble.unwrap_or_else(|| AdminError::Away {
                     attempt: format!("cannot write to {}", self.topic),
-                    reason: "its partitions have no leader; 'chronik status' says why".to_owned(),
+                    reason: "its partitions have no leader; run 'chronik status' for details".to_owned(),
                 }));
             }
             self.layout = Layout::of(&self.client, [&*self.topic], deadline)?;
@@ -261,7 +265,7 @@ impl Producer {
             ..BatchOptions::default()
         });
         let failed = |error| {
-            AdminError::Wrong(format!("a record for {}-{partition} cannot be written: {error}", self.topic))
+            AdminError::Wrong(format!("cannot encode a record for {}-{partition}: {error}", self.topic))
         };
         for record in records {
             let headers = record.headers.iter();
@@ -274,7 +278,7 @@ impl Producer {
     }
 }
 
-/// Sequence numbers begin again at zero behind the largest.
+/// Advances a sequence number, wrapping to zero after `i32::MAX`.
 fn next_sequence(sequence: i32, count: usize) -> i32 {
     let next = i64::from(sequence) + i64::try_from(count).unwrap_or(0);
     i32::try_from(next % (i64::from(i32::MAX) + 1)).unwrap_or(0)

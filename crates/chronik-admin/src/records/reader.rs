@@ -1,4 +1,4 @@
-//! Reading partitions from some offsets to others, in the order of the records' times.
+//! Reads offset ranges of partitions and merges the records by timestamp.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -16,36 +16,35 @@ use crate::error::{AdminError, error_of, reason};
 use crate::layout::Layout;
 use crate::offsets::{Place, offsets_at};
 
-/// Bytes that are asked of all partitions together, so that a topic of a thousand partitions takes no more memory than one
-/// of ten.
+/// The fetch size shared by all partitions, so that memory use does not grow with the partition count.
 const FETCH_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// What is asked of one partition, at most and at least.
+/// The upper and lower limits of the fetch size per partition.
 const PARTITION_BYTES_MAX: usize = 1024 * 1024;
 const PARTITION_BYTES_MIN: usize = 16 * 1024;
-/// Between two tries where a partition has no leader for a moment.
+/// The retry backoff while a partition has no leader.
 const PAUSE: Duration = Duration::from_millis(200);
-/// How long a leader waits that has nothing to send, before it says so.
+/// The fetch wait time.
 const WAIT: Duration = Duration::from_millis(100);
-/// A consumer that sees nothing of open and aborted transactions.
+/// The isolation level that hides open and aborted transactions.
 const READ_COMMITTED: i8 = 1;
 
-/// A part of a partition.
+/// A range of offsets in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Range {
     /// The first offset.
     pub from: i64,
-    /// The offset behind the last; `i64::MAX` where there is no end.
+    /// The exclusive end offset, or `i64::MAX` for an unbounded range.
     pub until: i64,
 }
 
-/// Reads parts of partitions.
+/// Reads offset ranges of partitions.
 #[derive(Debug)]
 pub struct Reader {
     client: Client,
     layout: Layout,
-    /// Partitions that have nothing at hand, and are not at their ends.
+    /// Unfinished partitions without buffered records.
     waiting: BTreeMap<TopicPartition, Cursor>,
-    /// Partitions that have records at hand, by the times of their next ones.
+    /// Partitions with buffered records, ordered by the timestamp of their next record.
     ready: BTreeMap<(TimestampMs, TopicPartition), Cursor>,
 }
 
@@ -54,14 +53,14 @@ struct Cursor {
     next: i64,
     until: i64,
     records: VecDeque<Record>,
-    /// The latest time so far. Records of one partition stay in their order, whatever times they have.
+    /// The largest timestamp so far. Using it as the sort key keeps a partition's records in offset order.
     time: TimestampMs,
-    /// Where the partition ends for consumers, as its leader has said last.
+    /// The last stable offset in the leader's latest response.
     leader_end: i64,
 }
 
 impl Reader {
-    /// Will read these parts.
+    /// Creates a reader for the given ranges.
     pub fn new(
         client: Client,
         layout: Layout,
@@ -75,14 +74,14 @@ impl Reader {
         reader
     }
 
-    /// The record that comes next by time, over all partitions; `None` behind the last. `limit` is how long may pass without
-    /// any progress.
+    /// Returns the next record in timestamp order across all partitions, or `None` at the end. Fails after `limit`
+    /// without progress.
     pub fn next(&mut self, limit: Duration) -> Result<Option<Record>, AdminError> {
         self.fill(limit)?;
         Ok(self.pop())
     }
 
-    /// The first record of each partition, in the order of their names.
+    /// Returns the first record of each partition, sorted by topic and partition.
     pub fn first_of_each(mut self, limit: Duration) -> Result<Vec<Record>, AdminError> {
         self.fill(limit)?;
         let mut first: Vec<Record> =
@@ -91,30 +90,30 @@ impl Reader {
         Ok(first)
     }
 
-    /// Fetches until every partition has a record at hand or is at its end.
+    /// Fetches until every partition has a buffered record or is finished.
     fn fill(&mut self, limit: Duration) -> Result<(), AdminError> {
         let mut deadline = Deadline::after(limit);
-        // While some partition may still have an earlier record, nobody knows which comes first.
+        // Any partition without buffered records could still hold the earliest one.
         while !self.waiting.is_empty() {
             if self.fetch(WAIT, deadline)? {
                 deadline = Deadline::after(limit);
                 continue;
             }
-            // Where a leader has everything and sends nothing, the last offsets have no records any more.
+            // If the leader has the whole range but returns nothing, the remaining offsets hold no records.
             self.waiting.retain(|_, cursor| cursor.leader_end < cursor.until);
             if deadline.remaining().is_none()
                 && let Some(id) = self.waiting.keys().next()
             {
                 return Err(AdminError::Away {
                     attempt: format!("cannot read {id}"),
-                    reason: format!("its leader sent nothing for {} s", limit.as_secs()),
+                    reason: format!("its leader returned no records for {} s", limit.as_secs()),
                 });
             }
         }
         Ok(())
     }
 
-    /// The next record that is at hand already.
+    /// Returns the next buffered record without fetching.
     pub fn pop(&mut self) -> Option<Record> {
         let ((_, id), mut cursor) = self.ready.pop_first()?;
         let record = cursor.records.pop_front();
@@ -122,7 +121,7 @@ impl Reader {
         record
     }
 
-    /// Puts a partition where it belongs; one that is at its end is forgotten.
+    /// Files a partition under `ready` or `waiting`, or drops it if it is finished.
     fn put(&mut self, id: TopicPartition, mut cursor: Cursor) {
         if let Some(first) = cursor.records.front() {
             cursor.time = cursor.time.max(first.timestamp);
@@ -132,8 +131,8 @@ impl Reader {
         }
     }
 
-    /// Asks for more of all partitions that have nothing at hand, and waits so long where there is nothing new. Whether
-    /// anything has come closer to its end.
+    /// Fetches for all partitions without buffered records, waiting up to `wait` for new data. Returns whether any
+    /// partition advanced.
     pub fn fetch(&mut self, wait: Duration, deadline: Deadline) -> Result<bool, AdminError> {
         if self.waiting.is_empty() {
             return Ok(false);
@@ -152,7 +151,7 @@ impl Reader {
             }
         }
         let Some(trouble) = trouble else { return Ok(is_progress) };
-        // Leaders change; the next try asks the new ones.
+        // The leaders may have changed, so refresh the metadata before the next attempt.
         if !deadline.pause(PAUSE) {
             return Err(trouble);
         }
@@ -161,7 +160,7 @@ impl Reader {
         Ok(is_progress)
     }
 
-    /// How many nodes lead what is left to read.
+    /// Returns the number of leaders that the next fetch contacts.
     pub fn leader_count(&self) -> usize {
         let leaders = self.waiting.keys().filter_map(|id| self.layout.partition(id)?.leader);
         leaders.collect::<BTreeSet<_>>().len()
@@ -202,7 +201,7 @@ impl Reader {
         requests
     }
 
-    /// Takes over what a leader has sent. What can be healed by another try becomes `trouble`.
+    /// Processes a fetch response. A retriable error is stored in `retriable_error`.
     fn take(
         &mut self,
         answer: FetchResponse,
@@ -248,7 +247,7 @@ impl Reader {
         Ok(is_progress)
     }
 
-    /// Retention was faster: the first record that is left comes next.
+    /// Skips to the log start offset after retention has deleted the next record.
     fn skip_to_start(&mut self, id: &TopicPartition, deadline: Deadline) -> Result<(), AdminError> {
         let starts = offsets_at(&self.client, &self.layout, [id.clone()], Place::Start, deadline)?;
         let Some(start) = starts.get(id).map(|found| found.offset) else { return Ok(()) };
@@ -256,7 +255,7 @@ impl Reader {
             if start <= cursor.next {
                 return Err(AdminError::Refused {
                     attempt: format!("cannot read {id} from offset {}", cursor.next),
-                    reason: "there is no such offset any more; the log may have been made anew".to_owned(),
+                    reason: "the offset no longer exists; the topic may have been recreated".to_owned(),
                 });
             }
             cursor.next = start;
@@ -268,7 +267,7 @@ impl Reader {
         let first = self.waiting.keys().next().map(ToString::to_string).unwrap_or_default();
         AdminError::Away {
             attempt: format!("cannot read {first}"),
-            reason: "it has no leader; 'chronik status' says why".to_owned(),
+            reason: "the partition has no leader; run 'chronik status' for details".to_owned(),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The last records of partitions: what `tail` shows of a file.
+//! Reads the latest records of partitions, like `tail`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -11,13 +11,13 @@ use super::{Range, Reader, Record};
 use crate::error::AdminError;
 use crate::layout::Layout;
 
-/// Records that are held at once while more partitions are looked at.
+/// The maximum number of records buffered for the partitions being read at once.
 const HELD_MAX: usize = 100_000;
 
-/// The last `count` records of all parts together, by time, in the order in which they came.
+/// Returns the latest `count` records across all ranges, oldest first.
 ///
-/// Offsets have gaps, of markers and of what compaction took, so that the last ten records may lie further back than ten
-/// offsets: where too few are found, a part twice as long is read before it.
+/// Markers and compaction leave gaps in the offsets, so the last ten records may span more than ten offsets. If a read
+/// finds too few records, the next one covers a preceding range of twice the length.
 pub fn last_records(
     client: &Client,
     layout: &Layout,
@@ -48,21 +48,21 @@ pub fn last_records(
             }
         }
         newest.extend(tails.into_values().flat_map(Tail::in_order));
-        // A partition's records stay in their order, as their times never go back.
+        // The sort is stable and a partition's keys never decrease, so its records stay in offset order.
         newest.sort_by_key(|(time, _)| *time);
         newest.drain(..newest.len().saturating_sub(count));
     }
     Ok(newest.into_iter().map(|(_, record)| record).collect())
 }
 
-/// The last records of one partition, as far as they are known.
+/// The latest records of one partition that have been read so far.
 struct Tail {
     start: i64,
-    /// Everything from here on has been read.
+    /// The lowest offset read so far.
     from: i64,
     step: i64,
     records: VecDeque<Record>,
-    /// What the step back that is under way has found.
+    /// The records found by the current backward step.
     earlier: VecDeque<Record>,
 }
 
@@ -76,7 +76,7 @@ impl Tail {
         self.records.len() < count && self.start < self.from
     }
 
-    /// The part before what has been read, twice as long as the last one.
+    /// Returns the preceding range to read, twice as long as the previous one.
     fn step_back(&mut self, count: usize) -> Range {
         self.step = self.step.saturating_mul(2).max(i64::try_from(count).unwrap_or(i64::MAX));
         let until = self.from;
@@ -84,14 +84,14 @@ impl Tail {
         Range { from: self.from, until }
     }
 
-    /// Puts what was found before what is known, and keeps the last.
+    /// Prepends the records of the current step and keeps the last `count`.
     fn join(&mut self, count: usize) {
         self.earlier.append(&mut self.records);
         self.records = self.earlier.split_off(self.earlier.len().saturating_sub(count));
         self.earlier.clear();
     }
 
-    /// The records with the latest time up to each.
+    /// Pairs each record with the largest timestamp up to and including it.
     fn in_order(self) -> impl Iterator<Item = (TimestampMs, Record)> {
         self.records.into_iter().scan(TimestampMs::NONE, |time, record| {
             *time = (*time).max(record.timestamp);
