@@ -1,16 +1,16 @@
-//! Addresses as people write them: `host`, `host:9092`, `[::1]:9092`.
+//! Parses and formats addresses: `host`, `host:9092`, `[::1]:9092`.
 
 use std::fmt;
 
 use thiserror::Error;
 
-/// The port of clients where an address names none.
+/// The port used if an address does not specify one.
 pub const DEFAULT_PORT: u16 = 9092;
 
-/// Where a node listens, by name or number.
+/// A host and port.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Address {
-    /// A name or an IP address, without brackets.
+    /// A host name or an IP address, without brackets.
     pub host: String,
     /// The port.
     pub port: u16,
@@ -23,18 +23,18 @@ impl fmt::Display for Address {
     }
 }
 
-/// Why a text is no list of addresses.
+/// The reason an address list is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum AddressError {
-    /// There is none.
-    #[error("there is no address; it should look like localhost:9092")]
+    /// The list is empty.
+    #[error("no address given; expected an address such as localhost:9092")]
     Empty,
-    /// One cannot be read.
-    #[error("'{0}' is no address; it should look like localhost:9092 or [::1]:9092")]
+    /// An address cannot be parsed.
+    #[error("invalid address '{0}'; expected an address such as localhost:9092 or [::1]:9092")]
     Form(String),
 }
 
-/// Reads addresses with commas between them. Where one names no port, it has `default_port`.
+/// Parses a comma-separated list of addresses, using `default_port` for those without a port.
 pub fn parse_addresses(text: &str, default_port: u16) -> Result<Vec<Address>, AddressError> {
     let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
     let addresses = parts
@@ -44,7 +44,7 @@ pub fn parse_addresses(text: &str, default_port: u16) -> Result<Vec<Address>, Ad
 }
 
 fn parse_address(text: &str, default_port: u16) -> Option<Address> {
-    // Kafka's own lists may name the protocol.
+    // Kafka's bootstrap lists may include the protocol.
     let text = text.strip_prefix("PLAINTEXT://").unwrap_or(text);
     let (host, port) = if let Some(rest) = text.strip_prefix('[') {
         let (host, after) = rest.split_once(']')?;
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_read_as_people_write_them() {
+    fn address_forms_are_parsed_or_rejected() {
         let check = |text: &str, wanted: &str| {
             let read = parse_addresses(text, DEFAULT_PORT);
             let shown = read.map_or_else(
@@ -82,9 +82,11 @@ mod tests {
         for wrong in ["a:b", "a:0", ":9092", "a:70000", "http://a:9092", "[::1", "[::1]x", "a b"] {
             check(
                 wrong,
-                &format!("'{wrong}' is no address; it should look like localhost:9092 or [::1]:9092"),
+                &format!(
+                    "invalid address '{wrong}'; expected an address such as localhost:9092 or [::1]:9092"
+                ),
             );
         }
-        check(" , ", "there is no address; it should look like localhost:9092");
+        check(" , ", "no address given; expected an address such as localhost:9092");
     }
 }

@@ -1,4 +1,4 @@
-//! Which answer belongs to which request, and up to which version this client speaks it.
+//! Maps each request type to its response type and to the highest version that this client uses.
 
 use chronik_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ApiVersionsRequest,
@@ -18,20 +18,20 @@ use chronik_protocol::messages::{
     SaslHandshakeResponse,
 };
 
-/// A request, with the type of its answer.
+/// A request that this client can send.
 pub trait Ask: Message {
-    /// The answer.
+    /// The response type.
     type Answer: Message;
-    /// The last version to use. Where later ones name topics by their ids alone, it is the last one with names, so that
-    /// one request fits all brokers.
+    /// The highest version to use. If later versions identify topics only by id, this is the last version with topic
+    /// names, so that one request works with all brokers.
     const VERSION_MAX: i16;
-    /// Whether the cluster is another one after it, so that it must not be sent twice.
+    /// Whether the request changes the cluster and therefore must not be sent twice.
     const IS_CHANGE: bool = false;
-    /// Whether it moves records or waits for some, which takes a node as long as it takes. Where several are asked other
-    /// things, one that is silent for long after the others have answered is given up.
+    /// Whether the request transfers or waits for records and may legitimately be slow. For all other requests,
+    /// [`Client::each`](crate::Client::each) gives up on a node that lags far behind the others.
     const IS_LONG: bool = false;
 
-    /// The same request as an older version has it.
+    /// Converts the request to the form that an older version requires.
     #[must_use]
     fn fit(self, _version: i16) -> Self {
         self
@@ -84,7 +84,7 @@ impl Ask for DescribeClusterRequest {
     type Answer = DescribeClusterResponse;
     const VERSION_MAX: i16 = Self::LATEST_STABLE_VERSION;
 
-    /// Fenced brokers are told from version 2 on.
+    /// `include_fenced_brokers` requires version 2.
     fn fit(self, version: i16) -> Self {
         Self { include_fenced_brokers: self.include_fenced_brokers && version >= 2, ..self }
     }
@@ -94,7 +94,7 @@ impl Ask for OffsetFetchRequest {
     type Answer = OffsetFetchResponse;
     const VERSION_MAX: i16 = 9;
 
-    /// Before version 8 a request is about one group.
+    /// Before version 8, a request covers a single group.
     fn fit(self, version: i16) -> Self {
         use chronik_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 
@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_version_is_beyond_those_that_exist() {
+    fn maximum_versions_exist() {
         fn check<A: Ask>() {
             assert!(A::has_version(A::VERSION_MAX), "{}", A::NAME);
             assert!(A::Answer::has_version(A::VERSION_MAX), "{}", A::NAME);

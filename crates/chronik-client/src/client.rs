@@ -1,4 +1,4 @@
-//! A cluster as a client sees it: nodes by their ids, and a connection to each that is asked.
+//! The cluster client: tracks nodes by id and pools connections to them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,45 +16,45 @@ use crate::deadline::{CONNECT_MAX, Deadline};
 use crate::error::ClientError;
 use crate::security::Security;
 
-/// Nodes that are asked at once, each on a thread of its own. A larger cluster is asked in turns.
+/// The maximum number of nodes queried concurrently, one thread each. Further nodes wait for a free thread.
 const NODES_AT_ONCE_MAX: usize = 64;
 
-/// Connections to one node that are kept for the next question.
+/// The maximum number of idle connections kept per node.
 const IDLE_MAX: usize = 2;
 
-/// The addresses that a user gave, and where.
+/// The bootstrap addresses and the settings for connecting to them.
 #[derive(Clone, Debug)]
 pub struct Bootstrap {
-    /// The addresses, of which one that answers is enough.
+    /// The addresses. One reachable address is enough.
     pub addresses: Vec<Address>,
-    /// Who gave them, such as `CHRONIK_BOOTSTRAP`, for messages.
+    /// The source of the addresses, such as `CHRONIK_BOOTSTRAP`, for error messages.
     pub origin: String,
-    /// How connections are secured.
+    /// The TLS and SASL settings.
     pub security: Arc<Security>,
 }
 
-/// A node that is in service.
+/// An active node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// Its id.
+    /// The node id.
     pub id: i32,
-    /// Where it sends its clients.
+    /// The advertised address.
     pub address: Address,
-    /// Its rack, where it has one.
+    /// The rack, if any.
     pub rack: Option<String>,
 }
 
-/// A cluster that has answered once. Clones share their connections.
+/// A client connected to a cluster. Clones share the connection pool.
 #[derive(Clone)]
 pub struct Client {
     shared: Arc<Shared>,
 }
 
 struct Shared {
-    /// The address that answered.
+    /// The bootstrap address that responded first.
     entry: Address,
     security: Arc<Security>,
-    /// The node behind that address, where that is known: it is asked there, wherever it sends its clients.
+    /// The node at that address, if known. Requests to it use that address instead of its advertised one.
     entry_node: Option<i32>,
     state: Mutex<State>,
 }
@@ -63,7 +63,7 @@ struct Shared {
 struct State {
     nodes: BTreeMap<i32, Node>,
     idle: BTreeMap<Address, Vec<Connection>>,
-    /// Nodes that gave no answer, the deadline that they had, and what went wrong.
+    /// The nodes that failed to respond, each with the deadline of that request and the error.
     silent: BTreeMap<i32, (Deadline, Arc<ClientError>)>,
 }
 
@@ -74,14 +74,15 @@ impl fmt::Debug for Client {
 }
 
 impl Client {
-    /// Asks all addresses at once, and goes on with the first that answers. Where none does, the error is that of the first
-    /// address in the list.
+    /// Connects to all bootstrap addresses concurrently and uses the first that responds. If none does, returns the
+    /// error of the first address in the list.
     pub fn connect(bootstrap: &Bootstrap, deadline: Deadline) -> Result<Self, ClientError> {
         Self::connect_to(bootstrap, None, deadline)
     }
 
-    /// The same where it is known which node listens at the addresses. That node may advertise an address that is of no use
-    /// here, such as a container's published port seen from inside.
+    /// Like [`Client::connect`], for callers that know which node listens at the bootstrap addresses. That node's
+    /// advertised address is then not used. It may be unreachable from here, like a container's published port from
+    /// inside the container.
     pub fn connect_to(
         bootstrap: &Bootstrap,
         node: Option<i32>,
@@ -122,28 +123,28 @@ impl Client {
         let shared = Shared { entry, entry_node, security, state: Mutex::default() };
         let client = Self { shared: Arc::new(shared) };
         client.keep(connection);
-        // No topic: the nodes are what counts.
+        // Request no topics; only the node list is needed.
         let question = MetadataRequest { topics: Some(Vec::new()), ..MetadataRequest::default() };
         client.metadata(&question, deadline)?;
         Ok(client)
     }
 
-    /// The address that answered first.
+    /// Returns the bootstrap address that responded first.
     pub fn entry(&self) -> &Address {
         &self.shared.entry
     }
 
-    /// How its connections are secured.
+    /// Returns the TLS and SASL settings.
     pub fn security(&self) -> &Security {
         &self.shared.security
     }
 
-    /// The nodes in service, as last heard.
+    /// Returns the active nodes from the latest metadata response.
     pub fn nodes(&self) -> Vec<Node> {
         self.state().nodes.values().cloned().collect()
     }
 
-    /// Asks for metadata, and remembers the nodes that the answer names.
+    /// Fetches metadata and updates the node list.
     pub fn metadata(
         &self,
         request: &MetadataRequest,
@@ -159,7 +160,7 @@ impl Client {
         Ok(answer)
     }
 
-    /// Asks the node that answered first; when it is gone, each of the others.
+    /// Sends a request to the bootstrap node, falling back to the other nodes if it is unreachable.
     pub fn any<Q: Ask>(&self, request: &Q, deadline: Deadline) -> Result<Q::Answer, ClientError> {
         let entry = &self.shared.entry;
         let others: Vec<Node> = self
@@ -167,7 +168,7 @@ impl Client {
             .into_iter()
             .filter(|node| node.address != *entry && self.shared.entry_node != Some(node.id))
             .collect();
-        // An entry that hangs must leave time for the others.
+        // If the bootstrap node hangs, leave time to try the others.
         let patience = if others.is_empty() { deadline } else { deadline.at_most(CONNECT_MAX) };
         let failure = match self.at(entry, request, patience) {
             Err(error) if error.is_silence() => error,
@@ -178,8 +179,8 @@ impl Client {
         answers.into_iter().find_map(Result::ok).ok_or(failure)
     }
 
-    /// Asks one node. One that has been silent is not asked again before the same deadline: who asks it several things
-    /// waits for it once.
+    /// Sends a request to one node. If the node already failed to respond under the same deadline, returns that error
+    /// immediately, so that an operation with several requests waits for the node only once.
     pub fn node<Q: Ask>(&self, id: i32, request: &Q, deadline: Deadline) -> Result<Q::Answer, ClientError> {
         let node = self.known(id)?;
         if let Some((during, error)) = self.state().silent.get(&id)
@@ -200,7 +201,7 @@ impl Client {
         Err(if error.is_silence() { self.remember(id, deadline, error) } else { error })
     }
 
-    /// A node, with the address at which it is asked.
+    /// Looks up a node, with the address to use for it.
     fn known(&self, id: i32) -> Result<Node, ClientError> {
         let mut node = self.state().nodes.get(&id).cloned().ok_or(ClientError::NodeAway(id))?;
         if self.shared.entry_node == Some(id) {
@@ -209,14 +210,14 @@ impl Client {
         Ok(node)
     }
 
-    /// Notes that a node gave no answer.
+    /// Caches the error of a node that did not respond.
     fn remember(&self, id: i32, deadline: Deadline, error: ClientError) -> ClientError {
         let error = Arc::new(error);
         self.state().silent.insert(id, (deadline, Arc::clone(&error)));
         ClientError::Again(error)
     }
 
-    /// First and last version of each API that a node offers, by key.
+    /// Returns the minimum and maximum version of each API that a node supports, by API key.
     pub fn versions(&self, id: i32, deadline: Deadline) -> Result<BTreeMap<i16, (i16, i16)>, ClientError> {
         let node = self.known(id)?;
         let connection = self.connection(&node.address, deadline)?;
@@ -225,7 +226,7 @@ impl Client {
         Ok(versions)
     }
 
-    /// The version in which a node is asked such a request; `None` where it does not offer any.
+    /// Returns the version used to send `Q` to a node, or `None` if there is no common version.
     pub fn version_at<Q: Ask>(&self, id: i32, deadline: Deadline) -> Result<Option<i16>, ClientError> {
         let node = self.known(id)?;
         let connection = self.connection(&node.address, deadline)?;
@@ -234,8 +235,8 @@ impl Client {
         Ok(version)
     }
 
-    /// Asks several nodes at once. Each has an answer or an error in the result: also one that is silent for long after
-    /// the others have answered.
+    /// Sends requests to several nodes concurrently and returns a result for each. A node that lags behind the others
+    /// by more than [`Deadline::straggler_max`] gets a timeout error, unless [`Ask::IS_LONG`] is set.
     pub fn each<Q: Ask>(
         &self,
         requests: BTreeMap<i32, Q>,
@@ -251,7 +252,7 @@ impl Client {
         for _ in 0..asked.len().min(NODES_AT_ONCE_MAX) {
             let (client, waiting, sender) = (self.clone(), Arc::clone(&waiting), sender.clone());
             let work = move || {
-                // The lock is released before the node is asked, or a silent node would hold up the others.
+                // Release the lock before sending, or an unresponsive node would block the other threads.
                 let next = || locked(&waiting).pop_first();
                 while let Some((id, request)) = next() {
                     if sender.send((id, client.node(id, &request, deadline))).is_err() {
@@ -259,7 +260,7 @@ impl Client {
                     }
                 }
             };
-            // Where the system gives no more threads, those that run do the work.
+            // If no more threads can be spawned, the running ones handle the remaining nodes.
             if thread::Builder::new().name("asker".to_owned()).spawn(work).is_err() {
                 break;
             }
@@ -287,7 +288,7 @@ impl Client {
         answers
     }
 
-    /// The node that coordinates a group.
+    /// Looks up a group's coordinator.
     pub fn coordinator(
         &self,
         group: &str,
@@ -296,8 +297,9 @@ impl Client {
         self.any(&FindCoordinatorRequest { key: group.to_owned(), ..Default::default() }, deadline)
     }
 
-    /// Asks over a connection that is kept, or over a new one where the node has closed that in the meantime. A change has
-    /// a new one always: nobody could tell whether it was made before the kept one broke.
+    /// Sends a request over a pooled connection, or over a new one if the node has closed it. A request that changes
+    /// the cluster always gets a new connection: if a pooled one broke, it would be unknown whether the change was
+    /// applied.
     fn at<Q: Ask>(
         &self,
         address: &Address,
@@ -355,7 +357,7 @@ fn silent<Q: Ask>(node: &Node, deadline: Deadline) -> ClientError {
     ClientError::Timeout { address: node.address.clone(), request, limit }
 }
 
-/// What a thread has left that panicked is whole: nothing here is changed in several steps.
+/// Locks a mutex, ignoring poisoning. This is safe because every update here is a single step.
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,4 +1,4 @@
-//! One connection to one node: requests go out, answers come back, in turn.
+//! A connection to one node, with one request in flight at a time.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read as _, Write as _};
@@ -17,24 +17,24 @@ use crate::log_in::log_in;
 use crate::security::Security;
 use crate::stream::Stream;
 
-/// The longest answer that is read. The largest are fetches, and those ask for far less.
+/// The maximum response size. Fetch responses are the largest, and fetches request far less than this.
 pub const ANSWER_BYTES_MAX: usize = 512 * 1024 * 1024;
 
-/// What this client calls itself.
+/// The client id and client software name.
 const CLIENT_ID: &str = "chronik";
 
-/// A connection whose node has said what it speaks.
+/// A connection that has completed API version negotiation.
 #[derive(Debug)]
 pub struct Connection {
     stream: Stream,
     address: Address,
-    /// First and last version by API key.
+    /// The node's minimum and maximum version, by API key.
     versions: BTreeMap<i16, (i16, i16)>,
     correlation_id: i32,
 }
 
 impl Connection {
-    /// Connects, asks which versions the node speaks, and logs in where it has to.
+    /// Connects, negotiates API versions, and authenticates if SASL is configured.
     pub fn open(address: &Address, security: &Security, deadline: Deadline) -> Result<Self, ClientError> {
         let stream = Stream::open(address, security, deadline)?;
         let mut connection =
@@ -48,30 +48,31 @@ impl Connection {
         Ok(connection)
     }
 
-    /// The TLS session and its socket, for a caller that goes on with frames of its own; `None` without TLS.
+    /// Returns the TLS session and its socket, for a caller that continues with its own framing. Returns `None` without
+    /// TLS.
     pub fn into_tls(self) -> Option<(rustls::ClientConnection, std::net::TcpStream)> {
         if let Stream::Encrypted(stream) = self.stream { Some(stream.into_parts()) } else { None }
     }
 
-    /// Where the node is.
+    /// Returns the node's address.
     pub const fn address(&self) -> &Address {
         &self.address
     }
 
-    /// First and last version of each API that the node offers, by key.
+    /// Returns the minimum and maximum version of each API that the node supports, by API key.
     pub const fn versions(&self) -> &BTreeMap<i16, (i16, i16)> {
         &self.versions
     }
 
-    /// The version that this client and the node use for a request; `None` where they have none in common.
+    /// Returns the version used for `Q`, or `None` if the client and the node have none in common.
     pub fn version_of<Q: Ask>(&self) -> Option<i16> {
         let (first, last) = self.versions.get(&Q::API_KEY)?;
         let version = (*last).min(Q::VERSION_MAX);
         (Q::MIN_VERSION.max(*first) <= version).then_some(version)
     }
 
-    /// Sends a request and waits for its answer. After an error the connection is of no use any more, unless the error is
-    /// [`ClientError::Unsupported`].
+    /// Sends a request and waits for the response. After any error except [`ClientError::Unsupported`], the connection
+    /// must be discarded.
     pub fn ask<Q: Ask>(&mut self, request: &Q, deadline: Deadline) -> Result<Q::Answer, ClientError> {
         let version = self.version_of::<Q>().ok_or_else(|| ClientError::Unsupported {
             address: self.address.clone(),
@@ -80,7 +81,8 @@ impl Connection {
         self.exchange::<Q>(&request.clone().fit(version), version, deadline)
     }
 
-    /// A node that does not know the version of the question answers in version 0, and names those that it knows (KIP-511).
+    /// Requests the node's API versions. A node that does not support the request's version responds in version 0
+    /// (KIP-511), and the request is then repeated in that version.
     fn api_versions(&mut self, deadline: Deadline) -> Result<ApiVersionsResponse, ClientError> {
         let question = ApiVersionsRequest {
             client_software_name: CLIENT_ID.to_owned(),
@@ -88,7 +90,7 @@ impl Connection {
         };
         let newest = ApiVersionsRequest::VERSION_MAX;
         let frame = self.exchange_frames(&question, newest, deadline)?;
-        // Behind the correlation id stands the error, in all versions.
+        // In every version, the error code follows the correlation id.
         let error =
             frame.get(4..6).and_then(|bytes| bytes.first_chunk()).map(|bytes| i16::from_be_bytes(*bytes));
         if error == Some(ErrorCode::UnsupportedVersion as i16) {
@@ -157,7 +159,7 @@ impl Connection {
         self.stream.flush()
     }
 
-    /// Reads an answer into a buffer that grows with what has come, not with what was announced.
+    /// Reads a response. The buffer grows as data arrives, because the announced length cannot be trusted.
     fn read_answer(&mut self, length: usize, deadline: Deadline) -> io::Result<Vec<u8>> {
         const CHUNK_BYTES: usize = 1024 * 1024;
         let mut answer = Vec::new();
@@ -195,18 +197,18 @@ impl Connection {
     }
 }
 
-/// `Metadata` for `MetadataRequest`.
+/// Returns the API name: `Metadata` for `MetadataRequest`.
 fn short_name<M: Message>() -> &'static str {
     M::NAME.strip_suffix("Request").unwrap_or(M::NAME)
 }
 
-/// What a port speaks whose first bytes would be an impossible length.
+/// Recognizes another protocol from first bytes that would be an implausible frame length.
 fn other_protocol(first: [u8; 4]) -> Option<&'static str> {
     match &first {
         b"HTTP" => Some("HTTP"),
         b"SSH-" => Some("SSH"),
         // A TLS alert, version 3.x.
-        [0x15, 3, _, _] => Some("TLS: security.protocol should be SSL or SASL_SSL (--command-config)"),
+        [0x15, 3, _, _] => Some("TLS (set security.protocol to SSL or SASL_SSL in --command-config)"),
         _ => None,
     }
 }

@@ -1,29 +1,29 @@
-//! How long something may take.
+//! Deadlines for operations that may span several requests.
 
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How long a node may take to accept a connection.
+/// The connect timeout.
 pub const CONNECT_MAX: Duration = Duration::from_secs(3);
 
-/// How long a node may be silent when the others have answered. One that hangs must not keep back what the rest says.
+/// How long to wait for a node after the others have responded. A hung node must not delay their results.
 const STRAGGLER_MAX: Duration = Duration::from_secs(2);
 
-/// The moment at which somebody stops waiting.
+/// The time at which an operation gives up.
 #[derive(Clone, Copy, Debug)]
 pub struct Deadline {
     at: Instant,
     limit: Duration,
-    /// How long who is asked with others may be silent when they have answered.
+    /// How long a concurrent request waits for a node after the others have responded.
     straggler_max: Duration,
 }
 
 impl Deadline {
-    /// So long from now.
-    #[expect(clippy::disallowed_methods, reason = "a client waits for real answers")]
+    /// Creates a deadline `limit` from now.
+    #[expect(clippy::disallowed_methods, reason = "the client waits in real time")]
     pub fn after(limit: Duration) -> Self {
         let now = Instant::now();
-        // A limit that no clock reaches is a day.
+        // If the limit overflows the clock, use one day.
         Self {
             at: now.checked_add(limit).unwrap_or(now + Duration::from_hours(24)),
             limit,
@@ -31,25 +31,25 @@ impl Deadline {
         }
     }
 
-    /// The same with less patience for a node that is silent when the others have answered.
+    /// Sets how long to wait for a node after the others have responded.
     #[must_use]
     pub const fn with_stragglers(self, straggler_max: Duration) -> Self {
         Self { straggler_max, ..self }
     }
 
-    /// How long a node may be silent when the others have answered.
+    /// Returns how long to wait for a node after the others have responded.
     pub const fn straggler_max(&self) -> Duration {
         self.straggler_max
     }
 
-    /// What is left; `None` when the time is up.
-    #[expect(clippy::disallowed_methods, reason = "a client waits for real answers")]
+    /// Returns the remaining time, or `None` if the deadline has passed.
+    #[expect(clippy::disallowed_methods, reason = "the client waits in real time")]
     pub fn remaining(&self) -> Option<Duration> {
         self.at.checked_duration_since(Instant::now()).filter(|left| !left.is_zero())
     }
 
-    /// Waits for a moment before another try; whether there is time for one.
-    #[expect(clippy::disallowed_methods, reason = "somebody else has to do something meanwhile")]
+    /// Sleeps before a retry. Returns false without sleeping if the deadline would pass first.
+    #[expect(clippy::disallowed_methods, reason = "retry backoff sleeps in real time")]
     pub fn pause(&self, moment: Duration) -> bool {
         let is_time = self.remaining().is_some_and(|left| left > moment);
         if is_time {
@@ -58,17 +58,17 @@ impl Deadline {
         is_time
     }
 
-    /// Whether both belong to the same question.
+    /// Returns whether both deadlines belong to the same operation.
     pub(crate) fn is_same(&self, other: Self) -> bool {
         self.at == other.at
     }
 
-    /// The time that was given, for messages.
+    /// Returns the original timeout, for error messages.
     pub const fn limit(&self) -> Duration {
         self.limit
     }
 
-    /// This deadline, or one that is so long from now, whichever comes first.
+    /// Returns the earlier of this deadline and `limit` from now.
     #[must_use]
     pub fn at_most(self, limit: Duration) -> Self {
         let sooner = Self::after(limit).with_stragglers(self.straggler_max);

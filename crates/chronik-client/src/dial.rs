@@ -1,4 +1,4 @@
-//! From an address to a socket.
+//! Resolves addresses and opens TCP connections.
 
 use std::io;
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs as _};
@@ -10,15 +10,15 @@ use crate::address::Address;
 use crate::deadline::{CONNECT_MAX, Deadline};
 use crate::error::ClientError;
 
-/// Connects to the first of the address's numbers that accepts: `localhost` may be `::1` and `127.0.0.1`, and a node may
-/// listen on one of them alone.
+/// Connects to the first resolved IP address that accepts. `localhost` may resolve to both `::1` and `127.0.0.1`, while
+/// the node listens on only one.
 pub(crate) fn dial(address: &Address, deadline: Deadline) -> Result<TcpStream, ClientError> {
     let deadline = deadline.at_most(CONNECT_MAX);
     let numbers = resolve(address, deadline)?;
     let mut failure = io::Error::from(io::ErrorKind::TimedOut);
     for (tried, number) in numbers.iter().enumerate() {
         let Some(left) = deadline.remaining() else { break };
-        // One that is silent leaves time for the others.
+        // Split the time, so that an unresponsive address leaves some for the others.
         let share = left / u32::try_from(numbers.len() - tried).unwrap_or(u32::MAX);
         match TcpStream::connect_timeout(number, share) {
             Ok(stream) => {
@@ -31,7 +31,7 @@ pub(crate) fn dial(address: &Address, deadline: Deadline) -> Result<TcpStream, C
     Err(connect_error(address, failure))
 }
 
-/// Tries every number of an address; each with whether somebody listens there.
+/// Tries every IP address that `address` resolves to, and returns whether each accepts connections.
 pub fn survey(address: &Address, deadline: Deadline) -> Result<Vec<(SocketAddr, bool)>, ClientError> {
     let deadline = deadline.at_most(CONNECT_MAX);
     let mut seen = Vec::new();
@@ -45,15 +45,14 @@ pub fn survey(address: &Address, deadline: Deadline) -> Result<Vec<(SocketAddr, 
 
 fn connect_error(address: &Address, source: io::Error) -> ClientError {
     let source = if source.kind() == io::ErrorKind::TimedOut {
-        io::Error::new(io::ErrorKind::TimedOut, "nothing answers there")
+        io::Error::new(io::ErrorKind::TimedOut, "connection timed out")
     } else {
         source
     };
     ClientError::Connect { address: address.clone(), source }
 }
 
-/// The numbers of a name. The system's resolver knows no deadline, so it runs on a thread that is left behind when it
-/// takes too long.
+/// Resolves a host name. The system resolver has no timeout, so it runs on a thread that is abandoned at the deadline.
 fn resolve(address: &Address, deadline: Deadline) -> Result<Vec<SocketAddr>, ClientError> {
     let unknown = || ClientError::Unknown { address: address.clone() };
     let target = (address.host.clone(), address.port);
@@ -62,7 +61,7 @@ fn resolve(address: &Address, deadline: Deadline) -> Result<Vec<SocketAddr>, Cli
     }
     let (sender, receiver) = mpsc::sync_channel(1);
     let resolver = thread::Builder::new().name("resolver".to_owned()).spawn(move || {
-        // Nobody may be waiting any more.
+        // The caller may have timed out.
         drop(sender.send(target.to_socket_addrs().map(Iterator::collect::<Vec<_>>)));
     });
     resolver.map_err(|source| connect_error(address, source))?;

@@ -1,4 +1,4 @@
-//! What can go wrong between a client and a node.
+//! The client's errors.
 
 use std::io;
 use std::sync::Arc;
@@ -10,130 +10,130 @@ use thiserror::Error;
 
 use crate::address::Address;
 
-/// Why a node gave no answer. Each says what was attempted, where, and what may help.
+/// The reason a request to a node failed.
 #[derive(Debug, Error)]
 pub enum ClientError {
-    /// There is nothing to connect to.
-    #[error("there is no address to connect to")]
+    /// The list of bootstrap addresses is empty.
+    #[error("no bootstrap address to connect to")]
     NoAddress,
-    /// The name has no address.
-    #[error("the name {} is not known here", address.host)]
+    /// The host name cannot be resolved.
+    #[error("cannot resolve host name {}", address.host)]
     Unknown {
-        /// What was to be reached.
+        /// The node's address.
         address: Address,
     },
-    /// Nobody accepted the connection.
-    #[error("{address} cannot be reached: {}", plain(source))]
+    /// The connection could not be established.
+    #[error("cannot connect to {address}: {}", plain(source))]
     Connect {
-        /// What was to be reached.
+        /// The node's address.
         address: Address,
-        /// What the operating system says.
+        /// The I/O error.
         #[source]
         source: io::Error,
     },
-    /// The port is of another protocol.
-    #[error("{address} speaks {protocol}; clients of Kafka use another port, mostly 9092")]
+    /// The port serves another protocol.
+    #[error("{address} speaks {protocol}; Kafka clients use a different port, usually 9092")]
     Speaks {
-        /// What was asked.
+        /// The node's address.
         address: Address,
-        /// What it speaks.
+        /// The detected protocol.
         protocol: &'static str,
     },
-    /// The client was not let in.
-    #[error("{address} does not let this client in: {reason}")]
+    /// Authentication failed.
+    #[error("authentication to {address} failed: {reason}")]
     NotLetIn {
-        /// What was asked.
+        /// The node's address.
         address: Address,
-        /// What the node said, or what is wrong with its answer.
+        /// The node's error message, or the problem with its response.
         reason: String,
     },
-    /// The connection ended before the answer.
+    /// The node closed the connection without responding.
     #[error(
-        "{address} closed the connection instead of answering {request}; is this the port for clients, and do they have to log \
-         in there (--command-config)?"
+        "{address} closed the connection without responding to {request}; check that this is the client port \
+         and whether it requires authentication (--command-config)"
     )]
     Closed {
-        /// What was asked.
+        /// The node's address.
         address: Address,
-        /// What for.
+        /// The request name.
         request: &'static str,
     },
-    /// The connection broke.
-    #[error("the connection to {address} broke during {request}: {}", plain(source))]
+    /// The connection failed during a request.
+    #[error("the connection to {address} failed during {request}: {}", plain(source))]
     Broken {
-        /// What was asked.
+        /// The node's address.
         address: Address,
-        /// What for.
+        /// The request name.
         request: &'static str,
-        /// What the operating system says.
+        /// The I/O error.
         #[source]
         source: io::Error,
     },
-    /// The answer took too long.
-    #[error("{address} did not answer {request} within {} s", seconds(*limit))]
+    /// The request timed out.
+    #[error("{address} did not respond to {request} within {} s", seconds(*limit))]
     Timeout {
-        /// What was asked.
+        /// The node's address.
         address: Address,
-        /// What for.
+        /// The request name.
         request: &'static str,
-        /// How long it had.
+        /// The timeout.
         limit: Duration,
     },
-    /// The node does not know such a request, or no version of it that this client speaks.
-    #[error("{address} does not offer {api_key} in a version that this client speaks")]
+    /// The node supports no version of the API that this client does.
+    #[error("{address} does not support {api_key} in any version that this client uses")]
     Unsupported {
-        /// What was asked.
+        /// The node's address.
         address: Address,
         /// The API.
         api_key: ApiKey,
     },
-    /// The answer, or the request, is not what the protocol says.
-    #[error("{address} and this client do not understand each other about {request}")]
+    /// The request cannot be encoded, or the response cannot be decoded.
+    #[error("protocol error with {address}: cannot encode the {request} request or decode its response")]
     Protocol {
-        /// What was asked.
+        /// The node's address.
         address: Address,
-        /// What for.
+        /// The request name.
         request: &'static str,
-        /// What is wrong.
+        /// The codec error.
         #[source]
         source: Box<FrameError>,
     },
-    /// The answer is longer than any should be.
-    #[error("{address} announced an answer of {length} bytes to {request}, which cannot be")]
+    /// The response length is negative or exceeds the limit.
+    #[error("{address} sent a {request} response with an invalid length of {length} bytes")]
     Length {
-        /// What was asked.
+        /// The node's address.
         address: Address,
-        /// What for.
+        /// The request name.
         request: &'static str,
-        /// The length that it announced.
+        /// The announced length.
         length: i32,
     },
-    /// A node that the cluster names cannot be asked at the address that it advertises.
-    #[error("node {node} cannot be reached at {address}, where it sends its clients: {}", source.cause())]
+    /// A node is unreachable at its advertised address.
+    #[error("cannot connect to node {node} at its advertised address {address}: {}", source.cause())]
     Advertised {
-        /// The node.
+        /// The node id.
         node: i32,
-        /// Its advertised address.
+        /// The advertised address.
         address: Address,
-        /// What went wrong.
+        /// The underlying error.
         #[source]
         source: Box<Self>,
     },
-    /// The node has been asked before, within the same deadline.
+    /// A node's cached error, which is returned for further requests under the same deadline.
     #[error(transparent)]
     Again(Arc<Self>),
-    /// The cluster does not name that node.
-    #[error("node {0} is away")]
+    /// The metadata does not list the node.
+    #[error("node {0} is offline")]
     NodeAway(i32),
 }
 
 impl ClientError {
-    /// What went wrong, without saying again where.
+    /// Describes the cause without repeating the address.
     fn cause(&self) -> String {
         if let Self::Connect { source, .. } = self { plain(source) } else { self.to_string() }
     }
 
-    /// Whether the node never saw the request, so that another may be asked.
+    /// Returns whether the request was never sent, so that it is safe to send it to another node.
     pub fn is_unsent(&self) -> bool {
         match self {
             Self::NoAddress
@@ -153,7 +153,7 @@ impl ClientError {
         }
     }
 
-    /// Whether no node answered, as opposed to an answer that says no.
+    /// Returns whether no broker responded, as opposed to rejecting the request or sending an invalid response.
     pub fn is_silence(&self) -> bool {
         match self {
             Self::NoAddress
@@ -174,7 +174,7 @@ impl ClientError {
     }
 }
 
-/// What the operating system says, without its number.
+/// Formats an I/O error without its error number.
 fn plain(error: &io::Error) -> String {
     let text = error.to_string();
     match text.split_once(" (os error") {

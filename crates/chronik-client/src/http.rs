@@ -1,4 +1,4 @@
-//! One question to a node's HTTP port: what Kafka's protocol has no words for.
+//! GET requests to a node's HTTP port, for data that the Kafka protocol does not provide.
 
 use std::io;
 
@@ -12,22 +12,24 @@ use crate::http_transport;
 use crate::security::{LogIn, Security};
 use crate::stream::Stream;
 
-/// The longest answer that is read. The longest are metrics, of some 10 MB.
+/// The maximum response size. The largest responses are metrics, at about 10 MB.
 const ANSWER_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-/// What an HTTP port answers.
+/// An HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpAnswer {
-    /// HTTP's status.
+    /// The status code.
     pub status: u16,
-    /// `Date`, where the server tells it.
+    /// The `Date` header, if present.
     pub date: Option<String>,
-    /// What it says.
+    /// The body.
     pub body: String,
 }
 
-/// Asks for a path, over TLS where the client speaks it. Secured nodes are shown the token; where they want more, user and password,
-/// over TLS only: a port of the loopback address may be another local user's.
+/// Sends a GET request, over TLS if `security` enables it, with the bearer token if there is one.
+///
+/// After a 401 response, retries with the SASL user and password, but only over TLS: even a loopback port may belong to
+/// another local user.
 pub fn http_get(
     address: &Address,
     path: &str,

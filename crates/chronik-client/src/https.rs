@@ -1,4 +1,4 @@
-//! One document over HTTPS, for keys that an issuer of tokens publishes.
+//! Fetches one document over HTTPS, such as a token issuer's JWKS.
 //!
 //! Redirects are not followed: only the configured URL is trusted.
 
@@ -15,35 +15,35 @@ use crate::security::SecurityError;
 use crate::stream::Stream;
 use crate::tls::Tls;
 
-/// The port of HTTPS.
+/// The default HTTPS port.
 const HTTPS_PORT: u16 = 443;
-/// The longest document that is taken.
+/// The maximum document size.
 const DOCUMENT_BYTES_MAX: u64 = 1 << 20;
 
-/// Why there is no document.
+/// The reason a document could not be fetched.
 #[derive(Debug, Error)]
 pub enum FetchError {
-    /// It is not an address that can be asked.
-    #[error("'{0}' should look like https://host/path")]
+    /// The URL is invalid.
+    #[error("invalid URL '{0}'; expected https://host/path")]
     Url(String),
-    /// The certificates to trust cannot be read.
+    /// The trusted CA certificates cannot be loaded.
     #[error(transparent)]
     Trust(#[from] SecurityError),
-    /// There is no connection.
+    /// The connection could not be established.
     #[error(transparent)]
     Reach(#[from] ClientError),
-    /// The connection broke.
-    #[error("the answer broke off: {0}")]
+    /// The connection failed, or the response is invalid.
+    #[error("cannot read the response: {0}")]
     Broken(#[from] io::Error),
-    /// The server says something else than 200.
-    #[error("the answer is '{0}' instead of a document")]
+    /// The response status is not 200.
+    #[error("the server returned '{0}' instead of the document")]
     Status(String),
-    /// The document is longer than one of keys can be.
+    /// The document exceeds the size limit.
     #[error("the document is longer than {DOCUMENT_BYTES_MAX} bytes")]
     TooLong,
 }
 
-/// Host, port and path of an address.
+/// Splits a URL into its address and path.
 fn parts(url: &str) -> Option<(Address, String)> {
     let rest = url.strip_prefix("https://")?;
     let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
@@ -58,7 +58,7 @@ fn parts(url: &str) -> Option<(Address, String)> {
     is_url.then(|| (Address { host: host.to_owned(), port }, path.to_owned()))
 }
 
-/// Gets a document. `roots` names a PEM file of certificates to trust; without one those of the system count.
+/// Fetches a document. `roots` is the path of a PEM file of trusted CAs; without it, the system's CAs are used.
 pub fn https_get(url: &str, roots: Option<&str>, deadline: Deadline) -> Result<Vec<u8>, FetchError> {
     let (address, path) = parts(url).ok_or_else(|| FetchError::Url(url.to_owned()))?;
     let tls = Tls::of_settings(&|names| roots.filter(|_| names.contains(&"ssl.truststore.location")), true)?;
@@ -91,7 +91,7 @@ mod tests {
     use crate::http_transport::mock::serve;
 
     #[test]
-    fn urls_have_a_host() {
+    fn urls_are_split_or_rejected() {
         let shown = |url: &str| parts(url).map(|(address, path)| format!("{address} {path}"));
         assert_eq!(shown("https://idp/a?b").as_deref(), Some("idp:443 /a?b"));
         assert_eq!(shown("https://idp:8443").as_deref(), Some("idp:8443 /"));
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_whole_or_an_error() {
+    fn only_complete_200_responses_are_accepted() {
         let of = |response: &str| {
             let (address, _) = serve(response);
             let deadline = Deadline::after(Duration::from_mins(1));

@@ -1,8 +1,8 @@
-//! A small Kafka client: connections, versions, routing, deadlines.
+//! A small blocking Kafka client with version negotiation, request routing and deadlines.
 //!
-//! It speaks to Chronik and to Apache Kafka from 2.1 on. Sockets block, and what several nodes are asked at once runs on
-//! a thread for each. Nothing is tried again in silence: a caller that wants another try sees the error and asks again.
-//! What an answer means is for the caller to say.
+//! It works with Chronik and with Apache Kafka 2.1 or later. Concurrent requests to several nodes use one thread each.
+//! The client does not interpret error codes in responses and has no retry loop: callers see the error and decide
+//! whether to retry.
 
 mod address;
 mod ask;

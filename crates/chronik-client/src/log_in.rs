@@ -1,4 +1,4 @@
-//! Logging in on a connection that has just been opened.
+//! SASL authentication of a new connection.
 
 use chronik_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use chronik_security::{Failure, Mechanism, ScramClient, digits};
@@ -8,10 +8,10 @@ use crate::deadline::Deadline;
 use crate::error::ClientError;
 use crate::security::LogIn;
 
-/// Random bytes of a nonce.
+/// The number of random bytes in a SCRAM nonce.
 const NONCE_BYTES: usize = 32;
 
-/// Proves who the client is, and by SCRAM hears the same of the server.
+/// Authenticates the client. With SCRAM, this also authenticates the server.
 pub(crate) fn log_in(
     connection: &mut Connection,
     user: &LogIn,
@@ -25,9 +25,9 @@ pub(crate) fn log_in(
     if offered.error_code != 0 {
         let others = offered.mechanisms.join(", ");
         return Err(not_let_in(if others.is_empty() {
-            "nobody has to log in there; security.protocol should be PLAINTEXT or SSL".to_owned()
+            "the listener does not use SASL; set security.protocol to PLAINTEXT or SSL".to_owned()
         } else {
-            format!("it does not offer {}, but {others}", user.mechanism)
+            format!("the listener does not support {}; it supports {others}", user.mechanism)
         }));
     }
     let mut send = |message: Vec<u8>| {
@@ -36,7 +36,7 @@ pub(crate) fn log_in(
         if answer.error_code == 0 {
             return Ok(answer.auth_bytes);
         }
-        Err(not_let_in(answer.error_message.unwrap_or_else(|| "the log-in failed".to_owned())))
+        Err(not_let_in(answer.error_message.unwrap_or_else(|| "the server gave no reason".to_owned())))
     };
     match user.mechanism {
         Mechanism::Scram(scram) => {
@@ -56,9 +56,10 @@ pub(crate) fn log_in(
             if refusal.is_empty() {
                 return Ok(());
             }
-            // The server says why, and lets the client ask for the error by one byte.
+            // The server sent an error challenge. RFC 7628 requires a one-byte reply, after which the server returns
+            // the error.
             send(vec![1])?;
-            Err(not_let_in("it did not take the token".to_owned()))
+            Err(not_let_in("the token was rejected".to_owned()))
         }
     }
 }

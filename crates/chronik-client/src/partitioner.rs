@@ -1,11 +1,11 @@
-//! Which partition a key belongs to, by the rule of Kafka's Java client.
+//! Maps keys to partitions as Kafka's Java producer does.
 
-/// Kafka's 32-bit murmur2 with its seed, as `org.apache.kafka.common.utils.Utils` has it.
+/// Computes the 32-bit murmur2 hash with Kafka's seed, matching `org.apache.kafka.common.utils.Utils`.
 pub fn murmur2(bytes: &[u8]) -> u32 {
     const SEED: u32 = 0x9747_b28c;
     const M: u32 = 0x5bd1_e995;
     const R: u32 = 24;
-    // Java's length is an int; a key is never longer.
+    // Java uses an `int` length, and a key is never longer than that.
     let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
     let mut hash = SEED ^ length;
     let (words, rest) = bytes.as_chunks::<4>();
@@ -25,7 +25,7 @@ pub fn murmur2(bytes: &[u8]) -> u32 {
     hash ^ (hash >> 15)
 }
 
-/// The partition of a key in a topic of so many partitions. A topic without partitions has none.
+/// Returns a key's partition, or `None` if `partition_count` is not positive.
 pub fn partition_of_key(key: &[u8], partition_count: i32) -> Option<i32> {
     let count = u32::try_from(partition_count).ok().filter(|count| *count > 0)?;
     i32::try_from((murmur2(key) & 0x7fff_ffff) % count).ok()
@@ -37,7 +37,7 @@ mod tests {
 
     /// The cases of Kafka's `UtilsTest.testMurmur2`.
     #[test]
-    fn the_hash_is_javas() {
+    fn hash_matches_java() {
         let cases: [(&[u8], i32); 6] = [
             (b"21", -973_932_308),
             (b"foobar", -790_332_482),
@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_goes_where_java_sends_it() {
+    fn partition_matches_java() {
         assert_eq!(partition_of_key(b"c-419", 6), Some(1));
         assert_eq!(partition_of_key(b"", 1), Some(0));
         assert_eq!(partition_of_key(b"a", 0), None);

@@ -1,8 +1,8 @@
-//! Java's property files, in which Kafka's settings are written.
+//! Parses Java properties files, the format of Kafka's configuration.
 
 use std::collections::BTreeMap;
 
-/// The properties of a file; of those that stand twice, the last. Or else the number of a line, and what is wrong there.
+/// Parses a properties file. If a key repeats, the last value wins. An error holds the line number and a message.
 pub fn parse_properties(text: &str) -> Result<BTreeMap<String, String>, (usize, String)> {
     let mut properties = BTreeMap::new();
     let text = text.replace("\r\n", "\n");
@@ -29,12 +29,12 @@ fn is_space(char: char) -> bool {
     matches!(char, ' ' | '\t' | '\u{c}')
 }
 
-/// Whether a line ends in a backslash that is not itself escaped.
+/// Returns whether a line ends in an unescaped backslash.
 fn goes_on(line: &str) -> bool {
     line.chars().rev().take_while(|char| *char == '\\').count() % 2 == 1
 }
 
-/// A name ends at the first space, `=` or `:` without a backslash before it.
+/// Splits a line into key and value at the first unescaped whitespace, `=` or `:`.
 fn split(line: &str) -> (&str, &str) {
     let mut is_escaped = false;
     let end = line.char_indices().find(|(_, char)| {
@@ -48,7 +48,7 @@ fn split(line: &str) -> (&str, &str) {
     (name, rest.trim_start_matches(is_space))
 }
 
-/// The text that escapes stand for. Java's characters are units of UTF-16: `\\ud83d\\ude00` is one, U+1F600.
+/// Resolves escapes. As in Java, `\u` escapes are UTF-16 code units, so `\ud83d\ude00` is the single character U+1F600.
 fn unescape(text: &str) -> Result<String, String> {
     let mut units = Vec::with_capacity(text.len());
     let mut chars = text.chars();
@@ -64,7 +64,8 @@ fn unescape(text: &str) -> Result<String, String> {
                     let is_whole = digits.len() == 4 && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
                     let unit = u16::from_str_radix(&digits, 16).ok().filter(|_| is_whole);
                     units.push(unit.ok_or_else(|| {
-                        format!("\\u{digits} should be \\u and four hexadecimal digits, or \\\\u for a backslash and a u")
+                        format!("invalid escape \\u{digits}; use \\u with four hexadecimal digits, or \\\\u for a \
+                         literal backslash and u")
                     })?);
                     continue;
                 }
@@ -75,7 +76,7 @@ fn unescape(text: &str) -> Result<String, String> {
         };
         units.extend_from_slice(plain.encode_utf16(&mut [0; 2]));
     }
-    String::from_utf16(&units).map_err(|_| "a \\u escape is one half of a character of two".to_owned())
+    String::from_utf16(&units).map_err(|_| "a \\u escape is an unpaired UTF-16 surrogate".to_owned())
 }
 
 #[cfg(test)]
@@ -83,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_are_read_as_java_reads_them() {
+    fn parsing_matches_java() {
         let text = "# a comment\n! another\n\n  a = 1\nb:2\nc 3\nd\n e\\=f = g\\\n   h\\\n\ti\nj = k\\\\\n\
                     l=\\u0041\\tB\\ud83d\\ude00\nm = x = y: z\r\nn=o\r\na=last\np=\\\r\n  q\ns=\\\n\nt=u\nr=\\";
         let found = parse_properties(text).expect("valid");

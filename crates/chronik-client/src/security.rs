@@ -1,7 +1,6 @@
-//! How a client proves who it is, and checks whom it speaks with: the settings of Kafka's clients.
+//! The client's TLS and SASL settings.
 //!
-//! They are read from the file that `--command-config` names, by Kafka's names and by those of librdkafka, since people have one or the
-//! other.
+//! They come from the `--command-config` file. Both the Java client's and librdkafka's property names are accepted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,58 +11,58 @@ use thiserror::Error;
 use crate::tls::Tls;
 use crate::visitor::Visitor;
 
-/// How connections are secured. The default is as open as Kafka's.
+/// The TLS and SASL settings of a client. The default is plaintext without authentication, as in Kafka.
 #[derive(Clone, Debug, Default)]
 pub struct Security {
-    /// What encrypts them, if anything does.
+    /// The TLS configuration, if enabled.
     pub(crate) tls: Option<Tls>,
-    /// What is proved on them, if anything is.
+    /// The SASL credentials, if enabled.
     pub(crate) log_in: Option<LogIn>,
-    /// What the HTTP ports of secured nodes want to see.
+    /// The bearer token for the HTTP ports of secured nodes.
     http_token: Option<Secret>,
-    /// For whom a console asks; `tls` has the keys of the nodes then.
+    /// The console user on whose behalf requests are sent. If set, `tls` uses the node keys.
     pub(crate) visitor: Option<Visitor>,
 }
 
-/// A user who logs in.
+/// A SASL mechanism and its credentials.
 #[derive(Clone, Debug)]
 pub(crate) struct LogIn {
     pub(crate) mechanism: Mechanism,
-    /// Empty where the password is a token that says it itself.
+    /// Empty for OAUTHBEARER, where `password` holds a token that identifies the user.
     pub(crate) user: String,
     pub(crate) password: Secret,
 }
 
-/// Why connections cannot be secured as the settings say.
+/// The reason the security settings are invalid.
 #[derive(Debug, Error)]
 pub enum SecurityError {
-    /// A setting that cannot be followed.
-    #[error("{name} is '{value}', and should be {form}")]
+    /// A setting has an unsupported value.
+    #[error("invalid {name} '{value}'; expected {form}")]
     Value {
         /// The setting.
         name: &'static str,
-        /// What it is. Secrets are never in here.
+        /// The value. It is never a secret.
         value: String,
-        /// What it should look like.
+        /// The accepted values.
         form: &'static str,
     },
-    /// A setting that the others need.
+    /// A required setting is missing or malformed.
     #[error("{0}")]
     Missing(&'static str),
-    /// A file that a setting names.
-    #[error("{name} names {path}: {reason}")]
+    /// A certificate or key cannot be loaded.
+    #[error("cannot load {name} from {path}: {reason}")]
     File {
         /// The setting.
         name: &'static str,
-        /// The file.
+        /// The file's path.
         path: String,
-        /// What is wrong with it.
+        /// The cause.
         reason: String,
     },
 }
 
 impl Security {
-    /// What the settings of a client say.
+    /// Builds the settings from Kafka client properties.
     pub fn of_properties(properties: &BTreeMap<String, String>) -> Result<Self, SecurityError> {
         let get = |names: &[&str]| {
             let mut found = names.iter().filter_map(|name| properties.get(*name));
@@ -83,7 +82,7 @@ impl Security {
                 });
             }
         };
-        // An empty value is a setting too, and so is librdkafka's `none`.
+        // An empty value disables host name verification, as does librdkafka's `none`.
         let algorithm = properties.get("ssl.endpoint.identification.algorithm").map(|value| value.trim());
         let checks_names = !matches!(algorithm, Some("" | "none"));
         Ok(Self {
@@ -94,18 +93,19 @@ impl Security {
         })
     }
 
-    /// How the console of a node asks for a visitor. `node_keys` prove that it belongs to the cluster.
+    /// Builds the settings with which a node's console acts on behalf of a console user. `node_keys` authenticate the
+    /// console as part of the cluster.
     pub fn of_visitor(node_keys: Arc<rustls::ClientConfig>, visitor: Visitor) -> Self {
         Self { tls: Some(Tls { config: node_keys }), visitor: Some(visitor), ..Self::default() }
     }
 
-    /// The same, with the token that the HTTP ports of secured nodes want to see.
+    /// Sets the bearer token for the HTTP ports of secured nodes.
     #[must_use]
     pub fn with_http_token(self, token: Option<&str>) -> Self {
         Self { http_token: token.map(Secret::from), ..self }
     }
 
-    /// That token.
+    /// Returns the bearer token.
     pub fn http_token(&self) -> Option<&Secret> {
         self.http_token.as_ref()
     }
@@ -115,7 +115,7 @@ impl LogIn {
     fn of_settings<'a>(get: &dyn Fn(&[&str]) -> Option<&'a str>) -> Result<Self, SecurityError> {
         const MECHANISM: &str = "sasl.mechanism";
         let name = get(&[MECHANISM, "sasl.mechanisms"]).ok_or(SecurityError::Missing(
-            "security.protocol asks for a log-in, and sasl.mechanism does not say by what: SCRAM-SHA-512 is usual",
+            "security.protocol requires SASL, but sasl.mechanism is not set; the usual choice is SCRAM-SHA-512",
         ))?;
         let mechanism: Mechanism = name.parse().map_err(|_| SecurityError::Value {
             name: MECHANISM,
@@ -123,7 +123,7 @@ impl LogIn {
             form: "SCRAM-SHA-512, SCRAM-SHA-256, PLAIN or OAUTHBEARER",
         })?;
         let unreadable = SecurityError::Missing(
-            "sasl.jaas.config cannot be read; it should be like: …LoginModule required username=\"…\" password=\"…\";",
+            "cannot parse sasl.jaas.config; expected: …LoginModule required username=\"…\" password=\"…\";",
         );
         let entry =
             get(&["sasl.jaas.config"]).map(|text| JaasEntry::parse(text).ok_or(unreadable)).transpose()?;
@@ -131,7 +131,7 @@ impl LogIn {
         if mechanism == Mechanism::OAuthBearer {
             let token = option("token").or_else(|| get(&["sasl.oauthbearer.token"]).map(str::to_owned));
             let token = token.ok_or(SecurityError::Missing(
-                "for OAUTHBEARER this client needs the token itself, in sasl.oauthbearer.token",
+                "OAUTHBEARER requires the token in sasl.oauthbearer.token; this client cannot fetch one",
             ))?;
             return Ok(Self { mechanism, user: String::new(), password: token.as_str().into() });
         }
@@ -139,7 +139,8 @@ impl LogIn {
         let password = option("password").or_else(|| get(&["sasl.password"]).map(str::to_owned));
         let (Some(user), Some(password)) = (user, password) else {
             return Err(SecurityError::Missing(
-                "a log-in needs sasl.jaas.config with username=\"…\" and password=\"…\", or sasl.username and sasl.password",
+                "SASL authentication requires sasl.jaas.config with username=\"…\" and password=\"…\", or \
+                 sasl.username and sasl.password",
             ));
         };
         Ok(Self { mechanism, user, password: password.as_str().into() })
@@ -157,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn log_ins_are_read_as_java_and_librdkafka_write_them() {
+    fn java_and_librdkafka_credentials_are_parsed() {
         let jaas = r#"org.apache.kafka.common.security.scram.ScramLoginModule required username="al=ice" password="a\"b;c";"#;
         let java = [
             ("security.protocol", "SASL_PLAINTEXT"),
@@ -178,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_or_unknown_is_named_and_no_secret_is() {
+    fn errors_name_the_setting_without_leaking_secrets() {
         let protocol = ("security.protocol", "SASL_PLAINTEXT");
         for (settings, word) in [
             (vec![("security.protocol", "SASL")], "SASL_SSL"),
@@ -186,7 +187,7 @@ mod tests {
             (vec![protocol, ("sasl.mechanism", "GSSAPI")], "SCRAM-SHA-512"),
             (vec![protocol, ("sasl.mechanism", "PLAIN"), ("sasl.password", "hunter2")], "username"),
         ] {
-            let error = read(&settings).expect_err("refused");
+            let error = read(&settings).expect_err("the settings are invalid");
             assert!(error.contains(word) && !error.contains("hunter2"), "{error}");
         }
     }

@@ -1,4 +1,4 @@
-//! The bytes of a connection, encrypted or not.
+//! A byte stream over TCP or TLS.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -16,7 +16,7 @@ use crate::security::Security;
 use crate::tls::Tls;
 use crate::visitor::Visitor;
 
-/// A connection as its user reads and writes it.
+/// A plaintext or TLS connection.
 #[derive(Debug)]
 pub(crate) enum Stream {
     Plain(TcpStream),
@@ -24,7 +24,7 @@ pub(crate) enum Stream {
 }
 
 impl Stream {
-    /// Connects as the settings say.
+    /// Connects, with TLS and the console handshake if `security` requires them.
     pub(crate) fn open(
         address: &Address,
         security: &Security,
@@ -38,7 +38,7 @@ impl Stream {
             stream.introduce(visitor, deadline.at_most(CONNECT_MAX)).map_err(|source| {
                 ClientError::Broken {
                     address: address.clone(),
-                    request: "the proof of the cluster's secret",
+                    request: "the cluster secret handshake",
                     source,
                 }
             })?;
@@ -53,12 +53,12 @@ impl Stream {
         self.flush()
     }
 
-    /// Whether the connection has TLS.
+    /// Returns whether the connection uses TLS.
     pub(crate) fn is_encrypted(&self) -> bool {
         matches!(self, Self::Encrypted(_))
     }
 
-    /// Speaks TLS from the first byte on; the handshake comes with the first request.
+    /// Wraps a socket in TLS. The handshake runs with the first request.
     pub(crate) fn encrypted(socket: TcpStream, address: &Address, tls: &Tls) -> io::Result<Self> {
         let invalid = |error: String| io::Error::new(io::ErrorKind::InvalidInput, error);
         let name = ServerName::try_from(address.host.clone()).map_err(|error| invalid(error.to_string()))?;
@@ -74,7 +74,7 @@ impl Stream {
         }
     }
 
-    /// How long the next read or write may take. Each of both may have to do the other first where it is encrypted.
+    /// Sets the timeout for both reads and writes, because with TLS either operation may need the other.
     pub(crate) fn set_timeout(&self, limit: Duration) -> io::Result<()> {
         self.socket().set_read_timeout(Some(limit))?;
         self.socket().set_write_timeout(Some(limit))

@@ -1,4 +1,4 @@
-//! TLS as a client speaks it: certificates from PEM files, and roots of the system where none are named.
+//! Builds the client's TLS configuration from PEM certificates, with the system's CAs as the default.
 
 use std::sync::Arc;
 
@@ -11,19 +11,19 @@ use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootC
 
 use crate::security::SecurityError;
 
-/// The settings of a client's TLS.
+/// The client's TLS configuration.
 #[derive(Clone, Debug)]
 pub(crate) struct Tls {
     pub(crate) config: Arc<ClientConfig>,
 }
 
-/// Who encrypts. It lacks the key exchange that quantum computers could not undo, for which rustls calls it deprecated.
-#[expect(deprecated, reason = "builds stay small")]
+/// Returns the `ring` provider. rustls deprecates it because it lacks post-quantum key exchange.
+#[expect(deprecated, reason = "the workspace builds rustls with ring only")]
 fn provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
 }
 
-/// A text of PEM, and the setting that it comes from.
+/// PEM content, with the setting and path that it came from.
 struct Pem {
     name: &'static str,
     path: String,
@@ -31,7 +31,7 @@ struct Pem {
 }
 
 impl Tls {
-    /// Reads the settings. `checks_names` is whether a certificate has to be for the name that was dialled.
+    /// Builds the configuration from client properties. `checks_names` enables host name verification.
     pub(crate) fn of_settings<'a>(
         get: &dyn Fn(&[&str]) -> Option<&'a str>,
         checks_names: bool,
@@ -41,21 +41,21 @@ impl Tls {
                 return Err(SecurityError::Value {
                     name,
                     value: kind.to_owned(),
-                    form: "PEM; `keytool` and `openssl` convert the others",
+                    form: "PEM; convert other formats with `keytool` or `openssl`",
                 });
             }
         }
         let provider = Arc::new(provider());
         let roots = Arc::new(roots(get)?);
         let missing = |_| {
-            SecurityError::Missing("no certificates to trust: name a PEM file in ssl.truststore.location")
+            SecurityError::Missing("no trusted CA certificates; set ssl.truststore.location to a PEM file")
         };
         let verifier = WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(&provider));
         let verifier: Arc<dyn ServerCertVerifier> = verifier.build().map_err(missing)?;
         let verifier = if checks_names { verifier } else { Arc::new(AnyName { verifier }) };
         let wrong = |error: Error| SecurityError::File {
             name: "ssl.keystore.location",
-            path: "the certificate".to_owned(),
+            path: "the configured certificate and key".to_owned(),
             reason: error.to_string(),
         };
         let builder = ClientConfig::builder_with_provider(provider)
@@ -78,7 +78,7 @@ fn roots<'a>(get: &dyn Fn(&[&str]) -> Option<&'a str>) -> Result<RootCertStore, 
         (None, Some(path)) => read("ssl.truststore.location", path)?,
         (None, None) => {
             return root_store(rustls_native_certs::load_native_certs().certs).ok_or(SecurityError::Missing(
-                "this system has no certificates to trust: name a PEM file in ssl.truststore.location",
+                "this system has no CA bundle; set ssl.truststore.location to a PEM file",
             ));
         }
     };
@@ -93,7 +93,7 @@ fn root_store(certificates: Vec<CertificateDer<'static>>) -> Option<RootCertStor
     (!roots.is_empty()).then_some(roots)
 }
 
-/// The client's own certificate with its chain, and its key.
+/// The client's certificate chain and private key.
 type Own = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
 fn own<'a>(get: &dyn Fn(&[&str]) -> Option<&'a str>) -> Result<Option<Own>, SecurityError> {
@@ -109,11 +109,11 @@ fn own<'a>(get: &dyn Fn(&[&str]) -> Option<&'a str>) -> Result<Option<Own>, Secu
         (Some(text), _) => inline_pem("ssl.keystore.key", text),
         (None, Some(path)) => read("ssl.keystore.location", path)?,
         (None, None) => {
-            return Err(SecurityError::Missing("ssl.keystore.certificate.chain needs ssl.keystore.key too"));
+            return Err(SecurityError::Missing("ssl.keystore.certificate.chain requires ssl.keystore.key"));
         }
     };
     let found =
-        PrivateKeyDer::from_pem_slice(&key.text).map_err(|_| key.has_no("private key without a password"))?;
+        PrivateKeyDer::from_pem_slice(&key.text).map_err(|_| key.has_no("unencrypted private key"))?;
     let chain_found = certificates(&chain)?;
     if chain_found.is_empty() { Err(chain.has_no("certificate")) } else { Ok(Some((chain_found, found))) }
 }
@@ -121,14 +121,14 @@ fn own<'a>(get: &dyn Fn(&[&str]) -> Option<&'a str>) -> Result<Option<Own>, Secu
 fn certificates(pem: &Pem) -> Result<Vec<CertificateDer<'static>>, SecurityError> {
     CertificateDer::pem_slice_iter(&pem.text)
         .collect::<Result<_, _>>()
-        .map_err(|_| pem.has_no("certificate that can be read"))
+        .map_err(|_| pem.has_no("valid certificate"))
 }
 
 fn inline_pem(name: &'static str, text: &str) -> Pem {
-    Pem { name, path: "a text".to_owned(), text: text.as_bytes().to_vec() }
+    Pem { name, path: "the inline value".to_owned(), text: text.as_bytes().to_vec() }
 }
 
-#[expect(clippy::disallowed_methods, reason = "certificates lie in files")]
+#[expect(clippy::disallowed_methods, reason = "certificates are read from files")]
 fn read(name: &'static str, path: &str) -> Result<Pem, SecurityError> {
     match std::fs::read(path) {
         Ok(text) => Ok(Pem { name, path: path.to_owned(), text }),
@@ -141,12 +141,12 @@ impl Pem {
         SecurityError::File {
             name: self.name,
             path: self.path.clone(),
-            reason: format!("there is no {what} in it, as PEM"),
+            reason: format!("no {what} found in PEM format"),
         }
     }
 }
 
-/// Checks a server's certificate, and not whether it has the name that was dialled.
+/// Verifies a server's certificate chain but not its host name.
 #[derive(Debug)]
 struct AnyName {
     verifier: Arc<dyn ServerCertVerifier>,
@@ -162,7 +162,7 @@ impl ServerCertVerifier for AnyName {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         match self.verifier.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now) {
-            // The chain has been checked before the name.
+            // The chain is verified before the name, so a name error implies a valid chain.
             Err(Error::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
             )) => Ok(ServerCertVerified::assertion()),

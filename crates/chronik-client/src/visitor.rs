@@ -1,36 +1,36 @@
-//! How the console of a node asks for a visitor who has logged in there.
+//! The handshake with which a node's console acts on behalf of a logged-in console user.
 //!
-//! The console sends [`Visitor::BEGINNING`], proves by TLS with the keys of the nodes that it belongs to the cluster, and names the
-//! visitor: two bytes of length, then such as `visitor 10.0.0.7 User:alice`. The requests that follow are the visitor's, for ACLs, quotas
-//! and the audit log.
+//! The console sends [`Visitor::BEGINNING`] and completes a TLS handshake with the node keys, which proves that it
+//! belongs to the cluster. It then identifies the user with a two-byte length and a string such as `visitor 10.0.0.7
+//! User:alice`. ACLs, quotas and the audit log attribute all later requests to that user.
 
 use std::net::IpAddr;
 
 use chronik_security::Principal;
 
-/// Tells the introduction from everything else that nodes say with the same keys.
+/// Distinguishes this message from others that nodes send under the same keys. It is part of the wire format.
 const TAG: &str = "visitor ";
 
 /// A user of the console.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Visitor {
-    /// Who has logged in.
+    /// The authenticated user.
     pub principal: Principal,
-    /// Where the browser is.
+    /// The browser's IP address.
     pub address: IpAddr,
 }
 
 impl Visitor {
-    /// The first byte of such a connection. No request of Kafka's protocol or of a browser begins with it.
+    /// The first byte of a console connection. No Kafka or browser request starts with it.
     pub const BEGINNING: u8 = b'V';
 
-    /// The introduction with its length; `None` where the name is too long.
+    /// Encodes the user identification with its length prefix. Returns `None` if the name is too long.
     pub(crate) fn introduction(&self) -> Option<Vec<u8>> {
         let text = format!("{TAG}{} {}", self.address, self.principal);
         Some([&u16::try_from(text.len()).ok()?.to_be_bytes(), text.as_bytes()].concat())
     }
 
-    /// Reads an introduction without its length.
+    /// Parses a user identification without its length prefix.
     pub fn parse(bytes: &[u8]) -> Option<Self> {
         let (address, principal) = std::str::from_utf8(bytes).ok()?.strip_prefix(TAG)?.split_once(' ')?;
         Some(Self {

@@ -1,5 +1,5 @@
-//! The client against brokers that are made here: old ones, and ones that talk nonsense.
-#![expect(clippy::unwrap_used, reason = "what fails here fails the test")]
+//! Tests the client against mock brokers, including old and misbehaving ones.
+#![expect(clippy::unwrap_used, reason = "a failure in a helper should fail the test")]
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -20,7 +20,7 @@ use chronik_protocol::wire::Reader;
 
 const LIMIT: Duration = Duration::from_secs(10);
 
-/// Listens, and answers each frame with what `answer` makes of it; `None` closes the connection.
+/// Starts a broker that responds to each request with the result of `respond`. `None` closes the connection.
 fn broker(answer: impl Fn(&RequestHeader, u16) -> Option<Bytes> + Send + Clone + 'static) -> Address {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -45,7 +45,7 @@ fn serve(mut stream: TcpStream, port: u16, answer: &impl Fn(&RequestHeader, u16)
     }
 }
 
-/// A broker from before KIP-511: it does not know version 3 of `ApiVersions`, and has few others.
+/// A broker from before KIP-511. It does not support `ApiVersions` version 3, and supports few other APIs.
 fn old_broker(header: &RequestHeader, port: u16) -> Option<Bytes> {
     let id = header.correlation_id;
     match (header.api_key, header.api_version) {
@@ -74,7 +74,7 @@ fn old_broker(header: &RequestHeader, port: u16) -> Option<Bytes> {
 }
 
 #[test]
-fn an_old_broker_is_asked_in_its_own_versions() {
+fn versions_are_negotiated_with_an_old_broker() {
     let bootstrap = Bootstrap {
         addresses: vec![broker(old_broker)],
         origin: "the test".to_owned(),
@@ -92,7 +92,7 @@ fn an_old_broker_is_asked_in_its_own_versions() {
 }
 
 #[test]
-fn the_first_address_that_answers_is_enough() {
+fn one_reachable_bootstrap_address_is_enough() {
     let closed = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
     let dead = Address { host: "127.0.0.1".to_owned(), port: closed };
     let alive = broker(old_broker);
@@ -106,8 +106,8 @@ fn the_first_address_that_answers_is_enough() {
 }
 
 #[test]
-fn nodes_are_asked_at_once() {
-    // Each question is answered when the other has come too.
+fn nodes_are_queried_concurrently() {
+    // Each request gets its response only after the other request has arrived.
     let both = Arc::new(std::sync::Barrier::new(2));
     let address = broker(move |header, port| {
         if header.api_key == ApiKey::ListOffsets {
@@ -135,20 +135,20 @@ fn nodes_are_asked_at_once() {
 }
 
 #[test]
-fn nonsense_is_an_error_and_no_panic() {
+fn corrupt_responses_do_not_panic() {
     let deadline = Deadline::after(LIMIT);
     let good = old_broker(
         &RequestHeader { api_key: ApiKey::ApiVersions, api_version: 2, correlation_id: 1, client_id: None },
         0,
     );
     let good = good.unwrap();
-    // Each byte of a good answer changed, and each beginning of it.
+    // Corrupt each byte of a valid response, and truncate the response at each position.
     for place in 0..good.len() {
         for change in [0x01, 0x80, 0xff] {
             let mut bytes = good.to_vec();
             bytes[place] ^= change;
             let bytes = Bytes::from(bytes);
-            // The length may now promise more than comes: then the connection ends.
+            // If the length now exceeds the data, the client sees the connection close.
             let address = once(bytes);
             drop(Connection::open(&address, &Security::default(), deadline));
         }
@@ -156,7 +156,7 @@ fn nonsense_is_an_error_and_no_panic() {
     }
 }
 
-/// Sends these bytes to the first who comes, and closes.
+/// Sends these bytes on the first connection, then closes it.
 fn once(bytes: Bytes) -> Address {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
