@@ -1,32 +1,32 @@
-//! What goes back to the browser.
+//! The console's HTTP responses.
 
 use bytes::Bytes;
 use serde::Serialize;
 use serde_json::json;
 
-/// An answer, for whoever speaks HTTP.
+/// An HTTP response, independent of any HTTP library.
 #[derive(Clone, Debug)]
 pub struct Answer {
-    /// HTTP's status.
+    /// The status code.
     pub status: u16,
     /// `Content-Type`.
     pub content_type: &'static str,
-    /// The name under which a browser is to save it, instead of showing it.
+    /// The file name, if the browser should download the body instead of displaying it.
     pub file_name: Option<String>,
-    /// What it says.
+    /// The body.
     pub body: Bytes,
 }
 
 impl Answer {
-    /// Something as JSON.
+    /// Builds a 200 response with a JSON body.
     pub fn json(value: &impl Serialize) -> Self {
         match serde_json::to_vec(value) {
             Ok(body) => Self::of(200, "application/json", body),
-            Err(error) => Self::refusal(500, &format!("The answer cannot be written as JSON: {error}.")),
+            Err(error) => Self::refusal(500, &format!("Cannot serialize the response as JSON: {error}.")),
         }
     }
 
-    /// Why there is no answer, in a sentence.
+    /// Builds an error response. `reason` is a sentence for the user.
     pub fn refusal(status: u16, reason: &str) -> Self {
         Self::of(status, "application/json", json!({ "error": reason }).to_string())
     }
@@ -35,7 +35,7 @@ impl Answer {
         Self { status, content_type, file_name: None, body: body.into() }
     }
 
-    /// The same as an event of a stream. JSON has no line breaks, so it is one line.
+    /// Formats the body as a server-sent event. Compact JSON has no line breaks, so one `data:` line is enough.
     pub(crate) fn as_event(&self) -> Bytes {
         [b"data: ", &self.body[..], b"\n\n"].concat().into()
     }

@@ -1,9 +1,9 @@
-//! Looks for records in the order of their times: forward, or backward from the newest.
+//! Scans a topic for matching records in timestamp order, either forward or backward from the newest.
 //!
-//! Partitions can be read forward only. So the newest are found by reading a stretch at the end of each partition, and where that is
-//! not enough, a stretch before it that is twice as long. Partition 0 may have been read back to 12:00 and partition 1 only to 12:30:
-//! then what is older than 12:30 waits, since partition 1 may have records between. What an answer leaves out comes with the next, and
-//! nothing comes twice, as each partition's cursor stands exactly behind what was given.
+//! Partitions can only be read forward. A backward scan therefore reads a chunk at the end of each partition, then
+//! larger chunks before it until it has enough records. If partition 0 has been read back to 12:00 and partition 1 only
+//! to 12:30, records older than 12:30 are held back, because partition 1 may have records in between. Each partition's
+//! cursor points exactly past the returned records, so the next page neither skips nor repeats any.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -17,43 +17,43 @@ use crate::filter::Filter;
 use crate::records::NO_TIME;
 use crate::shown::{LISTED_BYTES_MAX, ShownRecord, size_of};
 
-/// What one answer looks through, in bytes of records and in time.
+/// The scan budget of one request, in record bytes and in time.
 const LOOK_BYTES_MAX: usize = 50_000_000;
 const LOOK_MAX: Duration = Duration::from_secs(5);
-/// How long a leader may send nothing.
+/// How long a scan may go without receiving records from a leader.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
-/// Bytes of a stretch at the end of one partition, by the size of the records seen last; so that thirty records of 5 MB are not read
-/// from each of many partitions to show one.
+/// The size limit of one chunk, estimated from the largest record seen. It avoids reading thirty 5 MB records from each
+/// of many partitions to show one.
 const STRETCH_BYTES_MAX: usize = 4_000_000;
 const STRETCH_RECORDS_MAX: usize = 20_000;
 
-/// In which order records are wanted.
+/// The order of the returned records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Order {
-    /// The newest first.
+    /// Newest first.
     Backward,
-    /// The oldest first.
+    /// Oldest first.
     Forward,
 }
 
-/// What one answer has found.
+/// The result of one scan.
 #[derive(Debug, Default)]
 pub(crate) struct Found {
     pub(crate) records: Vec<ShownRecord>,
-    /// Where the next answer goes on.
+    /// The position at which the next scan continues.
     pub(crate) cursor: Cursor,
     pub(crate) looked_count: usize,
     pub(crate) is_end: bool,
 }
 
-/// Looks through one topic.
+/// Scans one topic.
 pub(crate) struct Browser<'a> {
     client: Client,
     layout: Layout,
     topic: &'a str,
     filter: &'a Filter,
     limit: usize,
-    /// Whether records are wanted whole, to be saved.
+    /// Whether to keep the full records, for a download.
     is_whole: bool,
 }
 
@@ -81,7 +81,7 @@ impl<'a> Browser<'a> {
         Reader::new(self.client.clone(), self.layout.clone(), named)
     }
 
-    /// The first records of the ranges.
+    /// Returns the first matching records in the ranges.
     pub(crate) fn oldest(&self, ranges: &BTreeMap<i32, Range>) -> Result<Found, AdminError> {
         let mut found = Found {
             cursor: ranges.iter().map(|(partition, range)| (*partition, range.from)).collect(),
@@ -113,7 +113,7 @@ impl<'a> Browser<'a> {
         Ok(found)
     }
 
-    /// The last records of the ranges, the newest first.
+    /// Returns the last matching records in the ranges, newest first.
     pub(crate) fn newest(&self, ranges: BTreeMap<i32, Range>) -> Result<Found, AdminError> {
         let deadline = Deadline::after(LOOK_MAX);
         let mut tails: BTreeMap<i32, Tail> =
@@ -146,19 +146,19 @@ impl<'a> Browser<'a> {
     }
 }
 
-/// The end of one partition, as far back as it has been read.
+/// The part at the end of one partition that has been scanned so far.
 #[derive(Debug)]
 struct Tail {
     start: i64,
-    /// Everything from here on has been looked at.
+    /// The lowest offset scanned so far.
     from: i64,
     stretch: usize,
-    /// The time of the first record that was looked at: what is unknown is taken for older.
+    /// The timestamp of the lowest scanned record. Unscanned records are assumed to be older.
     reached: Option<TimestampMs>,
     records: VecDeque<ShownRecord>,
-    /// What the stretch under way has found.
+    /// The matches in the current chunk.
     earlier: VecDeque<ShownRecord>,
-    /// Whether the stretch under way has seen a record.
+    /// Whether the current chunk has yielded a record.
     has_seen: bool,
     largest_bytes: usize,
 }
@@ -168,7 +168,7 @@ impl Tail {
         Self {
             start: range.from,
             from: range.until.max(range.from),
-            // How large records are is known after a few.
+            // Start small, because the record size is not known yet.
             stretch: limit.min(8),
             reached: None,
             records: VecDeque::new(),
@@ -205,13 +205,13 @@ impl Tail {
         self.stretch = self.stretch.min(most);
     }
 
-    /// What is older than this may be missing here.
+    /// Returns the timestamp before which this partition may have unscanned records.
     fn horizon(&self) -> TimestampMs {
         if self.is_whole() { NO_TIME } else { self.reached.unwrap_or(TimestampMs(i64::MAX)) }
     }
 
-    /// The records, the newest first, each with the latest time up to it: a partition's records stay in their order, and none
-    /// of them is older than the horizon.
+    /// Returns the matches, newest first, each with the largest timestamp up to it as its sort key. This keeps the
+    /// records in offset order, and no key is older than the horizon.
     fn by_time(&self) -> Vec<(TimestampMs, &ShownRecord)> {
         let timed = self.records.iter().scan(self.reached.unwrap_or(NO_TIME), |latest, record| {
             *latest = (*latest).max(record.timestamp);
@@ -223,11 +223,11 @@ impl Tail {
     }
 }
 
-/// The partitions that must be read further back before the newest `limit` records are known.
+/// Returns the partitions that must be scanned further back to determine the newest `limit` records.
 fn needed(tails: &BTreeMap<i32, Tail>, limit: usize) -> Vec<i32> {
     let mut times: Vec<TimestampMs> = tails.values().flat_map(Tail::by_time).map(|(time, _)| time).collect();
     times.sort_by_key(|time| std::cmp::Reverse(*time));
-    // The oldest that would be given.
+    // The timestamp of the oldest record that would be returned.
     let last = limit.checked_sub(1).and_then(|last| times.get(last)).copied().unwrap_or(NO_TIME);
     let holds_back = |tail: &Tail| {
         !tail.is_whole() && (tail.reached.is_none() || last < tail.horizon() || last == NO_TIME)
@@ -235,14 +235,14 @@ fn needed(tails: &BTreeMap<i32, Tail>, limit: usize) -> Vec<i32> {
     tails.iter().filter(|(_, tail)| holds_back(tail)).map(|(partition, _)| *partition).collect()
 }
 
-/// The newest records that are certain, and where each partition goes on.
+/// Builds a page from the newest records whose order is certain, with each partition's next cursor.
 fn give(tails: &BTreeMap<i32, Tail>, limit: usize) -> Found {
     let horizon = tails.values().map(Tail::horizon).max().unwrap_or(NO_TIME);
     let timed = tails.iter().flat_map(|(partition, tail)| {
         tail.by_time().into_iter().map(move |(time, record)| (time, *partition, record))
     });
     let mut timed: Vec<_> = timed.filter(|(time, ..)| *time >= horizon).collect();
-    // A stable sort: the records of one partition stay in their order.
+    // The sort is stable, so each partition's records keep their order.
     timed.sort_by_key(|(time, partition, _)| (std::cmp::Reverse(*time), *partition));
     timed.truncate(limit);
     let mut given: BTreeMap<i32, usize> = BTreeMap::new();
@@ -255,7 +255,8 @@ fn give(tails: &BTreeMap<i32, Tail>, limit: usize) -> Found {
         .collect();
     let goes_on = |(partition, tail): (&i32, &Tail)| {
         let given = given.get(partition).copied().unwrap_or(0);
-        // Behind the newest record that was found and not given; where all were given, before all that was looked at.
+        // Continue just after the newest match that was not returned. If all were returned, continue before the scanned
+        // part.
         let kept = tail.records.len().checked_sub(given + 1).and_then(|place| tail.records.get(place));
         (*partition, kept.map_or(tail.from, |record| record.offset.saturating_add(1)))
     };
@@ -279,7 +280,7 @@ mod tests {
         ShownRecord::of(&record, 10)
     }
 
-    /// Reads whole partitions page by page; each partition is a list of times.
+    /// Pages backward through whole partitions, each given as a list of timestamps.
     fn pages(partitions: &[&[i64]], limit: usize) -> Vec<(i32, i64)> {
         let mut cursor: Cursor =
             (0..).zip(partitions).map(|(id, times)| (id, i64::try_from(times.len()).unwrap())).collect();
@@ -312,11 +313,11 @@ mod tests {
                 return seen;
             }
         }
-        panic!("there is no end after {seen:?}");
+        panic!("paging did not finish after {seen:?}");
     }
 
     #[test]
-    fn nothing_is_missing_and_nothing_comes_twice() {
+    fn paging_returns_each_record_exactly_once() {
         let steady: Vec<i64> = (0..200).collect();
         let bursts: Vec<i64> = (0..90).map(|record| record / 30 * 50).collect();
         let disorder: Vec<i64> = (0..70).map(|record| record * 37 % 71).collect();
@@ -333,7 +334,7 @@ mod tests {
             seen.dedup();
             assert_eq!(seen.len(), 360);
         }
-        // Times that never go back come in their order, over all partitions and pages.
+        // Records with monotonic timestamps are ordered across partitions and pages.
         let times: Vec<i64> = pages(&[&steady, &bursts], 7)
             .into_iter()
             .map(|(id, offset)| {

@@ -1,4 +1,5 @@
-//! Changes, for a visitor with the key or with a log-in. Each is one that the command line makes too, by the same functions.
+//! Write operations, for users who have the console key or have logged in. They call the same `chronik-admin` functions
+//! as the CLI.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use serde_json::json;
 use crate::answer::Answer;
 use crate::collector::Collector;
 
-/// How long the cluster may take for a change.
+/// The timeout for a change.
 const CHANGE_MAX: Duration = Duration::from_secs(15);
 
 #[derive(Deserialize)]
@@ -35,7 +36,7 @@ struct NewTopic {
 #[serde(deny_unknown_fields)]
 struct Setting {
     name: String,
-    /// Without one the cluster's holds again.
+    /// `None` restores the cluster default.
     value: Option<String>,
 }
 
@@ -45,7 +46,7 @@ struct Count {
     count: i32,
 }
 
-/// What is gone for good has to be named twice.
+/// The resource name, which must be typed again to confirm a permanent deletion.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Confirmed {
@@ -66,7 +67,7 @@ struct Reset {
     topic: Option<String>,
 }
 
-/// Makes a change, and says what was done.
+/// Applies a change and responds with a description of the result.
 pub(crate) fn answer(collector: &Arc<Collector>, segments: &[&str], body: &[u8]) -> Answer {
     let client = match collector.client() {
         Ok(client) => client,
@@ -76,7 +77,7 @@ pub(crate) fn answer(collector: &Arc<Collector>, segments: &[&str], body: &[u8])
         Change { client, now: collector.surroundings().now(), deadline: Deadline::after(CHANGE_MAX) };
     match change.make(segments, body) {
         Ok(Some(done)) => Answer::json(&json!({ "done": done })),
-        Ok(None) => Answer::refusal(404, "There is no such change."),
+        Ok(None) => Answer::refusal(404, "Unknown operation."),
         Err(error @ (AdminError::Client(_) | AdminError::Away { .. })) => {
             Answer::refusal(503, &format!("{error}."))
         }
@@ -98,8 +99,8 @@ impl Change {
             ["topics", topic, "configs"] => {
                 let Setting { name, value } = read(body)?;
                 let done = match &value {
-                    Some(value) => format!("{name} of {topic} is {value}."),
-                    None => format!("{name} of {topic} is as the cluster has it."),
+                    Some(value) => format!("Set {name} of {topic} to {value}."),
+                    None => format!("Reset {name} of {topic} to the cluster default."),
                 };
                 let resource = Resource::Topic((*topic).to_owned());
                 alter_configs(client, &resource, &[(name, value)], false, deadline)?;
@@ -108,7 +109,7 @@ impl Change {
             ["topics", topic, "partitions"] => {
                 let Count { count } = read(body)?;
                 add_partitions(client, topic, count, false, deadline)?;
-                format!("{topic} has {count} partitions.")
+                format!("{topic} now has {count} partitions.")
             }
             ["topics", topic, "replicas"] => {
                 let Count { count } = read(body)?;
@@ -116,30 +117,29 @@ impl Change {
                 let targets = spread(&layout, topic, usize::try_from(count).unwrap_or(0))?;
                 let targets = targets.into_iter().map(|(id, nodes)| (id, Some(nodes)));
                 reassign(client, &targets.collect(), deadline)?;
-                format!("{topic} gets {count} replicas; the page of the nodes shows how far it is.")
+                format!(
+                    "Changing the replication factor of {topic} to {count}; the Nodes page shows the progress."
+                )
             }
             ["topics", topic, "records"] => self.produce(topic, read(body)?)?,
             ["topics", topic, "trim"] => self.trim(topic, &read(body)?)?,
             ["topics", topic, "delete"] => {
                 confirm(topic, &read(body)?)?;
                 delete_topics(client, &[(*topic).to_owned()], deadline)?;
-                format!("{topic} is deleted.")
+                format!("Deleted topic {topic}.")
             }
             ["groups", group, "reset"] => self.reset(group, &read(body)?)?,
             ["groups", group, "delete"] => {
                 confirm(group, &read(body)?)?;
                 delete_group(client, group, deadline)?;
-                format!("{group} is deleted.")
+                format!("Deleted group {group}.")
             }
             ["moves", "cancel"] => {
                 let stay = moves(client, deadline)?.into_iter();
                 let stay: BTreeMap<_, _> =
                     stay.map(|it| (TopicPartition::new(it.topic.as_str(), it.partition), None)).collect();
                 reassign(client, &stay, deadline)?;
-                format!(
-                    "{} where they were.",
-                    counted(stay.len(), "partition") + if stay.len() == 1 { " stays" } else { " stay" }
-                )
+                format!("Cancelled {}.", counted(stay.len(), "reassignment"))
             }
             _ => return Ok(None),
         }))
@@ -158,7 +158,7 @@ impl Change {
             false,
             self.deadline,
         )?;
-        Ok(format!("{} is there.", names.concat()))
+        Ok(format!("Created topic {}.", names.concat()))
     }
 
     fn produce(&self, topic: &str, record: NewRecord) -> Result<String, AdminError> {
@@ -168,10 +168,10 @@ impl Change {
         let sent = producer.send(self.now, self.deadline)?;
         let place =
             sent.first().map(|sent| format!("offset {} of partition {}", sent.first_offset, sent.partition));
-        Ok(format!("The record is at {}.", place.unwrap_or_default()))
+        Ok(format!("Wrote the record to {}.", place.unwrap_or_default()))
     }
 
-    /// Where some partitions begin and end, and the place that is wanted, within that.
+    /// Returns each partition's start offset and the requested position, clamped to the partition's range.
     fn places(
         &self,
         layout: &Layout,
@@ -186,7 +186,8 @@ impl Change {
                 let time = parse_moment(text, self.now);
                 let time = time.ok_or_else(|| {
                     AdminError::Wrong(format!(
-                        "'{text}' is no time: 2h, 21:30 or 2026-12-21T21:30, or start or end"
+                        "invalid position '{text}'; expected start, end, or a time such as 2h, 21:30 or \
+                         2026-12-21T21:30"
                     ))
                 })?;
                 find(Place::Time(time))?
@@ -199,10 +200,10 @@ impl Change {
         };
         let places: BTreeMap<_, _> = layout.ids().filter_map(place).collect();
         if places.len() < layout.ids().count() {
-            let attempt = "cannot look up where to go".to_owned();
+            let attempt = "cannot look up the target offsets".to_owned();
             return Err(AdminError::Away {
                 attempt,
-                reason: "the leader of a partition does not answer".to_owned(),
+                reason: "a partition leader is not responding".to_owned(),
             });
         }
         Ok(places)
@@ -218,10 +219,7 @@ impl Change {
         if !offsets.is_empty() {
             trim(&self.client, &layout, &offsets, self.deadline)?;
         }
-        Ok(format!(
-            "{} of {topic} deleted.",
-            counted(gone, "record") + if gone == 1 { " was" } else { " were" }
-        ))
+        Ok(format!("Deleted {} from {topic}.", counted(gone, "record")))
     }
 
     fn reset(&self, group: &str, wanted: &Reset) -> Result<String, AdminError> {
@@ -230,31 +228,28 @@ impl Change {
             return Err(refusal);
         }
         let topics = detail.partitions.iter().map(|partition| partition.topic.to_string());
-        // A topic that is named need not have a commit yet.
+        // An explicitly named topic does not need an existing commit.
         let mut topics: Vec<String> =
             wanted.topic.clone().map_or_else(|| topics.collect(), |topic| vec![topic]);
         if topics.is_empty() {
-            return Err(AdminError::Wrong(format!(
-                "{group} has no commits; name the topic that it is to read"
-            )));
+            return Err(AdminError::Wrong(format!("{group} has no committed offsets; specify a topic")));
         }
         topics.dedup();
         let layout = Layout::of(&self.client, &topics, self.deadline)?;
         let places = self.places(&layout, &wanted.to)?;
         let offsets: BTreeMap<_, _> = places.into_iter().map(|(id, (_, place))| (id, place)).collect();
         commit_offsets(&self.client, group, &offsets, self.deadline)?;
-        Ok(format!("{group} goes on at {} in {}.", wanted.to.trim(), counted(offsets.len(), "partition")))
+        Ok(format!("Reset {group} to {} in {}.", wanted.to.trim(), counted(offsets.len(), "partition")))
     }
 }
 
 fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, AdminError> {
-    serde_json::from_slice(body)
-        .map_err(|error| AdminError::Wrong(format!("the change cannot be read: {error}")))
+    serde_json::from_slice(body).map_err(|error| AdminError::Wrong(format!("invalid request body: {error}")))
 }
 
 fn confirm(name: &str, confirmed: &Confirmed) -> Result<(), AdminError> {
     if confirmed.name == name {
         return Ok(());
     }
-    Err(AdminError::Wrong(format!("nothing was deleted, as '{name}' was not typed")))
+    Err(AdminError::Wrong(format!("nothing was deleted: the confirmation did not match '{name}'")))
 }

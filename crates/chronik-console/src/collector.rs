@@ -1,4 +1,4 @@
-//! Takes pictures of the cluster while somebody looks.
+//! The background thread that refreshes the cluster view while the console is in use.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,39 +12,39 @@ use crate::picture::Picture;
 use crate::schedule::{Ages, Interest, Look, ROUND};
 use crate::{Entry, Surroundings};
 
-/// Between two rounds where the cluster has not answered: each attempt may stand in the logs of its nodes.
+/// The polling interval after a failure. It is longer because nodes may log every attempt.
 const PAUSE_AFTER_TROUBLE: Duration = Duration::from_secs(5);
-/// How long the cluster may take for one picture.
+/// The timeout for one refresh.
 const PICTURE_MAX: Duration = Duration::from_secs(8);
-/// How long a node may be silent when the others have answered: their part is to be on the page within 2 s.
+/// How long to wait for a node after the others have responded, so that their data appears within 2 s.
 const STRAGGLER_MAX: Duration = Duration::from_millis(700);
-/// How long pictures are taken after somebody has asked for one.
+/// How long refreshing continues after a single request.
 const LINGER: Duration = Duration::from_secs(10);
-/// Pages that are kept up to date for that time; the newest count.
+/// The maximum number of recently requested pages that are kept fresh. The oldest are dropped.
 const ASKED_MAX: usize = 32;
 
-/// The newest picture, or why there is none; `None` after a round that has brought nothing for a page.
+/// The latest view or an error message. `None` if the round changed nothing on the page.
 pub(crate) type News<'a> = Option<Result<&'a Picture, &'a str>>;
 
-/// An open page.
+/// An open page that receives updates.
 pub(crate) struct Watcher {
     pub(crate) interest: Interest,
-    /// Hears of each round, and says whether the page still listens.
+    /// Called after each round. Returns false once the page has disconnected.
     pub(crate) hear: Box<dyn Fn(News<'_>) -> bool + Send>,
 }
 
-/// One for a console. Its thread runs only while somebody looks.
+/// Maintains the cluster view of one console. Its thread runs only while there are open pages or recent requests.
 pub(crate) struct Collector {
     entry: Entry,
     surroundings: Arc<dyn Surroundings>,
     state: Mutex<State>,
-    /// A picture has been taken, or has failed.
+    /// Signalled when a refresh has finished or failed.
     taken: Condvar,
-    /// The console has changed something.
+    /// Signalled when the console has changed the cluster.
     changed: Condvar,
 }
 
-/// Has the next who looks start a thread anew where this one has failed.
+/// Resets the state if the thread panics, so that the next request starts a new one.
 struct Running<'a>(&'a Collector);
 
 impl Drop for Running<'_> {
@@ -63,14 +63,14 @@ struct State {
     client: Option<Client>,
     history: History,
     watchers: Vec<Watcher>,
-    /// What single requests have asked for, and until when that counts.
+    /// The interests of recent single requests, each with its expiry.
     asked: Vec<(Interest, Deadline)>,
-    /// The version of the node's metadata before the last whole look.
+    /// The node's metadata version before the last full refresh.
     metadata_version: Option<u64>,
-    /// Whether the console has changed something since.
+    /// Whether the console has changed the cluster since then.
     has_changed: bool,
     is_running: bool,
-    /// Whether the thread that runs has looked once, so that what is there is of now.
+    /// Whether the running thread has completed its first refresh.
     is_fresh: bool,
 }
 
@@ -89,24 +89,24 @@ impl Collector {
         &*self.surroundings
     }
 
-    /// The node that the console belongs to.
+    /// Returns the node that hosts the console.
     pub(crate) fn node(&self) -> Option<i32> {
         self.entry.node
     }
 
-    /// Another collector over the same cluster, which connects in another way.
+    /// Creates a collector for the same cluster with other credentials.
     pub(crate) fn with_security(&self, security: Security) -> Arc<Self> {
         let bootstrap = Bootstrap { security: Arc::new(security), ..self.entry.bootstrap.clone() };
         Self::new(Entry { bootstrap, node: self.entry.node }, Arc::clone(&self.surroundings))
     }
 
-    /// Has open pages show at once what the console has changed.
+    /// Triggers an immediate refresh after the console has changed the cluster.
     pub(crate) fn note_change(&self) {
         self.state.lock().has_changed = true;
         self.changed.notify_one();
     }
 
-    /// The newest picture. The first request waits for it.
+    /// Returns the latest view. The first request waits for the initial refresh.
     pub(crate) fn picture(self: &Arc<Self>, interest: Interest) -> Result<Arc<Picture>, String> {
         let mut state = self.state.lock();
         state.asked.retain(|(other, _)| *other != interest);
@@ -119,11 +119,11 @@ impl Collector {
         match (&state.picture, &state.trouble) {
             (Some(picture), _) => Ok(Arc::clone(picture)),
             (None, Some(trouble)) => Err(trouble.clone()),
-            (None, None) => Err("The cluster has not answered yet.".to_owned()),
+            (None, None) => Err("The cluster has not responded yet.".to_owned()),
         }
     }
 
-    /// Tells a watcher of the newest picture and of all that come.
+    /// Sends the latest view to a watcher and subscribes it to updates.
     pub(crate) fn watch(self: &Arc<Self>, watcher: Watcher) {
         let picture = self.picture(Interest::Nodes);
         if (watcher.hear)(Some(picture.as_deref().map_err(String::as_str))) {
@@ -133,7 +133,7 @@ impl Collector {
         }
     }
 
-    /// The cluster, for questions that no picture answers.
+    /// Returns a client, for requests that the view cannot serve.
     pub(crate) fn client(self: &Arc<Self>) -> Result<Client, String> {
         if let Some(client) = &self.state.lock().client {
             return Ok(client.clone());
@@ -151,18 +151,19 @@ impl Collector {
         Ok(client)
     }
 
-    /// That nobody answers, with what may help.
+    /// Formats the message for an unreachable cluster, with a hint if one applies.
     fn silence(&self, error: &dyn std::fmt::Display) -> String {
-        // Whoever runs a console apart has given it an address and how to log in there.
+        // The hint applies only to a node's console. A standalone console gets its address and credentials from the
+        // CLI.
         let help = if self.entry.node.is_some() {
-            " (where it asks for a certificate, CHRONIK_CONSOLE_CLIENT_CONFIG says how)"
+            " (if the listener requires a client certificate, set CHRONIK_CONSOLE_CLIENT_CONFIG)"
         } else {
             ""
         };
-        format!("The cluster does not answer: {error}{help}.")
+        format!("Cannot reach the cluster: {error}{help}.")
     }
 
-    /// Has the thread run, if it does not.
+    /// Starts the thread unless it is running.
     fn run(self: &Arc<Self>, state: &mut State) {
         if state.is_running {
             return;
@@ -171,7 +172,7 @@ impl Collector {
         let taking = move || collector.take_pictures();
         match std::thread::Builder::new().name("console".to_owned()).spawn(taking) {
             Ok(_) => (state.is_running, state.is_fresh) = (true, false),
-            Err(error) => state.trouble = Some(format!("There is no thread for the console: {error}.")),
+            Err(error) => state.trouble = Some(format!("Cannot start the console thread: {error}.")),
         }
     }
 
@@ -187,14 +188,15 @@ impl Collector {
             self.changed.wait_while_for(&mut state, |state| !state.has_changed, pause);
             state.asked.retain(|(_, until)| until.remaining().is_some());
             if state.watchers.is_empty() && state.asked.is_empty() {
-                // The connections and the picture go; the plots stay.
+                // Drop the connections and the view, but keep the plot history.
                 *state = State { history: std::mem::take(&mut state.history), ..State::default() };
                 return;
             }
         }
     }
 
-    /// Tells the open pages of a round. Their frames are made without the lock, as those of large clusters take a moment.
+    /// Notifies the open pages of a round. Their events are built without holding the lock, because that is slow for
+    /// large clusters.
     fn tell(&self, look: &Look) {
         let (picture, trouble, mut watchers) = {
             let mut state = self.state.lock();
@@ -213,7 +215,7 @@ impl Collector {
         self.state.lock().watchers.extend(watchers);
     }
 
-    /// Asks what is due, puts it into the state, and says what that was.
+    /// Runs the refresh that is due, stores the result, and returns the kind of refresh.
     fn round(&self, ages: &mut Ages) -> Look {
         let deadline = Deadline::after(PICTURE_MAX).with_stragglers(STRAGGLER_MAX);
         if let Some(look) = self.look_in_part(ages, deadline) {
@@ -227,7 +229,7 @@ impl Collector {
         (state.is_fresh, state.metadata_version) = (true, metadata_version);
         match looked {
             Ok((snapshot, moves)) => self.note(&mut state, Arc::new(snapshot), Arc::new(moves)),
-            // The last picture stays, and says so.
+            // Keep the last view and mark it as stale.
             Err(trouble) => {
                 if let Some(picture) = &mut state.picture {
                     Arc::make_mut(picture).trouble = Some(trouble.clone());
@@ -238,7 +240,7 @@ impl Collector {
         Look::Whole
     }
 
-    /// Brings the last picture up to date; `None` where a whole look is needed.
+    /// Updates the last view incrementally. Returns `None` if a full refresh is needed.
     fn look_in_part(&self, ages: &mut Ages, deadline: Deadline) -> Option<Look> {
         let state = Some(self.state.lock())
             .filter(|state| state.is_fresh && state.trouble.is_none() && !state.has_changed)?;
@@ -249,7 +251,7 @@ impl Collector {
         let is_current = state.metadata_version.is_some()
             && state.metadata_version == self.surroundings.metadata_version();
         drop(state);
-        // Copies grow, and a quorum recovers, without a change of the metadata.
+        // Reassignments progress, and a quorum recovers, without any metadata change.
         let is_at_rest = is_current && last.moves.is_empty() && last.overview.is_well;
         let look = ages.next_look(&last.snapshot, &interests, !is_at_rest);
         let progress = match &look {
@@ -259,7 +261,7 @@ impl Collector {
             Look::Lists => Progress::of_all(&client, &last.snapshot, deadline).ok()?,
             Look::Selected(selection) => Progress::of(&client, &last.snapshot, selection, deadline).ok()?,
         };
-        // A snapshot that no request holds is changed in place.
+        // Drop this reference, so that the snapshot is updated in place unless a request holds it.
         drop(last);
         let mut state = self.state.lock();
         let picture = Arc::make_mut(state.picture.as_mut()?);
@@ -276,11 +278,11 @@ impl Collector {
         let known = self.state.lock().client.clone();
         let client = known.map_or_else(|| self.connect(deadline), Ok)?;
         let snapshot = Snapshot::take(&client, deadline).map_err(|error| {
-            // The next look connects anew.
+            // Reconnect on the next refresh.
             self.state.lock().client = None;
             self.silence(&error)
         })?;
-        // The answer needs a controller. Brokers before Kafka 2.4 do not know the question.
+        // Listing reassignments needs a controller. Brokers before Kafka 2.4 do not support it, so errors are ignored.
         let is_told = snapshot.operations.may_describe() && !snapshot.is_leaderless;
         let ask =
             || list_moves(&client, &snapshot.layout, &snapshot.disks, deadline.at_most(STRAGGLER_MAX)).ok();
@@ -288,7 +290,7 @@ impl Collector {
         Ok((snapshot, moves))
     }
 
-    /// Makes the picture of a snapshot.
+    /// Builds the view from a snapshot and adds a sample to the history.
     fn note(&self, state: &mut State, snapshot: Arc<Snapshot>, moves: Arc<Vec<Move>>) {
         let at = self.surroundings.now();
         let latency = self.surroundings.produce_p99_ms().filter(|_| snapshot.operations.may_describe());

@@ -1,4 +1,4 @@
-//! How far somebody has read, as text: `0:5193,3:88` stands for offset 5193 of partition 0 and 88 of partition 3.
+//! The text form of a read position: `0:5193,3:88` means offset 5193 of partition 0 and offset 88 of partition 3.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ pub(crate) fn read(text: &str) -> Result<Cursor, String> {
         Some((partition.parse().ok()?, offset.parse().ok()?))
     };
     let entries = text.split(',').filter(|text| !text.is_empty()).map(entry);
-    entries.collect::<Option<Cursor>>().ok_or_else(|| format!("'{text}' is no place to go on from."))
+    entries.collect::<Option<Cursor>>().ok_or_else(|| format!("Invalid cursor '{text}'."))
 }
 
 #[cfg(test)]
@@ -23,7 +23,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_can_be_read() {
+    fn cursor_round_trips() {
         let cursor = Cursor::from([(0, 1_152_921_504_606_846_976), (12, 0)]);
         assert_eq!(read(&write(&cursor)), Ok(cursor));
         assert_eq!(read(""), Ok(Cursor::new()));

@@ -1,8 +1,8 @@
-//! The files of the pages. They are part of the binary.
+//! The console's static files, which are embedded in the binary.
 
 use crate::answer::Answer;
 
-/// A file, and what a browser takes it for.
+/// An embedded file and its content type.
 struct File {
     name: &'static str,
     content_type: &'static str,
@@ -32,7 +32,7 @@ files! {
     "vendor/lit-html.js": "text/javascript",
 }
 
-/// The file of a path; `/` is the page itself.
+/// Serves the file at a path. `/` is `index.html`.
 pub(crate) fn answer(path: &str) -> Answer {
     let name = match path.trim_start_matches('/') {
         "" => "index.html",
@@ -40,7 +40,7 @@ pub(crate) fn answer(path: &str) -> Answer {
     };
     match FILES.iter().find(|file| file.name == name) {
         Some(file) => Answer::of(200, file.content_type, content(file)),
-        None => Answer::refusal(404, "There is no such page."),
+        None => Answer::refusal(404, "Page not found."),
     }
 }
 
@@ -49,9 +49,9 @@ fn content(file: &File) -> &'static [u8] {
     file.content
 }
 
-/// While the console is worked on, a reload shows a change.
+/// Debug builds read the file from disk, so that a reload shows edits.
 #[cfg(debug_assertions)]
-#[expect(clippy::disallowed_methods, reason = "only where the sources are at hand")]
+#[expect(clippy::disallowed_methods, reason = "debug builds read the source tree")]
 fn content(file: &File) -> bytes::Bytes {
     let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("web").join(file.name);
     std::fs::read(path).map_or_else(|_| bytes::Bytes::from_static(file.content), bytes::Bytes::from)
@@ -62,8 +62,8 @@ mod tests {
     use super::*;
 
     #[test]
-    #[expect(clippy::disallowed_methods, reason = "the files beside the sources are what is compared")]
-    fn every_file_is_served_and_small() {
+    #[expect(clippy::disallowed_methods, reason = "the test lists the source tree")]
+    fn every_web_file_is_served_within_the_size_budget() {
         let web = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("web");
         let mut count = 0;
         for folder in [web.clone(), web.join("vendor")] {
@@ -78,7 +78,7 @@ mod tests {
         }
         assert_eq!(count, FILES.len());
         let size: usize = FILES.iter().map(|file| file.content.len()).sum();
-        assert!(size < 120_000, "the pages have {size} bytes");
+        assert!(size < 120_000, "the web files total {size} bytes");
         assert_eq!(answer("/../Cargo.toml").status, 404);
     }
 }

@@ -1,13 +1,13 @@
-//! Which records somebody looks for: a few operators, and never a script.
+//! The record filter language. It has a few fixed operators and deliberately no scripting.
 //!
-//! | term | finds records |
+//! | Term | Matches records |
 //! |---|---|
-//! | `paid`, `"not paid"` | with that text in key or value, in upper or lower case |
-//! | `key:c-41`, `value:paid` | with that text in the key, or in the value |
-//! | `header:trace`, `header:trace=7f` | with that header, or with that text in it |
-//! | `$.state = paid`, `$.amount > 100` | whose value is JSON with such a field; also `!=` and `<` |
+//! | `paid`, `"not paid"` | whose key or value contains the text, ignoring ASCII case |
+//! | `key:c-41`, `value:paid` | whose key, or whose value, contains the text |
+//! | `header:trace`, `header:trace=7f` | that have the header, or whose header value contains the text |
+//! | `$.state = paid`, `$.amount > 100` | whose value is JSON with a matching field; also `!=` and `<` |
 //!
-//! Several terms have to hold together.
+//! A record must match all terms.
 
 use std::iter::Peekable;
 use std::str::Chars;
@@ -16,7 +16,7 @@ use bytes::Bytes;
 use chronik_admin::Record;
 use serde_json::Value;
 
-/// What records have to fulfil.
+/// A parsed filter.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Filter(Vec<Term>);
 
@@ -77,7 +77,7 @@ fn skip_blanks(chars: &mut Peekable<Chars<'_>>) {
     while chars.next_if(|char| char.is_whitespace()).is_some() {}
 }
 
-/// Text up to a blank, or in quotes.
+/// Parses a quoted string, or text up to the next whitespace.
 fn word(chars: &mut Peekable<Chars<'_>>) -> Result<String, String> {
     let mut word = String::new();
     if chars.next_if_eq(&'"').is_none() {
@@ -88,7 +88,7 @@ fn word(chars: &mut Peekable<Chars<'_>>) -> Result<String, String> {
     }
     loop {
         match chars.next() {
-            None => return Err(format!("The quote behind \"{word} has no end.")),
+            None => return Err(format!("Missing closing quote after \"{word}.")),
             Some('"') => return Ok(word),
             Some('\\') => word.extend(chars.next()),
             Some(char) => word.push(char),
@@ -96,7 +96,7 @@ fn word(chars: &mut Peekable<Chars<'_>>) -> Result<String, String> {
     }
 }
 
-/// `key:…`, `value:…`, `header:…` or just text.
+/// Parses `key:…`, `value:…`, `header:…` or plain text.
 fn text_term(chars: &mut Peekable<Chars<'_>>) -> Result<Term, String> {
     let mut name = String::new();
     while let Some(char) = chars.next_if(|char| !char.is_whitespace() && *char != ':') {
@@ -107,7 +107,7 @@ fn text_term(chars: &mut Peekable<Chars<'_>>) -> Result<Term, String> {
     }
     let text = word(chars)?;
     if text.is_empty() {
-        return Err(format!("There is nothing behind {name}: to look for."));
+        return Err(format!("Missing search text after {name}:."));
     }
     Ok(match name.as_str() {
         "key" => Term::Key(text),
@@ -119,7 +119,7 @@ fn text_term(chars: &mut Peekable<Chars<'_>>) -> Result<Term, String> {
     })
 }
 
-/// `$.customer.name = "c 1"`, `$.items[0].price > 5`.
+/// Parses a JSON field term such as `$.customer.name = "c 1"` or `$.items[0].price > 5`.
 fn field(chars: &mut Peekable<Chars<'_>>) -> Result<Term, String> {
     let mut path = String::new();
     while let Some(char) = chars.next_if(|char| !char.is_whitespace() && !"=!<>".contains(*char)) {
@@ -133,7 +133,7 @@ fn field(chars: &mut Peekable<Chars<'_>>) -> Result<Term, String> {
         Some('>') => Operator::More,
         _ => {
             return Err(format!(
-                "{path} needs an operator and a value: {path} = paid. There are =, !=, < and >."
+                "{path} needs an operator and a value, as in {path} = paid. The operators are =, !=, < and >."
             ));
         }
     };
@@ -151,7 +151,7 @@ fn find<'a>(json: &'a Value, path: &[String]) -> Option<&'a Value> {
 }
 
 fn holds(found: &Value, operator: Operator, wanted: &str) -> bool {
-    // Numbers are compared by their digits first: 1152921504606846976 and …977 are the same to a float.
+    // Compare numbers as text first: 1152921504606846976 and …977 are equal as floats.
     let text = found.as_str().map_or_else(|| found.to_string(), ToOwned::to_owned);
     let order = match (found.as_f64(), wanted.parse::<f64>()) {
         _ if text == wanted => Some(std::cmp::Ordering::Equal),
@@ -172,7 +172,7 @@ fn holds(found: &Value, operator: Operator, wanted: &str) -> bool {
     }
 }
 
-/// Whether a text is somewhere in the bytes, whatever the case of its ASCII letters.
+/// Returns whether the bytes contain the text, ignoring ASCII case.
 fn contains(bytes: Option<&Bytes>, text: &str) -> bool {
     let (Some(bytes), text) = (bytes, text.as_bytes()) else { return false };
     let Some(first) = text.first() else { return true };
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn records_are_found_by_text_key_header_and_field() {
+    fn filters_match_text_keys_headers_and_json_fields() {
         let json =
             r#"{"id":1152921504606846976,"state":"paid","amount":107.04,"items":[{"sku":"a b"}],"ok":true}"#;
         let order = record(Some("c-419"), Some(json));
@@ -236,12 +236,12 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_meant_is_told() {
+    fn invalid_filters_are_rejected() {
         for (filter, wanted) in [
             ("$.state", "needs an operator"),
             ("$.a ! 1", "needs an operator"),
-            ("\"open", "has no end"),
-            ("key:", "nothing"),
+            ("\"open", "Missing closing quote"),
+            ("key:", "Missing search text"),
         ] {
             assert!(Filter::parse(filter).is_err_and(|error| error.contains(wanted)), "{filter}");
         }

@@ -1,37 +1,37 @@
-//! Who may ask: only pages of the console itself, and programs.
+//! Rejects cross-origin browser requests. Only the console's own pages and non-browser clients are served.
 //!
-//! A console on the loopback address may have no log-in, and every web page that its user opens can send requests there. Such a page
-//! must not read what the console shows. Browsers say who asks, and a page cannot change that; a page whose own name is made to
-//! point to 127.0.0.1 (DNS rebinding) is known by that name, which stands in `Host`.
+//! A console on a loopback address may have no login, and any web page that its user opens can send requests to it.
+//! Browsers identify the requesting origin in headers that a page cannot forge. DNS rebinding, in which a page's own
+//! host name is made to resolve to 127.0.0.1, is detected from that name in `Host`.
 
 use std::net::IpAddr;
 
-/// What a browser says of who asks.
+/// The parts of a request that identify its origin.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Origin<'a> {
-    /// `Host`: the name by which the console was reached.
+    /// The `Host` header: the name used to reach the console.
     pub host: Option<&'a str>,
-    /// `Origin`: the page, where the browser tells.
+    /// The `Origin` header, if the browser sent it.
     pub origin: Option<&'a str>,
-    /// `Sec-Fetch-Site`: how the page and the console belong together.
+    /// The `Sec-Fetch-Site` header: the relation between the requesting page and the console.
     pub fetch_site: Option<&'a str>,
-    /// Whether the request came over TLS. The browser has checked the name against the certificate then.
+    /// Whether the request used TLS, in which case the browser has verified the host name against the certificate.
     pub is_encrypted: bool,
 }
 
-/// Tells the console's own pages from others.
+/// Checks the host and origin of requests.
 #[derive(Clone, Debug, Default)]
 pub struct Guard {
     names: Vec<String>,
 }
 
 impl Guard {
-    /// With the names by which the console may be reached, beside addresses and `localhost`.
+    /// Creates a guard that allows these host names in addition to IP addresses and `localhost`.
     pub fn new(names: impl IntoIterator<Item = String>) -> Self {
         Self { names: names.into_iter().map(|name| name.to_ascii_lowercase()).collect() }
     }
 
-    /// Why a request is refused; `None` where it is not.
+    /// Returns the reason to reject a request, or `None` if it is allowed.
     pub fn refusal(&self, from: Origin<'_>) -> Option<String> {
         let host = from.host.unwrap_or_default();
         let name = without_port(host).to_ascii_lowercase();
@@ -43,17 +43,18 @@ impl Guard {
             || self.names.contains(&name);
         if !is_known {
             return Some(format!(
-                "This port does not answer to the name '{name}'. Use an address, or name it in CHRONIK_HTTP_HOSTS."
+                "The host name '{name}' is not allowed on this port. Use an IP address, or add the name to \
+                 CHRONIK_HTTP_HOSTS."
             ));
         }
-        // The browser's own verdict comes first: a proxy may have changed `Host`.
+        // Prefer `Sec-Fetch-Site`, because a proxy may have rewritten `Host`.
         let is_foreign = match from.fetch_site {
             Some(site) => !matches!(site, "same-origin" | "none"),
             None => from.origin.is_some_and(|origin| {
                 origin.split_once("://").is_none_or(|(_, page)| !page.eq_ignore_ascii_case(host))
             }),
         };
-        is_foreign.then(|| "Pages of other origins may not read this.".to_owned())
+        is_foreign.then(|| "Cross-origin requests are not allowed.".to_owned())
     }
 }
 
@@ -69,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_own_pages_and_programs_are_answered() {
+    fn cross_origin_and_unknown_host_requests_are_rejected() {
         let guard = Guard::new(["Kafka.example".to_owned()]);
         let check = |host: &str, origin: Option<&str>, fetch_site: Option<&str>, is_answered: bool| {
             let refusal = guard.refusal(Origin { host: Some(host), origin, fetch_site, is_encrypted: false });

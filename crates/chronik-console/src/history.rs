@@ -1,4 +1,4 @@
-//! What the plots show: the last hour, as far as somebody has looked.
+//! The time series behind the plots. They cover the periods of the last hour in which the console was in use.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -6,22 +6,22 @@ use std::sync::Arc;
 use chronik_admin::Snapshot;
 use serde_json::{Value, json};
 
-/// Samples that are kept as they come: five minutes at a pause of 2 s.
+/// The number of samples kept at full resolution: five minutes at one sample every 2 s.
 const FINE_MAX: usize = 150;
-/// The least time between older ones.
+/// The target interval between older samples.
 const COARSE_MS: i64 = 15_000;
-/// How far back the plots go.
+/// The maximum age of a sample.
 const AGE_MS_MAX: i64 = 3_600_000;
-/// The most topics and groups of one sample: those with the highest numbers. With 390 samples that makes some 4 MB.
+/// The number of topics and of groups per sample; those with the highest values are kept. 390 samples take about 4 MB.
 const SERIES_MAX: usize = 100;
-/// Lines in one plot.
+/// The maximum number of lines in a plot.
 const LINES_MAX: usize = 5;
-/// Over how much time the records per second are counted, so that a burst between two looks does not make them jump.
+/// The window for record rates. It smooths bursts between two samples.
 const RATE_MS: i64 = 10_000;
 
 type Values = BTreeMap<Arc<str>, f64>;
 
-/// One look.
+/// The values at one point in time.
 #[derive(Clone, Debug)]
 struct Sample {
     at: i64,
@@ -31,16 +31,16 @@ struct Sample {
     produce_p99_ms: Option<f64>,
 }
 
-/// The looks of the last hour.
+/// The samples of the last hour.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct History {
     samples: VecDeque<Sample>,
-    /// Where topics ended at the last looks.
+    /// The sum of each topic's end offsets at recent samples.
     ends: VecDeque<(i64, BTreeMap<Arc<str>, i64>)>,
 }
 
 impl History {
-    /// Adds a look, and gives the records per second of each topic.
+    /// Adds a sample and returns each topic's records per second.
     pub(crate) fn add(&mut self, at: i64, snapshot: &Snapshot, produce_p99_ms: Option<f64>) -> Values {
         let mut sums: Vec<(Arc<str>, i64)> = Vec::new();
         for (id, end) in &snapshot.ends {
@@ -78,7 +78,7 @@ impl History {
         rates
     }
 
-    /// Keeps the newest samples, and of older ones one each fifteen seconds.
+    /// Drops expired samples and downsamples older ones to one every 15 s.
     fn thin(&mut self, now: i64) {
         while self.samples.front().is_some_and(|sample| now - sample.at > AGE_MS_MAX) {
             self.samples.pop_front();
@@ -93,7 +93,7 @@ impl History {
         }
     }
 
-    /// The lines of the four plots. Each has a value for each time, or null.
+    /// Returns the series of the four plots. Each series has a value or null for every sample time.
     pub(crate) fn plots(&self) -> Value {
         let lines = |of: fn(&Sample) -> &Values| {
             let newest =
@@ -118,7 +118,7 @@ impl History {
     }
 }
 
-/// Records per second. A topic that was made anew begins at 0 again.
+/// Computes records per second. A recreated topic's offsets restart at 0, which gives a rate of 0.
 fn rates(before: &BTreeMap<Arc<str>, i64>, now: &BTreeMap<Arc<str>, i64>, passed_ms: i64) -> Values {
     let rate = |(name, end): (&Arc<str>, &i64)| {
         let records = end.saturating_sub(*before.get(name)?).max(0);
@@ -127,7 +127,7 @@ fn rates(before: &BTreeMap<Arc<str>, i64>, now: &BTreeMap<Arc<str>, i64>, passed
     now.iter().filter_map(rate).collect()
 }
 
-/// Those with the highest values.
+/// Returns the `count` entries with the highest values.
 fn largest(values: impl IntoIterator<Item = (Arc<str>, f64)>, count: usize) -> Values {
     let mut values: Vec<_> = values.into_iter().collect();
     values.sort_by(|one, other| other.1.total_cmp(&one.1).then_with(|| one.0.cmp(&other.0)));
@@ -139,7 +139,7 @@ fn rounded(value: f64) -> f64 {
     if value < 100.0 { (value * 100.0).round() / 100.0 } else { value.round() }
 }
 
-#[expect(clippy::cast_precision_loss, reason = "a plot has some hundred pixels")]
+#[expect(clippy::cast_precision_loss, reason = "a plot is only a few hundred pixels high")]
 fn float(value: u64) -> f64 {
     value as f64
 }
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn rates_are_counted_over_ten_seconds() {
+    fn rates_use_a_ten_second_window() {
         let mut history = History::default();
         assert!(history.add(0, &snapshot(&[("a", 0)]), None).is_empty());
         assert_eq!(history.add(2_000, &snapshot(&[("a", 100)]), None).get("a"), Some(&50.0));
@@ -173,12 +173,12 @@ mod tests {
         assert_eq!(
             history.add(22_000, &snapshot(&[("a", 0)]), None).get("a"),
             Some(&0.0),
-            "it was made anew"
+            "the topic was recreated"
         );
     }
 
     #[test]
-    fn an_hour_is_kept_and_no_more() {
+    fn history_keeps_one_hour() {
         let mut history = History::default();
         for look in 0..3_000 {
             history.add(look * 2_000, &snapshot(&[("a", look), ("b", 0)]), Some(1.0));

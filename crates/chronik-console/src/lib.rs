@@ -1,8 +1,10 @@
-//! The console: pages for a browser over a live picture of a cluster.
+//! The web console: static pages and a JSON API over a live view of a cluster.
 //!
-//! It knows no sockets and no HTTP library. Whoever has a port hands in what was asked ([`Request`]) and sends back the
-//! [`Answer`]; a page that stays open is [watched](Console::watch), and hears of each new picture. The picture is taken by
-//! one thread, over Kafka's protocol, and only while somebody looks: so any node shows all, and Apache Kafka is shown too.
+//! This crate has no listener and no HTTP library. The server passes in a [`Request`] and sends back the [`Answer`]. An
+//! open page subscribes with [`Console::watch`] and receives every update.
+//!
+//! One thread refreshes the view, and only while the console is in use. It uses the Kafka protocol, so any node can
+//! show the whole cluster, and the console also works with Apache Kafka.
 
 mod answer;
 mod browse;
@@ -38,78 +40,79 @@ use readers::Readers;
 use reports::Reports;
 use schedule::Interest;
 
-/// A comment in a stream of events. Browsers pass over it, and a stream whose page is closed ends by it.
+/// A server-sent event comment. Browsers ignore it, but writing it detects a closed page.
 const NO_NEWS: &[u8] = b":\n\n";
 
-/// The process around a console.
+/// The services that the hosting process provides to the console.
 pub trait Surroundings: Send + Sync {
-    /// What time it is.
+    /// Returns the current time.
     fn now(&self) -> TimestampMs;
 
-    /// Why the cluster cannot be asked yet, in a sentence; `None` where it can.
+    /// Returns a message if the cluster cannot be queried yet.
     fn obstacle(&self) -> Option<String> {
         None
     }
 
-    /// A number that changes with the metadata of the node; `None` where there is no node.
+    /// Returns a number that changes whenever the node's metadata does. `None` for a standalone console.
     fn metadata_version(&self) -> Option<u64> {
         None
     }
 
-    /// What the node has told of the cluster lately; `None` where there is no node.
+    /// Returns the node's recent events. `None` for a standalone console.
     fn events(&self) -> Option<Vec<Event>> {
         None
     }
 
-    /// Who is connected to the node; `None` where there is none.
+    /// Returns the node's client connections. `None` for a standalone console.
     fn clients(&self) -> Option<Vec<Connected>> {
         None
     }
 
-    /// The time in which 99 of 100 produce requests to this node were answered lately, in milliseconds.
+    /// Returns the node's recent 99th percentile produce latency in milliseconds.
     fn produce_p99_ms(&self) -> Option<f64> {
         None
     }
 }
 
-/// Where a console finds its cluster.
+/// How a console connects to its cluster.
 #[derive(Clone, Debug)]
 pub struct Entry {
-    /// The nodes that are asked first.
+    /// The bootstrap addresses and credentials.
     pub bootstrap: Bootstrap,
-    /// The node that the console belongs to; `None` where it runs apart.
+    /// The node that hosts the console. `None` for a standalone console.
     pub node: Option<i32>,
 }
 
-/// What may be seen.
+/// The console's access level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
-    /// Everything but keys, values and headers of records.
+    /// Read access to everything except record keys, values and headers.
     Metadata,
-    /// Everything.
+    /// Read access to everything.
     Read,
-    /// Everything, and a visitor with the key or with a log-in may change it.
+    /// Read access, and write access for users who have the console key or have logged in.
     Write,
 }
 
-/// What was asked of the console.
+/// A request to the console.
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
-    /// The path, with its slash.
+    /// The path, including the leading slash.
     pub path: &'a str,
-    /// What stands behind the question mark.
+    /// The query string, without the `?`.
     pub query: &'a str,
 }
 
-/// Takes what a watcher is to hear, and says whether it still listens. It never waits: a slow browser misses frames.
+/// Receives the events for an open page, and returns false once the page has disconnected. It must not block: a slow
+/// browser misses events.
 pub type Sink = Box<dyn Fn(Bytes) -> bool + Send>;
 
-/// A console over one cluster.
+/// The console of one cluster.
 pub struct Console {
     collector: Arc<Collector>,
     access: Access,
     readers: Arc<Readers>,
-    /// The principal of the visitor whose console this is, and the collector of the console that it was made from.
+    /// For a logged-in user's console: the user's principal and the collector of the node's own console.
     visitor: Option<(String, Arc<Collector>)>,
 }
 
@@ -120,10 +123,10 @@ impl std::fmt::Debug for Console {
 }
 
 impl Console {
-    /// The path under which everything lies that tells of the cluster.
+    /// The path prefix of the JSON API.
     pub const API: &'static str = "/api/v1/";
 
-    /// Over the cluster of `entry`. Nothing is asked before somebody looks.
+    /// Creates a console. It sends no requests to the cluster until it is first used.
     pub fn new(entry: Entry, access: Access, surroundings: Arc<dyn Surroundings>) -> Self {
         Self {
             collector: Collector::new(entry, surroundings),
@@ -133,8 +136,9 @@ impl Console {
         }
     }
 
-    /// The console of a visitor who has logged in, with a picture and plots of its own. It connects by `security`, so the brokers decide
-    /// what it shows and changes. Events and clients are gathered by this console, and cut down to the visitor's rights.
+    /// Creates the console of a logged-in user, with its own view and plots. It connects with `security`, so the
+    /// brokers' ACLs decide what it can show and change. Events and clients are fetched through this console and
+    /// filtered by the user's permissions.
     #[must_use]
     pub fn for_visitor(&self, principal: String, security: Security) -> Self {
         Self {
@@ -145,7 +149,7 @@ impl Console {
         }
     }
 
-    /// Whether a request asks for the events or the clients of this node alone, as other nodes and the command line do.
+    /// Returns whether a request is for this node's own events or clients, as sent by other nodes and the CLI.
     pub fn is_report(request: Request<'_>) -> bool {
         matches!(request.path.strip_prefix(Self::API), Some("events" | "clients"))
             && Query::parse(request.query).get("own").is_some()
@@ -158,12 +162,12 @@ impl Console {
         }
     }
 
-    /// Text of a query, in which `%2F` stands for `/`.
+    /// Decodes percent-encoded text.
     pub fn decode(text: &str) -> String {
         query::decode(text)
     }
 
-    /// Answers a request. It waits for nodes, some seconds at most.
+    /// Handles a read request. It may block for a few seconds while it waits for nodes.
     pub fn answer(&self, request: Request<'_>) -> Answer {
         let Some(path) = request.path.strip_prefix(Self::API) else { return files::answer(request.path) };
         let query = Query::parse(request.query);
@@ -174,13 +178,12 @@ impl Console {
             ["topics", topic, "records", rest @ ..] => match self.access {
                 Access::Read | Access::Write => match self.readers.enter() {
                     Some(_reading) => records::answer(&self.collector, topic, rest, &query),
-                    None => {
-                        Answer::refusal(503, "Too many read records here at once; try again in a moment.")
-                    }
+                    None => Answer::refusal(503, "Too many concurrent record requests; try again shortly."),
                 },
-                Access::Metadata => {
-                    Answer::refusal(403, "This console shows no records: CHRONIK_CONSOLE is 'metadata'.")
-                }
+                Access::Metadata => Answer::refusal(
+                    403,
+                    "This console does not show records, because CHRONIK_CONSOLE is 'metadata'.",
+                ),
             },
             ["clients"] => self.reports().clients(&query).unwrap_or_else(unavailable),
             ["events"] => self.reports().events(&query).unwrap_or_else(unavailable),
@@ -192,12 +195,12 @@ impl Console {
         }
     }
 
-    /// Whether there is anything that somebody with the key may do.
+    /// Returns whether write access is enabled.
     pub fn takes_changes(&self) -> bool {
         self.access == Access::Write
     }
 
-    /// Makes a change. Whoever calls this has seen to it that the one who asks may.
+    /// Applies a change. The caller must have authorized the request.
     pub fn change(&self, path: &str, body: &[u8]) -> Answer {
         let path = path.strip_prefix(Self::API).unwrap_or_default();
         let segments: Vec<String> = path.split('/').map(query::decode).collect();
@@ -209,8 +212,8 @@ impl Console {
         answer
     }
 
-    /// Tells `sink` what a page needs, now and after each new picture, for as long as it listens. `want` is the path of the
-    /// page's data behind [`Console::API`], with its query.
+    /// Sends a page's data to `sink`, now and after each refresh, until the sink returns false. `want` is the data's
+    /// path after [`Console::API`], including the query.
     pub fn watch(&self, want: &str, sink: Sink) {
         let (path, query) = want.split_once('?').unwrap_or((want, ""));
         let segments: Vec<String> = path.split('/').map(query::decode).collect();

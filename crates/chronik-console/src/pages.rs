@@ -1,4 +1,4 @@
-//! What each page needs, as JSON: the same objects that the command line prints, and what a page shows beside them.
+//! Builds the JSON for each page: the objects that the CLI prints, plus page-specific fields.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -16,14 +16,14 @@ use crate::collector::Collector;
 use crate::picture::Picture;
 use crate::query::Query;
 
-/// Rows of one list. Who looks for others narrows it down by their names.
+/// The maximum number of rows in a list. Users find other rows by filtering on the name.
 const ROWS_MAX: usize = 200;
-/// Groups in the row of a topic. The page of the topic has all.
+/// The maximum number of groups in a topic's row. The topic page lists all of them.
 const LISTED_READERS_MAX: usize = 6;
-/// How long the configs of a topic may take.
+/// The timeout for describing a topic's configs.
 const CONFIGS_MAX: std::time::Duration = std::time::Duration::from_secs(5);
 
-/// The data of a page.
+/// Returns the data of a page.
 pub(crate) fn answer(picture: &Picture, segments: &[&str], query: &Query) -> Answer {
     let data = match segments {
         ["overview"] => Some(overview(picture)),
@@ -32,7 +32,7 @@ pub(crate) fn answer(picture: &Picture, segments: &[&str], query: &Query) -> Ans
         ["groups"] => Some(groups(picture, query)),
         ["groups", id] => group(picture, id),
         ["nodes"] => Some(nodes(picture)),
-        // For pages that get their data by requests of their own.
+        // A heartbeat for pages that fetch their data with separate requests.
         ["pulse"] => Some(json!({})),
         _ => None,
     };
@@ -45,9 +45,9 @@ pub(crate) fn answer(picture: &Picture, segments: &[&str], query: &Query) -> Ans
             }
             Answer::json(&data)
         }
-        (None, ["topics", name]) => Answer::refusal(404, &format!("There is no topic {name}.")),
-        (None, ["groups", id]) => Answer::refusal(404, &format!("There is no group {id}.")),
-        (None, _) => Answer::refusal(404, "There is no such page."),
+        (None, ["topics", name]) => Answer::refusal(404, &format!("Topic {name} does not exist.")),
+        (None, ["groups", id]) => Answer::refusal(404, &format!("Group {id} does not exist.")),
+        (None, _) => Answer::refusal(404, "Page not found."),
     }
 }
 
@@ -64,7 +64,7 @@ fn overview(picture: &Picture) -> Value {
     })
 }
 
-/// Whether a name is looked for; everything is where nothing is.
+/// Returns whether a name matches the `find` parameter. Without the parameter, every name matches.
 fn is_wanted(name: &str, query: &Query) -> bool {
     query.get("find").is_none_or(|part| name.to_lowercase().contains(&part.to_lowercase()))
 }
@@ -105,7 +105,7 @@ fn topics(picture: &Picture, query: &Query) -> Value {
     json!({ "topics": rows.collect::<Vec<_>>(), "found_count": found, "count": all, "internal_count": internal_count })
 }
 
-/// The groups that read a topic, with what they have not read of it.
+/// Returns the groups that consume a topic, each with its lag in that topic.
 fn readers<'a>(
     picture: &Picture,
     topic: &Arc<str>,
@@ -148,19 +148,19 @@ fn topic(picture: &Picture, name: &str) -> Option<Value> {
     }))
 }
 
-/// The configs of a topic, as somebody opens their page: no picture has them.
+/// Fetches a topic's configs on demand, since the view does not include them.
 pub(crate) fn topic_configs(collector: &Arc<Collector>, name: &str) -> Answer {
     let described = collector.client().and_then(|client| {
         let resources = [Resource::Topic(name.to_owned())];
         let described = describe_configs(&client, &resources, None, Deadline::after(CONFIGS_MAX));
-        described.map_err(|error| format!("The configs of {name} cannot be read: {error}."))
+        described.map_err(|error| format!("Cannot describe the configs of {name}: {error}."))
     });
     match described.map(|topics| topics.into_iter().next()) {
         Ok(Some(Ok(configs))) => Answer::json(&json!({ "configs": configs })),
         Ok(Some(Err(reason))) => {
-            Answer::refusal(404, &format!("The configs of {name} cannot be read: {reason}."))
+            Answer::refusal(404, &format!("Cannot describe the configs of {name}: {reason}."))
         }
-        Ok(None) => Answer::refusal(404, &format!("There is no topic {name}.")),
+        Ok(None) => Answer::refusal(404, &format!("Topic {name} does not exist.")),
         Err(reason) => Answer::refusal(503, &reason),
     }
 }
@@ -195,29 +195,26 @@ fn group(picture: &Picture, id: &str) -> Option<Value> {
     Some(data)
 }
 
-/// How a group is, and what that means for its lag.
+/// Explains a group's lag and state.
 fn why(group: &GroupDetail) -> String {
     let lag = group.lag.map_or_else(
-        || "How much waits is not known.".to_owned(),
+        || "The lag is unknown.".to_owned(),
         |lag| match lag {
-            0 => "It has read everything.".to_owned(),
-            1 => "1 record waits.".to_owned(),
-            lag => format!("{} wait.", counted(lag, "record")),
+            0 => "The group has no lag.".to_owned(),
+            lag => format!("The lag is {}.", counted(lag, "record")),
         },
     );
     let waits = group.lag.is_none_or(|lag| lag > 0);
     let state = match (group.state.as_str(), group.members.len()) {
         ("Empty", _) if waits => {
-            "It has no members, so nobody reads. Start its application; it goes on where it stopped."
-                .to_owned()
+            "It has no members. Start its consumers; they resume from the committed offsets.".to_owned()
         }
         ("Empty", _) => "It has no members.".to_owned(),
         ("PreparingRebalance" | "CompletingRebalance" | "Assigning" | "Reconciling", _) => {
-            "Its partitions are being shared out anew; until that is done it may read nothing.".to_owned()
+            "It is rebalancing and may not consume until that finishes.".to_owned()
         }
-        ("Dead", _) => "It is gone.".to_owned(),
-        (_, 1) => "One member reads.".to_owned(),
-        (_, members) => format!("{members} members read."),
+        ("Dead", _) => "It has been deleted.".to_owned(),
+        (_, members) => format!("It has {}.", counted(members, "member")),
     };
     format!("{lag} {state}")
 }

@@ -1,4 +1,4 @@
-//! The cluster as it was a moment ago, and what has been worked out from that.
+//! The latest cluster snapshot and the data derived from it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,21 +7,21 @@ use chronik_admin::{Move, Overview, Snapshot};
 use chronik_types::TimestampMs;
 use serde_json::Value;
 
-/// What pages show.
+/// The data that the pages are built from.
 #[derive(Clone, Debug)]
 pub(crate) struct Picture {
-    /// When it was taken.
+    /// The time of the last refresh.
     pub(crate) at: TimestampMs,
-    /// Why there is no newer one, where there should be.
+    /// The error of the latest refresh, if it failed and this view is stale.
     pub(crate) trouble: Option<String>,
-    /// The node that shows it.
+    /// The node that hosts the console.
     pub(crate) node: Option<i32>,
     pub(crate) snapshot: Arc<Snapshot>,
-    /// Partitions on their way to other nodes.
+    /// The reassignments in progress.
     pub(crate) moves: Arc<Vec<Move>>,
     pub(crate) overview: Arc<Overview>,
     /// Records per second of each topic.
     pub(crate) rates: Arc<BTreeMap<Arc<str>, f64>>,
-    /// The lines of the plots.
+    /// The series of the plots.
     pub(crate) plots: Arc<Value>,
 }

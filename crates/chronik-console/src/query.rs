@@ -1,10 +1,10 @@
-//! What stands behind the question mark.
+//! Parses query strings, and percent-encodes and decodes text.
 
 use std::collections::BTreeMap;
 
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
-/// Names and values.
+/// The parameters of a query string.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Query(BTreeMap<String, String>);
 
@@ -13,24 +13,24 @@ impl Query {
         Self(form_urlencoded::parse(text.as_bytes()).into_owned().collect())
     }
 
-    /// The value of a name, unless it is empty.
+    /// Returns a parameter's value, unless it is empty.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
 
-    /// A number, or why it is none.
+    /// Parses a numeric parameter.
     pub(crate) fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, String> {
-        let parse = |text: &str| text.parse().map_err(|_| format!("'{text}' is no {name}."));
+        let parse = |text: &str| text.parse().map_err(|_| format!("Invalid {name} '{text}'."));
         self.get(name).map(parse).transpose()
     }
 }
 
-/// Text as a query may hold it.
+/// Percent-encodes text for a query string.
 pub(crate) fn encode(text: &str) -> String {
     utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
 }
 
-/// Text in which `%2F` stands for `/`.
+/// Decodes percent-encoded text. Unlike in a query string, `+` stays as it is.
 pub(crate) fn decode(text: &str) -> String {
     percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
@@ -40,13 +40,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_come_as_they_were_meant() {
+    fn parameters_are_decoded() {
         let query = Query::parse("filter=%24.state+%3D+%22paid%22&partition=3&empty=&x=%zz%2&&flag");
         assert_eq!(query.get("filter"), Some("$.state = \"paid\""));
         assert_eq!(query.number::<i32>("partition"), Ok(Some(3)));
         assert_eq!(query.get("empty"), None);
-        assert_eq!(query.get("x"), Some("%zz%2"), "what is no escape stays");
-        assert_eq!(query.number::<i32>("x"), Err("'%zz%2' is no x.".to_owned()));
+        assert_eq!(query.get("x"), Some("%zz%2"), "invalid escapes are kept");
+        assert_eq!(query.number::<i32>("x"), Err("Invalid x '%zz%2'.".to_owned()));
         assert_eq!(decode("gr%C3%B6%C3%9Fe%2Fa+b"), "größe/a+b");
         assert_eq!(encode("a&ö\r\n"), "a%26%C3%B6%0D%0A");
         assert_eq!(decode("%+1"), "%+1");

@@ -1,26 +1,26 @@
-//! Bounds the requests for records that a node answers at once, over all visitors.
+//! Limits a node's concurrent record requests across all console users.
 
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-/// Requests for records that are answered at once: each may hold some 50 MB.
+/// The maximum number of concurrent record requests. Each may hold about 50 MB.
 const READERS_MAX: usize = 4;
-/// How long a further one waits.
+/// How long a request waits for a permit.
 const WAIT_MAX: Duration = Duration::from_secs(8);
 
-/// The requests that read records now.
+/// A counting semaphore for record requests.
 #[derive(Default)]
 pub(crate) struct Readers {
     count: Mutex<usize>,
     left: Condvar,
 }
 
-/// The right to read records, until it is dropped.
+/// A permit to read records, released on drop.
 pub(crate) struct Reading<'a>(&'a Readers);
 
 impl Readers {
-    /// Waits until records may be read; `None` where other requests take too long.
+    /// Waits for a permit. Returns `None` on timeout.
     pub(crate) fn enter(&self) -> Option<Reading<'_>> {
         let mut count = self.count.lock();
         self.left.wait_while_for(&mut count, |count| *count >= READERS_MAX, WAIT_MAX);

@@ -1,4 +1,4 @@
-//! The records of a topic: pages of them, single ones, and files.
+//! The record endpoints: pages of records, single records and downloads.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,27 +18,27 @@ use crate::query::Query;
 use crate::schedule::Interest;
 use crate::shown::{OPENED_BYTES_MAX, ShownRecord};
 
-/// How long the leaders of a topic may take to say where its partitions end.
+/// The timeout for looking up a topic's start and end offsets.
 const ENDS_MAX: Duration = Duration::from_secs(2);
-/// How long a leader that does not answer may hold up what the others say.
+/// How long to wait for a leader after the others have responded.
 const STRAGGLER_MAX: Duration = Duration::from_millis(700);
-/// How long the leader of one record may be silent.
+/// The timeout for fetching a single record.
 const RECORD_MAX: Duration = Duration::from_secs(10);
-/// Records of one answer, where nobody asks for fewer.
+/// The default and maximum number of records per page.
 const LIMIT: usize = 50;
 const LIMIT_MAX: usize = 500;
 
-/// `records`, `records/PARTITION/OFFSET` or `records/PARTITION/OFFSET/value`.
+/// Handles `records`, `records/PARTITION/OFFSET`, and the `value` and `key` downloads below the latter.
 pub(crate) fn answer(collector: &Arc<Collector>, topic: &str, rest: &[&str], query: &Query) -> Answer {
     let answered = match rest {
         [] => page(collector, topic, query),
         [partition, offset, part @ ..] => one(collector, topic, partition, offset, part),
-        _ => return Answer::refusal(404, "There is no such page."),
+        _ => return Answer::refusal(404, "Page not found."),
     };
     answered.unwrap_or_else(|refusal| refusal)
 }
 
-/// Why there are no records: the fault is in the question, or nobody answers.
+/// Builds the response to an invalid request.
 fn wrong(reason: impl Into<String>) -> Answer {
     Answer::refusal(400, &reason.into())
 }
@@ -56,8 +56,8 @@ fn failed(error: &AdminError) -> Answer {
     Answer::refusal(status, &format!("{error}."))
 }
 
-/// `from` is `newest`, `start`, an offset, a time, or `group:NAME`. `cursor` goes on where an answer has ended, and `after`
-/// asks for what has come since.
+/// Returns a page of records. `from` is `newest`, `start`, an offset, a time or `group:NAME`. `cursor` continues from a
+/// previous page, and `after` requests the records written since one.
 fn page(collector: &Arc<Collector>, topic: &str, query: &Query) -> Result<Answer, Answer> {
     let filter = Filter::parse(query.get("filter").unwrap_or_default()).map_err(wrong)?;
     let partition: Option<i32> = query.number("partition").map_err(wrong)?;
@@ -81,7 +81,7 @@ fn page(collector: &Arc<Collector>, topic: &str, query: &Query) -> Result<Answer
     let ends = find(Place::StableEnd)?;
 
     let after = query.get("after").map(cursor::read).transpose().map_err(wrong)?;
-    // Who follows a topic sees the newest of what has come.
+    // A page that follows the topic shows the newest of the new records.
     let order = if from == "newest" || after.is_some() { Order::Backward } else { Order::Forward };
     let begin = match (query.get("cursor"), order) {
         (Some(cursor), _) => cursor::read(cursor).map_err(wrong)?,
@@ -92,7 +92,7 @@ fn page(collector: &Arc<Collector>, topic: &str, query: &Query) -> Result<Answer
     let ranges = ends.iter().filter_map(|(partition, end)| {
         let (start, begin) = (*starts.get(partition)?, begin.get(partition).copied());
         let start = after.get(partition).copied().unwrap_or(start).max(start);
-        // A partition that was added since has all of its records before it.
+        // A partition that is missing from the cursor was added later, so its position is its start offset.
         let range = match order {
             Order::Backward => Range { from: start, until: begin.unwrap_or(start).min(*end) },
             Order::Forward => Range { from: begin.unwrap_or(start).max(start), until: *end },
@@ -114,7 +114,7 @@ fn page(collector: &Arc<Collector>, topic: &str, query: &Query) -> Result<Answer
     }
     Ok(Answer::json(&json!({
         "records": found.records,
-        // Nothing is left to look at.
+        // True if the scan has reached the end of the range.
         "is_end": found.is_end,
         "cursor": cursor::write(&found.cursor),
         "end": cursor::write(&ends),
@@ -124,14 +124,14 @@ fn page(collector: &Arc<Collector>, topic: &str, query: &Query) -> Result<Answer
     })))
 }
 
-/// Records as a file with one on each line, the oldest first: `chronik produce --format json` writes them unchanged.
+/// Builds a JSON Lines download, oldest record first, which `chronik produce --format json` can write back unchanged.
 fn saved(topic: &str, mut records: Vec<ShownRecord>, order: Order) -> Answer {
     if order == Order::Backward {
         records.reverse();
     }
     let mut lines = Vec::new();
     for record in records.into_iter().filter_map(|record| record.whole) {
-        // A record's parts are all text or numbers.
+        // Serialization cannot fail: every field is a string or a number.
         if serde_json::to_writer(&mut lines, &record).is_ok() {
             lines.push(b'\n');
         }
@@ -141,7 +141,7 @@ fn saved(topic: &str, mut records: Vec<ShownRecord>, order: Order) -> Answer {
     file
 }
 
-/// Where reading forward begins.
+/// Resolves `from` to the start offsets of a forward scan.
 fn begin(
     collector: &Arc<Collector>,
     topic: &str,
@@ -158,9 +158,10 @@ fn begin(
             collector.picture(Interest::Group(group.to_owned())).map_err(|reason| silent(&reason))?;
         let groups = &picture.snapshot.groups.groups;
         let commits = groups.iter().find(|other| other.id == group).and_then(|group| group.commits.as_ref());
-        let commits = commits.ok_or_else(|| wrong(format!("Where {group} stands is not known.")))?;
+        let commits = commits
+            .ok_or_else(|| wrong(format!("The committed offsets of group {group} are not available.")))?;
         let committed = |partition: &i32| commits.get(&TopicPartition::new(topic, *partition)).copied();
-        // Without a commit a consumer decides by itself; all that is there is shown.
+        // Without a commit, the position depends on the consumer's `auto.offset.reset`, so show all records.
         return Ok(starts
             .iter()
             .map(|(partition, start)| (*partition, committed(partition).unwrap_or(*start)))
@@ -171,10 +172,10 @@ fn begin(
     }
     let time = parse_moment(from, collector.surroundings().now());
     let time = time.ok_or_else(|| {
-        wrong(format!("'{from}' is no place to begin: an offset, a time such as 21:30, 2026-12-21T21:30 or 2h, or start."))
+        wrong(format!("Invalid start position '{from}'. Use start, an offset, or a time such as 21:30, 2026-12-21T21:30 or 2h."))
     })?;
     let found = find(Place::Time(time))?;
-    // Where nothing is as young, the leader names no offset.
+    // The leader returns -1 if no record has that timestamp or a later one.
     let or_end = |(partition, end): (&i32, &i64)| {
         (*partition, found.get(partition).copied().filter(|offset| *offset >= 0).unwrap_or(*end))
     };
@@ -188,14 +189,14 @@ fn one(
     offset: &str,
     part: &[&str],
 ) -> Result<Answer, Answer> {
-    let no_place = || wrong(format!("{partition}/{offset} is no partition and offset."));
+    let no_place = || wrong(format!("Invalid partition and offset: {partition}/{offset}."));
     let place = partition.parse::<i32>().ok().zip(offset.parse::<i64>().ok());
     let (partition, offset) = place.ok_or_else(no_place)?;
     let client = collector.client().map_err(|reason| silent(&reason))?;
     let record = read_one(&client, topic, partition, offset).map_err(|error| failed(&error))?;
     let gone = || {
         let reason = format!(
-            "There is no record at offset {offset} of {topic}-{partition}: it was deleted, or is yet to come."
+            "No record at offset {offset} of {topic}-{partition}: it was deleted or has not been written yet."
         );
         Answer::refusal(404, &reason)
     };
@@ -204,10 +205,10 @@ fn one(
         [] => return Ok(Answer::json(&ShownRecord::of(&record, OPENED_BYTES_MAX))),
         ["value"] => ("value", record.value),
         ["key"] => ("key", record.key),
-        _ => return Err(Answer::refusal(404, "There is no such page.")),
+        _ => return Err(Answer::refusal(404, "Page not found.")),
     };
     let mut file = Answer::of(200, "application/octet-stream", bytes.unwrap_or_default());
-    // The characters of a topic's name are all harmless in a header, and others name no topic.
+    // The topic exists, so its name contains only characters that are safe in a header.
     file.file_name = Some(format!("{topic}-{partition}-{offset}.{name}"));
     Ok(file)
 }
@@ -229,5 +230,5 @@ fn read_one(client: &Client, topic: &str, partition: i32, offset: i64) -> Result
     Reader::new(client.clone(), layout, [(id, range)]).next(RECORD_MAX)
 }
 
-/// "No time", for partitions without records.
+/// A timestamp before all others, for partitions without records.
 pub(crate) const NO_TIME: TimestampMs = TimestampMs(i64::MIN);

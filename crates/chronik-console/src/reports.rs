@@ -1,7 +1,8 @@
-//! Events and clients: what the nodes tell by their HTTP ports, and how much of it a visitor is shown.
+//! Serves the events and clients of all nodes, filtered by the console user's permissions.
 //!
-//! Kafka's protocol has no request for either, so no broker applies ACLs to them. They are gathered with the rights of the node, and
-//! cut down here by what the brokers say of the visitor's rights.
+//! The Kafka protocol has no request for either, so brokers apply no ACLs to them. They are fetched from the nodes'
+//! HTTP ports with the node's credentials, then filtered here by the operations that the brokers authorize for the
+//! user.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,25 +18,25 @@ use crate::collector::Collector;
 use crate::query::{Query, encode};
 use crate::schedule::Interest;
 
-/// How long the other nodes may take.
+/// The timeout for the other nodes.
 const ANSWERS_MAX: Duration = Duration::from_millis(1_500);
-/// How long one of them may be silent when the others have answered.
+/// How long to wait for a node after the others have responded.
 const STRAGGLER_MAX: Duration = Duration::from_millis(700);
-/// Events of one answer: the newest.
+/// The maximum number of events in a response. The newest are kept.
 const EVENTS_MAX: usize = 300;
-/// Clients of one answer: those with most connections.
+/// The maximum number of clients in a response. Those with the most connections are kept.
 const CLIENTS_MAX: usize = 200;
 
-/// Who asks.
+/// The credentials with which a report is fetched and filtered.
 pub(crate) struct Reports<'a> {
-    /// Asks with the rights of the node.
+    /// The collector that uses the node's credentials.
     pub(crate) node: &'a Arc<Collector>,
-    /// The principal of a visitor who has logged in, and what asks with that visitor's rights.
+    /// The logged-in user's principal, and the collector that acts as that user.
     pub(crate) visitor: Option<(&'a str, &'a Arc<Collector>)>,
 }
 
 impl Reports<'_> {
-    /// With `own` the events of this node alone, the oldest first; with `about` those that mention a name.
+    /// Returns events. `own` selects only this node's events, oldest first. `about` selects those that mention a name.
     pub(crate) fn events(&self, query: &Query) -> Result<Answer, String> {
         let limited = self.visitor_without(|rights| rights.may_describe() && rights.may_describe_configs());
         let picture = limited.map(|(_, collector)| collector.picture(Interest::Nodes)).transpose()?;
@@ -52,17 +53,18 @@ impl Reports<'_> {
                     all.missing = missing;
                 }
                 Err(reason) if all.events.is_empty() => {
-                    return Err(format!("There are no events: {reason}."));
+                    return Err(format!("Cannot fetch events: {reason}."));
                 }
-                // Without the cluster there is still what this node has seen.
+                // If the cluster is unreachable, this node's own events are still available.
                 Err(reason) => all.missing.push(reason),
             }
         }
         all.events.retain(|event| about.is_none_or(|name| event.mentions(name)));
         if let Some(picture) = picture {
             all.events.retain(|event| is_shown(event, &picture.snapshot));
-            all.missing
-                .push("Events of the whole cluster need DESCRIBE and DESCRIBE_CONFIGS on it".to_owned());
+            all.missing.push(
+                "Viewing all cluster events requires DESCRIBE and DESCRIBE_CONFIGS on the cluster".to_owned(),
+            );
         }
         all.events.sort();
         all.events.dedup();
@@ -74,7 +76,7 @@ impl Reports<'_> {
         Ok(Answer::json(&all))
     }
 
-    /// With `own` the connections of this node alone.
+    /// Returns clients. `own` selects only this node's connections.
     pub(crate) fn clients(&self, query: &Query) -> Result<Answer, String> {
         let only = self.visitor_without(Operations::may_describe).map(|(principal, _)| principal);
         let is_shown = |user: &str| only.is_none_or(|only| only == user);
@@ -83,19 +85,18 @@ impl Reports<'_> {
             let connections = own().filter(|connection| is_shown(&connection.user)).collect();
             return Ok(Answer::json(&NodeClients { connections }));
         }
-        let told =
-            self.gather(clients).map_err(|reason| format!("Who is connected is not known: {reason}."))?;
+        let told = self.gather(clients).map_err(|reason| format!("Cannot list clients: {reason}."))?;
         let mut found =
             told.unwrap_or_else(|| Clients { clients: summarize_clients(own()), missing: Vec::new() });
         found.clients.retain(|client| is_shown(&client.user));
         found.clients.truncate(CLIENTS_MAX);
         found
             .missing
-            .extend(only.map(|_| "The clients of other users need DESCRIBE on the cluster".to_owned()));
+            .extend(only.map(|_| "Viewing other users' clients requires DESCRIBE on the cluster".to_owned()));
         Ok(Answer::json(&found))
     }
 
-    /// The visitor, unless a broker confirms these rights on the cluster.
+    /// Returns the logged-in user, unless a broker confirms that the user has these permissions on the cluster.
     fn visitor_without(&self, has_rights: fn(Operations) -> bool) -> Option<(&str, &Arc<Collector>)> {
         self.visitor.filter(|(_, collector)| {
             let ask = |client| cluster_operations(&client, Deadline::after(ANSWERS_MAX));
@@ -103,7 +104,7 @@ impl Reports<'_> {
         })
     }
 
-    /// Asks all nodes; `None` where the node of this console is the only one.
+    /// Queries all nodes. Returns `None` if this console's node is the only one.
     fn gather<T>(
         &self,
         ask: impl FnOnce(&Client, Deadline) -> Result<T, chronik_admin::AdminError>,
@@ -118,7 +119,7 @@ impl Reports<'_> {
     }
 }
 
-/// Whether an event is about a group or a topic of a visitor's snapshot.
+/// Returns whether an event concerns a group or topic in the user's snapshot.
 fn is_shown(event: &Event, snapshot: &Snapshot) -> bool {
     event.about.as_deref().is_some_and(|name| {
         if event.is_about_group {

@@ -1,22 +1,23 @@
-//! What the collector asks, and how often. A question's pause grows with its size, so that its share of a processor does not.
+//! Decides what the collector refreshes in each round. Intervals grow with the amount of data, so that CPU usage does
+//! not.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_admin::{GatheredGroup, Selection, Snapshot};
 
-/// Between two rounds. Each asks at least which nodes answer.
+/// The interval between rounds. Every round at least checks which nodes respond.
 pub(crate) const ROUND: Duration = Duration::from_secs(2);
-/// What a partition or a commit adds to the pause between two whole looks: 120 s with 10,000 of each.
+/// The full refresh interval per partition or committed offset: 120 s for 10,000 of each.
 const WHOLE_PAUSE_PER_ENTRY: Duration = Duration::from_millis(6);
-/// The same where the metadata have changed: 10 s.
+/// The full refresh interval per entry if the metadata has changed: 10 s for the same cluster.
 const OUTDATED_PAUSE_PER_ENTRY: Duration = Duration::from_micros(500);
-/// The same between two questions for offsets: 20 s.
+/// The offset refresh interval per entry: 20 s for the same cluster.
 const PROGRESS_PAUSE_PER_ENTRY: Duration = Duration::from_millis(1);
-/// The longest pause, whatever it costs.
+/// The upper limit of every interval.
 const PAUSE_MAX: Duration = Duration::from_mins(5);
 
-/// What a page shows that moves.
+/// The offsets that a page displays.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Interest {
     /// No offsets.
@@ -28,7 +29,7 @@ pub(crate) enum Interest {
 }
 
 impl Interest {
-    /// Of the page with this path.
+    /// Returns the interest of the page with this path.
     pub(crate) fn of(segments: &[&str]) -> Self {
         match segments {
             ["overview" | "topics" | "groups"] => Self::Lists,
@@ -39,20 +40,20 @@ impl Interest {
     }
 }
 
-/// What a round asks.
+/// The data that a round refreshes.
 #[derive(Debug)]
 pub(crate) enum Look {
     /// Everything.
     Whole,
     /// The offsets of all topics and groups.
     Lists,
-    /// The offsets of some.
+    /// The offsets of selected topics and groups.
     Selected(Selection),
-    /// Only which nodes answer.
+    /// Only the liveness of the nodes.
     Nodes,
 }
 
-/// How long ago each kind of look was.
+/// The time since each kind of refresh.
 #[derive(Debug, Default)]
 pub(crate) struct Ages {
     whole: Duration,
@@ -61,7 +62,7 @@ pub(crate) struct Ages {
 }
 
 impl Ages {
-    /// What the next round asks. `is_outdated` where the metadata may have changed since the snapshot was taken.
+    /// Chooses the next round's refresh. `is_outdated` means that the metadata may have changed since the snapshot.
     pub(crate) fn next_look(
         &mut self,
         snapshot: &Snapshot,
@@ -78,7 +79,7 @@ impl Ages {
         }
         let needs_lists = |interest: &Interest| match interest {
             Interest::Lists => true,
-            // It may be new.
+            // The group may be new.
             Interest::Group(id) => snapshot.groups.get(id).is_none(),
             Interest::Nodes | Interest::Topic(_) => false,
         };
@@ -97,13 +98,13 @@ impl Ages {
     }
 }
 
-/// Whether this is the last round within the pause.
+/// Returns whether waiting another round would exceed the interval.
 fn is_due(age: Duration, pause_per_entry: Duration, entry_count: usize) -> bool {
     pause_per_entry.saturating_mul(u32::try_from(entry_count).unwrap_or(u32::MAX)).min(PAUSE_MAX)
         < age + ROUND
 }
 
-/// Partitions and commits; a group without commits counts as one.
+/// Counts partitions and committed offsets. A group without commits counts as one.
 fn entry_count<'a>(
     snapshot: &Snapshot,
     topics: impl Iterator<Item = &'a Arc<str>>,
@@ -116,7 +117,8 @@ fn entry_count<'a>(
         .sum()
 }
 
-/// The topics whose pages are open with the groups that read them, and the groups whose pages are open with their topics.
+/// Selects the topics and groups that have open pages, along with the groups that consume those topics and the topics
+/// that those groups consume.
 fn select(snapshot: &Snapshot, interests: &[Interest]) -> Selection {
     let mut selection = Selection::default();
     for interest in interests {
@@ -145,7 +147,7 @@ mod tests {
 
     use super::*;
 
-    /// So many topics of ten partitions, each read by the group of its name.
+    /// Builds topics with ten partitions, each consumed by a group of the same name.
     fn cluster(topic_count: usize) -> Snapshot {
         let mut snapshot = Snapshot::default();
         for name in (0..topic_count).map(|number| format!("{number:03}")) {
@@ -164,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_cluster_is_asked_for_what_open_pages_show() {
+    fn large_cluster_refreshes_only_what_open_pages_show() {
         let looks = |topic_count, interest: Interest, is_outdated| -> String {
             let (snapshot, mut ages, interests) = (cluster(topic_count), Ages::default(), [interest]);
             let letter = |_| match ages.next_look(&snapshot, &interests, is_outdated) {
@@ -183,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topics_page_asks_only_for_the_groups_that_read_it() {
+    fn topic_page_refreshes_only_its_consumer_groups() {
         let selection = select(&cluster(1_000), &[Interest::Topic("007".to_owned())]);
         assert_eq!((selection.topics, selection.groups), (["007".into()].into(), ["007".to_owned()].into()));
     }

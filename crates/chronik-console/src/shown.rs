@@ -1,4 +1,4 @@
-//! Records as the pages show them: short, exact, and with null, empty and binary told apart.
+//! Records in display form: truncated but otherwise exact, with null, empty and binary values distinguishable.
 
 use bytes::Bytes;
 use chronik_admin::{Record, iso_time};
@@ -6,23 +6,23 @@ use chronik_types::TimestampMs;
 use serde::Serialize;
 use serde::ser::{SerializeMap as _, Serializer};
 
-/// Bytes of a key or value that a list shows.
+/// The bytes of a key or value shown in a list.
 pub(crate) const LISTED_BYTES_MAX: usize = 4 * 1024;
-/// Bytes of a key or value that a page shows; all of it can be saved.
+/// The bytes of a key or value shown in the detail view. Downloads are not truncated.
 pub(crate) const OPENED_BYTES_MAX: usize = 1024 * 1024;
 
-/// The beginning of a key, a value or a part of a header.
+/// The first bytes of a key, a value, or a header's name or value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Excerpt {
-    /// What is shown; `None` for a null.
+    /// The displayed bytes, or `None` for null.
     shown: Option<Bytes>,
-    /// How long the whole is.
+    /// The full length.
     byte_count: usize,
     is_text: bool,
 }
 
 impl Excerpt {
-    /// Copies the beginning, so that the whole need not be kept.
+    /// Copies up to `max` bytes, so that the original can be freed.
     pub(crate) fn of(bytes: Option<&Bytes>, max: usize) -> Self {
         let Some(bytes) = bytes else { return Self { shown: None, byte_count: 0, is_text: false } };
         let text = std::str::from_utf8(bytes).ok();
@@ -32,8 +32,8 @@ impl Excerpt {
     }
 }
 
-/// Null is null and a whole text is a string. What is cut or is no text is an object with `text` or `hex`, and the `size_bytes` of
-/// the whole.
+/// Serializes null as null and complete text as a string. Truncated or binary data becomes an object with `text` or
+/// `hex` and the full `size_bytes`.
 impl Serialize for Excerpt {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Some(shown) = &self.shown else { return serializer.serialize_none() };
@@ -60,7 +60,7 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().flat_map(|byte| [digit(byte >> 4), digit(byte & 15)]).collect()
 }
 
-/// A record in a list or on a page.
+/// A record in a list or in the detail view.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct ShownRecord {
     pub(crate) partition: i32,
@@ -70,11 +70,11 @@ pub(crate) struct ShownRecord {
     value: Excerpt,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     headers: Vec<(Excerpt, Excerpt)>,
-    /// Key, value and headers together.
+    /// The total size of key, value and headers.
     size_bytes: usize,
     #[serde(skip)]
     pub(crate) timestamp: TimestampMs,
-    /// All of it, where the records are to be saved.
+    /// The full record, if it is needed for a download.
     #[serde(skip)]
     pub(crate) whole: Option<Box<Record>>,
 }
@@ -100,7 +100,7 @@ impl ShownRecord {
     }
 }
 
-/// Bytes of key, value and headers.
+/// Returns the total size of key, value and headers.
 pub(crate) fn size_of(record: &Record) -> usize {
     let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
     let headers = record.headers.iter().map(|(name, value)| name.len() + length(value));
@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn null_empty_text_and_binary_look_different() {
+    fn null_empty_text_and_binary_are_distinguishable() {
         let check = |bytes: Option<&'static [u8]>, wanted: &str| {
             let excerpt = Excerpt::of(bytes.map(Bytes::from_static).as_ref(), 8);
             assert_eq!(serde_json::to_string(&excerpt).unwrap(), wanted);

@@ -1,26 +1,26 @@
-// The frame around the pages: addresses, keys, light and dark, and the stream over which a page hears of changes.
+// The application shell: routing, keyboard shortcuts, the theme, and the event stream that updates the current page.
 
 import { html, nothing, render } from "./vendor/lit-html.js";
-import { changeZone, time, zone } from "./format.js";
-import { find } from "./pages.js";
-import { leave, reload } from "./browse.js";
-import { dialog, forget, outcome } from "./forms.js";
+import { toggleZone, time, zone } from "./format.js";
+import { findPage } from "./pages.js";
+import { reloadRecords, resetRecords } from "./browse.js";
+import { dialog, resetForms, outcome } from "./forms.js";
 import { account, login } from "./login.js";
 
 const PAGES = { "": "Overview", topics: "Topics", groups: "Groups", nodes: "Nodes", events: "Events" };
 const KEYS = { o: "", t: "topics", g: "groups", n: "nodes", e: "events" };
-/** A stream that is taken up again sooner has not been lost. */
-const LOST_MS = 4000;
+/** The stream counts as disconnected only if it has not reconnected within this time. */
+const DISCONNECT_MS = 4000;
 
-/** The page that is open: an address that has just been changed has no data yet. */
+/** The current route. `data` is null until a new route's first event arrives. */
 let current = { segments: [], rest: [], query: new URLSearchParams() };
-let data = null, error = null, lostAt = null, source = null, wanted = null, lostTimer = null;
-/** Answers that are read once for a page, by their paths. */
-let answers = new Map();
-/** Who the visitor is, once the node has said so. */
+let data = null, error = null, disconnectedAt = null, source = null, subscribedPath = null, disconnectTimer = null;
+/** The responses cached for the current page, by path. */
+let cache = new Map();
+/** The user's session, or null until the node has responded. */
 let session = null;
 
-function address() {
+function parseHash() {
   const [path, query] = location.hash.replace(/^#/, "").split("?");
   const decoded = (part) => {
     try {
@@ -32,85 +32,85 @@ function address() {
   return { segments: path.split("/").filter(Boolean).map(decoded), query: new URLSearchParams(query) };
 }
 
-/** One answer of the server, or an error with its reason. With a body it is a change. */
-async function ask(path, body) {
+/** Sends an API request: a POST if there is a body, otherwise a GET. Throws the server's error message. */
+async function request(path, body) {
   let response;
   try {
     const change = { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) };
     response = await fetch(`api/v1/${path}`, body ? change : {});
   } catch {
-    throw new Error("This node does not answer.");
+    throw new Error("Cannot reach this node.");
   }
-  const answer = await response.json().catch(() => ({ error: `The answer ${response.status} cannot be read.` }));
-  if (response.status === 401 && session?.user) askSession();
-  if (answer.error) throw new Error(answer.error);
-  return answer;
+  const result = await response.json().catch(() => ({ error: `Cannot parse the response (HTTP ${response.status}).` }));
+  if (response.status === 401 && session?.user) fetchSession();
+  if (result.error) throw new Error(result.error);
+  return result;
 }
 
-/** Asks who the visitor is, and says whether the pages are open. */
-async function askSession() {
-  const before = session;
+/** Fetches the session. Returns false if the user must log in first. */
+async function fetchSession() {
+  const previous = session;
   try {
-    session = await ask("session");
+    session = await request("session");
   } catch (problem) {
     if (!data) error = problem.message;
     session ??= {};
   }
   app.mayChange = Boolean(session.may_change);
-  // Nothing that one user has seen stays in the page for the next.
-  if (before?.user && before.user !== session.user) location.reload();
-  else if (!before || before.needs_login !== session.needs_login) route();
+  // Reload when the user changes, so that the previous user's data is discarded.
+  if (previous?.user && previous.user !== session.user) location.reload();
+  else if (!previous || previous.needs_login !== session.needs_login) route();
   else draw();
   return !session.needs_login;
 }
 
 const app = {
-  ask,
-  askSession,
+  request,
+  fetchSession,
   draw,
-  /** Whether this visitor may ask for changes. */
+  /** Whether the user may make changes. */
   mayChange: false,
-  /** Has everything read again that is on the page. */
+  /** Fetches the current page's data again. */
   refresh() {
-    answers = new Map();
-    reload();
+    cache = new Map();
+    reloadRecords();
     draw();
   },
-  /** Something that does not change while a page is open. */
-  once(path) {
-    if (!answers.has(path)) {
-      answers.set(path, {});
-      const mine = answers;
-      ask(path).catch((problem) => ({ error: problem.message })).then((answer) => {
-        mine.set(path, answer);
+  /** Fetches a path once per page and returns the cached response, which is `{}` while loading. */
+  fetchOnce(path) {
+    if (!cache.has(path)) {
+      cache.set(path, {});
+      const currentCache = cache;
+      request(path).catch((problem) => ({ error: problem.message })).then((result) => {
+        currentCache.set(path, result);
         draw();
       });
     }
-    return answers.get(path);
+    return cache.get(path);
   },
-  /** Something that is read again while a page is open. */
-  again(path, pauseMs = 3000) {
-    const known = this.once(path);
-    // The first answer is on its way.
-    if (Object.keys(known).length === 0) return known;
-    known.timer ??= setTimeout(() => {
+  /** Like `fetchOnce`, but fetches the path again periodically while the page is open. */
+  poll(path, intervalMs = 3000) {
+    const cached = this.fetchOnce(path);
+    // The first request is still in flight.
+    if (Object.keys(cached).length === 0) return cached;
+    cached.timer ??= setTimeout(() => {
       if (document.hidden) {
-        // The next drawing asks again.
-        known.timer = null;
+        // The next render restarts the timer.
+        cached.timer = null;
         return;
       }
-      const mine = answers;
-      ask(path).catch((problem) => ({ ...known, timer: null, error: problem.message })).then((answer) => {
-        if (mine !== answers || !mine.has(path)) return;
-        mine.set(path, answer);
+      const currentCache = cache;
+      request(path).catch((problem) => ({ ...cached, timer: null, error: problem.message })).then((result) => {
+        if (currentCache !== cache || !currentCache.has(path)) return;
+        currentCache.set(path, result);
         draw();
       });
-    }, pauseMs);
-    return known;
+    }, intervalMs);
+    return cached;
   },
-  /** Changes a parameter of the address, which is what another person opens. */
-  change(name, value) {
-    const { query } = address();
+  /** Sets a query parameter in the URL, so that the view can be shared as a link. */
+  setParameter(name, value) {
+    const { query } = parseHash();
     if (value) query.set(name, value);
     else query.delete(name);
     const [path] = location.hash.split("?");
@@ -119,67 +119,67 @@ const app = {
   },
 };
 
-/** Hears of what the page needs, from now on. */
-function listen(want) {
+/** Subscribes to the event stream for a page's data. */
+function subscribe(want) {
   source?.close();
   source = null;
-  wanted = want;
+  subscribedPath = want;
   if (!want || document.hidden) return;
   const stream = new EventSource(`api/v1/live?want=${encodeURIComponent(want)}`);
   source = stream;
   stream.onmessage = (event) => {
     if (stream !== source) return;
-    const answer = JSON.parse(event.data);
-    clearTimeout(lostTimer);
-    [lostTimer, lostAt] = [null, null];
-    // What was seen last stays on the page when there is nothing newer.
-    if (answer.error) error = answer.error;
-    else [data, error] = [answer, null];
+    const result = JSON.parse(event.data);
+    clearTimeout(disconnectTimer);
+    [disconnectTimer, disconnectedAt] = [null, null];
+    // On an error, keep showing the last data.
+    if (result.error) error = result.error;
+    else [data, error] = [result, null];
     draw();
   };
   stream.onerror = () => {
     if (stream !== source) return;
-    // A stream ends with its session.
-    askSession();
-    lostTimer ??= setTimeout(() => {
-      lostAt ??= new Date().toISOString();
+    // The stream also ends when the session expires.
+    fetchSession();
+    disconnectTimer ??= setTimeout(() => {
+      disconnectedAt ??= new Date().toISOString();
       draw();
-    }, LOST_MS);
-    // A browser gives up where the server refuses.
-    if (stream.readyState === EventSource.CLOSED) setTimeout(() => stream === source && listen(wanted), LOST_MS);
+    }, DISCONNECT_MS);
+    // The browser does not reconnect after an error response.
+    if (stream.readyState === EventSource.CLOSED) setTimeout(() => stream === source && subscribe(subscribedPath), DISCONNECT_MS);
   };
 }
 
 function route(isNew = true) {
-  const { segments, query } = address();
-  const [page, rest] = find(segments);
-  const want = session && !session.needs_login ? page?.want(rest, query) : undefined;
+  const { segments, query } = parseHash();
+  const [page, rest] = findPage(segments);
+  const want = session && !session.needs_login ? page?.dataPath(rest, query) : undefined;
   current = { segments, query, page, rest };
   if (isNew) {
-    answers = new Map();
-    forget();
-    if (segments[0] !== "topics" || segments.length < 2) leave();
+    cache = new Map();
+    resetForms();
+    if (segments[0] !== "topics" || segments.length < 2) resetRecords();
   }
-  if (want !== wanted || !source) {
-    if (want?.split("?")[0] !== wanted?.split("?")[0]) [data, error] = [null, null];
-    listen(want);
+  if (want !== subscribedPath || !source) {
+    if (want?.split("?")[0] !== subscribedPath?.split("?")[0]) [data, error] = [null, null];
+    subscribe(want);
   }
-  document.title = `${session?.needs_login ? "Log in" : page ? page.title(rest) : "No such page"} · Chronik`;
+  document.title = `${session?.needs_login ? "Log in" : page ? page.title(rest) : "Page not found"} · Chronik`;
   draw();
 }
 
 function status() {
-  if (lostAt) return html`<span class="live lost" role="status">lost since ${time(lostAt).slice(0, 8)}</span>`;
+  if (disconnectedAt) return html`<span class="live lost" role="status">disconnected since ${time(disconnectedAt).slice(0, 8)}</span>`;
   if (!data) return nothing;
-  return html`<span class="live" role="status">live${data.node === null ? "" : `, by node ${data.node}`}</span>`;
+  return html`<span class="live" role="status">live${data.node === null ? "" : `, via node ${data.node}`}</span>`;
 }
 
 function content(page, rest, query) {
   if (session.needs_login) return login(app, session);
-  if (!page) return html`<h1>There is no such page</h1><p class="sub"><a href="#/">Overview</a></p>`;
-  const trouble = error ?? data?.trouble;
-  const notice = trouble ? html`<p class="panel notice" role="alert">${trouble}${data ? ` What is shown is of ${time(data.at)} ${zone()}.` : ""}</p>` : nothing;
-  return html`${notice}${outcome()}${data ? page.draw(data, app, rest, query) : trouble ? nothing : html`<p class="sub">Asking the cluster…</p>`}`;
+  if (!page) return html`<h1>Page not found</h1><p class="sub"><a href="#/">Overview</a></p>`;
+  const problem = error ?? data?.trouble;
+  const notice = problem ? html`<p class="panel notice" role="alert">${problem}${data ? ` Showing data from ${time(data.at)} ${zone()}.` : ""}</p>` : nothing;
+  return html`${notice}${outcome()}${data ? page.draw(data, app, rest, query) : problem ? nothing : html`<p class="sub">Loading…</p>`}`;
 }
 
 function draw() {
@@ -192,13 +192,13 @@ function draw() {
     <header><a class="brand" href="#/">Chronik</a>
       ${session.needs_login ? nothing : html`<nav aria-label="Pages">${Object.entries(PAGES).map(([key, text]) => html`<a href="#/${key}" aria-current=${key === (segments[0] ?? "") ? "page" : nothing}>${text}</a>`)}</nav>`}
       <div class="right">${status()}${account(app, session)}
-        <button class="icon" aria-label="Light or dark" @click=${() => theme(document.documentElement.dataset.theme === "dark" ? "light" : "dark", true)}>◐</button>
-        <button class="icon" aria-label="Keys" @click=${help}>?</button></div></header>
-    <main tabindex="-1" class=${lostAt || error ? "stale" : ""}>${content(page, rest, query)}</main>
-    <dialog id="help" aria-labelledby="keys"><h1 id="keys">Keys</h1><dl>
+        <button class="icon" aria-label="Toggle dark mode" @click=${() => theme(document.documentElement.dataset.theme === "dark" ? "light" : "dark", true)}>◐</button>
+        <button class="icon" aria-label="Keyboard shortcuts" @click=${help}>?</button></div></header>
+    <main tabindex="-1" class=${disconnectedAt || error ? "stale" : ""}>${content(page, rest, query)}</main>
+    <dialog id="help" aria-labelledby="keys"><h1 id="keys">Keyboard shortcuts</h1><dl>
       <dt><kbd>/</kbd></dt><dd>search or filter</dd><dt><kbd>j</kbd> <kbd>k</kbd></dt><dd>next and previous row; <kbd>Enter</kbd> opens it</dd>
       <dt><kbd>g</kbd></dt><dd>then <kbd>o</kbd> overview, <kbd>t</kbd> topics, <kbd>g</kbd> groups, <kbd>n</kbd> nodes, <kbd>e</kbd> events</dd>
-      <dt><kbd>z</kbd></dt><dd>times in UTC or in the zone of this browser: now ${zone()}</dd></dl>
+      <dt><kbd>z</kbd></dt><dd>switch between UTC and local time (currently ${zone()})</dd></dl>
       <form method="dialog"><button>Close</button></form></dialog>${dialog(app)}`, document.body);
 }
 
@@ -210,7 +210,7 @@ function theme(name, isChosen = false) {
   try {
     localStorage.setItem("theme", name);
   } catch {
-    // It holds until the page is closed.
+    // Without storage, the choice lasts until the page is closed.
   }
 }
 
@@ -222,22 +222,22 @@ function chosenTheme() {
   }
 }
 
-let before = "";
+let previousKey = "";
 addEventListener("keydown", (event) => {
   if (event.target.matches("input, select, textarea")) {
     if (event.key === "Escape") event.target.blur();
     return;
   }
   if (event.ctrlKey || event.metaKey || event.altKey) return;
-  const to = before === "g" ? KEYS[event.key] : undefined;
-  before = before === "g" ? "" : event.key;
+  const to = previousKey === "g" ? KEYS[event.key] : undefined;
+  previousKey = previousKey === "g" ? "" : event.key;
   if (to !== undefined) location.hash = `#/${to}`;
   else if (event.key === "/") {
     event.preventDefault();
     document.querySelector("main input[type=search]")?.focus();
   } else if (event.key === "?") help();
   else if (event.key === "z") {
-    changeZone();
+    toggleZone();
     draw();
   } else if (event.key === "j" || event.key === "k") {
     const rows = [...document.querySelectorAll("main tbody tr")].map((row) => row.querySelector("button, a")).filter(Boolean);
@@ -251,9 +251,9 @@ addEventListener("hashchange", () => {
   document.querySelector("main")?.focus({ preventScroll: true });
   scrollTo(0, 0);
 });
-document.addEventListener("visibilitychange", () => listen(wanted));
+document.addEventListener("visibilitychange", () => subscribe(subscribedPath));
 addEventListener("resize", draw);
 const dark = matchMedia("(prefers-color-scheme: dark)");
 dark.addEventListener("change", () => chosenTheme() ?? theme(dark.matches ? "dark" : "light"));
 theme(chosenTheme() ?? (dark.matches ? "dark" : "light"));
-askSession();
+fetchSession();

@@ -1,13 +1,13 @@
-// Numbers, sizes and times as people read them.
+// Formats numbers, sizes and times.
 
-/** Digits in groups of three, as in the sentences of the server. */
+/** Formats a number with thousands separators, as the server does. */
 export const count = (value) =>
   value === null || value === undefined ? "–" : String(Math.round(value)).replace(/\B(?=(\d{3})+$)/g, ",");
 
-/** A noun with its number. */
+/** Formats a count with its noun. */
 export const counted = (value, noun) => `${count(value)} ${noun}${value === 1 ? "" : "s"}`;
 
-/** Bytes with a unit; one digit behind the point below ten. */
+/** Formats a size with a unit, with one decimal place below 10. */
 export function size(bytes) {
   if (bytes === null || bytes === undefined) return "–";
   const units = ["B", "kB", "MB", "GB", "TB", "PB"];
@@ -16,36 +16,36 @@ export function size(bytes) {
   return `${bytes >= 9.95 || unit === 0 ? Math.round(bytes) : bytes.toFixed(1)} ${units[unit]}`;
 }
 
-/** Records per second. */
+/** Formats a rate in records per second. */
 export const rate = (value) =>
   value === null || value === undefined ? "–" : value < 9.95 ? value.toFixed(value === 0 ? 0 : 1) : count(value);
 
-/** Milliseconds with a unit. */
-export const span = (ms) =>
+/** Formats a duration given in milliseconds. */
+export const duration = (ms) =>
   ms >= 1000 ? `${+(ms / 1000).toFixed(1)} s` : ms >= 10 ? `${Math.round(ms)} ms` : `${+ms.toFixed(1)} ms`;
 
-// Times are UTC, as in the logs, or of the browser's zone; every head of a column names which.
+// Times are shown in UTC, as in the logs, or in the browser's time zone. Column headers name the zone.
 let isLocal = false;
 try {
   isLocal = localStorage.getItem("zone") === "local";
 } catch {
-  // Where nothing may be stored, times are UTC.
+  // Without storage, default to UTC.
 }
 
 export const zone = () => (isLocal ? Intl.DateTimeFormat().resolvedOptions().timeZone : "UTC");
 
-export function changeZone() {
+export function toggleZone() {
   isLocal = !isLocal;
   try {
     localStorage.setItem("zone", isLocal ? "local" : "utc");
   } catch {
-    // It holds until the page is closed.
+    // Without storage, the choice lasts until the page is closed.
   }
 }
 
-const two = (number, digits = 2) => String(number).padStart(digits, "0");
+const pad = (number, digits = 2) => String(number).padStart(digits, "0");
 
-/** Date and time of day with milliseconds; the time of day alone where the date is today's. */
+/** Formats a time with milliseconds, omitting the date if it is today. */
 export function time(iso, withDate = false) {
   if (!iso) return "–";
   const at = new Date(iso);
@@ -54,8 +54,8 @@ export function time(iso, withDate = false) {
   return withDate || date !== parts(new Date())[0] ? `${date} ${clock}` : clock;
 }
 
-/** A typed time of the zone that is shown, as UTC: the server, and an address that is sent on, know no other. */
-export function typedTime(text) {
+/** Converts a time entered in the displayed zone to UTC, which the server and shared links expect. */
+export function enteredTimeToUtc(text) {
   const [, date, clock] = /^(\d{4}-\d\d-\d\d)?[T ]?(\d\d?:\d\d(?::\d\d(?:\.\d+)?)?)?$/.exec(text.trim()) ?? [];
   if (!isLocal || !(date || clock)) return text;
   const at = new Date(`${date ?? parts(new Date())[0]}T${(clock ?? "00:00").replace(/^\d:/, "0$&")}`);
@@ -66,16 +66,16 @@ export function typedTime(text) {
 function parts(at) {
   if (!isLocal) return [at.toISOString().slice(0, 10), at.toISOString().slice(11, 23)];
   return [
-    `${at.getFullYear()}-${two(at.getMonth() + 1)}-${two(at.getDate())}`,
-    `${two(at.getHours())}:${two(at.getMinutes())}:${two(at.getSeconds())}.${two(at.getMilliseconds(), 3)}`,
+    `${at.getFullYear()}-${pad(at.getMonth() + 1)}-${pad(at.getDate())}`,
+    `${pad(at.getHours())}:${pad(at.getMinutes())}:${pad(at.getSeconds())}.${pad(at.getMilliseconds(), 3)}`,
   ];
 }
 
-/** The time of day to the second. */
+/** Formats the time of day to the second. */
 export const clock = (ms) => parts(new Date(ms))[1].slice(0, 8);
 
-/** JSON with line breaks, its numbers and texts as they stand there: 1152921504606846976 stays what it is. */
-export function laidOut(text) {
+/** Pretty-prints JSON without parsing its values, so that large numbers such as 1152921504606846976 keep their precision. */
+export function prettyJson(text) {
   let depth = 0;
   const line = () => `\n${"  ".repeat(depth)}`;
   return text.trim().replace(/("(?:\\.|[^"\\])*")|([{[])\s*([}\]])|([{[])\s*|\s*([}\]])|,\s*|:\s*|\s+/g, (all, string, open, close, begin, end) => {
@@ -87,16 +87,16 @@ export function laidOut(text) {
   });
 }
 
-/** Hexadecimal digits as a dump: offset, sixteen bytes, and what of them is readable. */
-export function dump(hex) {
+/** Formats hex digits as a dump: the offset, 16 bytes per line, and their printable characters. */
+export function hexDump(hex) {
   const lines = [];
   for (let at = 0; at < hex.length; at += 32) {
     const bytes = hex.slice(at, at + 32).match(/../g) ?? [];
     const text = bytes.map((byte) => parseInt(byte, 16)).map((code) => (code > 31 && code < 127 ? String.fromCharCode(code) : "."));
-    lines.push(`${two((at / 2).toString(16), 6)}  ${bytes.join(" ").padEnd(47)}  ${text.join("")}`);
+    lines.push(`${pad((at / 2).toString(16), 6)}  ${bytes.join(" ").padEnd(47)}  ${text.join("")}`);
   }
   return lines.join("\n");
 }
 
-/** UTF-8 of a text, as hexadecimal digits. */
-export const hexOf = (text) => Array.from(new TextEncoder().encode(text), (byte) => two(byte.toString(16))).join("");
+/** Returns the UTF-8 bytes of a string as hex digits. */
+export const hexOf = (text) => Array.from(new TextEncoder().encode(text), (byte) => pad(byte.toString(16))).join("");

@@ -1,12 +1,12 @@
-// Changes: a button opens a form, the form says what will happen, and the answer of the cluster stays on the page.
+// Forms for write operations. A button opens a dialog, and the result is then shown on the page.
 
 import { html, nothing } from "./vendor/lit-html.js";
-import { typedTime, zone } from "./format.js";
+import { enteredTimeToUtc, zone } from "./format.js";
 
-/** The form that is open, and what the last one has done. */
+/** The open form, and the result of the last submission. */
 let open = null, done = null;
 
-/** A button that opens a form; nothing for who may not change anything. */
+/** A button that opens a form. Hidden if the user may not make changes. */
 export const button = (app, text, form) =>
   app.mayChange ? html`<button @click=${() => {
     [open, done] = [{ values: {}, ...form, verb: form.verb ?? text.replace("…", "") }, null];
@@ -14,10 +14,10 @@ export const button = (app, text, form) =>
     document.querySelector("#form").showModal();
   }}>${text}</button>` : nothing;
 
-/** What the last change has done, until another page is opened. */
+/** The result of the last change, shown until the user navigates away. */
 export const outcome = () => (done ? html`<p class="panel notice good" role="status">${done}</p>` : nothing);
 
-export const forget = () => {
+export const resetForms = () => {
   done = null;
   document.querySelector("#form")?.close();
 };
@@ -27,14 +27,14 @@ async function send(app) {
   const values = { ...form.values };
   for (const { name, type, value, isTime } of form.fields) {
     values[name] ??= value ?? (type === "checkbox" ? false : null);
-    if (isTime) values[name] = typedTime(values[name] ?? "");
+    if (isTime) values[name] = enteredTimeToUtc(values[name] ?? "");
     if (type === "number" && typeof values[name] === "string") values[name] = values[name] === "" ? null : Number(values[name]);
   }
   [form.isSending, form.error] = [true, null];
   app.draw();
   try {
-    const answer = await app.ask(form.path, form.body ? form.body(values) : values);
-    done = answer.done;
+    const response = await app.request(form.path, form.body ? form.body(values) : values);
+    done = response.done;
     document.querySelector("#form").close();
     form.then?.(values);
     app.refresh();
@@ -57,7 +57,7 @@ const control = (app, form, field) => {
     : html`<input type=${field.type ?? "text"} autocomplete="off" spellcheck="false" ?required=${field.isRequired} placeholder=${field.hint ?? ""} .value=${String(value)} @input=${change}>`}</label>`;
 };
 
-/** The form itself, for the frame of the page. */
+/** The form dialog, rendered by the application shell. */
 export const dialog = (app) => html`<dialog id="form" aria-labelledby="form-title" @close=${() => {
   open = null;
   app.draw();
@@ -67,10 +67,10 @@ export const dialog = (app) => html`<dialog id="form" aria-labelledby="form-titl
 }}><h1 id="form-title">${open.title}</h1>${open.text ? html`<p class="sub">${open.text}</p>` : nothing}
     ${open.fields.map((field) => control(app, open, field))}
     ${open.error ? html`<p class="bad" role="alert">${open.error}</p>` : nothing}
-    <p class="actions"><button type="submit" class=${open.isFinal ? "final" : "main"} ?disabled=${open.isSending || (open.isFinal && open.values.name !== open.isFinal)}>${open.isSending ? "…" : open.verb}</button>
-      <button type="button" @click=${() => document.querySelector("#form").close()}>Cancel</button></p></form>` : html`<h1 id="form-title">Nothing to change</h1>`}</dialog>`;
+    <p class="actions"><button type="submit" class=${open.confirmName ? "final" : "main"} ?disabled=${open.isSending || (open.confirmName && open.values.name !== open.confirmName)}>${open.isSending ? "…" : open.verb}</button>
+      <button type="button" @click=${() => document.querySelector("#form").close()}>Cancel</button></p></form>` : html`<h1 id="form-title">No form is open</h1>`}</dialog>`;
 
-/** A form for what is gone for good: its name has to be typed. */
+/** A form for a permanent deletion, which the user confirms by typing the name. */
 export const deletion = (what, name, path, then, more = []) => ({
-  title: `Delete ${what}`, path, then, isFinal: name, text: `This cannot be taken back. Type ${name} to delete it.`, fields: [...more, { name: "name", label: "Name", isRequired: true }],
+  title: `Delete ${what}`, path, then, confirmName: name, text: `This cannot be undone. Type ${name} to confirm.`, fields: [...more, { name: "name", label: "Name", isRequired: true }],
 });

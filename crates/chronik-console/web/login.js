@@ -1,4 +1,4 @@
-// The log-in, where the cluster has one. The address stays, so that a link leads to its page afterwards.
+// The login form for secured clusters. The URL is unchanged, so a link still opens its page after the login.
 
 import { html, nothing } from "./vendor/lit-html.js";
 
@@ -8,8 +8,8 @@ async function send(app, form) {
   [error, isSending] = [null, true];
   app.draw();
   try {
-    await app.ask("login", Object.fromEntries(new FormData(form)));
-    if (!(await app.askSession())) throw new Error("The browser did not keep the log-in. Allow cookies for this page.");
+    await app.request("login", Object.fromEntries(new FormData(form)));
+    if (!(await app.fetchSession())) throw new Error("The browser did not store the session cookie. Allow cookies for this site.");
   } catch (problem) {
     error = problem.message;
     form.elements.password.value = "";
@@ -19,9 +19,9 @@ async function send(app, form) {
   app.draw();
 }
 
-/** The form; or, where no password is taken over this connection, what to do. */
+/** The login form, or instructions if this connection does not accept passwords. */
 export const login = (app, { obstacle }) => html`<div class="panel login"><h1>Log in</h1>
-  ${obstacle ? html`<p role="alert">${obstacle}</p>` : html`<p class="sub">With a user of this cluster. You see what that user may see.</p>
+  ${obstacle ? html`<p role="alert">${obstacle}</p>` : html`<p class="sub">Log in as a user of this cluster. The user's ACLs determine what you can see.</p>
     <form method="post" @submit=${(event) => {
       event.preventDefault();
       if (!isSending) send(app, event.target);
@@ -30,8 +30,8 @@ export const login = (app, { obstacle }) => html`<div class="panel login"><h1>Lo
       <label>Password<input name="password" type="password" autocomplete="current-password" required></label>
       ${error ? html`<p class="bad" role="alert">${error}</p>` : nothing}
       <button type="submit" class="main">Log in</button></form>
-    <p class="command">The first user is <code>admin</code>. On a node, <code>chronik-server client-properties</code> prints the password.</p>`}</div>`;
+    <p class="command">The initial user is <code>admin</code>. To print its password, run <code>chronik-server client-properties</code> on a node.</p>`}</div>`;
 
-/** Who has logged in, and the way out. */
+/** The logged-in user and the logout button. */
 export const account = (app, { user }) => (user ? html`<span class="user">${user}</span>
-  <button @click=${() => app.ask("logout", {}).catch(() => {}).then(() => location.reload())}>Log out</button>` : nothing);
+  <button @click=${() => app.request("logout", {}).catch(() => {}).then(() => location.reload())}>Log out</button>` : nothing);

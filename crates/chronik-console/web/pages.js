@@ -1,13 +1,13 @@
-// The pages. Each says what it needs from the server (`want`), and draws itself from that.
+// The pages. Each names the API path of its data (`dataPath`) and renders that data (`draw`).
 
-import { bar, command, cut, failed, finder, good, html, link, nothing, row, sorted, table, warned, word } from "./parts.js";
-import { count, counted, rate, size, span, time, zone } from "./format.js";
+import { bar, command, failed, good, html, link, nothing, row, searchField, shellQuote, sortableHeader, table, truncationNotice, warned } from "./parts.js";
+import { count, counted, duration, rate, size, time, zone } from "./format.js";
 import { plots } from "./plot.js";
 import { button, deletion } from "./forms.js";
 import { messages } from "./browse.js";
 
 const state = (node) =>
-  node.state === "ready" ? good("ready") : node.state === "silent" ? warned("silent") : failed(node.state);
+  node.state === "ready" ? good("ready") : node.state === "silent" ? warned("unreachable") : failed(node.state === "away" ? "offline" : node.state);
 
 const free = (node) => {
   if (!node.disk_bytes) return "–";
@@ -16,24 +16,24 @@ const free = (node) => {
 };
 
 const nodeRows = (nodes, own) => nodes.map((node) => row([
-  [html`<b>${node.node}</b>${node.is_controller ? html`<span class="tag">controller</span>` : nothing}${node.node === own ? html`<span class="tag wide">this page</span>` : nothing}`],
+  [html`<b>${node.node}</b>${node.is_controller ? html`<span class="tag">controller</span>` : nothing}${node.node === own ? html`<span class="tag wide">this node</span>` : nothing}`],
   [node.address ?? "–", "mono wide"], [state(node)], [count(node.leader_count), "n"], [count(node.replica_count), "n wide"],
   [size(node.log_bytes), "n"], [free(node), "n"],
 ]));
 
-const NODE_HEADS = [["Node"], ["Address", "wide"], ["State"], ["Leads", "n"], ["Replicas", "n wide"], ["Log size", "n"], ["Disk free", "n"]];
+const NODE_HEADERS = [["Node"], ["Address", "wide"], ["State"], ["Leaders", "n"], ["Replicas", "n wide"], ["Log size", "n"], ["Disk free", "n"]];
 
-/** Where a finding leads. */
-function more({ about, check }) {
-  if (about?.group !== undefined) return [link("groups", about.group), "Why"];
+/** Returns the link and label for a finding's details. */
+function findingLink({ about, check }) {
+  if (about?.group !== undefined) return [link("groups", about.group), "Details"];
   if (about?.topic) return [link("topics", about.topic, check === "loss" ? "settings" : "partitions"), check === "loss" ? "Settings" : "Partitions"];
   return about?.node === undefined ? null : ["#/nodes", "Nodes"];
 }
 
 const finding = (found) => {
-  const to = more(found);
+  const to = findingLink(found);
   const isError = found.level === "error";
-  return html`<li><span class=${isError ? "bad" : "warn"} role="img" aria-label=${isError ? "Wrong" : "Worth a look"}>${isError ? "✕" : "▲"}</span>
+  return html`<li><span class=${isError ? "bad" : "warn"} role="img" aria-label=${isError ? "Error" : "Warning"}>${isError ? "✕" : "▲"}</span>
     <p>${found.sentence}${found.advice ? html`<br><small><code>${found.advice}</code></small>` : nothing}</p>${to ? html`<a href=${to[0]}>${to[1]}</a>` : nothing}</li>`;
 };
 
@@ -41,20 +41,20 @@ const missing = (sentences) => (sentences?.length ? html`<p class="panel notice"
 
 const overview = {
   title: () => "Overview",
-  want: () => "overview",
-  draw({ overview: of, plots: lines, ...data }, app) {
-    const controller = of.nodes.find((node) => node.is_controller);
-    return html`<h1>${of.verdict.replace(/\.$/, "")}</h1>
+  dataPath: () => "overview",
+  draw({ overview: health, plots: lines, ...data }, app) {
+    const controller = health.nodes.find((node) => node.is_controller);
+    return html`<h1>${health.verdict.replace(/\.$/, "")}</h1>
       <p class="sub">${counted(data.topic_count, "topic")}, ${counted(data.partition_count, "partition")}, ${counted(data.group_count, "group")}.
         ${controller ? `Node ${controller.node} is the controller.` : "There is no controller."}</p>
-      ${of.findings.length ? html`<ul class="todo panel" aria-label="Findings">${of.findings.map(finding)}</ul>` : nothing}${missing(data.missing)}
+      ${health.findings.length ? html`<ul class="todo panel" aria-label="Findings">${health.findings.map(finding)}</ul>` : nothing}${missing(data.missing)}
       ${plots(lines, app.draw, [
         { title: "Records in", unit: "per second, by topic", lines: lines.records_in, show: rate },
         { title: "Consumer lag", unit: "records, by group", lines: lines.lag, show: count },
-        ...(lines.produce_p99_ms ? [{ title: "Produce latency", unit: `p99, node ${data.node}`, lines: [{ name: "p99", values: lines.produce_p99_ms }], show: span, isLog: true }] : []),
+        ...(lines.produce_p99_ms ? [{ title: "Produce latency", unit: `p99, node ${data.node}`, lines: [{ name: "p99", values: lines.produce_p99_ms }], show: duration, isLog: true }] : []),
         ...(lines.log_bytes.length ? [{ title: "Log size", unit: "by node", lines: lines.log_bytes, show: size }] : []),
       ])}
-      <h2>Nodes</h2>${table(NODE_HEADS, nodeRows(of.nodes, data.node), "", "Nodes")}${command("chronik status")}`;
+      <h2>Nodes</h2>${table(NODE_HEADERS, nodeRows(health.nodes, data.node), "", "Nodes")}${command("chronik status")}`;
   },
 };
 
@@ -64,24 +64,24 @@ const readers = (groups) => groups.length
 
 const topics = {
   title: () => "Topics",
-  want: (_, query) => `topics?${query}`,
+  dataPath: (_, query) => `topics?${query}`,
   draw(data, app, _, query) {
     const rows = data.topics.map((topic) => row([
       [html`<a href=${link("topics", topic.topic)}>${topic.topic}</a>${topic.is_record_count_bound ? html`<span class="tag">compacted</span>` : nothing}${topic.offline_count ? failed("") : topic.behind_count ? warned("") : nothing}`, "wrap"],
       [(topic.is_record_count_bound ? "≤ " : "") + count(topic.record_count), "n"], [size(topic.size_bytes), "n"], [rate(topic.rate), "n wide"],
       [topic.partition_count, "n wide"], [topic.replica_count, "n wide"], [html`${readers(topic.groups)}${topic.group_count > topic.groups.length ? html`<a href=${link("topics", topic.topic, "groups")}>all ${count(topic.group_count)}</a>` : nothing}`, "readers"],
     ]));
-    return html`<h1>Topics</h1><p class="sub">What is stored, and who reads it with how much to go.</p>
-      <div class="tools">${finder(query, "Find a topic", app.change)}
-        <label><input type="checkbox" .checked=${query.has("internal")} @change=${(event) => app.change("internal", event.target.checked ? "1" : "")}> internal</label>
+    return html`<h1>Topics</h1><p class="sub">Topics with their size, consumer groups and lag.</p>
+      <div class="tools">${searchField(query, "Find a topic", app.setParameter)}
+        <label><input type="checkbox" .checked=${query.has("internal")} @change=${(event) => app.setParameter("internal", event.target.checked ? "1" : "")}> internal</label>
         ${button(app, "New topic…", {
           title: "New topic", path: "topics", verb: "Create", then: ({ topic: name }) => (location.hash = link("topics", name.trim())),
-          fields: [{ name: "topic", label: "Name", isRequired: true }, { name: "partitions", label: "Partitions", type: "number", hint: "as the cluster has it" },
-            { name: "replicas", label: "Replicas", type: "number", hint: "as the cluster has it" }, { name: "is_compacted", label: "Compacted: only the last record of each key stays", type: "checkbox" }],
+          fields: [{ name: "topic", label: "Name", isRequired: true }, { name: "partitions", label: "Partitions", type: "number", hint: "cluster default" },
+            { name: "replicas", label: "Replicas", type: "number", hint: "cluster default" }, { name: "is_compacted", label: "Compacted (keeps only the latest record for each key)", type: "checkbox" }],
         })}</div>
-      ${table([sorted("Topic", query, "", ""), sorted("Records", query, "records"), sorted("Size", query, "size"), sorted("In, per second", query, "rate", "n wide"), ["Partitions", "n wide"], ["Replicas", "n wide"], ["Read by, and lag"]], rows,
-        query.get("find") ? "No topic has such a name." : html`There are no topics yet. <code>chronik topic create hello</code> makes one.`, "Topics")}
-      ${cut(data.topics.length, data.found_count, "topics")}${command("chronik topic list")}`;
+      ${table([sortableHeader("Topic", query, "", ""), sortableHeader("Records", query, "records"), sortableHeader("Size", query, "size"), sortableHeader("Records in/s", query, "rate", "n wide"), ["Partitions", "n wide"], ["Replicas", "n wide"], ["Groups and lag"]], rows,
+        query.get("find") ? "No matching topics." : html`No topics yet. To create one, run <code>chronik topic create hello</code>.`, "Topics")}
+      ${truncationNotice(data.topics.length, data.found_count, "topics")}${command("chronik topic list")}`;
   },
 };
 
@@ -89,59 +89,59 @@ const TABS = { messages: "Messages", partitions: "Partitions", groups: "Groups",
 
 const topic = {
   title: ([name]) => name,
-  want: ([name]) => `topics/${encodeURIComponent(name)}`,
+  dataPath: ([name]) => `topics/${encodeURIComponent(name)}`,
   draw(data, app, [name, tab = "messages"], query) {
     const sum = (field) => data.partitions.reduce((all, partition) => all + (field(partition) ?? 0), 0);
     const records = sum(({ start, end }) => end - start);
     return html`<h1>${name}</h1><p class="sub">${data.is_compacted ? "≤ " : ""}${counted(records, "record")}, ${data.partitions.some(({ size_bytes: bytes }) => bytes !== null) ? `${size(sum(({ size_bytes: bytes }) => bytes))},` : ""}
       ${counted(data.partitions.length, "partition")}, ${rate(data.rate)} per second</p>
-      <div class="tabs" role="navigation" aria-label="Parts of the topic">${Object.entries(TABS).map(([key, text]) => html`<a href=${link("topics", name, key)} aria-current=${key === tab ? "page" : nothing}>${text}</a>`)}</div>
+      <div class="tabs" role="navigation" aria-label="Topic sections">${Object.entries(TABS).map(([key, text]) => html`<a href=${link("topics", name, key)} aria-current=${key === tab ? "page" : nothing}>${text}</a>`)}</div>
       ${(TOPIC_TABS[tab] ?? TOPIC_TABS.messages)(data, app, name, query)}`;
   },
 };
 
-/** Where a topic is changed. */
+/** Returns a topic's API path. */
 const path = (name) => `topics/${encodeURIComponent(name)}`;
 
 const TOPIC_TABS = {
   messages: (data, app, name, query) => messages(app, name, data, query),
   partitions: (data, app, name) => html`${table(
-    [["Partition"], ["Leader"], ["Replicas"], ["In sync"], ["First offset", "n wide"], ["Next offset", "n"], ["Size", "n"]],
+    [["Partition"], ["Leader"], ["Replicas"], ["In sync"], ["Start offset", "n wide"], ["End offset", "n"], ["Size", "n"]],
     data.partitions.map((partition) => row([
       [partition.partition], [partition.leader === null ? failed("offline") : `node ${partition.leader}`], [partition.replicas.join(", ")],
       [partition.in_sync.length === partition.replicas.length ? good("all") : warned(partition.in_sync.join(", ") || "none")],
       [count(partition.start), "n wide"], [count(partition.end), "n"], [size(partition.size_bytes), "n"],
     ])), "", "Partitions")}
-    <p class="actions">${button(app, "More partitions…", {
-      title: `Partitions of ${name}`, path: `${path(name)}/partitions`, verb: "Add", text: "Records with a key may go to another partition from then on.",
-      fields: [{ name: "count", label: "Partitions then", type: "number", value: data.partitions.length + 1, isRequired: true }],
+    <p class="actions">${button(app, "Add partitions…", {
+      title: `Partitions of ${name}`, path: `${path(name)}/partitions`, verb: "Add", text: "Adding partitions changes which partition a key maps to.",
+      fields: [{ name: "count", label: "New partition count", type: "number", value: data.partitions.length + 1, isRequired: true }],
     })} ${button(app, "Replicas…", {
-      title: `Replicas of ${name}`, path: `${path(name)}/replicas`, verb: "Change", text: "Copies are made in the background.",
-      fields: [{ name: "count", label: "Copies of each partition", type: "number", value: data.partitions[0]?.replicas.length ?? 1, isRequired: true }],
+      title: `Replicas of ${name}`, path: `${path(name)}/replicas`, verb: "Change", text: "Partitions are reassigned in the background.",
+      fields: [{ name: "count", label: "Replication factor", type: "number", value: data.partitions[0]?.replicas.length ?? 1, isRequired: true }],
     })} ${button(app, "Trim…", { ...deletion(`old records of ${name}`, name, `${path(name)}/trim`, null, [{ name: "before", label: "Older than", isTime: true, hint: "2d, 2026-12-21, or end for all", isRequired: true }]), verb: "Delete records" })}
     ${button(app, "Delete…", { ...deletion(name, name, `${path(name)}/delete`, () => (location.hash = "#/topics")), verb: "Delete topic" })}</p>
-    ${command(`chronik topic describe ${word(name)}`)}`,
+    ${command(`chronik topic describe ${shellQuote(name)}`)}`,
   groups: (data) => html`${table([["Group"], ["State"], ["Members", "n"], ["Lag", "n"]],
     data.groups.map((group) => row([[html`<a href=${link("groups", group.group)}>${group.group}</a>`, "wrap"], [groupState(group)], [count(group.member_count), "n"], [count(group.lag), "n"]])),
-    "No group reads this topic.", "Groups")}`,
+    "No group consumes this topic.", "Groups")}`,
   settings: (_, app, name) => {
-    const { configs, error } = app.once(`topics/${encodeURIComponent(name)}/configs`);
+    const { configs, error } = app.fetchOnce(`topics/${encodeURIComponent(name)}/configs`);
     if (error) return html`<p class="panel notice" role="alert">${error}</p>`;
-    if (!configs) return html`<p class="panel empty">Reading…</p>`;
-    const source = { topic: "this topic", node: "the node", cluster: "all nodes", start: "the node's start", default: "default" };
+    if (!configs) return html`<p class="panel empty">Loading…</p>`;
+    const source = { topic: "this topic", node: "node", cluster: "cluster", start: "static config", default: "default" };
     const own = [...configs].sort((one, other) => (other.source === "topic") - (one.source === "topic"));
-    return html`${table([["Setting"], ["Value"], ["Set by", "wide"], ...(app.mayChange ? [["Change", "n"]] : [])], own.map((config) => row([
-      [config.name, "mono wrap"], [meaning(config), "wrap"], [config.source === "topic" ? html`<b>this topic</b>` : html`<span class="muted">${source[config.source] ?? config.source}</span>`, "wide"],
+    return html`${table([["Setting"], ["Value"], ["Source", "wide"], ...(app.mayChange ? [["Change", "n"]] : [])], own.map((config) => row([
+      [config.name, "mono wrap"], [settingValue(config), "wrap"], [config.source === "topic" ? html`<b>this topic</b>` : html`<span class="muted">${source[config.source] ?? config.source}</span>`, "wide"],
       ...(app.mayChange ? [[button(app, "Change…", {
-        title: config.name, path: `${path(name)}/configs`, verb: "Set", text: "Without a value the cluster's holds.",
+        title: config.name, path: `${path(name)}/configs`, verb: "Set", text: "Leave the value empty to use the cluster default.",
         fields: [{ name: "value", label: "Value", value: config.value ?? "" }], body: ({ value }) => ({ name: config.name, value: value === "" ? null : value }),
       }), "n"]] : []),
-    ])), "", "Settings")}${command(`chronik config get topic ${word(name)}`)}`;
+    ])), "", "Settings")}${command(`chronik config get --topic ${shellQuote(name)}`)}`;
   },
 };
 
-/** A setting's value, and what it means in units. */
-function meaning({ name, value }) {
+/** Renders a setting's value, followed by a readable duration or size if applicable. */
+function settingValue({ name, value }) {
   if (value === null || value === "") return html`<span class="muted">none</span>`;
   if (value === "9223372036854775807") return html`<span class="muted">no limit</span>`;
   const number = Number(value);
@@ -157,107 +157,107 @@ const groupState = (group) =>
 
 const groups = {
   title: () => "Groups",
-  want: (_, query) => `groups?${query}`,
+  dataPath: (_, query) => `groups?${query}`,
   draw(data, app, _, query) {
     const rows = data.groups.map((group) => row([
       [html`<a href=${link("groups", group.group)}>${group.group}</a>`, "wrap"], [groupState(group)], [count(group.member_count), "n wide"], [count(group.lag), "n"],
       [group.topics.map((name) => html`<span><a href=${link("topics", name)}>${name}</a></span> `), "readers wide"], [`node ${group.coordinator}`, "wide"],
     ]));
-    return html`<h1>Groups</h1><p class="sub">Who reads what, and how much is to go.</p>${missing(data.missing)}
-      <div class="tools">${finder(query, "Find a group", app.change)}</div>
-      ${table([sorted("Group", query, "", ""), ["State"], ["Members", "n wide"], sorted("Lag", query, "lag"), ["Topics", "wide"], ["Coordinator", "wide"]], rows,
-        query.get("find") ? "No group has such a name." : "No group has read anything yet. One comes into being with its first consumer.", "Groups")}
-      ${cut(data.groups.length, data.found_count, "groups")}${command("chronik group list")}`;
+    return html`<h1>Groups</h1><p class="sub">Consumer groups with their topics and lag.</p>${missing(data.missing)}
+      <div class="tools">${searchField(query, "Find a group", app.setParameter)}</div>
+      ${table([sortableHeader("Group", query, "", ""), ["State"], ["Members", "n wide"], sortableHeader("Lag", query, "lag"), ["Topics", "wide"], ["Coordinator", "wide"]], rows,
+        query.get("find") ? "No matching groups." : "No consumer groups yet. A group is created when its first consumer joins.", "Groups")}
+      ${truncationNotice(data.groups.length, data.found_count, "groups")}${command("chronik group list")}`;
   },
 };
 
 const group = {
   title: ([id]) => id,
-  want: ([id]) => `groups/${encodeURIComponent(id)}`,
+  dataPath: ([id]) => `groups/${encodeURIComponent(id)}`,
   draw(data, app, [id]) {
-    const most = Math.max(...data.partitions.map(({ lag }) => lag ?? 0), 1);
+    const maxLag = Math.max(...data.partitions.map(({ lag }) => lag ?? 0), 1);
     const named = new Map(data.members.map((member) => [member.id, member]));
     const at = (partition) => `${link("topics", partition.topic, "messages")}?partition=${partition.partition}&from=${partition.committed}`;
     const rows = data.partitions.map((partition) => row([
-      [html`<a href=${link("topics", partition.topic)}>${partition.topic}</a>`, "wrap"], [partition.partition, "n"], [partition.lag === null ? "–" : bar(partition.lag, most)],
-      [partition.committed === null ? html`<span class="warn" title="auto.offset.reset decides where it begins">never</span>`
-        : partition.lag ? html`<a href=${at(partition)} title="The record that comes next">${count(partition.committed)}</a>` : count(partition.committed), "n"],
+      [html`<a href=${link("topics", partition.topic)}>${partition.topic}</a>`, "wrap"], [partition.partition, "n"], [partition.lag === null ? "–" : bar(partition.lag, maxLag)],
+      [partition.committed === null ? html`<span class="warn" title="No committed offset; auto.offset.reset applies">none</span>`
+        : partition.lag ? html`<a href=${at(partition)} title="Show the next record to be consumed">${count(partition.committed)}</a>` : count(partition.committed), "n"],
       [count(partition.end), "n wide"], [named.get(partition.member)?.client_id ?? "–", "wide"],
     ]));
     const members = data.members.map((member) => row([
       [html`${member.client_id}<br><small class="muted">${member.instance_id ?? member.id}</small>`, "wrap"], [member.host, "mono"], [count(member.partitions.length), "n"],
     ]));
     return html`<h1>${id}</h1><p class="sub">${data.why}</p><div class="two"><div>
-      ${table([["Topic"], ["Partition", "n"], ["Lag"], ["Committed", "n"], ["End", "n wide"], ["Member", "wide"]], rows, "It has committed nothing and reads nothing.", "Partitions")}
+      ${table([["Topic"], ["Partition", "n"], ["Lag"], ["Committed", "n"], ["End", "n wide"], ["Member", "wide"]], rows, "No committed offsets or assigned partitions.", "Partitions")}
       <p class="actions">${button(app, "Reset…", {
-        title: `Where ${id} goes on`, path: `groups/${encodeURIComponent(id)}/reset`, verb: "Reset", text: "Its members must have stopped. Records between are read again, or skipped.",
-        fields: [{ name: "to", label: "To", isTime: true, hint: "start, end, 2h, 21:30 or 2026-12-21T21:30", isRequired: true }, { name: "topic", label: "Topic", hint: "all that it reads" }],
+        title: `Reset the offsets of ${id}`, path: `groups/${encodeURIComponent(id)}/reset`, verb: "Reset", text: "Stop the group's consumers first. Records between the old and new offsets are replayed or skipped.",
+        fields: [{ name: "to", label: "To", isTime: true, hint: "start, end, 2h, 21:30 or 2026-12-21T21:30", isRequired: true }, { name: "topic", label: "Topic", hint: "all of the group's topics" }],
         body: ({ to, topic: only }) => ({ to, topic: only || null }),
       })} ${button(app, "Delete…", { ...deletion(id, id, `groups/${encodeURIComponent(id)}/delete`, () => (location.hash = "#/groups")), verb: "Delete group" })}</p></div>
-      <div><h2>Members</h2>${table([["Client"], ["Host"], ["Partitions", "n"]], members, "Nobody is here.", "Members")}
-      <h2>What happened, and why</h2>${happened(app, id)}</div></div>${command(`chronik group describe ${word(id)}`)}`;
+      <div><h2>Members</h2>${table([["Client"], ["Host"], ["Partitions", "n"]], members, "No members.", "Members")}
+      <h2>Events</h2>${eventTable(app, id)}</div></div>${command(`chronik group describe ${shellQuote(id)}`)}`;
   },
 };
 
-/** How much of a move is done. */
+/** Renders the progress bar of a reassignment. */
 const progress = ({ bytes_left: left, bytes_copied: done }) =>
   left === null || !(left + done) ? nothing
     : html`<svg class="bar" viewBox="0 0 70 6" role="img" aria-label="${Math.floor((100 * done) / (left + done))} % copied"><rect class="rest" width="70" height="6" rx="2"></rect><rect width=${(70 * done) / (left + done)} height="6" rx="2"></rect></svg>`;
 
 const nodes = {
   title: () => "Nodes",
-  want: () => "nodes",
+  dataPath: () => "nodes",
   draw(data, app) {
     const stops = data.nodes.filter((node) => node.state !== "away").map((node) => html`<li>
       <span class=${node.may_stop ? "ok" : "warn"} aria-hidden="true">${node.may_stop ? "✓" : "▲"}</span>
-      <p>${node.may_stop ? `Node ${node.node} may stop now.` : `Node ${node.node} must not stop now.`}
+      <p>${node.may_stop ? `Node ${node.node} is safe to stop now.` : `Node ${node.node} is not safe to stop now.`}
         ${node.without.length ? html`<br><small>Without it: ${node.without.map((found) => found.sentence).join("; ")}.</small>` : nothing}</p></li>`);
     const moves = data.moves.map((move) => row([
       [html`<a href=${link("topics", move.topic, "partitions")}>${move.topic}</a>`, "wrap"], [move.partition, "n"], [move.adding.join(", ") || "–"], [move.removing.join(", ") || "–", "wide"],
       [html`${progress(move)} ${size(move.bytes_left)}`, "n"],
     ]));
-    return html`<h1>Nodes</h1><p class="sub">What each node does, how much room it has, and whether it may be restarted.</p>
-      ${table(NODE_HEADS, nodeRows(data.nodes, data.node), "", "Nodes")}
-      <h2>Restarts</h2>${data.may_describe ? html`<ul class="todo panel">${stops}</ul>` : html`<p class="panel empty">Disks, moves and restarts need DESCRIBE on the cluster.</p>`}
-      ${moves.length ? html`<h2>${counted(data.move_count, "partition")} on the way</h2>${table([["Topic"], ["Partition", "n"], ["To node"], ["From node", "wide"], ["Left to copy", "n"]], moves, "", "Moves")}
-        <p class="actions">${button(app, "Leave all where they were…", { title: "Partitions stay", path: "moves/cancel", verb: "Cancel the moves", text: "What was copied is removed.", fields: [] })}</p>` : nothing}
-      <h2>Clients</h2>${connected(app)}
+    return html`<h1>Nodes</h1><p class="sub">Nodes with their load and disk space, and whether each is safe to restart.</p>
+      ${table(NODE_HEADERS, nodeRows(data.nodes, data.node), "", "Nodes")}
+      <h2>Restarts</h2>${data.may_describe ? html`<ul class="todo panel">${stops}</ul>` : html`<p class="panel empty">Viewing disks, reassignments and restart safety requires DESCRIBE on the cluster.</p>`}
+      ${moves.length ? html`<h2>${counted(data.move_count, "reassignment")} in progress</h2>${table([["Topic"], ["Partition", "n"], ["To node"], ["From node", "wide"], ["Left to copy", "n"]], moves, "", "Reassignments")}
+        <p class="actions">${button(app, "Cancel all reassignments…", { title: "Cancel all reassignments", path: "moves/cancel", verb: "Cancel reassignments", text: "Partitions keep their original replicas, and the new replicas are deleted.", fields: [] })}</p>` : nothing}
+      <h2>Clients</h2>${clientTable(app)}
       ${command(moves.length ? "chronik move list --watch" : "chronik status --without 2")}`;
   },
 };
 
-/** Who is connected, and with what. */
-function connected(app) {
-  const { clients: list, missing: without, error } = app.again("clients", 5000);
-  if (!list) return html`<p class="panel empty">${error ?? "Reading…"}</p>`;
+/** Renders the connected clients. */
+function clientTable(app) {
+  const { clients: list, missing: gaps, error } = app.poll("clients", 5000);
+  if (!list) return html`<p class="panel empty">${error ?? "Loading…"}</p>`;
   const rows = list.map((client) => row([
-    [client.client_id || html`<span class="muted">no name: nodes that copy records</span>`, "wrap"], [client.software || "–", "wide"], [client.host, "mono"], [client.user.replace("User:ANONYMOUS", "–"), "wide wrap"],
+    [client.client_id || html`<span class="muted">no client id (replication)</span>`, "wrap"], [client.software || "–", "wide"], [client.host, "mono"], [client.user.replace("User:ANONYMOUS", "–"), "wide wrap"],
     [count(client.connection_count), "n"], [client.nodes.join(", "), "wide"],
   ]));
-  return html`${table([["Client"], ["Software", "wide"], ["Host"], ["User", "wide"], ["Connections", "n"], ["To nodes", "wide"]], rows, "Nobody is connected.", "Clients")}${missing(without)}`;
+  return html`${table([["Client"], ["Software", "wide"], ["Host"], ["User", "wide"], ["Connections", "n"], ["Nodes", "wide"]], rows, "No clients are connected.", "Clients")}${missing(gaps)}`;
 }
 
-/** What has happened, the newest first; to one thing where `about` names it. */
-function happened(app, about) {
-  const { events: list, missing: without, error } = app.again(`events${about ? `?about=${encodeURIComponent(about)}` : ""}`);
-  if (!list) return html`<p class="panel empty">${error ?? "Reading…"}</p>`;
+/** Renders the events, newest first. `about` restricts them to one topic, group or node. */
+function eventTable(app, about) {
+  const { events: list, missing: gaps, error } = app.poll(`events${about ? `?about=${encodeURIComponent(about)}` : ""}`);
+  if (!list) return html`<p class="panel empty">${error ?? "Loading…"}</p>`;
   const rows = list.map((event) => row([
     [time(event.time).slice(0, -4), "mono"], ...(about ? [] : [[event.node, "n wide"]]),
     [html`${event.is_warning ? html`<span class="warn" role="img" aria-label="Warning">▲</span> ` : nothing}${about || !event.about || event.text.includes(event.about) ? nothing : html`<b>${event.about}</b>: `}${event.text}`, "wrap"],
   ]));
-  return html`${table([[`Time, ${zone()}`], ...(about ? [] : [["Node", "n wide"]]), ["What happened, and why"]], rows, "Nothing has happened since the nodes started.", "Events")}${missing(without)}`;
+  return html`${table([[`Time, ${zone()}`], ...(about ? [] : [["Node", "n wide"]]), ["Event"]], rows, "No events since the nodes started.", "Events")}${missing(gaps)}`;
 }
 
 const events = {
   title: () => "Events",
-  want: () => "pulse",
-  draw: (_, app, __, query) => html`<h1>Events</h1><p class="sub">Changes of leaders, replicas, groups, nodes and settings, with their causes. The newest first.</p>
-    <div class="tools"><input type="search" placeholder="A topic, a group or a node   /" aria-label="About" .value=${query.get("about") ?? ""} @change=${(event) => app.change("about", event.target.value.trim())}></div>
-    ${happened(app, query.get("about"))}${command(`chronik events${query.get("about") ? ` ${word(query.get("about"))}` : ""}`)}`,
+  dataPath: () => "pulse",
+  draw: (_, app, __, query) => html`<h1>Events</h1><p class="sub">Leader, replica, group, node and configuration changes with their causes, newest first.</p>
+    <div class="tools"><input type="search" placeholder="Filter by topic, group or node   /" aria-label="Filter events" .value=${query.get("about") ?? ""} @change=${(event) => app.setParameter("about", event.target.value.trim())}></div>
+    ${eventTable(app, query.get("about"))}${command(`chronik events${query.get("about") ? ` ${shellQuote(query.get("about"))}` : ""}`)}`,
 };
 
-/** The page of an address, with what stands behind its name. */
-export function find([name = "", ...rest]) {
+/** Returns the page for a route, and the route's remaining segments. */
+export function findPage([name = "", ...rest]) {
   if (name === "") return [overview, []];
   const [list, one] = { topics: [topics, topic], groups: [groups, group], nodes: [nodes], events: [events] }[name] ?? [];
   return rest.length && one ? [one, rest] : [list, rest];

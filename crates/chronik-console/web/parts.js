@@ -1,26 +1,26 @@
-// What several pages consist of. Everything goes through lit's templates, so names and values stay text.
+// Components that several pages share. All content goes through lit templates, so names and values are never parsed as HTML.
 
 import { html, nothing } from "./vendor/lit-html.js";
 import { count } from "./format.js";
 
 export { html, nothing };
 
-/** The address of a page; its parts may hold any character. */
+/** Builds a page's URL, escaping each segment. */
 export const link = (...segments) => `#/${segments.map(encodeURIComponent).join("/")}`;
 
-/** A table: heads as [text, class], rows as templates, and what stands there when there are none. */
-export const table = (heads, rows, empty, label) =>
+/** A table. `headers` are [text, class] pairs, `rows` are templates, and `empty` is shown if there are no rows. */
+export const table = (headers, rows, empty, label) =>
   rows.length
     ? html`<div class="panel scroll" tabindex="0" role="region" aria-label=${label}><table>
-        <thead><tr>${heads.map(([text, kind = "", sort]) => html`<th scope="col" class=${kind} aria-sort=${sort ?? nothing}>${text}</th>`)}</tr></thead>
+        <thead><tr>${headers.map(([text, kind = "", sort]) => html`<th scope="col" class=${kind} aria-sort=${sort ?? nothing}>${text}</th>`)}</tr></thead>
         <tbody>${rows}</tbody></table></div>`
     : html`<p class="panel empty">${empty}</p>`;
 
-/** One row, its cells as [content, class]. */
+/** A table row whose cells are [content, class] pairs. */
 export const row = (cells) => html`<tr>${cells.map(([content, kind = ""]) => html`<td class=${kind}>${content}</td>`)}</tr>`;
 
-/** The head of a column by which rows can be sorted. */
-export const sorted = (text, query, by, kind = "n") => {
+/** The header of a sortable column. */
+export const sortableHeader = (text, query, by, kind = "n") => {
   const isBy = (query.get("sort") ?? "") === by;
   const to = new URLSearchParams(query);
   if (by) to.set("sort", by);
@@ -33,21 +33,21 @@ export const good = (text) => html`<span class="ok" aria-hidden="true">✓</span
 export const warned = (text) => html`<span class="warn" aria-hidden="true">▲</span> ${text}`;
 export const failed = (text) => html`<span class="bad" aria-hidden="true">✕</span> ${text}`;
 
-/** A bar beside a number, as long as its share of the largest. */
-export const bar = (value, most) =>
-  html`<svg class="bar" viewBox="0 0 70 6" preserveAspectRatio="none" aria-hidden="true"><rect width=${most ? Math.max(value ? 1 : 0, (70 * value) / most) : 0} height="6" rx="2"></rect></svg>${count(value)}`;
+/** A number with a bar that shows it relative to `max`. */
+export const bar = (value, max) =>
+  html`<svg class="bar" viewBox="0 0 70 6" preserveAspectRatio="none" aria-hidden="true"><rect width=${max ? Math.max(value ? 1 : 0, (70 * value) / max) : 0} height="6" rx="2"></rect></svg>${count(value)}`;
 
-/** The line that shows the same on the command line. */
+/** Shows the equivalent CLI command. */
 export const command = (text) => html`<p class="command">On the command line: <code>${text}</code></p>`;
 
-/** A word as a shell takes it. */
-export const word = (text) => (/^[\w./:=@%+,-]+$/.test(text) && !text.startsWith("-") ? text : `'${text.replaceAll("'", "'\\''")}'`);
+/** Quotes a word for the shell. */
+export const shellQuote = (text) => (/^[\w./:=@%+,-]+$/.test(text) && !text.startsWith("-") ? text : `'${text.replaceAll("'", "'\\''")}'`);
 
-/** A field that narrows a list down, kept in the address. */
-export const finder = (query, label, change) =>
+/** A search field that filters a list. Its value is stored in the URL. */
+export const searchField = (query, label, change) =>
   html`<input type="search" placeholder="${label}   /" aria-label=${label} .value=${query.get("find") ?? ""}
     @input=${(event) => change("find", event.target.value)}>`;
 
-/** What a list says that was cut. */
-export const cut = (shown, found, noun) =>
-  found > shown ? html`<p class="sub">${count(shown)} of ${count(found)} ${noun} are shown; search to see others.</p>` : nothing;
+/** The notice below a truncated list. */
+export const truncationNotice = (shown, found, noun) =>
+  found > shown ? html`<p class="sub">Showing ${count(shown)} of ${count(found)} ${noun}; search to find others.</p>` : nothing;
