@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use chronik_client::HttpAnswer;
 use chronik_types::TimestampMs;
+use jiff::fmt::rfc2822::DateTimeParser;
 
 use super::scrape::metric;
 use super::{Finding, Subject};
-use crate::time::parse_moment;
 
 const LIMITS: &str = "limits";
 const CLOCKS: &str = "clocks";
@@ -80,12 +80,8 @@ fn limits(node: i32, text: &str) -> impl Iterator<Item = Finding> {
 
 /// Parses an HTTP date such as `Tue, 22 Dec 2026 11:59:38 GMT`.
 fn date(text: &str) -> Option<TimestampMs> {
-    const MONTHS: [&str; 12] =
-        ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-    let mut words = text.split_whitespace().skip(1);
-    let (day, month, year, clock) = (words.next()?, words.next()?, words.next()?, words.next()?);
-    let month = MONTHS.iter().position(|known| *known == month)? + 1;
-    parse_moment(&format!("{year}-{month}-{day}T{clock}Z"), TimestampMs::NONE)
+    let time = DateTimeParser::new().relaxed_weekday(true).parse_timestamp(text).ok()?;
+    Some(TimestampMs(time.as_millisecond()))
 }
 
 #[cfg(test)]
