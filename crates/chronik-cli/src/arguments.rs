@@ -1,10 +1,11 @@
 //! The top-level command and the options that all commands share.
 #![expect(clippy::doc_markdown, reason = "these doc comments are help text, printed verbatim")]
 
+use std::ffi::OsString;
 use std::time::Duration;
 
 use chronik_admin::parse_span;
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{Args, ColorChoice, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
 
 use crate::commands::{
     clients, completions, config, console, consume, doctor, events, group, log, moves, node, produce, status,
@@ -25,6 +26,26 @@ pub(crate) struct Arguments {
     pub(crate) common: Common,
     #[command(subcommand)]
     pub(crate) command: Command,
+}
+
+impl Arguments {
+    /// Parses the command line. `--color` also applies to the help and to usage errors.
+    pub(crate) fn parse_command_line(arguments: &[OsString]) -> Result<Self, clap::Error> {
+        let mut command = Self::command().color(color_choice(arguments));
+        let mut matches = command.try_get_matches_from_mut(arguments)?;
+        Self::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
+    }
+}
+
+/// Finds `--color` before parsing, because clap returns no matches along with the help or an error.
+fn color_choice(arguments: &[OsString]) -> ColorChoice {
+    let mut words = arguments.iter().filter_map(|word| word.to_str()).take_while(|word| *word != "--");
+    let mut choice = ColorChoice::Auto;
+    while let Some(word) = words.next() {
+        let value = if word == "--color" { words.next() } else { word.strip_prefix("--color=") };
+        choice = value.and_then(|value| value.parse().ok()).unwrap_or(choice);
+    }
+    choice
 }
 
 /// Options that every command accepts.
@@ -124,4 +145,68 @@ pub(crate) enum ClusterCommand {
 /// Parses a duration argument.
 pub(crate) fn span(text: &str) -> Result<Duration, String> {
     parse_span(text).ok_or_else(|| "expected a duration such as 30s, 5m or 2h".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn words(line: &str) -> Vec<OsString> {
+        line.split(' ').map(OsString::from).collect()
+    }
+
+    #[test]
+    fn misspelled_commands_options_and_values_get_suggestions() {
+        for (line, suggestion) in [
+            ("chronik stauts", "'status'"),
+            ("chronik topic descirbe", "'describe'"),
+            ("chronik consume orders --folow", "'--follow'"),
+            ("chronik doctor retension", "'retention'"),
+        ] {
+            let error = Arguments::parse_command_line(&words(line)).unwrap_err();
+            assert_eq!(error.exit_code(), 2, "{line}");
+            let error = error.to_string();
+            let is_suggestion = |line: &str| line.contains("similar") && line.contains(suggestion);
+            assert!(error.lines().any(is_suggestion), "{error}");
+        }
+    }
+
+    #[test]
+    fn help_wraps_at_the_terminal_width() {
+        let help = Arguments::command().term_width(60).render_help().to_string();
+        assert!(help.lines().all(|line| line.chars().count() <= 60), "{help}");
+    }
+
+    #[test]
+    fn help_has_terminal_styles() {
+        assert!(Arguments::command().render_help().ansi().to_string().contains("\u{1b}["));
+    }
+
+    #[test]
+    fn color_option_is_found_before_parsing() {
+        for (line, expected) in [
+            ("chronik --help", ColorChoice::Auto),
+            ("chronik --color never status --help", ColorChoice::Never),
+            ("chronik status --wrong --color=always", ColorChoice::Always),
+            ("chronik --color sometimes", ColorChoice::Auto),
+            ("chronik produce orders -- --color=always", ColorChoice::Auto),
+        ] {
+            assert_eq!(color_choice(&words(line)), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn every_command_and_option_has_a_one_line_imperative_summary() {
+        let mut commands = vec![Arguments::command()];
+        while let Some(command) = commands.pop() {
+            let options = command.get_arguments().map(|option| (option.get_help(), option.get_long_help()));
+            for (summary, long) in options.chain([(command.get_about(), command.get_long_about())]) {
+                let summary = summary.map(ToString::to_string).unwrap_or_default();
+                let verb = summary.split([' ', ',']).next().unwrap_or_default();
+                let is_imperative = !verb.is_empty() && !verb.ends_with('s') && !["A", "The"].contains(&verb);
+                assert!(is_imperative && long.is_none(), "{}: '{summary}'", command.get_name());
+            }
+            commands.extend(command.get_subcommands().filter(|command| !command.is_hide_set()).cloned());
+        }
+    }
 }

@@ -23,7 +23,6 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use chronik_client::Bootstrap;
-use clap::Parser as _;
 
 pub use called::Called;
 
@@ -56,7 +55,7 @@ pub fn run(
             return ExitCode::from(2);
         }
     }
-    let arguments = match Arguments::try_parse_from(arguments) {
+    let arguments = match Arguments::parse_command_line(&arguments) {
         Ok(arguments) => arguments,
         Err(error) => {
             let code = u8::try_from(error.exit_code()).unwrap_or(2);
