@@ -11,6 +11,15 @@ use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootC
 
 use crate::security::SecurityError;
 
+/// The usual locations of the system's CA bundle. `rustls-native-certs` is not used, because it lets `SSL_CERT_FILE`
+/// and `SSL_CERT_DIR` replace the bundle, also for the keys with which a node verifies tokens.
+const SYSTEM_ROOTS: [&str; 4] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+];
+
 /// The client's TLS configuration.
 #[derive(Clone, Debug)]
 pub(crate) struct Tls {
@@ -76,21 +85,14 @@ fn roots<'a>(get: &dyn Fn(&[&str]) -> Option<&'a str>) -> Result<RootCertStore, 
     let pem = match (inline, get(&["ssl.truststore.location", "ssl.ca.location"])) {
         (Some(text), _) => inline_pem("ssl.truststore.certificates", text),
         (None, Some(path)) => read("ssl.truststore.location", path)?,
-        (None, None) => {
-            return root_store(rustls_native_certs::load_native_certs().certs).ok_or(SecurityError::Missing(
-                "this system has no CA bundle; set ssl.truststore.location to a PEM file",
-            ));
-        }
+        (None, None) => SYSTEM_ROOTS.iter().find_map(|path| read("the system's CAs", path).ok()).ok_or(
+            SecurityError::Missing("this system has no CA bundle; set ssl.truststore.location to a PEM file"),
+        )?,
     };
-    root_store(certificates(&pem)?).ok_or_else(|| pem.has_no("certificate"))
-}
-
-/// Returns a store of the usable certificates, or `None` if there are none. System stores contain obsolete
-/// certificates that `rustls` rejects; these are skipped.
-fn root_store(certificates: Vec<CertificateDer<'static>>) -> Option<RootCertStore> {
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(certificates);
-    (!roots.is_empty()).then_some(roots)
+    // System bundles contain obsolete certificates that rustls rejects; skip those.
+    let (added_count, _) = roots.add_parsable_certificates(certificates(&pem)?);
+    if added_count == 0 { Err(pem.has_no("certificate")) } else { Ok(roots) }
 }
 
 /// The client's certificate chain and private key.
@@ -190,5 +192,33 @@ impl ServerCertVerifier for AnyName {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.verifier.supported_verify_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    const CA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/ca.pem");
+
+    /// Only settings choose the trusted CAs. The test runs itself in a child process to set the variables.
+    #[test]
+    fn openssl_variables_do_not_change_the_trusted_cas() {
+        if std::env::var_os("SSL_CERT_FILE").is_none_or(|path| path != CA) {
+            let child = Command::new(std::env::current_exe().unwrap())
+                .arg("openssl_variables_do_not_change_the_trusted_cas")
+                .env("SSL_CERT_FILE", CA)
+                .env("SSL_CERT_DIR", CA.trim_end_matches("ca.pem"))
+                .output()
+                .unwrap();
+            let output = String::from_utf8_lossy(&child.stdout);
+            assert!(output.contains("1 passed"), "{output}");
+            return;
+        }
+        let configured = roots(&|names| names.contains(&"ssl.ca.location").then_some(CA)).unwrap();
+        let system = roots(&|_| None).map(|store| store.roots).unwrap_or_default();
+        assert!(!system.contains(&configured.roots[0]), "the CA from SSL_CERT_FILE is trusted");
     }
 }
