@@ -1,4 +1,4 @@
-//! ACLs and filters as requests write them: by Kafka's numbers, of which 1 stands for any.
+//! Decodes ACLs and ACL filters from Kafka's numeric codes, in which 1 means "any".
 
 use std::fmt;
 
@@ -7,16 +7,16 @@ use chronik_metadata::MetadataImage;
 use chronik_security::{Acl, AclFilter, Operation, PatternFilter, PatternType, Permission, ResourceType};
 use chronik_types::ErrorCode;
 
-/// What is said of each ACL that is to be created or deleted where nothing asks for ACLs.
+/// The error message for each ACL creation or deletion while authorization is disabled.
 pub(super) const NO_AUTHORIZER: &str = "No Authorizer is configured.";
-/// The first metadata format that has ACLs and quotas.
+/// The first metadata format that supports ACLs and quotas.
 const SECURITY_FORMAT: u32 = 4;
-/// The number that stands for any.
+/// The code for "any".
 const ANY: i8 = 1;
-/// The number of a filter for all patterns that match a resource.
+/// The pattern type code that selects all patterns matching a resource.
 const MATCH: i8 = 2;
 
-/// A filter's fields, in the order in which requests have them.
+/// The fields of an ACL filter, in wire order.
 pub(super) struct FilterCodes {
     pub(super) resource_type: i8,
     pub(super) name: Option<String>,
@@ -28,7 +28,7 @@ pub(super) struct FilterCodes {
 }
 
 impl FilterCodes {
-    /// The filter; what it has that nobody knows makes it none.
+    /// Decodes the filter. Fails if any code is unknown.
     pub(super) fn filter(self) -> Result<AclFilter, Refusal> {
         let unknown = |part: &str| Refusal::new(ErrorCode::InvalidRequest, format!("Unknown {part}."));
         let patterns = match self.pattern_type {
@@ -59,7 +59,7 @@ fn one<T>(
     if code == ANY { Ok(None) } else { from_code(code).map(Some).ok_or_else(unknown) }
 }
 
-/// Why ACLs, users and quotas cannot be changed yet.
+/// Fails if the metadata format is too old to store ACLs, users and quotas.
 pub(super) fn check_format(image: &MetadataImage) -> Result<(), Refusal> {
     if SECURITY_FORMAT <= image.format_version() {
         return Ok(());
@@ -68,7 +68,7 @@ pub(super) fn check_format(image: &MetadataImage) -> Result<(), Refusal> {
     Err(Refusal::new(ErrorCode::UnsupportedVersion, message))
 }
 
-/// An ACL in the words of the log: `User:alice is ALLOWed READ on TOPIC LITERAL 'orders' from *`.
+/// Formats an ACL for the audit log: permission, operation, resource pattern, principal and host.
 pub(super) struct DisplayAcl<'a>(pub(super) &'a Acl);
 
 impl fmt::Display for DisplayAcl<'_> {

@@ -1,4 +1,4 @@
-//! `AddOffsetsToTxn` (key 25, versions 0–4): a transaction is about to commit offsets of a group.
+//! `AddOffsetsToTxn` (key 25, versions 0–4): adds a group's offsets partition to a transaction.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct AddOffsetsToTxn;
 
 impl Api for AddOffsetsToTxn {
@@ -39,7 +39,7 @@ impl Api for AddOffsetsToTxn {
             return;
         }
         let broker_then = Arc::clone(broker);
-        // The group may have had nothing to do with this cluster before.
+        // The offsets topic does not exist yet if no group has used this cluster.
         broker.controller.with_internal_topic(OFFSETS_TOPIC, move || {
             let image = broker_then.cluster.metadata.image();
             let partition_count = image.topic(OFFSETS_TOPIC).map_or(0, |topic| topic.partitions().count());

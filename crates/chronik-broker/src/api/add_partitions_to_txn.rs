@@ -1,5 +1,6 @@
-//! `AddPartitionsToTxn` (key 24, versions 0–5): a transaction reaches further partitions. Clients send it up to version 3; from version 4
-//! on it is for leaders of partitions, which ask about many transactions at once.
+//! `AddPartitionsToTxn` (key 24, versions 0–5): adds partitions to a transaction.
+//!
+//! Clients send versions up to 3. Partition leaders send version 4 and later, with many transactions per request.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,12 +26,12 @@ use crate::coordination::coordinator_context;
 
 use super::outcomes::Outcomes;
 
-/// The first version that asks about many transactions.
+/// The first version that batches transactions.
 const BATCHES_FROM: i16 = 4;
-/// The most that the answer waits for its coordinators, in milliseconds. Each gives up its writes before.
+/// The longest wait for the coordinators, in milliseconds. Their own writes time out earlier.
 const WAIT_MS_MAX: i32 = 30_000;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct AddPartitionsToTxn;
 
 impl Api for AddPartitionsToTxn {
@@ -44,7 +45,7 @@ impl Api for AddPartitionsToTxn {
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: AddPartitionsToTxnRequest) {
         let permissions = broker.access_control.permissions(&context);
         if BATCHES_FROM <= context.version() {
-            // Only leaders of partitions ask so.
+            // Only partition leaders send these versions.
             if !permissions.authorize(Operation::ClusterAction, AclResource::CLUSTER) {
                 let error_code = ErrorCode::ClusterAuthorizationFailed.code();
                 context.reply(&AddPartitionsToTxnResponse { error_code, ..Default::default() });
@@ -106,7 +107,7 @@ fn gather(broker: &Arc<Broker>, context: RequestContext, transactions: Vec<AddPa
             }
         });
         let shard = broker.transactions.shard_of(now, &transaction.transactional_id);
-        // Without a connection: the answer goes with the others', whose connection the request waits on.
+        // No connection is passed: `outcomes` already parks the whole request on it.
         shard.submit(now, caller.request_id, None, respond, |coordinator| {
             coordinator.add_partitions_to_txn(now, &caller, &transaction)
         });
@@ -114,7 +115,7 @@ fn gather(broker: &Arc<Broker>, context: RequestContext, transactions: Vec<AddPa
     outcomes.wait(WAIT_MS_MAX);
 }
 
-/// The answer where a partition does not exist, or the client may not write to it: none of them is added then.
+/// Returns an error result if any partition is unknown or unauthorized. No partition is added in that case.
 fn refuse_some(
     image: &MetadataImage,
     permissions: &Permissions<'_>,

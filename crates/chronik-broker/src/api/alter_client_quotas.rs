@@ -1,5 +1,5 @@
-//! `AlterClientQuotas` (key 49, versions 0–1): quotas of users, client ids and addresses are set and removed (KIP-546). What is wrong with one
-//! entity keeps no other.
+//! `AlterClientQuotas` (key 49, versions 0–1): sets and removes quotas of users, client ids and IP addresses (KIP-546).
+//! An invalid entity does not affect the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -21,15 +21,15 @@ use crate::broker::Broker;
 use crate::cluster::Planned;
 use crate::context::RequestContext;
 
-/// How many entities one request may name.
+/// The maximum number of entities per request.
 const ENTITIES_MAX: usize = 10_000;
-/// Until where a float tells whole numbers apart, and Kafka takes them for bytes.
+/// The largest byte rate. Kafka stores byte rates as 64-bit integers.
 const BYTE_RATE_MAX: f64 = 9_223_372_036_854_775_807.0;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct AlterClientQuotas;
 
-/// One entity with what becomes of its quotas: `None` removes one.
+/// An entity and its new quota values. `None` removes a quota.
 type QuotaChange = (QuotaEntity, BTreeMap<String, Option<f64>>);
 
 impl Api for AlterClientQuotas {
@@ -85,7 +85,7 @@ impl Api for AlterClientQuotas {
     }
 }
 
-/// What is told in the log, and what each entity hears.
+/// The audit log lines, and the result for each entity.
 type Outcome = (Vec<String>, Vec<Result<(), Refusal>>);
 
 fn plan(
@@ -165,7 +165,7 @@ fn read(entry: &EntryData) -> Result<QuotaChange, Refusal> {
     Ok((entity, changes))
 }
 
-/// Whether there is such a quota, and it can have this value. Bytes and connections are whole numbers.
+/// Validates a quota's key and value. Byte and connection rates must be integers.
 fn check(is_of_address: bool, op: &OpData) -> Result<(), Refusal> {
     let OpData { key, value, .. } = op;
     let kind = QuotaKind::ALL.into_iter().find(|kind| kind.key() == key);

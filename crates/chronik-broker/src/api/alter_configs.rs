@@ -1,5 +1,5 @@
-//! `AlterConfigs` (key 33, versions 0–2): the configs of topics and brokers, all at once. What is not named goes back
-//! to its default.
+//! `AlterConfigs` (key 33, versions 0–2): replaces all configs of a topic or broker. Omitted configs revert to their
+//! defaults.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::context::RequestContext;
 
 use super::config_changes::{self, ResourceChange};
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct AlterConfigs;
 
 impl Api for AlterConfigs {

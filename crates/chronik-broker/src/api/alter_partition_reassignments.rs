@@ -1,7 +1,7 @@
-//! `AlterPartitionReassignments` (key 45, versions 0–1): an operator moves partitions to other nodes, or back (KIP-455).
+//! `AlterPartitionReassignments` (key 45, versions 0–1): starts or cancels partition reassignments (KIP-455).
 //!
-//! All moves of a request begin in one proposal to the metadata log; what is wrong with one partition keeps no other. The answer
-//! comes when that is applied here. The moves go on by themselves then.
+//! All reassignments of a request start with one proposal to the metadata log. An invalid partition does not affect the
+//! others. The broker responds once it has applied the proposal, and the reassignments continue in the background.
 
 use std::sync::Arc;
 
@@ -21,10 +21,10 @@ use crate::context::RequestContext;
 
 use super::outcomes::{Deadline, Outcomes};
 
-/// What is answered for each topic, or why nothing was done.
+/// The per-topic results, or the error that failed the whole request.
 type Outcome = Result<Vec<ReassignableTopicResponse>, Refusal>;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct AlterPartitionReassignments;
 
 impl Api for AlterPartitionReassignments {

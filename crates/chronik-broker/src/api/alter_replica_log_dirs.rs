@@ -1,7 +1,8 @@
-//! `AlterReplicaLogDirs` (key 34, versions 1–2): in which of this broker's directories a replica is to be.
+//! `AlterReplicaLogDirs` (key 34, versions 1–2): selects the log directory of a replica.
 //!
-//! A replica stays in the directory where it was begun. So the answer is yes for the directory where it is, or is sure to be made,
-//! as `kafka-reassign-partitions.sh` asks when it goes back by the file that it has written itself; and no for every other.
+//! Replicas never move between directories. The request succeeds only if it names the directory that holds the replica,
+//! or in which the replica is certain to be created. `kafka-reassign-partitions.sh` sends such requests when it rolls
+//! back with a file that it generated.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct AlterReplicaLogDirs;
 
 impl Api for AlterReplicaLogDirs {
@@ -75,7 +76,7 @@ fn check_dir(broker: &Broker, dirs: &[LogDirDescription], path: &Path, name: &To
         _ if !is_replica => ErrorCode::ReplicaNotAvailable,
         Some(current_dir) if current_dir.path == path => ErrorCode::None,
         Some(_) => ErrorCode::LogDirNotFound,
-        // It has no files yet. The client asks again until it has, and hears then where they are.
+        // The replica has no files yet. The client retries until it has, and then gets a definite result.
         None if dirs.len() == 1 => ErrorCode::None,
         None => ErrorCode::ReplicaNotAvailable,
     }

@@ -1,7 +1,7 @@
-//! `AlterUserScramCredentials` (key 51, version 0): users get passwords, and lose them (KIP-554).
+//! `AlterUserScramCredentials` (key 51, version 0): sets and deletes SCRAM credentials (KIP-554).
 //!
-//! The client sends the password salted and hashed, which is as good as the password itself. The keys that are kept are made from that
-//! before anything is proposed. Either all changes that can be made are made, or none.
+//! The client sends the salted password, which is as sensitive as the password itself. The broker derives the stored
+//! keys from it before it proposes anything. All valid changes are applied atomically.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,13 +22,13 @@ use crate::broker::Broker;
 use crate::cluster::Planned;
 use crate::context::RequestContext;
 
-/// The first metadata format that has users.
+/// The first metadata format that supports SCRAM credentials.
 const USERS_FORMAT: u32 = 4;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct AlterUserScramCredentials;
 
-/// What becomes of each user that the request names: the line for the audit log, or why nothing is changed.
+/// The result for each user in the request: an audit log line, or an error.
 type Results = BTreeMap<String, Result<String, Refusal>>;
 
 impl Api for AlterUserScramCredentials {
@@ -83,7 +83,7 @@ fn users_of(request: &AlterUserScramCredentialsRequest) -> Vec<String> {
     deleted.chain(request.upsertions.iter().map(|upsertion| upsertion.name.clone())).collect()
 }
 
-/// One change of a user.
+/// A change to one user's credentials.
 enum Change<'a> {
     Deletion(&'a ScramCredentialDeletion),
     Upsertion(&'a ScramCredentialUpsertion),

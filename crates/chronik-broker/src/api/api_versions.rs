@@ -1,7 +1,7 @@
-//! ApiVersions (key 18, versions 0–4): what this broker offers (KIP-35, KIP-511).
+//! `ApiVersions` (key 18, versions 0–4): lists the APIs and versions that this broker supports (KIP-35, KIP-511).
 //!
-//! A request of a version that is not offered is answered in version 0 with `UNSUPPORTED_VERSION` and the range of
-//! this API alone, so that a newer client can ask again in a version that both speak.
+//! A request with an unsupported version gets a version 0 response with `UNSUPPORTED_VERSION` and only this API's
+//! version range, so that a newer client can retry with a common version.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use crate::reply::{Reply, Responder, Response};
 
 use super::{ApiSpec, OFFERS};
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct ApiVersions;
 
 impl Api for ApiVersions {
@@ -59,7 +59,7 @@ impl Api for ApiVersions {
     }
 }
 
-/// Which levels of features this build supports, and which are in force. Level 0 is told by saying nothing, as by Kafka.
+/// Adds the supported and finalized feature levels. Like Kafka, omits features that are finalized at level 0.
 fn add_features(image: &MetadataImage, response: &mut ApiVersionsResponse) {
     response.finalized_features_epoch = i64::try_from(image.features_changed_at().get()).unwrap_or(i64::MAX);
     for feature in &SUPPORTED_FEATURES {
@@ -79,7 +79,7 @@ fn add_features(image: &MetadataImage, response: &mut ApiVersionsResponse) {
     }
 }
 
-/// Answers a request whose version is unknown.
+/// Responds to a request with an unsupported version.
 pub(super) fn refuse_version(correlation_id: i32, responder: Responder) {
     let mut response =
         ApiVersionsResponse { error_code: ErrorCode::UnsupportedVersion.code(), ..Default::default() };
@@ -95,7 +95,7 @@ fn entry(spec: ApiSpec) -> ApiVersion {
     ApiVersion { api_key: spec.api_key.key(), min_version: spec.min_version, max_version: spec.max_version }
 }
 
-/// Kafka's rule for a name or version of software: letters and digits at both ends, dots and dashes between.
+/// Applies Kafka's rule for client software names and versions: alphanumeric, with dots and dashes allowed inside.
 fn is_valid_software_field(word: &str) -> bool {
     let is_inner = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'.';
     let is_end = |byte: Option<u8>| byte.is_some_and(|byte| byte.is_ascii_alphanumeric());
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn software_words_follow_kafkas_pattern() {
+    fn software_fields_follow_kafkas_pattern() {
         for good in ["a", "apache-kafka-java", "4.3.1", "a-b.c"] {
             assert!(is_valid_software_field(good), "{good}");
         }

@@ -1,12 +1,12 @@
-//! Which operations a client may do (KIP-430), as bits by the number of the operation.
+//! Authorized operations (KIP-430), as a bit set indexed by operation code.
 //!
-//! Without an authorizer everyone may do all that the kind of resource knows.
+//! Without an authorizer, every operation that applies to the resource type is authorized.
 
 use chronik_security::{Operation, Resource};
 
 use crate::authorization::Permissions;
 
-/// "Not asked for", as Kafka writes it.
+/// Kafka's value for "not requested".
 pub(super) const OPERATIONS_UNKNOWN: i32 = i32::MIN;
 
 const READ: i32 = 1 << 3;
@@ -31,7 +31,7 @@ const CLUSTER_OPERATIONS: i32 =
 /// All operations on a group.
 pub(super) const GROUP_OPERATIONS: i32 = READ | DELETE | DESCRIBE | DESCRIBE_CONFIGS | ALTER_CONFIGS;
 
-/// What a client may do to the cluster; nothing where it may not even see it.
+/// Returns the client's authorized cluster operations, or none if it may not describe the cluster.
 pub(super) fn cluster_operations(permissions: &Permissions<'_>) -> i32 {
     if permissions.is_visible(Operation::Describe, Resource::CLUSTER) {
         permissions.operations(Resource::CLUSTER, CLUSTER_OPERATIONS)

@@ -1,4 +1,4 @@
-//! What the log says of configs that clients change: which, of what, to what, and who asked for it.
+//! Audit logging of config changes: the key, the resource, the new value and the requester.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,19 +10,19 @@ use crate::broker::Broker;
 use crate::config::{LogLevel, resource_type};
 use crate::context::RequestContext;
 
-/// A request that changes more than this tells the first changes one by one and the others by their number.
+/// The maximum number of changes logged individually per request. The rest are only counted.
 const LINES_PER_REQUEST_MAX: usize = 100;
-/// How much of a value is told. Lists of throttled replicas run to thousands of characters.
+/// The maximum number of characters logged of a value. Throttled replica lists can have thousands.
 const VALUE_CHARS_MAX: usize = 500;
 
-/// The lines of one request. What is over their bound is told when the last part of the request is done.
+/// Logs the config changes of one request. When dropped, logs how many changes exceeded the limit.
 pub(super) struct ConfigAudit {
     requester: String,
     change_count: AtomicUsize,
 }
 
 impl ConfigAudit {
-    /// For the client that sent this request.
+    /// Creates the audit log for a request.
     pub(super) fn of(context: &RequestContext) -> Arc<Self> {
         Arc::new(Self::new(Requester::of(context).to_string()))
     }
@@ -31,13 +31,13 @@ impl ConfigAudit {
         Self { requester, change_count: AtomicUsize::new(0) }
     }
 
-    /// Tells of a config that has been changed.
+    /// Logs an applied config change.
     pub(super) fn log_change(&self, broker: &Broker, change: &SetConfig) {
         let is_sensitive = is_broker_config(change) && broker.cluster.configs.is_sensitive(&change.key);
         self.log(&text_of(change, is_sensitive));
     }
 
-    /// Tells of a logger whose level has been changed.
+    /// Logs a change of a logger's level.
     pub(super) fn log_level_change(&self, logger: &str, level: Option<LogLevel>) {
         let logger = sanitize(logger, VALUE_CHARS_MAX);
         self.log(&match level {
@@ -52,13 +52,13 @@ impl ConfigAudit {
         }
     }
 
-    /// The line for one more change, unless there have been too many.
+    /// Counts a change and returns its line, or `None` if the limit is reached.
     fn line(&self, what: &str) -> Option<String> {
         let is_logged = self.change_count.fetch_add(1, Ordering::Relaxed) < LINES_PER_REQUEST_MAX;
         is_logged.then(|| format!("{what} by {}", self.requester))
     }
 
-    /// The line for the changes that had none.
+    /// Returns the summary line for the changes beyond the limit.
     fn last_line(&self) -> Option<String> {
         let more = self.change_count.load(Ordering::Relaxed).saturating_sub(LINES_PER_REQUEST_MAX);
         (more > 0).then(|| format!("{more} more configs changed by {}", self.requester))
@@ -91,7 +91,7 @@ fn text_of(change: &SetConfig, is_sensitive: bool) -> String {
     }
 }
 
-/// The beginning of a client's text, on one line.
+/// Truncates client-supplied text and escapes it to fit on one line.
 fn sanitize(text: &str, chars_max: usize) -> String {
     text.chars().take(chars_max).flat_map(char::escape_debug).collect()
 }
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_is_one_line_without_secrets() {
+    fn change_is_logged_on_one_line_without_secrets() {
         let check = |resource: ConfigResource, value: Option<&str>, is_sensitive: bool, expected: &str| {
             let change = SetConfig::new(&resource, "a.b", value.map(str::to_owned));
             assert_eq!(text_of(&change, is_sensitive), expected);
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn thousands_of_changes_are_few_lines() {
+    fn changes_beyond_the_limit_are_summarized() {
         let lines = ConfigAudit::new("client 'admin' at 10.0.0.1:77".to_owned());
         let logged: Vec<String> = (0..5_000).filter_map(|_| lines.line("Config x changed")).collect();
         assert_eq!(logged.len(), LINES_PER_REQUEST_MAX);

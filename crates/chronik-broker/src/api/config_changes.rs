@@ -1,5 +1,5 @@
-//! What `AlterConfigs` and `IncrementalAlterConfigs` share: resources are planned one by one, those that pass are proposed, and
-//! the request is answered when all of them are applied here.
+//! The common part of `AlterConfigs` and `IncrementalAlterConfigs`: plans each resource's change, proposes the valid
+//! ones, and responds once this broker has applied them all.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,14 +19,14 @@ use super::describe_configs::authorize_resource;
 use super::entry::Operation;
 use super::outcomes::Outcomes;
 
-/// The most resources that one request may change. The largest clusters have some ten thousand topics.
+/// The maximum number of resources per request. The largest clusters have tens of thousands of topics.
 const RESOURCES_PER_REQUEST_MAX: usize = 200_000;
-/// How long a request waits for its proposals: as long as Kafka's clients wait for the answer.
+/// How long a request waits for its proposals, in milliseconds. Matches the request timeout of Kafka's clients.
 const WAIT_MS_MAX: i32 = 30_000;
-/// How much of an error a client is told.
+/// Error messages are truncated to this many characters.
 const MESSAGE_CHARS_MAX: usize = 1_000;
 
-/// What became of one resource.
+/// The result for one resource.
 pub(super) struct ResourceResult {
     pub(super) kind: i8,
     pub(super) name: String,
@@ -34,15 +34,15 @@ pub(super) struct ResourceResult {
     pub(super) message: Option<String>,
 }
 
-/// What is known of one resource before its proposal is applied, where it has one.
+/// A planned resource. `result` holds the position of its proposed change, if it needs one.
 struct Planned {
     kind: i8,
     name: String,
     result: Result<Option<usize>, Refusal>,
 }
 
-/// Plans everything on an image as new as any answer that the client may have seen, and proposes it; `finish` makes
-/// the answer of it.
+/// Plans the changes on an image at least as new as any response that the client has seen, and proposes them. `finish`
+/// builds the response.
 pub(super) fn run(
     broker: &Arc<Broker>,
     context: RequestContext,
@@ -52,7 +52,7 @@ pub(super) fn run(
 ) {
     let again = Arc::clone(broker);
     broker.cluster.with_fresh_image(move |image| {
-        // Without a quorum nothing can be proposed either, and the proposals say so.
+        // The barrier fails without a quorum. The proposals then fail too, and report the error.
         let image = image.unwrap_or_else(|_| again.cluster.metadata.image());
         run_on(&again, &image, context, validate_only, resources, finish);
     });
@@ -69,7 +69,7 @@ fn run_on(
     let mut by_resource: BTreeMap<(i8, String), Option<WantedConfigs>> = BTreeMap::new();
     let mut order = Vec::new();
     for ResourceChange { kind, name, wanted } in resources {
-        // A resource that is named again is answered once, so that answers do not grow with repetition.
+        // A duplicate resource gets a single result, so that repetition cannot inflate the response.
         match by_resource.entry((kind, name)) {
             std::collections::btree_map::Entry::Vacant(entry) => {
                 order.push(entry.key().clone());
@@ -81,7 +81,7 @@ fn run_on(
     let audit = ConfigAudit::of(&context);
     let permissions = broker.access_control.permissions(&context);
     let is_too_large = RESOURCES_PER_REQUEST_MAX < order.len();
-    // All resources of a request are judged by the same image.
+    // All resources of a request are validated against the same image.
     let mut proposals = Vec::new();
     let planned: Vec<Planned> = order
         .into_iter()

@@ -1,5 +1,5 @@
-//! Planned changes of configs on their way through the metadata log, many resources to a proposal: a request for all topics of a
-//! large cluster would otherwise be more proposals than may wait.
+//! Proposes planned config changes to the metadata log, with many resources per proposal. Otherwise a request for all
+//! topics of a large cluster would exceed the limit on pending proposals.
 
 use std::sync::Arc;
 
@@ -13,30 +13,30 @@ use crate::config::{PlannedConfigs, WantedConfigs};
 use super::config_audit::ConfigAudit;
 use super::outcomes::Outcomes;
 
-/// A proposal takes another resource as long as what it holds is shorter than this: some thousand configs of usual length.
+/// A proposal accepts more resources until it reaches this size, which is a few thousand typical configs.
 const PROPOSAL_BYTES: usize = 256 * 1024;
-/// What a command costs beside its texts.
+/// The size of a command without its strings.
 const COMMAND_BYTES: usize = 64;
-/// How often a change is planned anew because another request changed the same configs meanwhile.
+/// How often a change is planned at most if concurrent requests alter the same configs.
 const PLANS_MAX: u32 = 10;
 
-/// One resource of a request.
+/// The requested change to one resource.
 pub(super) struct ResourceChange {
     pub(super) kind: i8,
     pub(super) name: String,
     pub(super) wanted: WantedConfigs,
 }
 
-/// What one resource's change comes to.
+/// A requested change and the commands that implement it.
 pub(super) struct PlannedChange {
     pub(super) requested: ResourceChange,
     pub(super) changes: Vec<SetConfig>,
 }
 
-/// The outcomes of a request's changes, in their order.
+/// The outcomes of a request's changes, in request order.
 pub(super) type ChangeOutcomes = Outcomes<Result<(), Refusal>>;
 
-/// Proposes all changes; each has the outcome of its position.
+/// Proposes all changes, and stores each outcome at the change's position.
 pub(super) fn propose_all(
     broker: &Arc<Broker>,
     planned: Vec<PlannedChange>,
@@ -69,7 +69,7 @@ struct Member {
     plan_count: u32,
 }
 
-/// Resources whose changes are applied together. One that cannot be changed leaves, and the others are proposed again.
+/// Resources whose changes are applied atomically. If one is rejected, the others are proposed again without it.
 struct Proposal {
     members: Vec<Member>,
     outcomes: ChangeOutcomes,
@@ -109,7 +109,7 @@ impl Proposal {
                 } else {
                     Refusal::from(&ProposeError::Refused { command_position, error })
                 };
-                // A request that changed one of these resources may have changed all: each is planned again at once.
+                // A concurrent request that changed one resource may have changed them all, so replan all of them now.
                 for (at, mut member) in std::mem::take(&mut self.members).into_iter().enumerate() {
                     if at == owner {
                         if !has_changed || PLANS_MAX <= member.plan_count {
@@ -130,7 +130,7 @@ impl Proposal {
         }
     }
 
-    /// Which member a command of the batch belongs to.
+    /// Returns the index of the member that a command of the batch belongs to.
     fn owner_of(&self, command_position: usize) -> usize {
         let mut end = 0_usize;
         let owner = self.members.iter().position(|member| {
@@ -140,7 +140,7 @@ impl Proposal {
         owner.unwrap_or_default()
     }
 
-    /// Another request has changed the same configs meanwhile.
+    /// Plans a member again on the current image, which a concurrent request may have changed.
     fn replan(&mut self, broker: &Arc<Broker>, member: Member) {
         let ResourceChange { kind, name, wanted } = &member.requested;
         match broker.cluster.configs.plan(&broker.cluster.metadata.image(), *kind, name, wanted) {

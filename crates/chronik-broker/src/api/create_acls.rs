@@ -1,5 +1,7 @@
-//! `CreateAcls` (key 30, versions 1–3): who may do what from now on. One that is there already stays as it is. Without an authorizer
-//! they are refused, as by Kafka: an ACL that protects nothing must not look as if it did.
+//! `CreateAcls` (key 30, versions 1–3): adds ACLs. Adding an existing ACL has no effect.
+//!
+//! Like Kafka, the broker rejects the request if authorization is disabled: an ACL that is not enforced must not appear
+//! to protect anything.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,10 +23,10 @@ use crate::broker::Broker;
 use crate::cluster::Planned;
 use crate::context::RequestContext;
 
-/// How many ACLs one request may add, as on Kafka (its `MAX_RECORDS_PER_USER_OP`).
+/// The maximum number of ACLs per request (Kafka's `MAX_RECORDS_PER_USER_OP`).
 const CREATIONS_MAX: usize = 10_000;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct CreateAcls;
 
 impl Api for CreateAcls {
@@ -69,7 +71,7 @@ impl Api for CreateAcls {
     }
 }
 
-/// What is new, and what is said of each ACL of the request.
+/// The ACLs that are new, and the result for each ACL in the request.
 type Outcome = (BTreeSet<Acl>, Vec<Result<(), Refusal>>);
 
 fn plan(image: &MetadataImage, wanted: &[Result<Acl, Refusal>]) -> Planned<Outcome> {
@@ -85,7 +87,7 @@ fn plan(image: &MetadataImage, wanted: &[Result<Acl, Refusal>]) -> Planned<Outco
     Planned { commands, outcome: (added, results) }
 }
 
-/// The ACL that is to be made, with Kafka's reasons where it cannot be.
+/// Validates a creation and returns its ACL. The errors are Kafka's.
 fn wanted(creation: &AclCreation) -> Result<Acl, Refusal> {
     let invalid = |message: String| Refusal::new(ErrorCode::InvalidRequest, message);
     let code = |part: &str, code: i8| {

@@ -1,8 +1,7 @@
-//! `CreatePartitions` (key 37, versions 0–3): more partitions for topics that exist (KIP-195).
+//! `CreatePartitions` (key 37, versions 0–3): adds partitions to existing topics (KIP-195).
 //!
-//! Each topic is one atomic proposal to the metadata log. The answer comes when all of them are applied here, or
-//! when the client's time is up; nothing is begun after that. With `validate_only` everything is decided and nothing
-//! proposed.
+//! Each topic is one atomic proposal to the metadata log. The broker responds once it has applied all proposals or the
+//! request has timed out, and starts no proposal after the timeout. With `validate_only` it proposes nothing.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,13 +24,13 @@ use crate::context::RequestContext;
 use super::outcomes::{Deadline, Outcomes};
 use super::requester::Requester;
 
-/// What is answered for one topic: its error, or what becomes of a proposal where there is one.
+/// The result for one topic: an error, or the position of its proposal if it has one.
 struct PendingResult {
     name: String,
     planned: Result<Option<usize>, Refusal>,
 }
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct CreatePartitions;
 
 impl Api for CreatePartitions {
@@ -70,7 +69,7 @@ impl Api for CreatePartitions {
     }
 }
 
-/// Nothing of the request was begun.
+/// Responds to a request that timed out before any proposal started.
 fn time_out(context: RequestContext, request: CreatePartitionsRequest) {
     let results = request
         .topics
@@ -155,7 +154,7 @@ fn create(
     outcomes.wait(request.timeout_ms);
 }
 
-/// Decides where the new partitions of one topic go. `remaining_count` is how many the request may still add.
+/// Places the new partitions of one topic. `remaining_count` is how many partitions the request may still add.
 fn plan(
     image: &MetadataImage,
     placer: &mut Placer,
@@ -209,7 +208,7 @@ fn plan(
         None => placer.place_more(topic, additional_count)?,
     };
     *remaining_count = remaining_count.saturating_sub(additional_count);
-    // They have as many replicas as the first one, and are to have as many.
+    // New partitions inherit the first partition's current and desired replica counts.
     let wanted = topic.partitions().next().and_then(|(_, first)| first.wanted);
     Ok(placer.assignment_commands(topic.id, current_count, &replicas, wanted))
 }

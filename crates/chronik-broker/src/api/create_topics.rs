@@ -1,9 +1,9 @@
-//! `CreateTopics` (key 19, versions 2–7): topics with their partitions and configs.
+//! `CreateTopics` (key 19, versions 2–7): creates topics with their partitions and configs.
 //!
-//! Each topic is one atomic proposal to the metadata log. The answer comes when all of them are applied here, so
-//! that the client finds what it has made, or when the client's time is up; nothing is begun after that. With
-//! `validate_only` everything is decided and nothing proposed. From version 5 on the answer tells partitions, replicas
-//! and configs (KIP-525), from version 7 on the topic's id (KIP-516).
+//! Each topic is one atomic proposal to the metadata log. The broker responds once it has applied all proposals, so
+//! that the client can use the topics at once, or when the request times out. It starts no proposal after the timeout.
+//! With `validate_only` it proposes nothing. The response includes the partition count, replication factor and configs
+//! from version 5 (KIP-525), and the topic id from version 7 (KIP-516).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,20 +24,20 @@ use crate::context::RequestContext;
 use super::outcomes::{Deadline, Outcomes};
 use super::requester::Requester;
 
-/// The first version whose answer tells partitions, replicas and configs.
+/// The first version that returns the partition count, replication factor and configs.
 const DETAILS_FROM: i16 = 5;
 
-/// The name of the metadata log where Kafka shows it as a topic.
+/// Kafka's topic name for the metadata log.
 const METADATA_LOG_TOPIC: &str = "__cluster_metadata";
 
-/// What is answered for one topic, once its proposal is applied where it has one.
+/// The result for one topic. If it has a proposal, the result holds only once that is applied.
 struct PendingResult {
     result: CreatableTopicResult,
-    /// The proposal that makes it so, by its position.
+    /// The position of the topic's proposal.
     proposal: Option<usize>,
 }
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct CreateTopics;
 
 impl Api for CreateTopics {
@@ -79,7 +79,7 @@ impl Api for CreateTopics {
     }
 }
 
-/// All topics of a request are judged by the same image, before the first of them is made.
+/// Validates all topics against the same image, then proposes the valid ones.
 fn create(
     broker: &Arc<Broker>,
     context: RequestContext,
@@ -120,7 +120,7 @@ fn create(
                 let result = if !has_details || permissions.is_visible(Operation::DescribeConfigs, resource) {
                     created(broker, &topic.name, &planned, has_details)
                 } else {
-                    // What it has come to is told to those only who may see it.
+                    // The details require `DESCRIBE_CONFIGS`.
                     let error = ErrorCode::TopicAuthorizationFailed.code();
                     CreatableTopicResult {
                         topic_config_error_code: error,
@@ -190,7 +190,7 @@ fn respond(
     context.reply(&CreateTopicsResponse { topics, ..Default::default() });
 }
 
-/// How many partitions the request asks for, duplicates and impossible topics included.
+/// Counts the requested partitions, including those of duplicate and invalid topics.
 fn requested_partition_count(broker: &Broker, topics: &[CreatableTopic]) -> i64 {
     topics
         .iter()
@@ -217,7 +217,7 @@ fn to_new_topic(topic: &CreatableTopic) -> NewTopic {
     }
 }
 
-/// Nothing of the request was begun.
+/// Responds to a request that timed out before any proposal started.
 fn time_out(context: RequestContext, request: &CreateTopicsRequest) {
     let topics = request.topics.iter().map(|topic| timed_out(&topic.name)).collect();
     context.reply(&CreateTopicsResponse { topics, ..Default::default() });
@@ -241,7 +241,7 @@ fn failed(name: &str, error: Refusal) -> CreatableTopicResult {
     }
 }
 
-/// `has_details` where the version can carry them.
+/// Builds the result for a created topic. `has_details` adds the partition count, replication factor and configs.
 fn created(broker: &Broker, name: &str, planned: &PlannedTopic, has_details: bool) -> CreatableTopicResult {
     let result = CreatableTopicResult {
         name: name.to_owned(),

@@ -1,5 +1,5 @@
-//! `DeleteAcls` (key 31, versions 1–3): removes the ACLs that filters let through, and tells them. Without an authorizer it is refused, as
-//! by Kafka.
+//! `DeleteAcls` (key 31, versions 1–3): deletes and returns the ACLs that match the filters. Like Kafka, the broker
+//! rejects the request if authorization is disabled.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,12 +19,12 @@ use crate::broker::Broker;
 use crate::cluster::Planned;
 use crate::context::RequestContext;
 
-/// How many ACLs one request may remove, as on Kafka (its `MAX_RECORDS_PER_USER_OP`).
+/// The maximum number of ACLs deleted per request (Kafka's `MAX_RECORDS_PER_USER_OP`).
 const DELETIONS_MAX: usize = 10_000;
-/// How many filters one request may have: each looks through all ACLs.
+/// The maximum number of filters per request. Each filter scans all ACLs.
 const FILTERS_MAX: usize = 10_000;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct DeleteAcls;
 
 impl Api for DeleteAcls {
@@ -70,7 +70,7 @@ impl Api for DeleteAcls {
     }
 }
 
-/// What is removed, and what each filter has let through.
+/// The deleted ACLs, and the matches of each filter.
 type Outcome = Result<(BTreeSet<Acl>, Vec<Result<Vec<Acl>, Refusal>>), Refusal>;
 
 fn plan(image: &MetadataImage, filters: &[Result<AclFilter, Refusal>]) -> Planned<Outcome> {

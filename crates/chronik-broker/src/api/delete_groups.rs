@@ -1,5 +1,6 @@
-//! `DeleteGroups` (key 42, versions 0–2): groups without members, with their offsets. The groups of one shard are one
-//! write; the answer comes when all shards have answered.
+//! `DeleteGroups` (key 42, versions 0–2): deletes empty groups and their offsets.
+//!
+//! Each shard deletes its groups with one write. The broker responds once all shards have finished.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use crate::groups::GroupShard;
 
 use super::outcomes::Outcomes;
 
-/// The most that the answer waits for its shards, in milliseconds. Each gives up its writes before.
+/// The longest wait for the shards, in milliseconds. Their own writes time out earlier.
 const WAIT_MS_MAX: i32 = 30_000;
 
 struct ShardRequest {
@@ -26,7 +27,7 @@ struct ShardRequest {
     group_ids: Vec<String>,
 }
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct DeleteGroups;
 
 impl Api for DeleteGroups {
@@ -38,8 +39,7 @@ impl Api for DeleteGroups {
         Some(RequiredAcl { operation: Operation::Delete, resource: Resource::Group });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: DeleteGroupsRequest) {
-        // By the address of the shard, which is the same for all groups in it. Groups that are coordinated elsewhere have
-        // one each.
+        // Keyed by the shard's address. Each group that another broker coordinates has a placeholder shard of its own.
         let mut by_shard: BTreeMap<usize, ShardRequest> = BTreeMap::new();
         let permissions = broker.access_control.permissions(&context);
         let (allowed, denied): (Vec<String>, Vec<String>) = request
@@ -94,7 +94,7 @@ impl Api for DeleteGroups {
     }
 }
 
-/// What is said of groups whose shard has not answered in time.
+/// Returns the results for groups whose shard did not finish in time.
 fn timed_out(group_ids: Vec<String>) -> Vec<DeletableGroupResult> {
     refused(group_ids, ErrorCode::CoordinatorNotAvailable)
 }

@@ -1,7 +1,7 @@
-//! `DeleteRecords` (key 21, versions 0–2): everything before an offset goes (KIP-107).
+//! `DeleteRecords` (key 21, versions 0–2): deletes all records before an offset (KIP-107).
 //!
-//! Offset −1 stands for the high watermark. The answer is the low watermark: the first offset that is still there
-//! of any live replica: the request waits for followers, as long as its client wants.
+//! Offset −1 means the high watermark. The response has the low watermark, the lowest log start offset of any live
+//! replica. The request therefore waits for the followers, up to the client's timeout.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,14 +22,14 @@ use crate::context::RequestContext;
 
 use super::outcomes::Outcomes;
 
-/// Stands for the high watermark.
+/// The offset that means the high watermark.
 const HIGH_WATERMARK: i64 = -1;
-/// The low watermark that goes with an error.
+/// The low watermark returned with an error.
 const NO_LOW_WATERMARK: i64 = -1;
 
 type Outcome = Result<Offset, ErrorCode>;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct DeleteRecords;
 
 impl Api for DeleteRecords {
@@ -99,7 +99,8 @@ impl Api for DeleteRecords {
     }
 }
 
-/// Moves the start of one partition's log; `done` hears the low watermark once all live replicas have followed.
+/// Advances the log start offset of one partition. Calls `done` with the low watermark once all live replicas have
+/// followed.
 fn delete(
     broker: &Arc<Broker>,
     (topic, index): (&str, i32),
@@ -108,7 +109,7 @@ fn delete(
     done: impl FnOnce(Outcome) + Send + 'static,
 ) -> Result<(), ErrorCode> {
     let partition = match broker.partitions.partition_by_name(topic, index) {
-        // What belongs to the broker is not the client's to delete; a topic that is not there is no such topic.
+        // Clients may not delete from internal topics. An internal topic that does not exist is reported as unknown.
         Ok(_) | Err(ErrorCode::NotLeaderOrFollower) if is_internal_topic(topic) => {
             return Err(ErrorCode::InvalidTopicException);
         }
@@ -116,7 +117,7 @@ fn delete(
     };
     partition.check_leader()?;
     let log = partition.log();
-    // A topic that is only compacted keeps the last record of every key, whoever asks.
+    // A compact-only topic always retains the last record of every key.
     let policy = log.config().cleanup_policy;
     if policy.compact && !policy.delete {
         return Err(ErrorCode::PolicyViolation);

@@ -1,8 +1,8 @@
-//! `DeleteTopics` (key 20, versions 1–6): topics with all their data.
+//! `DeleteTopics` (key 20, versions 1–6): deletes topics and their data.
 //!
-//! Topics are named up to version 5; from version 6 on each is named or identified (KIP-516). Each is one proposal
-//! to the metadata log. The answer comes when all of them are applied here, or when the client's time is up; nothing is
-//! begun after that.
+//! Requests identify topics by name, and from version 6 by name or id (KIP-516). Each topic is one proposal to the
+//! metadata log. The broker responds once it has applied all proposals or the request has timed out, and starts no
+//! proposal after the timeout.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::context::RequestContext;
 use super::outcomes::{Deadline, Outcomes};
 use super::requester::Requester;
 
-/// The first version that names each topic or identifies it.
+/// The first version that accepts topic ids.
 const TOPIC_IDS_FROM: i16 = 6;
 /// The first version whose clients know `TOPIC_DELETION_DISABLED`.
 const DISABLED_KNOWN_FROM: i16 = 3;
@@ -40,20 +40,20 @@ const UNKNOWN_NAME: Reason =
 const DENIED: Reason = (ErrorCode::TopicAuthorizationFailed, "Topic authorization failed.");
 const UNKNOWN_ID: Reason = (ErrorCode::UnknownTopicId, "This server does not host this topic ID.");
 
-/// A topic as the request speaks of it.
+/// A topic as the request identifies it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct RequestedTopic {
     name: Option<String>,
     topic_id: TopicId,
 }
 
-/// A topic that can be deleted, and its name where the client knows it or may see it.
+/// A topic that exists and that the client may delete.
 struct Target {
     topic_id: TopicId,
     name: String,
 }
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct DeleteTopics;
 
 impl Api for DeleteTopics {
@@ -121,7 +121,7 @@ impl Api for DeleteTopics {
     }
 }
 
-/// Nothing of the request was begun.
+/// Responds to a request that timed out before any proposal started.
 fn time_out(context: RequestContext, requested: Vec<RequestedTopic>) {
     let responses = requested
         .into_iter()
@@ -189,14 +189,14 @@ fn delete(
     outcomes.wait(timeout_ms);
 }
 
-/// What the client may do to the topics that it names.
+/// The client's permissions on the requested topics.
 struct DeletePermissions<'a> {
     permissions: &'a Permissions<'a>,
     deletes_all: bool,
 }
 
 impl DeletePermissions<'_> {
-    /// Whether it may know that a topic exists.
+    /// Returns whether the client may learn that a topic exists.
     fn is_visible(&self, name: &str) -> bool {
         self.deletes_all || self.permissions.is_visible(Operation::Describe, AclResource::topic(name))
     }
@@ -206,8 +206,8 @@ impl DeletePermissions<'_> {
     }
 }
 
-/// Finds the topics meant, and refuses what cannot be: each name and each id may stand in a request once, and a
-/// name and an id may not mean the same topic.
+/// Resolves the requested topics, and returns those to delete and the error results. Each name and id may appear only
+/// once, and a name and an id may not refer to the same topic.
 fn resolve(
     image: &MetadataImage,
     requested: Vec<RequestedTopic>,
@@ -226,7 +226,7 @@ fn resolve(
     let mut known = BTreeMap::new();
     for name in names.once {
         match image.topic(&name) {
-            // Nobody learns whether there is a topic that he may not see.
+            // Do not reveal whether a topic exists to a client that may not describe it.
             _ if !permit.is_visible(&name) => responses.push(refused(Some(name), TopicId::ZERO, DENIED)),
             Some(_) if !permit.may_delete(&name) => {
                 responses.push(refused(Some(name), TopicId::ZERO, DENIED));
@@ -244,7 +244,7 @@ fn resolve(
                 let name = permit.is_visible(&topic.name).then(|| topic.name.to_string());
                 responses.push(refused(name, topic_id, DENIED));
             }
-            // The client means one topic twice. Which of the two it means is anybody's guess, so neither is done.
+            // The request has both the name and the id of this topic. It is ambiguous, so neither entry is deleted.
             Some(_) if known.contains_key(&topic_id) => {
                 responses.push(refused(known.remove(&topic_id), topic_id, SAME_TOPIC));
             }
@@ -265,7 +265,7 @@ fn resolve(
     (targets, responses)
 }
 
-/// Tells what was said once from what was said more than once.
+/// Separates values that occur once from repeated ones.
 struct Occurrences<T> {
     once: BTreeSet<T>,
     repeated: BTreeSet<T>,

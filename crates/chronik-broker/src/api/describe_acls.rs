@@ -1,5 +1,7 @@
-//! `DescribeAcls` (key 29, versions 1–3): the ACLs that a filter lets through, by the resources that they are about. Without an
-//! authorizer there are none, and the answer says so as Kafka's does (KIP-140): tools such as `MirrorMaker` 2 take it for "nothing to copy".
+//! `DescribeAcls` (key 29, versions 1–3): returns the ACLs that match a filter, grouped by resource.
+//!
+//! If authorization is disabled, the broker returns Kafka's error (KIP-140), which tools such as `MirrorMaker` 2 treat
+//! as "no ACLs to copy".
 
 use std::sync::Arc;
 
@@ -13,7 +15,7 @@ use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct DescribeAcls;
 
 impl Api for DescribeAcls {
@@ -51,7 +53,7 @@ impl Api for DescribeAcls {
             }
         };
         let known = broker.cluster.metadata.image();
-        // Tools list what they have just created, and may ask another node for that. Without a quorum they hear what is known here.
+        // A tool may list ACLs that it just created through another node. Without a quorum, use the local image.
         broker.cluster.with_fresh_image(move |image| {
             let image = image.unwrap_or(known);
             let resources = by_resource(image.acls().select(&filter));
@@ -60,7 +62,7 @@ impl Api for DescribeAcls {
     }
 }
 
-/// They come in the order of their patterns.
+/// Groups ACLs by resource. `acls` is sorted by pattern.
 fn by_resource(acls: Vec<Acl>) -> Vec<DescribeAclsResource> {
     let mut resources: Vec<DescribeAclsResource> = Vec::new();
     let mut last: Option<Pattern> = None;

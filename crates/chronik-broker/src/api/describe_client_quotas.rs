@@ -1,5 +1,5 @@
-//! `DescribeClientQuotas` (key 48, versions 0–1): the quotas of whom a filter names (KIP-546). One that makes no sense is refused as by
-//! Kafka, so that a mistake does not pass for "no quotas".
+//! `DescribeClientQuotas` (key 48, versions 0–1): returns the quotas of the entities that match a filter (KIP-546).
+//! Like Kafka, the broker rejects an invalid filter, so that a mistake does not look like "no quotas".
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,26 +15,26 @@ use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
-/// An address, which goes together with no other type.
+/// The entity type for IP addresses. It cannot be combined with other types.
 pub(super) const IP: &str = "ip";
-/// A user, without the kind of principal.
+/// The entity type for user names, without the principal type.
 pub(super) const USER: &str = "user";
-/// The id that clients give themselves.
+/// The entity type for client ids.
 pub(super) const CLIENT_ID: &str = "client-id";
-/// What quotas can be set for.
+/// All entity types.
 const ENTITY_TYPES: [&str; 3] = [IP, USER, CLIENT_ID];
 
-/// A filter for the entity of this name.
+/// Matches the entity with the given name.
 const MATCH_EXACT: i8 = 0;
-/// A filter for the default of all entities of a type.
+/// Matches the default entity of a type.
 const MATCH_DEFAULT: i8 = 1;
-/// A filter for all entities of a type.
+/// Matches all entities of a type.
 const MATCH_SPECIFIED: i8 = 2;
 
-/// How much of a name that makes no sense is repeated to the client.
+/// The maximum number of characters of an invalid name that an error message repeats.
 const NAME_SHOWN_CHARS_MAX: usize = 249;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct DescribeClientQuotas;
 
 impl Api for DescribeClientQuotas {
@@ -69,7 +69,7 @@ impl Api for DescribeClientQuotas {
             return;
         }
         let known = broker.cluster.metadata.image();
-        // Tools show what they have just set, and may ask another node for that. Without a quorum they hear what is known here.
+        // A tool may list quotas that it just set through another node. Without a quorum, use the local image.
         broker.cluster.with_fresh_image(move |image| {
             let image = image.unwrap_or(known);
             let found = image.all_client_quotas().filter(|(entity, _)| matches(entity, &request));
@@ -95,13 +95,14 @@ impl Api for DescribeClientQuotas {
     }
 }
 
-/// The parts of an entity, with Kafka's names of their types.
+/// Returns the components of an entity, with Kafka's type names.
 pub(super) fn parts_of(entity: &QuotaEntity) -> impl Iterator<Item = (&'static str, &QuotaName)> {
     let parts = [(USER, &entity.user), (CLIENT_ID, &entity.client_id), (IP, &entity.ip)];
     parts.into_iter().filter_map(|(kind, name)| Some((kind, name.as_ref()?)))
 }
 
-/// Whether a filter means an entity: each of its components does, and where it is strict there is nothing else to the entity.
+/// Returns whether an entity matches all components of the filter. A strict filter also requires that the entity has no
+/// other components.
 fn matches(entity: &QuotaEntity, request: &DescribeClientQuotasRequest) -> bool {
     let is_met = |component: &ComponentData| {
         let part = parts_of(entity).find(|(kind, _)| *kind == component.entity_type);

@@ -1,7 +1,7 @@
-//! `DescribeCluster` (key 60, versions 0–2): the brokers, the controller and the cluster's name (KIP-700).
+//! `DescribeCluster` (key 60, versions 0–2): returns the brokers, the controller and the cluster id (KIP-700).
 //!
-//! From version 1 on the client says whether it means brokers or controllers (KIP-919); this is the brokers' side.
-//! From version 2 on it may ask for fenced brokers too (KIP-1073).
+//! From version 1 the client requests either broker or controller endpoints (KIP-919); only broker endpoints are
+//! served. From version 2 it can request fenced brokers too (KIP-1073).
 
 use std::sync::Arc;
 
@@ -15,12 +15,12 @@ use crate::context::RequestContext;
 
 use super::authorized_operations::{OPERATIONS_UNKNOWN, cluster_operations};
 
-/// The client means the brokers.
+/// The endpoint type for brokers.
 const ENDPOINT_BROKER: i8 = 1;
-/// The client means the controllers.
+/// The endpoint type for controllers.
 const ENDPOINT_CONTROLLER: i8 = 2;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct DescribeCluster;
 
 impl Api for DescribeCluster {

@@ -1,8 +1,8 @@
-//! `DescribeConfigs` (key 32, versions 1–4): what topics and this broker are set to.
+//! `DescribeConfigs` (key 32, versions 1–4): returns the configs of topics and of this broker.
 //!
-//! A topic's configs come from the table in `config::topic`, a broker's from the entries that the process made at
-//! start. Synonyms (version 1 on) are the places where a value is looked for, in that order; type and documentation
-//! (version 3 on) follow KIP-569. A list of keys, unless it is empty, leaves out all others.
+//! Topic configs come from [`TOPIC_CONFIGS`], and broker configs from the entries that the server builds at startup.
+//! Synonyms (from version 1) list the sources of a value in order of precedence. Type and documentation (from version
+//! 3) follow KIP-569. A non-empty key list restricts the response to those keys.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,21 +26,21 @@ use crate::config::{
 };
 use crate::context::RequestContext;
 
-/// What is said of each config beside its value.
+/// The optional details to return with each config.
 #[derive(Clone, Copy, Debug)]
 struct Detail {
     synonyms: bool,
     documentation: bool,
 }
 
-/// How much of a name that makes no sense is repeated to the client.
+/// The maximum number of characters of an invalid name that an error message repeats.
 const NAME_SHOWN_CHARS_MAX: usize = 249;
 
-/// What a config in a response counts toward `max.request.memory.bytes`, in bytes. Its synonyms and its documentation each count as
-/// much again. The default limit allows 10,000 topics with all three.
+/// The bytes that each returned config counts toward `max.request.memory.bytes`. Its synonyms and its documentation
+/// each count the same again. The default limit allows 10,000 topics with all three.
 const CONFIG_COST_BYTES: usize = 128;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct DescribeConfigs;
 
 impl Api for DescribeConfigs {
@@ -55,7 +55,7 @@ impl Api for DescribeConfigs {
         let detail =
             Detail { synonyms: request.include_synonyms, documentation: request.include_documentation };
         let config_cost = 1 + usize::from(detail.synonyms) + usize::from(detail.documentation);
-        // A kind that nobody knows makes the whole request meaningless.
+        // An unknown resource type fails every resource of the request.
         let unknown =
             request.resources.iter().find(|resource| !is_known(resource.resource_type)).map(|resource| {
                 let kind = resource.resource_type;
@@ -65,7 +65,7 @@ impl Api for DescribeConfigs {
                     format!("Unexpected resource type {kind} for resource {name}"),
                 )
             });
-        // A resource that is named again would only be described again; answers must not grow with repetition.
+        // Skip duplicate resources, so that repetition cannot inflate the response.
         let mut seen = BTreeSet::new();
         let mut described_cost = 0_usize;
         let cost_max = context.memory_bytes_max() / CONFIG_COST_BYTES;
@@ -114,7 +114,8 @@ impl Api for DescribeConfigs {
     }
 }
 
-/// Topics and groups have rights of their own; brokers, their loggers and what else has configs belong to the cluster.
+/// Authorizes an operation on a config resource. Topics and groups have their own ACLs; brokers, loggers and all other
+/// types use the cluster's.
 pub(super) fn authorize_resource(
     permissions: &Permissions<'_>,
     operation: Operation,
@@ -180,7 +181,7 @@ fn describe(
             invalid("Client metrics subscription name must not be empty".to_owned())
         }
         resource_type::GROUP if name.is_empty() => invalid("Group name must not be empty".to_owned()),
-        // No subscription and no group has configs of its own.
+        // Per-subscription and per-group configs are not supported.
         _ => Ok(Vec::new()),
     }
 }
@@ -249,7 +250,7 @@ fn broker_config(
     }
 }
 
-/// A config that Kafka would take for a plug-in's: nobody may change it by this description, or see what it is.
+/// Describes an unknown config. Kafka assumes that it belongs to a plugin, and reports it as read-only and sensitive.
 fn unknown_config(name: &str, described: Described, detail: Detail) -> DescribeConfigsResourceResult {
     DescribeConfigsResourceResult {
         name: name.to_owned(),
@@ -260,7 +261,7 @@ fn unknown_config(name: &str, described: Described, detail: Detail) -> DescribeC
     }
 }
 
-/// What is set for all brokers at run time.
+/// Describes the cluster-wide dynamic broker defaults.
 fn describe_all_brokers(
     broker: &Broker,
     wanted: &dyn Fn(&str) -> bool,
@@ -308,7 +309,7 @@ fn describe_loggers(broker: &Broker, wanted: &dyn Fn(&str) -> bool) -> Vec<Descr
         .collect()
 }
 
-/// The part that all kinds of config share.
+/// Builds the fields that all config types share.
 fn result(described: Described, detail: Detail) -> DescribeConfigsResourceResult {
     let synonyms = described.synonyms.into_iter().map(|synonym| DescribeConfigsSynonym {
         name: synonym.name,

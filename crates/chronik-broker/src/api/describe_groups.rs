@@ -15,10 +15,10 @@ use crate::context::RequestContext;
 
 use super::authorized_operations::{GROUP_OPERATIONS, OPERATIONS_UNKNOWN};
 
-/// The first version with words for errors.
+/// The first version with error messages.
 const MESSAGES_FROM: i16 = 6;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct DescribeGroups;
 
 impl Api for DescribeGroups {
@@ -36,7 +36,7 @@ impl Api for DescribeGroups {
         let groups = request
             .groups
             .iter()
-            // A group that is named again is answered once: names cost a client little, and members a lot.
+            // Skip duplicates: a group id is cheap to repeat, but its member list can be large.
             .filter(|group_id| named.insert(group_id.as_str()))
             .map(|group_id| {
                 let resource = AclResource::group(group_id);

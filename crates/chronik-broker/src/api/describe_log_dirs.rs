@@ -1,8 +1,8 @@
-//! `DescribeLogDirs` (key 35, versions 1–5): where this broker keeps which partitions, and how large they are.
+//! `DescribeLogDirs` (key 35, versions 1–5): returns this broker's log directories and the sizes of their partitions.
 //!
-//! From version 4 on the answer tells the size of the file systems (KIP-827); no log directory is ever cordoned
-//! (version 5, KIP-1066). A partition whose log nobody has asked for yet has no files and is shown empty, in the
-//! first directory that works.
+//! From version 4 the response includes file system sizes (KIP-827). No log directory is ever cordoned (version 5,
+//! KIP-1066). A partition that has not been opened has no files yet, and is reported as empty in the first online
+//! directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,10 +20,10 @@ use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
-/// Partitions of one topic with the bytes that each holds.
+/// The size in bytes of each partition of one topic.
 type Sizes = BTreeMap<PartitionIndex, u64>;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct DescribeLogDirs;
 
 impl Api for DescribeLogDirs {
@@ -56,7 +56,7 @@ impl Api for DescribeLogDirs {
         };
         let dirs = broker.partitions.logs.describe_dirs();
         let mut without_files = partitions_without_files(broker, &dirs, &is_wanted);
-        // A quota does not show in the file system's free space.
+        // The file system's free space does not reflect a disk quota.
         let is_full = broker.cluster.disk_state() == DiskState::Full;
         let mut results = Vec::with_capacity(dirs.len());
         for dir in dirs {
@@ -85,7 +85,7 @@ impl Api for DescribeLogDirs {
     }
 }
 
-/// The partitions that this broker is to hold and has not opened yet.
+/// Returns the partitions that are assigned to this broker but not opened yet.
 fn partitions_without_files(
     broker: &Broker,
     dirs: &[LogDirDescription],
@@ -114,7 +114,7 @@ fn topic(name: &str, sizes: Sizes) -> DescribeLogDirsTopic {
         .map(|(index, size_bytes)| DescribeLogDirsPartition {
             partition_index: index.get(),
             partition_size: i64::try_from(size_bytes).unwrap_or(i64::MAX),
-            // How far the high watermark is ahead of the log: never, in the log of a leader.
+            // How far the log lags behind the high watermark, which is always 0 on a leader.
             offset_lag: 0,
             is_future_key: false,
         })

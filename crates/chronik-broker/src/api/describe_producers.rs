@@ -1,4 +1,4 @@
-//! `DescribeProducers` (key 61, version 0): who has written to a partition with a producer id (KIP-664).
+//! `DescribeProducers` (key 61, version 0): returns the active producers of partitions (KIP-664).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::authorization::{Permissions, refusal};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct DescribeProducers;
 
 impl Api for DescribeProducers {
@@ -30,7 +30,7 @@ impl Api for DescribeProducers {
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: DescribeProducersRequest) {
         let permissions = broker.access_control.permissions(&context);
-        // A partition is described once, however often it or its topic is named: each description may be long.
+        // Skip duplicate partitions, also across duplicate topics, because each description can be large.
         let mut described_by_topic: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
         let topics = request
             .topics
@@ -81,7 +81,7 @@ fn topic_error(broker: &Broker, permissions: &Permissions<'_>, name: &str) -> Op
 
 fn partition(broker: &Broker, topic: &str, index: i32) -> PartitionResponse {
     let response = PartitionResponse { partition_index: index, ..Default::default() };
-    // Followers answer too: `kafka-transactions.sh --broker-id` asks one broker about all of its replicas.
+    // Followers respond too: `kafka-transactions.sh --broker-id` queries all replicas of one broker.
     match broker.partitions.partition_by_name(topic, index) {
         Ok(partition) => PartitionResponse {
             active_producers: partition.log().active_producers().iter().map(producer).collect(),

@@ -1,7 +1,7 @@
-//! `DescribeQuorum` (key 55, versions 0–2): how the quorum of the metadata log stands (KIP-595, KIP-836, KIP-853).
+//! `DescribeQuorum` (key 55, versions 0–2): returns the state of the metadata quorum (KIP-595, KIP-836, KIP-853).
 //!
-//! Only the leader knows how far the others are. A node that follows has the leader answer, as Kafka's brokers do.
-//! Offsets are those of the metadata log: the high watermark is the first that is not committed.
+//! Only the Raft leader knows the progress of the other nodes, so a follower forwards the request to it, as Kafka's
+//! brokers do. Offsets refer to the metadata log, and the high watermark is the first uncommitted offset.
 
 use std::sync::Arc;
 
@@ -19,14 +19,14 @@ use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::reply::Response;
 
-/// What Kafka calls the metadata log.
+/// Kafka's topic name for the metadata log.
 const METADATA_LOG_TOPIC: &str = "__cluster_metadata";
-/// The first version with texts, directories and nodes.
+/// The first version with error messages, directory ids and node endpoints.
 const NODES_FROM: i16 = 2;
-/// Not known.
+/// The value for an unknown offset or timestamp.
 const UNKNOWN: i64 = -1;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct DescribeQuorum;
 
 impl Api for DescribeQuorum {
@@ -84,7 +84,7 @@ fn is_metadata_log_request(request: &DescribeQuorumRequest) -> bool {
     topic.topic_name == METADATA_LOG_TOPIC && partition.partition_index == 0
 }
 
-/// The client tries again, here or elsewhere.
+/// Returns a retriable error. The client may retry on any broker.
 fn no_leader() -> DescribeQuorumResponse {
     DescribeQuorumResponse { error_code: ErrorCode::NotLeaderOrFollower.code(), ..Default::default() }
 }
@@ -143,7 +143,7 @@ fn replica(now: Now, quorum: &QuorumState, node: NodeId) -> ReplicaState {
     ReplicaState {
         replica_id: node.get(),
         log_end_offset: state.map_or(UNKNOWN, |state| end_offset(state.log_end_index)),
-        // Kafka shows none for the leader, which fetches from nobody, and the present for what it has itself.
+        // For the leader, Kafka reports no last fetch, and the current time as the last caught-up time.
         last_fetch_timestamp: if is_leader {
             UNKNOWN
         } else {
@@ -158,7 +158,7 @@ fn replica(now: Now, quorum: &QuorumState, node: NodeId) -> ReplicaState {
     }
 }
 
-/// Where each node of the cluster is reached by the others.
+/// Returns the Raft address of each node.
 fn nodes(broker: &Broker) -> Vec<Node> {
     let node = |(id, host, port): (NodeId, &str, u16)| Node {
         node_id: id.get(),
@@ -172,7 +172,7 @@ fn nodes(broker: &Broker) -> Vec<Node> {
     known.map(|known| node((known.id, &known.host, known.raft_port))).collect()
 }
 
-/// The offset after an entry.
+/// Returns the offset after an entry.
 fn end_offset(index: LogIndex) -> i64 {
     i64::try_from(index.get()).unwrap_or(i64::MAX).saturating_add(1)
 }

@@ -1,7 +1,7 @@
-//! `DescribeTopicPartitions` (key 75, version 0): topics with their partitions, page by page (KIP-966).
+//! `DescribeTopicPartitions` (key 75, version 0): returns topics and their partitions, with pagination (KIP-966).
 //!
-//! Topics are told in the order of their names, from the cursor on, until as many partitions as the client or this
-//! broker allows; the next cursor says where to go on. An empty list asks for all topics.
+//! Topics are sorted by name, starting at the cursor. A page ends at the lower of the client's and the broker's
+//! partition limit, and returns the cursor of the next page. An empty topic list requests all topics.
 
 use crate::cluster::is_reachable;
 use std::collections::BTreeSet;
@@ -25,7 +25,7 @@ use crate::context::RequestContext;
 
 use super::authorized_operations::TOPIC_OPERATIONS;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct DescribeTopicPartitions;
 
 impl Api for DescribeTopicPartitions {
@@ -90,20 +90,20 @@ impl Api for DescribeTopicPartitions {
     }
 }
 
-/// One answer in the making.
+/// A response under construction.
 struct Page<'a> {
     broker: &'a Broker,
     connection: &'a Connection,
     image: &'a MetadataImage,
     permissions: &'a Permissions<'a>,
     cursor: Option<&'a Cursor>,
-    /// How many partitions still have room.
+    /// How many more partitions fit in the page.
     remaining_count: usize,
     response: DescribeTopicPartitionsResponse,
 }
 
 impl Page<'_> {
-    /// Tells the next topic; false once the page is full and the cursor set.
+    /// Adds a topic. If the page is full, sets the next cursor and returns false.
     fn add(&mut self, name: &str) -> bool {
         if self.remaining_count == 0 {
             self.response.next_cursor = Some(NextCursor { topic_name: name.to_owned(), partition_index: 0 });
@@ -136,15 +136,15 @@ impl Page<'_> {
         index: PartitionIndex,
         partition: &PartitionImage,
     ) -> DescribeTopicPartitionsResponsePartition {
-        // Operators are told what this broker sees, where nobody can say what is.
+        // Without a quorum the metadata may be stale, so report only the brokers that this one can reach.
         let is_in_sight = |node: &NodeId| !self.broker.cluster.is_unreachable_without_quorum(*node);
         let is_live = |node: NodeId| {
             let registered = self.image.broker(node).filter(|found| !found.fenced);
-            // A leader that the client has no way to is none, as on Kafka, and a replica there is offline.
+            // Like Kafka, treat a broker without the client's listener as offline, whether it is leader or follower.
             registered.is_some_and(|found| is_reachable(found, self.connection)) && is_in_sight(&node)
         };
         let isr: Vec<NodeId> = partition.isr.iter().copied().filter(is_in_sight).collect();
-        // A broker that may have been replaced does not name itself (ADR 13), here as in Metadata.
+        // As in `Metadata`, a broker that may have been deposed does not report itself as leader (ADR 13).
         let leader = self.broker.cluster.known_leader(partition).filter(|leader| is_live(*leader));
         let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.get()).collect();
         DescribeTopicPartitionsResponsePartition {
@@ -199,7 +199,7 @@ impl Page<'_> {
     }
 }
 
-/// A topic that the client may not see, whether it exists or not.
+/// Returns the result for a topic that the client may not describe, whether or not it exists.
 fn denial(name: &str) -> DescribeTopicPartitionsResponseTopic {
     DescribeTopicPartitionsResponseTopic {
         error_code: ErrorCode::TopicAuthorizationFailed.code(),
@@ -208,7 +208,7 @@ fn denial(name: &str) -> DescribeTopicPartitionsResponseTopic {
     }
 }
 
-/// What each topic is told when the cursor makes no sense.
+/// Returns the result for each topic of a request with an invalid cursor.
 fn refused(name: &str) -> DescribeTopicPartitionsResponseTopic {
     DescribeTopicPartitionsResponseTopic {
         error_code: ErrorCode::InvalidRequest.code(),

@@ -12,7 +12,7 @@ use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct DescribeTransactions;
 
 impl Api for DescribeTransactions {
@@ -40,7 +40,7 @@ impl Api for DescribeTransactions {
             });
             state
         };
-        // An id is described once, however often it is named: a transaction may have many partitions.
+        // Skip duplicate ids, because a transaction can have many partitions.
         let mut named = BTreeSet::new();
         let transaction_states =
             request.transactional_ids.iter().filter(|id| named.insert(*id)).map(describe).collect();

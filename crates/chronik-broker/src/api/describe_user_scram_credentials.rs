@@ -1,5 +1,5 @@
-//! `DescribeUserScramCredentials` (key 50, version 0): which users have passwords, and how these are hashed (KIP-554). Users of the
-//! configuration are not among them.
+//! `DescribeUserScramCredentials` (key 50, version 0): lists users with their SCRAM mechanisms and iteration counts
+//! (KIP-554). Users defined in the node configuration are not listed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct DescribeUserScramCredentials;
 
 impl Api for DescribeUserScramCredentials {
@@ -50,7 +50,7 @@ impl Api for DescribeUserScramCredentials {
             let count = named_counts.entry(user.name).or_default();
             *count = count.saturating_add(1);
         }
-        // To name nobody is to ask for all.
+        // An empty list requests all users.
         if named_counts.is_empty() {
             named_counts = stored.keys().map(|user| ((*user).to_owned(), 1)).collect();
         }

@@ -1,8 +1,8 @@
-//! `ElectLeaders` (key 43, versions 0–2): an operator gives partitions back to their preferred leaders (KIP-460), or has
-//! one elected that is not in sync where no other is left.
+//! `ElectLeaders` (key 43, versions 0–2): runs preferred leader elections (KIP-460), or unclean elections for
+//! partitions with no in-sync replica left.
 //!
-//! All elections of a request are one proposal to the metadata log, planned on the newest image and planned again where
-//! partitions changed meanwhile. The answer comes when it is applied here, or when the client's time is up.
+//! All elections of a request form one proposal to the metadata log. It is planned on the newest image, and again if
+//! partitions change concurrently. The broker responds once it has applied the proposal or the request has timed out.
 
 use std::sync::Arc;
 
@@ -20,12 +20,12 @@ use crate::context::RequestContext;
 
 use super::outcomes::{Deadline, Outcomes};
 
-/// Elections that one request may ask for, as on Kafka (its `MAX_RECORDS_PER_USER_OP`).
+/// The maximum number of elections per request (Kafka's `MAX_RECORDS_PER_USER_OP`).
 const ELECTIONS_PER_REQUEST_MAX: usize = 10_000;
 
 type Done = Box<dyn FnOnce(Result<Vec<ReplicaElectionResult>, Refusal>) + Send>;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct ElectLeaders;
 
 impl Api for ElectLeaders {
@@ -113,8 +113,8 @@ fn elect(
     broker.cluster.propose_planned(None, image, Box::new(plan), Box::new(elected));
 }
 
-/// What is answered for each partition, and the commands that make it true. Where all partitions are meant, those that
-/// need no election are not mentioned.
+/// Returns the result for each partition and the commands to propose. If the request covers all partitions, those that
+/// need no election are omitted.
 fn plan(
     image: &MetadataImage,
     election: ElectionType,
@@ -154,7 +154,7 @@ fn result(partition_id: i32, outcome: Result<(), ElectionError>) -> PartitionRes
     PartitionResult { partition_id, error_code: error_code.code(), error_message }
 }
 
-/// Refuses the request as a whole. Version 0 has no place for that, so that each partition that was named says it too.
+/// Rejects the whole request. Version 0 has no top-level error, so each requested partition gets the error too.
 fn refuse(context: RequestContext, named: Option<Vec<TopicPartitions>>, error: &Refusal) {
     context.reply(&refusal(named, error));
 }

@@ -1,4 +1,4 @@
-//! What the broker knows of an API beside what its requests mean.
+//! The [`Api`] trait, and the properties of each API: versions, required ACL and quota.
 
 use std::sync::Arc;
 
@@ -14,31 +14,31 @@ use crate::broker::Broker;
 pub use crate::context::Quota;
 use crate::context::RequestContext;
 
-/// One API. Its file implements this, and the table of `api/mod.rs` names it.
+/// An API handler. Each API's file implements this, and `APIS` in `api/mod.rs` lists it.
 pub(super) trait Api {
-    /// Its requests, which also say its key.
+    /// The request type, which also defines the API key.
     type Request: Message;
-    /// Its answers.
+    /// The response type.
     type Response: Message;
 
-    /// The first and the last version that clients are told of.
+    /// The lowest and highest advertised version.
     const VERSIONS: (i16, i16);
-    /// Whether its requests run beside those before them on their connection: they ask for nothing that these could change.
+    /// Whether a request may run concurrently with earlier ones on its connection, because it does not depend on them.
     const RUNS_BESIDE_EARLIER: bool = false;
-    /// What Kafka's ACLs ask for first; `None` where anybody may ask. What is wanted of the cluster is looked at before the request is
-    /// run, and its handler looks at everything else.
+    /// The primary ACL that the API requires, or `None` if it is open to all clients. [`Api::run`] checks cluster ACLs,
+    /// and the handler checks all others.
     const REQUIRED_ACL: Option<RequiredAcl> = None;
-    /// Which quota of Kafka its requests count for. The bytes of a request are charged before it is run; of an answer and of changes
-    /// the handler tells the amount.
+    /// The quota that the API counts toward. Dispatch charges the request bytes; the handler charges response bytes and
+    /// mutations.
     const QUOTA: Quota = Quota::Request;
 
-    /// A request that is answered whatever the broker holds.
+    /// Returns a request that gets a response in any broker state.
     #[cfg(test)]
     fn sample() -> Self::Request {
         Self::Request::default()
     }
 
-    /// What a client hears that may not ask for it at all, with the text that goes with the code.
+    /// Returns the response for a client that lacks the cluster ACL. `None` closes the connection.
     fn refused(_request: Self::Request, _error: ErrorCode, _text: &str) -> Option<Self::Response> {
         None
     }
@@ -49,12 +49,12 @@ pub(super) trait Api {
         None
     }
 
-    /// Runs a request to its answer, or parks it.
+    /// Handles a decoded request: responds to it, or parks it.
     fn handle(_broker: &Arc<Broker>, context: RequestContext, _request: Self::Request) {
         context.close_because(format!("{} has no handler", Self::Request::NAME));
     }
 
-    /// The same for a body that is not read yet. What reads it in its own way does that here.
+    /// Decodes the body, checks the cluster ACL and calls [`Api::handle`]. APIs with custom decoding override this.
     fn run(broker: &Arc<Broker>, context: RequestContext, body: Bytes) {
         let refuse = |context: RequestContext, request, reached: LimitReached| match Self::too_large(
             request,
@@ -65,7 +65,7 @@ pub(super) trait Api {
             None => context.close_too_large(reached),
         };
         if let Some((context, request)) = context.decode_or(&body, refuse) {
-            // The message owns what it needs; the frame's memory goes back now.
+            // The decoded request owns its data, so release the frame now.
             drop(body);
             if let Some(RequiredAcl { operation, resource: Resource::Cluster }) = Self::REQUIRED_ACL
                 && !broker
@@ -85,13 +85,13 @@ pub(super) trait Api {
     }
 }
 
-/// An API as the table of all APIs has it.
+/// An entry in the API table.
 #[derive(Clone, Copy)]
 pub(crate) struct ApiEntry {
     pub(crate) spec: ApiSpec,
     pub(super) runs_beside_earlier: bool,
     pub(super) run: fn(&Arc<Broker>, RequestContext, Bytes),
-    /// Sends a request of a version, and reads the answer.
+    /// Sends a sample request of the given version, and decodes the response.
     #[cfg(test)]
     pub(crate) send_sample: fn(&crate::tests::Fixture, i16),
 }
@@ -119,48 +119,48 @@ impl ApiEntry {
     }
 }
 
-/// One API that is offered.
+/// The public properties of a supported API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ApiSpec {
     /// The API.
     pub api_key: ApiKey,
-    /// The first version that clients are told of.
+    /// The lowest advertised version.
     pub min_version: i16,
-    /// The last version.
+    /// The highest advertised version.
     pub max_version: i16,
-    /// What Kafka's ACLs ask for first.
+    /// The primary ACL that the API requires.
     pub required_acl: Option<RequiredAcl>,
-    /// Which quota of Kafka its requests count for.
+    /// The quota that the API counts toward.
     pub quota: Quota,
 }
 
 impl ApiSpec {
-    /// Whether this version is offered.
+    /// Returns whether `version` is supported.
     pub fn has(&self, version: i16) -> bool {
         (self.min_version..=self.max_version).contains(&version)
     }
 }
 
-/// An operation on a resource, as Kafka's ACLs grant it.
+/// An ACL operation on a resource type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RequiredAcl {
     /// The operation.
     pub operation: Operation,
-    /// The kind of resource that the request names.
+    /// The type of the resource that the request names.
     pub resource: Resource,
 }
 
-/// To what it is done.
+/// The resource type of a [`RequiredAcl`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resource {
     /// A topic.
     Topic,
     /// A group.
     Group,
-    /// The cluster as a whole. Who may not do it hears so for all that the request asks for.
+    /// The cluster. A denial fails every item of the request.
     Cluster,
     /// A transactional id.
     TransactionalId,
-    /// Whatever the request names: a topic, a broker or a group.
+    /// The type depends on the request: a topic, a broker or a group.
     Resource,
 }

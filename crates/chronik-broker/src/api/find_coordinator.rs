@@ -1,7 +1,7 @@
-//! `FindCoordinator` (key 10, versions 0–6): which broker coordinates a group or a transactional id.
+//! `FindCoordinator` (key 10, versions 0–6): returns the coordinator of a group or transactional id.
 //!
-//! It is the leader of the key's partition of `__consumer_offsets` or `__transaction_state`, which are created when they are first
-//! needed; the answer waits for that.
+//! The coordinator is the leader of the key's partition of `__consumer_offsets` or `__transaction_state`. These topics
+//! are created on first use, and the response waits for that.
 
 use std::sync::Arc;
 
@@ -19,14 +19,14 @@ use crate::context::RequestContext;
 
 use super::lost_brokers::once_fenced;
 
-/// The type of a key that is a group id.
+/// The key type for group ids.
 const GROUP: i8 = 0;
-/// The type of a key that is a transactional id.
+/// The key type for transactional ids.
 const TRANSACTION: i8 = 1;
-/// The first version that asks for several keys at once (KIP-699).
+/// The first version that batches keys (KIP-699).
 const BATCHES_FROM: i16 = 4;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct FindCoordinator;
 
 impl Api for FindCoordinator {
@@ -39,7 +39,7 @@ impl Api for FindCoordinator {
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: FindCoordinatorRequest) {
         let Some((context, request)) = once_fenced(broker, context, request, Self::handle) else { return };
-        // Nobody has topics made by asking for what it may not have.
+        // An unauthorized request must not create the internal topic.
         let permissions = broker.access_control.permissions(&context);
         let has = |key: &str| {
             secured(request.key_type, key).is_none_or(|key| permissions.is_visible(Operation::Describe, key))
@@ -60,7 +60,7 @@ impl Api for FindCoordinator {
     }
 }
 
-/// The topic whose partitions' leaders coordinate keys of this type.
+/// Returns the internal topic for a key type.
 fn topic_of(key_type: i8) -> Option<&'static str> {
     match key_type {
         GROUP => Some(OFFSETS_TOPIC),
@@ -69,7 +69,7 @@ fn topic_of(key_type: i8) -> Option<&'static str> {
     }
 }
 
-/// What a key of this type is to ACLs.
+/// Returns the ACL resource for a key.
 fn secured(key_type: i8, key: &str) -> Option<AclResource<'_>> {
     match key_type {
         GROUP => Some(AclResource::group(key)),

@@ -1,4 +1,4 @@
-//! Heartbeat (key 12, versions 0–4): a member says that it lives and hears whether its group rebalances.
+//! Heartbeat (key 12, versions 0–4): keeps a member's session alive, and reports whether its group is rebalancing.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct Heartbeat;
 
 impl Api for Heartbeat {

@@ -1,5 +1,5 @@
-//! `IncrementalAlterConfigs` (key 44, versions 0–1): the configs of topics, brokers and loggers, one by one (KIP-339,
-//! KIP-412). Lists can be added to and taken from.
+//! `IncrementalAlterConfigs` (key 44, versions 0–1): changes individual configs of topics, brokers and loggers
+//! (KIP-339, KIP-412). List configs support append and subtract.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::context::RequestContext;
 
 use super::config_changes::{self, ResourceChange};
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct IncrementalAlterConfigs;
 
 impl Api for IncrementalAlterConfigs {

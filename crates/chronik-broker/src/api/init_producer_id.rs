@@ -1,7 +1,7 @@
-//! `InitProducerId` (key 22, versions 0–5): the id under which a producer's batches are told apart (KIP-98).
+//! `InitProducerId` (key 22, versions 0–5): assigns a producer id and epoch (KIP-98).
 //!
-//! A producer without a transactional id gets a new id each time it asks, with epoch 0. One with a transactional id is sent
-//! to the id's coordinator, and takes the id over from the producer before.
+//! A producer without a transactional id gets a new id with epoch 0 on each request. A request with a transactional id
+//! goes to that id's coordinator, which fences the previous producer.
 
 use std::sync::Arc;
 
@@ -13,10 +13,10 @@ use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
-/// The epoch of an id that nobody has used.
+/// The epoch of a new producer id.
 const FIRST_EPOCH: ProducerEpoch = ProducerEpoch(0);
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct InitProducerId;
 
 impl Api for InitProducerId {
@@ -39,7 +39,7 @@ impl Api for InitProducerId {
             });
             return;
         }
-        // Producers are idempotent by default: to write to one topic must be enough (KIP-679).
+        // Producers are idempotent by default, so `WRITE` on any one topic must suffice (KIP-679).
         let may_write = permissions.allows(Operation::IdempotentWrite, AclResource::CLUSTER)
             || permissions.allows_any(Operation::Write, ResourceType::Topic)
             || permissions.deny(Operation::IdempotentWrite, AclResource::CLUSTER);
@@ -47,7 +47,7 @@ impl Api for InitProducerId {
             respond(context, Err(ErrorCode::ClusterAuthorizationFailed));
             return;
         }
-        // A producer that had an id says so with its epoch (version 3 on, KIP-360); half of that means nothing.
+        // From version 3 a producer sends its previous id and epoch (KIP-360). One without the other is invalid.
         let has_id = request.producer_id != ProducerId::NONE.get();
         let has_epoch = request.producer_epoch != ProducerEpoch::NONE.get();
         if has_id != has_epoch {

@@ -1,4 +1,4 @@
-//! `JoinGroup` (key 11, versions 0–9): a member enters its group. The answer waits for the rebalance.
+//! `JoinGroup` (key 11, versions 0–9): adds a member to its group. The response waits for the rebalance.
 
 use std::sync::Arc;
 
@@ -10,10 +10,10 @@ use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
-/// The first version in which there may be no protocol.
+/// The first version with a nullable protocol name.
 const NULLS_FROM: i16 = 7;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct JoinGroup;
 
 impl Api for JoinGroup {
@@ -31,7 +31,7 @@ impl Api for JoinGroup {
             .authorize(Operation::Read, AclResource::group(&request.group_id))
         {
             let error_code = ErrorCode::GroupAuthorizationFailed.code();
-            // The first versions have no null.
+            // Earlier versions require a non-null protocol name.
             let protocol_name = (context.version() < NULLS_FROM).then(String::new);
             context.reply(&JoinGroupResponse { error_code, protocol_name, ..Default::default() });
             return;

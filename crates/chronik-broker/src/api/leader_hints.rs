@@ -1,4 +1,4 @@
-//! Who leads a partition that a client has asked the wrong broker for, so that it need not look (KIP-951).
+//! Adds the current leader to error responses, which saves the client a `Metadata` request (KIP-951).
 
 use std::collections::BTreeMap;
 
@@ -9,12 +9,12 @@ use chronik_types::{ErrorCode, NodeId, PartitionIndex};
 use crate::broker::Broker;
 use crate::connection::Connection;
 
-/// The leaders that one answer names, and where they are.
+/// The endpoints of the leaders that one response names.
 #[derive(Debug, Default)]
 pub(super) struct LeaderHints(BTreeMap<NodeId, NodeEndpoint>);
 
 impl LeaderHints {
-    /// The leader of a partition, where `error` says that this broker is not, or that the client knows another.
+    /// Returns the partition's leader if `error` means that the client's leader information is stale.
     pub(super) fn hint(
         &mut self,
         broker: &Broker,
@@ -27,8 +27,8 @@ impl LeaderHints {
             return None;
         }
         let partition = topic?.partition(index)?;
-        // A broker that has just said that it does not lead must not send the client to itself, whatever its image says:
-        // that may be old, or news that the partition has not taken up yet.
+        // A broker that just returned `NOT_LEADER_OR_FOLLOWER` must not name itself, even if its image does. The image
+        // may be stale, or the partition may not have applied it yet.
         let is_other =
             |leader: &NodeId| *leader != broker.cluster.node_id() || error == ErrorCode::FencedLeaderEpoch;
         let leader = partition.leader.filter(is_other)?;
@@ -39,7 +39,7 @@ impl LeaderHints {
         Some(LeaderIdAndEpoch { leader_id: node_id, leader_epoch: partition.leader_epoch })
     }
 
-    /// Where the leaders are, each once.
+    /// Returns the leaders' endpoints, without duplicates.
     pub(super) fn endpoints(self) -> Vec<NodeEndpoint> {
         self.0.into_values().collect()
     }

@@ -1,7 +1,7 @@
-//! `ListConfigResources` (key 74, versions 0–1): what has configs, or could have (KIP-1142).
+//! `ListConfigResources` (key 74, versions 0–1): lists the resources that can have configs (KIP-1142).
 //!
-//! Version 0 knows client metrics only (KIP-714). Topics and brokers are listed whether or not anything is set on
-//! them, groups and client metrics where something is.
+//! Version 0 lists only client metrics subscriptions (KIP-714). Topics and brokers are always listed; groups and
+//! subscriptions only if they have a config.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,10 +16,10 @@ use crate::broker::Broker;
 use crate::config::resource_type;
 use crate::context::RequestContext;
 
-/// The first version whose requests name kinds.
+/// The first version that selects resource types.
 const KINDS_FROM: i16 = 1;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct ListConfigResources;
 
 impl Api for ListConfigResources {

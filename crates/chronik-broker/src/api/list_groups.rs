@@ -11,7 +11,7 @@ use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct ListGroups;
 
 impl Api for ListGroups {
@@ -24,7 +24,7 @@ impl Api for ListGroups {
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: ListGroupsRequest) {
         if broker.groups.may_be_coordinated_elsewhere() {
-            // Nothing would pass for a cluster without groups.
+            // An empty list would look like a cluster without groups.
             let error_code = ErrorCode::CoordinatorNotAvailable.code();
             context.reply(&ListGroupsResponse { error_code, ..Default::default() });
             return;
@@ -41,7 +41,7 @@ impl Api for ListGroups {
             });
             match listed {
                 Ok(groups) => response.groups.extend(groups.into_iter().filter(is_shown)),
-                // A list that lacks a shard's groups says so, and gives no others, as Kafka's.
+                // Like Kafka, return an error instead of a partial list.
                 Err(error) => {
                     response = ListGroupsResponse { error_code: error.code(), ..Default::default() };
                     break;

@@ -1,8 +1,8 @@
-//! `ListOffsets` (key 2, versions 1–11): offsets by time.
+//! `ListOffsets` (key 2, versions 1–11): looks up offsets by timestamp.
 //!
-//! A timestamp from 0 on asks for the first record at or after it. Negative ones stand for places in the log, each
-//! known from some version on. A consumer never hears of an offset that it cannot fetch yet: the high watermark
-//! bounds what it is told, with `read_committed` the last stable offset (KIP-98).
+//! A non-negative timestamp selects the first record at or after that time. Negative timestamps select special
+//! positions, each from a certain version. Consumers never get an offset that they cannot fetch yet: results are
+//! bounded by the high watermark, or with `read_committed` by the last stable offset (KIP-98).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,23 +25,23 @@ use crate::replication::{COMPACTED_OFFSET, metadata_stamp};
 
 /// The replica id of a consumer.
 const CONSUMER: i32 = -1;
-/// The replica id of a tool that may ask any replica, not the leader alone.
+/// The replica id of a debugging tool, which may query followers too.
 const DEBUGGING: i32 = -2;
-/// The first version that tells the leader epoch of what was found.
+/// The first version that returns the leader epoch.
 const LEADER_EPOCH_FROM: i16 = 4;
 /// The first version whose clients know `OFFSET_NOT_AVAILABLE`.
 const OFFSET_NOT_AVAILABLE_FROM: i16 = 5;
-/// The isolation level in which only what is decided is told.
+/// The `read_committed` isolation level.
 const READ_COMMITTED: i8 = 1;
 
-/// Whom the request comes from, which says what it may hear of.
+/// The sender's replica id and isolation level, which bound the offsets that it may see.
 #[derive(Clone, Copy, Debug)]
 struct Requester {
     replica_id: i32,
     read_committed: bool,
 }
 
-/// Where a client wants to look.
+/// The position that a client looks up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum OffsetSpec {
     /// −1: after the last record that the client may fetch.
@@ -54,14 +54,14 @@ enum OffsetSpec {
     EarliestLocal,
     /// −5: the last record in tiered storage (version 9 on, KIP-1005).
     LatestTiered,
-    /// −6: the first record that waits for its upload to tiered storage (version 11 on, KIP-1023).
+    /// −6: the first record that has not been uploaded to tiered storage (version 11 on, KIP-1023).
     EarliestPendingUpload,
     /// The first record at or after this time.
     At(TimestampMs),
 }
 
 impl OffsetSpec {
-    /// The place that a timestamp stands for in this version.
+    /// Decodes a timestamp. Returns `None` if this version does not support it.
     fn of(timestamp: i64, version: i16) -> Option<Self> {
         let (spec, from) = match timestamp {
             -1 => (Self::Latest, 0),
@@ -77,7 +77,7 @@ impl OffsetSpec {
     }
 }
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct ListOffsets;
 
 impl Api for ListOffsets {
@@ -109,7 +109,7 @@ impl Api for ListOffsets {
             let (counts, known) = (counts.entry(&topic.name).or_default(), image.topic(&topic.name));
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for partition in &topic.partitions {
-                // A partition that is named more than once gets one answer, which says so.
+                // A duplicate partition gets a single result, with an error.
                 let found = match counts.remove(&partition.partition_index) {
                     None => continue,
                     Some(_) if !is_allowed => Err(ErrorCode::TopicAuthorizationFailed),
@@ -166,8 +166,8 @@ fn find(
     if requester.replica_id != DEBUGGING {
         partition.check_leader()?;
     }
-    // A leader that has just been elected does not know yet how much is committed (KIP-207). What it finds below what it knows
-    // of is right all the same.
+    // A new leader does not know the true high watermark yet (KIP-207). Results below its current one are still
+    // correct.
     let is_bounded =
         !matches!(spec, OffsetSpec::Earliest | OffsetSpec::EarliestLocal | OffsetSpec::LatestTiered);
     let is_unsettled = requester.replica_id == CONSUMER && is_bounded && !partition.is_settled();
@@ -183,7 +183,8 @@ fn find(
     Ok(found)
 }
 
-/// How far this broker has compacted its replica, for the cleaners of the other replicas. It does not open the partition.
+/// Returns how far this broker has compacted its replica, for the log cleaners of the other replicas. Does not open the
+/// partition.
 fn compacted_offset(
     broker: &Broker,
     topic: Option<&Arc<TopicImage>>,
@@ -201,9 +202,9 @@ fn compacted_offset(
     })
 }
 
-/// The leader epoch of a partition that this broker leads as its only replica, and that has no log yet. Such a partition is empty, and
-/// stays closed (ADR 3): a monitor that asks about 10,000 of them would make 10,000 directories. `None` for every other partition, and
-/// where the answer may be an error.
+/// Returns the leader epoch of a partition that has no log yet and of which this broker is the leader and only replica.
+/// Such a partition is empty and is not opened (ADR 3): otherwise, monitoring 10,000 of them would create 10,000
+/// directories. Returns `None` for all other partitions, and if the result could be an error.
 fn epoch_without_log(
     broker: &Broker,
     image: &MetadataImage,
@@ -219,7 +220,7 @@ fn epoch_without_log(
         && image.broker(node).is_some_and(|own| own.incarnation == broker.cluster.incarnation)
         && [LeaderEpoch::NONE, state.leader_epoch].contains(&LeaderEpoch(wanted.current_leader_epoch));
     let has_no_log = || !logs.is_failed(&name) && logs.get(&name).is_none() && logs.offline_dirs().is_empty();
-    // A log is deleted after the image has changed: with an older image, a partition that has just moved away would look empty.
+    // Logs are deleted after the image changes, so with an older image a just-reassigned partition would look empty.
     let is_current = || std::ptr::eq(image, Arc::as_ptr(&broker.cluster.metadata.image()));
     (is_led && has_no_log() && is_current()).then_some(state.leader_epoch)
 }
@@ -243,7 +244,7 @@ fn look_up(
                 leader_epoch: partition.leader_epoch(),
             }));
         }
-        // Nothing is tiered, and nothing waits to be.
+        // Tiered storage is not supported.
         OffsetSpec::LatestTiered | OffsetSpec::EarliestPendingUpload => return Ok(None),
         OffsetSpec::Earliest | OffsetSpec::EarliestLocal => (OffsetQuery::Earliest, false),
         OffsetSpec::MaxTimestamp => (OffsetQuery::MaxTimestamp, true),
@@ -261,7 +262,7 @@ fn look_up(
     Ok(found.filter(|found| !is_bounded || is_fetchable(found, fetchable_end)))
 }
 
-/// Whether what was found lies before the end of what the asker may fetch.
+/// Returns whether the requester may fetch the offset that was found.
 fn is_fetchable(found: &TimestampAndOffset, fetchable_end: Offset) -> bool {
     found.offset < fetchable_end
 }
@@ -271,7 +272,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_place_is_known_from_its_version_on() {
+    fn each_offset_spec_is_accepted_from_its_first_version() {
         for (timestamp, first) in
             [(-1, 1), (-2, 1), (0, 1), (i64::MAX, 1), (-3, 7), (-4, 8), (-5, 9), (-6, 11)]
         {

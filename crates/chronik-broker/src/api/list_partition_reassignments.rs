@@ -1,6 +1,6 @@
-//! `ListPartitionReassignments` (key 46, version 0): the partitions that move to other nodes (KIP-455).
+//! `ListPartitionReassignments` (key 46, version 0): lists the reassignments in progress (KIP-455).
 //!
-//! What is named and does not move, or does not exist, is passed over, as on Kafka.
+//! Like Kafka, the broker omits requested partitions that do not exist or are not being reassigned.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,10 +19,11 @@ use crate::context::RequestContext;
 
 use super::outcomes::Outcomes;
 
-/// How long the newest metadata is waited for, in milliseconds. Then the client hears what this node knows: the console gives it 700.
+/// How long to wait for the newest metadata before using the local image, in milliseconds. The console's timeout for
+/// this request is 700 ms.
 const BARRIER_MS_MAX: i32 = 400;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct ListPartitionReassignments;
 
 impl Api for ListPartitionReassignments {
@@ -47,7 +48,8 @@ impl Api for ListPartitionReassignments {
     }
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: ListPartitionReassignmentsRequest) {
-        // Kafka answers from the controller, so `--list` shows what `--execute` has just begun through another node.
+        // Kafka serves this from the controller, so `--list` must show what `--execute` just started through another
+        // node.
         let cluster = Arc::clone(&broker.cluster);
         let respond = move |context: RequestContext, _| {
             context.reply(&ListPartitionReassignmentsResponse {
@@ -76,7 +78,7 @@ fn by_topic(
     by_topic.into_iter().map(topic).collect()
 }
 
-/// All that move, or those of them that are named.
+/// Returns the requested partitions that exist, or all partitions being reassigned if the request names none.
 fn wanted<'a>(
     image: &'a MetadataImage,
     named: Option<&'a [ListPartitionReassignmentsTopics]>,

@@ -10,7 +10,7 @@ use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct ListTransactions;
 
 impl Api for ListTransactions {

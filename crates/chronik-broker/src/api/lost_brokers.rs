@@ -1,4 +1,4 @@
-//! Requests that ask who leads or coordinates, while a broker may have ended of which the controller has not heard yet (ADR 16).
+//! Delays leader and coordinator lookups while a broker may have stopped but is not fenced yet (ADR 16).
 
 use std::sync::Arc;
 
@@ -6,10 +6,10 @@ use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::waiting::Waiting;
 
-/// How long a request that waits is left alone, in milliseconds.
+/// The delay before a parked request is handled again, in milliseconds.
 const WAIT_MS: u64 = 5;
 
-/// Gives a request back where nothing is in doubt. Else `again` has it in a moment, when more is known perhaps.
+/// Returns the request if no broker awaits fencing. Otherwise parks it, and passes it to `again` after a short delay.
 pub(super) fn once_fenced<T: Send + 'static>(
     broker: &Arc<Broker>,
     context: RequestContext,

@@ -1,8 +1,8 @@
-//! Metadata (key 3, versions 0–13): brokers, topics and partitions; topics that are created when first named.
+//! Metadata (key 3, versions 0–13): returns brokers, topics and partitions, and auto-creates topics.
 //!
-//! Version 0 takes an empty list for "all topics"; later ones take null for all and an empty list for none. Topics
-//! may be named by id from version 12 on. From version 4 on the client says whether a missing topic may be created;
-//! before, it always may. The answer waits for the creation, so that the client finds the topic at once.
+//! In version 0 an empty list requests all topics. In later versions null requests all, and an empty list none. Topic
+//! ids are accepted from version 12. From version 4 the client chooses whether missing topics may be created; earlier
+//! versions always allow it. The response waits for the creation, so that the client finds the topic at once.
 
 use crate::cluster::is_reachable;
 use std::collections::BTreeSet;
@@ -27,12 +27,12 @@ use crate::controller::CreationTrigger;
 use super::authorized_operations::{OPERATIONS_UNKNOWN, TOPIC_OPERATIONS, cluster_operations};
 use super::lost_brokers::once_fenced;
 
-/// The first version in which a client may ask for topics by id.
+/// The first version that accepts topic ids.
 const TOPIC_IDS_FROM: i16 = 12;
-/// The first version that tells a leader without the client's listener from one that is not there.
+/// The first version that distinguishes a leader without the client's listener from a missing leader.
 const LISTENER_NOT_FOUND_FROM: i16 = 6;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct Metadata;
 
 impl Api for Metadata {
@@ -101,7 +101,7 @@ impl Api for Metadata {
     }
 }
 
-/// Versions 10 and 11 have a field for ids that may not be used, and a null name means nothing without one.
+/// Rejects topic ids and null names. Versions 10 and 11 have these fields but do not support them.
 fn refuse_ids(topics: &[MetadataRequestTopic]) -> MetadataResponse {
     let refused = |topic: &MetadataRequestTopic| MetadataResponseTopic {
         error_code: ErrorCode::InvalidRequest.code(),
@@ -112,16 +112,16 @@ fn refuse_ids(topics: &[MetadataRequestTopic]) -> MetadataResponse {
     MetadataResponse { topics: topics.iter().map(refused).collect(), ..Default::default() }
 }
 
-/// What is known of a request when it is answered.
+/// The state of a request after auto-creation.
 struct LookupOptions<'a> {
     wants_all: bool,
-    /// Whether topics that do not exist were to be made.
+    /// Whether missing topics were to be created.
     may_create: bool,
-    /// Why one of them was not.
+    /// Returns the error for a topic whose creation failed.
     failure: &'a dyn Fn(&str) -> Option<ErrorCode>,
 }
 
-/// Whether the client may have a topic made; nobody hears of it where not.
+/// Returns whether the client may create a topic. A denial is neither counted nor logged.
 pub(super) fn may_create_topic(permissions: &Permissions<'_>, name: &str) -> bool {
     permissions.allows(Operation::Create, AclResource::CLUSTER)
         || permissions.is_visible(Operation::Create, AclResource::topic(name))
@@ -140,7 +140,7 @@ fn respond(broker: &Broker, context: RequestContext, request: &MetadataRequest, 
         let listed = image.topics().filter(is_shown);
         listed.map(|topic| describe(broker, &context, &image, topic)).collect()
     } else if requested.iter().any(|topic| topic.topic_id != TopicId::ZERO) {
-        // A request speaks of ids or of names; where it has an id, names are passed over, as on Kafka.
+        // As on Kafka, names are ignored if the request has any topic id.
         let ids: BTreeSet<TopicId> =
             requested.iter().map(|topic| topic.topic_id).filter(|id| *id != TopicId::ZERO).collect();
         ids.into_iter().map(|id| by_id(broker, &context, &image, &permissions, id)).collect()
@@ -255,7 +255,8 @@ fn by_id(
     }
 }
 
-/// A leader that the client has no way to is none, as on Kafka, and a replica there is offline.
+/// Describes a topic. Like Kafka, treats a broker without the client's listener as offline, whether it is leader or
+/// follower.
 fn describe(
     broker: &Broker,
     context: &RequestContext,

@@ -1,4 +1,4 @@
-//! Every API that this broker offers: a file each, and a row in the table below.
+//! Request dispatch and the API handlers. Each API has one file and one entry in [`APIS`].
 #![allow(
     clippy::needless_pass_by_value,
     reason = "all handlers take their request by value, even if they only read it"
@@ -88,8 +88,7 @@ pub use entry::{ApiSpec, Operation, Quota, RequiredAcl, Resource};
 
 use entry::ApiEntry;
 
-/// What clients are told that this broker can do, in the order of the keys. An API stands here when its handler
-/// works in every version named.
+/// The supported APIs, in key order. Add an API only when its handler supports every version that it declares.
 pub(crate) const APIS: &[ApiEntry] = &[
     ApiEntry::of::<produce::Produce>(),
     ApiEntry::of::<fetch::Fetch>(),
@@ -146,7 +145,7 @@ pub(crate) const APIS: &[ApiEntry] = &[
     ApiEntry::of::<describe_topic_partitions::DescribeTopicPartitions>(),
 ];
 
-/// What clients are told that this broker can do, in the order of the keys.
+/// The APIs and versions that this broker advertises, in key order.
 pub const OFFERS: [ApiSpec; APIS.len()] = {
     let mut specs = [APIS[0].spec; APIS.len()];
     let mut at = 1;
@@ -161,13 +160,14 @@ fn entry(api_key: ApiKey) -> Option<&'static ApiEntry> {
     APIS.iter().find(|entry| entry.spec.api_key == api_key)
 }
 
-/// What may be asked for before somebody has logged in.
+/// The APIs that a client may use before it authenticates.
 const PRE_AUTHENTICATION_APIS: [ApiKey; 3] =
     [ApiKey::ApiVersions, ApiKey::SaslHandshake, ApiKey::SaslAuthenticate];
 
-/// Whether a request, as it comes without its length, has to see what those before it on its connection have done. Kafka runs
-/// all requests of a connection one after the other, and clients read what they have just written: `OffsetFetch` right behind
-/// `OffsetCommit`. Until somebody has logged in, everything waits.
+/// Returns whether a request must wait for the earlier requests on its connection. `frame` has no length prefix.
+///
+/// Kafka runs a connection's requests sequentially, and clients rely on that to read their own writes, such as an
+/// `OffsetFetch` pipelined after an `OffsetCommit`. All requests wait until the client has authenticated.
 pub fn waits_for_earlier(connection: &Connection, frame: &[u8]) -> bool {
     if connection.awaits_authentication() || connection.expects_token() {
         return true;
@@ -241,7 +241,7 @@ fn dispatch(
         responder(Reply::Close(format!("a cluster node sent {api_key}, which is not allowed between nodes")));
         return;
     }
-    // The body is the frame's only owner, so that Produce can stamp batches where they lie.
+    // The body is the frame's only owner, so that Produce can update batch headers in place.
     frame.advance(header_bytes);
     let memory_limit = broker.quotas.request_memory_of(connection, header.client_id.as_deref());
     let connection = Arc::clone(connection);

@@ -1,4 +1,5 @@
-//! `OffsetCommit` (key 8, versions 2–10): how far a group has read. The answer follows the commit of its records.
+//! `OffsetCommit` (key 8, versions 2–10): stores a group's offsets. The broker responds once the offset records are
+//! committed.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::groups::AllowedTopics;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct OffsetCommit;
 
 impl Api for OffsetCommit {
@@ -37,7 +38,8 @@ impl Api for OffsetCommit {
             return;
         }
         broker.groups.run(context, &request.group_id, |coordinator, now, caller| {
-            // Looked at once it is the group's turn: a topic that was deleted before has had its offsets deleted too.
+            // Read the image under the shard's lock. A topic that was deleted earlier has already had its offsets
+            // deleted.
             let topics = broker.groups.topics();
             let topics = AllowedTopics { topics, permissions, operation: Operation::Read, are_named: true };
             coordinator.offset_commit(now, caller, &request, &topics)
@@ -45,12 +47,12 @@ impl Api for OffsetCommit {
     }
 }
 
-/// The memory for the keys of a commit's records, each of which repeats the group id and the topic name. `topics` gives the name,
-/// which is empty if the topic is named by id, and the number of partitions.
+/// Returns the memory needed for the keys of a commit's records, each of which repeats the group id and topic name.
+/// `topics` yields each topic's name (empty if it is identified by id) and partition count.
 pub(super) fn record_key_bytes<'a>(group_id: &str, topics: impl Iterator<Item = (&'a str, usize)>) -> usize {
     let topic_bytes = |(name, partition_count): (&str, usize)| {
         let name_bytes = if name.is_empty() { TOPIC_NAME_BYTES_MAX } else { name.len() };
-        // The record, its batch, and the copy that is validated.
+        // Three copies exist: the record, its batch, and the validated batch.
         partition_count.saturating_mul(3 * (group_id.len() + name_bytes))
     };
     topics.map(topic_bytes).fold(0, usize::saturating_add)

@@ -1,4 +1,4 @@
-//! `OffsetDelete` (key 47, version 0): forgets offsets of topics that the group does not read (KIP-496).
+//! `OffsetDelete` (key 47, version 0): deletes a group's offsets for topics that it is not subscribed to (KIP-496).
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::groups::AllowedTopics;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct OffsetDelete;
 
 impl Api for OffsetDelete {

@@ -1,5 +1,5 @@
-//! `OffsetFetch` (key 9, versions 1–10): how far groups have read. From version 8 on a request names several groups,
-//! each of which may live in another shard.
+//! `OffsetFetch` (key 9, versions 1–10): returns committed offsets. From version 8 a request has several groups, which
+//! may belong to different shards.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::groups::AllowedTopics;
 /// The first version with an error code for a whole group.
 const GROUP_ERROR_FROM: i16 = 2;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct OffsetFetch;
 
 impl Api for OffsetFetch {
@@ -42,7 +42,7 @@ impl Api for OffsetFetch {
         let mut named = BTreeSet::new();
         let groups = offset_fetch_groups(request, version)
             .iter()
-            // A group that is named again is answered once: names cost a client little, and offsets a lot.
+            // Skip duplicates: a group id is cheap to repeat, but its offsets can be large.
             .filter(|group| named.insert(group.group_id.clone()))
             .map(|group| {
                 let permissions = broker.access_control.permissions(&context);

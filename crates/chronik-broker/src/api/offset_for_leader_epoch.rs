@@ -1,6 +1,6 @@
-//! `OffsetForLeaderEpoch` (key 23, versions 2–4): where a leader epoch ends in this log (KIP-101, KIP-320).
+//! `OffsetForLeaderEpoch` (key 23, versions 2–4): returns the end offset of a leader epoch (KIP-101, KIP-320).
 //!
-//! A client that has read further under that epoch has read what no leader has any more.
+//! A client that read beyond that offset in that epoch has read records that were since truncated.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct OffsetForLeaderEpoch;
 
 impl Api for OffsetForLeaderEpoch {
@@ -44,7 +44,7 @@ impl Api for OffsetForLeaderEpoch {
                         Err(ErrorCode::TopicAuthorizationFailed)
                     };
                     match found {
-                        // An epoch that the log does not know ends nowhere.
+                        // An unknown epoch has no end offset.
                         Ok(None) => response,
                         Ok(Some(end)) => EpochEndOffset {
                             leader_epoch: end.leader_epoch.get(),

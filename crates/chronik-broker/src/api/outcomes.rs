@@ -1,7 +1,7 @@
-//! A request that waits for several outcomes: of proposals to the metadata log, or of appends to partitions.
+//! Parks a request until several asynchronous operations complete, such as metadata proposals or appends.
 //!
-//! The request is answered once: when the last outcome is there, or when the time that the client gave is up, with
-//! the outcomes so far. Proposals and appends that are under way go on, and their outcomes are dropped.
+//! The request gets one response: when the last outcome arrives, or at the client's timeout with the outcomes so far.
+//! Operations still in flight then continue, and their outcomes are dropped.
 
 use std::sync::Arc;
 
@@ -12,26 +12,26 @@ use crate::connection::Connection;
 use crate::context::RequestContext;
 use crate::waiting::Waiting;
 
-/// Until when a request may be begun. What is under way then goes on, as on Kafka.
+/// The latest time at which a request may start work. As on Kafka, work that has started continues afterwards.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Deadline(MonotonicMs);
 
 impl Deadline {
-    /// The client gave the request `timeout_ms` from when it came; with 0 or less there is no time to begin it.
+    /// Returns the request's arrival time plus `timeout_ms`. A timeout of 0 or less has already expired.
     pub(super) fn of(context: &RequestContext, timeout_ms: i32) -> Self {
         Self(context.now.monotonic.plus_ms(u64::try_from(timeout_ms).unwrap_or(0)))
     }
 
-    /// Whether it is too late to begin: nothing of the request is done, and all of it has timed out.
+    /// Returns whether it is too late to start. The caller then times out the whole request.
     pub(super) fn is_over(self, broker: &Broker) -> bool {
         self.0 <= broker.cluster.clock.now().monotonic
     }
 }
 
-/// Answers with the outcomes, in order; `None` stands for one that did not come in time.
+/// Sends the response, given the outcomes in order. `None` marks an operation that timed out.
 type Finish<T> = Box<dyn FnOnce(RequestContext, Vec<Option<T>>) + Send>;
 
-/// The outcomes that one request waits for, by their position. Clones stand for the same request.
+/// The outcomes that one request waits for, by position. Clones refer to the same request.
 pub(super) struct Outcomes<T: Send + 'static> {
     waiting: Arc<Waiting<PendingRequest<T>>>,
     received_at: Now,
@@ -51,7 +51,7 @@ struct PendingRequest<T> {
 }
 
 impl<T: Send + 'static> Outcomes<T> {
-    /// A request that waits for `count` outcomes; `finish` answers it.
+    /// Creates a request that waits for `count` outcomes and then calls `finish`.
     pub(super) fn new(
         broker: &Arc<Broker>,
         context: RequestContext,
@@ -62,7 +62,7 @@ impl<T: Send + 'static> Outcomes<T> {
         Self::held_by(Some(&connection), broker, context, count, finish)
     }
 
-    /// The same for a request that goes on when its client is gone, and counts as under way until it is answered.
+    /// Like [`Self::new`], but the request survives a client disconnect, and counts as in flight until it finishes.
     pub(super) fn outliving_client(
         broker: &Arc<Broker>,
         context: RequestContext,
@@ -82,13 +82,13 @@ impl<T: Send + 'static> Outcomes<T> {
         let received_at = context.now;
         let outcomes = std::iter::repeat_with(|| None).take(count).collect();
         let pending = PendingRequest { context, outcomes, missing_count: count, finish };
-        // No answer here depends on the time at which the wait ends.
+        // The response does not depend on the completion time.
         let respond = |pending: PendingRequest<T>, _now| (pending.finish)(pending.context, pending.outcomes);
         let waiting = Waiting::new(&broker.cluster, connection, |_| pending, respond);
         Self { waiting, received_at }
     }
 
-    /// Notes an outcome, once for each position. The last one answers the request.
+    /// Stores an outcome. Call it once per position; the last call sends the response.
     pub(super) fn set(&self, position: usize, outcome: T) {
         let is_complete = self.waiting.with_request(|pending| {
             if let Some(slot) = pending.outcomes.get_mut(position)
@@ -103,8 +103,8 @@ impl<T: Send + 'static> Outcomes<T> {
         }
     }
 
-    /// Waits for what is still missing, for at most `timeout_ms` from when the request came. Called once, after
-    /// everything has been begun. A timeout of 0 or less waits for nothing.
+    /// Waits for the missing outcomes, until `timeout_ms` after the request arrived. Call it once, after starting all
+    /// operations. A timeout of 0 or less responds at once.
     pub(super) fn wait(&self, timeout_ms: i32) {
         match u64::try_from(timeout_ms) {
             Ok(0) | Err(_) => self.waiting.end(self.received_at),
@@ -112,7 +112,7 @@ impl<T: Send + 'static> Outcomes<T> {
         }
     }
 
-    /// The same until a deadline, or without one for as long as it takes.
+    /// Like [`Self::wait`], with an absolute deadline. `None` waits indefinitely.
     pub(super) fn wait_until(&self, deadline: Option<MonotonicMs>) {
         match (self.waiting.with_request(|pending| pending.missing_count), deadline) {
             (None, _) => {}

@@ -1,4 +1,5 @@
-//! A request that is one change of the metadata: planned on the newest image, proposed, and answered once it is applied here.
+//! Runs a request that is a single metadata change: plans it on the newest image, proposes it, and responds once this
+//! broker has applied it.
 
 use std::sync::Arc;
 
@@ -13,11 +14,11 @@ use crate::context::RequestContext;
 use super::outcomes::Outcomes;
 use super::requester::Requester;
 
-/// How long a client waits for the change, in milliseconds: these requests do not say.
+/// The timeout in milliseconds. These requests have no timeout field.
 const TIMEOUT_MS: i32 = 30_000;
 
-/// Makes the change; `respond` is told what `plan` has come to, or why nothing was done. `audited` gives the lines for the audit log,
-/// which are written even if the client has left.
+/// Plans and proposes the change, then calls `respond` with the outcome of `plan` or an error. `audited` returns the
+/// audit log lines, which are written even if the client has disconnected.
 pub(super) fn run<T: Send + 'static>(
     broker: &Arc<Broker>,
     context: RequestContext,

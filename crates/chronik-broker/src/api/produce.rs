@@ -1,13 +1,12 @@
-//! Produce (key 0, versions 3–13): batches into the log.
+//! Produce (key 0, versions 3–13): appends record batches to partitions.
 //!
-//! The records stay where the socket put them: the log checks the batch header, stamps offset and leader epoch in
-//! place and writes the bytes. Topics are named up to version 12 and identified in 13 (KIP-516).
+//! Records stay in the request buffer: the log validates the batch header, sets the offset and leader epoch in place,
+//! and writes the bytes. Requests identify topics by name up to version 12 and by id in version 13 (KIP-516).
 //!
-//! A partition that a request names more than once is written once, with the records that came last, as on Kafka.
+//! As on Kafka, only the last batch of a duplicate partition is written.
 //!
-//! A topic that does not exist is answered with `UNKNOWN_TOPIC_OR_PARTITION`, as on Kafka; where topics are created
-//! automatically its creation begins at the same time, so that the client's next try finds it. One that was deleted lately
-//! is not made again (ADR 4).
+//! A missing topic returns `UNKNOWN_TOPIC_OR_PARTITION`, as on Kafka. If auto-creation is enabled, the request also
+//! starts to create the topic, so that the client's retry finds it. A recently deleted topic is not recreated (ADR 4).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -42,19 +41,19 @@ use super::metadata::may_create_topic;
 use super::outcomes::Outcomes;
 use super::repeats::may_repeat;
 
-/// The most faulty records of one batch that are described in words. Of the others the answer gives the index, and the
-/// client says of them what holds for the batch.
+/// The maximum number of invalid records per batch that get their own error message. The rest get only an index, and
+/// the client reports the batch's message for them.
 const DESCRIBED_RECORDS_MAX: usize = 20;
 /// The client id under which Kafka's own tools may write to internal topics.
 const ADMIN_CLIENT_ID: &str = "__admin_client";
-/// All replicas in sync.
+/// `acks=all`.
 const ACKS_ALL: i16 = -1;
 
-/// One batch that passed the checks made here.
+/// A batch that passed [`validate`].
 struct Accepted {
     partition: Arc<Partition>,
     records: BytesMut,
-    /// Of an idempotent producer's batch.
+    /// Set if the producer is idempotent.
     sequence: Option<Sequence>,
 }
 
@@ -68,7 +67,7 @@ struct Validated {
     topics: Vec<ProduceTopicResponse>,
 }
 
-/// An accepted batch on its way into the log, and where its outcome goes.
+/// An accepted batch that is being appended, and the slot for its outcome.
 struct PendingAppend {
     broker: Arc<Broker>,
     outcomes: Outcomes<ProducePartitionResponse>,
@@ -78,7 +77,7 @@ struct PendingAppend {
     version: i16,
 }
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct Produce;
 
 impl Api for Produce {
@@ -97,7 +96,7 @@ impl Api for Produce {
     }
 
     fn run(broker: &Arc<Broker>, context: RequestContext, body: Bytes) {
-        // Nobody else holds the frame by now, so this costs nothing; a copy is the fallback of the type, not of the path.
+        // The body is the frame's only owner, so this does not copy. The fallback exists only to satisfy the type.
         let body = body.try_into_mut().unwrap_or_else(|shared| BytesMut::from(shared.as_ref()));
         let Some((context, request)) = context.decode_produce(body) else { return };
         let image = broker.cluster.metadata.image();
@@ -264,7 +263,8 @@ fn append(
     outcomes.wait_until((acks == ACKS_ALL).then(|| now.monotonic.plus_ms(timeout_ms)));
 }
 
-/// Whether the client may write to a topic. An id that no topic has is told as such: nobody learns a name by it.
+/// Returns whether the client may write to a topic. An unknown topic id passes and is reported as unknown later, which
+/// reveals no name.
 fn may_write(image: &MetadataImage, permissions: &TopicPermissions<'_>, topic: &TopicRef) -> bool {
     match topic {
         _ if permissions.is_open() => true,
@@ -275,14 +275,14 @@ fn may_write(image: &MetadataImage, permissions: &TopicPermissions<'_>, topic: &
     }
 }
 
-/// One partition of a request, as far as the checks need it.
+/// One partition of a request.
 struct PartitionRequest<'a> {
     topic: &'a TopicRef,
     index: PartitionIndex,
     acks: i16,
 }
 
-/// Makes each partition appear once, where it is first named, with the records that it is last given.
+/// Removes duplicate partitions. Each keeps the position of its first occurrence and the records of its last.
 fn keep_last(topics: Vec<ProduceTopic>) -> Vec<ProduceTopic> {
     let repeats_partition =
         |topic: &ProduceTopic| may_repeat(&topic.partitions, |one, other| one.index == other.index);
@@ -317,7 +317,8 @@ fn keep_last(topics: Vec<ProduceTopic>) -> Vec<ProduceTopic> {
     kept
 }
 
-/// The transactional id of the request, if any of its batches belongs to a transaction. All of them must be of one producer then.
+/// Returns the request's transactional id if any batch is transactional. All such batches must have the same producer
+/// id and epoch.
 fn transaction_of(
     transactional_id: Option<String>,
     topics: &[ProduceTopic],
@@ -335,13 +336,13 @@ fn transaction_of(
     }
 }
 
-/// The header of a batch that belongs to a transaction.
+/// Returns the batch header if the batch is transactional.
 fn transactional_header(records: &[u8]) -> Option<BatchHeader> {
     let header = BatchHeader::parse(records).ok()?;
     (header.producer_id.get() >= 0 && header.attributes.is_transactional()).then_some(header)
 }
 
-/// Refuses the request as a whole.
+/// Fails all partitions of the request.
 fn refuse_all(
     broker: &Broker,
     context: RequestContext,
@@ -359,13 +360,13 @@ fn refuse_all(
     respond(broker, context, topics.into_iter().map(refuse).collect(), acks);
 }
 
-/// A refusal that Kafka sends without words.
+/// Returns an error that Kafka sends without a message.
 fn without_message(code: ErrorCode) -> Refusal {
     Refusal::new(code, String::new())
 }
 
-/// Finds the partition and checks what the log cannot know: acks, leadership, replicas, the request's version. The
-/// order is Kafka's, so that a request with several faults is refused for the same one.
+/// Resolves the partition and runs the checks that the log cannot: acks, leadership, ISR size and request version. The
+/// order matches Kafka's, so that a request with several faults gets the same error.
 fn check(
     broker: &Broker,
     context: &RequestContext,
@@ -401,14 +402,14 @@ fn check(
     let partition = broker.partitions.partition_of(topic, wanted.index).map_err(without_message)?;
     partition.check_leader().map_err(without_message)?;
     if wanted.acks == ACKS_ALL {
-        // A topic with fewer replicas than its minimum asks for all of them.
+        // If the topic has fewer replicas than `min.insync.replicas`, all of them are required.
         let min = broker.cluster.min_insync_replicas(image, &topic.name).min(state.settled_count());
         check_in_sync(min, state.isr.len(), broker.cluster.node_id())?;
     }
     Ok((partition, detach(records, context.frame_bytes)))
 }
 
-/// Where an idempotent producer's batch stands among its others.
+/// Returns the producer id, epoch and base sequence of an idempotent producer's batch.
 fn sequence_of(records: &[u8]) -> Option<Sequence> {
     let header = BatchHeader::parse(records).ok()?;
     (header.producer_id.get() >= 0).then_some(Sequence {
@@ -418,7 +419,7 @@ fn sequence_of(records: &[u8]) -> Option<Sequence> {
     })
 }
 
-/// Has a producer's batches wait for its first one, where this broker has refused that.
+/// Rejects a producer's later batches while its rejected first batch has not been resent.
 fn in_order(
     broker: &Broker,
     now: Now,
@@ -447,8 +448,8 @@ fn in_order(
     Err(Refusal::new(ErrorCode::LeaderNotAvailable, message))
 }
 
-/// Batches live on in the tail ring, each holding the memory of the whole request. One that is a small part of its
-/// request is copied out, so that it does not hold more than twice what it is counted for.
+/// Copies a batch that is less than half of its request. A batch in the tail ring keeps the whole request buffer alive,
+/// and must not retain more than twice its accounted size.
 fn detach(records: BytesMut, frame_bytes: usize) -> BytesMut {
     if records.len() < frame_bytes / 2 { BytesMut::from(records.as_ref()) } else { records }
 }
@@ -468,8 +469,8 @@ fn fill(
     result: Result<Appended, AppendError>,
 ) {
     match result {
-        // What the producer has sent is in the log and committed as it asked for, and where it is nobody remembers: clients
-        // take this for a success without an offset.
+        // The batch is a duplicate that is as durable as requested, but its offset is no longer cached. Clients treat
+        // this error as success without an offset.
         Ok(appended) if appended.first_offset == UNKNOWN_OFFSET => {
             slot.error_code = ErrorCode::DuplicateSequenceNumber;
             slot.log_start_offset = appended.log_start_offset;
@@ -493,7 +494,7 @@ fn fill(
 }
 
 impl PendingAppend {
-    /// Appends the batch, and counts it off `unwritten_count` unless it may have stayed in the queue.
+    /// Appends the batch, and decrements `unwritten_count` unless the batch may still be queued.
     fn append(
         self,
         now: Now,
@@ -508,7 +509,7 @@ impl PendingAppend {
                 self.record_rejection(now, error.error_code());
             }
             let mut outcome = ProducePartitionResponse::error(self.partition.index, ErrorCode::None);
-            // The minimum is looked at again now: with fewer in sync the records may yet be committed, or not.
+            // Check `min.insync.replicas` again. If the ISR has shrunk, the records may or may not be committed.
             if confirmation == Confirmation::Committed
                 && result.is_ok()
                 && self.partition.has_enough_in_sync() == Some(false)
@@ -525,7 +526,7 @@ impl PendingAppend {
         }
     }
 
-    /// The coordinator of the transaction has refused the batch.
+    /// Fails a batch that the transaction coordinator rejected.
     fn refuse(self, now: Now, NotAdmitted { code, coordinator_error }: NotAdmitted) {
         self.record_rejection(now, code);
         let mut outcome = ProducePartitionResponse::error(self.partition.index, code);
@@ -535,7 +536,7 @@ impl PendingAppend {
         self.outcomes.set(self.position, outcome);
     }
 
-    /// Where the batch is refused for what passes, those of its producer that come meanwhile wait for it (ADR 14).
+    /// Records a retriable rejection, so that the producer's later batches cannot overtake this one (ADR 14).
     fn record_rejection(&self, now: Now, code: ErrorCode) {
         if !code.is_retriable() {
             return;
@@ -554,7 +555,7 @@ impl PendingAppend {
     }
 }
 
-/// Whether Kafka gives the log's first offset along with this error.
+/// Returns whether Kafka includes the log start offset with this error.
 fn includes_log_start(code: ErrorCode) -> bool {
     !matches!(
         code,
@@ -575,8 +576,8 @@ fn record_errors(refused: &RefusedRecords) -> Vec<RecordError> {
     errors.collect()
 }
 
-/// Names the leaders that this broker is not (KIP-951). It looks only now, when the answer leaves: the image is the one
-/// that deposed this broker, or a later one, also for those who have waited.
+/// Adds the current leader to partitions that this broker does not lead (KIP-951). It reads the image at response time,
+/// so even a parked request sees the image that deposed this broker, or a later one.
 fn hint_leaders(
     broker: &Broker,
     context: &RequestContext,
@@ -604,8 +605,7 @@ fn hint_leaders(
 /// Sends the response, or none with `acks=0`.
 fn respond(broker: &Broker, context: RequestContext, mut topics: Vec<ProduceTopicResponse>, acks: i16) {
     if acks == 0 {
-        // Nobody reads an answer. A failure is shown by closing the connection, which makes the client refresh
-        // what it knows.
+        // The client reads no response. Closing the connection signals a failure and makes it refresh its metadata.
         let failed = topics
             .iter()
             .flat_map(|topic| &topic.partitions)

@@ -1,4 +1,4 @@
-//! Who asked for a change, as the log names the client.
+//! Identifies the client that requested a change, for the log.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -8,10 +8,11 @@ use chronik_security::Principal;
 
 use crate::context::RequestContext;
 
-/// How much of a client's id the log shows, in characters. An id may be 32 KB long.
+/// The maximum number of characters logged of a client id, which can be 32 KB long.
 const CLIENT_ID_CHARS_MAX: usize = 100;
 
-/// The client behind a request: `client 'admin-1' at 10.0.0.7:50312`, with `User:alice, ` before it where somebody has logged in.
+/// The sender of a request. Displays as `client 'admin-1' at 10.0.0.7:50312`, prefixed with `User:alice, ` if the
+/// client is authenticated.
 #[derive(Clone, Debug)]
 pub(super) struct Requester {
     principal: Arc<Principal>,

@@ -1,7 +1,8 @@
-//! `SaslAuthenticate` (key 36, versions 0–2): the messages by which a client logs in (KIP-152), and logs in again (KIP-368).
+//! `SaslAuthenticate` (key 36, versions 0–2): carries SASL tokens for authentication (KIP-152) and re-authentication
+//! (KIP-368).
 //!
-//! Clients that are older than this API send them bare: four bytes of length and the message. They are answered alike, and a failure
-//! closes the connection without a word.
+//! Clients that predate this API send raw tokens with only a 4-byte length prefix. The broker responds in the same
+//! form, and on failure closes the connection without a response.
 
 use std::sync::Arc;
 
@@ -17,10 +18,10 @@ use crate::context::RequestContext;
 use crate::reply::{Reply, Responder, Response};
 use crate::waiting::Waiting;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct SaslAuthenticate;
 
-/// Why a connection ends on which somebody was not let in.
+/// The close reason after a failed authentication.
 const AUTHENTICATION_FAILED: &str = "authentication failed";
 
 impl Api for SaslAuthenticate {
@@ -51,7 +52,7 @@ impl Api for SaslAuthenticate {
                 AuthOutcome::Success { token, lifetime_ms } => (token, lifetime_ms),
                 AuthOutcome::Disconnect(reason) => return context.close_because(reason),
                 AuthOutcome::Rejected(text) => {
-                    // Whoever guesses passwords waits between two.
+                    // Delay the failure to slow down password guessing.
                     let response = SaslAuthenticateResponse {
                         error_code: ErrorCode::SaslAuthenticationFailed.code(),
                         error_message: Some(text),
@@ -77,7 +78,7 @@ impl Api for SaslAuthenticate {
     }
 }
 
-/// Takes a message that came without a header.
+/// Handles a raw SASL token, which has no request header.
 pub(super) fn handle_raw_token(
     broker: &Arc<Broker>,
     now: Now,

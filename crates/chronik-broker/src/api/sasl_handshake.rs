@@ -1,5 +1,5 @@
-//! `SaslHandshake` (key 17, versions 0–1): a client names the way by which it is going to log in (KIP-43). After version 0 its messages
-//! come without headers.
+//! `SaslHandshake` (key 17, versions 0–1): selects the SASL mechanism (KIP-43). After a version 0 handshake the client
+//! sends raw tokens without request headers.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::broker::Broker;
 use crate::connection::Step;
 use crate::context::RequestContext;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct SaslHandshake;
 
 impl Api for SaslHandshake {

@@ -1,4 +1,4 @@
-//! `SyncGroup` (key 14, versions 0–5): the leader gives the assignment, the others wait for theirs.
+//! `SyncGroup` (key 14, versions 0–5): the group leader submits the assignment, and the other members wait for theirs.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct SyncGroup;
 
 impl Api for SyncGroup {

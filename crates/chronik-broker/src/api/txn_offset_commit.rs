@@ -1,5 +1,5 @@
-//! `TxnOffsetCommit` (key 28, versions 0–5): how far a group has read, in the transaction of a producer (KIP-447). The offsets count once
-//! the transaction is committed.
+//! `TxnOffsetCommit` (key 28, versions 0–5): commits a group's offsets in a producer's transaction (KIP-447). They take
+//! effect when the transaction commits.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::context::RequestContext;
 use crate::groups::AllowedTopics;
 use crate::transactions::admission::{NotAdmitted, RequestKind, TransactionalBatch, header_of_offsets};
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct TxnOffsetCommit;
 
 impl Api for TxnOffsetCommit {
@@ -43,7 +43,8 @@ impl Api for TxnOffsetCommit {
         } else if !permissions.authorize(Operation::Read, AclResource::group(&request.group_id)) {
             Some(ErrorCode::GroupAuthorizationFailed)
         } else if request.group_id.is_empty() {
-            // Before the transaction hears of it, as on Kafka. Offsets without transaction may have no group.
+            // Checked before the transaction coordinator is involved, as on Kafka. Only non-transactional commits may
+            // have an empty group id.
             Some(ErrorCode::InvalidGroupId)
         } else {
             None
@@ -55,7 +56,7 @@ impl Api for TxnOffsetCommit {
         let (now, version) = (context.now, context.version());
         let shard = broker.groups.shard_of(now, &request.group_id);
         let Some(partition) = shard.partition(now) else {
-            // It is refused, in the form of the request.
+            // The shard is not loaded, and builds the error response for this request.
             commit(broker, context, AppendOrigin::Client, &request);
             return;
         };

@@ -1,8 +1,9 @@
-//! `UnregisterBroker` (key 64, version 0): a broker that is away for good is to be forgotten (KIP-500).
+//! `UnregisterBroker` (key 64, version 0): removes a permanently offline broker (KIP-500).
 //!
-//! Kafka ends the registration and leaves the broker's id in the lists of replicas, where a move waits for it for ever. Here the node
-//! is put on the list of those that leave the cluster, `cluster.nodes.leaving`, with the same checks: its replicas are made
-//! anew elsewhere, its vote goes to another, and with that its registration ends. One that lives is refused as on Kafka.
+//! Kafka deletes the registration but leaves the broker in replica lists, where reassignments wait for it forever.
+//! Chronik decommissions the node instead, by adding it to `cluster.nodes.leaving` with the usual checks. Its replicas
+//! are re-replicated, another node takes its vote, and then its registration is deleted. Like Kafka, Chronik rejects
+//! the request for an active broker.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use crate::broker::Broker;
 use crate::cluster::Planned;
 use crate::context::RequestContext;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct UnregisterBroker;
 
 impl Api for UnregisterBroker {
@@ -62,7 +63,7 @@ fn plan(image: &MetadataImage, node: NodeId) -> Planned<Result<(), Refusal>> {
     }
 }
 
-/// What puts a node on the list of those that leave, if it is not on it.
+/// Returns the command that adds a node to `cluster.nodes.leaving`, or `None` if it is already listed.
 fn decommission_command(image: &MetadataImage, node: NodeId) -> Result<Option<Command>, Refusal> {
     let registered = image.broker(node);
     if registered.is_none() && image.member(node).is_none() {

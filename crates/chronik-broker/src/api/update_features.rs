@@ -1,4 +1,4 @@
-//! `UpdateFeatures` (key 57, versions 0–2): an operator puts other levels of features in force (KIP-584). All of them, or none.
+//! `UpdateFeatures` (key 57, versions 0–2): changes finalized feature levels atomically (KIP-584).
 
 use std::sync::Arc;
 
@@ -16,14 +16,14 @@ use crate::context::RequestContext;
 
 use super::outcomes::Outcomes;
 
-/// The kind of update that may only raise a level; others may lower it.
+/// The upgrade type that can only raise a level. The other types can also lower it.
 const UPGRADE: i8 = 1;
-/// The last kind.
+/// The highest upgrade type.
 const UNSAFE_DOWNGRADE: i8 = 3;
-/// The first version without a result for each feature.
+/// The first version without per-feature results.
 const SINGLE_RESULT_FROM: i16 = 2;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct UpdateFeatures;
 
 impl Api for UpdateFeatures {

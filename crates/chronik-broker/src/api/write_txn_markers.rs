@@ -1,5 +1,5 @@
-//! `WriteTxnMarkers` (key 27, versions 1–2): transactions end in the partitions that this broker leads. Coordinators send it, and
-//! Kafka's Admin to abort what none of them knows of (KIP-664).
+//! `WriteTxnMarkers` (key 27, versions 1–2): writes transaction markers to partitions that this broker leads.
+//! Transaction coordinators send it, and so does Kafka's admin client to abort a hanging transaction (KIP-664).
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct WriteTxnMarkers;
 
 impl Api for WriteTxnMarkers {

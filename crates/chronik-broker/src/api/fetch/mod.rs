@@ -1,9 +1,9 @@
-//! Fetch (key 1, versions 4–18): records, from memory or as regions of segment files.
+//! Fetch (key 1, versions 4–18): returns records from memory or as regions of segment files.
 //!
-//! Topics are named up to version 12 and identified from 13 on (KIP-516); sessions exist from version 7 on
-//! (KIP-227). A fetch that finds fewer than `min_bytes` waits until they have arrived or its time is up. It never
-//! waits when some partition has an error or diverges or is better read elsewhere, nor when it asks for no partition that
-//! exists.
+//! Requests identify topics by name up to version 12 and by id from version 13 (KIP-516). Fetch sessions exist from
+//! version 7 (KIP-227). A fetch that finds fewer than `min_bytes` is parked until they arrive or `max_wait_ms` elapses.
+//! It is never parked if a partition has an error, a diverging epoch or a preferred read replica, or if none of its
+//! partitions exists.
 
 mod parked;
 mod rack;
@@ -30,29 +30,29 @@ use crate::replication::ANY_REPLICA_READER;
 use rack::Rack;
 use read::{FetchLimits, Replica, Target, read_all, record_follower_fetch};
 
-/// The isolation level of consumers that want decided records only.
+/// The `read_committed` isolation level.
 const READ_COMMITTED: i8 = 1;
 
-/// A fetch whose request has been understood.
+/// A decoded fetch with its partitions resolved.
 struct FetchPlan {
     limits: FetchLimits,
     session: FetchContext,
     targets: Vec<Target>,
-    /// How far each target could be read before it was read, in the order of the targets.
+    /// The readable end offset of each target, sampled before the read.
     seen_ends: Vec<i64>,
-    /// The change of ACLs up to which the targets are those that the client may have.
+    /// The last ACL change at the time when the targets were authorized.
     acls_changed_at: LogIndex,
 }
 
 impl FetchPlan {
-    /// Nothing of what is asked for is for whoever asks.
+    /// Fails all targets with an authorization error.
     fn deny_all(&mut self) {
         for target in &mut self.targets {
             target.partition = Err(ErrorCode::TopicAuthorizationFailed);
         }
     }
 
-    /// Leaves out the topics that the client may not read, whether they exist or not.
+    /// Fails the topics that the client may not read, whether or not they exist.
     fn check_topics(&mut self, broker: &Broker, context: &RequestContext) {
         let permissions = broker.access_control.topics(context, Operation::Read);
         if permissions.is_open() {
@@ -76,7 +76,7 @@ impl FetchPlan {
         }
     }
 
-    /// Looks again at what the client may have, where ACLs have changed while it waited.
+    /// Authorizes the fetch again if ACLs changed while it was parked.
     fn reauthorize(&mut self, broker: &Broker, context: &RequestContext) {
         let acls_changed_at = broker.cluster.metadata.image().acls_changed_at();
         if self.acls_changed_at == acls_changed_at {
@@ -89,8 +89,8 @@ impl FetchPlan {
         }
     }
 
-    /// Whether a follower has yet to be told of what is committed, while consumers may wait for that there. Without a session
-    /// nobody knows what it was told.
+    /// Returns whether a follower that may be serving consumers has not been sent the current high watermark. Only a
+    /// fetch session records the value that was sent.
     fn owes_high_watermark(&self, now: MonotonicMs) -> bool {
         let (Some(replica), FetchContext::Incremental(session)) = (self.limits.replica, &self.session) else {
             return false;
@@ -107,7 +107,7 @@ impl FetchPlan {
     }
 }
 
-/// The row of this API.
+/// The handler of this API.
 pub(super) struct Fetch;
 
 impl Api for Fetch {
@@ -129,7 +129,7 @@ impl Api for Fetch {
         let replica = replica_of(&request);
         let limits = FetchLimits {
             max_wait_ms: request.max_wait_ms,
-            // More than the answer may hold is never there.
+            // A `min_bytes` above the response limit could never be satisfied.
             min_bytes: request.min_bytes.min(max_bytes),
             max_bytes,
             isolation: if request.isolation_level == READ_COMMITTED {
@@ -178,7 +178,7 @@ impl Api for Fetch {
                 record_follower_fetch(context.now, replica, target);
             }
         }
-        // Looked at before the data is read: whatever comes later is news to a fetch that parks.
+        // Sampled before the read, so that a parked fetch detects every later append.
         let seen_ends = plan.targets.iter().map(|target| target.readable_end(&plan.limits)).collect();
         let mut reading = read_all(&plan.limits, &plan.targets);
         let has_partitions = plan.targets.iter().any(|target| target.partition.is_ok());
@@ -200,8 +200,8 @@ impl Api for Fetch {
     }
 }
 
-/// The follower that asks, where it is one. Consumers are −1; other negative ids belong to tools, which read as
-/// consumers do.
+/// Returns the follower that sent the request, if any. Consumers use replica id −1. Tools use other negative ids, and
+/// read as consumers do.
 fn replica_of(request: &FetchRequest) -> Option<Replica> {
     let state = &request.replica_state;
     if state.replica_id >= 0 {
@@ -211,8 +211,8 @@ fn replica_of(request: &FetchRequest) -> Option<Replica> {
     (request.replica_id >= 0).then_some(Replica { node: NodeId(request.replica_id), broker_epoch: None })
 }
 
-/// The other broker of this cluster that a follower says it is, where there is such a one and its registration is the one
-/// that the follower speaks of. Anyone can say so; what it gets by that is bounded.
+/// Returns the follower's node id if it is another registered broker and its broker epoch matches. Any client can claim
+/// to be a follower, so the privileges that this grants are bounded.
 fn known_follower(broker: &Broker, replica: Replica) -> Option<NodeId> {
     let image = broker.cluster.metadata.image();
     let known = image.broker(replica.node).filter(|known| known.id != broker.cluster.node_id())?;
@@ -222,7 +222,7 @@ fn known_follower(broker: &Broker, replica: Replica) -> Option<NodeId> {
         .then_some(known.id)
 }
 
-/// Reads again and answers with what there is now.
+/// Reads again and responds with the data that is available now.
 fn read_and_respond(broker: &Broker, context: RequestContext, plan: &FetchPlan, is_time_up: bool) {
     let mut reading = read_all(&plan.limits, &plan.targets);
     if is_time_up {
@@ -231,11 +231,11 @@ fn read_and_respond(broker: &Broker, context: RequestContext, plan: &FetchPlan, 
     respond::fetched(broker, context, plan, reading);
 }
 
-/// What a request names: partitions with what is wanted of them, and partitions that its session is to forget.
+/// The partitions that a request fetches, and those that it removes from its session.
 type Named = (Vec<(SessionKey, PartitionFetch)>, Vec<SessionKey>);
 
-/// Gives every partition the key under which a session knows it: by id, or by a name that is shared by all partitions
-/// of a topic and with the metadata image where the topic exists.
+/// Builds the session key of each partition, from the topic id or name. A name is allocated once per topic, and is
+/// shared with the metadata image if the topic exists.
 fn name_partitions(broker: &Broker, request: &FetchRequest, by_id: bool) -> Named {
     let image = broker.cluster.metadata.image();
     let nameless = Arc::<str>::default();
@@ -278,8 +278,8 @@ fn name_partitions(broker: &Broker, request: &FetchRequest, by_id: bool) -> Name
     (wanted, forgotten)
 }
 
-/// Makes each partition appear once, where it is first named, with what is last asked of it: so Kafka reads a request
-/// that names one more often.
+/// Removes duplicate partitions as Kafka does: each keeps the position of its first occurrence and the parameters of
+/// its last.
 fn keep_last(wanted: &mut Vec<(SessionKey, PartitionFetch)>) {
     if !may_repeat(wanted, |(one, _), (other, _)| one == other) {
         return;

@@ -1,4 +1,4 @@
-//! A fetch that waits for data.
+//! Parks a fetch until enough data is available.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,24 +13,24 @@ use crate::waiting::Waiting;
 use super::read::read_all;
 use super::{FetchPlan, read_and_respond};
 
-/// How often a fetch that parks reads again because more came while it read.
+/// How often a fetch rereads while it parks, if data keeps arriving during the read.
 const READS_MAX: usize = 4;
 
-/// How much a fetch that waits has been told of.
+/// Counts the bytes that have become readable for a parked fetch.
 struct Arrivals {
     needed_bytes: u64,
     counted_bytes: AtomicU64,
 }
 
 impl Arrivals {
-    /// Counts what has become readable; says whether there is enough now.
+    /// Adds newly readable bytes. Returns whether the fetch has enough.
     fn add(&self, bytes: u64) -> bool {
         let before = self.counted_bytes.fetch_add(bytes.min(u64::from(u32::MAX)), Ordering::AcqRel);
         bytes == u64::MAX || before.saturating_add(bytes) >= self.needed_bytes
     }
 
-    /// Counts what came before anybody was told of it, by reading once more. `read` gives how many bytes there are and
-    /// whether they are enough, nothing where the fetch has ended; says whether they are.
+    /// Rereads to count the bytes that arrived before the watchers were registered, and returns whether the fetch has
+    /// enough. `read` returns the byte count and whether it suffices, or `None` if the fetch has completed.
     fn count_missed(&self, mut read: impl FnMut() -> Option<(u64, bool)>) -> bool {
         for _ in 0..READS_MAX {
             let counted = self.counted_bytes.load(Ordering::Acquire);
@@ -41,24 +41,24 @@ impl Arrivals {
             let all = counted.max(bytes);
             let replaced =
                 self.counted_bytes.compare_exchange(counted, all, Ordering::AcqRel, Ordering::Acquire);
-            // What has been noted since may have been read or not, so it is read again.
+            // If the count changed, the read may or may not have included those bytes, so read again.
             if replaced.is_ok() {
                 return false;
             }
         }
-        // It keeps coming. To be answered a little early is better than to wait for what is there.
+        // Data keeps arriving. Responding early is better than waiting for data that is already there.
         true
     }
 }
 
-/// A fetch that found fewer bytes than it asked for.
+/// A fetch that found fewer than `min_bytes`.
 struct PendingFetch {
     context: RequestContext,
     plan: FetchPlan,
     watches: Watches,
 }
 
-/// The partitions that tell the fetch of what comes, for as long as it waits.
+/// The partitions that a parked fetch watches. Dropping this unregisters the fetch.
 struct Watches {
     id: u64,
     partitions: Vec<Arc<Partition>>,
@@ -72,7 +72,7 @@ impl Drop for Watches {
     }
 }
 
-/// What the partitions tell.
+/// The watcher that partitions notify.
 struct ParkedFetch {
     arrivals: Arrivals,
     waiting: Arc<Waiting<PendingFetch>>,
@@ -122,7 +122,7 @@ pub(super) fn park(broker: &Arc<Broker>, context: RequestContext, plan: FetchPla
         }
     }
     parked.waiting.park(deadline);
-    // What was appended between the read and the registration told nobody. Looking again closes the gap.
+    // Appends between the read and the registration notified no watcher, so check for them now.
     let has_moved = seen.iter().any(|(partition, seen)| {
         limits.end_of(partition).get() != *seen
             || limits.check_role(partition).is_err()
@@ -138,13 +138,13 @@ pub(super) fn park(broker: &Arc<Broker>, context: RequestContext, plan: FetchPla
         parked.waiting.end(now);
     }
     if parked.waiting.is_over() {
-        // Whoever ended it may have come while it was still being registered; what was registered later is undone here.
+        // Another thread may have completed the fetch during registration. Remove the watchers added after that.
         drop(Watches { id: own_id, partitions: partitions() });
     }
 }
 
 impl ParkedFetch {
-    /// Whether what can be read now answers the fetch.
+    /// Returns whether the data that is readable now satisfies the fetch.
     fn has_enough(&self) -> bool {
         self.arrivals.count_missed(|| {
             self.waiting.with_request(|PendingFetch { plan, .. }| {
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn what_came_between_reading_and_watching_counts() {
+    fn bytes_between_read_and_registration_are_counted() {
         let arrivals = needs(100);
         assert!(!arrivals.count_missed(|| Some((60, false))));
         assert!(!arrivals.add(39));
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_while_it_is_read_again_counts_once() {
+    fn bytes_arriving_during_a_reread_are_counted_once() {
         let arrivals = needs(100);
         let mut reads = [(60, Some(10)), (70, None)].into_iter();
         let read = || {
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fetch_that_something_comes_for_again_and_again_is_answered() {
+    fn fetch_completes_if_data_arrives_during_every_reread() {
         let arrivals = needs(1 << 40);
         assert!(arrivals.count_missed(|| {
             arrivals.add(1);

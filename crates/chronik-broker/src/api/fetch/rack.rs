@@ -1,16 +1,16 @@
-//! Consumers that read from a replica in their own rack (KIP-392), which costs less than to read from the leader in another.
+//! Fetching from the closest replica (KIP-392), which avoids the cost of cross-rack traffic.
 //!
-//! | a consumer that names its rack asks | and hears |
+//! | a consumer with a rack id fetches from | and gets |
 //! |---|---|
-//! | a leader in that rack, or one with no follower there that can serve it | the records |
-//! | a leader elsewhere | the replica to go to, and no records |
-//! | a follower in that rack | the records up to that follower's high watermark, or waits for them |
-//! | a follower for what lies beyond its high watermark | `OFFSET_NOT_AVAILABLE`, if that has not come when its time is up |
-//! | a follower that is not in sync, or has no contact with the cluster, or has not so old records | `NOT_LEADER_OR_FOLLOWER` |
+//! | a leader in its rack, or a leader with no suitable follower in that rack | records |
+//! | any other leader | a preferred read replica, and no records |
+//! | a follower in its rack | records up to the follower's high watermark; it waits if there are none |
+//! | a follower, beyond its high watermark | `OFFSET_NOT_AVAILABLE`, if the offset is still uncommitted at the timeout |
+//! | a follower that is out of sync, has no quorum lease, or no longer has the offset | `NOT_LEADER_OR_FOLLOWER` |
 //!
-//! With the last two comes the leader as the replica to go to. Some clients stay where they are until they hear that.
-//! Kafka's followers serve every consumer from version 11 on, in sync or not. Here whoever names another rack, or none, has come
-//! by old news, and is told who leads.
+//! Both errors name the leader as the preferred read replica, because some clients stay on the follower otherwise. From
+//! version 11, Kafka's followers serve every consumer, even if they are out of sync. Chronik assumes that a consumer
+//! with another rack, or none, has stale metadata, and returns the current leader.
 
 use chronik_protocol::messages::FetchRequest;
 use chronik_types::NodeId;
@@ -21,19 +21,19 @@ use crate::connection::Connection;
 
 use super::replica_of;
 
-/// The rack of a consumer, as it looks from this broker.
+/// A consumer's rack, relative to this broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Rack {
-    /// Whoever asks has named none, or is no consumer: leaders serve it.
+    /// The client sent no rack id or is not a consumer. Only leaders serve it.
     Unnamed,
-    /// This broker is in it, and serves it as leader and as follower.
+    /// This broker is in the consumer's rack, and serves it as leader or follower.
     Own,
-    /// It is another, and these are the brokers there that the consumer can reach.
+    /// Another rack, with its brokers that the consumer can reach.
     Other(Vec<NodeId>),
 }
 
 impl Rack {
-    /// What a request says. Racks have been in it since version 11.
+    /// Classifies the request's rack id, which exists from version 11.
     pub(super) fn of(broker: &Broker, connection: &Connection, request: &FetchRequest) -> Self {
         let name = request.rack_id.as_str();
         if name.is_empty() || replica_of(request).is_some() {
@@ -43,7 +43,7 @@ impl Rack {
             return Self::Own;
         }
         let link = broker.cluster.controller_link.get();
-        // Of a broker that has just ended the controller may not have heard yet.
+        // The controller may not have fenced a broker that has just stopped.
         let has_ended = |node| link.is_some_and(|link| link.has_just_lost(node));
         let image = broker.cluster.metadata.image();
         let there = image.active_brokers().filter(|other| {

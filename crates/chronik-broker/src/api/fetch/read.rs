@@ -1,4 +1,4 @@
-//! Reading what a fetch asks for.
+//! Reads the partitions of a fetch.
 
 use std::sync::Arc;
 
@@ -12,26 +12,26 @@ use crate::reply::{RecordLease, RecordMemory};
 
 use super::rack::Rack;
 
-/// What holds for a whole fetch.
+/// The parameters that apply to all partitions of a fetch.
 #[derive(Clone, Debug)]
 pub(crate) struct FetchLimits {
     pub(crate) max_wait_ms: i32,
     pub(crate) min_bytes: i32,
     pub(crate) max_bytes: i32,
-    /// Which records a consumer wants.
+    /// The consumer's isolation level.
     pub(crate) isolation: Isolation,
-    /// The follower that asks. It reads what is not committed yet: that is how it comes to be.
+    /// The fetching follower, if any. Followers read uncommitted records, which commits them.
     pub(crate) replica: Option<Replica>,
     /// Whether it reads from any replica (see [`ANY_REPLICA_READER`](crate::replication::ANY_REPLICA_READER)).
     pub(crate) any_replica: bool,
-    /// Where the consumer stands that asks.
+    /// The consumer's rack.
     pub(crate) rack: Rack,
     /// Bounds the records that responses to consumers keep in memory.
     pub(crate) record_memory: Arc<RecordMemory>,
 }
 
 impl FetchLimits {
-    /// Says why this broker is not the one to be asked, if so.
+    /// Fails if this broker's role does not allow it to serve this fetch.
     pub(super) fn check_role(&self, partition: &Partition) -> Result<(), ErrorCode> {
         match partition.check_role() {
             Err(ErrorCode::NotLeaderOrFollower) if self.any_replica => Ok(()),
@@ -40,7 +40,7 @@ impl FetchLimits {
         }
     }
 
-    /// Where what this fetch may read of a partition ends at the moment.
+    /// Returns the offset up to which this fetch may currently read a partition.
     pub(crate) fn end_of(&self, partition: &Partition) -> Offset {
         match (self.replica, self.isolation) {
             (Some(_), _) => partition.log().log_end_offset(),
@@ -49,12 +49,12 @@ impl FetchLimits {
         }
     }
 
-    /// Whether a consumer reads here from a follower, of which not everything can be known that the leader knows.
+    /// Returns whether a consumer is reading from this broker as a follower, which knows less than the leader.
     fn reads_from_follower(&self, partition: &Partition) -> bool {
         self.rack == Rack::Own && partition.check_role() == Err(ErrorCode::NotLeaderOrFollower)
     }
 
-    /// The follower that a consumer is to read an offset from, rather than from this leader.
+    /// Returns the follower from which the consumer should read `offset` instead of from this leader.
     fn preferred_replica(&self, partition: &Partition, offset: Offset) -> Option<NodeId> {
         match &self.rack {
             Rack::Other(nodes) => partition.preferred_of(nodes, offset),
@@ -67,7 +67,7 @@ impl FetchLimits {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Replica {
     pub(crate) node: NodeId,
-    /// Its registration, where it says it (KIP-903).
+    /// The follower's broker epoch, if the request has one (KIP-903).
     pub(crate) broker_epoch: Option<BrokerEpoch>,
 }
 
@@ -75,19 +75,18 @@ pub(crate) struct Replica {
 pub(crate) struct Target {
     pub(crate) key: SessionKey,
     pub(crate) fetch: PartitionFetch,
-    /// The partition, or why there is none.
+    /// The partition, or the error from resolving it.
     pub(crate) partition: Result<Arc<Partition>, ErrorCode>,
 }
 
 impl Target {
-    /// Where what can be read of it ends, −1 where nothing can.
+    /// Returns the readable end offset, or −1 if the target has an error.
     pub(crate) fn readable_end(&self, limits: &FetchLimits) -> i64 {
         self.partition.as_ref().map_or(-1, |partition| limits.end_of(partition).get())
     }
 }
 
-/// Takes in how far a follower has come: it has everything below the offset that it asks for. A follower whose log
-/// parts ways with this one has not.
+/// Records a follower's progress: it has all records below its fetch offset, unless its log diverges from this one.
 pub(crate) fn record_follower_fetch(now: Now, replica: Replica, target: &Target) {
     let Ok(partition) = &target.partition else { return };
     let fetch = &target.fetch;
@@ -109,26 +108,26 @@ pub(crate) fn record_follower_fetch(now: Now, replica: Replica, target: &Target)
     }
 }
 
-/// What is answered for one partition.
+/// The result of reading one partition.
 pub(crate) struct Outcome {
     pub(crate) error: ErrorCode,
     pub(crate) high_watermark: i64,
     pub(crate) last_stable_offset: i64,
     pub(crate) log_start_offset: i64,
     pub(crate) diverging_epoch: Option<EpochEndOffset>,
-    /// Whom to read from instead.
+    /// The replica to read from instead.
     pub(crate) preferred_replica: Option<NodeId>,
     pub(crate) data: ReadData,
     /// The reservation for `data`, if a consumer reads it from memory.
     pub(crate) lease: Option<RecordLease>,
-    /// The transactions that the client is to pass over in it, where it wants decided records only.
+    /// The aborted transactions in `data`, which a `read_committed` consumer must skip.
     pub(crate) aborted: Option<Vec<AbortedTransaction>>,
     pub(crate) len_bytes: u64,
-    /// Whether data follows that was not read.
+    /// Whether more data follows the data that was read.
     has_more: bool,
-    /// Whether there is nothing to read.
+    /// Whether the fetch offset is at the readable end.
     is_at_end: bool,
-    /// Whether this broker follows, and has not heard yet that what is asked for is committed.
+    /// Whether this broker is a follower whose high watermark is below the fetch offset.
     is_ahead: bool,
 }
 
@@ -151,12 +150,12 @@ impl Outcome {
         }
     }
 
-    /// Whether the client is told to go on elsewhere: in its log, or at another replica.
+    /// Returns whether the client must continue at another offset or on another replica.
     fn is_redirect(&self) -> bool {
         self.diverging_epoch.is_some() || self.preferred_replica.is_some()
     }
 
-    /// What a fetch session needs to know of it.
+    /// Returns the fields that a fetch session tracks.
     pub(crate) fn summary(&self) -> PartitionSummary {
         PartitionSummary {
             high_watermark: self.high_watermark,
@@ -172,23 +171,23 @@ impl Outcome {
     }
 }
 
-/// What a pass over all partitions gave.
+/// The result of reading all partitions once.
 pub(crate) struct Reading {
     pub(crate) outcomes: Vec<Outcome>,
     pub(crate) bytes: u64,
-    /// Whether the client must hear of it now, however few bytes there are: an error of a partition that exists, or where to
-    /// go on, or data of which there is more already, as at the end of a segment.
+    /// Whether to respond regardless of `min_bytes`: an existing partition has an error or a redirect, or more data is
+    /// already available, for example in the next segment.
     pub(crate) is_urgent: bool,
 }
 
 impl Reading {
-    /// Whether this answers a fetch that wants `min_bytes`.
+    /// Returns whether this satisfies the fetch's `min_bytes`.
     pub(crate) fn is_enough(&self, limits: &FetchLimits) -> bool {
         self.is_urgent || self.bytes >= u64::try_from(limits.min_bytes).unwrap_or(0)
     }
 
-    /// The time is up. Whoever wants more than a follower knows to be committed goes back to the leader: not before, or it
-    /// would go back and forth between the two while other partitions have records.
+    /// Handles the timeout: redirects a consumer that is ahead of this follower's high watermark to the leader. Doing
+    /// so earlier would make it alternate between the two brokers while other partitions have records.
     pub(crate) fn time_out(&mut self) {
         for outcome in self.outcomes.iter_mut().filter(|outcome| outcome.is_ahead) {
             *outcome = Outcome::error(ErrorCode::OffsetNotAvailable);
@@ -196,15 +195,15 @@ impl Reading {
     }
 }
 
-/// Reads all targets in order, within the limits. The first batch of all is given even when it is larger than
-/// they allow, so that a consumer never starves behind a large batch (KIP-74).
+/// Reads all targets in order, within the limits. The first batch is returned even if it exceeds them, so that a large
+/// batch cannot block a consumer (KIP-74).
 pub(crate) fn read_all(limits: &FetchLimits, targets: &[Target]) -> Reading {
     let mut reading = Reading { outcomes: Vec::with_capacity(targets.len()), bytes: 0, is_urgent: false };
     let max_bytes = u64::try_from(limits.max_bytes).unwrap_or(0);
     for target in targets {
         let outcome = match &target.partition {
             Err(error) => {
-                // What does not exist or is not for this client is told with the rest, as on Kafka; other errors end the wait.
+                // As on Kafka, unknown and unauthorized topics do not end the wait. Other errors do.
                 reading.is_urgent |= !matches!(
                     error,
                     ErrorCode::UnknownTopicOrPartition
@@ -239,19 +238,19 @@ fn read_one(
     let has_records = read.as_ref().is_ok_and(|outcome| outcome.len_bytes > 0);
     let is_client = limits.replica.is_none() && !limits.any_replica;
     if is_client && !has_records && partition.may_be_deposed() {
-        // What is committed stays so. That there is nothing more, only the leader knows.
+        // Committed records are always safe to return, but only the current leader can report that there are no more.
         return Outcome::error(ErrorCode::NotLeaderOrFollower);
     }
     match read {
         Ok(outcome) => outcome,
-        // A follower may have lost what it no longer has, or had it deleted before others; and other replicas may have it yet.
+        // A follower may have lost these records or deleted them early, while other replicas still have them.
         Err(ErrorCode::OffsetOutOfRange) if limits.reads_from_follower(partition) => {
             Outcome::error(ErrorCode::NotLeaderOrFollower)
         }
         Err(error) => {
             let mut outcome = Outcome::error(error);
             if error == ErrorCode::OffsetOutOfRange && limits.replica.is_some() {
-                // A follower that is below the log's start begins anew there.
+                // A follower below the log start offset restarts from there.
                 outcome.log_start_offset = partition.log().log_start_offset().get();
             }
             outcome
@@ -266,7 +265,8 @@ fn try_read(
     max_bytes: u64,
     preceding_bytes: u64,
 ) -> Result<Outcome, ErrorCode> {
-    // The epoch first, as on Kafka: a follower that has heard of this leader before the leader itself comes again at once.
+    // Check the epoch first, as Kafka does, so that a follower that learned of the election before this leader did
+    // retries at once.
     partition.check_leader_epoch(fetch.current_leader_epoch)?;
     limits.check_role(partition)?;
     check_follower(limits, partition, fetch)?;
@@ -328,7 +328,7 @@ fn try_read(
             read = read_from(ReadSource::File);
         }
     }
-    // A leader that was deposed meanwhile may have cut its log: what was read of it says nothing then.
+    // A leader that was deposed during the read may have truncated its log, which invalidates the result.
     limits.check_role(partition)?;
     partition.check_leader_epoch(fetch.current_leader_epoch)?;
     match read {
@@ -346,7 +346,7 @@ fn try_read(
             Ok(outcome)
         }
         Err(error) => {
-            // A client asks again and again; the log says it once.
+            // Clients retry, so log only the first failure.
             if !matches!(error, LogError::OffsetOutOfRange { .. }) && partition.record_read(false) {
                 tracing::warn!(
                     topic = &*partition.topic,
@@ -355,15 +355,15 @@ fn try_read(
                     "cannot serve a fetch: {error}"
                 );
             }
-            // Another replica's bytes take the place of what is damaged, and the client finds them when it comes again.
+            // Corrupt data is repaired from another replica, so return a retriable error.
             let is_repaired = matches!(error, LogError::Corrupt { .. }) && partition.is_replicated();
             Err(if is_repaired { ErrorCode::KafkaStorageError } else { error.error_code() })
         }
     }
 }
 
-/// Only replicas read what is not committed. One that this broker does not know of yet, in an epoch that both know, comes again;
-/// one that names no epoch looks for the leader anew. Both as on Kafka.
+/// Checks that a follower is a replica, because only replicas may read uncommitted records. As on Kafka, an unknown
+/// follower gets a retriable error if it sent a leader epoch, and must look up the leader again otherwise.
 fn check_follower(
     limits: &FetchLimits,
     partition: &Partition,
@@ -371,7 +371,7 @@ fn check_follower(
 ) -> Result<(), ErrorCode> {
     match limits.replica {
         Some(replica) if !partition.has_follower(replica.node) => {
-            // A leader that has lost its office meanwhile knows no followers.
+            // A leader that was just deposed has no followers.
             partition.check_role()?;
             let names_epoch = LeaderEpoch::NONE.get() < fetch.current_leader_epoch;
             Err(if names_epoch { ErrorCode::UnknownLeaderEpoch } else { ErrorCode::NotLeaderOrFollower })
@@ -380,7 +380,7 @@ fn check_follower(
     }
 }
 
-/// Whether the client's log and this one part ways before the offset that it asks for (KIP-320, KIP-595).
+/// Returns the diverging epoch if the client's log diverges from this one before the fetch offset (KIP-320, KIP-595).
 fn divergence(
     partition: &Partition,
     fetch: &PartitionFetch,

@@ -1,4 +1,4 @@
-//! The answer to a fetch: header bytes and record data, none of it copied.
+//! Builds a fetch response from header bytes and record data, without copying the records.
 
 use std::sync::Arc;
 
@@ -20,10 +20,10 @@ use super::rack::Rack;
 use super::read::{Outcome, Reading};
 use super::{FetchPlan, known_follower};
 
-/// Says that a consumer is to stay where it is.
+/// The preferred read replica that tells a consumer to stay on this broker.
 const NO_REPLICA: NodeId = NodeId(-1);
 
-/// Record data on its way into a response.
+/// The record data of a response.
 enum RecordData {
     Memory(Bytes),
     File(FileRegion),
@@ -49,15 +49,16 @@ impl From<RecordData> for ResponsePart {
     }
 }
 
-/// Refuses the fetch as a whole.
+/// Responds with a top-level error.
 pub(super) fn error(context: RequestContext, error: ErrorCode) {
     send(context, FetchResponse { error_code: error, ..Default::default() });
 }
 
-/// Answers with what was read; in a session, only with what is new.
+/// Responds with the data that was read. An incremental response includes only the partitions that changed.
 pub(super) fn fetched(broker: &Broker, context: RequestContext, plan: &FetchPlan, reading: Reading) {
     if plan.limits.replica.is_none() && !broker.quotas.try_charge_fetch(&context, reading.bytes) {
-        // It comes again for this once it has waited. A session goes on, and none begins.
+        // The client fetches this data again after the throttle time. An existing session continues, but no new one is
+        // created.
         let session_id = match &plan.session {
             FetchContext::Incremental(session) => session.lock().id(),
             FetchContext::Sessionless | FetchContext::Full => 0,
@@ -98,7 +99,7 @@ pub(super) fn fetched(broker: &Broker, context: RequestContext, plan: &FetchPlan
             if matches!(outcome.data, ReadData::File(_))
                 && partition.is_repeated_read(plan.limits.replica.is_some(), offset)
             {
-                // Whoever asks for what it was given may have found it damaged.
+                // A client that fetches the same offset again may have found the data corrupt.
                 partition.log().suspect(offset);
             }
         }
