@@ -1,7 +1,8 @@
-//! A broker is put together here, for the server, the simulation and tests alike.
+//! Assembles a broker. The server, the simulator and the tests all use this code.
 //!
-//! What the last process left behind is read first, since a recovery that finds damage takes it back. Then the logs are recovered with
-//! the settings that the metadata has for them. Then the broker follows the metadata.
+//! 1. Read the registration file. This comes first because recovery invalidates the file if it finds corruption.
+//! 2. Recover the logs, with their topic configs from the metadata.
+//! 3. Create the broker and subscribe it to the metadata log.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use crate::partitions::MetadataQueue;
 use crate::peer::PeerClient;
 use crate::registration_file::{self, LastLife, PreviousLife};
 
-/// Logs on their way to a broker: locked, listed and not yet recovered.
+/// A data directory whose logs are locked and listed, but not recovered yet.
 pub struct Recovery {
     logs: StartingLogManager,
     registration_file: LastLife,
@@ -27,27 +28,27 @@ pub struct Recovery {
     disk_epoch: Option<BrokerEpoch>,
 }
 
-/// Recovered logs, and what is known of who wrote them.
+/// The recovered logs, and the registration under which they were written.
 pub struct Recovered {
     /// The logs.
     pub logs: Arc<LogManager>,
-    /// The record of this node's registration.
+    /// This node's registration file.
     pub registration_file: LastLife,
-    /// Under what the logs were last written, if nothing of them can have been lost since.
+    /// The registration under which the logs were last written, unless they may have lost records since.
     pub previous_life: Option<PreviousLife>,
-    /// The last registration that this disk knows of, whatever it has lost since.
+    /// The last broker epoch recorded on this disk, even if records were lost since.
     pub disk_epoch: Option<BrokerEpoch>,
 }
 
-/// What a broker reaches the world by.
+/// The external dependencies of a broker.
 pub struct BrokerDeps {
-    /// The metadata log, with an image that is up to date with this node's disk.
+    /// The metadata log. Its image reflects the entries on this node's disk.
     pub metadata: Arc<MetadataQueue>,
-    /// The last entry that the metadata log had when the process started, and its term: what follows is new.
+    /// The index and term of the metadata log's last entry at startup. Later entries are new, not replayed.
     pub replayed_to: (LogIndex, Term),
-    /// Called after every change of the metadata: the controller may have something to do.
+    /// Called after every metadata change, to wake the controller task.
     pub image_changed: Box<dyn Fn() + Send + Sync>,
-    /// The way to other brokers.
+    /// Sends requests to other brokers.
     pub peers: Arc<dyn PeerClient>,
     /// The clock.
     pub clock: SharedClock,
@@ -78,18 +79,20 @@ impl Recovery {
         Ok(Self { logs, registration_file, previous_life, disk_epoch })
     }
 
-    /// How many partitions there are to recover.
+    /// Returns the number of partitions to recover.
     pub fn partition_count(&self) -> usize {
         self.logs.partition_count()
     }
 
-    /// Recovers one more partition; false when there is none left to begin with. Several threads may call it.
+    /// Recovers one partition. Returns false if none is left to start. Several threads may call it concurrently.
     pub fn recover_next(&self, now: Now) -> bool {
         self.logs.recover_next(now)
     }
 
-    /// Recovers what is left. `on_offline` is called when a log directory fails from now on: nobody knows what of it is there at
-    /// the next start, so the cluster is told then not to count on it (KIP-966).
+    /// Recovers the remaining partitions.
+    ///
+    /// From now on a log directory failure calls `on_offline` and invalidates the registration file. The directory's
+    /// contents are then uncertain, so the next registration reports possible data loss (KIP-966).
     pub fn finish(self, now: Now, on_offline: Box<dyn Fn() + Send + Sync>) -> Recovered {
         let Self { logs, registration_file, previous_life, disk_epoch } = self;
         let logs = logs.finish(now);
@@ -104,7 +107,7 @@ impl Recovery {
 }
 
 impl Recovered {
-    /// The broker of these logs, which follows the metadata from now on.
+    /// Creates the broker and subscribes it to the metadata log.
     pub fn into_broker(self, config: BrokerConfig, deps: BrokerDeps) -> Arc<Broker> {
         let Self { logs, registration_file, previous_life, disk_epoch } = self;
         let BrokerDeps { metadata, replayed_to, image_changed, peers, clock, seed } = deps;
@@ -153,9 +156,9 @@ mod tests {
 
     use super::*;
 
-    /// Replication point 6.
+    /// A broker that may have lost records must register without its previous broker epoch (KIP-966).
     #[test]
-    fn a_directory_that_fails_is_not_counted_on_by_the_next_process() {
+    fn failed_log_directory_invalidates_the_registration_file() {
         let disk = SimDisk::new();
         let now = Now { monotonic: MonotonicMs(0), wall: TimestampMs(0) };
         let options = || ManagerOptions { boot_id: "boot".to_owned(), ..ManagerOptions::default() };
@@ -173,7 +176,7 @@ mod tests {
             }),
         );
         recovered.registration_file.persist(BrokerEpoch(7), false).unwrap();
-        assert!(recovered.registration_file.previous().is_some(), "the machine goes on, and nothing is lost");
+        assert!(recovered.registration_file.previous().is_some(), "without a reboot nothing is lost");
         let name = TopicPartition::new("orders", 0);
         let log = recovered.logs.get_or_create(&name, TopicId(1), Arc::new(LogConfig::default())).unwrap();
         let mut batch = BatchBuilder::new(BatchOptions::default());
@@ -183,6 +186,6 @@ mod tests {
         recovered.logs.flush_queue().request(&log, Offset(1), None);
         recovered.logs.flush_queue().sync_batch();
         assert_eq!(failed_count.load(Ordering::Relaxed), 1);
-        assert_eq!(recovered.registration_file.previous(), None, "the disk has lost what it has lost");
+        assert_eq!(recovered.registration_file.previous(), None, "the failed disk may have lost records");
     }
 }

@@ -1,19 +1,19 @@
-//! Lines of the log about who was let in, who was refused, and who changed what. They have the target `audit`.
+//! Rate-limited audit logging of failed authentications and denied requests, under the log target `audit`.
 //!
-//! Equal lines within a minute become one: of a client that tries a wrong password 50 times a second there is one line at 0:00, and one
-//! at 1:00 that says "2999 more like it since".
+//! Identical lines are logged at most once a minute. A client that sends a wrong password 50 times a second causes one
+//! line at 0:00, and another at 1:00 that ends with "(repeated 2999 more times)".
 
 use std::collections::BTreeMap;
 
 use chronik_types::MonotonicMs;
 use parking_lot::Mutex;
 
-/// How long an equal line is held back, in milliseconds.
+/// How long identical lines are suppressed, in milliseconds.
 const REPEAT_MS: u64 = 60_000;
-/// How many different lines are told within that time. Whoever makes up names to fill the log gets no further.
+/// The maximum number of distinct lines in that period, so that a client cannot flood the log with invented names.
 const LINES_MAX: usize = 1_000;
 
-/// What has been told lately.
+/// The recently logged audit lines.
 #[derive(Debug, Default)]
 pub(crate) struct Audit {
     recent: Mutex<BTreeMap<String, RecentLine>>,
@@ -26,7 +26,7 @@ struct RecentLine {
 }
 
 impl Audit {
-    /// Tells it, unless it was told within the last minute.
+    /// Logs a line, unless it was logged within the last minute.
     pub(crate) fn log(&self, now: MonotonicMs, line: &str) {
         if let Some(suppressed_count) = self.admit(now, line) {
             if suppressed_count == 0 {
@@ -37,7 +37,7 @@ impl Audit {
         }
     }
 
-    /// How many equal lines were held back, if this one is to be told.
+    /// Returns the number of suppressed identical lines, or `None` if this line is suppressed too.
     fn admit(&self, now: MonotonicMs, line: &str) -> Option<u64> {
         let mut recent = self.recent.lock();
         let is_recent = |known: &RecentLine| now.since_ms(known.at) < REPEAT_MS;
@@ -57,7 +57,7 @@ impl Audit {
     }
 }
 
-/// The beginning of a text that a client has sent, without control characters.
+/// Truncates client-supplied text and replaces its control characters.
 pub(crate) fn sanitize(text: &str, chars_max: usize) -> String {
     text.chars().take(chars_max).map(|char| if char.is_control() { '?' } else { char }).collect()
 }
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equal_lines_within_a_minute_are_one() {
+    fn identical_lines_are_logged_once_a_minute() {
         let audit = Audit::default();
         let admit = |seconds: u64, line: &str| audit.admit(MonotonicMs(seconds * 1_000), line);
         assert_eq!((admit(0, "a"), admit(0, "b")), (Some(0), Some(0)));
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn made_up_names_do_not_fill_the_log() {
+    fn distinct_lines_are_limited() {
         let audit = Audit::default();
         let recent = (0..5_000).filter(|name| audit.admit(MonotonicMs(0), &name.to_string()).is_some());
         assert_eq!(recent.count(), LINES_MAX);

@@ -1,4 +1,4 @@
-//! The broker: its parts, put together, and the ways into it.
+//! The [`Broker`] type, which owns all components and exposes their entry points.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -33,56 +33,56 @@ use crate::transactions::hanging::{ActiveProducers, HangingTransactions};
 use crate::transactions::peers::Peers;
 use crate::transactions::receiver::MarkerReceiver;
 
-/// How soon the apply thread tries a postponed role change again, in milliseconds.
+/// The delay before the apply thread retries a postponed role change, in milliseconds.
 const ROLE_CHANGE_RETRY_MS: u64 = 20;
 
-/// What a broker is made of. Everything that touches the world comes in here.
+/// The inputs of [`Broker::new`], including all access to IO and time.
 pub(crate) struct BrokerParts {
-    /// Its settings.
+    /// The broker's settings.
     pub(crate) config: BrokerConfig,
-    /// The metadata log, with an image that is up to date with this node's disk.
+    /// The metadata log. Its image reflects the entries on this node's disk.
     pub(crate) metadata: Arc<MetadataQueue>,
-    /// The logs, recovered.
+    /// The recovered logs.
     pub(crate) logs: Arc<LogManager>,
-    /// The way to other brokers.
+    /// Sends requests to other brokers.
     pub(crate) peers: Arc<dyn PeerClient>,
     /// The clock.
     pub(crate) clock: SharedClock,
-    /// What is known of the processes before this one.
+    /// The state left by this node's earlier incarnations.
     pub(crate) restart_state: RestartState,
-    /// Seeds every random choice: topic ids, fetch session ids, the name of this incarnation.
+    /// Seeds every random choice: topic ids, fetch session ids and the incarnation id.
     pub(crate) seed: [u8; 32],
 }
 
-/// One broker of a cluster: parts of which each owns its state and knows only those above it here. The handlers of requests see
-/// them all.
+/// A Kafka broker. Each component owns its state and depends only on the components listed before it. Request handlers
+/// use all of them.
 ///
-/// Every method may be called from any thread at any time. None blocks on anything but a disk.
+/// Every method may be called from any thread at any time, and blocks only on disk IO.
 pub struct Broker {
-    /// What it knows of its cluster.
+    /// The cluster metadata and this broker's identity.
     pub cluster: Arc<Cluster>,
-    /// The partitions that it has replicas of.
+    /// The partitions with a replica on this broker.
     pub partitions: Arc<Partitions>,
-    /// What it copies from other brokers.
+    /// The replica fetchers, which replicate partitions from their leaders.
     pub followers: Arc<Followers>,
-    /// The groups that it coordinates.
+    /// The group coordinator.
     pub groups: Arc<Groups>,
-    /// The transactions that it coordinates.
+    /// The transaction coordinator.
     pub transactions: Arc<Transactions>,
-    /// What it decides and proposes, for the cluster and for itself.
+    /// Proposes metadata changes, as the cluster's controller and for this broker itself.
     pub controller: Arc<Controller>,
-    /// Who may come in.
+    /// SASL authentication.
     pub(crate) authenticator: Arc<Authenticator>,
-    /// What they may do.
+    /// ACL authorization.
     pub(crate) access_control: Arc<AccessControl>,
-    /// How much of it.
+    /// Client quotas.
     pub(crate) quotas: Quotas,
     pub(crate) fetch_sessions: FetchSessions,
     pub(crate) record_memory: Arc<RecordMemory>,
     pub(crate) producer_ids: Arc<ProducerIds>,
-    /// Batches that wait for the coordinators of their transactions.
+    /// Transactional batches that wait for verification by their coordinator.
     pub(crate) admissions: Arc<Admissions>,
-    /// Ends transactions in partitions.
+    /// Writes transaction markers to local partitions.
     pub(crate) marker_receiver: Arc<MarkerReceiver>,
     pub(crate) quorum_lease: QuorumLease,
     changes: PartitionChangeCounters,
@@ -90,7 +90,7 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// Puts a broker together. It serves what the metadata image says from the first request on.
+    /// Creates a broker, which serves the current metadata image from its first request.
     pub(crate) fn new(parts: BrokerParts) -> Arc<Self> {
         let BrokerParts { config, metadata, logs, peers, clock, restart_state, seed } = parts;
         let random = Random::new(seed);
@@ -140,87 +140,85 @@ impl Broker {
         })
     }
 
-    /// The client is gone; what is parked for it is dropped.
+    /// Drops the parked requests of a client that has disconnected.
     pub fn connection_closed(&self, connection: &Arc<Connection>) {
         connection.close();
     }
 
-    /// Ends the wait of every parked request whose time is up, and gives the next deadline.
+    /// Expires all due timers, and returns the next deadline.
     pub fn run_timers(&self, now: Now) -> Option<MonotonicMs> {
         self.cluster.timers.run(now)
     }
 
-    /// This broker is about to end: whoever waits is answered with what there is, and nobody waits from now on.
+    /// Prepares for shutdown: completes all parked requests with the data available, and parks no more.
     pub fn stop_waiting(&self, now: Now) {
         self.cluster.stop_waiting(now);
     }
 
-    /// Sets what is called, from any thread, when a deadline appears that is earlier than all others. Only the
-    /// first call counts.
+    /// Sets the callback that any thread calls after arming a new earliest deadline. Call it once.
     pub fn set_timer_waker(&self, waker: Box<dyn Fn(MonotonicMs) + Send + Sync>) {
         let is_first = self.cluster.timers.set_waker(waker);
         debug_assert!(is_first, "the timer waker is set once");
     }
 
-    /// Sets who hears of the broker configs in force whenever they change, and tells them at once. Only the first call
-    /// counts.
+    /// Sets the listener for changes of the effective broker configs, and calls it with the current values. Call it
+    /// once.
     pub fn set_values_listener(&self, listener: ValuesListener) {
         let is_first = self.cluster.configs.set_listener(listener);
         debug_assert!(is_first, "the config listener is set once");
     }
 
-    /// Sets who hashes passwords, off the threads that serve clients. Only the first call counts.
+    /// Sets the worker that hashes passwords off the network threads. Call it once.
     pub fn set_password_worker(&self, worker: Worker) {
         let is_first = self.authenticator.set_worker(worker);
         debug_assert!(is_first, "the password worker is set once");
     }
 
-    /// Sets who checks the tokens of OAUTHBEARER. Only the first call counts.
+    /// Sets the validator for OAUTHBEARER tokens. Call it once.
     pub fn set_token_check(&self, check: TokenCheck) {
         let is_first = self.authenticator.set_token_check(check);
         debug_assert!(is_first, "the token validator is set once");
     }
 
-    /// How many clients have logged in, and how many failed, by the mechanism and whether they are in.
+    /// Returns the number of authentications, by mechanism and by whether they succeeded.
     pub fn login_counts(&self) -> BTreeMap<(Mechanism, bool), u64> {
         self.authenticator.counts()
     }
 
-    /// Whether anybody has a quota, so that the time of requests is to be counted.
+    /// Returns whether any client quota is set, in which case the caller must measure request time.
     pub fn has_quotas(&self) -> bool {
         self.quotas.are_set()
     }
 
-    /// A request has kept a thread busy for so many seconds.
+    /// Charges a request's processing time to its client's request quota.
     pub fn spend_time(&self, now: MonotonicMs, connection: &Connection, seconds: f64) {
         self.quotas.spend_time(now, connection, seconds);
     }
 
-    /// How long a new connection from an address is to be held before it is closed, in milliseconds: too many have come from there.
-    /// `None` where it is welcome.
+    /// Applies the connection rate quota of an IP address. Returns `None` to accept a new connection, or how long to
+    /// hold it before closing it, in milliseconds.
     pub fn connection_delay_ms(&self, now: MonotonicMs, from: IpAddr) -> Option<u64> {
         self.quotas.connection_delay_ms(now, from)
     }
 
-    /// How often clients were refused, or would have been.
+    /// Returns the counts of ACL denials, both enforced and audit-only.
     pub fn denial_counts(&self) -> DenialCounts {
         self.access_control.counts()
     }
 
-    /// Sets whose log levels are shown and changed as the configs of this broker's loggers. Only the first call counts.
+    /// Sets the loggers that the `BROKER_LOGGER` config resource describes and alters. Call it once.
     pub fn set_loggers(&self, loggers: Box<dyn Loggers>) {
         let is_first = self.cluster.configs.set_loggers(loggers);
         debug_assert!(is_first, "the loggers are set once");
     }
 
-    /// The metadata log of this node ended at this entry of this term when the process started: what follows is new.
+    /// Sets the index and term of the metadata log's last entry at startup. Later entries are new, not replayed.
     pub(crate) fn set_replayed_to(&self, index: LogIndex, term: Term) {
         self.controller.set_replayed_to(index, term);
     }
 
-    /// The metadata image has changed. Called by the metadata log's listener, in order, before any proposal that
-    /// is part of the change is answered. This is the Raft thread: all that touches a partition is left to
-    /// [`apply_metadata`](Self::apply_metadata).
+    /// Handles a metadata change. The metadata log calls this in log order, before it completes the change's proposals.
+    /// It runs on the Raft thread, so all work on partitions is deferred to [`apply_metadata`](Self::apply_metadata).
     pub(crate) fn metadata_changed(&self, image: &Arc<MetadataImage>, delta: &Delta) {
         let now = self.cluster.clock.now().monotonic;
         let is_replayed = self.controller.is_replayed(image);
@@ -256,8 +254,7 @@ impl Broker {
         has_postponed.then(|| self.cluster.clock.now().monotonic.plus_ms(ROLE_CHANGE_RETRY_MS))
     }
 
-    /// From now on this broker looks for replicas that have fallen behind, and for transactions that nobody ends, on all partitions
-    /// that it leads, and whether it still has contact with its cluster. Called once.
+    /// Starts the periodic checks for lagging replicas, hanging transactions and an expired quorum lease. Call it once.
     pub fn start_replica_checks(self: &Arc<Self>, now: Now) {
         self.followers.start_checks(now);
         self.start_lease_checks(now);
@@ -265,12 +262,12 @@ impl Broker {
         HangingTransactions::watch(now, &self.partitions, &self.marker_receiver, active_producers);
     }
 
-    /// What the cluster is about to do by itself; meaningful on the controller.
+    /// Returns the state of automatic balancing. Meaningful only on the controller.
     pub fn balance_status(&self) -> BalanceStatus {
         self.controller.balance_status()
     }
 
-    /// How much is still to be copied of the partitions that this broker leads and that move, in bytes.
+    /// Returns the bytes left to replicate for each partition that this broker leads and that is being reassigned.
     pub fn bytes_to_copy(&self) -> BTreeMap<(TopicId, PartitionIndex), u64> {
         let open = self.partitions.open_partitions();
         let left = open
@@ -279,7 +276,7 @@ impl Broker {
         left.flatten().collect()
     }
 
-    /// How often leaders and in-sync replicas have changed since this process started.
+    /// Returns the counts of leader and ISR changes since this process started.
     pub fn partition_changes(&self) -> PartitionChanges {
         self.changes.read()
     }

@@ -1,17 +1,17 @@
-//! The clock, handed in from outside.
+//! The injected clock.
 
 use std::sync::Arc;
 
 use chronik_types::Now;
 
-/// Says what time it is. The process gives the real clock, a simulation its own.
+/// A source of time. The server supplies the real clock, and the simulator its own.
 ///
-/// Requests carry their time with them; this is for work that another thread finishes later, such as an append
-/// that had to wait for a sync.
+/// Requests carry their arrival time. This trait is for work that another thread completes later, such as an append
+/// that waited for a sync.
 pub trait Clock: Send + Sync {
-    /// The time now.
+    /// Returns the current time.
     fn now(&self) -> Now;
 }
 
-/// A clock that many hold.
+/// A shared [`Clock`].
 pub type SharedClock = Arc<dyn Clock>;

@@ -1,4 +1,4 @@
-//! A client's connection, as the broker knows it.
+//! The broker's state for a client connection.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,15 +21,15 @@ pub use client_info::Introduction;
 pub(crate) use client_quotas::{ClientQuotas, SpentQuota};
 pub(crate) use sasl::{SaslState, Session, Step};
 
-/// The connection is open to its client for as long as it lasts.
+/// The expiry time of a session that never expires.
 const NEVER_EXPIRES: u64 = u64::MAX;
 
-/// Tells connections apart for as long as the process lives.
+/// Identifies a connection within this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId(pub u64);
 
 impl ConnectionId {
-    /// The connections over which other nodes of the cluster pass on what clients have asked them. No client has this number.
+    /// The id of connections that carry requests forwarded by other nodes. No client connection has it.
     pub const FORWARDED: Self = Self(u64::MAX);
 }
 
@@ -39,57 +39,55 @@ impl fmt::Display for ConnectionId {
     }
 }
 
-/// The connections of all clients, as whoever runs them ends them.
+/// The network layer's registry of client connections.
 pub trait Connections: Send + Sync {
-    /// Ends a connection as soon as everything that has come over it is answered. Does not wait; one that has ended already is passed
-    /// over.
+    /// Closes a connection once all its requests have a response. Does not block, and ignores a closed connection.
     fn end(&self, connection: ConnectionId);
 
     /// Wakes a connection whose mute has been shortened. Does not wait.
     fn resume(&self, connection: ConnectionId);
 }
 
-/// What is known of whoever has just connected, before the first request.
+/// The listener's requirements and the peer's identity, as known before the first request.
 #[derive(Clone, Debug, Default)]
 pub struct Access {
-    /// How clients log in who come by this listener; where there is no way, nobody has to.
+    /// The listener's SASL mechanisms. If empty, SASL is not required.
     pub mechanisms: Arc<[Mechanism]>,
-    /// Clients may log in, and may leave it: for the time in which they learn to.
+    /// Whether clients may skip SASL, for use while they migrate to authentication.
     pub is_login_optional: bool,
-    /// Who a certificate has proved to be there.
+    /// The principal of the client's TLS certificate.
     pub certified: Option<Principal>,
-    /// The node of the cluster that has proved to be there. It may ask as a replica, and for nothing else.
+    /// The authenticated cluster node, if the peer is one. It may use only the inter-node APIs.
     pub node: Option<NodeId>,
-    /// The address of the browser for which the console of a node asks. It stands for the client's.
+    /// The browser's address, if the peer is a node's console. It replaces the peer address.
     pub visitor_address: Option<std::net::IpAddr>,
-    /// Whether what travels is encrypted.
+    /// Whether the connection is encrypted.
     pub is_encrypted: bool,
 }
 
-/// What is known of one client's connection. The server makes one for each socket that it accepts and shares it
-/// with the broker.
+/// The state of one client connection. The server creates one for each accepted socket and shares it with the broker.
 pub struct Connection {
-    /// This connection's number.
+    /// The connection's id.
     pub id: ConnectionId,
-    /// The address on this side, which is the one that the client dialled.
+    /// The local address, which the client connected to.
     pub local: SocketAddr,
     /// The client's address.
     pub peer: SocketAddr,
-    /// The name of the listener that the client came by; `None` for the one that every broker has.
+    /// The listener's name, or `None` for the default listener that every broker has.
     pub listener: Option<Arc<str>>,
-    /// What its listener wants, and what was proved when it was opened.
+    /// The listener's requirements and the identity from the handshake.
     pub access: Access,
     principal: RwLock<Arc<Principal>>,
     sasl: Mutex<SaslState>,
-    /// Until when the client may ask for what it wants, on the monotonic clock; 0 before it has logged in.
+    /// When the session expires, on the monotonic clock. 0 until the client has authenticated.
     authenticated_until: AtomicU64,
-    /// The next frame is a bare message of SASL.
+    /// Whether the next frame is a raw SASL token.
     expects_token: AtomicBool,
-    /// Written where ACLs decide.
+    /// Set only if authorization is enabled.
     authorized_topics: ArcSwapOption<AuthorizedTopics>,
-    /// Written where anybody has a quota.
+    /// Set only if any quota exists.
     quotas: ArcSwapOption<ClientQuotas>,
-    /// Until when the client is not listened to, on the monotonic clock in milliseconds.
+    /// When the connection is unmuted, in milliseconds on the monotonic clock.
     muted_until: AtomicU64,
     client_info: OnceLock<Introduction>,
     is_frame_released: AtomicBool,
@@ -97,9 +95,9 @@ pub struct Connection {
     parked: Mutex<BTreeMap<u64, Arc<dyn Parked>>>,
 }
 
-/// A `Waiting` of any type of request. Its connection holds it, so that it goes when the client does.
+/// A type-erased `Waiting`. The connection holds it, so that a disconnect can cancel it.
 pub(crate) trait Parked: Send + Sync {
-    /// The client is gone: forget the request and all that it holds.
+    /// Drops the request and its resources after the client has disconnected.
     fn cancel(&self);
 }
 
@@ -110,7 +108,7 @@ impl fmt::Debug for Connection {
 }
 
 impl Connection {
-    /// A connection that has just been accepted.
+    /// Creates the state for a newly accepted connection.
     pub fn new(id: ConnectionId, local: SocketAddr, peer: SocketAddr) -> Self {
         Self {
             id,
@@ -132,7 +130,7 @@ impl Connection {
         }
     }
 
-    /// The same connection, with what was proved when it was opened.
+    /// Sets the listener's requirements and the identity from the handshake.
     #[must_use]
     pub fn with_access(self, access: Access) -> Self {
         if let Some(principal) = &access.certified {
@@ -147,17 +145,17 @@ impl Connection {
         Self { peer, access, authenticated_until, ..self }
     }
 
-    /// Who has proved to be there; `User:ANONYMOUS` until somebody has.
+    /// Returns the authenticated principal, or `User:ANONYMOUS`.
     pub fn principal(&self) -> Arc<Principal> {
         Arc::clone(&self.principal.read())
     }
 
-    /// Until when no request of the client is read: it has spent more than its quotas. 0 where it never has (KIP-219).
+    /// Returns until when the connection is not read because the client exceeded a quota (KIP-219). 0 if it never did.
     pub fn muted_until(&self) -> MonotonicMs {
         MonotonicMs(self.muted_until.load(Ordering::Relaxed))
     }
 
-    /// Reads no request of the client until then. Of several throttles the longest counts.
+    /// Stops reading requests until `until`. The longest of several throttles applies.
     pub fn mute(&self, until: MonotonicMs) {
         self.muted_until.fetch_max(until.0, Ordering::Relaxed);
     }
@@ -167,52 +165,52 @@ impl Connection {
         until.0 < self.muted_until.fetch_min(until.0, Ordering::Relaxed)
     }
 
-    /// The client's quotas, as they were last looked up.
+    /// Returns the client's cached quotas.
     pub(crate) fn quotas(&self) -> Option<Arc<ClientQuotas>> {
         self.quotas.load_full()
     }
 
-    /// Remembers them from now on.
+    /// Caches the client's quotas.
     pub(crate) fn cache_quotas(&self, quotas: Arc<ClientQuotas>) {
         self.quotas.store(Some(quotas));
     }
 
-    /// What is remembered of the client's rights.
+    /// Returns the cached topic authorizations.
     pub(crate) fn authorized_topics(&self) -> Option<Arc<AuthorizedTopics>> {
         self.authorized_topics.load_full()
     }
 
-    /// Remembers it from now on.
+    /// Caches topic authorizations.
     pub(crate) fn cache_authorized_topics(&self, known: AuthorizedTopics) {
         self.authorized_topics.store(Some(Arc::new(known)));
     }
 
-    /// Whether the client has proved who it is, as far as it has to.
+    /// Returns whether the client has a valid session, or needs none.
     pub fn is_open(&self, now: MonotonicMs) -> bool {
         now.0 < self.authenticated_until.load(Ordering::Acquire)
     }
 
-    /// Whether nobody has logged in yet who has to. Each request waits for those before it then.
+    /// Returns whether the client must authenticate and never has. Its requests run sequentially until then.
     pub(crate) fn awaits_authentication(&self) -> bool {
         self.authenticated_until.load(Ordering::Acquire) == 0
     }
 
-    /// Whether the next frame is a message of SASL without a header: so old clients log in (KIP-43).
+    /// Returns whether the next frame is a raw SASL token without a header, as old clients send (KIP-43).
     pub fn expects_token(&self) -> bool {
         self.expects_token.load(Ordering::Acquire)
     }
 
-    /// Says whether the next frame is one.
+    /// Sets whether the next frame is a raw SASL token.
     pub(crate) fn expect_token(&self, is_bare: bool) {
         self.expects_token.store(is_bare, Ordering::Release);
     }
 
-    /// How far the client has come with logging in.
+    /// Calls `access` with the SASL state locked.
     pub(crate) fn with_sasl_state<R>(&self, access: impl FnOnce(&mut SaslState) -> R) -> R {
         access(&mut self.sasl.lock())
     }
 
-    /// Lets somebody in who has proved who he is.
+    /// Starts the session of a client that has authenticated.
     pub(crate) fn start_session(&self, session: Session) {
         *self.principal.write() = Arc::clone(&session.principal);
         let authenticated_until = session.ends_at.map_or(NEVER_EXPIRES, |end| end.0);
@@ -220,7 +218,7 @@ impl Connection {
         self.authenticated_until.store(authenticated_until, Ordering::Release);
     }
 
-    /// The same connection, by the listener of this name.
+    /// Sets the listener's name.
     #[must_use]
     pub fn by_listener(self, listener: Option<Arc<str>>) -> Self {
         Self { listener, ..self }
@@ -236,12 +234,12 @@ impl Connection {
         self.is_frame_released.swap(false, Ordering::Relaxed)
     }
 
-    /// Says that the client is gone; nothing is parked for it from now on.
+    /// Marks the connection as closed, so that no more requests are parked on it.
     pub fn mark_closed(&self) {
         self.closed.store(true, Ordering::SeqCst);
     }
 
-    /// The client is gone: everything that is parked for it is dropped, and nothing is parked from now on.
+    /// Marks the connection as closed, and drops its parked requests.
     pub(crate) fn close(&self) {
         self.mark_closed();
         let parked = std::mem::take(&mut *self.parked.lock());
@@ -259,7 +257,7 @@ impl Connection {
         drop(removed);
     }
 
-    /// Whether the client is gone.
+    /// Returns whether the client has disconnected.
     pub fn is_closed(&self) -> bool {
         self.closed.load(Ordering::SeqCst)
     }

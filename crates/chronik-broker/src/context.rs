@@ -1,4 +1,4 @@
-//! One request on its way through the broker.
+//! The context of one request, and the ways to complete it.
 
 use std::sync::Arc;
 
@@ -16,33 +16,33 @@ use crate::reply::{Reply, Responder, Response};
 /// Processing a Produce request takes about this multiple of its decoded lists of topics and partitions.
 const PRODUCE_COST_FACTOR: usize = 8;
 
-/// What a client's quota counts.
+/// The quotas that an API counts toward.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Quota {
-    /// The time that requests take.
+    /// Request processing time.
     Request,
-    /// That, and the bytes of the request.
+    /// Processing time and request bytes.
     Produce,
-    /// That, and the bytes of records in the answer.
+    /// Processing time and the record bytes in the response.
     Fetch,
-    /// That, and the partitions made and deleted (KIP-599).
+    /// Processing time and the number of partitions created or deleted (KIP-599).
     Mutation {
-        /// The first version whose clients know that they have changed too much.
+        /// The first version whose clients understand `THROTTLING_QUOTA_EXCEEDED`.
         rejects_from: i16,
     },
 }
 
-/// What a handler knows of its request beside the body, and how it answers.
+/// A request's header, connection and responder.
 ///
-/// A context is answered once, by value; one that is dropped closes the connection, so that a client never waits
-/// for an answer that does not come.
+/// Responding consumes the context. Dropping it closes the connection, so that a client never waits for a response that
+/// will not come.
 pub(crate) struct RequestContext {
     pub(crate) now: Now,
     pub(crate) connection: Arc<Connection>,
     pub(crate) header: RequestHeader,
-    /// The length of header and body, which share their memory.
+    /// The length of the frame, whose buffer the header and body share.
     pub(crate) frame_bytes: usize,
-    /// What the row of its API says.
+    /// The quota of the request's API.
     pub(crate) quota: Quota,
     /// `max.request.memory.bytes`.
     memory_limit: Arc<Limit>,
@@ -67,12 +67,12 @@ impl RequestContext {
         self.header.api_version
     }
 
-    /// Reads the body; a malformed one closes the connection, as Kafka does. So does one that exceeds the memory limit.
+    /// Decodes the body. Closes the connection if the body is malformed, as Kafka does, or exceeds the memory limit.
     pub(crate) fn decode<M: Message>(self, body: &Bytes) -> Option<(Self, M)> {
         self.decode_or(body, |context, _, reached| context.close_too_large(reached))
     }
 
-    /// Reads the body. If it exceeds the memory limit, `refuse` gets the parts of it that fit.
+    /// Decodes the body. If it exceeds the memory limit, calls `refuse` with the parts that fit.
     pub(crate) fn decode_or<M: Message>(
         self,
         body: &Bytes,
@@ -93,7 +93,7 @@ impl RequestContext {
         None
     }
 
-    /// The same as [`Self::decode`] for the body of a Produce request, whose records count nothing.
+    /// Like [`Self::decode`], for a Produce request. Records do not count toward the memory limit.
     pub(crate) fn decode_produce(self, body: BytesMut) -> Option<(Self, ProduceRequest)> {
         let limit_bytes = self.memory_bytes_max() / PRODUCE_COST_FACTOR;
         match ProduceRequest::parse_within(body, self.version(), limit_bytes) {
@@ -112,7 +112,8 @@ impl RequestContext {
         usize::try_from(self.memory_limit.max()).unwrap_or(usize::MAX)
     }
 
-    /// Closes the connection if a handler needs more than the memory limit for what decoding could not foresee.
+    /// Closes the connection if the handler needs `bytes` beyond the memory limit. For allocations that decoding cannot
+    /// predict.
     pub(crate) fn within_memory(self, bytes: usize) -> Option<Self> {
         if bytes <= self.memory_bytes_max() {
             return Some(self);
@@ -136,7 +137,7 @@ impl RequestContext {
         self.close_because(reason);
     }
 
-    /// Answers with a message of the request's version.
+    /// Sends a response in the request's version, with the current throttle time.
     pub(crate) fn reply<M: Message>(self, response: &M) {
         let throttle_ms = self.throttle_ms();
         if throttle_ms != 0 {
@@ -148,7 +149,7 @@ impl RequestContext {
         self.reply_as_is(response);
     }
 
-    /// How long the client has to wait for having spent its quotas, in milliseconds.
+    /// Returns the client's remaining throttle time, in milliseconds.
     pub(crate) fn throttle_ms(&self) -> i32 {
         let muted_until = self.connection.muted_until();
         i32::try_from(muted_until.since_ms(self.now.monotonic)).unwrap_or(i32::MAX)
@@ -158,7 +159,7 @@ impl RequestContext {
         match frame::encode_response_frame(&self.header, response, self.version()) {
             Ok(bytes) => self.send(Response::from(bytes)),
             Err(error) => {
-                // Only a handler that fills a field which the version lacks comes here: a defect, not bad input.
+                // This is a bug, not bad input: the handler set a field that this version lacks.
                 tracing::error!(
                     api = self.api_key().name(),
                     version = self.version(),
@@ -169,7 +170,7 @@ impl RequestContext {
         }
     }
 
-    /// Answers with a message, after which the connection is closed; the reason is for the log.
+    /// Sends a response and then closes the connection. `reason` is logged.
     pub(crate) fn reply_and_close<M: Message>(self, response: &M, reason: String) {
         match frame::encode_response_frame(&self.header, response, self.version()) {
             Ok(bytes) => (self.responder)(Reply::Last(Response::from(bytes), reason)),
@@ -177,17 +178,17 @@ impl RequestContext {
         }
     }
 
-    /// Answers with a frame that is written already.
+    /// Sends an encoded response.
     pub(crate) fn send(self, response: Response) {
         (self.responder)(Reply::Response(response));
     }
 
-    /// Answers with nothing, as `acks=0` asks.
+    /// Completes the request without a response, for `acks=0`.
     pub(crate) fn nothing(self) {
         (self.responder)(Reply::Nothing);
     }
 
-    /// Closes the connection, with the reason for the log.
+    /// Closes the connection, and logs `error` with its sources.
     pub(crate) fn close(self, error: &dyn std::error::Error) {
         let mut reason = error.to_string();
         let mut source = error.source();
@@ -199,7 +200,7 @@ impl RequestContext {
         self.close_because(reason);
     }
 
-    /// Closes the connection, with the reason for the log.
+    /// Closes the connection, and logs `reason`.
     pub(crate) fn close_because(self, reason: String) {
         (self.responder)(Reply::Close(reason));
     }

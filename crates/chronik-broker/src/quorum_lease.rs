@@ -1,17 +1,20 @@
-//! A broker that the cluster may have replaced without its knowing: it is cut off, was asleep, or there is no majority.
+//! Handles the expiry of the quorum lease.
 //!
-//! | asked for | answered |
+//! A broker loses its lease if it is partitioned from the cluster, if it was paused, or if there is no quorum. The
+//! controller may then have replaced it without its knowledge, so it serves requests as follows:
+//!
+//! | request | response |
 //! |---|---|
-//! | records below the high watermark | the records: they are committed, whoever leads |
-//! | whether there is more, or whether an offset exists | `NOT_LEADER_OR_FOLLOWER`: only the leader knows |
-//! | anything of a partition that it follows (KIP-392) | the same |
-//! | to write, and whoever waits for that | the same: a client that asks another broker finds the leader |
-//! | who leads what this broker has led | nobody |
-//! | by an operator's tools, who leads and who is in sync | only those whom this broker can still reach |
-//! | a group or transactional id that it has coordinated | `NOT_COORDINATOR`; its log is read again if the lead turns out to have stayed here |
-//! | a follower's fetch | as always: the epochs decide |
+//! | fetch below the high watermark | the records, which are committed under any leader |
+//! | fetch at the end of the log, or offset lookup | `NOT_LEADER_OR_FOLLOWER`, because only the current leader knows |
+//! | consumer fetch from a follower (KIP-392) | `NOT_LEADER_OR_FOLLOWER` |
+//! | produce, including parked ones | `NOT_LEADER_OR_FOLLOWER`; the client finds the leader through another broker |
+//! | metadata of a partition that this broker led | no leader |
+//! | leaders and ISRs for admin tools | only the brokers that this one can still reach |
+//! | group or transaction request | `NOT_COORDINATOR`; the shard is reloaded if this broker turns out to be still the leader |
+//! | replica fetch | unchanged, because leader epochs protect it |
 //!
-//! What nobody else has a replica of cannot have been given to anybody, and is served as always.
+//! A partition without other replicas cannot have a new leader, and is served as usual.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -21,21 +24,21 @@ use chronik_types::{MonotonicMs, Now};
 use crate::broker::Broker;
 use crate::timers::Expire;
 
-/// How often a broker without contact looks for those who have begun to wait in the last moment, in milliseconds. It has
-/// contact again at once, without looking.
+/// How often a broker without a lease fails requests that were parked since the last check, in milliseconds. A renewed
+/// lease takes effect at once, without a check.
 const CHECK_MS: u64 = 250;
 
-/// The longest pause between two looks, in milliseconds.
+/// The longest time between two checks, in milliseconds.
 const CHECK_MS_MAX: u64 = 1_000;
 
-/// Whether the operator has been told that there is no contact.
+/// Tracks whether the loss of the lease has been logged.
 #[derive(Debug, Default)]
 pub(crate) struct QuorumLease {
     is_lost: AtomicBool,
 }
 
 impl Broker {
-    /// From now on those who wait for this broker are told when it may have been replaced. Called once.
+    /// Starts the timer that fails parked requests when the lease expires. Call it once.
     pub(crate) fn start_lease_checks(self: &Arc<Self>, now: Now) {
         if self.cluster.is_in_cluster() {
             self.cluster
@@ -44,7 +47,7 @@ impl Broker {
         }
     }
 
-    /// Tells everybody who waits for this broker to look elsewhere.
+    /// Fails all parked requests that another broker may have to serve now.
     fn fail_waiting_requests(self: &Arc<Self>, now: Now) {
         if !self.quorum_lease.is_lost.swap(true, Ordering::AcqRel) {
             tracing::warn!(
@@ -55,27 +58,27 @@ impl Broker {
         for partition in self.partitions.open_partitions() {
             partition.on_lease_lost(now);
         }
-        // At each look: contact may have come back since the last one, and groups with it. They come last, as a shard may wait for
-        // its own log's disk.
+        // Repeated on every check, because the lease may have returned briefly and loaded shards. Shards come last,
+        // because one may block on its log's disk.
         self.groups.on_lease_lost(now);
         self.transactions.on_lease_lost(now);
     }
 }
 
-/// Looks whether contact is lost, when it would be if nothing were heard.
+/// The timer that checks the lease when it is due to expire.
 struct LeaseCheck(Weak<Broker>);
 
 impl Expire for LeaseCheck {
     fn expire(self: Arc<Self>, now: Now) {
         let Some(broker) = self.0.upgrade().filter(|broker| !broker.cluster.is_stopping()) else { return };
         let until = broker.cluster.metadata.contact_until();
-        // At the start there has been no contact yet, and nobody is served.
+        // At startup the broker has had no lease yet, and serves no requests.
         let next = if until == MonotonicMs(0) {
             now.monotonic.plus_ms(CHECK_MS)
         } else if broker.cluster.is_in_contact(now.monotonic) {
             if broker.quorum_lease.is_lost.swap(false, Ordering::AcqRel) {
                 tracing::info!("This node regained contact with the metadata quorum");
-                // Members' sessions run from now on, whether they come back or not.
+                // Start the members' session timeouts now, whether or not they reconnect.
                 broker.groups.load(now);
                 broker.transactions.load(now);
             }

@@ -1,4 +1,4 @@
-//! Where clients find brokers.
+//! The broker addresses that are advertised to clients.
 
 use chronik_metadata::{BrokerImage, MetadataImage};
 use chronik_types::NodeId;
@@ -7,10 +7,11 @@ use super::Cluster;
 use crate::connection::Connection;
 
 impl Cluster {
-    /// Where the client behind `connection` finds a broker. This broker, unless it advertises something else, is
-    /// found where that client has found it already: it works for every name and address that leads here. A client
-    /// that came by a listener with a name of its own is told what brokers advertise for that name, and nothing of
-    /// brokers that have no such listener.
+    /// Returns the address of a broker for the client on `connection`.
+    ///
+    /// Unless this broker has an advertised address, it returns for itself the address that the client connected to,
+    /// which works for every name and address of this host. A client on a named listener gets each broker's endpoint
+    /// for that listener, or `None` if the broker lacks it.
     pub(crate) fn endpoint_for(
         &self,
         registered: &BrokerImage,
@@ -32,9 +33,10 @@ impl Cluster {
         Some((endpoint.host.clone(), i32::try_from(endpoint.port).ok()?))
     }
 
-    /// The node that the client behind `connection` is to take for the controller: the one that leads the metadata log.
-    /// While there is none in service that has the client's listener it is this one, which finds it when there is; −1
-    /// where this one is not in service either.
+    /// Returns the controller id to report to the client on `connection`: the Raft leader.
+    ///
+    /// If that node is unknown, fenced or lacks the client's listener, returns this broker, which forwards to the
+    /// controller once there is one. Returns −1 if this broker is unavailable too.
     pub(crate) fn controller_id(&self, image: &MetadataImage, connection: &Connection) -> i32 {
         let leader = self.metadata.quorum().leader;
         let is_usable = |node: &NodeId| {
@@ -44,14 +46,14 @@ impl Cluster {
     }
 }
 
-/// The address under which a client has found this broker.
+/// Returns the address that the client connected to.
 fn local_endpoint(connection: &Connection) -> (String, i32) {
-    // A socket that listens on IPv6 shows IPv4 clients in a form for IPv6; they want to hear their own.
+    // An IPv6 socket reports IPv4 connections with mapped addresses, but those clients need the IPv4 form.
     (connection.local.ip().to_canonical().to_string(), i32::from(connection.local.port()))
 }
 
-/// Whether a broker has the listener by which the client behind `connection` came, so that [`Cluster::endpoint_for`] knows
-/// where that client finds it.
+/// Returns whether a broker has the listener of `connection`, so that [`Cluster::endpoint_for`] can return an address
+/// for it.
 pub(crate) fn is_reachable(registered: &BrokerImage, connection: &Connection) -> bool {
     let has = |listener: &str| registered.endpoints.iter().any(|endpoint| *endpoint.listener == *listener);
     connection.listener.as_deref().is_none_or(has)

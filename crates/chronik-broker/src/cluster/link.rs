@@ -1,4 +1,4 @@
-//! Asking the controller: for images that are as new as everybody's, and for what only the controller knows.
+//! The broker's links to the controller and to its client connections, and the metadata read barrier.
 
 use std::sync::Arc;
 
@@ -9,23 +9,22 @@ use chronik_types::NodeId;
 use super::Cluster;
 use crate::connection::{ConnectionId, Connections};
 
-/// Hears the answer to a request that another node was asked: a whole response frame, or nothing where there was no
-/// answer.
+/// Receives the complete response frame of a forwarded request, or `None` if no response arrived.
 pub type Answered = Box<dyn FnOnce(Option<Bytes>) + Send>;
 
-/// The way to the other brokers of the cluster.
+/// Forwards requests to the controller, and reports the state of the connections to other nodes.
 pub trait ControllerLink: Send + Sync {
-    /// Has the node `to` answer `frame`, a request without its length, as long as it leads the metadata log. Does not
-    /// wait; `done` is called once, at the latest after a few seconds.
+    /// Forwards `frame`, a request without its length prefix, to `to`, which responds only while it is the Raft leader.
+    /// Does not block. Calls `done` once, within a few seconds.
     fn ask(&self, to: NodeId, frame: Bytes, done: Answered);
 
-    /// Whether there is a connection to a node.
+    /// Returns whether this node is connected to `node`.
     fn is_connected(&self, node: NodeId) -> bool {
         let _: NodeId = node;
         true
     }
 
-    /// Whether the connection to a node has ended within the last half second, and there is no other yet.
+    /// Returns whether the connection to `node` was lost within the last half second and has not been reestablished.
     fn has_just_lost(&self, node: NodeId) -> bool {
         let _: NodeId = node;
         false
@@ -33,21 +32,22 @@ pub trait ControllerLink: Send + Sync {
 }
 
 impl Cluster {
-    /// Sets how other brokers are asked. Only the first call counts; without one, this broker is alone.
+    /// Sets the controller link. Later calls are ignored. A standalone broker has no link.
     pub fn set_controller_link(&self, link: Arc<dyn ControllerLink>) {
         if self.controller_link.set(link).is_err() {
             tracing::debug!("the controller link is already set");
         }
     }
 
-    /// Sets who ends connections of clients. Only the first call counts; without one, they end by themselves.
+    /// Sets the registry through which the broker closes client connections. Later calls are ignored. Without a
+    /// registry, those requests have no effect.
     pub fn set_connections(&self, connections: Arc<dyn Connections>) {
         if self.connections.set(connections).is_err() {
             tracing::debug!("the connection registry is already set");
         }
     }
 
-    /// Ends a connection of a client, once nothing is under way on it.
+    /// Closes a client connection once it has no request in flight.
     pub(crate) fn end_connection(&self, connection: ConnectionId) {
         if let Some(connections) = self.connections.get() {
             connections.end(connection);
@@ -61,8 +61,8 @@ impl Cluster {
         }
     }
 
-    /// Runs `then` with an image that holds all that any node has answered until now. A client may send one request to
-    /// one node and the next to another; it must find what it has just been told.
+    /// Calls `then` with an image that includes every change that any node has acknowledged so far. This gives
+    /// read-your-writes consistency to a client that sends consecutive requests to different nodes.
     pub(crate) fn with_fresh_image(
         &self,
         then: impl FnOnce(Result<Arc<MetadataImage>, ProposeError>) + Send + 'static,

@@ -1,12 +1,13 @@
-//! Brokers that have ended a moment ago, as clients hear of them.
+//! Controls how clients learn that a broker has just stopped. Both rules avoid delays in librdkafka.
 //!
-//! A client that loses its connection to a leader asks another broker at once who leads now. If that names the old leader still,
-//! librdkafka asks again after a second. So the answer waits until the controller knows what has become of the broker.
+//! A client that loses its connection to a leader immediately requests metadata from another broker. If the response
+//! still names the old leader, librdkafka waits a second before it retries. The response is therefore delayed until the
+//! controller has determined the broker's state.
 //!
-//! A client that is told of a broker no more gives up all that it does with it. If it hears in the same answer that
-//! partitions have moved, librdkafka drops that move half way, and asks again after a second. If it takes that broker for a group's
-//! coordinator, it waits for the broker for good before it commits offsets in a transaction. So a broker is named for a while after it
-//! was fenced (ADR 16), as on Kafka, which names it until its session ends.
+//! A client abandons all work on a broker that disappears from the metadata. If the same response also moves
+//! partitions, librdkafka drops the leader change halfway and retries after a second. If the broker was a group
+//! coordinator, librdkafka waits for it forever before committing transactional offsets. A fenced broker therefore
+//! stays listed for a while (ADR 16), as on Kafka, which lists it until its session expires.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,10 +17,10 @@ use parking_lot::Mutex;
 
 use super::Cluster;
 
-/// How long a broker is named after it was fenced, in milliseconds: Kafka's `broker.session.timeout.ms`.
+/// How long a fenced broker stays listed, in milliseconds: Kafka's `broker.session.timeout.ms`.
 const LISTED_MS: u64 = 9_000;
 
-/// Which brokers were fenced lately, as this one has seen it happen.
+/// The brokers that this broker has recently seen being fenced.
 #[derive(Debug, Default)]
 pub(crate) struct LostBrokers {
     seen: Mutex<Seen>,
@@ -32,7 +33,7 @@ struct Seen {
 }
 
 impl LostBrokers {
-    /// Notes who has come into service, and who has left it.
+    /// Records which brokers were fenced or unfenced.
     pub(crate) fn record(&self, image: &MetadataImage, delta: &Delta, now: MonotonicMs) {
         let mut seen = self.seen.lock();
         for &node in &delta.brokers_changed {
@@ -45,13 +46,13 @@ impl LostBrokers {
         }
     }
 
-    /// Whether clients are still told where this broker is.
+    /// Returns whether `Metadata` responses list this broker.
     pub(crate) fn is_listed(&self, broker: &BrokerImage, now: MonotonicMs) -> bool {
         if !broker.fenced {
             return true;
         }
         let seen = self.seen.lock();
-        // An image says that a broker is fenced a moment before that is noted here.
+        // An image with the fenced broker is published just before `record` runs.
         seen.unfenced.contains(&broker.id)
             || seen.fenced_at.get(&broker.id).is_some_and(|fenced_at| now < fenced_at.plus_ms(LISTED_MS))
     }
@@ -65,7 +66,7 @@ impl Cluster {
         seen.fenced_at.remove(&node);
     }
 
-    /// Whether a broker in service may have ended, of which the controller has not heard yet.
+    /// Returns whether an active broker may have stopped without having been fenced yet.
     pub(crate) fn awaits_fencing(&self) -> bool {
         let Some(link) = self.controller_link.get().filter(|_| !self.is_stopping()) else { return false };
         let image = self.metadata.image();

@@ -1,5 +1,5 @@
-//! What this broker knows of its cluster, and how it changes it: the metadata, the configs in force, who this broker is, and whether
-//! it still belongs. Every other part of the broker stands on this one, and this one on none.
+//! This broker's view of its cluster: the metadata, the effective configs, its own identity and its quorum lease. It
+//! also proposes metadata changes. All other components depend on this one.
 
 mod endpoints;
 mod link;
@@ -32,25 +32,24 @@ pub use link::{Answered, ControllerLink};
 pub(crate) use lost_brokers::LostBrokers;
 pub(crate) use proposals::Planned;
 
-/// The name under which a broker registers the address that the other nodes fetch records from. No listener can have it,
-/// because a listener's name has no `@`: so no client is ever told this address. Builds that do not know the name pass
-/// over it.
+/// The listener name under which a broker registers its replication address. Real listener names cannot contain `@`, so
+/// clients never get this address. Older builds ignore it.
 pub(crate) const REPLICATION: &str = "@replication";
-/// The config that says it, on topics and on the broker alike.
+/// The name of this config, which is the same for topics and brokers.
 const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 
-/// This broker's place in its cluster.
+/// This broker's identity and its view of the cluster.
 pub struct Cluster {
-    /// The settings that the process was started with.
+    /// The static settings from startup.
     pub(crate) config: BrokerConfig,
-    /// The configs in force.
+    /// The effective configs, including dynamic ones.
     pub(crate) configs: BrokerConfigs,
     pub(crate) metadata: Arc<dyn MetadataLog>,
     pub(crate) clock: SharedClock,
     pub(crate) timers: Timers,
     pub(crate) audit: Audit,
     pub(crate) random: Random,
-    /// Drawn at random when this broker was made; tells it from its earlier lives.
+    /// A random id that distinguishes this process from the node's earlier incarnations.
     pub(crate) incarnation: u128,
     pub(crate) lost_brokers: LostBrokers,
     pub(crate) controller_link: OnceLock<Arc<dyn ControllerLink>>,
@@ -94,12 +93,12 @@ impl Cluster {
         self.config.node_id
     }
 
-    /// Whether this node is one of several.
+    /// Returns whether this node belongs to a cluster rather than running standalone.
     pub(crate) fn is_in_cluster(&self) -> bool {
         !self.config.cluster_nodes.is_empty()
     }
 
-    /// The nodes of the cluster as this image has them, or as they were known when this node started.
+    /// Returns the cluster members in `image`, or the nodes known at startup if the image has none.
     pub(crate) fn nodes(&self, image: &MetadataImage) -> Vec<NodeId> {
         if image.members().len() != 0 {
             return image.members().map(|member| member.id).collect();
@@ -107,43 +106,44 @@ impl Cluster {
         self.config.cluster_nodes.iter().map(|node| node.id).collect()
     }
 
-    /// Whether the cluster has begun: its first topic is assigned. A single node has none and is ready at once.
+    /// Returns whether the cluster is bootstrapped, meaning that `__meta` is assigned. Always true for a standalone
+    /// node.
     pub fn is_initialized(&self) -> bool {
         let image = self.metadata.image();
         !self.is_in_cluster() || image.topic(META_TOPIC).is_some_and(|topic| topic.partition_count() > 0)
     }
 
-    /// Whether this broker is in the image under its present incarnation: registered, and whether it is fenced.
+    /// Returns whether this incarnation is fenced in `image`, or `None` if it is not registered.
     pub fn registration(&self, image: &MetadataImage) -> Option<bool> {
         let registered = image.broker(self.node_id())?;
         (registered.incarnation == self.incarnation).then_some(registered.fenced)
     }
 
-    /// Whether this process, and not an earlier one of this node, is registered and in service.
+    /// Returns whether this incarnation is registered and unfenced.
     pub fn is_in_service(&self) -> bool {
         let image = self.metadata.image();
         let own = image.broker(self.node_id());
         own.is_some_and(|broker| broker.incarnation == self.incarnation && !broker.fenced)
     }
 
-    /// The epoch of this process's registration, while it stands.
+    /// Returns this incarnation's broker epoch, if it is registered.
     pub fn registered_epoch(&self) -> Option<BrokerEpoch> {
         self.epoch_in(&self.metadata.image())
     }
 
-    /// The epoch of this process's registration, if it stands in this image.
+    /// Returns this incarnation's broker epoch, if it is registered in `image`.
     pub fn epoch_in(&self, image: &MetadataImage) -> Option<BrokerEpoch> {
         let own = image.broker(self.node_id()).filter(|own| own.incarnation == self.incarnation);
         own.map(|own| own.epoch)
     }
 
-    /// This broker is about to end: all timers run now, and `is_stopping` holds from now on.
+    /// Prepares for shutdown: marks the broker as stopping, and expires all timers.
     pub fn stop_waiting(&self, now: Now) {
         self.is_stopping.store(true, Ordering::SeqCst);
         self.timers.run_all(now);
     }
 
-    /// Whether this broker is about to end.
+    /// Returns whether this broker is shutting down.
     pub(crate) fn is_stopping(&self) -> bool {
         self.is_stopping.load(Ordering::SeqCst)
     }
@@ -157,7 +157,7 @@ impl Cluster {
         *self.disk_state.lock() = state;
     }
 
-    /// The broker epoch for the fetches of a broker that is registered under `epoch`.
+    /// Returns the broker epoch to send in replica fetches: `epoch`, or an ISR-ineligible one while the disk is full.
     pub fn fetch_epoch(&self, epoch: BrokerEpoch) -> BrokerEpoch {
         if self.disk_state() == DiskState::Full { INELIGIBLE_EPOCH } else { epoch }
     }
@@ -166,12 +166,12 @@ impl Cluster {
         self.next_parked_id.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Whether what this node knows of the cluster is the truth at this time.
+    /// Returns whether this node holds a quorum lease, so that its view of the cluster is current.
     pub fn is_in_contact(&self, now: MonotonicMs) -> bool {
         now <= self.metadata.contact_until()
     }
 
-    /// The leader of a partition as clients are to know it: nobody, where it was this broker and may not be any more.
+    /// Returns the leader to report to clients. Returns `None` if this broker is the leader but may have been deposed.
     pub(crate) fn known_leader(&self, partition: &PartitionImage) -> Option<NodeId> {
         partition.leader.filter(|leader| {
             *leader != self.node_id()
@@ -180,7 +180,8 @@ impl Cluster {
         })
     }
 
-    /// Whether a broker may be gone without anybody's having said so: there is no majority that could, and no connection to it.
+    /// Returns whether a broker may be down without being fenced: this node cannot reach it, and has no quorum that
+    /// could fence it.
     pub(crate) fn is_unreachable_without_quorum(&self, node: NodeId) -> bool {
         let is_disconnected = || self.controller_link.get().is_some_and(|link| !link.is_connected(node));
         node != self.node_id() && !self.is_in_contact(self.clock.now().monotonic) && is_disconnected()
@@ -188,7 +189,7 @@ impl Cluster {
 }
 
 impl Cluster {
-    /// How the cluster moves partitions.
+    /// Returns the effective balancing config.
     pub(crate) fn balance_config(&self) -> BalanceConfig {
         let (values, given) = (self.configs.values(), self.config.balance);
         let number = |name: &str| values.get(name).and_then(|value| value.parse().ok());
@@ -196,29 +197,29 @@ impl Cluster {
         BalanceConfig {
             is_enabled: values.get(BALANCE_ENABLED).map_or(given.is_enabled, |value| value == "true"),
             replace_after_ms,
-            // Where nodes are given up soon, those that come are counted on as soon.
+            // If offline nodes are replaced quickly, new nodes must settle as quickly.
             settling_ms: given.settling_ms.min(replace_after_ms),
             move_bytes_per_second: number(MOVE_BYTES_PER_SECOND).unwrap_or(given.move_bytes_per_second),
         }
     }
 
-    /// The settings of a topic's logs.
+    /// Returns a topic's log config.
     pub(crate) fn log_config_of(&self, image: &MetadataImage, topic: &Arc<str>) -> Arc<LogConfig> {
         topic_log_config(image, &self.configs.values(), topic)
     }
 
-    /// How many replicas must be in sync for a produce with `acks=all` to a topic. Every such produce asks.
+    /// Returns a topic's effective `min.insync.replicas`. Called for every produce with `acks=all`.
     pub(crate) fn min_insync_replicas(&self, image: &MetadataImage, topic: &Arc<str>) -> usize {
         let own = image.config(&ConfigResource::Topic(Arc::clone(topic)), MIN_INSYNC_REPLICAS);
         own.and_then(|value| value.parse().ok()).unwrap_or_else(|| self.configs.min_insync_replicas())
     }
 
-    /// How many replicas of a topic's partitions must be in sync for `acks=all`.
+    /// Returns a topic's effective `min.insync.replicas`.
     pub fn min_insync_replicas_of(&self, image: &MetadataImage, topic: &TopicImage) -> usize {
         self.min_insync_replicas(image, &topic.name)
     }
 
-    /// What the configs of a topic say about its leaders.
+    /// Returns the topic configs that govern leader elections.
     pub(crate) fn topic_rules(&self, image: &MetadataImage, topic: &Arc<str>) -> TopicRules {
         TopicRules {
             is_unclean_allowed: self.may_elect_unclean(image, topic),
@@ -226,7 +227,7 @@ impl Cluster {
         }
     }
 
-    /// Whether a topic may be led by a replica that is not in sync.
+    /// Returns whether a topic allows unclean leader elections.
     fn may_elect_unclean(&self, image: &MetadataImage, topic: &Arc<str>) -> bool {
         let own = image.config(&ConfigResource::Topic(Arc::clone(topic)), UNCLEAN_ELECTION);
         own.map_or_else(

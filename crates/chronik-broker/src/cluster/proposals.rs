@@ -1,4 +1,4 @@
-//! Proposals that are planned on an image. Where the metadata has changed meanwhile they are planned again, on the newest one.
+//! Optimistic metadata proposals: planned on an image, and replanned on the newest one after a conflict.
 
 use std::sync::Arc;
 
@@ -7,24 +7,25 @@ use chronik_types::Term;
 
 use super::Cluster;
 
-/// How often a proposal is planned anew at the most.
+/// The maximum number of times that a proposal is replanned.
 const PLANS_MAX: u32 = 10;
 
-/// What is to be proposed, and what it comes to once it is applied.
+/// The commands to propose, and the outcome to report once they are applied.
 pub(crate) struct Planned<T> {
     pub(crate) commands: Vec<Command>,
     pub(crate) outcome: T,
 }
 
-/// Plans on an image; it is told whether this is the last attempt.
+/// Plans a proposal on an image. The flag is true on the last attempt.
 type Plan<T> = Box<dyn FnMut(&MetadataImage, bool) -> Planned<T> + Send>;
 
-/// Hears what has been applied, or why nothing was.
+/// Receives the outcome of the applied plan, or the error.
 type Done<T> = Box<dyn FnOnce(Result<T, ProposeError>) + Send>;
 
 impl Cluster {
-    /// Proposes what `plan` makes of `image`. Where a command is refused, another proposal has come first, and it is planned
-    /// again. A plan without commands is done at once. With a term, only this node may propose, as the leader of that term.
+    /// Plans on `image` and proposes the commands. A rejected command means that another proposal came first, so the
+    /// plan is repeated. A plan without commands completes at once. With `term`, the proposal succeeds only if this
+    /// node is the Raft leader of that term.
     pub(crate) fn propose_planned<T: Send + 'static>(
         self: &Arc<Self>,
         term: Option<Term>,

@@ -1,4 +1,4 @@
-//! A topic's settings as its logs obey them.
+//! Converts topic configs to a [`LogConfig`].
 
 use std::sync::Arc;
 
@@ -8,13 +8,12 @@ use chronik_protocol::records::{Compression, TimestampType};
 
 use super::{BrokerValues, TopicCompression, TopicOverrides, TopicSettings};
 
-/// The log's part of a topic's effective settings.
+/// Returns the log config for a topic's overrides and the broker's defaults.
 pub fn log_config(overrides: &TopicOverrides, broker: &BrokerValues) -> Arc<LogConfig> {
     Arc::new(to_log_config(&TopicSettings::resolve(overrides, broker)))
 }
 
-/// The settings of the logs of `topic`, as the image and the broker's own values have them. Logs are opened with it
-/// before there is a broker.
+/// Returns the log config of `topic` in `image`. Recovery calls this before the broker exists.
 pub fn topic_log_config(image: &MetadataImage, values: &BrokerValues, topic: &str) -> Arc<LogConfig> {
     let overrides = image.configs(&ConfigResource::Topic(topic.into()));
     let config = log_config(overrides.map_or(&TopicOverrides::new(), |set| set), values);
@@ -24,12 +23,12 @@ pub fn topic_log_config(image: &MetadataImage, values: &BrokerValues, topic: &st
     Arc::new(LogConfig { is_topic_unknown: true, ..LogConfig::clone(&config) })
 }
 
-/// `None` for "no limit", which Kafka writes as the largest number or as −1.
+/// Returns `None` for "no limit", which Kafka writes as −1 or as the largest integer.
 fn limit(value: i64) -> Option<u64> {
     if value == i64::MAX { None } else { u64::try_from(value).ok() }
 }
 
-/// For settings that the table keeps from being negative.
+/// Converts a setting that validation guarantees to be non-negative.
 fn unsigned(value: i64) -> u64 {
     u64::try_from(value).unwrap_or(0)
 }
@@ -41,7 +40,7 @@ fn compression_codec(settings: &TopicSettings) -> Option<Compression> {
     }
 }
 
-/// The level of the codec in which the broker compresses, where that codec has levels.
+/// Returns the level of the broker-side compression codec, if that codec has levels.
 fn compression_level(settings: &TopicSettings) -> Option<i32> {
     match compression_codec(settings)? {
         Compression::None | Compression::Snappy => None,
@@ -85,7 +84,8 @@ fn to_log_config(settings: &TopicSettings) -> LogConfig {
     }
 }
 
-/// A segment that is still appended to is not cleaned, so a compacted topic's are closed in time for that.
+/// Returns the segment roll time. The active segment is never compacted, so it must roll within
+/// `max.compaction.lag.ms`.
 fn rolled_after_ms(settings: &TopicSettings) -> u64 {
     if settings.cleanup_policy.compact && settings.max_compaction_lag_ms > 0 {
         unsigned(settings.segment_ms.min(settings.max_compaction_lag_ms))
@@ -99,12 +99,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn kafkas_defaults_are_the_logs_defaults() {
+    fn default_log_config_matches_kafkas_defaults() {
         assert_eq!(*log_config(&TopicOverrides::new(), &BrokerValues::new()), LogConfig::default());
     }
 
     #[test]
-    fn the_level_is_that_of_the_codec() {
+    fn compression_level_follows_the_codec() {
         let config = |settings: &[(&str, &str)]| {
             let set = settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
             let config = log_config(&set.collect(), &BrokerValues::default());
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_lag_closes_segments_of_compacted_topics_only() {
+    fn max_compaction_lag_rolls_segments_of_compacted_topics_only() {
         let mut overrides = TopicOverrides::from([("max.compaction.lag.ms".to_owned(), "700".to_owned())]);
         let segment_ms =
             |overrides: &TopicOverrides| log_config(overrides, &BrokerValues::default()).segment_ms;

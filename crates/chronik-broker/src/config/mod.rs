@@ -1,4 +1,4 @@
-//! What can be configured, and what it is set to.
+//! Broker settings and their defaults.
 
 mod balance;
 mod log;
@@ -14,18 +14,18 @@ pub use security::{Authorization, SecurityConfig};
 use chronik_log::ScrubberOptions;
 use chronik_types::{DiskId, NodeId};
 
-/// Where clients of one listener find this broker.
+/// This broker's advertised address for one listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExternalEndpoint {
     /// The listener's name.
     pub listener: String,
-    /// The host; without one, each client is told the address that it dialled.
+    /// The host. If `None`, each client gets the address that it connected to.
     pub host: Option<String>,
     /// The port.
     pub port: u16,
 }
 
-/// A node that is known before there is any metadata, and where the others reach it.
+/// A node that is known before any metadata exists, and its addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterNode {
     /// Its node id.
@@ -34,87 +34,87 @@ pub struct ClusterNode {
     pub host: String,
     /// Its Kafka port.
     pub kafka_port: u16,
-    /// Its port for the metadata log.
+    /// Its Raft port.
     pub raft_port: u16,
 }
 
-/// What the broker needs to know of its configuration.
+/// The static settings of a broker.
 #[derive(Clone, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "the settings are independent")]
 pub struct BrokerConfig {
     /// This node's id.
     pub node_id: NodeId,
-    /// The disk of this node's metadata log, as far as that is known.
+    /// The id of the disk that holds this node's metadata log, if known.
     pub disk_id: DiskId,
-    /// This process was started to go on without a lost majority. It applies entries that may never have been committed.
+    /// Whether this is a forced quorum recovery, in which the node applies entries that may never have been committed.
     pub recovers_quorum: bool,
-    /// The nodes that this one knows of when it starts, itself included, ascending; empty for a single node.
+    /// The nodes known at startup, including this one, sorted by id. Empty for a standalone node.
     pub cluster_nodes: Vec<ClusterNode>,
-    /// `cluster.voters.max`: how many nodes vote on metadata at the most.
+    /// `cluster.voters.max`: the maximum number of voters in the metadata quorum.
     pub cluster_voters_max: usize,
-    /// The address that clients are told; without one, each is told the address that it dialled.
+    /// The advertised address. If `None`, each client gets the address that it connected to.
     pub advertised: Option<(String, u16)>,
-    /// Where other brokers, and clients that found another broker first, reach this one when nothing is advertised.
+    /// The address to register if `advertised` is `None`. Other brokers use it, and return it to their clients.
     pub reached_at: (String, u16),
-    /// Where the other nodes of the cluster fetch records from this one; without an address, where clients are told.
+    /// The address from which other nodes replicate. If `None`, they use the client address.
     pub replication_address: Option<(String, u16)>,
-    /// What clients are told who come by listeners other than the first.
+    /// The advertised addresses of the additional listeners.
     pub external_endpoints: Vec<ExternalEndpoint>,
     /// This node's rack.
     pub rack: Option<String>,
-    /// Partitions of a topic that is created without a number.
+    /// The default partition count of new topics.
     pub num_partitions: i32,
-    /// Replicas of a topic that is created without a number.
+    /// The default replication factor of new topics.
     pub default_replication_factor: i16,
-    /// Whether a topic that a client names and that is not there is created.
+    /// Whether topics are created automatically on first use.
     pub auto_create_topics_enable: bool,
     /// Whether topics may be deleted.
     pub delete_topic_enable: bool,
-    /// The largest answer to one Fetch, in bytes.
+    /// The maximum size of a Fetch response, in bytes.
     pub fetch_max_bytes: i32,
     /// How many incremental fetch sessions are kept.
     pub max_incremental_fetch_session_cache_slots: usize,
     /// The memory of all incremental fetch sessions, in bytes.
     pub fetch_session_bytes_max: u64,
-    /// The records that unsent responses to consumers keep in memory, in bytes. Beyond it they refer to files.
+    /// The memory for records in unsent consumer responses, in bytes. Beyond it, responses use file regions.
     pub response_record_bytes_max: u64,
-    /// How many partitions one DescribeTopicPartitions answers.
+    /// The maximum number of partitions in a `DescribeTopicPartitions` response.
     pub max_request_partition_size_limit: i32,
-    /// `auto.leader.rebalance.enable`: whether partitions go back to their preferred leaders by themselves.
+    /// `auto.leader.rebalance.enable`: whether preferred leaders are elected automatically.
     pub auto_leader_rebalance_enable: bool,
     /// `replica.lag.time.max.ms`: how long a replica may be behind before it leaves the ISR.
     pub replica_lag_time_max_ms: u64,
-    /// How logs are looked through for what has rotted.
+    /// The settings of the scrubber, which scans logs for corruption.
     pub scrubber: ScrubberOptions,
     /// `replica.fetch.wait.max.ms`: how long a leader may hold a follower's fetch.
     pub replica_fetch_wait_max_ms: i32,
-    /// `replica.fetch.max.bytes`: what a follower takes of one partition at a time, in bytes.
+    /// `replica.fetch.max.bytes`: the bytes per partition in a follower's fetch.
     pub replica_fetch_max_bytes: i32,
-    /// `replica.fetch.response.max.bytes`: what a follower takes at a time, in bytes.
+    /// `replica.fetch.response.max.bytes`: the total bytes in a follower's fetch.
     pub replica_fetch_response_max_bytes: i32,
-    /// How the cluster moves partitions.
+    /// The settings of automatic balancing.
     pub balance: BalanceConfig,
-    /// Limits and delays of groups.
+    /// The settings of the group coordinator.
     pub groups: GroupConfig,
     /// Partitions of `__consumer_offsets` when it is created.
     pub offsets_topic_num_partitions: i32,
-    /// Replicas of each of them, as far as there are brokers.
+    /// Its replication factor, capped by the number of brokers.
     pub offsets_topic_replication_factor: i16,
     /// The size of its segments in bytes.
     pub offsets_topic_segment_bytes: i32,
-    /// Limits of transactions.
+    /// The settings of the transaction coordinator.
     pub transactions: TransactionConfig,
     /// Partitions of `__transaction_state` when it is created.
     pub transaction_state_log_num_partitions: i32,
-    /// Replicas of each of them, as far as there are brokers.
+    /// Its replication factor, capped by the number of brokers.
     pub transaction_state_log_replication_factor: i16,
-    /// How many of them must be in sync for a transaction to go on.
+    /// Its `min.insync.replicas`.
     pub transaction_state_log_min_isr: i32,
     /// The size of its segments in bytes.
     pub transaction_state_log_segment_bytes: i32,
-    /// Logging in, and rights.
+    /// The authentication and authorization settings.
     pub security: SecurityConfig,
-    /// Values that the broker gives to topics, by the broker's name of the config.
+    /// The broker-level defaults for topic configs, keyed by broker config name.
     pub topic_values: BrokerValues,
     /// Every broker config, for DescribeConfigs.
     pub entries: Vec<BrokerConfigEntry>,

@@ -1,37 +1,39 @@
-//! What the broker is told of who may come in, and of who may do what.
+//! Authentication and authorization settings.
 
 use chronik_security::{Principal, Secret};
 
-/// Whether ACLs decide what clients may do.
+/// Whether ACLs are enforced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Authorization {
-    /// Everybody may do everything, and there are no ACLs.
+    /// There are no ACLs, and all requests are allowed.
     #[default]
     Off,
-    /// ACLs decide, and are counted and logged, but nobody is refused: for the time in which clients learn to log in. ACLs, users and
-    /// quotas are changed only by whom the ACLs let, or strangers would grant themselves rights to keep.
+    /// Denials are counted and logged but not enforced, for use while clients migrate to authentication. Changes to
+    /// ACLs, users and quotas are still enforced: otherwise an unauthenticated client could grant itself lasting
+    /// access.
     Rehearsed,
-    /// Whatever no ACL allows is refused.
+    /// Requests that no ACL allows are denied.
     Enforced,
 }
 
-/// Settings of the broker for logging in and for rights.
+/// The broker's authentication and authorization settings.
 #[derive(Clone, Debug)]
 pub struct SecurityConfig {
-    /// Whether ACLs decide.
+    /// Whether ACLs are enforced.
     pub authorization: Authorization,
-    /// Who may do everything, whatever ACLs say.
+    /// The principals that bypass all ACLs.
     pub super_users: Vec<Principal>,
-    /// `allow.everyone.if.no.acl.found`: whether resources that no ACL names are open to all.
+    /// `allow.everyone.if.no.acl.found`: whether resources without any ACL are open to all.
     pub allow_everyone_if_no_acl_found: bool,
-    /// Users with their passwords that the configuration names, `admin` among them. They come before stored ones of the same name.
+    /// The users and passwords from the node configuration, including `admin`. They take precedence over stored users
+    /// of the same name.
     pub users: Vec<(String, Secret)>,
-    /// `connections.max.reauth.ms`: after how long clients have to log in again; 0 asks for none.
+    /// `connections.max.reauth.ms`: the session lifetime after which clients must re-authenticate. 0 disables it.
     pub reauth_ms_max: u64,
-    /// `connection.failed.authentication.delay.ms`: how long a client waits for the answer that it is not let in.
+    /// `connection.failed.authentication.delay.ms`: the delay before the response to a failed authentication.
     pub failed_login_delay_ms: u64,
-    /// What the metadata is to say of whether everybody proves who he is, so that a node that has lost its settings opens nothing; `None`
-    /// leaves it as it is.
+    /// The value to store in the metadata's "secured" flag, or `None` to leave it unchanged. The flag says that all
+    /// clients must authenticate, and stops a node that has lost its security settings from opening its ports.
     pub noted: Option<bool>,
 }
 

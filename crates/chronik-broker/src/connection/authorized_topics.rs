@@ -1,4 +1,4 @@
-//! What a connection remembers of its client's rights.
+//! A connection's cache of topic authorizations.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -6,29 +6,29 @@ use std::sync::Arc;
 use chronik_security::{Operation, Principal};
 use chronik_types::{LogIndex, TopicId};
 
-/// The topics that a client may read and write to, as far as it has used them, for as long as no ACL changes.
+/// The topics that a client was authorized to read or write, valid until any ACL changes.
 #[derive(Clone, Debug)]
 pub(crate) struct AuthorizedTopics {
-    /// The change of ACLs up to which this holds.
+    /// The last ACL change at the time when this cache was created.
     pub(crate) acls_changed_at: LogIndex,
-    /// Whose rights these are.
+    /// The authorized principal.
     pub(crate) principal: Arc<Principal>,
     readable: BTreeSet<TopicId>,
     writable: BTreeSet<TopicId>,
 }
 
 impl AuthorizedTopics {
-    /// None yet.
+    /// Creates an empty cache.
     pub(crate) fn new(acls_changed_at: LogIndex, principal: Arc<Principal>) -> Self {
         Self { acls_changed_at, principal, readable: BTreeSet::new(), writable: BTreeSet::new() }
     }
 
-    /// Those to which the client may do this: to read, or else to write.
+    /// Returns the readable topics for `Operation::Read`, and the writable topics otherwise.
     pub(crate) fn topics(&self, operation: Operation) -> &BTreeSet<TopicId> {
         if operation == Operation::Read { &self.readable } else { &self.writable }
     }
 
-    /// The same, to add to.
+    /// Like [`Self::topics`], but mutable.
     pub(crate) fn topics_mut(&mut self, operation: Operation) -> &mut BTreeSet<TopicId> {
         if operation == Operation::Read { &mut self.readable } else { &mut self.writable }
     }

@@ -1,33 +1,33 @@
-//! What a client says of itself when it connects.
+//! The client id and software version that a client reports in `ApiVersions`.
 
 use std::sync::OnceLock;
 
 use super::Connection;
 
-/// Characters that are kept of each word.
+/// The maximum number of characters kept of each field.
 const FIELD_CHARS_MAX: usize = 100;
 
-/// A client's own words, which nobody checks.
+/// A client's self-reported, unverified identity.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Introduction {
-    /// `client.id`; empty where it has none.
+    /// `client.id`, or empty.
     pub client_id: String,
-    /// The name of its library, such as `apache-kafka-java`; older ones do not tell.
+    /// The client library's name, such as `apache-kafka-java`. Older clients do not send it.
     pub software: String,
     /// The library's version.
     pub version: String,
 }
 
 impl Connection {
-    /// Notes what the client says first. It may say other things later.
+    /// Stores the client's identity. Only the first report on a connection is kept.
     pub(crate) fn set_client_info(&self, client_id: &str, software: &str, version: &str) {
         let [client_id, software, version] =
             [client_id, software, version].map(|field| field.chars().take(FIELD_CHARS_MAX).collect());
-        // It has done so before.
+        // An error means that it is already set.
         drop(self.client_info.set(Introduction { client_id, software, version }));
     }
 
-    /// What it has said; `None` where it has said nothing yet.
+    /// Returns the client's identity, if it has reported one.
     pub fn introduction(&self) -> Option<&Introduction> {
         OnceLock::get(&self.client_info)
     }

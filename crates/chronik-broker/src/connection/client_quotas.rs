@@ -1,28 +1,28 @@
-//! The quotas of the client behind a connection.
+//! The quotas that a connection caches for its client.
 
 use std::sync::Arc;
 
 use chronik_security::{Principal, QuotaKind, QuotaMeter};
 use chronik_types::LogIndex;
 
-/// A quota, and how much of it is spent by all who share it.
+/// A quota and its usage meter, which all clients under that quota share.
 #[derive(Clone, Debug)]
 pub(crate) struct SpentQuota {
-    /// What is allowed in a second.
+    /// The allowed rate per second.
     pub(crate) rate: f64,
     pub(crate) meter: Arc<QuotaMeter>,
 }
 
-/// The quotas that count for one client, until quotas change.
+/// The quotas that apply to one client, valid until any quota changes.
 #[derive(Debug)]
 pub(crate) struct ClientQuotas {
-    /// The change of quotas up to which this holds.
+    /// The last quota change at the time of the lookup.
     pub(crate) changed_at: LogIndex,
-    /// Whose they are.
+    /// The client's principal.
     pub(crate) principal: Arc<Principal>,
-    /// The id under which its requests come.
+    /// The client's `client.id`.
     pub(crate) client_id: String,
-    /// By their kinds, in the order of [`QuotaKind::ALL`].
+    /// The quotas, in the order of [`QuotaKind::ALL`].
     pub(crate) quotas: [Option<SpentQuota>; QuotaKind::ALL.len()],
 }
 

@@ -1,63 +1,64 @@
-//! How far a client has come with logging in on its connection.
+//! The SASL state of a connection.
 
 use std::sync::Arc;
 
 use chronik_security::{Mechanism, Principal, ScramServer};
 use chronik_types::MonotonicMs;
 
-/// How soon after a log-in the next one may begin on the same connection, in milliseconds, as in Kafka.
+/// The minimum time between two authentications on one connection, in milliseconds, as in Kafka.
 const REAUTHENTICATION_INTERVAL_MS_MIN: u64 = 1_000;
 
-/// What the client is to send next.
+/// The next message that the broker expects.
 #[derive(Debug, Default)]
 pub(crate) enum Step {
-    /// `SaslHandshake`, if anything.
+    /// `SaslHandshake`, if the client authenticates at all.
     #[default]
     Handshake,
     /// The first message of this mechanism.
     First(Mechanism),
-    /// The proof for this user.
+    /// The final SCRAM message, with the client's proof.
     Proof {
-        /// The user who wants in.
+        /// The user being authenticated.
         user: String,
-        /// What checks the proof.
+        /// Verifies the proof.
         server: ScramServer,
     },
-    /// Nothing, until its password or token has been checked.
+    /// None: the password or token is being checked.
     Wait(Mechanism),
-    /// Whatever comes is answered with this.
+    /// Any message fails with this error.
     Refused(String),
 }
 
-/// Who has logged in.
+/// An authenticated session.
 #[derive(Debug)]
 pub(crate) struct Session {
-    /// By what.
+    /// The SASL mechanism.
     pub(crate) mechanism: Mechanism,
-    /// As whom.
+    /// The authenticated principal.
     pub(crate) principal: Arc<Principal>,
-    /// When.
+    /// When the session started.
     pub(crate) began_at: MonotonicMs,
-    /// Until when, if it ends.
+    /// When the session expires, if ever.
     pub(crate) ends_at: Option<MonotonicMs>,
 }
 
-/// The log-in of one connection.
+/// The SASL exchange and session of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct SaslState {
-    /// What comes next.
+    /// The next expected message.
     pub(crate) step: Step,
-    /// Who is in. It stays while the same user logs in again.
+    /// The current session. It is kept during re-authentication.
     pub(crate) session: Option<Session>,
 }
 
 impl SaslState {
-    /// Whether a message of SASL may come.
+    /// Returns whether a SASL token is expected.
     pub(crate) fn expects_message(&self) -> bool {
         !matches!(self.step, Step::Handshake)
     }
 
-    /// Whether a log-in may begin: nobody is in, or the session has an end and is older than a second. Others have nothing to prove.
+    /// Returns whether authentication may start: there is no session, or the session has an expiry and is at least a
+    /// second old. Other sessions need no re-authentication.
     pub(crate) fn may_begin(&self, now: MonotonicMs) -> bool {
         let is_due = |session: &Session| {
             session.ends_at.is_some() && REAUTHENTICATION_INTERVAL_MS_MIN <= now.since_ms(session.began_at)

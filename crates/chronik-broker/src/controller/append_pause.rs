@@ -1,7 +1,7 @@
-//! Partitions that take no records until others lead them: those that are in sync get what they lack still.
+//! Pauses appends before a leadership handover, so that the in-sync replicas can catch up.
 //!
-//! A record that was acknowledged before they had it (`acks=1`) would be gone with the change of the leader. Producers that come
-//! meanwhile wait, and are told the new leader.
+//! Otherwise the leader change would lose records that were acknowledged with `acks=1` but not replicated yet.
+//! Producers wait during the pause, and are then redirected to the new leader.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -13,17 +13,17 @@ use crate::cluster::Cluster;
 use crate::partition::Partition;
 use crate::timers::Expire;
 
-/// How long the others may take to get what they lack, in milliseconds. It takes them a fetch; one that is in sync and stands
-/// still keeps nobody longer.
+/// How long followers get to catch up, in milliseconds. They need one fetch, and a stalled follower delays the handover
+/// no longer than this.
 const CATCH_UP_MS: u64 = 50;
-/// A fetch takes longer with more partitions, so they get one more millisecond for this many,
+/// Fetches take longer with more partitions, so one millisecond is added for this many partitions.
 const PARTITIONS_PER_MS: u64 = 10;
-/// up to this time in all: a third of the default time limit of a handover.
+/// The upper limit of the catch-up time: a third of the default handover timeout.
 const CATCH_UP_MS_MAX: u64 = 500;
-/// How often that is looked at, in milliseconds.
+/// The polling interval, in milliseconds.
 const CATCH_UP_CHECK_MS: u64 = 1;
 
-/// Partitions of which this broker writes nothing, until they are released or this is dropped.
+/// Partitions whose appends are paused until this is released or dropped.
 pub(super) struct PausedAppends {
     pub(super) partitions: Vec<Arc<Partition>>,
     cluster: Arc<Cluster>,
@@ -31,7 +31,7 @@ pub(super) struct PausedAppends {
 }
 
 impl PausedAppends {
-    /// What has waited is written, or refused where another leads.
+    /// Resumes appends. Queued batches are written, or rejected if another broker now leads.
     pub(super) fn release(&self) {
         if self.is_released.swap(true, Ordering::AcqRel) {
             return;
@@ -42,7 +42,7 @@ impl PausedAppends {
         }
     }
 
-    /// Releases them in so many milliseconds, whatever becomes of the proposal that they are held for.
+    /// Resumes appends after `ms` milliseconds, even if the handover proposal is still pending.
     pub(super) fn release_in(self: &Arc<Self>, ms: u64) {
         if !self.partitions.is_empty() {
             let at = self.cluster.clock.now().monotonic.plus_ms(ms);
@@ -63,10 +63,11 @@ impl Drop for PausedAppends {
     }
 }
 
-/// Goes on with what is held.
+/// Continues the handover with the paused partitions.
 type Ready = Box<dyn FnOnce(PausedAppends) + Send>;
 
-/// Holds `partitions`, and calls `ready` once all replicas in sync have everything, or have had the time for it.
+/// Pauses appends to `partitions`, and calls `ready` once all in-sync replicas have caught up or the time limit has
+/// passed.
 pub(super) fn pause(cluster: &Arc<Cluster>, partitions: Vec<Arc<Partition>>, ready: Ready) {
     for partition in &partitions {
         partition.hold_appends();

@@ -1,12 +1,12 @@
-//! What the log says when leaders and in-sync replicas change: each change once in the cluster, with its cause.
+//! Logs each leader and ISR change once per cluster, with its cause.
 //!
-//! The node that leads the metadata log tells, as it applies the change. The cause is read from the change itself and
-//! from what the images before and after it say of the brokers, so that it is the same whoever proposed. What was in the
-//! log of this node when its process started was told before.
+//! The Raft leader logs a change when it applies it. The cause is derived from the change and from the brokers' states
+//! before and after it, so it does not depend on the proposer. Entries replayed at startup were logged by an earlier
+//! process.
 //!
-//! A leader says that an entry is committed before it applies and tells it, and may die in between. So every other node
-//! keeps what it has applied until it hears that the leader has too, and tells it if it is the next to lead. What an
-//! earlier leader has written may so be told by both, which the line says: nobody knows how far that leader came.
+//! A leader announces a commit before it applies and logs the entry, and may crash in between. Every other node
+//! therefore keeps the lines of applied entries until the leader reports that it has applied them too, and logs them if
+//! it becomes the next leader. A change from an earlier term can thus be logged twice, and its line says so.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -20,40 +20,40 @@ use crate::cluster::Cluster;
 
 use super::log_lines::list;
 
-/// One entry of the metadata log with more changes than this tells the first of them one by one, and the others together
-/// where they have a cause in common: a thread that writes tens of thousands of lines does nothing else meanwhile.
+/// The maximum number of changes logged individually per metadata entry. The rest are grouped by cause, because writing
+/// tens of thousands of lines would block the thread.
 const LINES_PER_CHANGE_MAX: usize = 256;
 
-/// What the names of partitions take of one line at most; what is left goes on another. A line stays readable, and far
-/// below what collectors of logs cut off (Docker splits lines at 16 KiB). One name always has room.
+/// The maximum size of the partition list on one line; the rest continues on another. This keeps lines readable and
+/// well below the limits of log collectors (Docker splits at 16 KiB). A single name always fits.
 const NAMES_PER_LINE_BYTES_MAX: usize = 4 << 10;
 
-/// A node that does not lead keeps at most so many lines, and always those of the last entry. One proposal changes 20,000
-/// partitions at most, and the leader's next heartbeat, 100 ms later, says that they were told.
+/// The maximum number of lines that a follower keeps, although it always keeps the last entry's. One proposal changes
+/// at most 20,000 partitions, and the leader's next heartbeat, 100 ms later, confirms that they were logged.
 const UNLOGGED_LINES_MAX: usize = 64 << 10;
 
-/// Why a leader or an ISR is another.
+/// The cause of a leader or ISR change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Cause {
     Fenced(NodeId),
     Stopping(NodeId),
-    /// It has given up its leadership and left the ISR while it stays in service.
+    /// The broker gave up its leadership and left the ISR while staying active.
     DiskFull(NodeId),
-    /// It has registered again after an end that may have taken records (KIP-966).
+    /// The broker registered again after an unclean shutdown (KIP-966).
     MayHaveLostRecords(NodeId),
-    /// Of those that may lead none is in service.
+    /// No replica that is eligible to lead is active.
     NoEligibleReplica,
-    /// A leader from outside the ISR: records may be lost.
+    /// The leader was elected from outside the ISR, so records may be lost.
     Unclean,
     Preferred,
     Returned(NodeId),
-    /// Its leader is the last that is known to have had everything, and may have lost some of it since (KIP-704).
+    /// The leader is the last known complete replica, but may have lost records since (KIP-704).
     MayLackRecords,
-    /// It was in the ELR, and of the ISR nobody is left (KIP-966).
+    /// The replica was in the ELR, and no ISR member is left (KIP-966).
     Eligible(NodeId),
     CaughtUp(NodeId),
     Lagging(NodeId),
-    /// The partition was moved away from it.
+    /// The partition was reassigned away from the broker.
     Removed(NodeId),
     Elected,
 }
@@ -79,7 +79,7 @@ impl fmt::Display for Cause {
     }
 }
 
-/// What the image says of a broker, as far as it is a cause of anything.
+/// The parts of a broker's registration that can cause a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct BrokerState {
     epoch: BrokerEpoch,
@@ -87,20 +87,20 @@ struct BrokerState {
     is_stopping: bool,
 }
 
-/// All brokers' standings.
+/// The states of all brokers.
 type BrokerStates = BTreeMap<NodeId, BrokerState>;
 
-/// Tells changes as they are applied.
+/// Logs changes as they are applied.
 #[derive(Debug, Default)]
 pub(crate) struct ChangeLines {
-    /// What the brokers' standings were after the last change.
+    /// The brokers' states after the last change.
     broker_states: Mutex<BrokerStates>,
-    /// What the leader is not known to have told, where that is another node.
+    /// On a follower, the lines that the leader is not known to have logged.
     unlogged: Mutex<Unlogged>,
 }
 
 impl ChangeLines {
-    /// Tells what an entry of the metadata log changes, where this node leads it and it is news.
+    /// Logs the changes of a new metadata entry if this node is the Raft leader, and keeps them otherwise.
     pub(crate) fn log(&self, cluster: &Cluster, image: &MetadataImage, delta: &Delta, is_replayed: bool) {
         self.follow(&cluster.metadata.quorum(), image, delta, is_replayed, |line| tracing::info!("{line}"));
     }
@@ -134,7 +134,7 @@ impl ChangeLines {
         unlogged.line_count = 0;
     }
 
-    /// The brokers' standings before a change, for those after it.
+    /// Updates the brokers' states for a change, and returns their previous states.
     fn update_broker_states(&self, image: &MetadataImage, delta: &Delta) -> BrokerStates {
         let mut broker_states = self.broker_states.lock();
         if delta.brokers_changed.is_empty() && delta.partitions_changed.is_empty() {
@@ -151,7 +151,7 @@ impl ChangeLines {
     }
 }
 
-/// What one entry of the metadata log has changed.
+/// The lines of one metadata entry.
 #[derive(Debug)]
 struct Entry {
     index: LogIndex,
@@ -159,7 +159,7 @@ struct Entry {
     lines: Vec<Line>,
 }
 
-/// Entries that nobody is known to have told, in order.
+/// The entries that no node is known to have logged, in log order.
 #[derive(Debug, Default)]
 struct Unlogged {
     entries: VecDeque<Entry>,
@@ -178,7 +178,7 @@ impl Unlogged {
         }
     }
 
-    /// The leader has told everything up to here.
+    /// Drops the entries up to `logged_index`, which the leader has logged.
     fn forget(&mut self, logged_index: LogIndex) {
         while self.entries.front().is_some_and(|entry| entry.index <= logged_index) {
             self.pop();
@@ -203,7 +203,7 @@ impl fmt::Display for Causes<'_> {
     }
 }
 
-/// Says of a change that the leader of an earlier term has written it, and may have told it.
+/// A suffix for changes that the leader of an earlier term wrote, and may have logged.
 struct Earlier(Option<Term>);
 
 impl fmt::Display for Earlier {
@@ -224,14 +224,14 @@ fn broker_state(image: &MetadataImage, node: NodeId) -> Option<BrokerState> {
     })
 }
 
-/// What has changed of a partition.
+/// The kind of change to a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum ChangeKind {
     Leader(Option<NodeId>),
     Isr,
-    /// It is on its way to other nodes.
+    /// A reassignment started or changed.
     Reassigning,
-    /// Other nodes hold it, or the same in another order.
+    /// The replicas or their order changed.
     Replicas,
 }
 
@@ -280,11 +280,10 @@ impl fmt::Display for Line {
     }
 }
 
-/// A partition by its topic's name.
+/// A topic name and partition index.
 type PartitionName = (Arc<str>, PartitionIndex);
 
-/// Tells the first lines one by one, and the others together: which partitions have changed in the same way for the same
-/// causes.
+/// Logs the first lines individually, and groups the rest by kind of change and cause.
 fn log_lines(lines: Vec<Line>, mut log: impl FnMut(fmt::Arguments<'_>)) {
     let mut others: BTreeMap<(ChangeKind, Vec<Cause>), Vec<PartitionName>> = BTreeMap::new();
     for (number, line) in lines.into_iter().enumerate() {
@@ -310,8 +309,8 @@ fn log_lines(lines: Vec<Line>, mut log: impl FnMut(fmt::Arguments<'_>)) {
     }
 }
 
-/// Names partitions, which come topic by topic and by their numbers, as `orders-[0,3,7-12], payments-[1]`, in as many
-/// lines as they need.
+/// Formats partitions as `orders-[0,3,7-12], payments-[1]`, on as many lines as needed. `partitions` is grouped by
+/// topic and sorted by index.
 fn names(partitions: &[PartitionName]) -> Vec<String> {
     let (mut lines, mut line) = (Vec::new(), String::new());
     for of_topic in partitions.chunk_by(|one, other| one.0 == other.0) {
@@ -343,7 +342,7 @@ fn names(partitions: &[PartitionName]) -> Vec<String> {
     lines
 }
 
-/// The changes of one partition: of its leader, of its ISR, and of who holds it.
+/// Returns the lines for one partition's leader, ISR and replica changes.
 fn lines(
     before: &BrokerStates,
     image: &MetadataImage,
@@ -437,8 +436,7 @@ fn isr_causes(
     if causes.is_empty() { vec![Cause::Elected] } else { causes }
 }
 
-/// Why a broker is not to be relied on, if so. Who is unfenced by the same entry that takes it from its partitions was
-/// fenced until then.
+/// Returns why a broker is unavailable, if it is. A broker counts as fenced even if the same entry unfences it.
 fn unavailability_cause(
     before: Option<BrokerState>,
     now: Option<BrokerState>,
@@ -466,7 +464,7 @@ mod tests {
 
     use super::*;
 
-    /// Broker 1 is fenced, 2 is stopping, 3 and 4 are in service.
+    /// Broker 1 is fenced, 2 is stopping, and 3 and 4 are active.
     fn image() -> Arc<MetadataImage> {
         let log = InMemoryMetadata::new(NodeId(1));
         let apply = |commands: Vec<Command>| {
@@ -526,7 +524,7 @@ mod tests {
         image.brokers().filter_map(|broker| Some((broker.id, broker_state(image, broker.id)?))).collect()
     }
 
-    /// What is told of changes of one entry.
+    /// Returns the lines logged for the changes of one entry.
     fn logged_for(before: &BrokerStates, image: &MetadataImage, changes: &[PartitionChange]) -> Vec<String> {
         let mut logged = Vec::new();
         let lines = changes.iter().flat_map(|change| lines(before, image, change));
@@ -541,7 +539,7 @@ mod tests {
     ) -> Vec<String> {
         let image = image();
         let mut before = broker_states(&image);
-        // As it was before an entry that moves its partitions and unfences it.
+        // The state before an entry that both moves the broker's partitions and unfences it.
         if let Some(four) = before.get_mut(&NodeId(4)) {
             four.is_fenced = four_was_fenced;
         }
@@ -553,7 +551,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_back_with_the_same_entry_was_fenced_until_then() {
+    fn broker_unfenced_by_the_same_entry_is_logged_as_fenced() {
         let old = (Some(4), &[3, 4][..]);
         assert_eq!(
             logged_after(true, old, (Some(3), &[3])),
@@ -573,7 +571,7 @@ mod tests {
     }
 
     #[test]
-    fn all_causes_of_a_change_are_told() {
+    fn all_causes_of_a_change_are_logged() {
         assert_eq!(
             logged((Some(3), &[1, 2, 3]), (Some(3), &[3, 4])),
             [
@@ -591,8 +589,8 @@ mod tests {
         assert_eq!(Cause::MayHaveLostRecords(node).to_string(), "broker 4 may have lost records");
     }
 
-    /// Applies an entry that makes the ISR of as many partitions smaller, as a node that leads in a term or follows, and
-    /// gives what is told.
+    /// Applies an entry that shrinks the ISR of `count` partitions, as Raft leader in term `leads_in` or as follower.
+    /// Returns the logged lines.
     fn follow(
         lines: &ChangeLines,
         entry: (u64, u64),
@@ -616,7 +614,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_leader_may_not_have_told_the_next_one_tells() {
+    fn new_leader_logs_changes_that_its_predecessor_may_have_missed() {
         let line = |index: u64, earlier: &str| {
             format!(
                 "ISR of of-entry-{index}-0 is now [3] (partition epoch 5): replica 4 has fallen behind{earlier}"
@@ -625,19 +623,19 @@ mod tests {
         let nothing = Vec::<String>::new();
         let lines = ChangeLines::default();
         for index in 1..=4 {
-            assert_eq!(follow(&lines, (index, 1), 1, None, 0), nothing, "others lead");
+            assert_eq!(follow(&lines, (index, 1), 1, None, 0), nothing, "a follower logs nothing");
         }
         let by_one = " (written by the controller of term 1, which may have logged it)";
         assert_eq!(
             follow(&lines, (5, 2), 0, Some(2), 2),
             [line(3, by_one), line(4, by_one)],
-            "it begins to lead, and the leader before had applied 2 entries for all that it knows"
+            "the previous leader is known to have applied 2 entries"
         );
         assert_eq!(follow(&lines, (6, 2), 1, Some(2), 2), [line(6, "")]);
         assert_eq!(
             follow(&lines, (7, 3), 1, Some(2), 2),
             nothing,
-            "it leads no more, and does not know it yet"
+            "this node is deposed but does not know it yet"
         );
         assert_eq!(follow(&lines, (8, 3), 0, None, 6), nothing);
         let by_three = " (written by the controller of term 3, which may have logged it)";
@@ -645,7 +643,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_is_bounded() {
+    fn unlogged_lines_are_bounded() {
         let unlogged = |lines: &ChangeLines| {
             let unlogged = lines.unlogged.lock();
             (unlogged.line_count, unlogged.entries.len())
@@ -662,7 +660,7 @@ mod tests {
     }
 
     #[test]
-    fn kip_966_who_comes_from_the_elr_has_not_caught_up() {
+    fn kip_966_replica_from_the_elr_is_logged_as_eligible() {
         let image = image();
         let logged = |old: PartitionImage, elr: &[i32], new: PartitionImage| {
             let old = PartitionImage { elr: nodes(elr), ..old };
@@ -679,19 +677,19 @@ mod tests {
             logged(state(None, &[1]), &[3, 4], state(None, &[3, 4])),
             ["ISR of orders-0 is now [3, 4] (partition epoch 5): \
                  broker 1 is fenced, replica 3 was eligible to lead, replica 4 was eligible to lead"],
-            "the last of the ISR has lost records"
+            "the last ISR member lost records"
         );
         assert_eq!(
             logged(state(Some(3), &[1, 3]), &[4], state(Some(3), &[3, 4])),
             [
                 "ISR of orders-0 is now [3, 4] (partition epoch 5): broker 1 is fenced, replica 4 has caught up"
             ],
-            "it joins one that stays"
+            "it joins a remaining ISR member"
         );
     }
 
     #[test]
-    fn kip_704_a_leader_that_may_lack_records_is_told_as_such() {
+    fn kip_704_leader_that_may_lack_records_is_logged_as_such() {
         let image = image();
         let recovering = |leader| PartitionImage { is_recovering: true, ..state(leader, &[3]) };
         let logged = |old, new| logged_for(&broker_states(&image), &image, &[change("orders", 0, old, new)]);
@@ -708,9 +706,9 @@ mod tests {
         );
     }
 
-    /// The last in sync came with an empty disk, and another leads now.
+    /// The last in-sync replica returned with an empty disk, and another replica now leads.
     #[test]
-    fn an_unclean_election_without_any_isr_is_told_as_such() {
+    fn election_with_an_empty_isr_is_logged_as_unclean() {
         let image = image();
         let recovering = |leader, isr: &[i32]| PartitionImage { is_recovering: true, ..state(leader, isr) };
         let change = change("orders", 0, recovering(None, &[]), recovering(Some(3), &[3]));
@@ -720,7 +718,7 @@ mod tests {
         );
     }
 
-    /// The topics and numbers of the partitions that a line names together, as `t-[0,2-4]`.
+    /// Parses a partition list such as `t-[0,2-4]`.
     fn named(names: &str) -> Vec<(String, i32)> {
         let mut found = Vec::new();
         for of_topic in names.split_inclusive(']') {
@@ -736,7 +734,7 @@ mod tests {
 
     #[test]
     fn every_partition_of_a_large_change_is_named_once() {
-        // Broker 1 led every other partition of some topics, and of others each that has left no leader.
+        // Broker 1 led every second partition, and also the last 100 of each topic, which are left without a leader.
         let topics = ["long".repeat(62), "orders".to_owned(), "a-1".to_owned()];
         let mut changes = Vec::new();
         for topic in &topics {
@@ -805,7 +803,7 @@ mod tests {
     }
 
     #[test]
-    fn each_change_is_told_with_its_cause() {
+    fn each_change_is_logged_with_its_cause() {
         assert_eq!(
             logged((Some(1), &[1, 3]), (Some(3), &[3])),
             [

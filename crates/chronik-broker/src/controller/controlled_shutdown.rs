@@ -1,10 +1,10 @@
-//! A broker that is told to end hands over what it leads before it does (KIP-841).
+//! Controlled shutdown: a broker hands over its leaderships before it stops (KIP-841).
 //!
-//! One proposal says that the broker is about to stop, gives its partitions to others that have them in sync, and takes
-//! it out of the ISRs in which others remain. From then on nothing is waited for on its account, so that its end is no
-//! event for anybody. What nobody else has in sync it leads until the end.
+//! One proposal marks the broker as stopping, moves its leaderships to in-sync replicas, and removes it from every ISR
+//! that has other members. After that no request waits for the broker, so its exit disturbs no client. It keeps leading
+//! the partitions with no other in-sync replica until it exits.
 //!
-//! Before that, what it leads takes no more records, and the others get what they lack still (`append_pause.rs`).
+//! Before the proposal, the broker pauses appends so that its followers can catch up (`append_pause.rs`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,13 +18,12 @@ use super::append_pause::{self, PausedAppends};
 use crate::cluster::{Cluster, Planned};
 use crate::partition::Partition;
 
-/// Called once with the number of partitions that this broker still leads, or with why nothing was handed over.
+/// Called once with the number of partitions that this broker still leads, or the error that prevented the handover.
 pub type HandoverCallback = Box<dyn FnOnce(Result<usize, ProposeError>) + Send>;
 
 impl Controller {
-    /// Hands over what this broker leads. `done` is called when this node has applied that: whoever waits for a
-    /// partition that moved has been told the new leader by then. A broker that is not registered has nothing to hand
-    /// over.
+    /// Hands over this broker's leaderships. Calls `done` once this node has applied the handover; by then, parked
+    /// requests for the moved partitions have been redirected. An unregistered broker has nothing to hand over.
     pub fn hand_over(self: &Arc<Self>, done: HandoverCallback) {
         let controller = Arc::clone(self);
         let ready = move |paused: PausedAppends| {
@@ -32,7 +31,7 @@ impl Controller {
                 drop(paused);
                 done(outcome);
             });
-            // The newest image saves a plan that would meet other partition epochs.
+            // Planning on the newest image avoids a retry for stale partition epochs.
             let planner = Arc::clone(&controller);
             controller.cluster.with_fresh_image(move |image| match image {
                 Ok(image) => planner.propose_hand_over(&image, done),
@@ -51,7 +50,7 @@ impl Controller {
             .then(|| led_by(&self.cluster))
     }
 
-    /// What this broker leads and others that stay in service have in sync.
+    /// Returns the partitions that this broker leads and that have another active in-sync replica.
     pub(super) fn led_with_others(&self) -> Vec<Arc<Partition>> {
         let image = self.cluster.metadata.image();
         let others: BTreeSet<NodeId> = image
@@ -83,14 +82,15 @@ impl Controller {
         self.cluster.propose_planned(None, image, Box::new(plan), Box::new(handed_over));
     }
 
-    /// At the last attempt the broker only says that it stops, and the controller's next election moves its partitions.
+    /// On the last attempt, only marks the broker as stopping. The controller's next election then moves its
+    /// leaderships.
     fn plan_hand_over(&self, image: &MetadataImage, is_last: bool) -> Vec<Command> {
         let own =
             image.broker(self.cluster.node_id()).filter(|own| own.incarnation == self.cluster.incarnation);
         let Some(own) = own else { return Vec::new() };
         let mut commands: Vec<Command> = vec![BeginControlledShutdown::new(own.id, own.epoch).into()];
         if !is_last {
-            // Nobody is elected here who lacks anything: the broker can still do better than that.
+            // Never elect uncleanly here: this broker still has all records and can keep leading.
             let stopping = BTreeSet::from([own.id]);
             let broker_changes =
                 BrokerChanges { stopping, returned: self.just_returned(), ..BrokerChanges::default() };
@@ -104,7 +104,7 @@ impl Controller {
     }
 }
 
-/// How many partitions this broker leads.
+/// Returns the number of partitions that this broker leads.
 fn led_by(cluster: &Cluster) -> usize {
     let image = cluster.metadata.image();
     let partitions = image.topics().flat_map(|topic| topic.partitions());

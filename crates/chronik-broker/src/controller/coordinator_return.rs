@@ -1,13 +1,14 @@
-//! How groups get back to their preferred coordinators: while they are at rest.
+//! Moves groups back to their preferred coordinators while the groups are stable.
 //!
-//! A coordinator that takes over knows no more than the log, which says nothing of a rebalance under way: its members join
-//! once more, and the group stands still for longer. So a partition of `__consumer_offsets` goes back at the word of the broker
-//! that leads it, which knows its groups. The controller gives back the other partitions, and these only when they have
-//! waited for a minute: groups that are never at rest need their preferred coordinator too, and a leader of a release that
-//! did not have this waits for the controller.
+//! A new coordinator knows only the log, which does not record a rebalance in progress. Moving a rebalancing group
+//! makes its members rejoin and prolongs the pause. The current leader of a `__consumer_offsets` partition knows the
+//! state of its groups, so it proposes the preferred election itself.
 //!
-//! A broker returns at 0 s, and coordinated 20 partitions. At 3 s 19 of them go back to it; in a group of the last one a
-//! member is joining, and it follows at 5 s. Had members joined and left all the time, it would have followed at 63 s.
+//! The controller elects the preferred leaders of all other partitions, and of these only after a minute. That covers
+//! groups that are never stable, and leaders that run an older release without this logic.
+//!
+//! For example, a broker that coordinated 20 partitions returns at 0 s. At 3 s, 19 move back to it. The last has a
+//! group with a joining member, and follows at 5 s. Under constant member churn it would follow at 63 s.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,28 +19,28 @@ use chronik_types::{MonotonicMs, NodeId, Now, PartitionIndex};
 
 use super::Controller;
 
-/// How long a partition of groups that are not at rest is left to its leader, in milliseconds.
+/// How long the controller leaves the election to the partition's leader, in milliseconds.
 const UNSTABLE_WAIT_MS_MAX: u64 = 60_000;
 
-/// How soon a broker looks again at groups that were not at rest, in milliseconds.
+/// How often a broker rechecks unstable groups, in milliseconds.
 const STABILITY_CHECK_MS: u64 = 250;
 
-/// What waits for groups to come to rest.
+/// The preferred elections that wait for groups to become stable.
 #[derive(Debug, Default)]
 pub(super) struct CoordinatorReturns {
-    /// Since when each partition of `__consumer_offsets` could have gone back, as the controller sees it.
+    /// On the controller, since when each `__consumer_offsets` partition could have moved to its preferred leader.
     waiting: BTreeMap<PartitionIndex, MonotonicMs>,
-    /// This broker's own proposal is under way.
+    /// Whether this broker's own proposal is in flight.
     is_proposing: bool,
 }
 
 impl CoordinatorReturns {
-    /// This node is not the controller, and does not see how long partitions wait.
+    /// Clears the waiting times, which only the controller tracks.
     pub(super) fn forget_waiting(&mut self) {
         self.waiting.clear();
     }
 
-    /// The partitions that the controller gives back itself: they have waited for long enough.
+    /// Returns the elections that have waited so long that the controller proposes them itself.
     pub(super) fn overdue(
         &mut self,
         now: MonotonicMs,
@@ -61,8 +62,7 @@ impl CoordinatorReturns {
 }
 
 impl Controller {
-    /// Gives groups that this broker coordinates back to their preferred coordinators, if they are at rest; says when to look
-    /// again.
+    /// Moves this broker's stable groups back to their preferred coordinators. Returns when to run again.
     pub(super) fn return_coordinators(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
         if !self.cluster.config.auto_leader_rebalance_enable {
             return None;

@@ -1,11 +1,11 @@
-//! How this broker lets others take over while its disk is full or has stalled, and returns afterwards (ADR 33).
+//! Fails this broker's partitions over while its disk is full or stalled, and rejoins afterwards (ADR 33).
 //!
-//! | disk | the broker | it returns by |
+//! | disk | the broker | it rejoins by |
 //! |---|---|---|
-//! | full | stays in service, withdraws from its partitions, and fetches as ineligible for the ISR | fetching with its epoch again |
-//! | stalled | stops its heartbeats and fences itself | sending heartbeats again |
+//! | full | stays active, withdraws from its partitions, and fetches as ineligible for the ISR | fetching with its broker epoch again |
+//! | stalled | stops its heartbeats and fences itself | resuming heartbeats |
 //!
-//! If a stalled disk blocks the metadata thread too, the broker falls silent and the controller fences it.
+//! If a stalled disk also blocks the metadata thread, heartbeats stop and the controller fences the broker.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ pub(super) struct DiskFailover {
     is_withdrawing: AtomicBool,
     next_withdrawal_at: Mutex<MonotonicMs>,
     next_fencing_at: Mutex<MonotonicMs>,
-    /// From the moment that heartbeats stop until the broker is back in service.
+    /// Set from when heartbeats stop until the broker is unfenced again.
     is_silenced: AtomicBool,
 }
 
@@ -48,8 +48,8 @@ fn is_due(next_at: &Mutex<MonotonicMs>, now: MonotonicMs, pause_ms: u64) -> bool
 }
 
 impl Controller {
-    /// Acts on the state of this broker's disk. Called at each check of the disk; it takes no lock that is held during a disk
-    /// operation. After a change to [`DiskState::Full`] the controller's duty is due.
+    /// Acts on the state of this broker's disk. Called on each disk check; takes no lock that is held during disk IO.
+    /// After a change to [`DiskState::Full`], the caller must wake the controller task.
     pub fn follow_disk(&self, state: DiskState) {
         let (cluster, failover) = (&self.cluster, &self.disk_failover);
         cluster.set_disk_state(state);
@@ -62,7 +62,7 @@ impl Controller {
         }
     }
 
-    /// Whether a stalled disk has taken this broker out of service, so that its clients should go elsewhere.
+    /// Returns whether this broker has withdrawn because of a stalled disk, so that its clients should be disconnected.
     pub fn is_out_for_stalled_disk(&self) -> bool {
         self.cluster.disk_state() == DiskState::Stalled
             && self.disk_failover.is_silenced.load(Ordering::Acquire)
@@ -77,7 +77,7 @@ impl Controller {
         controller_successor(&self.cluster.metadata.image(), self.cluster.node_id(), &quorum.voters)
     }
 
-    /// Waits for no callback: the thread that runs them may hang on the disk.
+    /// Fences this broker. Does not depend on callbacks, because their thread may be blocked on the disk.
     fn fence_self(&self) {
         let (cluster, failover) = (&self.cluster, &self.disk_failover);
         let (node, image, now) = (cluster.node_id(), cluster.metadata.image(), cluster.clock.now().monotonic);
@@ -85,7 +85,7 @@ impl Controller {
             return;
         }
         let is_first = !failover.is_silenced.swap(true, Ordering::AcqRel);
-        // Without contact the metadata thread is blocked or cut off, and the controller fences this broker.
+        // Without a lease, the metadata thread is blocked or partitioned, and the controller fences this broker.
         let must_fence = cluster.registration(&image) == Some(false)
             && cluster.is_in_contact(now)
             && is_due(&failover.next_fencing_at, now, FENCING_RETRY_MS);
@@ -97,7 +97,7 @@ impl Controller {
             return;
         }
         let mut commands = vec![FenceBroker::new(node, cluster.epoch_in(&image)).into()];
-        // A concurrent change of a partition refuses the batch. A retry leaves the elections to the controller.
+        // A concurrent partition change rejects the whole batch, so retries leave the elections to the controller.
         if is_first {
             let changes = BrokerChanges { fenced: BTreeSet::from([node]), ..BrokerChanges::default() };
             commands.extend(elections(&image, &changes, &|topic| cluster.topic_rules(&image, topic)));
@@ -110,8 +110,8 @@ impl Controller {
         cluster.metadata.propose(CommandBatch::new(commands), done);
     }
 
-    /// Withdraws from partitions while the disk is full, also from those that the broker gets meanwhile. Returns when to run again
-    /// unless the metadata changes before.
+    /// While the disk is full, withdraws from all partitions, including newly assigned ones. Returns when to run again
+    /// unless the metadata changes first.
     pub(super) fn withdraw_if_disk_is_full(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
         if self.cluster.disk_state() != DiskState::Full {
             return None;
@@ -134,7 +134,8 @@ impl Controller {
     }
 
     fn propose_withdrawal(self: Arc<Self>, paused: Arc<PausedAppends>) {
-        // Held until the outcome is known: if the metadata log has no space either, others lead without this broker learning of it.
+        // Appends stay paused until the outcome is known. If the metadata log is out of space too, this broker may not
+        // learn that other brokers now lead.
         let (planner, led, cluster) = (Arc::clone(&self), Arc::clone(&paused), Arc::clone(&self.cluster));
         let plan = move |image: &MetadataImage, _is_last: bool| {
             let commands = planner.plan_withdrawal(image, &led.partitions);
@@ -157,7 +158,8 @@ impl Controller {
         cluster.propose_planned(None, &cluster.metadata.image(), Box::new(plan), Box::new(done));
     }
 
-    /// Of the `led` partitions, those with uncommitted records stay: a follower may lack records that were acknowledged with `acks=1`.
+    /// Plans the withdrawal. Keeps the `led` partitions that have uncommitted records, because followers may lack
+    /// records acknowledged with `acks=1`.
     fn plan_withdrawal(&self, image: &MetadataImage, led: &[Arc<Partition>]) -> Vec<Command> {
         if self.cluster.disk_state() != DiskState::Full || self.cluster.epoch_in(image).is_none() {
             return Vec::new();

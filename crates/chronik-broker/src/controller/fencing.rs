@@ -1,13 +1,13 @@
-//! Who is in service: what the leader of the metadata log hears of the brokers becomes fencing and unfencing.
+//! Fences and unfences brokers according to the liveness that the Raft leader observes.
 //!
-//! | heard | command | together with |
+//! | liveness change | command | proposed together with |
 //! |---|---|---|
-//! | `Silent`: not heard of for the session timeout | `FenceBroker` | what its partitions need |
-//! | `Gone`: its process has ended | `FenceBroker` | what its partitions need |
-//! | `Returned`: fenced, heard of, and up to date | `UnfenceBroker` | |
+//! | `Silent`: no heartbeat within the session timeout | `FenceBroker` | the resulting leader and ISR changes |
+//! | `Gone`: the process has exited | `FenceBroker` | the resulting leader and ISR changes |
+//! | `Returned`: fenced, but alive and caught up | `UnfenceBroker` | |
 //!
-//! All that was heard at once becomes one proposal, so that no image shows a broker fenced and its partitions not yet
-//! seen to. What is lost on the way is heard again.
+//! All changes of one report form one proposal, so that no image has a fenced broker whose partitions have not failed
+//! over. If the proposal is lost, the changes are reported again.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,8 +20,8 @@ use super::Controller;
 use crate::cluster::Planned;
 
 impl Controller {
-    /// The leader of the metadata log, which is this node in `term`, has heard what the image does not say yet.
-    /// Called on the metadata log's own thread.
+    /// Handles liveness changes that the image does not reflect yet. Called on the Raft thread while this node leads
+    /// `term`.
     pub fn liveness_changed(self: &Arc<Self>, term: Term, changes: &[LivenessChange]) {
         let (controller, changes) = (Arc::clone(self), changes.to_vec());
         let plan = move |image: &MetadataImage, is_last: bool| Planned {
@@ -39,7 +39,8 @@ impl Controller {
         self.cluster.propose_planned(Some(term), &image, Box::new(plan), Box::new(done));
     }
 
-    /// The active brokers that this controller has not heard from in its term. Each is heard or fenced within the session timeout.
+    /// Returns the unfenced brokers that have not contacted this controller in its term. Each does so, or is fenced,
+    /// within the session timeout.
     pub(super) fn unheard_brokers(&self, image: &MetadataImage) -> BTreeSet<NodeId> {
         let replicas = self.cluster.metadata.quorum().replicas;
         let unheard =
@@ -47,7 +48,7 @@ impl Controller {
         unheard.filter(|node| image.broker(*node).is_some_and(|broker| !broker.fenced)).collect()
     }
 
-    /// At the last attempt brokers are fenced alone, and the controller's next election moves their partitions.
+    /// On the last attempt, only fences the brokers. The controller's next election then moves their leaderships.
     fn plan_fencing(&self, image: &MetadataImage, changes: &[LivenessChange], is_last: bool) -> Vec<Command> {
         let mut commands = fencing_commands(image, changes);
         if commands.is_empty() || is_last {
@@ -58,7 +59,8 @@ impl Controller {
             .filter(|change| !matches!(change, LivenessChange::Returned { .. }))
             .map(|change| change.node())
             .collect();
-        // Before anybody is back in service: a broker that was away leaves the ISRs first, whatever it has lost.
+        // The elections precede any unfencing: a returning broker may have lost records, so it must leave the ISRs
+        // first.
         let broker_changes = BrokerChanges {
             fenced,
             returned: self.just_returned(),

@@ -1,16 +1,16 @@
-//! What the leader of the metadata log sees to once it leads.
+//! The controller task's main loop, and the initial partition assignment by a new Raft leader.
 //!
-//! | state | what happens | next |
+//! | state | event | next state |
 //! |---|---|---|
-//! | any | a new term has its first entry applied, and this node leads it | waiting |
-//! | any | the same, and another node leads | done |
-//! | waiting | all listed nodes are in service, or have had their time, or nothing is unassigned | proposing |
+//! | any | the first entry of a new term is applied, and this node is the leader | waiting |
+//! | any | the same, but another node is the leader | done |
+//! | waiting | all known nodes are active, the wait times out, or no topic is unassigned | proposing |
 //! | proposing | all topics are assigned | done |
-//! | proposing | a proposal fails | waiting, for a moment |
-//! | done | the first topic is gone | waiting |
+//! | proposing | a proposal fails | waiting, briefly |
+//! | done | `__meta` is missing | waiting |
 //!
-//! Placement is decided here and proposed; the state machine refuses what another leader has assigned meanwhile, so
-//! that nothing is assigned twice (META-4).
+//! The leader computes the placement and proposes it. The state machine rejects partitions that another leader has
+//! assigned concurrently, so no partition is assigned twice (META-4).
 
 use std::sync::Arc;
 
@@ -24,20 +24,20 @@ use super::Controller;
 
 use super::log_lines::list;
 
-/// How long a new leader waits for the listed nodes to be in service before it places topics on those that have
-/// registered, in milliseconds. Nodes that are started together take a fraction of it.
+/// How long a new leader waits for all known nodes to become active before it places topics on the registered ones, in
+/// milliseconds. Nodes that start together need a fraction of this.
 const NODES_AWAITED_MS: u64 = 3_000;
 
-/// How often it looks, in milliseconds.
+/// The polling interval, in milliseconds.
 const CHECK_MS: u64 = 50;
 
-/// The state of the leader's duties.
+/// The state of the initial partition assignment.
 #[derive(Debug, Default)]
 pub(crate) struct Initialization(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// The newest term that has been seen to.
+    /// The latest term that has been handled.
     term: Term,
     phase: Phase,
 }
@@ -56,7 +56,7 @@ enum Phase {
 }
 
 impl Controller {
-    /// Does what is due of the controller's duties, and says when to look again unless the metadata changes before.
+    /// Runs all controller work that is due. Returns when to run again unless the metadata changes first.
     pub fn run(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
         let security = self.persist_secured_flag(now);
         if !self.cluster.is_in_cluster() {
@@ -65,8 +65,8 @@ impl Controller {
         let registration = self.check_registration(now, &self.cluster.metadata.image());
         let withdrawn = self.withdraw_if_disk_is_full(now);
         let initialized = self.initialize(now);
-        // After a full outage, the broker that has not returned is the only one that still looks active. Elections wait until it is
-        // heard or fenced, or they would leave it alone in every ISR.
+        // After a full outage, only a broker that has not returned still looks active. Elections wait until it sends a
+        // heartbeat or is fenced; otherwise it would be left as the only member of every ISR.
         let elections = if self.unheard_brokers(&self.cluster.metadata.image()).is_empty() {
             self.run_elections(now)
         } else {
@@ -100,11 +100,11 @@ impl Controller {
         if quorum.term < image.applied_term()
             || quorum.leader.is_none() && quorum.term == image.applied_term()
         {
-            // What is known of the quorum is told a moment after the entries.
+            // The quorum state is published slightly after the entries.
             return soon;
         }
         if image.applied_term() < quorum.term {
-            // The first entry of the term comes, and wakes this.
+            // The term's first entry will wake this task.
             return None;
         }
         let mut state = self.initialization.0.lock();
@@ -130,7 +130,7 @@ impl Controller {
         }
         let is_meta_missing = image.topic(META_TOPIC).is_none();
         if is_meta_missing && matches!(state.phase, Phase::Done) {
-            // Somebody has deleted it, and nodes that start wait for it.
+            // `__meta` was deleted, and starting nodes wait for it.
             state.phase = Phase::Waiting { until: now.monotonic };
         }
         let Phase::Waiting { until } = state.phase else { return None };
@@ -182,7 +182,7 @@ impl Controller {
         soon
     }
 
-    /// One topic of the initialization has been assigned, or not.
+    /// Records the outcome of one topic's assignment.
     fn assigned(&self, term: Term, failed: bool) {
         let mut state = self.initialization.0.lock();
         if state.term != term {
@@ -202,13 +202,13 @@ impl Controller {
         }
     }
 
-    /// The first topic: one partition, on as many nodes as topics usually have replicas.
+    /// Plans `__meta`: one partition with the default replication factor.
     fn plan_meta(&self, placer: &mut Placer) -> Option<CommandBatch> {
         let wanted_count = i32::from(self.cluster.config.default_replication_factor);
         let factor = placer.reachable(wanted_count);
         let topic_id = self.cluster.random.uuid();
         let replicas = placer.place_topic(1, factor).ok()?;
-        // It gets the others as soon as there are brokers for them.
+        // The remaining replicas are added once there are enough brokers.
         let mut commands: Vec<Command> = vec![CreateTopic::new(META_TOPIC, topic_id, 1, wanted_count).into()];
         commands.extend(placer.assignment_commands(topic_id, 0, &replicas, None));
         log_proposed(placer, META_TOPIC, &replicas);
@@ -216,7 +216,7 @@ impl Controller {
     }
 }
 
-/// Topics that exist and have no partitions yet.
+/// Returns the topics that have no partitions yet.
 fn unassigned(image: &MetadataImage) -> Vec<Arc<TopicImage>> {
     image.topics().filter(|topic| topic.partition_count() == 0).cloned().collect()
 }

@@ -1,8 +1,8 @@
-//! Elections that the controller begins by itself: a partition's leader must be in service.
+//! The controller's automatic leader elections, which keep every partition on an active leader.
 //!
-//! Fencing moves leaders in its own proposal. What that misses is found here: brokers that register anew without having
-//! been fenced, partitions that wait for the last of their ISR, changes that crossed on the way. And from time to time
-//! partitions go back to their preferred leaders; those of groups have rules of their own (`coordinator_return.rs`).
+//! Fencing moves leaderships in its own proposal. This module handles the remaining cases: brokers that register again
+//! without having been fenced, partitions that wait for their last ISR member, and concurrent changes. It also runs
+//! periodic preferred leader elections. Those for `__consumer_offsets` follow the rules in `coordinator_return.rs`.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,43 +17,45 @@ use super::Controller;
 
 use super::coordinator_return::CoordinatorReturns;
 
-/// How often partitions go back to their preferred leaders, in milliseconds.
+/// The interval between preferred leader elections, in milliseconds.
 const PREFERRED_LEADERS_MS: u64 = 5_000;
 
-/// The most partitions that go back to their preferred leaders in one step. Each pauses until its clients and followers have
-/// found the new leader, which takes longer the more partitions move together.
+/// The maximum number of preferred leader elections per step. Each partition pauses until its clients and followers
+/// find the new leader, which takes longer if many move together.
 const PREFERRED_PER_STEP_MAX: usize = 500;
 
 /// The time between two such steps, in milliseconds.
 const PREFERRED_STEP_MS: u64 = 250;
 
-/// How long a broker that has returned is in service at least before partitions go back to it, in milliseconds. Clients that could
-/// not reach it leave it alone for longer each time they try, and would find their leader gone there: librdkafka for up to 2 s
-/// after half a second of failures, and for 10 s at the most. So one that was away for longer settles for longer.
+/// The minimum time that a returned broker must be active before it regains leaderships, in milliseconds.
+///
+/// Clients back off from an unreachable broker, and would not reach their new leader there. librdkafka backs off for up
+/// to 2 s after half a second of failures, and for 10 s at most. The settling time therefore grows with the time
+/// offline.
 const SETTLED_MS_MIN: u64 = 3_000;
 
-/// For how long one that has returned is passed over where others can lead, in milliseconds. After that time without an attempt
-/// librdkafka begins anew (`reconnect.backoff.max.ms`).
+/// How long a returned broker is skipped in elections if another replica can lead, in milliseconds. librdkafka resets
+/// its backoff after this time (`reconnect.backoff.max.ms`).
 const RECONNECT_BACKOFF_MS: u64 = 10_000;
 
-/// How soon it looks again while a proposal is under way, in milliseconds.
+/// The polling interval while a proposal is in flight, in milliseconds.
 const RETRY_MS: u64 = 100;
 
-/// What has been seen to.
+/// The state of automatic leader elections.
 #[derive(Debug, Default)]
 pub(crate) struct LeaderElection(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// The state of inputs in which nothing is left to do.
+    /// The inputs for which no election is needed.
     settled: Option<ElectionInputs>,
     is_proposing: bool,
     preferred_at: Option<MonotonicMs>,
-    /// The brokers in service by their registration, and what is known of those that this process has seen come back.
+    /// The active brokers with their epochs, and their return if this process observed one.
     active: BTreeMap<NodeId, (BrokerEpoch, Option<Return>)>,
-    /// Since when brokers are out of service that were in it.
+    /// When each formerly active broker went offline.
     offline_since: BTreeMap<NodeId, MonotonicMs>,
-    /// All that have ever been in service.
+    /// All brokers that this process has seen active.
     known: BTreeSet<NodeId>,
     coordinators: CoordinatorReturns,
 }
@@ -62,7 +64,7 @@ struct State {
 #[derive(Clone, Copy, Debug)]
 struct Return {
     at: MonotonicMs,
-    /// From then on partitions go back to it.
+    /// When the broker may regain leaderships.
     settled_at: MonotonicMs,
 }
 
@@ -74,7 +76,7 @@ impl Return {
 }
 
 impl State {
-    /// Notes who is in service; when the last of them will have been for long enough, if that is to come.
+    /// Updates the set of active brokers. Returns when the last returned broker settles, if that is in the future.
     fn track_active_brokers(&mut self, now: MonotonicMs, image: &MetadataImage) -> Option<MonotonicMs> {
         let is_active = |node: &NodeId, epoch: &BrokerEpoch| {
             image.broker(*node).is_some_and(|broker| broker.is_active() && broker.epoch == *epoch)
@@ -101,23 +103,23 @@ impl State {
         self.active.iter().filter_map(|(node, (_, returned))| Some((*node, (*returned)?)))
     }
 
-    /// Who has come back into service so lately that no partition goes back to them yet.
+    /// Returns the brokers that returned too recently to regain leaderships.
     fn unsettled(&self, now: MonotonicMs) -> BTreeSet<NodeId> {
         self.returns().filter(|(_, returned)| now < returned.settled_at).map(|(node, _)| node).collect()
     }
 
-    /// Who has come back into service in the last so many milliseconds, and when.
+    /// Returns the brokers that returned within the last `ms` milliseconds, with their return times.
     fn returned_within(&self, ms: u64, now: MonotonicMs) -> BTreeMap<NodeId, MonotonicMs> {
         let returned = self.returns().map(|(node, returned)| (node, returned.at));
         returned.filter(|(_, since)| now.since_ms(*since) < ms).collect()
     }
 }
 
-/// What elections depend on: with the same of it they are not looked at again.
+/// The inputs of elections. Partitions are not scanned again while these are unchanged.
 #[derive(Debug, PartialEq, Eq)]
 struct ElectionInputs {
     term: Term,
-    /// Whether each is in service, and whether it stays there.
+    /// Each broker's id, epoch, and whether it is fenced or in controlled shutdown.
     brokers: Vec<(NodeId, BrokerEpoch, bool, bool)>,
 }
 
@@ -132,21 +134,22 @@ impl ElectionInputs {
 }
 
 impl LeaderElection {
-    /// Configs have changed, and with them perhaps who may lead; or a partition is new, or has no leader in service.
+    /// Forces a new scan. Called if configs changed, which may affect eligibility, or if a partition is new or has no
+    /// active leader.
     pub(crate) fn invalidate(&self) {
         self.0.lock().settled = None;
     }
 
-    /// Looks at, or notes, what waits for groups to come to rest.
+    /// Calls `access` with the coordinator return state locked.
     pub(super) fn with_coordinators<T>(&self, access: impl FnOnce(&mut CoordinatorReturns) -> T) -> T {
         access(&mut self.0.lock().coordinators)
     }
 }
 
 impl Controller {
-    /// Sees to it that partitions are led by brokers in service; says when to look again.
+    /// Runs the elections that are due. Returns when to run again.
     pub(super) fn run_elections(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
-        // An image that is looked at under the lock is as new as whatever has asked for another look.
+        // Read the image under the lock, so that it is at least as new as the change that invalidated the last scan.
         let mut state = self.leader_election.0.lock();
         let (quorum, image) = (self.cluster.metadata.quorum(), self.cluster.metadata.image());
         let settled_at = state.track_active_brokers(now.monotonic, &image);
@@ -203,7 +206,8 @@ impl Controller {
         Some(next)
     }
 
-    /// Who has come back into service so lately that some clients do not try to reach it yet, and when.
+    /// Returns the brokers that returned so recently that clients may still be in reconnect backoff, with their return
+    /// times.
     pub(super) fn just_returned(&self) -> BTreeMap<NodeId, MonotonicMs> {
         self.leader_election
             .0
@@ -211,7 +215,7 @@ impl Controller {
             .returned_within(RECONNECT_BACKOFF_MS, self.cluster.clock.now().monotonic)
     }
 
-    /// Who has come back into service so lately that no partition goes back to them yet.
+    /// Returns the brokers that returned too recently to regain leaderships.
     pub(super) fn unsettled(&self, now: MonotonicMs) -> BTreeSet<NodeId> {
         self.leader_election.0.lock().unsettled(now)
     }

@@ -1,8 +1,7 @@
-//! What the log says of partitions as they are assigned, in the words that people look for.
+//! Logs partition assignments. The wording of these lines is required: external checks match it exactly.
 //!
-//! Every node tells where each new partition is led from as it applies the assignment; the controller tells more.
-//! What an earlier process of this node had in its log is not told again: an assignment stands in the log once, however
-//! often it is replayed.
+//! Every node logs each new partition's leader when it applies the assignment, and the controller logs more detail.
+//! Replayed entries are not logged again.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,29 +12,29 @@ use chronik_types::{LogIndex, NodeId, Term};
 
 use crate::cluster::Cluster;
 
-/// A change with more new partitions than this tells the first of them one by one and the others by their number: a
-/// thread that writes tens of thousands of lines does nothing else meanwhile.
+/// The maximum number of new partitions logged individually per change. The rest are only counted, because writing tens
+/// of thousands of lines would block the thread.
 const PARTITIONS_LOGGED_MAX: usize = 256;
 
-/// Tells assignments as they are applied.
+/// Logs assignments as they are applied.
 #[derive(Debug, Default)]
 pub(crate) struct AssignmentLines {
-    /// The first change holds all that there was at start.
+    /// Set after the first change, which contains the whole state at startup.
     has_started: AtomicBool,
-    /// Where the log ended at start. Entries up to there were applied by an earlier process, or will have been told
-    /// by it if the process died in the moment between.
+    /// The end of the metadata log at startup. Entries up to there count as logged by an earlier process, even if it
+    /// crashed just before applying them.
     replayed_to: OnceLock<(LogIndex, Term)>,
 }
 
 impl AssignmentLines {
-    /// Says where the log ended at start. Only the first call counts.
+    /// Sets the end of the metadata log at startup. Later calls are ignored.
     pub(crate) fn set_replayed_to(&self, index: LogIndex, term: Term) {
         if self.replayed_to.set((index, term)).is_err() {
             tracing::debug!("the end of the replayed metadata log is already set");
         }
     }
 
-    /// Whether the last entry of this image was in this node's log when the process started.
+    /// Returns whether the image's last entry was already in this node's log at startup.
     pub(crate) fn is_replayed(&self, image: &MetadataImage) -> bool {
         let is_earlier = |(index, term): &(LogIndex, Term)| {
             image.applied_index() <= *index && image.applied_term() <= *term
@@ -43,7 +42,7 @@ impl AssignmentLines {
         self.replayed_to.get().is_some_and(is_earlier)
     }
 
-    /// Tells what a change of the image assigns.
+    /// Logs the partitions that a metadata change assigns.
     pub(crate) fn log(&self, cluster: &Cluster, image: &MetadataImage, delta: &Delta) {
         if !self.has_started.swap(true, Ordering::Relaxed) || !cluster.is_in_cluster() {
             return;
@@ -106,7 +105,7 @@ fn log_topic(partitions: &[&PartitionChange], logged_max: usize, is_controller: 
     );
 }
 
-/// Nodes as `[1, 2, 3]`.
+/// Formats node ids as `[1, 2, 3]`.
 pub(super) fn list(nodes: &[NodeId]) -> String {
     let ids: Vec<String> = nodes.iter().map(ToString::to_string).collect();
     format!("[{}]", ids.join(", "))

@@ -1,8 +1,8 @@
-//! Who belongs to the cluster, as the metadata says it from format 3 on.
+//! Maintains the cluster membership, which the metadata stores from format 3.
 //!
-//! A cluster that is older, or has just begun, has none of that in its metadata. Its first controller of that format writes down all
-//! who vote, at the addresses that it knows. From then on each node has the metadata say where it is and which disk it has,
-//! whenever that has changed. The controller forgets those that have left.
+//! An older or new cluster has no members in its metadata. Its first controller with format 3 admits all nodes of the
+//! quorum, at the addresses that it knows. After that each node updates its own address and disk id when they change,
+//! and the controller unregisters decommissioned nodes.
 
 use std::sync::Arc;
 
@@ -13,13 +13,13 @@ use parking_lot::Mutex;
 
 use super::Controller;
 
-/// The first format that has members.
+/// The first metadata format that stores members.
 const MEMBERS_FORMAT: u32 = 3;
 
-/// How soon it is tried again where a proposal has come to nothing, in milliseconds.
+/// The retry interval for proposals, in milliseconds.
 const RETRY_MS: u64 = 1_000;
 
-/// What this node has proposed last, and when.
+/// When this node last made each kind of proposal.
 #[derive(Debug, Default)]
 pub(super) struct Membership {
     initial_members: Mutex<Option<(Term, MonotonicMs)>>,
@@ -28,7 +28,7 @@ pub(super) struct Membership {
 }
 
 impl Controller {
-    /// Has the metadata say who belongs to the cluster; says when to look again.
+    /// Proposes any membership changes. Returns when to run again.
     pub(super) fn maintain_membership(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
         [self.admit_initial_members(now), self.update_own_member(now), self.end_removals(now)]
             .into_iter()
@@ -36,13 +36,13 @@ impl Controller {
             .min()
     }
 
-    /// Takes the next step of nodes that are to leave, where this node is the controller.
+    /// On the controller, proposes the next step of each decommission.
     fn end_removals(&self, now: Now) -> Option<MonotonicMs> {
         let (quorum, image) = (self.cluster.metadata.quorum(), self.cluster.metadata.image());
         if !quorum.is_leader || image.applied_term() < quorum.term || image.leaving().is_empty() {
             return None;
         }
-        // A node that has given up its vote says so in no entry of the image.
+        // Poll, because the loss of a node's vote does not change the image.
         let again = Some(now.monotonic.plus_ms(RETRY_MS));
         let mut proposed = self.membership.removal.lock();
         if proposed.is_some_and(|at| now.monotonic < at.plus_ms(RETRY_MS)) {
@@ -58,7 +58,7 @@ impl Controller {
         again
     }
 
-    /// Writes down all who vote, where nobody is a member yet.
+    /// Admits all voters and learners, if the metadata has no members yet.
     fn admit_initial_members(&self, now: Now) -> Option<MonotonicMs> {
         let (quorum, image) = (self.cluster.metadata.quorum(), self.cluster.metadata.image());
         if !quorum.is_leader || image.format_version() < MEMBERS_FORMAT || image.members().len() != 0 {
@@ -72,7 +72,7 @@ impl Controller {
             return Some(at.plus_ms(RETRY_MS));
         }
         let voters = quorum.voters.iter().chain(&quorum.learners);
-        // All of them or nobody: who is left out could not register any more.
+        // Admit all or none, because an omitted node could no longer register.
         let commands: Option<Vec<Command>> =
             voters.map(|voter| Some(AdmitNode::new(&self.known_from_start(*voter)?).into())).collect();
         let commands = commands?;
@@ -86,7 +86,7 @@ impl Controller {
         Some(now.monotonic.plus_ms(RETRY_MS))
     }
 
-    /// A node as this one has known it from its start. Which disk it has it says itself.
+    /// Returns a node as it was known at startup. The node fills in its disk id later.
     fn known_from_start(&self, node: NodeId) -> Option<MemberImage> {
         let known = self.cluster.config.cluster_nodes.iter().find(|known| known.id == node)?;
         Some(MemberImage {
@@ -98,7 +98,7 @@ impl Controller {
         })
     }
 
-    /// Writes down where this node is and which disk it has, where the metadata has something else.
+    /// Updates this node's address and disk id in the metadata, if they differ.
     fn update_own_member(&self, now: Now) -> Option<MonotonicMs> {
         let config = &self.cluster.config;
         let image = self.cluster.metadata.image();
@@ -106,7 +106,7 @@ impl Controller {
         let mut own = self.known_from_start(config.node_id)?;
         own.disk_id = if config.disk_id == DiskId::UNKNOWN { known.disk_id } else { config.disk_id };
         if config.replication_address.is_none() {
-            // What it calls itself leads nowhere from the others.
+            // Other nodes cannot reach this node's own host name.
             own.host.clone_from(&known.host);
         }
         if own == **known {
@@ -132,7 +132,7 @@ fn log_failure<T>(outcome: Result<T, ProposeError>) {
     }
 }
 
-/// Tells in the log who has left the cluster.
+/// Logs the nodes that have left the cluster.
 pub(super) fn log_removed_members(image: &MetadataImage, delta: &Delta) {
     for node in delta.members_changed.iter().filter(|node| image.member(**node).is_none()) {
         tracing::info!("Node {node} has left the cluster");

@@ -1,5 +1,7 @@
-//! What this broker does as the controller of its cluster, and for its own place in it: it proposes what `chronik-controller`
-//! decides, again where the metadata has changed meanwhile.
+//! The broker's controller work, both as the cluster's controller and for its own registration and partitions.
+//!
+//! `chronik-controller` makes the decisions. This module proposes them to the metadata log, and replans after
+//! concurrent changes.
 
 mod append_pause;
 mod balance;
@@ -44,17 +46,17 @@ use quorum::QuorumMaintenance;
 use reassignments::Reassignments;
 pub(crate) use topic_creation::CreationTrigger;
 
-/// What is known of the processes of this node before this one.
+/// The state left by this node's earlier incarnations.
 pub(crate) struct RestartState {
-    /// Under what the logs were last written, if nothing of them can have been lost since.
+    /// The registration under which the logs were last written, unless they may have lost records since.
     pub(crate) previous_registration: Option<PreviousLife>,
-    /// Whether no process of this node has ever been registered with these log directories.
+    /// Whether this node has never been registered with these log directories.
     pub(crate) is_first_incarnation: bool,
-    /// The last registration that these log directories know of, whatever they have lost since.
+    /// The last broker epoch recorded in these log directories, even if records were lost since.
     pub(crate) disk_epoch: Option<BrokerEpoch>,
 }
 
-/// The controller's part of this broker.
+/// The broker's controller component.
 pub struct Controller {
     cluster: Arc<Cluster>,
     partitions: Arc<Partitions>,
@@ -70,7 +72,7 @@ pub struct Controller {
     quorum_maintenance: QuorumMaintenance,
     assignment_lines: AssignmentLines,
     change_lines: ChangeLines,
-    /// This broker was registered, and may find that an earlier life of it is all the same.
+    /// Whether this incarnation has registered. A delayed proposal of an earlier one can still replace it.
     has_registered: AtomicBool,
     is_registering: AtomicBool,
 }
@@ -102,17 +104,17 @@ impl Controller {
         }
     }
 
-    /// The metadata log of this node ended at this entry of this term when the process started: what follows is new.
+    /// Sets the index and term of the metadata log's last entry at startup. Later entries are new, not replayed.
     pub(crate) fn set_replayed_to(&self, index: LogIndex, term: Term) {
         self.assignment_lines.set_replayed_to(index, term);
     }
 
-    /// Whether the last entry of this image was in this node's log when the process started.
+    /// Returns whether the image's last entry was already in this node's log at startup.
     pub(crate) fn is_replayed(&self, image: &MetadataImage) -> bool {
         self.assignment_lines.is_replayed(image)
     }
 
-    /// Tells in the log what a change of the image assigns and elects.
+    /// Logs the assignments, elections and removed members of a metadata change.
     pub(crate) fn log_changes(&self, image: &MetadataImage, delta: &Delta, is_replayed: bool) {
         self.assignment_lines.log(&self.cluster, image, delta);
         self.change_lines.log(&self.cluster, image, delta, is_replayed);
@@ -121,7 +123,7 @@ impl Controller {
         }
     }
 
-    /// Looks at elections again where a change of the image may have left something to do.
+    /// Schedules balancing and elections if a metadata change may require them.
     pub(crate) fn follow_image(&self, image: &MetadataImage, delta: &Delta) {
         self.balance.follow_image(delta);
         if !delta.configs_changed.is_empty() || may_need_election(image, delta) {
@@ -130,8 +132,8 @@ impl Controller {
     }
 }
 
-/// Whether a partition is new, or has no leader in service now. What was planned before a broker was fenced may count on it,
-/// and nobody would come back to that.
+/// Returns whether a changed partition is new or has no active leader. A proposal planned before a broker was fenced
+/// may still make it leader, and nothing else would correct that.
 fn may_need_election(image: &MetadataImage, delta: &Delta) -> bool {
     let is_active = |leader: NodeId| image.broker(leader).is_some_and(|broker| broker.is_active());
     let mut changed = delta.partitions_changed.iter();

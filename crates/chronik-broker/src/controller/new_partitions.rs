@@ -1,7 +1,8 @@
-//! Proposing partitions that have been placed.
+//! Proposes newly placed partitions.
 //!
-//! Their ISR is who was in service when the request was looked at. A broker may begin to stop before the proposal is applied, and
-//! the metadata log refuses an ISR with it. The partitions keep their replicas then, and are proposed again with an ISR of today.
+//! Their initial ISR consists of the replicas that were active during planning. If one of those brokers starts to shut
+//! down before the proposal is applied, the metadata log rejects the ISR. The partitions are then proposed again with
+//! the same replicas and a current ISR.
 
 use std::sync::Arc;
 
@@ -11,11 +12,11 @@ use chronik_types::NodeId;
 
 use super::Controller;
 
-/// How often partitions are proposed at most: once more for each broker that stops meanwhile.
+/// The maximum number of attempts. Each broker that stops concurrently costs one.
 const PROPOSALS_MAX: u32 = 5;
 
 impl Controller {
-    /// Proposes a batch that makes new partitions, by the commands of [`Placer::assignment_commands`].
+    /// Proposes a batch that creates partitions, with commands from [`Placer::assignment_commands`].
     pub(crate) fn propose_new_partitions(self: &Arc<Self>, commands: Vec<Command>, done: ProposalDone) {
         self.propose_within(PROPOSALS_MAX, commands, done);
     }
@@ -38,7 +39,7 @@ impl Controller {
     }
 }
 
-/// The same partitions, led by and in sync on those of their replicas that are in service.
+/// Rebuilds the commands with leaders and ISRs chosen from the currently active replicas.
 fn with_current_isr(placer: &Placer, commands: Vec<Command>) -> Vec<Command> {
     let mut renewed = Vec::with_capacity(commands.len());
     for command in commands {
@@ -48,7 +49,7 @@ fn with_current_isr(placer: &Placer, commands: Vec<Command>) -> Vec<Command> {
                 let (topic_id, index, wanted) = (assigned.topic_id(), assigned.partition, assigned.wanted);
                 renewed.extend(placer.assignment_commands(topic_id, index, &[replicas], wanted));
             }
-            // They come with the partition.
+            // `assignment_commands` regenerates these.
             Some(CommandKind::SetPartitionLeader(_) | CommandKind::UpdateIsr(_)) => {}
             _ => renewed.push(command),
         }

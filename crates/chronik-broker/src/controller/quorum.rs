@@ -1,5 +1,5 @@
-//! The quorum of the metadata log follows the members of the cluster: the controller proposes one change after another, each by
-//! what has come of the one before.
+//! Keeps the metadata quorum in line with the cluster membership. The controller proposes one change at a time, based
+//! on the result of the previous one.
 
 use std::collections::BTreeMap;
 
@@ -10,12 +10,12 @@ use parking_lot::Mutex;
 
 use super::Controller;
 
-/// How often the controller looks whether there is something to change, in milliseconds.
+/// How often the controller checks for a needed change, in milliseconds.
 const CHECK_INTERVAL_MS: u64 = 1_000;
-/// How soon it looks again after a proposal, in milliseconds.
+/// The delay before the next check after a proposal, in milliseconds.
 const RETRY_MS: u64 = 100;
 
-/// What this controller has seen of the quorum's nodes.
+/// This controller's observations of the quorum's nodes.
 #[derive(Debug, Default)]
 pub(super) struct QuorumMaintenance(Mutex<Seen>);
 
@@ -23,12 +23,12 @@ pub(super) struct QuorumMaintenance(Mutex<Seen>);
 struct Seen {
     /// The term that this node leads, and since when.
     led: Option<(Term, MonotonicMs)>,
-    /// The brokers in service by their registration, and since when.
+    /// The active brokers, with their epochs and the times when they became active.
     active: BTreeMap<NodeId, (BrokerEpoch, MonotonicMs)>,
 }
 
 impl Seen {
-    /// Notes who leads and who is in service; since when this node leads.
+    /// Updates the term and the active brokers. Returns when this node became leader.
     fn update(&mut self, now: MonotonicMs, term: Term, image: &MetadataImage) -> MonotonicMs {
         let led_since = match self.led {
             Some((known, since)) if known == term => since,
@@ -46,7 +46,8 @@ impl Seen {
         led_since
     }
 
-    /// How the nodes of the quorum do. Silence counts from when this node has begun to lead: it has heard of nobody before.
+    /// Returns the health of the quorum's nodes. Silence is measured from this node's election at the earliest, because
+    /// it received no heartbeats before.
     fn health(&self, now: MonotonicMs, quorum: &QuorumState) -> BTreeMap<NodeId, NodeHealth> {
         let led_since = self.led.map_or(now, |(_, since)| since);
         let health = quorum.replicas.iter().map(|replica| {
@@ -63,8 +64,8 @@ impl Seen {
 }
 
 impl Controller {
-    /// Proposes the next change of the quorum, where there is one to make; says when to look again. A cluster whose metadata names no
-    /// members keeps the voters that it has begun with.
+    /// Proposes the next quorum change, if any. Returns when to run again. A cluster without members in its metadata
+    /// keeps its initial voters.
     pub(super) fn maintain_quorum(&self, now: Now) -> Option<MonotonicMs> {
         let (quorum, image) = (self.cluster.metadata.quorum(), self.cluster.metadata.image());
         if !quorum.is_leader || image.members().len() == 0 {
@@ -89,7 +90,8 @@ impl Controller {
         let view =
             QuorumView { leader: self.cluster.node_id(), voters: &quorum.voters, learners: &quorum.learners };
         let change = next_change(&members, self.cluster.config.cluster_voters_max, view, &health);
-        // By `settled_at` the controller has heard from every living voter. A new learner need not wait for that: it has no vote.
+        // By `settled_at` every live voter has contacted the controller. Adding a learner need not wait, because it has
+        // no vote.
         let is_join =
             matches!(change, Some(QuorumChange::AddLearner(node)) if !quorum.voters.contains(&node));
         if now < settled_at && !is_join {

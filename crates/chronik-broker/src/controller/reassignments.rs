@@ -1,7 +1,7 @@
-//! The ends of moves: the leader of a partition leaves it to those to whom it moves, once they are in sync.
+//! Completes reassignments. A partition's leader proposes the completion once the target replicas are in sync.
 //!
-//! It alone is sure to know who is. Whoever leads next finds the move in the image, and ends it: nothing of it is remembered here
-//! but what is proposed just now.
+//! The leader does this because only it knows the current ISR for certain. The reassignment is stored in the metadata,
+//! so any later leader can complete it. This module keeps no state beyond the proposal in flight.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,34 +15,35 @@ use super::Controller;
 use super::append_pause::{self, PausedAppends};
 use crate::cluster::Planned;
 
-/// How soon a move is looked at again that could not be ended, in milliseconds.
+/// The retry interval for a reassignment that could not be completed, in milliseconds.
 const RETRY_MS: u64 = 1_000;
 
-/// How long writes may wait for the end of a move, in milliseconds. A controller that dies keeps the proposal for longer.
+/// The longest pause of appends during a completion, in milliseconds. A controller failover delays the proposal for
+/// longer.
 const PAUSE_MS_MAX: u64 = 500;
 
-/// So many moves are looked at in a millisecond, and the next look comes after ten times that time at the earliest: each of 10,000
-/// moves changes the metadata several times.
+/// The number of reassignments checked per millisecond. The next scan waits ten times as long as a scan takes, because
+/// each of 10,000 reassignments changes the metadata several times.
 const CHECKS_PER_MS: usize = 1_000;
 
-/// The most moves that one proposal ends. Each takes three commands at most.
+/// The maximum number of completions per proposal. Each needs at most three commands.
 const COMPLETIONS_PER_PROPOSAL_MAX: usize = 20_000;
 
 type Key = (TopicId, PartitionIndex);
 
-/// What this broker does about moves.
+/// The state of reassignment completion on this broker.
 #[derive(Debug, Default)]
 pub(super) struct Reassignments(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
     is_proposing: bool,
-    /// The last attempt has failed, or there are many.
+    /// Delays the next scan after a failure, or if there are many reassignments.
     not_before: MonotonicMs,
 }
 
 impl Controller {
-    /// Ends the moves of partitions that this broker leads, where it is time; says when to look again.
+    /// Completes the reassignments of this broker's partitions that are ready. Returns when to run again.
     pub(super) fn complete_reassignments(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
         let image = self.cluster.metadata.image();
         if image.moving_count() == 0 {
@@ -76,7 +77,7 @@ impl Controller {
         Some(now.monotonic.plus_ms(RETRY_MS))
     }
 
-    /// The partitions that this broker leads and that are to move on now.
+    /// Returns the reassignments that this broker leads and that are ready to complete.
     fn completable_reassignments(&self, image: &MetadataImage) -> Vec<(Key, EndOfMove)> {
         let own: NodeId = self.cluster.node_id();
         let led = image.moving().filter(|(_, _, state)| state.leader == Some(own));
@@ -88,8 +89,8 @@ impl Controller {
         due.take(COMPLETIONS_PER_PROPOSAL_MAX).collect()
     }
 
-    /// Ends moves: of partitions whose leader stays, and of those of `leaving` that have committed everything. The others go on and
-    /// are tried again.
+    /// Completes the reassignments that keep their leader, and those in `leaving` whose records are all committed. The
+    /// others are retried later.
     fn propose_completions(self: &Arc<Self>, mut leaving: BTreeSet<Key>, paused: PausedAppends) {
         let mut is_behind = false;
         for partition in paused.partitions.iter().filter(|partition| !partition.is_all_committed()) {

@@ -1,4 +1,4 @@
-//! How a broker enters the cluster.
+//! Registers this broker with the cluster.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,39 +15,39 @@ use crate::cluster::REPLICATION;
 
 /// The name of the listener that every broker has.
 const LISTENER: &str = "PLAINTEXT";
-/// How long until a broker in whose place an earlier life of it is registered looks whether it still is.
+/// How often a broker whose registration was replaced by an earlier incarnation checks it again, in milliseconds.
 const REGISTRATION_CHECK_MS: u64 = 500;
-/// How many partitions a node without others leads in another epoch by one entry of the metadata log.
+/// The maximum number of leader epoch bumps per metadata entry on a standalone node.
 const EPOCHS_PER_ENTRY: usize = 10_000;
-/// No broker is ever registered under it.
+/// A broker epoch that no registration has.
 const UNKNOWN_EPOCH: i64 = -1;
 
 impl Controller {
-    /// Whether it makes sense to register now: the cluster has its name, or this node is the one to give it; and it can say
-    /// whether its logs have lost something.
+    /// Returns whether this broker can register now: the cluster has an id or this node can assign one, and the broker
+    /// knows whether its logs have lost records.
     pub fn may_register(&self) -> bool {
         let is_known =
             self.cluster.metadata.is_leader() || self.cluster.metadata.image().cluster_id().is_some();
         is_known && !self.waits_for_room()
     }
 
-    /// Whether this node stays out of its cluster until there is room on its disk to recover its logs. Had it said already
-    /// that they may have lost something, the cluster would go on without its copies, which may be the last; had it said
-    /// that they have not, the cluster would count on what nobody has looked at.
+    /// Returns whether registration waits for disk space to recover the logs. Reporting possible data loss would make
+    /// the cluster discard replicas that may be the last ones. Reporting none would make it trust logs that were never
+    /// validated.
     pub fn waits_for_room(&self) -> bool {
         self.cluster.is_in_cluster()
             && self.previous_registration().is_some()
             && self.partitions.logs.waits_for_room()
     }
 
-    /// What the logs hold, if nothing of it can have been lost since it was written.
+    /// Returns the registration under which the logs were written, unless they may have lost records since.
     fn previous_registration(&self) -> Option<&PreviousLife> {
         self.restart_state.previous_registration.as_ref().filter(|_| !self.partitions.logs.has_lost_records())
     }
 
-    /// Registers this broker anew where the image shows an earlier life of it: a message of that life that was late has
-    /// put it back, and nobody would hear of this one. Says when to look again, for as long as that is so: the proposal
-    /// may fail.
+    /// Registers again if a delayed proposal of an earlier incarnation has replaced this one's registration, which
+    /// would make the controller ignore this incarnation's heartbeats. Returns when to check again, because the
+    /// proposal may fail.
     pub(crate) fn check_registration(
         self: &Arc<Self>,
         now: Now,
@@ -74,8 +74,8 @@ impl Controller {
         again
     }
 
-    /// Registers this broker; names the cluster where it has no name yet. `done` is called once this is so. A single
-    /// node is in service then; in a cluster the controller puts it into service when it has heard of it.
+    /// Registers this broker, and assigns the cluster id if there is none. Calls `done` once that is applied. A
+    /// standalone node is unfenced at once; in a cluster, the controller unfences the broker after its first heartbeat.
     pub fn register(self: &Arc<Self>, done: ProposalDone) {
         let (host, port) = self.cluster.config.advertised.as_ref().unwrap_or(&self.cluster.config.reached_at);
         let endpoint = |listener: &str, host: &str, port: u16| Endpoint {
@@ -89,14 +89,14 @@ impl Controller {
         });
         let replication = self.cluster.config.replication_address.iter();
         let replication = replication.map(|(host, port)| endpoint(REPLICATION, host, *port));
-        // Clients, and nodes that know no address for replication, are told the first.
+        // Clients use the first endpoint, and so do nodes that know no replication address.
         let first = std::iter::once(endpoint(LISTENER, host, *port));
         let endpoints = first.chain(external).chain(replication).collect();
         let mut registration =
             RegisterBroker::new(self.cluster.node_id(), self.cluster.incarnation, endpoints);
         registration.rack.clone_from(&self.cluster.config.rack);
         if self.cluster.is_in_cluster() {
-            // A node without others has no better copy of anything.
+            // A standalone node has no other replica to prefer, so only cluster nodes report data loss.
             let previous = self.previous_registration();
             registration.previous_broker_epoch =
                 Some(previous.map_or(UNKNOWN_EPOCH, |registration| registration.epoch.get()));
@@ -127,8 +127,8 @@ impl Controller {
         self.cluster.metadata.propose(CommandBatch::new(commands), registered);
     }
 
-    /// Leads in other epochs from now on, as this node may have lost records and has nobody who would be elected in its stead:
-    /// who has read those finds out, and does not go on behind what is written in their place (KIP-320).
+    /// Bumps the leader epoch of all partitions of a standalone node that may have lost records. Consumers that read
+    /// those records then detect the truncation, instead of skipping the records written at the same offsets (KIP-320).
     fn bump_leader_epochs(&self) {
         let image = self.cluster.metadata.image();
         let led = image

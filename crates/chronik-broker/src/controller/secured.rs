@@ -1,4 +1,5 @@
-//! Noting in the metadata whether the cluster is secured: a node that is started without the settings for it later opens nothing.
+//! Records in the metadata whether the cluster is secured, so that a node later started without security settings does
+//! not open its ports.
 
 use std::sync::Arc;
 
@@ -7,13 +8,13 @@ use chronik_types::{MonotonicMs, Now};
 
 use super::Controller;
 
-/// The first format that can say it.
+/// The first metadata format with this flag.
 const FORMAT: u32 = 4;
-/// How long to wait after a proposal that failed, in milliseconds.
+/// The retry interval after a failed proposal, in milliseconds.
 const RETRY_MS: u64 = 1_000;
 
 impl Controller {
-    /// Has the metadata say what this node's configuration does, if this node leads.
+    /// On the Raft leader, updates the flag to match this node's configuration.
     pub(super) fn persist_secured_flag(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
         let noted = self.cluster.config.security.noted?;
         let (image, quorum) = (self.cluster.metadata.image(), self.cluster.metadata.quorum());

@@ -1,4 +1,4 @@
-//! From "I want this topic" to the commands that make it.
+//! Plans new topics, and creates missing topics automatically.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,16 +13,16 @@ use parking_lot::Mutex;
 
 use super::Controller;
 
-/// What named a topic that does not exist, and so asks for its creation.
+/// The kind of request that triggers the automatic creation of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CreationTrigger {
-    /// A producer's records. A topic that was deleted lately is not made again for them (ADR 4).
+    /// A produce request. It does not recreate a recently deleted topic (ADR 4).
     Produce,
-    /// A request that Kafka creates topics for.
+    /// A request for which Kafka creates topics too.
     Lookup,
 }
 
-/// Topics that are being made because a client named them.
+/// The progress of one request's automatic topic creations.
 struct Progress {
     remaining: usize,
     failures: Vec<(String, ErrorCode)>,
@@ -32,7 +32,7 @@ struct Progress {
 type AutoCreated = Box<dyn FnOnce(Vec<(String, ErrorCode)>) + Send>;
 
 impl Controller {
-    /// Decides everything about a new topic. Proposes nothing.
+    /// Validates and places a new topic, without proposing it.
     pub(crate) fn plan_topic(
         &self,
         image: &MetadataImage,
@@ -47,7 +47,7 @@ impl Controller {
         plan_topic(image, placer, wanted, &defaults, || self.cluster.random.uuid())
     }
 
-    /// What a topic is that is made because someone needs it: the broker's defaults, or those of its own topics.
+    /// Returns the definition of an auto-created topic: the broker's defaults, or the settings of an internal topic.
     fn auto_topic(&self, placer: &Placer, name: &str) -> NewTopic {
         let wanted = NewTopic {
             name: name.to_owned(),
@@ -70,13 +70,13 @@ impl Controller {
                 vec![
                     ("compression.type", "uncompressed".to_owned()),
                     ("min.insync.replicas", config.transaction_state_log_min_isr.to_string()),
-                    // An older state would commit what has been aborted.
+                    // A stale transaction state could commit an aborted transaction.
                     ("unclean.leader.election.enable", "false".to_owned()),
                 ],
             ),
             _ => return wanted,
         };
-        // Of each key the last record counts, for ever.
+        // The last record of each key must be kept forever.
         let configs =
             [("cleanup.policy", "compact".to_owned()), ("segment.bytes", segment_bytes.to_string())];
         let configs = configs.into_iter().chain(own);
@@ -90,8 +90,8 @@ impl Controller {
         }
     }
 
-    /// Goes on with `then` once one of the broker's own topics is there, which it is made for. What failed is seen by its not being
-    /// there.
+    /// Creates an internal topic if it is missing, and then calls `then`. If the creation fails, `then` finds the topic
+    /// missing.
     pub(crate) fn with_internal_topic(self: &Arc<Self>, name: &str, then: impl FnOnce() + Send + 'static) {
         if self.cluster.metadata.image().topic(name).is_some() {
             then();
@@ -101,8 +101,8 @@ impl Controller {
         self.auto_create_topics(names, CreationTrigger::Lookup, Box::new(move |_| then()));
     }
 
-    /// Makes topics that a client named and that do not exist, with the broker's defaults; `done` hears which could
-    /// not be made. A topic that someone else makes meanwhile is no failure.
+    /// Creates missing topics with the broker's defaults, and calls `done` with the failures. A topic that another
+    /// request creates concurrently is not a failure.
     pub(crate) fn auto_create_topics(
         self: &Arc<Self>,
         mut names: BTreeSet<String>,
@@ -113,7 +113,7 @@ impl Controller {
         self.cluster.with_fresh_image(move |image| match image {
             Ok(image) => {
                 if trigger == CreationTrigger::Produce {
-                    // The topic may have been there when the request was looked at, on another node.
+                    // The fresh image may show a deletion that this node had not applied when the request arrived.
                     let now = controller.cluster.clock.now().monotonic;
                     names.retain(|name| !controller.partitions.deleted_topics.may_include(&image, name, now));
                 }
@@ -132,7 +132,7 @@ impl Controller {
         mut names: BTreeSet<String>,
         done: AutoCreated,
     ) {
-        // Somebody else may have been first.
+        // Another request may have created a topic first.
         names.retain(|name| image.topic(name).is_none());
         if names.is_empty() {
             done(Vec::new());

@@ -1,4 +1,4 @@
-//! How full the disks of all brokers are. The controller asks them, itself included.
+//! Collects the disk usage of all brokers, including the controller's own.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,34 +10,35 @@ use parking_lot::Mutex;
 
 use super::Controller;
 
-/// How often each is asked, in milliseconds.
+/// The time between two requests to a broker, in milliseconds.
 const REQUEST_INTERVAL_MS: u64 = 30_000;
-/// How long a plan waits for an answer, in milliseconds. Who says nothing has an unknown disk.
+/// How long planning waits for a response, in milliseconds. Without one, the broker's disk usage is unknown.
 const RESPONSE_WAIT_MS: u64 = 2_000;
-/// An older report is no reason to relieve a disk, in milliseconds. One answer may be missed.
+/// The maximum age of a report that can trigger moves off a full disk, in milliseconds. It tolerates one missed
+/// response.
 const RECENT_MS: u64 = 3 * REQUEST_INTERVAL_MS;
 
-/// What is known of disks.
+/// The latest disk reports.
 #[derive(Debug, Default)]
 pub(super) struct Disks(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
     reports: Arc<BTreeMap<NodeId, DiskReport>>,
-    /// When each was asked last, and whether it has answered.
+    /// When each broker was last sent a request, and whether that request has completed.
     requested: BTreeMap<NodeId, (MonotonicMs, bool)>,
-    /// When each report was asked for.
+    /// When each report was requested.
     reported_at: BTreeMap<NodeId, MonotonicMs>,
     has_changes: bool,
 }
 
 impl Disks {
-    /// Another node is the controller.
+    /// Clears all state after this node stops being the controller.
     pub(super) fn forget(&self) {
         *self.0.lock() = State::default();
     }
 
-    /// Until when a plan waits for brokers that have said nothing yet.
+    /// Returns until when planning waits for brokers that have never reported.
     pub(super) fn awaited_until(&self, now: MonotonicMs) -> Option<MonotonicMs> {
         let state = self.0.lock();
         let unreported = state.requested.iter().filter(|(node, _)| !state.reports.contains_key(node));
@@ -45,14 +46,14 @@ impl Disks {
         awaited.map(|(_, (at, _))| at.plus_ms(RESPONSE_WAIT_MS)).filter(|until| now < *until).max()
     }
 
-    /// A broker's disk, if the broker has reported it lately.
+    /// Returns a broker's disk usage, if its report is recent.
     pub(super) fn recent(&self, now: MonotonicMs, node: NodeId) -> Option<Disk> {
         let state = self.0.lock();
         let is_recent = now.since_ms(*state.reported_at.get(&node)?) <= RECENT_MS;
         state.reports.get(&node).filter(|_| is_recent).map(|report| report.disk)
     }
 
-    /// What a plan is to know of disks.
+    /// Returns the disk reports for planning.
     pub(super) fn reports(&self, image: &MetadataImage) -> Reports {
         let reports = {
             let mut state = self.0.lock();
@@ -62,17 +63,17 @@ impl Disks {
         Reports::default().with_disks(image, &reports)
     }
 
-    /// The same, where there is news.
+    /// Returns the disk reports if any has arrived since they were last read.
     pub(super) fn new_reports(&self, image: &MetadataImage) -> Option<Reports> {
         self.has_changes().then(|| self.reports(image))
     }
 
-    /// Whether a broker has reported its disk since reports were last asked for.
+    /// Returns whether a report has arrived since the reports were last read.
     pub(super) fn has_changes(&self) -> bool {
         self.0.lock().has_changes
     }
 
-    /// Notes who is to be asked now; when the next is.
+    /// Marks and returns the brokers that are due for a request, and the time of the next request.
     fn due(&self, now: MonotonicMs, image: &MetadataImage) -> (Vec<NodeId>, Option<MonotonicMs>) {
         let mut state = self.0.lock();
         state.requested.retain(|node, _| image.broker(*node).is_some());
@@ -84,7 +85,7 @@ impl Disks {
         let mut due = Vec::new();
         for broker in image.active_brokers() {
             let is_due = state.requested.get(&broker.id).is_none_or(|(at, has_responded)| {
-                // One question at a time: whoever does not answer is asked again when that is certain.
+                // Only one request per broker is in flight. The next waits until the previous one completes or fails.
                 *has_responded && at.plus_ms(REQUEST_INTERVAL_MS) <= now
             });
             if is_due {
@@ -103,7 +104,7 @@ impl Disks {
 
     fn record(&self, node: NodeId, report: Option<DiskReport>) {
         let mut state = self.0.lock();
-        // It may come when another node is the controller.
+        // The response may arrive after this node has stopped being the controller.
         let Some((requested_at, has_responded)) = state.requested.get_mut(&node) else { return };
         *has_responded = true;
         let requested_at = *requested_at;
@@ -116,7 +117,7 @@ impl Disks {
 }
 
 impl Controller {
-    /// Asks brokers how full their disks are, where it is time; says when it is again.
+    /// Requests the disk reports that are due. Returns when to run again.
     pub(super) fn request_disk_reports(
         self: &Arc<Self>,
         now: MonotonicMs,

@@ -1,7 +1,8 @@
-//! Imbalance that grows while no node comes or goes: a disk fills up, or topics come and go until one node leads far more than another.
+//! Detects imbalance that develops without membership changes: a disk fills up, or topic churn leaves one node with far
+//! more leaderships than another.
 //!
-//! Either is an event once it has lasted while no partition moved. Each event gets one plan, and the time begins anew after it: by the
-//! next plan dropped replicas are deleted, and brokers have reported that. A new controller begins the time anew too.
+//! An imbalance triggers one plan after it has persisted for a period with no reassignment. The period then restarts,
+//! so that dropped replicas are deleted and reported before the next plan. It also restarts on a new controller.
 
 use std::collections::BTreeMap;
 
@@ -9,27 +10,29 @@ use chronik_controller::balance::{Cause, Disk, full_disks};
 use chronik_metadata::MetadataImage;
 use chronik_types::{MonotonicMs, NodeId};
 
-/// The shortest time between two looks, in milliseconds: each counts all partitions. The controller wakes to ask for disks anyway.
+/// The minimum time between two checks, in milliseconds, because each counts all partitions. No timer is needed: the
+/// controller already wakes to request disk reports.
 const CHECK_INTERVAL_MS: u64 = 15_000;
-/// How long a disk is full until it is relieved, in milliseconds. Retention may make room before.
+/// How long a disk must stay full before replicas move off it, in milliseconds. Retention may free space first.
 const FULL_DISK_MS: u64 = 600_000;
-/// How long leads are uneven until they are evened out, in milliseconds.
+/// How long leaderships must stay uneven before they are rebalanced, in milliseconds.
 const UNEVEN_LEADERSHIPS_MS: u64 = 300_000;
-/// Leads are uneven where two nodes differ by more than this many…
+/// Leaderships are uneven if two nodes differ by more than this count and by more than [`LEADERSHIP_GAP_PERCENT_MAX`].
 const LEADERSHIP_GAP_MAX: usize = 3;
-/// …and by more than this share of the larger count, in percent.
+/// The tolerated difference as a percentage of the larger count.
 const LEADERSHIP_GAP_PERCENT_MAX: usize = 10;
 
-/// The imbalances that the controller has seen.
+/// The imbalances that the controller has observed.
 #[derive(Debug, Default)]
 pub(super) struct Drift {
     next_check: MonotonicMs,
-    /// When each will have lasted for long enough.
+    /// When each imbalance will have persisted long enough.
     due_at: BTreeMap<Cause, MonotonicMs>,
 }
 
 impl Drift {
-    /// Looks at disks and leads where it is time. True where a plan is to be made, or one that waited is needless now.
+    /// Checks disks and leaderships if a check is due. Returns true if a plan is needed, or if a postponed plan may now
+    /// be obsolete.
     pub(super) fn check(
         &mut self,
         now: MonotonicMs,
@@ -43,7 +46,7 @@ impl Drift {
         let was_due = !self.due(now).is_empty();
         let leaving = image.leaving();
         let nodes = || image.active_brokers().map(|broker| broker.id).filter(|node| !leaving.contains(node));
-        // Bytes count only when all brokers have reported.
+        // Disk usage counts only if all brokers have reported.
         let disks: Option<BTreeMap<_, _>> = nodes().map(|node| Some((node, disk_of(node)?))).collect();
         let full = full_disks(&disks.unwrap_or_default());
         let full = full.into_iter().map(|node| (Cause::FullDisk(node), FULL_DISK_MS));
@@ -54,23 +57,23 @@ impl Drift {
         was_due
     }
 
-    /// The imbalances that have lasted for long enough, disks first.
+    /// Returns the imbalances that have persisted long enough, full disks first.
     pub(super) fn due(&self, now: MonotonicMs) -> Vec<Cause> {
         self.due_at.iter().filter(|(_, at)| **at <= now).map(|(cause, _)| *cause).collect()
     }
 
-    /// An imbalance has had its plan.
+    /// Clears an imbalance that has been planned for.
     pub(super) fn forget(&mut self, cause: Cause) {
         self.due_at.remove(&cause);
     }
 
-    /// Partitions move, so that reports and counts are out of date.
+    /// Clears all imbalances, because reassignments make the reports and counts stale.
     pub(super) fn forget_all(&mut self) {
         self.due_at.clear();
     }
 }
 
-/// By preferred leaders: elections bring the leads there.
+/// Counts preferred leaders, because elections move the leaderships to them.
 fn are_leaderships_uneven(image: &MetadataImage, nodes: impl Iterator<Item = NodeId>) -> bool {
     let mut counts: BTreeMap<NodeId, usize> = nodes.map(|node| (node, 0)).collect();
     if counts.len() < 2 {

@@ -1,4 +1,4 @@
-//! Events of nodes that call for partitions to move. Every node keeps an account of them, so that the next controller has it.
+//! Tracks the node events that trigger reassignments. Every node tracks them, so that a new controller can continue.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,35 +10,35 @@ use chronik_types::{MonotonicMs, NodeId};
 use super::racks::Racks;
 use crate::config::BalanceConfig;
 
-/// A controller that has evened out what there was goes on to other things. Another node takes it that this is so when nothing has moved
-/// for this long, in milliseconds.
+/// A node that is not the controller assumes that an event was handled after this long without reassignments, in
+/// milliseconds.
 const EVENT_EXPIRY_MS: u64 = 600_000;
 
-/// What has happened.
+/// The node events that this process has observed.
 #[derive(Debug, Default)]
 pub(super) struct Events {
-    /// The nodes that have been registered, as far as this process has seen; absent before its first look.
+    /// The registered nodes, or `None` before the first update.
     known: Option<BTreeSet<NodeId>>,
     racks: Racks,
-    /// Since when nodes are out of service.
+    /// When each offline node went offline.
     offline: BTreeMap<NodeId, MonotonicMs>,
-    /// Those that have been for so long that others get their replicas.
+    /// The nodes that have been offline for so long that their replicas are re-replicated.
     gone: BTreeSet<NodeId>,
-    /// The nodes that were to leave at the last look.
+    /// The nodes that were being decommissioned at the last update.
     leaving: BTreeSet<NodeId>,
-    /// A node has joined, returned, gone or begun to leave since [`Events::take_new_event`].
+    /// Whether a node has joined, returned, been lost or started to leave since [`Events::take_new_event`].
     has_new_event: bool,
-    /// What calls for replicas and leads to be evened out, and from when on.
+    /// The pending causes for a rebalance, and when each is due.
     uneven: BTreeMap<Cause, MonotonicMs>,
-    /// The nodes that the metadata lists as those that are to get their share.
+    /// The nodes in `cluster.nodes.joining`, which are to receive replicas.
     listed: BTreeSet<NodeId>,
-    /// Those of them that have it, until the list says so.
+    /// The listed nodes that have received their replicas, until they are removed from the list.
     served: BTreeSet<NodeId>,
-    /// When a partition was last on its way.
+    /// When a reassignment was last in progress.
     moved_at: MonotonicMs,
 }
 
-/// The node that is to get its share, where that is the cause.
+/// Returns the node that is to receive replicas because of `cause`, if any.
 fn joining_node(cause: Cause) -> Option<NodeId> {
     match cause {
         Cause::Joined(node) | Cause::Returned(node) | Cause::RackChanged(node) => Some(node),
@@ -56,7 +56,8 @@ impl Events {
         Self { racks: Racks::of(stored), ..Self::default() }
     }
 
-    /// Notes who is there. Gives when the next node will have been away for too long, or in service for long enough.
+    /// Derives events from the image. Returns when the next offline node counts as lost, or the next new node as
+    /// settled.
     pub(super) fn update(
         &mut self,
         now: MonotonicMs,
@@ -79,7 +80,7 @@ impl Events {
         let is_first_update = self.known.is_none();
         let known = self.known.get_or_insert_default();
         known.retain(is_registered);
-        // Nodes that found a cluster together find nothing that they could have a share of.
+        // The nodes that bootstrap a cluster have no replicas to take over.
         let is_bootstrapped = image.topics().any(|topic| &*topic.name != META_TOPIC);
         let mut next = Vec::new();
         for broker in image.brokers() {
@@ -110,8 +111,8 @@ impl Events {
         next.into_iter().min()
     }
 
-    /// Takes up what another controller, or another life of this node, has written down and not come to, and leaves what was struck off
-    /// the list: somebody has seen to it, or an operator wants no more of it.
+    /// Follows `cluster.nodes.joining`. Adopts the entries that an earlier controller or incarnation did not finish.
+    /// Drops the events of nodes removed from the list, which were either rebalanced or cancelled by an operator.
     fn follow_list(&mut self, image: &MetadataImage, settled_at: MonotonicMs) {
         let listed = joining(image);
         for node in self.listed.iter().filter(|node| !listed.contains(node)) {
@@ -128,7 +129,8 @@ impl Events {
         self.listed = listed;
     }
 
-    /// Notes which nodes are to leave. A node whose removal is taken back has returned, unless it is gone.
+    /// Tracks the nodes being decommissioned. If a decommission is cancelled, the node counts as returned unless it is
+    /// lost.
     fn follow_leaving(&mut self, image: &MetadataImage, settled_at: MonotonicMs) {
         let leaving = image.leaving();
         for node in self.leaving.difference(&leaving) {
@@ -141,30 +143,32 @@ impl Events {
         self.leaving = leaving;
     }
 
-    /// Whether a node has had an event since the last call. The end of a plan or of a removal is no event.
+    /// Returns whether a node event occurred since the last call. The end of a plan or of a decommission is not an
+    /// event.
     pub(super) fn take_new_event(&mut self) -> bool {
         std::mem::take(&mut self.has_new_event)
     }
 
-    /// The nodes that are to get their share: what the metadata is to list.
+    /// Returns the nodes that are to receive replicas, which `cluster.nodes.joining` should list.
     pub(super) fn joining_nodes(&self) -> BTreeSet<NodeId> {
         self.uneven.keys().copied().filter_map(joining_node).collect()
     }
 
-    /// What is known better of nodes than that they are in service, or are not.
+    /// Returns the states of the nodes that are being decommissioned or are lost.
     pub(super) fn states(&self, image: &MetadataImage) -> BTreeMap<NodeId, NodeState> {
         let leaving = image.leaving().into_iter().map(|node| (node, NodeState::Leaves));
-        // Whoever is gone cannot be copied from any more.
+        // Being lost takes precedence, because such a node cannot be replicated from.
         leaving.chain(self.gone.iter().map(|node| (*node, NodeState::Gone))).collect()
     }
 
-    /// The nodes that came back when others had got their replicas, or were about to, and have not been there for long.
+    /// Returns the nodes that came back during or after the re-replication of their replicas, and have not settled yet.
     pub(super) fn just_returned(&self, now: MonotonicMs) -> impl Iterator<Item = NodeId> {
         let settling = self.uneven.iter().filter(move |(_, due)| now < **due);
         settling.filter_map(|(cause, _)| if let Cause::Returned(node) = cause { Some(*node) } else { None })
     }
 
-    /// From now on replicas are to be evened out. Where the node that left or was gone has returned, they are once it has settled.
+    /// Schedules a rebalance now. If the decommissioned or lost node has returned, the rebalance waits until it has
+    /// settled instead.
     pub(super) fn schedule_rebalance(&mut self, now: MonotonicMs, cause: Cause) {
         if let Cause::Leaves(node) | Cause::Gone(node) = cause
             && self.uneven.contains_key(&Cause::Returned(node))
@@ -176,12 +180,12 @@ impl Events {
         self.uneven.insert(cause, now);
     }
 
-    /// What calls for replicas to be evened out now.
+    /// Returns the causes for which a rebalance is due.
     pub(super) fn due(&self, now: MonotonicMs) -> Vec<Cause> {
         self.uneven.iter().filter(|(_, due)| **due <= now).map(|(cause, _)| *cause).collect()
     }
 
-    /// All is even that was due.
+    /// Marks these causes as rebalanced.
     pub(super) fn mark_done(&mut self, causes: &[Cause]) {
         self.uneven.retain(|cause, _| !causes.contains(cause));
         let served =
@@ -189,7 +193,7 @@ impl Events {
         self.served.extend(served);
     }
 
-    /// What another node is the controller for, and has done by now.
+    /// Drops the events that the controller, another node, must have handled by now.
     pub(super) fn forget_old(&mut self, now: MonotonicMs) {
         let (moved_at, listed) = (self.moved_at, &self.listed);
         self.uneven.retain(|cause, due| {

@@ -1,22 +1,25 @@
-//! The cluster heals and balances itself: partitions get the replicas that they lack, and nodes their share.
+//! Automatic re-replication and rebalancing: restores missing replicas and spreads load evenly over the nodes.
 //!
-//! | what has happened | when | what is done |
+//! | event | when | action |
 //! |---|---|---|
-//! | a partition has fewer replicas than are wanted, and a node could take one | at once | it gets another |
-//! | a node is to leave the cluster | at once | others get its replicas; where the removal is taken back, the node is back |
-//! | a node is away | after `cluster.replace.after.ms` | the same; it ends where the node is back before the copy is whole |
-//! | a node has joined, is back, or was replaced | once it has settled | replicas, then leads are evened out |
-//! | a node has a different rack, and partitions could be in more racks | once it has settled | the same |
-//! | a disk is over 80 % full, and another 20 points lower | after 10 minutes ([`Drift`]) | replicas leave it until it is below 75 % |
-//! | leads differ by more than 3 and 10 % | after 5 minutes | lists are reordered, except those of an operator |
+//! | a partition has too few replicas, and a node can take one | at once | add a replica |
+//! | a node is being decommissioned | at once | move its replicas; if that is cancelled, treat the node as returned |
+//! | a node is offline | after `cluster.replace.after.ms` | move its replicas; cancel moves that are unfinished when it returns |
+//! | a node joined, returned or was replaced | once it has settled | rebalance replicas, then leaderships |
+//! | a node changed its rack, and partitions could span more racks | once it has settled | the same |
+//! | a disk is over 80 % full, and another is 20 points lower | after 10 minutes ([`Drift`]) | move replicas until it is below 75 % |
+//! | leadership counts differ by more than 3 and 10 % | after 5 minutes | reorder replica lists, except manual ones |
 //!
-//! It acts on these events only, so that in between an operator's placement stays as it is. Replicas are evened out while all nodes are
-//! there and nobody else moves partitions: a rolling restart moves nothing, and an operator's plan is not disturbed. What is under way
-//! is in the metadata, and so is who is to get its share (`cluster.nodes.joining`); all nodes know the other events ([`Events`]). So the
-//! next controller goes on where the last one has stopped. Only cancels are in the controller's memory alone: the next controller
-//! begins a cancelled move again.
+//! The controller acts only on these events, so manual placement is preserved between them. It rebalances only while
+//! all nodes are online and no manual reassignment is running: a rolling restart moves nothing, and an operator's plan
+//! is not disturbed.
 //!
-//! Balancing fills no disk: brokers say how full theirs are ([`Disks`]). A removal or healing whose moves cannot begin says why ([`Stalls`]).
+//! A new controller continues where the previous one stopped. Running reassignments and the nodes that are to receive
+//! replicas (`cluster.nodes.joining`) are in the metadata, and every node tracks the other events ([`Events`]). Only
+//! cancellations are kept in the controller's memory, so a new controller restarts a cancelled move.
+//!
+//! Balancing never fills a disk, because brokers report their usage ([`Disks`]). If a decommission or re-replication
+//! cannot proceed, the controller reports why ([`Stalls`]).
 
 mod disks;
 mod drift;
@@ -49,27 +52,28 @@ use events::Events;
 use stalls::{Stall, Stalls};
 use work::{Work, can_move};
 
-/// The first format that tells the cluster's own moves from those of operators.
+/// The first metadata format that distinguishes automatic from manual reassignments.
 const BALANCE_FORMAT: u32 = 3;
-/// The shortest time between two plans, in milliseconds: each looks at all partitions.
+/// The minimum time between two plans, in milliseconds, because each scans all partitions.
 const PLAN_PAUSE_MS: u64 = 1_000;
-/// How soon it looks again while a proposal is under way, in milliseconds.
+/// The polling interval while a proposal is in flight, in milliseconds.
 const RETRY_MS: u64 = 100;
-/// How often the log says what is waited for, in milliseconds: throttles are forgotten.
+/// How often an obstacle is logged again, in milliseconds. Operators forget to remove throttles.
 const REMINDER_MS: u64 = 86_400_000;
-/// Configs of topics that name replicas which are to be copied slowly.
+/// The topic configs that list throttled replicas.
 const THROTTLE_LISTS: [&str; 2] =
     ["follower.replication.throttled.replicas", "leader.replication.throttled.replicas"];
 
 type Key = (TopicId, PartitionIndex);
 
-/// What this broker does about balance.
+/// The state of automatic balancing.
 #[derive(Debug, Default)]
 pub(super) struct Balance {
-    /// Something has changed that a plan may depend on.
+    /// Whether an input of planning has changed.
     has_changes: AtomicBool,
     is_proposing: AtomicBool,
-    /// Where partitions go by the moves that have begun. One that goes elsewhere has been taken over by an operator.
+    /// The target replicas of each started move. A different target means that an operator has taken the partition
+    /// over.
     started: Mutex<BTreeMap<Key, Vec<NodeId>>>,
     disks: Disks,
     /// Held by the controller's thread while it plans.
@@ -81,40 +85,40 @@ struct State {
     events: Events,
     drift: Drift,
     work: Option<Work>,
-    /// What the last plan was made from, beside the partitions.
+    /// The inputs of the last plan, apart from the partitions.
     planned_for: Option<PlanInputs>,
     planned_at: Option<MonotonicMs>,
-    /// The last plan found no room for some replica. The metadata does not tell when there is some: reports of disks do.
+    /// Whether the last plan lacked disk space for a replica. Only disk reports, not metadata changes, show new space.
     lacks_disk_space: bool,
-    /// Partitions that an operator has taken over, until the next event of a node.
+    /// The partitions that an operator has taken over. Cleared by the next node event.
     excluded: BTreeSet<Key>,
-    /// Why replicas that are urgent are not placed, by the last plan.
+    /// Why the last plan could not place urgent replicas.
     stalls: Stalls,
-    /// What is waited for, and when the log said so.
+    /// The current obstacle, and when it was logged.
     obstacle: Option<(Obstacle, MonotonicMs)>,
 }
 
-/// What the controller is about, for operators.
+/// The state of automatic balancing, as shown to operators.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BalanceStatus {
     /// `cluster.balance.enabled`.
     pub is_enabled: bool,
-    /// Why partitions move, if the cluster moves any.
+    /// The cause of the current plan, if there is one.
     pub cause: Option<Cause>,
-    /// How many moves have not begun.
+    /// The number of moves that have not started.
     pub waiting_count: usize,
-    /// Why a removal or healing does not go on, and what to do; else what keeps replicas from being evened out.
+    /// Why a decommission or re-replication is stalled, with a remedy. Otherwise, why rebalancing is postponed.
     pub obstacle: Option<String>,
 }
 
-/// What calls for a plan.
+/// The inputs whose change requires a new plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct PlanInputs {
     states: BTreeMap<NodeId, NodeState>,
     causes: Vec<Cause>,
 }
 
-/// Why replicas are not evened out yet.
+/// A reason to postpone rebalancing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Obstacle {
     Offline(NodeId),
@@ -136,7 +140,7 @@ impl fmt::Display for Obstacle {
 }
 
 impl Obstacle {
-    /// What is in the way, beside nodes that are gone or leave.
+    /// Returns the first obstacle. Lost nodes and nodes being decommissioned do not count as offline.
     fn of(image: &MetadataImage, states: &BTreeMap<NodeId, NodeState>) -> Option<Self> {
         let offline = image.brokers().find(|broker| !broker.is_active() && !states.contains_key(&broker.id));
         let offline = offline.map(|broker| Self::Offline(broker.id));
@@ -163,12 +167,13 @@ impl Balance {
         Self { state: Mutex::new(state), ..Self::default() }
     }
 
-    /// Notes what may call for another plan, or allow the next moves of this one.
+    /// Flags the metadata changes that may require a new plan, or unblock the current one.
     pub(super) fn follow_image(&self, delta: &Delta) {
         let has_moved = |change: &PartitionChange| {
             change.old.as_ref().is_none_or(|old| {
                 (&old.moving, &old.replicas) != (&change.new.moving, &change.new.replicas)
-                    // A copy that is whole lets the partition's next step begin, also where its move cannot end.
+                    // A completed initial sync unblocks the partition's next step, even if its reassignment cannot
+                    // finish.
                     || old.moving.is_some() && old.isr != change.new.isr
                     || can_move(old) != can_move(&change.new)
             })
@@ -181,11 +186,11 @@ impl Balance {
         }
     }
 
-    /// Which partitions an operator has taken over since they began to move.
+    /// Returns the partitions that an operator has reassigned since their automatic move started.
     fn taken_over(&self, image: &MetadataImage) -> Vec<Key> {
         let mut taken_over = Vec::new();
         let mut started = self.started.lock();
-        // An earlier controller may have begun a move. A cancelled move is automatic too, and leads back to its origin.
+        // Adopt the moves of earlier controllers. Skip cancelled moves, which stay automatic but target their origin.
         for (topic, index, state) in image.moving() {
             if state
                 .moving
@@ -210,7 +215,7 @@ impl Balance {
 }
 
 impl State {
-    /// What begins next of the work under way; nothing where there is none, or no more.
+    /// Returns the moves of the current plan to start now, or `None` if there is no plan or it has finished.
     fn advance(&mut self, now: MonotonicMs, image: &MetadataImage, inputs: &PlanInputs) -> Option<Vec<Move>> {
         let work = self.work.as_mut()?;
         let cause = work.cause;
@@ -221,7 +226,8 @@ impl State {
         }
         self.obstacle = None;
         let started = work.begin(image);
-        // A move to a node that is gone may never end, even if that node has had the partition: the next plan finds another node.
+        // A move to a lost node may never finish, even if that node once had the partition. The next plan picks another
+        // node.
         let targets_lost_node = |state: &PartitionImage| {
             state.target().iter().any(|node| inputs.states.get(node) == Some(&NodeState::Gone))
         };
@@ -238,13 +244,13 @@ impl State {
 
     fn end_work(&mut self, now: MonotonicMs) {
         let Some(Work { cause, is_urgent, .. }) = self.work.take() else { return };
-        // What others got in a hurry they share out now.
+        // Urgent moves ignore balance, so rebalance now.
         if is_urgent && cause != Cause::TooFewReplicas {
             self.events.schedule_rebalance(now, cause);
         }
     }
 
-    /// The controller plans no move of a partition that an operator has reassigned or cancelled, until the next event of a node.
+    /// Excludes partitions that an operator has reassigned or cancelled from planning, until the next node event.
     fn exclude(&mut self, taken_over: Vec<Key>) {
         if self.events.take_new_event() && !self.excluded.is_empty() {
             self.excluded.clear();
@@ -253,7 +259,7 @@ impl State {
         self.excluded.extend(taken_over);
     }
 
-    /// What is to be done now, if anything is.
+    /// Returns the next plan, if any is needed.
     fn plan(
         &mut self,
         now: MonotonicMs,
@@ -276,7 +282,7 @@ impl State {
         if let Some(cause) = cause {
             return Some(Work::new(cause, true, repair, reports.disks));
         }
-        // A move away from a node that has just returned would be taken back as needless, and planned again.
+        // A move off a node that has just returned would be cancelled as obsolete, and then planned again.
         let is_settling = |node: NodeId| {
             !inputs.states.contains_key(&node) && image.broker(node).is_some_and(|broker| broker.is_active())
         };
@@ -300,7 +306,7 @@ impl State {
         Some(Work::new(cause, false, plan, reports.disks))
     }
 
-    /// Looks for full disks and uneven leads; whether they call for a plan.
+    /// Checks for full disks and uneven leaderships. Returns whether to plan again.
     fn has_drifted(&mut self, now: MonotonicMs, image: &MetadataImage, disks: &Disks) -> bool {
         if self.work.is_some() || image.moving().any(|(_, _, state)| can_move(state)) {
             self.drift.forget_all();
@@ -309,7 +315,7 @@ impl State {
         self.drift.check(now, image, |node| disks.recent(now, node))
     }
 
-    /// What is to be done about a full disk or uneven leads, where no node has come or gone.
+    /// Plans for a full disk or uneven leaderships. Called if no node event is pending.
     fn plan_for_drift(
         &mut self,
         now: MonotonicMs,
@@ -351,7 +357,7 @@ impl State {
     }
 }
 
-/// Why a replica is replaced or added.
+/// Returns why a move replaces or adds a replica.
 fn cause_of(change: &Move, states: &BTreeMap<NodeId, NodeState>) -> Cause {
     let replaced = change.origin.iter().filter(|node| !change.target.contains(node));
     let cause = replaced.filter_map(|node| match states.get(node)? {
@@ -362,7 +368,7 @@ fn cause_of(change: &Move, states: &BTreeMap<NodeId, NodeState>) -> Cause {
     cause.min().unwrap_or(Cause::TooFewReplicas)
 }
 
-/// The moves that were begun because a node was gone or was to leave, and need not go on now that it is back.
+/// Returns the moves off lost or decommissioning nodes that are obsolete because the node has returned.
 fn obsolete_moves(
     image: &MetadataImage,
     states: &BTreeMap<NodeId, NodeState>,
@@ -380,7 +386,7 @@ fn obsolete_moves(
 }
 
 impl Controller {
-    /// What is under way and what is waited for.
+    /// Returns the current plan's progress and any obstacle.
     pub(crate) fn balance_status(&self) -> BalanceStatus {
         let state = self.balance.state.lock();
         BalanceStatus {
@@ -394,7 +400,7 @@ impl Controller {
         }
     }
 
-    /// Begins the moves for which it is time; says when to look again.
+    /// Starts the moves that are due. Returns when to run again.
     pub(super) fn balance(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
         // Read before the image: an image that lacks the moves of the last proposal would show them as cancelled.
         let is_proposing = self.balance.is_proposing.load(Ordering::Acquire);
@@ -448,7 +454,7 @@ impl Controller {
             return again;
         }
         if is_other {
-            // Who is gone or leaves now was not when the rest was planned.
+            // The set of lost or decommissioning nodes has changed since the remaining moves were planned.
             state.end_work(now);
         }
         if let Some(work) = &mut state.work
@@ -478,7 +484,7 @@ impl Controller {
         again
     }
 
-    /// Has the metadata list who is to get its share.
+    /// Proposes a new value for `cluster.nodes.joining`.
     fn propose_joining_list(self: &Arc<Self>, term: Term, list: SetConfig) {
         self.balance.is_proposing.store(true, Ordering::Release);
         let controller = Arc::clone(self);
@@ -493,7 +499,7 @@ impl Controller {
         self.cluster.metadata.propose_as_leader(term, batch, Box::new(done));
     }
 
-    /// Has partitions set out.
+    /// Starts the reassignments for `moves`.
     fn begin(self: &Arc<Self>, term: Term, image: &MetadataImage, moves: Vec<Move>) {
         let controller = Arc::clone(self);
         let plan = move |image: &MetadataImage, _is_last| {
@@ -512,7 +518,7 @@ impl Controller {
         self.propose_moves(term, image, plan);
     }
 
-    /// Leads partitions back to where they come from.
+    /// Cancels the reassignments of these partitions.
     fn cancel_moves(self: &Arc<Self>, term: Term, image: &MetadataImage, keys: Vec<Key>) {
         tracing::info!(
             "Cancelling the reassignment of {} partitions: the node that was lost or being decommissioned is back",
@@ -525,7 +531,7 @@ impl Controller {
             let mut requested = RequestedReassignments::new(image, true, &min_insync_of);
             for (topic, index) in &keys {
                 let Some(topic) = image.topic_by_id(*topic) else { continue };
-                // An operator's move may have overtaken the first attempt of this proposal.
+                // A manual reassignment may have overtaken the first attempt of this proposal.
                 if topic.partition(*index).is_some_and(|state| is_moved_by_operator(state)) {
                     continue;
                 }

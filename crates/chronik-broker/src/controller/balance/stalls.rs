@@ -1,4 +1,4 @@
-//! Why a removal or a healing does not go on, for `/cluster` and the log.
+//! Explains why a decommission or re-replication is stalled, for `/cluster` and the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -11,7 +11,7 @@ use chronik_types::NodeId;
 use super::work::can_move;
 use super::{Key, is_moved_by_operator};
 
-/// Why a partition does not get the replica that it needs.
+/// Why a partition cannot get the replica that it needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Stall {
     DisksFull,
@@ -23,7 +23,7 @@ pub(super) enum Stall {
 }
 
 impl Stall {
-    /// What keeps a planned move of this partition from beginning.
+    /// Returns what prevents a planned move of this partition from starting, if anything.
     pub(super) fn of(state: &PartitionImage, is_excluded: bool) -> Option<Self> {
         if is_moved_by_operator(state) {
             Some(Self::Reassignment)
@@ -71,12 +71,12 @@ impl fmt::Display for Stall {
     }
 }
 
-/// How many partitions wait, by the cause of their move and by what stalls it.
+/// The number of stalled partitions, by the cause of their move and the reason for the stall.
 #[derive(Debug, Default)]
 pub(super) struct Stalls(BTreeMap<(Cause, Stall), usize>);
 
 impl Stalls {
-    /// The partitions that a repair cannot place, and those whose move cannot begin.
+    /// Counts the partitions that a repair plan cannot place, and those whose move cannot start.
     pub(super) fn of_repair(
         image: &MetadataImage,
         states: &BTreeMap<NodeId, NodeState>,
@@ -94,7 +94,8 @@ impl Stalls {
         for (key, unplaced) in partitions {
             let Some(topic) = image.topic_by_id(key.0) else { continue };
             let Some(state) = topic.partition(key.1) else { continue };
-            // A plan sees the target alone: a partition with a leader elsewhere is on its way to nodes that are all gone.
+            // The planner sees only the target replicas. If the partition has a leader, it is being reassigned to nodes
+            // that are all lost.
             let is_misled =
                 unplaced == Some(Stall::NoLeader) && state.leader.is_some() && state.moving.is_some();
             let unplaced = if is_misled { Some(Stall::Reassignment) } else { unplaced };
@@ -106,9 +107,9 @@ impl Stalls {
                 .map(|node| if leaving.contains(node) { Cause::Leaves(*node) } else { Cause::Gone(*node) });
             let cause = causes.min().unwrap_or(Cause::TooFewReplicas);
             let is_expected = match cause {
-                // A small cluster has fewer replicas than the default for good.
+                // A small cluster permanently has fewer replicas than the default.
                 Cause::TooFewReplicas => stall == Stall::TooFewNodes,
-                // The removal itself shrinks internal topics to the nodes that stay.
+                // The decommission itself shrinks internal topics to the remaining nodes.
                 Cause::Leaves(_) => {
                     stall == Stall::TooFewNodes
                         && is_internal_topic(&topic.name)
@@ -128,7 +129,7 @@ impl Stalls {
         stalls
     }
 
-    /// The partitions that stay on leaving nodes while `cluster.balance.enabled` is false.
+    /// Counts the partitions that remain on decommissioning nodes while `cluster.balance.enabled` is false.
     pub(super) fn while_disabled(image: &MetadataImage) -> Self {
         let mut stalls = Self::default();
         for node in image.leaving() {
@@ -141,7 +142,7 @@ impl Stalls {
         stalls
     }
 
-    /// Takes the stalls of a newer look, and logs those that are new.
+    /// Replaces the stalls with `newer`, and logs the new ones.
     pub(super) fn update(&mut self, newer: Self) {
         for line in newer.lines_beyond(self) {
             tracing::warn!("Balancing is stalled: {line}");
@@ -149,12 +150,12 @@ impl Stalls {
         *self = newer;
     }
 
-    /// All stalls in words, if there are any.
+    /// Describes all stalls, if there are any.
     pub(super) fn describe(&self) -> Option<String> {
         (!self.0.is_empty()).then(|| self.lines_beyond(&Self::default()).join("; "))
     }
 
-    /// A line for each stall that `known` lacks. Another count of partitions is the same stall.
+    /// Returns a line for each stall that is not in `known`. A different partition count is not a new stall.
     fn lines_beyond(&self, known: &Self) -> Vec<String> {
         let new = self.0.iter().filter(|(key, _)| !known.0.contains_key(key));
         let line = |((cause, stall), count): (&(Cause, Stall), &usize)| {
@@ -170,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stall_is_logged_once_however_its_count_changes() {
+    fn stall_is_not_logged_again_when_its_count_changes() {
         let cause = Cause::Leaves(NodeId(3));
         let known = Stalls([((cause, Stall::DisksFull), 5)].into());
         let newer = Stalls([((cause, Stall::DisksFull), 4), ((cause, Stall::Cancelled), 1)].into());

@@ -1,4 +1,4 @@
-//! A plan that is carried out: some moves at a time, and of a partition one replica at a time.
+//! Executes a balancing plan: a few moves at a time, and one new replica per partition at a time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,19 +7,21 @@ use chronik_controller::balance::{Cause, Disk, Move, Plan, Summary};
 use chronik_metadata::{MetadataImage, PartitionImage};
 use chronik_types::NodeId;
 
-/// How many partitions are on their way to a node. It copies fewer at once, and finds the next ones waiting.
+/// The maximum number of concurrent moves to one node. The node syncs fewer at once, so it always has the next ones
+/// queued.
 const ARRIVING_MAX: usize = 8;
-/// The most moves that begin at once. Most are other leaders or fewer replicas then, for which nothing is copied.
+/// The maximum number of moves started at once. Most moves of a batch this large only change leaders or drop replicas,
+/// and copy no data.
 const STARTED_AT_ONCE_MAX: usize = 1_000;
 
-/// A plan, as far as it has not begun.
+/// The part of a plan that has not started.
 #[derive(Debug)]
 pub(super) struct Work {
     pub(super) cause: Cause,
-    /// Records are on fewer nodes than they should be until it is done.
+    /// Whether partitions are under-replicated until the plan finishes.
     pub(super) is_urgent: bool,
     pub(super) summary: Summary,
-    /// What is left of disks by what has begun since their brokers were last heard.
+    /// The last reported disk usage, adjusted for the moves started since.
     pub(super) disks: BTreeMap<NodeId, Disk>,
     waiting: Vec<Move>,
 }
@@ -29,13 +31,13 @@ impl Work {
         Self { cause, is_urgent, summary: Summary::new(&plan), disks, waiting: plan.moves }
     }
 
-    /// How many moves have not begun.
+    /// Returns the number of moves that have not started.
     pub(super) fn waiting_count(&self) -> usize {
         self.waiting.len()
     }
 
-    /// What begins now. What somebody has moved elsewhere since the plan was made is left alone, and so is what has lost its leader, or
-    /// would go to a disk that has been filled meanwhile: the next plan finds another one.
+    /// Returns the moves to start now. Drops a move if its partition was reassigned or lost its leader since planning,
+    /// or if its target disk has filled up. The next plan covers those partitions.
     pub(super) fn begin(&mut self, image: &MetadataImage) -> Vec<Move> {
         let mut arriving: BTreeMap<NodeId, usize> = BTreeMap::new();
         for (_, _, state) in image.moving().filter(|(_, _, state)| can_move(state)) {
@@ -73,18 +75,18 @@ impl Work {
     }
 }
 
-/// Whether a partition has a leader to copy from, or nothing to copy yet. Any other waits for a node that may be long in coming, and
-/// would keep partitions waiting that could be copied.
+/// Returns whether a partition has a leader to replicate from, or no data yet. Any other partition may wait a long time
+/// for a node, and would block moves that could proceed.
 pub(super) fn can_move(state: &PartitionImage) -> bool {
     state.leader.is_some() || state.is_new()
 }
 
-/// Whether a node is being given the partition that is to have it by this move too.
+/// Returns whether a target node of this move is still in its initial sync of the partition.
 fn is_in_progress(state: &PartitionImage, change: &Move) -> bool {
     state.replicas.iter().any(|node| state.is_copying(*node) && change.target.contains(node))
 }
 
-/// The list with one new replica at most: from `[1,2,3]` to `[4,5,3]` by `[4,3,1]`.
+/// Returns the next replica list, with at most one new replica. `[1,2,3]` reaches `[4,5,3]` through `[4,3,1]`.
 fn next_list(change: &Move) -> Vec<NodeId> {
     let Some(first) = change.added().next() else { return change.target.clone() };
     let has_come = |node: &&NodeId| **node == first || change.origin.contains(node);
@@ -101,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_replica_comes_at_a_time() {
+    fn each_step_adds_at_most_one_replica() {
         let nodes = |ids: &[i32]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
         for (origin, target, lists) in [
             (&[1, 2, 3][..], &[4, 5, 3][..], &[&[4, 3, 1][..], &[4, 5, 3]][..]),
