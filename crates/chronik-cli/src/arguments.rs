@@ -18,7 +18,7 @@ use crate::commands::{
     name = "chronik",
     version,
     max_term_width = 110,
-    after_help = "Exit codes: 0 success, 1 request rejected, 2 invalid arguments, 3 timed out or unreachable, 10 \
+    after_help = "Exit codes: 0 success, 1 rejected, 2 invalid arguments, 3 unreachable or timed out, 10 \
      unhealthy.\n\nExamples:\n  chronik status\n  chronik topic list"
 )]
 pub(crate) struct Arguments {

@@ -6,7 +6,7 @@ use std::path::Path;
 /// The program name that selects the CLI.
 const TOOL: &str = "chronik";
 /// Subcommands that the node's own argument parser handles.
-const NODE_WORDS: [&str; 4] = ["health", "quorum", "client-properties", "config-docs"];
+const NODE_SUBCOMMANDS: [&str; 4] = ["health", "quorum", "client-properties", "config-docs"];
 /// The subcommand that runs a node under either program name.
 const SERVER: &str = "server";
 
@@ -32,7 +32,7 @@ impl Called {
                 arguments.remove(1);
                 Self::Node(arguments)
             }
-            Some(word) if NODE_WORDS.contains(&word) => Self::Node(arguments),
+            Some(word) if NODE_SUBCOMMANDS.contains(&word) => Self::Node(arguments),
             // A shell's completion request starts with `--`.
             Some(word) if !word.starts_with('-') || word == "--" => Self::Tool(arguments),
             Some(_) | None if is_tool => Self::Tool(arguments),
@@ -47,14 +47,14 @@ mod tests {
 
     #[test]
     fn program_name_and_first_argument_select_the_mode() {
-        let check = |line: &str, wanted: &str| {
+        let check = |line: &str, expected: &str| {
             let called = Called::from_arguments(line.split(' ').map(OsString::from));
             let (role, arguments) = match called {
                 Called::Node(arguments) => ("node", arguments),
                 Called::Tool(arguments) => ("tool", arguments),
             };
             let rest: Vec<_> = arguments.iter().skip(1).filter_map(|argument| argument.to_str()).collect();
-            assert_eq!([&[role], &rest[..]].concat().join(" "), wanted, "{line}");
+            assert_eq!([&[role], &rest[..]].concat().join(" "), expected, "{line}");
         };
         check("chronik-server", "node");
         check("./chronik-server --kafka-port 1", "node --kafka-port 1");

@@ -18,10 +18,10 @@ use crate::profile::Target;
 /// settings.
 pub(crate) const VARIABLE: &str = "_CHRONIK_COMPLETE";
 /// How long a completion waits for the cluster.
-const ANSWER_MAX: Duration = Duration::from_millis(300);
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Handles a shell's completion request. Returns false if this invocation is not one.
-pub(crate) fn answer(arguments: &[OsString]) -> Result<bool, clap::Error> {
+pub(crate) fn complete(arguments: &[OsString]) -> Result<bool, clap::Error> {
     let current = std::env::current_dir().ok();
     CompleteEnv::with_factory(Arguments::command).var(VARIABLE).try_complete(arguments, current.as_deref())
 }
@@ -53,7 +53,7 @@ pub(crate) fn nodes(current: &OsStr) -> Vec<CompletionCandidate> {
 /// Returns the names from `fetch` that start with `current`, or none if the cluster does not respond in time.
 fn candidates(
     current: &OsStr,
-    ask: impl FnOnce(&Client, Deadline) -> Option<Vec<String>>,
+    fetch: impl FnOnce(&Client, Deadline) -> Option<Vec<String>>,
 ) -> Vec<CompletionCandidate> {
     let Some(current) = current.to_str() else { return Vec::new() };
     let variables: BTreeMap<String, String> = std::env::vars_os()
@@ -68,8 +68,8 @@ fn candidates(
     let target = Target::find(bootstrap.as_deref(), profile.as_deref(), &variables)
         .and_then(|target| target.with_settings(settings.as_deref(), &variables));
     let Ok(target) = target else { return Vec::new() };
-    let deadline = Deadline::after(ANSWER_MAX);
-    let names = Client::connect(&target.bootstrap, deadline).ok().and_then(|client| ask(&client, deadline));
+    let deadline = Deadline::after(LOOKUP_TIMEOUT);
+    let names = Client::connect(&target.bootstrap, deadline).ok().and_then(|client| fetch(&client, deadline));
     let names = names.unwrap_or_default().into_iter().filter(|name| name.starts_with(current));
     names.map(CompletionCandidate::new).collect()
 }

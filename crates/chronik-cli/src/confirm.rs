@@ -11,7 +11,7 @@ use crate::session::Session;
 
 /// The options that control confirmation.
 #[derive(Clone, Copy, Debug, Args)]
-pub(crate) struct Consent {
+pub(crate) struct Confirmation {
     /// Apply the change without prompting.
     #[arg(short, long)]
     yes: bool,
@@ -32,22 +32,22 @@ pub(crate) struct Plan<R> {
 }
 
 #[derive(Serialize)]
-struct Answer<'a, R> {
+struct PlanOutput<'a, R> {
     changes: &'a [R],
     is_applied: bool,
 }
 
-impl Consent {
+impl Confirmation {
     /// Finishes a command that has nothing to change. JSON output still gets a document.
     pub(crate) fn nothing_to_do(session: &mut Session) -> Result<Exit, CliError> {
         if session.is_json() {
-            session.output.json(&Answer::<()> { changes: &[], is_applied: false })?;
+            session.output.json(&PlanOutput::<()> { changes: &[], is_applied: false })?;
         }
-        Ok(Exit::Done)
+        Ok(Exit::Success)
     }
 
     /// Prints the plan, prompts for confirmation, and calls `apply` if the user confirms.
-    pub(crate) fn carry_out<R: Serialize>(
+    pub(crate) fn confirm_and_apply<R: Serialize>(
         self,
         session: &mut Session,
         plan: &Plan<R>,
@@ -58,29 +58,29 @@ impl Consent {
             session.output.table(&plan.table)?;
             session.output.flush()?;
         }
-        let is_agreed = !self.dry_run && self.ask(session, &plan.deletes)?;
-        if is_agreed {
+        let is_confirmed = !self.dry_run && self.confirm(session, &plan.deletes)?;
+        if is_confirmed {
             apply(session)?;
         }
         if is_json {
-            session.output.json(&Answer { changes: &plan.changes, is_applied: is_agreed })?;
+            session.output.json(&PlanOutput { changes: &plan.changes, is_applied: is_confirmed })?;
         } else {
-            session.output.line(if is_agreed { "Done." } else { "Nothing was changed." })?;
+            session.output.line(if is_confirmed { "Done." } else { "Nothing was changed." })?;
         }
-        Ok(Exit::Done)
+        Ok(Exit::Success)
     }
 
     /// Returns whether the user confirms. With a production profile, a deletion requires typing the names, even with
     /// `--yes`.
-    fn ask(self, session: &Session, deletes: &[String]) -> Result<bool, CliError> {
+    fn confirm(self, session: &Session, deletes: &[String]) -> Result<bool, CliError> {
         if session.target.is_production && !deletes.is_empty() {
-            let wanted = deletes.join(" ");
-            let typed = read(&format!("This is a production cluster. Type '{wanted}' to delete it: "))?;
-            return if typed == wanted {
+            let expected = deletes.join(" ");
+            let typed = prompt(&format!("This is a production cluster. Type '{expected}' to delete it: "))?;
+            return if typed == expected {
                 Ok(true)
             } else {
                 Err(CliError::Usage(format!(
-                    "nothing was deleted: the confirmation did not match '{wanted}'"
+                    "nothing was deleted: the confirmation did not match '{expected}'"
                 )))
             };
         }
@@ -93,13 +93,13 @@ impl Consent {
                     .to_owned(),
             ));
         }
-        Ok(matches!(read("Apply? [y/N] ")?.to_lowercase().as_str(), "y" | "yes"))
+        Ok(matches!(prompt("Apply? [y/N] ")?.to_lowercase().as_str(), "y" | "yes"))
     }
 }
 
-fn read(question: &str) -> Result<String, CliError> {
+fn prompt(message: &str) -> Result<String, CliError> {
     let mut stderr = io::stderr().lock();
-    write!(stderr, "{question}")?;
+    write!(stderr, "{message}")?;
     stderr.flush()?;
     let mut line = String::new();
     if io::stdin().lock().read_line(&mut line)? == 0 {

@@ -9,22 +9,22 @@ use thiserror::Error;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
     /// The command succeeded, or the health check passed.
-    Done,
+    Success,
     /// The health check failed.
-    NotWell,
+    Unhealthy,
 }
 
 impl Exit {
     /// Returns the outcome of a health check.
-    pub(crate) const fn well(is_well: bool) -> Self {
-        if is_well { Self::Done } else { Self::NotWell }
+    pub(crate) const fn from_health(is_well: bool) -> Self {
+        if is_well { Self::Success } else { Self::Unhealthy }
     }
 
     /// Returns the process exit code.
     pub(crate) const fn code(self) -> u8 {
         match self {
-            Self::Done => 0,
-            Self::NotWell => 10,
+            Self::Success => 0,
+            Self::Unhealthy => 10,
         }
     }
 }
@@ -37,7 +37,7 @@ pub(crate) enum CliError {
     Usage(String),
     /// The cluster is unreachable or did not respond in time.
     #[error("{source}{}", origin.as_ref().map(|origin| format!(" (the address is from {origin})")).unwrap_or_default())]
-    Silent {
+    Unreachable {
         /// The source of the bootstrap address, if the address may be wrong.
         origin: Option<String>,
         /// The underlying error.
@@ -73,7 +73,7 @@ impl CliError {
             Self::Output(error) if error.kind() == io::ErrorKind::BrokenPipe => 0,
             Self::Refused(_) | Self::Output(_) => 1,
             Self::Usage(_) | Self::File { .. } => 2,
-            Self::Silent { .. } => 3,
+            Self::Unreachable { .. } => 3,
         }
     }
 }

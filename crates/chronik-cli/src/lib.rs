@@ -38,7 +38,7 @@ pub const VARIABLES: [&str; 3] =
 
 /// Serves the web console for a cluster until the process exits. It listens on the given local port, or on the first
 /// free one, and passes its URL to the callback. It returns an error message if it cannot start.
-pub type ConsoleServer = fn(Bootstrap, Option<u16>, told: &dyn Fn(&str)) -> Result<(), String>;
+pub type ConsoleServer = fn(Bootstrap, Option<u16>, on_listening: &dyn Fn(&str)) -> Result<(), String>;
 
 /// Runs one command.
 pub fn run(
@@ -47,7 +47,7 @@ pub fn run(
     console_server: ConsoleServer,
 ) -> ExitCode {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
-    match completion::answer(&arguments) {
+    match completion::complete(&arguments) {
         Ok(false) => {}
         Ok(true) => return ExitCode::SUCCESS,
         Err(error) => {

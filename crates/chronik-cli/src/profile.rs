@@ -61,11 +61,11 @@ impl Target {
     ) -> Result<Self, CliError> {
         let variable =
             |name: &str| variables.get(name).map(|value| value.trim()).filter(|value| !value.is_empty());
-        let plain = |text: &str, origin: &str| Self::at(text, origin.to_owned(), false);
+        let plain = |text: &str, origin: &str| Self::from_addresses(text, origin.to_owned(), false);
         if let Some(name) = profile {
             // `-b` selects another node of the same cluster, so the profile's credentials and production flag still
             // apply.
-            let mut target = Self::of_profile(name, "--profile", variables)?;
+            let mut target = Self::from_named_profile(name, "--profile", variables)?;
             if let Some(text) = bootstrap {
                 target.bootstrap = plain(text, "-b")?.bootstrap;
             }
@@ -78,10 +78,10 @@ impl Target {
             return plain(text, BOOTSTRAP_VARIABLE);
         }
         if let Some(name) = variable(PROFILE_VARIABLE) {
-            return Self::of_profile(name, PROFILE_VARIABLE, variables);
+            return Self::from_named_profile(name, PROFILE_VARIABLE, variables);
         }
         if let Some(profile) = read_profiles(variables)?.1.remove(DEFAULT_PROFILE) {
-            return Self::of(&profile, DEFAULT_PROFILE);
+            return Self::from_profile(&profile, DEFAULT_PROFILE);
         }
         match variable(PORT_VARIABLE) {
             Some(port) => plain(&format!("localhost:{port}"), PORT_VARIABLE),
@@ -89,7 +89,7 @@ impl Target {
         }
     }
 
-    fn of_profile(
+    fn from_named_profile(
         name: &str,
         named_by: &str,
         variables: &BTreeMap<String, String>,
@@ -103,15 +103,15 @@ impl Target {
                 "profile '{name}' (from {named_by}) not found in {path}; available profiles: {known}"
             )));
         };
-        Self::of(&profile, name)
+        Self::from_profile(&profile, name)
     }
 
-    fn of(profile: &Profile, name: &str) -> Result<Self, CliError> {
+    fn from_profile(profile: &Profile, name: &str) -> Result<Self, CliError> {
         let addresses = match &profile.bootstrap {
             Addresses::Text(text) => text.clone(),
             Addresses::List(list) => list.join(","),
         };
-        let target = Self::at(&addresses, format!("the profile '{name}'"), profile.production)?;
+        let target = Self::from_addresses(&addresses, format!("the profile '{name}'"), profile.production)?;
         Ok(Self { properties: profile.properties.clone(), ..target })
     }
 
@@ -126,7 +126,7 @@ impl Target {
             |name: &str| variables.get(name).map(|value| value.trim()).filter(|value| !value.is_empty());
         let path = named.map(PathBuf::from).or_else(|| self.properties.clone());
         let mut target = match path.or_else(|| variable(COMMAND_CONFIG_VARIABLE).map(PathBuf::from)) {
-            Some(path) => self.secured(&path)?,
+            Some(path) => self.with_properties(&path)?,
             None => self,
         };
         if let Some(token) = variable(TOKEN_VARIABLE) {
@@ -137,7 +137,7 @@ impl Target {
     }
 
     /// Applies the TLS and SASL settings of a properties file.
-    fn secured(mut self, file: &Path) -> Result<Self, CliError> {
+    fn with_properties(mut self, file: &Path) -> Result<Self, CliError> {
         let path = file.display();
         let text =
             text_file::read(file).map_err(|source| CliError::File { path: path.to_string(), source })?;
@@ -149,7 +149,7 @@ impl Target {
         Ok(self)
     }
 
-    fn at(text: &str, origin: String, is_production: bool) -> Result<Self, CliError> {
+    fn from_addresses(text: &str, origin: String, is_production: bool) -> Result<Self, CliError> {
         let addresses = parse_addresses(text, DEFAULT_PORT)
             .map_err(|error| CliError::Usage(format!("{error} (the address is from {origin})")))?;
         Ok(Self {

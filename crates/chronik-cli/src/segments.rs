@@ -66,7 +66,7 @@ pub(crate) fn partition_of(segment: &Path) -> Option<(String, i32)> {
 /// skipped.
 pub(crate) fn read(
     path: &Path,
-    mut take: impl FnMut(&Record<'_>) -> io::Result<()>,
+    mut on_record: impl FnMut(&Record<'_>) -> io::Result<()>,
 ) -> Result<Segment, CliError> {
     let mut reader = BufReader::new(File::open(path).map_err(unreadable(path))?);
     let mut fill = |batch: &mut Vec<u8>, size: usize| {
@@ -102,7 +102,7 @@ pub(crate) fn read(
                 Ok(Some(_)) if header.attributes.is_control() => {}
                 Ok(Some(record)) => {
                     segment.record_count += 1;
-                    take(&record)?;
+                    on_record(&record)?;
                 }
                 Ok(None) => break,
                 Err(error) => break 'batches error.to_string(),

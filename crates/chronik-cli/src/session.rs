@@ -12,7 +12,7 @@ use crate::output::Output;
 use crate::profile::Target;
 
 /// The refresh interval of `--watch`.
-const WATCH_PAUSE: Duration = Duration::from_secs(2);
+const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 
 /// One invocation of the CLI.
 #[derive(Debug)]
@@ -22,7 +22,7 @@ pub(crate) struct Session {
     pub(crate) target: Target,
     /// The HTTP server for the `console` command.
     pub(crate) console_server: ConsoleServer,
-    limit: Duration,
+    timeout: Duration,
     client: Option<Client>,
 }
 
@@ -31,10 +31,10 @@ impl Session {
         target: Target,
         format: Format,
         output: Output,
-        limit: Duration,
+        timeout: Duration,
         console_server: ConsoleServer,
     ) -> Self {
-        Self { output, format, target, console_server, limit, client: None }
+        Self { output, format, target, console_server, timeout, client: None }
     }
 
     /// Returns whether the output format is JSON.
@@ -43,23 +43,23 @@ impl Session {
     }
 
     /// Returns the value of `--timeout`.
-    pub(crate) const fn limit(&self) -> Duration {
-        self.limit
+    pub(crate) const fn timeout(&self) -> Duration {
+        self.timeout
     }
 
     /// Returns the deadline for an operation that starts now.
     pub(crate) fn deadline(&self) -> Deadline {
-        Deadline::after(self.limit)
+        Deadline::after(self.timeout)
     }
 
     /// Runs an admin operation with a new deadline, connecting first if necessary.
-    pub(crate) fn ask<T>(
+    pub(crate) fn execute<T>(
         &mut self,
-        question: impl FnOnce(&Client, Deadline) -> Result<T, AdminError>,
+        operation: impl FnOnce(&Client, Deadline) -> Result<T, AdminError>,
     ) -> Result<T, CliError> {
         let deadline = self.deadline();
-        let answer = self.client(deadline).and_then(|client| question(&client, deadline));
-        answer.map_err(|error| self.failure(error))
+        let result = self.client(deadline).and_then(|client| operation(&client, deadline));
+        result.map_err(|error| self.failure(error))
     }
 
     /// Returns a connected client, for commands that manage their own deadlines.
@@ -82,7 +82,7 @@ impl Session {
         if error.is_silence() {
             // Mention the address's source only if the connection never succeeded.
             let origin = self.client.take().is_none().then(|| self.target.bootstrap.origin.clone());
-            CliError::Silent { origin, source: error }
+            CliError::Unreachable { origin, source: error }
         } else {
             CliError::Refused(error)
         }
@@ -104,12 +104,12 @@ impl Session {
                 self.output.begin_frame();
             }
             match show(self) {
-                Err(error @ CliError::Silent { .. }) => self.output.remark(&error.to_string())?,
+                Err(error @ CliError::Unreachable { .. }) => self.output.remark(&error.to_string())?,
                 Err(error) => return Err(error),
                 Ok(_) => {}
             }
             self.output.flush()?;
-            Deadline::after(Duration::MAX).pause(WATCH_PAUSE);
+            Deadline::after(Duration::MAX).pause(WATCH_INTERVAL);
         }
     }
 }

@@ -17,9 +17,9 @@ pub(crate) fn take_count<N: TryFrom<u32>>(
     changes: &mut Vec<Change>,
     name: &str,
 ) -> Result<Option<N>, String> {
-    let Some(place) = changes.iter().position(|change| change.0 == name) else { return Ok(None) };
+    let Some(index) = changes.iter().position(|change| change.0 == name) else { return Ok(None) };
     let count =
-        changes.remove(place).1.and_then(|count| count.parse::<u32>().ok()).filter(|count| *count > 0);
+        changes.remove(index).1.and_then(|count| count.parse::<u32>().ok()).filter(|count| *count > 0);
     count
         .and_then(|count| N::try_from(count).ok())
         .map(Some)
@@ -55,7 +55,7 @@ pub(crate) fn full_name(name: &str) -> &str {
 }
 
 /// Formats a value with a unit if possible: 2592000000 ms becomes `30d`.
-pub(crate) fn shown(name: &str, value: &str) -> String {
+pub(crate) fn format_value(name: &str, value: &str) -> String {
     const UNITS_MS: [(&str, u64); 4] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000)];
     let number =
         value.parse::<u64>().ok().filter(|number| *number > 0 && name.rsplit('.').next() == Some("ms"));
@@ -98,10 +98,10 @@ mod tests {
         check("segment.bytes=64MiB", "segment.bytes", Some("67108864"));
         check("cleanup.policy=compact,delete", "cleanup.policy", Some("compact,delete"));
         check("retention.ms=", "retention.ms", None);
-        assert_eq!(shown("retention.ms", "2592000000"), "30d");
-        assert_eq!(shown("segment.ms", "5400000"), "90m");
-        assert_eq!(shown("flush.ms", "9223372036854775807"), "9223372036854775807");
-        assert_eq!(shown("segment.bytes", "60000"), "60000");
+        assert_eq!(format_value("retention.ms", "2592000000"), "30d");
+        assert_eq!(format_value("segment.ms", "5400000"), "90m");
+        assert_eq!(format_value("flush.ms", "9223372036854775807"), "9223372036854775807");
+        assert_eq!(format_value("segment.bytes", "60000"), "60000");
         parse("=1").unwrap_err();
         parse("retention").unwrap_err();
     }

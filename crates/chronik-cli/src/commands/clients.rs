@@ -32,7 +32,7 @@ pub(crate) struct Arguments {
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
     session.show(arguments.watch, |session| {
-        let mut found = session.ask(clients)?;
+        let mut found = session.execute(clients)?;
         if let Some(text) = &arguments.find {
             found.clients.retain(|it| {
                 [&it.client_id, &it.software, &it.host, &it.user]
@@ -41,7 +41,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
             });
         }
         if let Some(topic) = &arguments.topic {
-            let gathered = session.ask(|client, deadline| {
+            let gathered = session.execute(|client, deadline| {
                 Layout::of(client, [topic], deadline).map(|_| gather_groups(client, deadline))
             })?;
             let members = gathered.groups.iter().flat_map(|group| &group.members);
@@ -58,7 +58,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         }
         if session.is_json() {
             session.output.json(&found)?;
-            return Ok(Exit::Done);
+            return Ok(Exit::Success);
         }
         let mut table = Table::new(&["CLIENT", "SOFTWARE", "HOST", "USER", ">CONNECTIONS", "NODES"]);
         let known = |word: &String| if word.is_empty() { "-".to_owned() } else { word.clone() };
@@ -76,6 +76,6 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         for missing in &found.missing {
             session.output.remark(missing)?;
         }
-        Ok(Exit::Done)
+        Ok(Exit::Success)
     })
 }

@@ -26,5 +26,5 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         shell.write_registration(VARIABLE, &name.replace('-', "_"), &name, &path, &mut script)?;
     }
     session.output.raw(&script)?;
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }

@@ -6,11 +6,11 @@ use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
 
 use crate::completion::{groups, nodes, topics};
-use crate::confirm::{Consent, Plan};
+use crate::confirm::{Confirmation, Plan};
 use crate::error::{CliError, Exit};
 use crate::output::{Table, dash};
 use crate::session::Session;
-use crate::settings::{Change, full_name, parse, shown};
+use crate::settings::{Change, format_value, full_name, parse};
 
 /// Show and change node, topic and group settings at runtime.
 #[derive(Debug, Subcommand)]
@@ -33,7 +33,7 @@ pub(crate) struct Get {
     #[arg(short, long)]
     all: bool,
     #[command(flatten)]
-    of: Of,
+    target: ResourceArgs,
 }
 
 /// Change settings.
@@ -47,9 +47,9 @@ pub(crate) struct Set {
     #[arg(required = true, value_name = "SETTING=VALUE")]
     settings: Vec<String>,
     #[command(flatten)]
-    of: Of,
+    target: ResourceArgs,
     #[command(flatten)]
-    consent: Consent,
+    confirmation: Confirmation,
 }
 
 /// Remove overrides of settings.
@@ -62,15 +62,15 @@ pub(crate) struct Unset {
     #[arg(required = true, value_name = "SETTING")]
     names: Vec<String>,
     #[command(flatten)]
-    of: Of,
+    target: ResourceArgs,
     #[command(flatten)]
-    consent: Consent,
+    confirmation: Confirmation,
 }
 
 /// The resource whose settings are shown or changed.
 #[derive(Debug, Args)]
 #[group(multiple = false)]
-pub(crate) struct Of {
+pub(crate) struct ResourceArgs {
     /// Use this topic's settings. [default: the cluster-wide settings]
     #[arg(long, value_name = "TOPIC", add = ArgValueCompleter::new(topics))]
     topic: Option<String>,
@@ -82,7 +82,7 @@ pub(crate) struct Of {
     group: Option<String>,
 }
 
-impl Of {
+impl ResourceArgs {
     fn resource(&self) -> Resource {
         match (&self.topic, self.node, &self.group) {
             (Some(topic), _, _) => Resource::Topic(topic.clone()),
@@ -94,13 +94,13 @@ impl Of {
 }
 
 #[derive(Serialize)]
-struct Answer<'a> {
+struct ConfigOutput<'a> {
     of: String,
     configs: &'a [Config],
 }
 
 #[derive(Serialize)]
-struct Changed {
+struct ConfigChange {
     of: String,
     setting: String,
     is: Option<String>,
@@ -113,29 +113,29 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliEr
         Command::Get(get) => show(session, &get),
         Command::Set(set) => {
             let changes = set.settings.iter().map(|text| parse(text)).collect::<Result<Vec<_>, _>>();
-            change(session, &set.of.resource(), &changes.map_err(CliError::Usage)?, set.consent)
+            change(session, &set.target.resource(), &changes.map_err(CliError::Usage)?, set.confirmation)
         }
         Command::Unset(unset) => {
             let changes: Vec<Change> =
                 unset.names.iter().map(|name| (full_name(name).to_owned(), None)).collect();
-            change(session, &unset.of.resource(), &changes, unset.consent)
+            change(session, &unset.target.resource(), &changes, unset.confirmation)
         }
     }
 }
 
 fn show(session: &mut Session, get: &Get) -> Result<Exit, CliError> {
-    let mut resource = get.of.resource();
+    let mut resource = get.target.resource();
     if resource == Resource::AllNodes {
         // Describe one node: it reports the cluster-wide values as well as its own static configuration.
-        let first = session.ask(|client, _| Ok(client.nodes().first().map(|node| node.id)))?;
+        let first = session.execute(|client, _| Ok(client.nodes().first().map(|node| node.id)))?;
         resource = first.map_or(resource, Resource::Node);
     }
     let mut configs = configs(session, &resource, &get.names)?;
     configs.sort_by(|one, other| one.name.cmp(&other.name));
     configs.retain(|config| get.all || !get.names.is_empty() || config.source != Source::Default);
     if session.is_json() {
-        session.output.json(&Answer { of: resource.title(), configs: &configs })?;
-        return Ok(Exit::Done);
+        session.output.json(&ConfigOutput { of: resource.title(), configs: &configs })?;
+        return Ok(Exit::Success);
     }
     if let Some(documentation) = configs.first().and_then(|config| config.documentation.as_ref())
         && configs.len() == 1
@@ -144,7 +144,7 @@ fn show(session: &mut Session, get: &Get) -> Result<Exit, CliError> {
     }
     if configs.is_empty() {
         session.output.line(&format!("No settings are set explicitly for {}.", resource.title()))?;
-        return Ok(Exit::Done);
+        return Ok(Exit::Success);
     }
     let mut table = Table::new(&["SETTING", "VALUE", "SOURCE"]);
     for config in configs {
@@ -157,18 +157,19 @@ fn show(session: &mut Session, get: &Get) -> Result<Exit, CliError> {
             Source::Default => "default",
             Source::Other => "-",
         };
-        let value = config.value.filter(|value| !value.is_empty()).map(|value| shown(&config.name, &value));
+        let value =
+            config.value.filter(|value| !value.is_empty()).map(|value| format_value(&config.name, &value));
         table.row([config.name, dash(value), by.to_owned()]);
     }
     session.output.table(&table)?;
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 fn configs(session: &mut Session, resource: &Resource, names: &[String]) -> Result<Vec<Config>, CliError> {
     let names: Vec<&str> = names.iter().map(|name| full_name(name)).collect();
     let names = Some(names.as_slice()).filter(|names| !names.is_empty());
     let resources = std::slice::from_ref(resource);
-    let described = session.ask(|client, deadline| {
+    let described = session.execute(|client, deadline| {
         let described = describe_configs(client, resources, names, deadline)?.into_iter().next();
         described.unwrap_or_else(|| Ok(Vec::new())).map_err(|reason| chronik_admin::AdminError::Refused {
             attempt: format!("cannot describe the settings of {}", resource.title()),
@@ -190,12 +191,12 @@ fn change(
     session: &mut Session,
     resource: &Resource,
     changes: &[Change],
-    consent: Consent,
+    confirmation: Confirmation,
 ) -> Result<Exit, CliError> {
     let names: Vec<&str> = changes.iter().map(|(name, _)| name.as_str()).collect();
     let resources = std::slice::from_ref(resource);
     let before =
-        session.ask(|client, deadline| describe_configs(client, resources, Some(&names), deadline))?;
+        session.execute(|client, deadline| describe_configs(client, resources, Some(&names), deadline))?;
     let before = before.into_iter().next().and_then(Result::ok).unwrap_or_default();
     let mut plan = Plan {
         changes: Vec::new(),
@@ -204,15 +205,15 @@ fn change(
     };
     for (setting, becomes) in changes {
         let is = before.iter().find(|config| config.name == *setting).and_then(|config| config.value.clone());
-        let text = |value: &Option<String>| value.as_ref().map(|value| shown(setting, value));
+        let text = |value: &Option<String>| value.as_ref().map(|value| format_value(setting, value));
         let becomes_text = text(becomes).unwrap_or_else(|| "unset".to_owned());
         plan.table.row([resource.title(), setting.clone(), dash(text(&is)), becomes_text]);
         let (setting, becomes) = (setting.clone(), becomes.clone());
-        plan.changes.push(Changed { of: resource.title(), setting, is, becomes });
+        plan.changes.push(ConfigChange { of: resource.title(), setting, is, becomes });
     }
     // Validate first, so that an invalid change fails before the confirmation prompt.
-    session.ask(|client, deadline| alter_configs(client, resource, changes, true, deadline))?;
-    consent.carry_out(session, &plan, |session| {
-        session.ask(|client, deadline| alter_configs(client, resource, changes, false, deadline))
+    session.execute(|client, deadline| alter_configs(client, resource, changes, true, deadline))?;
+    confirmation.confirm_and_apply(session, &plan, |session| {
+        session.execute(|client, deadline| alter_configs(client, resource, changes, false, deadline))
     })
 }

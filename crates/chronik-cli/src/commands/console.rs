@@ -22,7 +22,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     // Connect first, so that a wrong address is reported here instead of in the browser.
     session.connect()?;
     let bootstrap = session.target.bootstrap.clone();
-    let told = |url: &str| note(&format!("serving the console at {url}; press Ctrl-C to stop"));
-    (session.console_server)(bootstrap, arguments.port, &told).map_err(CliError::Usage)?;
-    Ok(Exit::Done)
+    let on_listening = |url: &str| note(&format!("serving the console at {url}; press Ctrl-C to stop"));
+    (session.console_server)(bootstrap, arguments.port, &on_listening).map_err(CliError::Usage)?;
+    Ok(Exit::Success)
 }

@@ -9,7 +9,7 @@ use chronik_types::TopicPartition;
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 
-use super::place::{Bound, Selection, commits};
+use super::position::{Position, Selection, commits};
 use crate::clock::now;
 use crate::completion::{groups, topics};
 use crate::error::{CliError, Exit};
@@ -19,7 +19,7 @@ use crate::session::Session;
 /// The number of records shown without `-n`, as in `tail`.
 const TAIL_COUNT: usize = 10;
 /// Records are printed in batches of this size, so that table columns can be sized to fit.
-const PRINTED_AT_ONCE: usize = 100;
+const PRINT_BATCH_SIZE: usize = 100;
 /// The fetch wait time with `--follow`. It is shorter with several leaders, so that an idle leader does not delay the
 /// others.
 const FOLLOW_WAIT: Duration = Duration::from_millis(500);
@@ -45,10 +45,10 @@ pub(crate) struct Arguments {
     follow: bool,
     /// Start at 'start', an offset or a time.
     #[arg(long, value_name = "POSITION", conflicts_with = "next")]
-    from: Option<Bound>,
+    from: Option<Position>,
     /// Stop before this offset or time.
     #[arg(long, value_name = "POSITION", conflicts_with = "follow")]
-    until: Option<Bound>,
+    until: Option<Position>,
     /// Read only these partitions.
     #[arg(short, long, value_name = "N,…", value_delimiter = ',')]
     partitions: Vec<i32>,
@@ -64,13 +64,13 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
-    for (word, bound) in [("from", arguments.from), ("until", arguments.until)] {
-        if let Some(time) = bound.and_then(Bound::spoken) {
-            note(&format!("{word} {time}"));
+    for (label, position) in [("from", arguments.from), ("until", arguments.until)] {
+        if let Some(time) = position.and_then(Position::as_iso_time) {
+            note(&format!("{label} {time}"));
         }
     }
     let client = session.connect()?;
-    let (layout, parts) = session.ask(|client, deadline| {
+    let (layout, parts) = session.execute(|client, deadline| {
         let selection = Selection {
             topics: &arguments.topics,
             partitions: &arguments.partitions,
@@ -88,7 +88,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     };
     let mut printer = Printer {
         records: RecordPrinter::new(format, layout.topics.len() > 1),
-        wanted: arguments.grep.as_deref().map(str::as_bytes),
+        needle: arguments.grep.as_deref().map(str::as_bytes),
         left: usize::MAX,
         seen: 0,
         matched: 0,
@@ -97,7 +97,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     let is_tail = arguments.from.is_none() && arguments.next.is_none() && arguments.grep.is_none();
     if is_tail {
         let count = arguments.count.unwrap_or(TAIL_COUNT);
-        let records = last_records(&client, &layout, &parts, count, session.limit());
+        let records = last_records(&client, &layout, &parts, count, session.timeout());
         let records = records.map_err(|error| session.failure(error))?;
         printer.print(session, records)?;
     } else {
@@ -120,7 +120,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         let seen = counted(printer.seen, "record");
         session.output.remark(&format!("{} of {seen} match", printer.matched))?;
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 /// Resolves the arguments to an offset range for each partition.
@@ -136,23 +136,24 @@ fn ranges(
     let ends = offsets_at(client, layout, ids.clone(), Place::StableEnd, deadline)?;
     let from = match (&arguments.next, &arguments.from) {
         (Some(group), _) => Some(commits(client, group, deadline)?),
-        (None, Some(bound)) => Some(bound.offsets(client, layout, &ids, deadline)?),
+        (None, Some(position)) => Some(position.offsets(client, layout, &ids, deadline)?),
         (None, None) => None,
     };
-    let until = arguments.until.map(|bound| bound.offsets(client, layout, &ids, deadline)).transpose()?;
+    let until =
+        arguments.until.map(|position| position.offsets(client, layout, &ids, deadline)).transpose()?;
     let mut parts = Vec::with_capacity(ids.len());
     for id in ids {
         let (Some(start), Some(end)) = (starts.get(&id), ends.get(&id)) else {
             return Err(why_missing(client, layout, &id, deadline));
         };
         let (start, end) = (start.offset, end.offset.max(start.offset));
-        let place = |offsets: &Option<BTreeMap<TopicPartition, i64>>, otherwise: i64| {
+        let offset_or = |offsets: &Option<BTreeMap<TopicPartition, i64>>, otherwise: i64| {
             offsets
                 .as_ref()
                 .map_or(otherwise, |offsets| offsets.get(&id).copied().unwrap_or(otherwise))
                 .clamp(start, end)
         };
-        let range = Range { from: place(&from, start), until: place(&until, end) };
+        let range = Range { from: offset_or(&from, start), until: offset_or(&until, end) };
         parts.push((id, range));
     }
     Ok(parts)
@@ -166,29 +167,29 @@ fn print_next(
     parts: Vec<(TopicPartition, Range)>,
     printer: &mut Printer<'_>,
 ) -> Result<Exit, CliError> {
-    let first = Reader::new(client.clone(), layout.clone(), parts).first_of_each(session.limit());
+    let first = Reader::new(client.clone(), layout.clone(), parts).first_of_each(session.timeout());
     let first = first.map_err(|error| session.failure(error))?;
     if first.is_empty() {
         note("the group has no unread records");
     }
     printer.left = usize::MAX;
     printer.print(session, first)?;
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 /// Prints new records until the count is reached, if any. Retries while nodes are unreachable.
 fn follow(session: &mut Session, mut reader: Reader, printer: &mut Printer<'_>) -> Result<(), CliError> {
     session.output.flush()?;
-    let mut told = String::new();
+    let mut last_message = String::new();
     while printer.left > 0 {
         let wait = if reader.leader_count() > 1 { FOLLOW_WAIT_SHARED } else { FOLLOW_WAIT };
-        match reader.fetch(wait, Deadline::after(session.limit())) {
+        match reader.fetch(wait, Deadline::after(session.timeout())) {
             Ok(_) => {}
             Err(error) if error.is_silence() => {
-                let words = format!("waiting: {error}");
-                if words != told {
-                    note(&words);
-                    told = words;
+                let message = format!("waiting: {error}");
+                if message != last_message {
+                    note(&message);
+                    last_message = message;
                 }
             }
             Err(error) => return Err(session.failure(error)),
@@ -206,7 +207,7 @@ fn follow(session: &mut Session, mut reader: Reader, printer: &mut Printer<'_>) 
 /// Filters records and prints them up to the requested count.
 struct Printer<'a> {
     records: RecordPrinter,
-    wanted: Option<&'a [u8]>,
+    needle: Option<&'a [u8]>,
     left: usize,
     seen: usize,
     matched: usize,
@@ -218,42 +219,42 @@ impl Printer<'_> {
     fn drain(&mut self, session: &mut Session, reader: &mut Reader) -> Result<(), CliError> {
         let mut records = Vec::new();
         while self.left > records.len() {
-            let next = reader.next(session.limit()).map_err(|error| session.failure(error))?;
+            let next = reader.next(session.timeout()).map_err(|error| session.failure(error))?;
             let Some(record) = next else { break };
-            if !self.is_wanted(&record) {
+            if !self.matches(&record) {
                 continue;
             }
             records.push(record);
-            if records.len() == PRINTED_AT_ONCE {
-                self.put(session, &std::mem::take(&mut records))?;
+            if records.len() == PRINT_BATCH_SIZE {
+                self.emit(session, &std::mem::take(&mut records))?;
             }
         }
-        self.put(session, &records)
+        self.emit(session, &records)
     }
 
     fn print(&mut self, session: &mut Session, mut records: Vec<Record>) -> Result<(), CliError> {
-        records.retain(|record| self.is_wanted(record));
+        records.retain(|record| self.matches(record));
         records.truncate(self.left);
-        self.put(session, &records)
+        self.emit(session, &records)
     }
 
-    fn put(&mut self, session: &mut Session, records: &[Record]) -> Result<(), CliError> {
+    fn emit(&mut self, session: &mut Session, records: &[Record]) -> Result<(), CliError> {
         self.left = self.left.saturating_sub(records.len());
         Ok(self.records.print(&mut session.output, records, now())?)
     }
 
-    fn is_wanted(&mut self, record: &Record) -> bool {
+    fn matches(&mut self, record: &Record) -> bool {
         self.seen += 1;
         self.progress.advance(1);
-        let Some(wanted) = self.wanted else { return true };
-        let has = |bytes: &[u8]| memchr::memmem::find(bytes, wanted).is_some();
+        let Some(needle) = self.needle else { return true };
+        let has = |bytes: &[u8]| memchr::memmem::find(bytes, needle).is_some();
         let headers = record.headers.iter().flat_map(|(name, value)| [Some(name), value.as_ref()]);
-        let is_wanted = [record.key.as_ref(), record.value.as_ref()]
+        let matches = [record.key.as_ref(), record.value.as_ref()]
             .into_iter()
             .chain(headers)
             .flatten()
             .any(|bytes| has(bytes));
-        self.matched += usize::from(is_wanted);
-        is_wanted
+        self.matched += usize::from(matches);
+        matches
     }
 }

@@ -30,26 +30,25 @@ pub(crate) struct Arguments {
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
     let client = session.connect()?;
     let bootstrap = session.target.bootstrap.clone();
-    let examination = doctor(&client, &bootstrap, &arguments.checks, now, session.limit());
-    let examination = examination.map_err(|error| session.failure(error))?;
+    let report = doctor(&client, &bootstrap, &arguments.checks, now, session.timeout());
+    let report = report.map_err(|error| session.failure(error))?;
     if session.is_json() {
-        session.output.json(&examination)?;
+        session.output.json(&report)?;
     } else {
-        session.output.findings(&examination.findings, true)?;
-        if !examination.passed.is_empty() {
-            session.output.line(&format!("ok: {}", examination.passed.join(", ")))?;
+        session.output.findings(&report.findings, true)?;
+        if !report.passed.is_empty() {
+            session.output.line(&format!("ok: {}", report.passed.join(", ")))?;
         }
-        let checks: BTreeSet<String> =
-            examination.findings.iter().map(|it| format!("#{}", it.check)).collect();
+        let checks: BTreeSet<String> = report.findings.iter().map(|it| format!("#{}", it.check)).collect();
         if !checks.is_empty() {
             session
                 .output
                 .remark(&format!("see docs/troubleshooting.md{}", Vec::from_iter(checks).join(", ")))?;
         }
-        for skipped in &examination.skipped {
+        for skipped in &report.skipped {
             session.output.remark(&format!("not checked on every node: {skipped}"))?;
         }
     }
-    let is_clean = examination.findings.iter().all(|finding| finding.level == Level::Note);
-    Ok(Exit::well(if arguments.strict { is_clean } else { examination.is_well }))
+    let is_clean = report.findings.iter().all(|finding| finding.level == Level::Note);
+    Ok(Exit::from_health(if arguments.strict { is_clean } else { report.is_well }))
 }

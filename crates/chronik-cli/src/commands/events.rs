@@ -12,7 +12,7 @@ use crate::output::{Table, note};
 use crate::session::Session;
 
 /// The polling interval of `--follow`.
-const LOOK_PAUSE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Show recent leader, ISR, group, node and configuration changes with their causes.
 #[derive(Debug, Args)]
@@ -33,17 +33,17 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
-    let mut seen = Seen::default();
+    let mut seen = SeenEvents::default();
     let mut is_first = true;
     loop {
-        let mut found = match session.ask(events) {
-            Err(error @ CliError::Silent { .. }) if !is_first => {
+        let mut found = match session.execute(events) {
+            Err(error @ CliError::Unreachable { .. }) if !is_first => {
                 note(&format!("waiting: {error}"));
                 Events::default()
             }
             found => found?,
         };
-        seen.keep_new(&mut found.events);
+        seen.retain_new(&mut found.events);
         let names = &arguments.names;
         found.events.retain(|event| names.is_empty() || names.iter().any(|name| event.mentions(name)));
         if is_first {
@@ -57,33 +57,33 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         }
         print(session, &found.events, is_first)?;
         if !arguments.follow {
-            return Ok(Exit::Done);
+            return Ok(Exit::Success);
         }
         session.output.flush()?;
         is_first = false;
-        Deadline::after(Duration::MAX).pause(LOOK_PAUSE);
+        Deadline::after(Duration::MAX).pause(POLL_INTERVAL);
     }
 }
 
 /// The number and time of each event in a node's last response. The time is needed because numbering restarts at 1 when
 /// a node restarts.
 #[derive(Default)]
-struct Seen(BTreeMap<i32, BTreeSet<(u64, String)>>);
+struct SeenEvents(BTreeMap<i32, BTreeSet<(u64, String)>>);
 
-impl Seen {
-    fn keep_new(&mut self, events: &mut Vec<Event>) {
-        let mut told = Self::default();
+impl SeenEvents {
+    fn retain_new(&mut self, events: &mut Vec<Event>) {
+        let mut latest = Self::default();
         events.retain(|event| {
             let key = (event.number, event.time.clone());
             let is_new = self.0.get(&event.node).is_none_or(|seen| !seen.contains(&key));
-            told.0.entry(event.node).or_default().insert(key);
+            latest.0.entry(event.node).or_default().insert(key);
             is_new
         });
-        self.0.append(&mut told.0);
+        self.0.append(&mut latest.0);
     }
 }
 
-fn print(session: &mut Session, events: &[Event], has_head: bool) -> Result<(), CliError> {
+fn print(session: &mut Session, events: &[Event], has_header: bool) -> Result<(), CliError> {
     if session.is_json() {
         for event in events {
             session.output.json(event)?;
@@ -91,7 +91,7 @@ fn print(session: &mut Session, events: &[Event], has_head: bool) -> Result<(), 
         return Ok(());
     }
     let mut table = Table::new(&["TIME (UTC)", ">NODE", "EVENT"]);
-    if !has_head {
+    if !has_header {
         table = table.continued();
     }
     for event in events {

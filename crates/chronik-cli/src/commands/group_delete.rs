@@ -6,7 +6,7 @@ use clap_complete::engine::ArgValueCompleter;
 
 use super::group_describe;
 use crate::completion::groups;
-use crate::confirm::{Consent, Plan};
+use crate::confirm::{Confirmation, Plan};
 use crate::error::{CliError, Exit};
 use crate::session::Session;
 
@@ -20,15 +20,15 @@ pub(crate) struct Arguments {
     #[arg(value_name = "GROUP", add = ArgValueCompleter::new(groups))]
     group: String,
     #[command(flatten)]
-    consent: Consent,
+    confirmation: Confirmation,
 }
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
     let name = &arguments.group;
-    let group = session.ask(|client, deadline| describe_group(client, name, deadline))?;
+    let group = session.execute(|client, deadline| describe_group(client, name, deadline))?;
     let table = group_describe::table(&group, group.partitions.iter());
     let plan = Plan { changes: vec![group], table, deletes: vec![name.clone()] };
-    arguments.consent.carry_out(session, &plan, |session| {
-        session.ask(|client, deadline| delete_group(client, name, deadline))
+    arguments.confirmation.confirm_and_apply(session, &plan, |session| {
+        session.execute(|client, deadline| delete_group(client, name, deadline))
     })
 }

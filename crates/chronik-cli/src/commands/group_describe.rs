@@ -33,30 +33,30 @@ pub(crate) struct Arguments {
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
     session.show(arguments.watch, |session| {
-        let group = session.ask(|client, deadline| describe_group(client, &arguments.group, deadline))?;
+        let group = session.execute(|client, deadline| describe_group(client, &arguments.group, deadline))?;
         if session.is_json() {
             session.output.json(&group)?;
         } else {
             print(session, &group, arguments.all)?;
         }
         let is_well = |max: u64| group.lag.is_some_and(|lag| lag <= max);
-        Ok(Exit::well(arguments.max_lag.is_none_or(is_well)))
+        Ok(Exit::from_health(arguments.max_lag.is_none_or(is_well)))
     })
 }
 
 fn print(session: &mut Session, group: &GroupDetail, with_all: bool) -> Result<(), CliError> {
-    session.output.line(&sentence(group))?;
+    session.output.line(&summary(group))?;
     let with_all = with_all || !session.output.is_terminal();
-    let (shown, left_out): (Vec<_>, Vec<_>) =
+    let (shown, hidden): (Vec<_>, Vec<_>) =
         group.partitions.iter().partition(|partition| with_all || partition.lag != Some(0));
     let table = table(group, shown.into_iter());
     if !table.is_empty() {
         session.output.table(&table)?;
     }
-    if !left_out.is_empty() {
+    if !hidden.is_empty() {
         session
             .output
-            .line(&format!("{} without lag (--all)", more_partitions(left_out.len(), table.is_empty())))?;
+            .line(&format!("{} without lag (--all)", more_partitions(hidden.len(), table.is_empty())))?;
     }
     Ok(())
 }
@@ -89,7 +89,7 @@ fn more_partitions(count: usize, is_all: bool) -> String {
 }
 
 /// Summarizes the group: `billing has no members. Its lag is 5,000.`
-fn sentence(group: &GroupDetail) -> String {
+fn summary(group: &GroupDetail) -> String {
     let name = &group.group;
     let members = counted(group.members.len(), "member");
     let state = match group.state.as_str() {

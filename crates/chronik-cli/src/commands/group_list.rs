@@ -32,14 +32,14 @@ enum Sort {
 }
 
 #[derive(Serialize)]
-struct Answer<'a> {
+struct GroupListOutput<'a> {
     groups: &'a [GroupSummary],
     missing: &'a [String],
 }
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
     session.show(arguments.watch, |session| {
-        let (mut groups, missing) = session.ask(|client, deadline| {
+        let (mut groups, missing) = session.execute(|client, deadline| {
             let layout = Layout::of_all(client, deadline)?;
             let gathered = gather_groups(client, deadline);
             let starts = offsets_at(client, &layout, layout.ids(), Place::Start, deadline)?;
@@ -57,8 +57,8 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
 
 fn print(session: &mut Session, groups: &[GroupSummary], missing: &[String]) -> Result<Exit, CliError> {
     if session.is_json() {
-        session.output.json(&Answer { groups, missing })?;
-        return Ok(Exit::Done);
+        session.output.json(&GroupListOutput { groups, missing })?;
+        return Ok(Exit::Success);
     }
     let mut table = Table::new(&["GROUP", "STATE", ">MEMBERS", ">LAG", "TOPICS"]);
     for group in groups {
@@ -80,5 +80,5 @@ fn print(session: &mut Session, groups: &[GroupSummary], missing: &[String]) -> 
     for missing in missing {
         session.output.remark(missing)?;
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }

@@ -11,9 +11,9 @@ use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
 
-use super::place::{Bound, Selection};
+use super::position::{Position, Selection};
 use crate::completion::{groups, topics};
-use crate::confirm::{Consent, Plan};
+use crate::confirm::{Confirmation, Plan};
 use crate::error::{CliError, Exit};
 use crate::output::{Table, dash, note};
 use crate::session::Session;
@@ -30,7 +30,7 @@ pub(crate) struct Arguments {
     group: String,
     /// Reset to 'start', 'end', an offset or a time.
     #[arg(long, value_name = "POSITION")]
-    to: Bound,
+    to: Position,
     /// Reset only this topic. [default: all topics that the group consumes]
     #[arg(long = "topic", value_name = "TOPIC", add = ArgValueCompleter::new(topics))]
     topics: Vec<String>,
@@ -38,7 +38,7 @@ pub(crate) struct Arguments {
     #[arg(short, long, value_name = "N,…", value_delimiter = ',')]
     partitions: Vec<i32>,
     #[command(flatten)]
-    consent: Consent,
+    confirmation: Confirmation,
 }
 
 #[derive(Serialize)]
@@ -50,11 +50,11 @@ struct Change {
 }
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
-    if let Some(time) = arguments.to.spoken() {
+    if let Some(time) = arguments.to.as_iso_time() {
         note(&format!("to {time}"));
     }
     let name = &arguments.group;
-    let group = match session.ask(|client, deadline| describe_group(client, name, deadline)) {
+    let group = match session.execute(|client, deadline| describe_group(client, name, deadline)) {
         Ok(group) => Some(group),
         // The first commit creates the group.
         Err(CliError::Refused(AdminError::Wrong(_))) if !arguments.topics.is_empty() => None,
@@ -65,7 +65,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     }
     let selection =
         Selection { topics: &arguments.topics, partitions: &arguments.partitions, group: Some(name) };
-    let (starts, ends, wanted) = session.ask(|client, deadline| {
+    let (starts, ends, wanted) = session.execute(|client, deadline| {
         let layout = selection.layout(client, deadline)?;
         let ids = selection.ids(&layout)?;
         let starts = offsets_at(client, &layout, ids.clone(), Place::Start, deadline)?;
@@ -108,8 +108,8 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         });
         offsets.insert(id, becomes);
     }
-    arguments.consent.carry_out(session, &plan, |session| {
-        session.ask(|client, deadline| commit_offsets(client, name, &offsets, deadline))
+    arguments.confirmation.confirm_and_apply(session, &plan, |session| {
+        session.execute(|client, deadline| commit_offsets(client, name, &offsets, deadline))
     })
 }
 

@@ -80,8 +80,8 @@ mod tests {
         {
             all.push((lines.number(), line));
         }
-        let wanted = [(1, "a"), (2, ""), (3, "b\r"), (4, "last")];
-        assert_eq!(all, wanted.map(|(number, line)| (number, Bytes::from(line))));
+        let expected = [(1, "a"), (2, ""), (3, "b\r"), (4, "last")];
+        assert_eq!(all, expected.map(|(number, line)| (number, Bytes::from(line))));
         assert_eq!(waits, 3, "at the start, before the end of the last line, and at the end of the input");
     }
 }

@@ -40,7 +40,7 @@ pub(crate) struct Files {
 }
 
 #[derive(Serialize)]
-struct Answer<'a> {
+struct VerifyOutput<'a> {
     is_well: bool,
     segments: &'a [Segment],
 }
@@ -54,7 +54,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliEr
 
 fn dump(session: &mut Session, path: &Path) -> Result<Exit, CliError> {
     let format = if session.is_json() { RecordFormat::Json } else { RecordFormat::Table };
-    let (mut printer, now, mut exit) = (RecordPrinter::new(format, true), now(), Exit::Done);
+    let (mut printer, now, mut exit) = (RecordPrinter::new(format, true), now(), Exit::Success);
     let copy = Bytes::copy_from_slice;
     for path in segments::find(path)? {
         let (topic, partition) = segments::partition_of(&path).unwrap_or_default();
@@ -68,7 +68,7 @@ fn dump(session: &mut Session, path: &Path) -> Result<Exit, CliError> {
         })?;
         if let Some(damage) = damage(&segment) {
             session.output.remark(&damage)?;
-            exit = Exit::NotWell;
+            exit = Exit::Unhealthy;
         }
     }
     Ok(exit)
@@ -84,22 +84,22 @@ fn verify(session: &mut Session, path: &Path) -> Result<Exit, CliError> {
         })?);
     }
     drop(progress);
-    let damages: Vec<String> = segments.iter().filter_map(damage).collect();
-    let is_well = damages.is_empty();
+    let corruptions: Vec<String> = segments.iter().filter_map(damage).collect();
+    let is_well = corruptions.is_empty();
     if session.is_json() {
-        session.output.json(&Answer { is_well, segments: &segments })?;
+        session.output.json(&VerifyOutput { is_well, segments: &segments })?;
     } else {
         let verdict = if is_well {
             "No corruption in".to_owned()
         } else {
-            format!("Corruption in {} of", damages.len())
+            format!("Corruption in {} of", corruptions.len())
         };
         let records =
             counted(segments.iter().map(|segment| segment.record_count).sum::<u64>(), "valid record");
         session.output.line(&format!("{verdict} {}, with {records}.", counted(segments.len(), "segment")))?;
-        damages.iter().try_for_each(|damage| session.output.line(damage))?;
+        corruptions.iter().try_for_each(|damage| session.output.line(damage))?;
     }
-    Ok(Exit::well(is_well))
+    Ok(Exit::from_health(is_well))
 }
 
 fn damage(segment: &Segment) -> Option<String> {

@@ -19,7 +19,7 @@ pub(crate) mod node;
 pub(crate) mod node_describe;
 pub(crate) mod node_list;
 pub(crate) mod node_remove;
-mod place;
+mod position;
 pub(crate) mod produce;
 pub(crate) mod status;
 pub(crate) mod topic;
@@ -43,7 +43,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliEr
         Command::Completions(arguments) => completions::run(session, &arguments),
         Command::CommandsDocs => {
             session.output.raw(crate::docs::markdown().as_bytes())?;
-            Ok(Exit::Done)
+            Ok(Exit::Success)
         }
         Command::Config(command) => config::run(session, command),
         Command::Console(arguments) => console::run(session, &arguments),

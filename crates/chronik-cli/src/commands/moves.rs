@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
 
 use crate::completion::topics;
-use crate::confirm::{Consent, Plan};
+use crate::confirm::{Confirmation, Plan};
 use crate::error::{CliError, Exit};
 use crate::output::{Table, bytes, dash, ids};
 use crate::session::Session;
@@ -43,7 +43,7 @@ pub(crate) struct CancelArguments {
     #[arg(long, conflicts_with = "topics")]
     all: bool,
     #[command(flatten)]
-    consent: Consent,
+    confirmation: Confirmation,
 }
 
 pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliError> {
@@ -54,7 +54,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliEr
 }
 
 fn list(session: &mut Session) -> Result<Exit, CliError> {
-    let moves = session.ask(moves)?;
+    let moves = session.execute(moves)?;
     if session.is_json() {
         session.output.json(&moves)?;
     } else if moves.is_empty() {
@@ -62,7 +62,7 @@ fn list(session: &mut Session) -> Result<Exit, CliError> {
     } else {
         session.output.table(&table(&moves))?;
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 fn table(moves: &[Move]) -> Table {
@@ -84,18 +84,18 @@ fn table(moves: &[Move]) -> Table {
 }
 
 fn cancel(session: &mut Session, arguments: &CancelArguments) -> Result<Exit, CliError> {
-    let mut found = session.ask(moves)?;
+    let mut found = session.execute(moves)?;
     found.retain(|it| arguments.all || arguments.topics.contains(&it.topic));
     if found.is_empty() {
         let scope =
             if arguments.all { String::new() } else { format!(" for {}", arguments.topics.join(", ")) };
         session.output.remark(&format!("no reassignments in progress{scope}"))?;
-        return Consent::nothing_to_do(session);
+        return Confirmation::nothing_to_do(session);
     }
-    let stay = found.iter().map(|it| (TopicPartition::new(it.topic.as_str(), it.partition), None));
-    let stay: BTreeMap<TopicPartition, Option<Vec<i32>>> = stay.collect();
+    let cancellations = found.iter().map(|it| (TopicPartition::new(it.topic.as_str(), it.partition), None));
+    let cancellations: BTreeMap<TopicPartition, Option<Vec<i32>>> = cancellations.collect();
     let plan = Plan { table: table(&found), changes: found, deletes: Vec::new() };
-    arguments.consent.carry_out(session, &plan, |session| {
-        session.ask(|client, deadline| reassign(client, &stay, deadline))
+    arguments.confirmation.confirm_and_apply(session, &plan, |session| {
+        session.execute(|client, deadline| reassign(client, &cancellations, deadline))
     })
 }

@@ -27,19 +27,19 @@ pub(crate) struct Arguments {
 }
 
 #[derive(Serialize)]
-struct Answer<'a> {
+struct NodeOutput<'a> {
     #[serde(flatten)]
     node: &'a NodeSummary,
     rack: Option<&'a str>,
     may_stop: bool,
     /// The problems that stopping the node would cause.
     findings: &'a [Finding],
-    topics: &'a [Share<'a>],
+    topics: &'a [TopicUsage<'a>],
 }
 
 /// The node's replicas of one topic.
 #[derive(Serialize)]
-struct Share<'a> {
+struct TopicUsage<'a> {
     topic: &'a str,
     leader_count: usize,
     replica_count: usize,
@@ -52,23 +52,23 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
 }
 
 fn show(session: &mut Session, id: i32) -> Result<Exit, CliError> {
-    let snapshot = session.ask(Snapshot::take)?;
+    let snapshot = session.execute(Snapshot::take)?;
     let without = Overview::without(&snapshot, id);
     let Some(node) = without.nodes.iter().find(|node| node.node == id) else {
         let text = format!("node {id} does not exist; run 'chronik node list' to see all nodes");
         return Err(CliError::Refused(AdminError::Wrong(text)));
     };
     let rack = snapshot.layout.nodes.iter().find(|node| node.id == id).and_then(|node| node.rack.as_deref());
-    let topics = &shares(&snapshot, id);
+    let topics = &topic_usage(&snapshot, id);
     if session.is_json() {
-        session.output.json(&Answer {
+        session.output.json(&NodeOutput {
             node,
             rack,
             may_stop: without.is_well,
             findings: &without.findings,
             topics,
         })?;
-        return Ok(Exit::Done);
+        return Ok(Exit::Success);
     }
     let address = node.address.as_ref().map(|address| format!(" at {address}")).unwrap_or_default();
     let rack = rack.map(|rack| format!(" in rack {rack}")).unwrap_or_default();
@@ -85,33 +85,33 @@ fn show(session: &mut Session, id: i32) -> Result<Exit, CliError> {
         session.output.findings(&without.findings, false)?;
     }
     let mut table = Table::new(&["TOPIC", ">LEADERS", ">REPLICAS", ">IN SYNC", ">SIZE"]);
-    for share in topics {
+    for usage in topics {
         let [leads, replicas, in_sync] =
-            [share.leader_count, share.replica_count, share.in_sync_count].map(|count| count.to_string());
-        table.row([share.topic.to_owned(), leads, replicas, in_sync, dash(share.size_bytes.map(bytes))]);
+            [usage.leader_count, usage.replica_count, usage.in_sync_count].map(|count| count.to_string());
+        table.row([usage.topic.to_owned(), leads, replicas, in_sync, dash(usage.size_bytes.map(bytes))]);
     }
     if !table.is_empty() {
         session.output.table(&table)?;
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
-fn shares(snapshot: &Snapshot, node: i32) -> Vec<Share<'_>> {
+fn topic_usage(snapshot: &Snapshot, node: i32) -> Vec<TopicUsage<'_>> {
     let disks = snapshot.disks.get(&node).and_then(|disks| disks.as_ref().ok());
-    let shares = snapshot.layout.topics.iter().map(|(name, topic)| {
-        let held = || topic.partitions.iter().filter(|partition| partition.replicas.contains(&node));
-        let ids = held().map(|partition| TopicPartition::new(Arc::clone(name), partition.index));
-        Share {
+    let topic_usage = snapshot.layout.topics.iter().map(|(name, topic)| {
+        let hosted = || topic.partitions.iter().filter(|partition| partition.replicas.contains(&node));
+        let ids = hosted().map(|partition| TopicPartition::new(Arc::clone(name), partition.index));
+        TopicUsage {
             topic: name,
-            leader_count: held().filter(|partition| partition.leader == Some(node)).count(),
-            replica_count: held().count(),
-            in_sync_count: held().filter(|partition| partition.in_sync.contains(&node)).count(),
+            leader_count: hosted().filter(|partition| partition.leader == Some(node)).count(),
+            replica_count: hosted().count(),
+            in_sync_count: hosted().filter(|partition| partition.in_sync.contains(&node)).count(),
             size_bytes: disks.map(|disks| {
                 ids.filter_map(|id| disks.partitions.get(&id).copied()).fold(0, u64::saturating_add)
             }),
         }
     });
-    let mut shares: Vec<_> = shares.filter(|share| share.replica_count > 0).collect();
-    shares.sort_by_key(|share| Reverse(share.size_bytes));
-    shares
+    let mut topic_usage: Vec<_> = topic_usage.filter(|usage| usage.replica_count > 0).collect();
+    topic_usage.sort_by_key(|usage| Reverse(usage.size_bytes));
+    topic_usage
 }

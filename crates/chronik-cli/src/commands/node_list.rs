@@ -18,13 +18,13 @@ pub(crate) struct Arguments {
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
     session.show(arguments.watch, |session| {
-        let nodes = session.ask(member_nodes)?;
+        let nodes = session.execute(member_nodes)?;
         if session.is_json() {
             session.output.json(&nodes)?;
         } else {
             session.output.table(&table(&nodes))?;
         }
-        Ok(Exit::Done)
+        Ok(Exit::Success)
     })
 }
 

@@ -10,19 +10,19 @@ use clap_complete::engine::ArgValueCompleter;
 use super::node_list::table;
 use crate::clock::now;
 use crate::completion::nodes;
-use crate::confirm::{Consent, Plan};
+use crate::confirm::{Confirmation, Plan};
 use crate::error::{CliError, Exit};
 use crate::output::note;
 use crate::session::Session;
 
 /// The interval between progress polls.
-const LOOK_PAUSE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of consecutive polls in which the node must be present but not leaving before the removal counts as
 /// cancelled. One poll combines responses from several nodes, and some may not have applied the unregistration yet.
-const KEPT_LOOKS: u32 = 3;
+const CANCELLED_POLLS: u32 = 3;
 /// The same threshold for a node that only the metadata quorum still lists. A dead node remains a learner for 5 s after
 /// it is unregistered.
-const UNREGISTERED_KEPT_LOOKS: u32 = 60;
+const UNREGISTERED_CANCELLED_POLLS: u32 = 60;
 /// The time without progress after which the command prints a hint, in milliseconds.
 const STALL_MS: u64 = 60_000;
 
@@ -42,47 +42,47 @@ pub(crate) struct Arguments {
     #[arg(long)]
     no_wait: bool,
     #[command(flatten)]
-    consent: Consent,
+    confirmation: Confirmation,
 }
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
     let node = arguments.node;
     // Validate first, so that every obstacle is reported before the confirmation prompt.
-    session.ask(|client, deadline| remove_node(client, node, true, deadline))?;
-    if let Some(rack) = session.ask(|client, deadline| lost_rack(client, node, deadline))? {
+    session.execute(|client, deadline| remove_node(client, node, true, deadline))?;
+    if let Some(rack) = session.execute(|client, deadline| lost_rack(client, node, deadline))? {
         note(&format!("node {node} is the last active node in rack {rack}: replicas will span fewer racks"));
     }
-    let mut found = session.ask(member_nodes)?;
+    let mut found = session.execute(member_nodes)?;
     found.retain(|member| member.node == node);
     let table = table(&found);
     let plan = Plan { changes: found, table, deletes: vec![format!("node {node}")] };
-    arguments.consent.carry_out(session, &plan, |session| {
-        session.ask(|client, deadline| remove_node(client, node, false, deadline))?;
+    arguments.confirmation.confirm_and_apply(session, &plan, |session| {
+        session.execute(|client, deadline| remove_node(client, node, false, deadline))?;
         if arguments.no_wait { Ok(()) } else { wait(session, node) }
     })
 }
 
 /// Waits until the node has left the cluster and prints progress. Retries while the cluster is unreachable.
 fn wait(session: &mut Session, node: i32) -> Result<(), CliError> {
-    let (began, mut first_count, mut told) = (now(), None, None);
-    let (mut kept, mut stall) = (KeptLooks::default(), Stall::default());
+    let (began, mut first_count, mut last_reported) = (now(), None, None);
+    let (mut cancellation, mut stall) = (CancellationDetector::default(), StallDetector::default());
     loop {
-        match session.ask(member_nodes) {
+        match session.execute(member_nodes) {
             Ok(nodes) => {
                 let Some(member) = nodes.iter().find(|member| member.node == node) else { return Ok(()) };
-                if kept.is_kept(member.is_leaving, member.address.is_some()) {
+                if cancellation.is_cancelled(member.is_leaving, member.address.is_some()) {
                     let text = format!(
                         "the removal of node {node} was cancelled: cluster.nodes.leaving no longer lists it"
                     );
                     return Err(CliError::Refused(AdminError::Wrong(text)));
                 }
                 let elapsed_ms = now().0.abs_diff(began.0);
-                if member.is_leaving && told != Some(member.replica_count) {
+                if member.is_leaving && last_reported != Some(member.replica_count) {
                     let first_count = *first_count.get_or_insert(member.replica_count);
                     note(&progress(node, first_count, member.replica_count, elapsed_ms));
-                    told = Some(member.replica_count);
+                    last_reported = Some(member.replica_count);
                 }
-                if stall.is_to_tell(member.replica_count, elapsed_ms) {
+                if stall.should_report(member.replica_count, elapsed_ms) {
                     note(&format!(
                         "the removal of node {node} has made no progress for a minute. GET /cluster on the \
                          controller's HTTP port lists the reassignments in progress, and the cause under \
@@ -90,10 +90,10 @@ fn wait(session: &mut Session, node: i32) -> Result<(), CliError> {
                     ));
                 }
             }
-            Err(error @ CliError::Silent { .. }) => note(&error.to_string()),
+            Err(error @ CliError::Unreachable { .. }) => note(&error.to_string()),
             Err(error) => return Err(error),
         }
-        Deadline::after(Duration::MAX).pause(LOOK_PAUSE);
+        Deadline::after(Duration::MAX).pause(POLL_INTERVAL);
     }
 }
 
@@ -107,33 +107,33 @@ fn progress(node: i32, first_count: usize, count: usize, elapsed_ms: u64) -> Str
 
 /// Detects a minute in which the node's replica count does not change.
 #[derive(Debug, Default)]
-struct Stall {
+struct StallDetector {
     count: Option<usize>,
     changed_at_ms: u64,
-    is_told: bool,
+    is_reported: bool,
 }
 
-impl Stall {
+impl StallDetector {
     /// Records a poll. Returns true once, at the end of the first minute without progress.
-    fn is_to_tell(&mut self, count: usize, elapsed_ms: u64) -> bool {
+    fn should_report(&mut self, count: usize, elapsed_ms: u64) -> bool {
         if self.count.replace(count) != Some(count) {
             self.changed_at_ms = elapsed_ms;
         }
-        let is_to_tell = !self.is_told && STALL_MS <= elapsed_ms.saturating_sub(self.changed_at_ms);
-        self.is_told |= is_to_tell;
-        is_to_tell
+        let should_report = !self.is_reported && STALL_MS <= elapsed_ms.saturating_sub(self.changed_at_ms);
+        self.is_reported |= should_report;
+        should_report
     }
 }
 
 /// Counts consecutive polls in which the node is present but not marked as leaving.
 #[derive(Debug, Default)]
-struct KeptLooks(u32);
+struct CancellationDetector(u32);
 
-impl KeptLooks {
+impl CancellationDetector {
     /// Records a poll. Returns whether the removal has been cancelled.
-    fn is_kept(&mut self, is_leaving: bool, is_registered: bool) -> bool {
+    fn is_cancelled(&mut self, is_leaving: bool, is_registered: bool) -> bool {
         self.0 = if is_leaving { 0 } else { self.0.saturating_add(1) };
-        self.0 >= if is_registered { KEPT_LOOKS } else { UNREGISTERED_KEPT_LOOKS }
+        self.0 >= if is_registered { CANCELLED_POLLS } else { UNREGISTERED_CANCELLED_POLLS }
     }
 }
 
@@ -149,25 +149,27 @@ mod tests {
 
     #[test]
     fn stall_is_reported_once() {
-        let mut stall = Stall::default();
-        let looks =
+        let mut stall = StallDetector::default();
+        let polls =
             [(9, 0), (9, 59_000), (8, 60_000), (8, 119_000), (8, 120_000), (7, 121_000), (7, 300_000)];
-        let told = looks.map(|(count, elapsed_ms)| stall.is_to_tell(count, elapsed_ms));
-        assert_eq!(told, [false, false, false, false, true, false, false]);
+        let reported = polls.map(|(count, elapsed_ms)| stall.should_report(count, elapsed_ms));
+        assert_eq!(reported, [false, false, false, false, true, false, false]);
     }
 
     #[test]
     fn unregistration_during_a_poll_is_not_a_cancellation() {
-        let mut looks = KeptLooks::default();
+        let mut detector = CancellationDetector::default();
         assert!(
-            [true, false, true, false, false].into_iter().all(|is_leaving| !looks.is_kept(is_leaving, true))
+            [true, false, true, false, false]
+                .into_iter()
+                .all(|is_leaving| !detector.is_cancelled(is_leaving, true))
         );
-        assert!(looks.is_kept(false, true));
+        assert!(detector.is_cancelled(false, true));
     }
 
     #[test]
     fn node_listed_only_by_the_quorum_gets_sixty_polls() {
-        let mut looks = KeptLooks::default();
-        assert_eq!((1..100).find(|_| looks.is_kept(false, false)), Some(60));
+        let mut detector = CancellationDetector::default();
+        assert_eq!((1..100).find(|_| detector.is_cancelled(false, false)), Some(60));
     }
 }

@@ -55,14 +55,14 @@ pub(crate) struct Arguments {
 }
 
 #[derive(Serialize)]
-struct Answer<'a> {
+struct ProduceOutput<'a> {
     topic: &'a str,
     record_count: usize,
-    partitions: Vec<AnswerPartition>,
+    partitions: Vec<PartitionOutput>,
 }
 
 #[derive(Serialize)]
-struct AnswerPartition {
+struct PartitionOutput {
     partition: i32,
     first_offset: i64,
     record_count: usize,
@@ -70,8 +70,9 @@ struct AnswerPartition {
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
     let is_json = session.is_json();
-    let is_shaped = arguments.key.is_some() || arguments.separator.is_some() || !arguments.headers.is_empty();
-    if is_json && (is_shaped || arguments.null || arguments.file.is_some()) {
+    let has_key_or_headers =
+        arguments.key.is_some() || arguments.separator.is_some() || !arguments.headers.is_empty();
+    if is_json && (has_key_or_headers || arguments.null || arguments.file.is_some()) {
         let text = "--format json cannot be combined with -k, -K, -H, --null or --file; put keys and headers in the \
          JSON records";
         return Err(CliError::Usage(text.to_owned()));
@@ -97,7 +98,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     }
     result?;
     print(session, &arguments.topic, &writer)?;
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 fn write(session: &mut Session, arguments: &Arguments, writer: &mut Writer) -> Result<(), CliError> {
@@ -112,7 +113,7 @@ fn write(session: &mut Session, arguments: &Arguments, writer: &mut Writer) -> R
             Some(line) if session.is_json() => parse_json(&line, 1)?,
             value => NewRecord { key: arguments.key.clone().map(Bytes::from), value, ..NewRecord::default() },
         };
-        writer.add(session, shape(arguments, record))?;
+        writer.add(session, apply_options(arguments, record))?;
         return writer.send(session);
     }
     if io::stdin().is_terminal() {
@@ -129,19 +130,19 @@ fn write(session: &mut Session, arguments: &Arguments, writer: &mut Writer) -> R
         } else {
             parse_line(arguments, line, lines.number())?
         };
-        writer.add(session, shape(arguments, record))?;
+        writer.add(session, apply_options(arguments, record))?;
     }
     writer.send(session)
 }
 
 /// Applies the headers and the partition options to a record.
-fn shape(arguments: &Arguments, mut record: NewRecord) -> NewRecord {
-    record.headers.extend(arguments.headers.iter().map(|header| header_of(header)));
+fn apply_options(arguments: &Arguments, mut record: NewRecord) -> NewRecord {
+    record.headers.extend(arguments.headers.iter().map(|header| parse_header(header)));
     record.partition = if arguments.by_key { None } else { arguments.partition.or(record.partition) };
     record
 }
 
-fn header_of(text: &str) -> RecordHeader {
+fn parse_header(text: &str) -> RecordHeader {
     match text.split_once('=') {
         Some((name, value)) => (Bytes::from(name.to_owned()), Some(Bytes::from(value.to_owned()))),
         None => (Bytes::from(text.to_owned()), None),
@@ -154,12 +155,12 @@ fn parse_line(arguments: &Arguments, line: Bytes, number: usize) -> Result<NewRe
         return Ok(NewRecord { key, value: Some(line), ..NewRecord::default() });
     };
     let separator = if separator == r"\t" { "\t" } else { separator };
-    let place = memchr::memmem::find(&line, separator.as_bytes()).ok_or_else(|| {
+    let index = memchr::memmem::find(&line, separator.as_bytes()).ok_or_else(|| {
         CliError::Usage(format!("line {number} has no '{separator}' between key and value"))
     })?;
     let value =
-        Some(line.slice(place + separator.len()..)).filter(|value| !(arguments.null && value.is_empty()));
-    Ok(NewRecord { key: Some(line.slice(..place)), value, ..NewRecord::default() })
+        Some(line.slice(index + separator.len()..)).filter(|value| !(arguments.null && value.is_empty()));
+    Ok(NewRecord { key: Some(line.slice(..index)), value, ..NewRecord::default() })
 }
 
 fn parse_json(line: &[u8], number: usize) -> Result<NewRecord, CliError> {
@@ -211,18 +212,22 @@ impl Writer {
 fn print(session: &mut Session, topic: &str, writer: &Writer) -> io::Result<()> {
     let count = writer.count();
     if session.is_json() {
-        let partitions = writer.sent.iter().map(|(partition, (first_offset, count))| AnswerPartition {
+        let partitions = writer.sent.iter().map(|(partition, (first_offset, count))| PartitionOutput {
             partition: *partition,
             first_offset: *first_offset,
             record_count: *count,
         });
-        return session.output.json(&Answer { topic, record_count: count, partitions: partitions.collect() });
+        return session.output.json(&ProduceOutput {
+            topic,
+            record_count: count,
+            partitions: partitions.collect(),
+        });
     }
-    let place = match writer.sent.iter().next() {
+    let location = match writer.sent.iter().next() {
         Some((partition, (offset, 1))) if count == 1 => format!(": {partition}:{offset}"),
         Some(_) if writer.sent.len() > 1 => format!(", in {}", counted(writer.sent.len(), "partition")),
         Some((partition, _)) => format!(", in partition {partition}"),
         None => String::new(),
     };
-    session.output.line(&format!("{} to {topic}{place}", counted(count, "record")))
+    session.output.line(&format!("{} to {topic}{location}", counted(count, "record")))
 }

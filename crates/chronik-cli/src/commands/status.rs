@@ -14,7 +14,7 @@ use crate::output::{Table, bytes, dash, note};
 use crate::session::Session;
 
 /// The polling interval of `--wait`.
-const WAIT_PAUSE: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Check cluster health and list the nodes.
 #[derive(Debug, Args)]
@@ -40,13 +40,13 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         return print(session, &overview, arguments.without.is_some());
     }
     session.show(arguments.watch, |session| {
-        let overview = look(session, arguments.without)?;
+        let overview = fetch_overview(session, arguments.without)?;
         print(session, &overview, arguments.without.is_some())
     })
 }
 
-fn look(session: &mut Session, without: Option<i32>) -> Result<Overview, CliError> {
-    let snapshot = session.ask(Snapshot::take)?;
+fn fetch_overview(session: &mut Session, without: Option<i32>) -> Result<Overview, CliError> {
+    let snapshot = session.execute(Snapshot::take)?;
     let Some(node) = without else { return Ok(Overview::of(&snapshot)) };
     if !snapshot.layout.has_node(node) && !snapshot.away().contains(&node) {
         return Err(CliError::Usage(format!(
@@ -59,30 +59,30 @@ fn look(session: &mut Session, without: Option<i32>) -> Result<Overview, CliErro
 /// Polls until the cluster is healthy or the deadline passes, and returns the last result. Prints the verdict whenever
 /// it changes.
 fn wait(session: &mut Session, without: Option<i32>, deadline: Deadline) -> Result<Overview, CliError> {
-    let mut told = String::new();
+    let mut last_message = String::new();
     loop {
-        let seen = look(session, without);
-        let words = match &seen {
-            Ok(overview) if overview.is_well => return seen,
+        let result = fetch_overview(session, without);
+        let message = match &result {
+            Ok(overview) if overview.is_well => return result,
             Ok(overview) => {
                 let first = overview.findings.first().map(|finding| finding.sentence.as_str());
                 format!("{} {}", overview.verdict, first.unwrap_or_default())
             }
-            Err(error @ CliError::Silent { .. }) => error.to_string(),
-            Err(_) => return seen,
+            Err(error @ CliError::Unreachable { .. }) => error.to_string(),
+            Err(_) => return result,
         };
-        if words != told {
-            note(&format!("waiting: {words}"));
-            told = words;
+        if message != last_message {
+            note(&format!("waiting: {message}"));
+            last_message = message;
         }
-        if !deadline.pause(WAIT_PAUSE) {
-            return seen;
+        if !deadline.pause(POLL_INTERVAL) {
+            return result;
         }
     }
 }
 
-fn print(session: &mut Session, overview: &Overview, is_about_a_stop: bool) -> Result<Exit, CliError> {
-    let exit = Exit::well(overview.is_well);
+fn print(session: &mut Session, overview: &Overview, is_stop_check: bool) -> Result<Exit, CliError> {
+    let exit = Exit::from_health(overview.is_well);
     let is_json = session.is_json();
     let output = &mut session.output;
     if is_json {
@@ -90,17 +90,17 @@ fn print(session: &mut Session, overview: &Overview, is_about_a_stop: bool) -> R
         return Ok(exit);
     }
     output.line(&overview.verdict)?;
-    if !is_about_a_stop {
-        let heads = ["NODE", "ADDRESS", "STATE", ">LEADERS", ">REPLICAS", ">LOG SIZE", ">DISK FREE"];
-        let mut table = Table::new(&heads);
+    if !is_stop_check {
+        let headers = ["NODE", "ADDRESS", "STATE", ">LEADERS", ">REPLICAS", ">LOG SIZE", ">DISK FREE"];
+        let mut table = Table::new(&headers);
         for node in &overview.nodes {
             let free = node.disk_free_bytes.zip(node.disk_bytes.filter(|total| *total > 0));
-            let is_away = node.state == NodeState::Away;
+            let is_offline = node.state == NodeState::Away;
             table.row([
                 format!("{}{}", node.node, if node.is_controller { "*" } else { "" }),
                 dash(node.address.as_ref()),
                 node.state.word().to_owned(),
-                dash(Some(node.leader_count).filter(|_| !is_away)),
+                dash(Some(node.leader_count).filter(|_| !is_offline)),
                 node.replica_count.to_string(),
                 dash(node.log_bytes.map(bytes)),
                 dash(free.map(|(free, total)| format!("{} %", free.saturating_mul(100) / total))),

@@ -8,11 +8,11 @@ use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
 
 use crate::completion::topics;
-use crate::confirm::{Consent, Plan};
+use crate::confirm::{Confirmation, Plan};
 use crate::error::{CliError, Exit};
 use crate::output::{Table, dash, note};
 use crate::session::Session;
-use crate::settings::{shown, split, take_count};
+use crate::settings::{format_value, split, take_count};
 
 /// Change the settings, partition count or replication factor of topics.
 #[derive(Debug, Args)]
@@ -27,7 +27,7 @@ pub(crate) struct Arguments {
     #[arg(required = true, value_name = "TOPIC|SETTING=VALUE", add = ArgValueCompleter::new(topics))]
     words: Vec<String>,
     #[command(flatten)]
-    consent: Consent,
+    confirmation: Confirmation,
 }
 
 #[derive(Serialize)]
@@ -50,7 +50,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     let partitions = take_count::<i32>(&mut changes, "partitions").map_err(CliError::Usage)?;
     let replicas = take_count::<usize>(&mut changes, "replicas").map_err(CliError::Usage)?;
 
-    let topics = session.ask(|client, deadline| describe_topics(client, &names, deadline))?;
+    let topics = session.execute(|client, deadline| describe_topics(client, &names, deadline))?;
     let mut plan = Plan {
         changes: Vec::new(),
         table: Table::new(&["TOPIC", "SETTING", ">CURRENT", ">NEW"]),
@@ -62,10 +62,10 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         let settings = changes
             .iter()
             .map(|(name, value)| (name.as_str(), topic.config(name).map(ToOwned::to_owned), value.clone()));
-        let copies = replicas
+        let replica_change = replicas
             .map(|count| ("replicas", Some(topic.replica_count.to_string()), Some(count.to_string())));
-        for (setting, is, becomes) in count.into_iter().chain(copies).chain(settings) {
-            let text = |value: &Option<String>| value.as_ref().map(|value| shown(setting, value));
+        for (setting, is, becomes) in count.into_iter().chain(replica_change).chain(settings) {
+            let text = |value: &Option<String>| value.as_ref().map(|value| format_value(setting, value));
             let cells = [topic.topic.clone(), setting.to_owned(), dash(text(&is))];
             plan.table.row(
                 cells.into_iter().chain([text(&becomes).unwrap_or_else(|| "cluster default".to_owned())]),
@@ -80,14 +80,14 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     }
 
     // This runs as a dry run first, so that an invalid value fails before the prompt and before any change is applied.
-    let apply = |session: &mut Session, is_rehearsal: bool| {
-        session.ask(|client, deadline| {
+    let apply = |session: &mut Session, validate_only: bool| {
+        session.execute(|client, deadline| {
             for name in &names {
                 if !changes.is_empty() {
-                    alter_configs(client, &Resource::Topic(name.clone()), &changes, is_rehearsal, deadline)?;
+                    alter_configs(client, &Resource::Topic(name.clone()), &changes, validate_only, deadline)?;
                 }
                 if let Some(count) = partitions {
-                    add_partitions(client, name, count, is_rehearsal, deadline)?;
+                    add_partitions(client, name, count, validate_only, deadline)?;
                 }
             }
             if let Some(count) = replicas {
@@ -98,7 +98,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
                     let spread = spread(&layout, name, count)?;
                     targets.extend(spread.into_iter().map(|(id, nodes)| (id, Some(nodes))));
                 }
-                if !is_rehearsal && !targets.is_empty() {
+                if !validate_only && !targets.is_empty() {
                     reassign(client, &targets, deadline)?;
                     note("reassignment started; follow it with 'chronik move list --watch'");
                 }
@@ -107,5 +107,5 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         })
     };
     apply(session, true)?;
-    arguments.consent.carry_out(session, &plan, |session| apply(session, false))
+    arguments.confirmation.confirm_and_apply(session, &plan, |session| apply(session, false))
 }

@@ -31,7 +31,7 @@ pub(crate) struct Arguments {
 }
 
 #[derive(Serialize)]
-struct Answer<'a> {
+struct CreateOutput<'a> {
     topics: &'a [NewTopic],
 }
 
@@ -46,12 +46,12 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         arguments.partitions.or(take_count(&mut configs, "partitions").map_err(CliError::Usage)?);
     let replicas = arguments.replicas.or(take_count(&mut configs, "replicas").map_err(CliError::Usage)?);
     let dry_run = arguments.dry_run;
-    let topics = session.ask(|client, deadline| {
+    let topics = session.execute(|client, deadline| {
         create_topics(client, &names, partitions, replicas, &configs, dry_run, deadline)
     })?;
     if session.is_json() {
-        session.output.json(&Answer { topics: &topics })?;
-        return Ok(Exit::Done);
+        session.output.json(&CreateOutput { topics: &topics })?;
+        return Ok(Exit::Success);
     }
     for topic in &topics {
         let size = topic.partition_count.zip(topic.replica_count).map(|(partitions, replicas)| {
@@ -60,5 +60,5 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         let was = if dry_run { "would be" } else { "was" };
         session.output.line(&format!("{} {was} created{}.", topic.topic, size.unwrap_or_default()))?;
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }

@@ -6,7 +6,7 @@ use clap_complete::engine::ArgValueCompleter;
 
 use super::topic_list;
 use crate::completion::topics;
-use crate::confirm::{Consent, Plan};
+use crate::confirm::{Confirmation, Plan};
 use crate::error::{CliError, Exit};
 use crate::session::Session;
 
@@ -20,11 +20,11 @@ pub(crate) struct Arguments {
     #[arg(required = true, value_name = "TOPIC", add = ArgValueCompleter::new(topics))]
     topics: Vec<String>,
     #[command(flatten)]
-    consent: Consent,
+    confirmation: Confirmation,
 }
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
-    let snapshot = session.ask(Snapshot::take)?;
+    let snapshot = session.execute(Snapshot::take)?;
     for name in &arguments.topics {
         if !snapshot.layout.topics.contains_key(name.as_str()) {
             return Err(CliError::no_topic(name));
@@ -34,7 +34,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     topics.retain(|topic| arguments.topics.iter().any(|name| **name == *topic.topic));
     let plan = Plan { table: topic_list::table(&topics), changes: topics, deletes: arguments.topics.clone() };
     let names = &arguments.topics;
-    arguments.consent.carry_out(session, &plan, |session| {
-        session.ask(|client, deadline| delete_topics(client, names, deadline))
+    arguments.confirmation.confirm_and_apply(session, &plan, |session| {
+        session.execute(|client, deadline| delete_topics(client, names, deadline))
     })
 }

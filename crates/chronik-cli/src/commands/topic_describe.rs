@@ -9,7 +9,7 @@ use crate::completion::topics;
 use crate::error::{CliError, Exit};
 use crate::output::{Table, bytes, dash, ids};
 use crate::session::Session;
-use crate::settings::shown;
+use crate::settings::format_value;
 
 /// Show the configuration overrides and partitions of topics.
 #[derive(Debug, Args)]
@@ -26,7 +26,7 @@ pub(crate) struct Arguments {
 }
 
 #[derive(Serialize)]
-struct Answer<'a> {
+struct DescribeOutput<'a> {
     topics: &'a [TopicDetail],
 }
 
@@ -35,16 +35,16 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
 }
 
 fn show(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
-    let topics = session.ask(|client, deadline| describe_topics(client, &arguments.topics, deadline))?;
+    let topics = session.execute(|client, deadline| describe_topics(client, &arguments.topics, deadline))?;
     if session.is_json() {
-        session.output.json(&Answer { topics: &topics })?;
-        return Ok(Exit::Done);
+        session.output.json(&DescribeOutput { topics: &topics })?;
+        return Ok(Exit::Success);
     }
-    for (place, topic) in topics.iter().enumerate() {
-        if place > 0 {
+    for (index, topic) in topics.iter().enumerate() {
+        if index > 0 {
             session.output.line("")?;
         }
-        session.output.line(&sentence(topic))?;
+        session.output.line(&summary(topic))?;
         let mut table =
             Table::new(&["PARTITION", ">LEADER", "REPLICAS", "IN SYNC", ">START", ">END", ">SIZE"]);
         for partition in &topic.partitions {
@@ -52,14 +52,14 @@ fn show(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> 
         }
         session.output.table(&table)?;
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 fn row(partition: &PartitionDetail) -> [String; 7] {
     let offset =
         |offset: Option<i64>| dash(offset.and_then(|offset| u64::try_from(offset).ok()).map(grouped));
-    let is_whole = partition.in_sync.len() == partition.replicas.len();
-    let in_sync = if is_whole {
+    let is_fully_replicated = partition.in_sync.len() == partition.replicas.len();
+    let in_sync = if is_fully_replicated {
         "all".to_owned()
     } else {
         dash(Some(ids(&partition.in_sync)).filter(|ids| !ids.is_empty()))
@@ -77,7 +77,7 @@ fn row(partition: &PartitionDetail) -> [String; 7] {
 
 /// Summarizes the topic: `payments is compacted. 3 partitions, 3 replicas, min.insync.replicas 1; other settings use
 /// cluster defaults.`
-fn sentence(topic: &TopicDetail) -> String {
+fn summary(topic: &TopicDetail) -> String {
     let name = &topic.topic;
     let kind = match topic.config("cleanup.policy") {
         Some("compact") => format!("{name} is compacted. "),
@@ -86,15 +86,15 @@ fn sentence(topic: &TopicDetail) -> String {
         }
         Some(_) | None => format!("{name}: "),
     };
-    let own = topic.own_configs().filter(|config| config.name != "cleanup.policy");
-    let own: Vec<String> = own
+    let overrides = topic.own_configs().filter(|config| config.name != "cleanup.policy");
+    let overrides: Vec<String> = overrides
         .map(|config| {
-            format!("{} {}", config.name, shown(&config.name, config.value.as_deref().unwrap_or("-")))
+            format!("{} {}", config.name, format_value(&config.name, config.value.as_deref().unwrap_or("-")))
         })
         .collect();
-    let own = if own.is_empty() { String::new() } else { format!(", {}", own.join(", ")) };
+    let overrides = if overrides.is_empty() { String::new() } else { format!(", {}", overrides.join(", ")) };
     format!(
-        "{kind}{}, {}{own}; other settings use cluster defaults.",
+        "{kind}{}, {}{overrides}; other settings use cluster defaults.",
         counted(topic.partitions.len(), "partition"),
         counted(topic.replica_count, "replica"),
     )

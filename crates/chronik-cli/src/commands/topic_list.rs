@@ -45,14 +45,14 @@ enum Sort {
 }
 
 #[derive(Serialize)]
-struct Answer<'a> {
+struct TopicListOutput<'a> {
     topics: &'a [TopicSummary],
     missing: &'a [String],
 }
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
     session.show(arguments.watch, |session| {
-        let snapshot = session.ask(Snapshot::take)?;
+        let snapshot = session.execute(Snapshot::take)?;
         let mut topics = summarize_topics(&snapshot);
         topics.retain(|topic| {
             let is_found = arguments.find.as_ref().is_none_or(|text| topic.topic.contains(text.as_str()));
@@ -69,8 +69,8 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
 
 fn print(session: &mut Session, topics: &[TopicSummary], missing: &[String]) -> Result<Exit, CliError> {
     if session.is_json() {
-        session.output.json(&Answer { topics, missing })?;
-        return Ok(Exit::Done);
+        session.output.json(&TopicListOutput { topics, missing })?;
+        return Ok(Exit::Success);
     }
     let table = table(topics);
     if table.is_empty() {
@@ -81,13 +81,13 @@ fn print(session: &mut Session, topics: &[TopicSummary], missing: &[String]) -> 
     for missing in missing {
         session.output.remark(missing)?;
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 /// Builds the table of topics.
 pub(crate) fn table(topics: &[TopicSummary]) -> Table {
-    let heads = ["TOPIC", ">PARTITIONS", ">REPLICAS", ">IN SYNC", ">RECORDS", ">SIZE", "GROUPS"];
-    let mut table = Table::new(&heads);
+    let headers = ["TOPIC", ">PARTITIONS", ">REPLICAS", ">IN SYNC", ">RECORDS", ">SIZE", "GROUPS"];
+    let mut table = Table::new(&headers);
     for topic in topics {
         table.row([
             topic.topic.to_string(),

@@ -7,9 +7,9 @@ use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
 
-use super::place::{Bound, Selection};
+use super::position::{Position, Selection};
 use crate::completion::topics;
-use crate::confirm::{Consent, Plan};
+use crate::confirm::{Confirmation, Plan};
 use crate::error::{CliError, Exit};
 use crate::output::{Table, note};
 use crate::session::Session;
@@ -25,12 +25,12 @@ pub(crate) struct Arguments {
     topic: String,
     /// Delete records before this offset or time; 'end' deletes all records.
     #[arg(long, value_name = "POSITION")]
-    before: Bound,
+    before: Position,
     /// Trim only these partitions.
     #[arg(short, long, value_name = "N,…", value_delimiter = ',')]
     partitions: Vec<i32>,
     #[command(flatten)]
-    consent: Consent,
+    confirmation: Confirmation,
 }
 
 #[derive(Serialize)]
@@ -41,12 +41,12 @@ struct Change {
 }
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
-    if let Some(time) = arguments.before.spoken() {
+    if let Some(time) = arguments.before.as_iso_time() {
         note(&format!("before {time}"));
     }
     let topics = [arguments.topic.clone()];
     let selection = Selection { topics: &topics, partitions: &arguments.partitions, group: None };
-    let (layout, starts, ends, wanted) = session.ask(|client, deadline| {
+    let (layout, starts, ends, wanted) = session.execute(|client, deadline| {
         let layout = selection.layout(client, deadline)?;
         let ids = selection.ids(&layout)?;
         let starts = offsets_at(client, &layout, ids.clone(), Place::Start, deadline)?;
@@ -71,21 +71,21 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
             continue;
         }
         let number = |offset: i64| grouped(u64::try_from(offset).unwrap_or(0));
-        let gone = counted(becomes - start.offset, "record");
+        let deleted = counted(becomes - start.offset, "record");
         plan.table.row([
             id.partition.0.to_string(),
             number(start.offset),
             number(becomes),
-            format!("deletes {gone}"),
+            format!("deletes {deleted}"),
         ]);
         plan.changes.push(Change { partition: id.partition.0, start: start.offset, becomes });
         offsets.insert(id.clone(), becomes);
     }
     if offsets.is_empty() && !session.is_json() {
         session.output.line(&format!("{} has no records before that position.", arguments.topic))?;
-        return Ok(Exit::Done);
+        return Ok(Exit::Success);
     }
-    arguments.consent.carry_out(session, &plan, |session| {
-        session.ask(|client, deadline| trim(client, &layout, &offsets, deadline))
+    arguments.confirmation.confirm_and_apply(session, &plan, |session| {
+        session.execute(|client, deadline| trim(client, &layout, &offsets, deadline))
     })
 }

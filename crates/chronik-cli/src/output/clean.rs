@@ -35,7 +35,7 @@ mod tests {
 
     #[test]
     fn control_characters_are_escaped() {
-        for (text, wanted) in [
+        for (text, expected) in [
             ("größe 日本 🎉", "größe 日本 🎉"),
             ("a\tb\r\n", "a\\tb\\r\\n"),
             ("\u{1b}[31mred", "\\u{1b}[31mred"),
@@ -43,7 +43,7 @@ mod tests {
             ("a\u{202e}b", "a\\u{202e}b"),
             ("\u{7f}", "\\u{7f}"),
         ] {
-            assert_eq!(clean(text), wanted);
+            assert_eq!(clean(text), expected);
         }
     }
 }

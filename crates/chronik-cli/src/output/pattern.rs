@@ -119,9 +119,9 @@ mod tests {
             value: Some("a\nb".into()),
             headers: vec![("x".into(), Some("1".into())), ("y".into(), None)],
         };
-        let check = |pattern: &str, wanted: &str| {
+        let check = |pattern: &str, expected: &str| {
             let shown = pattern.parse::<Pattern>().map(|pattern| pattern.apply(&record, <[u8]>::to_vec));
-            assert_eq!(String::from_utf8(shown.unwrap()).unwrap(), wanted, "{pattern}");
+            assert_eq!(String::from_utf8(shown.unwrap()).unwrap(), expected, "{pattern}");
         };
         check(r"%t-%p@%o %T\n", "orders-3@5192 7\n");
         check(r"[%k] %K %s %S%% %h\x41\t\\", "[] -1 a\nb 3% x=1,y=NULLA\t\\");

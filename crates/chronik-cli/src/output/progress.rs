@@ -8,7 +8,7 @@ use chronik_types::TimestampMs;
 use crate::clock::now;
 
 /// The interval between updates, in milliseconds. Shorter operations show no progress line.
-const PAUSE_MS: i64 = 1_000;
+const REDRAW_INTERVAL_MS: i64 = 1_000;
 
 /// The progress of an operation, counted in records.
 #[derive(Debug)]
@@ -16,7 +16,7 @@ pub(crate) struct Progress {
     total: Option<u64>,
     done: u64,
     began: TimestampMs,
-    told: TimestampMs,
+    last_drawn: TimestampMs,
     is_shown: bool,
 }
 
@@ -25,7 +25,7 @@ impl Progress {
     /// other output uses the terminal.
     pub(crate) fn new(total: Option<u64>, is_shown: bool) -> Self {
         let began = now();
-        Self { total, done: 0, began, told: began, is_shown: is_shown && io::stderr().is_terminal() }
+        Self { total, done: 0, began, last_drawn: began, is_shown: is_shown && io::stderr().is_terminal() }
     }
 
     /// Adds `count` processed records.
@@ -35,8 +35,8 @@ impl Progress {
             return;
         }
         let now = now();
-        if now.0 - self.told.0 >= PAUSE_MS {
-            self.told = now;
+        if now.0 - self.last_drawn.0 >= REDRAW_INTERVAL_MS {
+            self.last_drawn = now;
             // A failure to write to standard error cannot be reported.
             drop(write!(
                 io::stderr().lock(),
@@ -49,7 +49,7 @@ impl Progress {
 
 impl Drop for Progress {
     fn drop(&mut self) {
-        if self.told != self.began {
+        if self.last_drawn != self.began {
             drop(write!(io::stderr().lock(), "\r\u{1b}[K"));
         }
     }

@@ -72,14 +72,14 @@ impl RecordPrinter {
     }
 
     fn table(&self, records: &[Record], now: TimestampMs) -> Table {
-        let place = if self.with_topic { "TOPIC-PARTITION:OFFSET" } else { "PARTITION:OFFSET" };
-        let begin = || Table::new(&["TIME (UTC)", place, "KEY", "VALUE"]);
+        let position = if self.with_topic { "TOPIC-PARTITION:OFFSET" } else { "PARTITION:OFFSET" };
+        let begin = || Table::new(&["TIME (UTC)", position, "KEY", "VALUE"]);
         let mut table = self.table.as_ref().map_or_else(begin, Table::continued);
         for record in records {
-            let place = format!("{}:{}", record.partition, record.offset);
-            let place = if self.with_topic { format!("{}-{place}", record.topic) } else { place };
-            let (key, value) = (shown(record.key.as_deref()), shown(record.value.as_deref()));
-            table.row([short_time(record.timestamp, now), place, key, value]);
+            let position = format!("{}:{}", record.partition, record.offset);
+            let position = if self.with_topic { format!("{}-{position}", record.topic) } else { position };
+            let (key, value) = (display_bytes(record.key.as_deref()), display_bytes(record.value.as_deref()));
+            table.row([short_time(record.timestamp, now), position, key, value]);
         }
         table
     }
@@ -87,7 +87,7 @@ impl RecordPrinter {
 
 /// Formats bytes unambiguously: `null`, `""` if empty, UTF-8 as text, and anything else as hex. Text that looks like
 /// one of the first two is quoted.
-fn shown(bytes: Option<&[u8]>) -> String {
+fn display_bytes(bytes: Option<&[u8]>) -> String {
     let Some(bytes) = bytes else { return "null".to_owned() };
     match from_utf8(bytes) {
         Ok("") => "\"\"".to_owned(),
@@ -112,14 +112,14 @@ mod tests {
 
     #[test]
     fn null_empty_and_binary_are_distinguishable() {
-        for (bytes, wanted) in [
+        for (bytes, expected) in [
             (None, "null"),
             (Some(&b""[..]), "\"\""),
             (Some(b"null"), "\"null\""),
             (Some(b"{\"id\": 1152921504606846976}"), "{\"id\": 1152921504606846976}"),
             (Some(b"\x00\xff"), "0x00ff (2 bytes)"),
         ] {
-            assert_eq!(shown(bytes), wanted);
+            assert_eq!(display_bytes(bytes), expected);
         }
     }
 }

@@ -5,7 +5,7 @@ use unicode_width::UnicodeWidthStr as _;
 use super::clean::clean;
 
 /// Columns are never truncated below this width.
-const CUT_WIDTH_MIN: usize = 12;
+const TRUNCATED_WIDTH_MIN: usize = 12;
 const GAP: &str = "  ";
 
 /// A table with a header row. Control characters in cells are escaped.
@@ -19,18 +19,18 @@ pub(crate) struct Table {
 
 #[derive(Clone, Debug)]
 struct Column {
-    head: &'static str,
+    header: &'static str,
     is_number: bool,
 }
 
 impl Table {
     /// Creates a table. A header that starts with `>` marks a numeric, right-aligned column.
-    pub(crate) fn new(heads: &[&'static str]) -> Self {
-        let column = |head: &&'static str| match head.strip_prefix('>') {
-            Some(head) => Column { head, is_number: true },
-            None => Column { head, is_number: false },
+    pub(crate) fn new(headers: &[&'static str]) -> Self {
+        let column = |header: &&'static str| match header.strip_prefix('>') {
+            Some(header) => Column { header, is_number: true },
+            None => Column { header, is_number: false },
         };
-        Self { columns: heads.iter().map(column).collect(), rows: Vec::new(), widths_min: Vec::new() }
+        Self { columns: headers.iter().map(column).collect(), rows: Vec::new(), widths_min: Vec::new() }
     }
 
     /// Returns an empty table without a header that keeps this table's column widths, for printing further rows.
@@ -38,7 +38,7 @@ impl Table {
         let mut widths_min = self.widths();
         // The last column needs no padding.
         widths_min.pop();
-        let columns = self.columns.iter().map(|column| Column { head: "", ..column.clone() });
+        let columns = self.columns.iter().map(|column| Column { header: "", ..column.clone() });
         Self { columns: columns.collect(), rows: Vec::new(), widths_min }
     }
 
@@ -57,9 +57,9 @@ impl Table {
             self.fit(&mut widths, width);
         }
         let mut text = String::new();
-        let heads: Vec<String> = self.columns.iter().map(|column| column.head.to_owned()).collect();
-        if !heads.iter().all(String::is_empty) {
-            self.line(&heads, &widths, &mut text);
+        let headers: Vec<String> = self.columns.iter().map(|column| column.header.to_owned()).collect();
+        if !headers.iter().all(String::is_empty) {
+            self.line(&headers, &widths, &mut text);
         }
         for row in &self.rows {
             self.line(row, &widths, &mut text);
@@ -69,8 +69,8 @@ impl Table {
 
     /// Returns the natural width of each column.
     fn widths(&self) -> Vec<usize> {
-        let heads = self.columns.iter().map(|column| column.head.width());
-        let mut widths: Vec<usize> = heads.collect();
+        let headers = self.columns.iter().map(|column| column.header.width());
+        let mut widths: Vec<usize> = headers.collect();
         for (width, min) in widths.iter_mut().zip(&self.widths_min) {
             *width = (*width).max(*min);
         }
@@ -87,9 +87,11 @@ impl Table {
             let total: usize = widths.iter().sum::<usize>() + GAP.len() * widths.len().saturating_sub(1);
             let overflow = total.saturating_sub(width_max);
             let texts = widths.iter_mut().zip(&self.columns).filter(|(_, column)| !column.is_number);
-            let widest = texts.map(|(width, _)| width).max().filter(|width| **width > CUT_WIDTH_MIN);
+            let widest = texts.map(|(width, _)| width).max().filter(|width| **width > TRUNCATED_WIDTH_MIN);
             match widest {
-                Some(widest) if overflow > 0 => *widest = widest.saturating_sub(overflow).max(CUT_WIDTH_MIN),
+                Some(widest) if overflow > 0 => {
+                    *widest = widest.saturating_sub(overflow).max(TRUNCATED_WIDTH_MIN);
+                }
                 Some(_) | None => return,
             }
         }
@@ -97,11 +99,11 @@ impl Table {
 
     fn line(&self, cells: &[String], widths: &[usize], text: &mut String) {
         let begin = text.len();
-        for (place, ((cell, width), column)) in cells.iter().zip(widths).zip(&self.columns).enumerate() {
-            if place > 0 {
+        for (index, ((cell, width), column)) in cells.iter().zip(widths).zip(&self.columns).enumerate() {
+            if index > 0 {
                 text.push_str(GAP);
             }
-            let cell = cut(cell, *width);
+            let cell = truncate_cell(cell, *width);
             let padding = " ".repeat(width.saturating_sub(cell.width()));
             let (before, after) = if column.is_number { (&*padding, "") } else { ("", &*padding) };
             text.push_str(before);
@@ -114,7 +116,7 @@ impl Table {
 }
 
 /// Truncates text to `width_max`, ending it with an ellipsis if anything was removed.
-fn cut(text: &str, width_max: usize) -> String {
+fn truncate_cell(text: &str, width_max: usize) -> String {
     if text.width() <= width_max {
         return text.to_owned();
     }
@@ -143,12 +145,12 @@ mod tests {
 
     #[test]
     fn columns_use_display_width() {
-        let wanted = "\
+        let expected = "\
 TOPIC     SIZE  NOTE
 orders  4.4 MB
 日本       1 B  a\\nlong note that needs room
 ";
-        assert_eq!(sample().render(None), wanted);
+        assert_eq!(sample().render(None), expected);
     }
 
     #[test]
@@ -160,13 +162,13 @@ orders  4.4 MB
 
     #[test]
     fn rows_are_truncated_to_the_terminal_width() {
-        let wanted = "\
+        let expected = "\
 TOPIC     SIZE  NOTE
 orders  4.4 MB
 日本       1 B  a\\nlong note …
 ";
-        assert_eq!(sample().render(Some(30)), wanted);
-        assert_eq!(cut("日本語", 5), "日本…");
-        assert_eq!(cut("日本語", 4), "日…");
+        assert_eq!(sample().render(Some(30)), expected);
+        assert_eq!(truncate_cell("日本語", 5), "日本…");
+        assert_eq!(truncate_cell("日本語", 4), "日…");
     }
 }

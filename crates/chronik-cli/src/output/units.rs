@@ -38,7 +38,7 @@ mod tests {
 
     #[test]
     fn sizes_have_two_or_three_digits() {
-        for (count, wanted) in [
+        for (count, expected) in [
             (0, "0 B"),
             (999, "999 B"),
             (1000, "1.0 kB"),
@@ -51,7 +51,7 @@ mod tests {
             (5_900_000, "5.9 MB"),
             (u64::MAX, "18.4 EB"),
         ] {
-            assert_eq!(bytes(count), wanted, "{count}");
+            assert_eq!(bytes(count), expected, "{count}");
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::clock::now;
 
 /// A position in a partition, as given on the command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Bound {
+pub(crate) enum Position {
     /// The log start offset.
     Start,
     /// The log end offset.
@@ -22,7 +22,7 @@ pub(crate) enum Bound {
     Time(TimestampMs),
 }
 
-impl FromStr for Bound {
+impl FromStr for Position {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -41,9 +41,9 @@ impl FromStr for Bound {
     }
 }
 
-impl Bound {
+impl Position {
     /// Returns the time in ISO 8601 if this position is a time, to show how the argument was interpreted.
-    pub(crate) fn spoken(self) -> Option<String> {
+    pub(crate) fn as_iso_time(self) -> Option<String> {
         if let Self::Time(time) = self { iso_time(time) } else { None }
     }
 
@@ -56,18 +56,18 @@ impl Bound {
         ids: &[TopicPartition],
         deadline: Deadline,
     ) -> Result<BTreeMap<TopicPartition, i64>, AdminError> {
-        let place = match self {
+        let spec = match self {
             Self::Offset(offset) => return Ok(ids.iter().map(|id| (id.clone(), offset)).collect()),
             Self::Start => Place::Start,
             Self::End => Place::End,
             Self::Time(time) => Place::Time(time),
         };
-        let found = offsets_at(client, layout, ids.iter().cloned(), place, deadline)?;
+        let found = offsets_at(client, layout, ids.iter().cloned(), spec, deadline)?;
         // ListOffsets returns -1 if no record has that timestamp or a later one.
-        let is_beyond = |offset: i64| offset < 0;
+        let is_past_end = |offset: i64| offset < 0;
         Ok(found
             .into_iter()
-            .map(|(id, found)| (id, if is_beyond(found.offset) { i64::MAX } else { found.offset }))
+            .map(|(id, found)| (id, if is_past_end(found.offset) { i64::MAX } else { found.offset }))
             .collect())
     }
 }
@@ -108,9 +108,9 @@ impl Selection<'_> {
                 )));
             }
         }
-        let is_meant =
+        let is_selected =
             |id: &TopicPartition| self.partitions.is_empty() || self.partitions.contains(&id.partition.0);
-        Ok(layout.ids().filter(is_meant).collect())
+        Ok(layout.ids().filter(is_selected).collect())
     }
 }
 
