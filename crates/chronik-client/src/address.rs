@@ -65,13 +65,13 @@ mod tests {
 
     #[test]
     fn address_forms_are_parsed_or_rejected() {
-        let check = |text: &str, wanted: &str| {
+        let check = |text: &str, expected: &str| {
             let read = parse_addresses(text, DEFAULT_PORT);
             let shown = read.map_or_else(
                 |error| error.to_string(),
                 |all| all.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "),
             );
-            assert_eq!(shown, wanted, "{text}");
+            assert_eq!(shown, expected, "{text}");
         };
         check("localhost", "localhost:9092");
         check("a:1, b ,c:3,", "a:1 b:9092 c:3");

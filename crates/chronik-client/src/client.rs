@@ -10,16 +10,16 @@ use chronik_protocol::messages::{
 };
 
 use crate::address::Address;
-use crate::ask::Ask;
 use crate::connection::Connection;
 use crate::deadline::{CONNECT_MAX, Deadline};
 use crate::error::ClientError;
+use crate::request::Ask;
 use crate::security::Security;
 
 /// The maximum number of nodes queried concurrently, one thread each. Further nodes wait for a free thread.
-const NODES_AT_ONCE_MAX: usize = 64;
+const CONCURRENT_NODES_MAX: usize = 64;
 
-/// The maximum number of idle connections kept per node.
+/// The maximum number of idle connections pooled per node.
 const IDLE_MAX: usize = 2;
 
 /// The bootstrap addresses and the settings for connecting to them.
@@ -55,7 +55,7 @@ struct Shared {
     entry: Address,
     security: Arc<Security>,
     /// The node at that address, if known. Requests to it use that address instead of its advertised one.
-    entry_node: Option<i32>,
+    bootstrap_node: Option<i32>,
     state: Mutex<State>,
 }
 
@@ -64,7 +64,7 @@ struct State {
     nodes: BTreeMap<i32, Node>,
     idle: BTreeMap<Address, Vec<Connection>>,
     /// The nodes that failed to respond, each with the deadline of that request and the error.
-    silent: BTreeMap<i32, (Deadline, Arc<ClientError>)>,
+    unresponsive: BTreeMap<i32, (Deadline, Arc<ClientError>)>,
 }
 
 impl fmt::Debug for Client {
@@ -89,7 +89,7 @@ impl Client {
         deadline: Deadline,
     ) -> Result<Self, ClientError> {
         let (sender, receiver) = mpsc::channel();
-        for (rank, address) in bootstrap.addresses.iter().take(NODES_AT_ONCE_MAX).enumerate() {
+        for (rank, address) in bootstrap.addresses.iter().take(CONCURRENT_NODES_MAX).enumerate() {
             let (sender, address) = (sender.clone(), address.clone());
             let security = Arc::clone(&bootstrap.security);
             let dialer = move || drop(sender.send((rank, Connection::open(&address, &security, deadline))));
@@ -103,7 +103,9 @@ impl Client {
         let mut failures = BTreeMap::new();
         for (rank, opened) in receiver {
             match opened {
-                Ok(connection) => return Self::enter(connection, node, &bootstrap.security, deadline),
+                Ok(connection) => {
+                    return Self::from_connection(connection, node, &bootstrap.security, deadline);
+                }
                 Err(error) => {
                     failures.insert(rank, error);
                 }
@@ -113,19 +115,19 @@ impl Client {
         Err(first.unwrap_or(ClientError::NoAddress))
     }
 
-    fn enter(
+    fn from_connection(
         connection: Connection,
-        entry_node: Option<i32>,
+        bootstrap_node: Option<i32>,
         security: &Arc<Security>,
         deadline: Deadline,
     ) -> Result<Self, ClientError> {
         let (entry, security) = (connection.address().clone(), Arc::clone(security));
-        let shared = Shared { entry, entry_node, security, state: Mutex::default() };
+        let shared = Shared { entry, bootstrap_node, security, state: Mutex::default() };
         let client = Self { shared: Arc::new(shared) };
-        client.keep(connection);
+        client.release(connection);
         // Request no topics; only the node list is needed.
-        let question = MetadataRequest { topics: Some(Vec::new()), ..MetadataRequest::default() };
-        client.metadata(&question, deadline)?;
+        let request = MetadataRequest { topics: Some(Vec::new()), ..MetadataRequest::default() };
+        client.metadata(&request, deadline)?;
         Ok(client)
     }
 
@@ -150,14 +152,14 @@ impl Client {
         request: &MetadataRequest,
         deadline: Deadline,
     ) -> Result<MetadataResponse, ClientError> {
-        let answer = self.any(request, deadline)?;
-        let nodes = answer.brokers.iter().filter_map(|broker| {
+        let response = self.any(request, deadline)?;
+        let nodes = response.brokers.iter().filter_map(|broker| {
             let port = u16::try_from(broker.port).ok()?;
             let address = Address { host: broker.host.clone(), port };
             Some((broker.node_id, Node { id: broker.node_id, address, rack: broker.rack.clone() }))
         });
         self.state().nodes = nodes.collect();
-        Ok(answer)
+        Ok(response)
     }
 
     /// Sends a request to the bootstrap node, falling back to the other nodes if it is unreachable.
@@ -166,30 +168,30 @@ impl Client {
         let others: Vec<Node> = self
             .nodes()
             .into_iter()
-            .filter(|node| node.address != *entry && self.shared.entry_node != Some(node.id))
+            .filter(|node| node.address != *entry && self.shared.bootstrap_node != Some(node.id))
             .collect();
         // If the bootstrap node hangs, leave time to try the others.
-        let patience = if others.is_empty() { deadline } else { deadline.at_most(CONNECT_MAX) };
-        let failure = match self.at(entry, request, patience) {
+        let wait_deadline = if others.is_empty() { deadline } else { deadline.at_most(CONNECT_MAX) };
+        let failure = match self.send_to(entry, request, wait_deadline) {
             Err(error) if error.is_silence() => error,
-            answer => return answer,
+            response => return response,
         };
-        let answers =
-            others.iter().map(|node| self.at(&node.address, request, deadline.at_most(CONNECT_MAX)));
-        answers.into_iter().find_map(Result::ok).ok_or(failure)
+        let responses =
+            others.iter().map(|node| self.send_to(&node.address, request, deadline.at_most(CONNECT_MAX)));
+        responses.into_iter().find_map(Result::ok).ok_or(failure)
     }
 
     /// Sends a request to one node. If the node already failed to respond under the same deadline, returns that error
     /// immediately, so that an operation with several requests waits for the node only once.
     pub fn node<Q: Ask>(&self, id: i32, request: &Q, deadline: Deadline) -> Result<Q::Answer, ClientError> {
-        let node = self.known(id)?;
-        if let Some((during, error)) = self.state().silent.get(&id)
+        let node = self.lookup_node(id)?;
+        if let Some((during, error)) = self.state().unresponsive.get(&id)
             && during.is_same(deadline)
         {
             return Err(ClientError::Again(Arc::clone(error)));
         }
-        let error = match self.at(&node.address, request, deadline) {
-            Ok(answer) => return Ok(answer),
+        let error = match self.send_to(&node.address, request, deadline) {
+            Ok(response) => return Ok(response),
             Err(error) => error,
         };
         let is_unreachable = matches!(error, ClientError::Unknown { .. } | ClientError::Connect { .. });
@@ -198,40 +200,40 @@ impl Client {
         } else {
             error
         };
-        Err(if error.is_silence() { self.remember(id, deadline, error) } else { error })
+        Err(if error.is_silence() { self.cache_failure(id, deadline, error) } else { error })
     }
 
     /// Looks up a node, with the address to use for it.
-    fn known(&self, id: i32) -> Result<Node, ClientError> {
+    fn lookup_node(&self, id: i32) -> Result<Node, ClientError> {
         let mut node = self.state().nodes.get(&id).cloned().ok_or(ClientError::NodeAway(id))?;
-        if self.shared.entry_node == Some(id) {
+        if self.shared.bootstrap_node == Some(id) {
             node.address = self.shared.entry.clone();
         }
         Ok(node)
     }
 
     /// Caches the error of a node that did not respond.
-    fn remember(&self, id: i32, deadline: Deadline, error: ClientError) -> ClientError {
+    fn cache_failure(&self, id: i32, deadline: Deadline, error: ClientError) -> ClientError {
         let error = Arc::new(error);
-        self.state().silent.insert(id, (deadline, Arc::clone(&error)));
+        self.state().unresponsive.insert(id, (deadline, Arc::clone(&error)));
         ClientError::Again(error)
     }
 
     /// Returns the minimum and maximum version of each API that a node supports, by API key.
     pub fn versions(&self, id: i32, deadline: Deadline) -> Result<BTreeMap<i16, (i16, i16)>, ClientError> {
-        let node = self.known(id)?;
+        let node = self.lookup_node(id)?;
         let connection = self.connection(&node.address, deadline)?;
         let versions = connection.versions().clone();
-        self.keep(connection);
+        self.release(connection);
         Ok(versions)
     }
 
     /// Returns the version used to send `Q` to a node, or `None` if there is no common version.
     pub fn version_at<Q: Ask>(&self, id: i32, deadline: Deadline) -> Result<Option<i16>, ClientError> {
-        let node = self.known(id)?;
+        let node = self.lookup_node(id)?;
         let connection = self.connection(&node.address, deadline)?;
         let version = connection.version_of::<Q>();
-        self.keep(connection);
+        self.release(connection);
         Ok(version)
     }
 
@@ -242,14 +244,15 @@ impl Client {
         requests: BTreeMap<i32, Q>,
         deadline: Deadline,
     ) -> BTreeMap<i32, Result<Q::Answer, ClientError>> {
-        let asked: Vec<i32> = requests.keys().copied().collect();
-        if let [only] = asked.as_slice() {
-            let answers = requests.into_values().map(|request| (*only, self.node(*only, &request, deadline)));
-            return answers.collect();
+        let node_ids: Vec<i32> = requests.keys().copied().collect();
+        if let [only] = node_ids.as_slice() {
+            let responses =
+                requests.into_values().map(|request| (*only, self.node(*only, &request, deadline)));
+            return responses.collect();
         }
         let waiting = Arc::new(Mutex::new(requests));
         let (sender, receiver) = mpsc::channel();
-        for _ in 0..asked.len().min(NODES_AT_ONCE_MAX) {
+        for _ in 0..node_ids.len().min(CONCURRENT_NODES_MAX) {
             let (client, waiting, sender) = (self.clone(), Arc::clone(&waiting), sender.clone());
             let work = move || {
                 // Release the lock before sending, or an unresponsive node would block the other threads.
@@ -266,26 +269,28 @@ impl Client {
             }
         }
         drop(sender);
-        let mut answers = BTreeMap::new();
-        let mut patience = deadline;
-        while answers.len() < asked.len() {
-            let Some((id, answer)) = patience.remaining().and_then(|left| receiver.recv_timeout(left).ok())
+        let mut responses = BTreeMap::new();
+        let mut wait_deadline = deadline;
+        while responses.len() < node_ids.len() {
+            let Some((id, response)) =
+                wait_deadline.remaining().and_then(|left| receiver.recv_timeout(left).ok())
             else {
                 break;
             };
-            if answer.is_ok() && !Q::IS_LONG {
-                patience = deadline.at_most(deadline.straggler_max());
+            if response.is_ok() && !Q::IS_LONG {
+                wait_deadline = deadline.at_most(deadline.straggler_max());
             }
-            answers.insert(id, answer);
+            responses.insert(id, response);
         }
-        for id in asked {
-            answers.entry(id).or_insert_with(|| {
+        for id in node_ids {
+            responses.entry(id).or_insert_with(|| {
                 let node = self.state().nodes.get(&id).cloned();
-                let error = node.map_or(ClientError::NodeAway(id), |node| silent::<Q>(&node, deadline));
-                Err(self.remember(id, deadline, error))
+                let error =
+                    node.map_or(ClientError::NodeAway(id), |node| timeout_error::<Q>(&node, deadline));
+                Err(self.cache_failure(id, deadline, error))
             });
         }
-        answers
+        responses
     }
 
     /// Looks up a group's coordinator.
@@ -300,39 +305,39 @@ impl Client {
     /// Sends a request over a pooled connection, or over a new one if the node has closed it. A request that changes
     /// the cluster always gets a new connection: if a pooled one broke, it would be unknown whether the change was
     /// applied.
-    fn at<Q: Ask>(
+    fn send_to<Q: Ask>(
         &self,
         address: &Address,
         request: &Q,
         deadline: Deadline,
     ) -> Result<Q::Answer, ClientError> {
         if !Q::IS_CHANGE
-            && let Some(mut kept) = self.kept(address)
+            && let Some(mut pooled) = self.take_idle(address)
         {
-            match kept.ask(request, deadline) {
+            match pooled.ask(request, deadline) {
                 Err(ClientError::Closed { .. } | ClientError::Broken { .. }) => {}
-                answer => {
-                    self.keep_after(kept, &answer);
-                    return answer;
+                response => {
+                    self.release_if_usable(pooled, &response);
+                    return response;
                 }
             }
         }
         let mut connection = Connection::open(address, &self.shared.security, deadline)?;
-        let answer = connection.ask(request, deadline);
-        self.keep_after(connection, &answer);
-        answer
+        let response = connection.ask(request, deadline);
+        self.release_if_usable(connection, &response);
+        response
     }
 
     fn connection(&self, address: &Address, deadline: Deadline) -> Result<Connection, ClientError> {
         let open = || Connection::open(address, &self.shared.security, deadline);
-        self.kept(address).map_or_else(open, Ok)
+        self.take_idle(address).map_or_else(open, Ok)
     }
 
-    fn kept(&self, address: &Address) -> Option<Connection> {
+    fn take_idle(&self, address: &Address) -> Option<Connection> {
         self.state().idle.get_mut(address)?.pop()
     }
 
-    fn keep(&self, connection: Connection) {
+    fn release(&self, connection: Connection) {
         let mut state = self.state();
         let idle = state.idle.entry(connection.address().clone()).or_default();
         if idle.len() < IDLE_MAX {
@@ -340,9 +345,9 @@ impl Client {
         }
     }
 
-    fn keep_after<A>(&self, connection: Connection, answer: &Result<A, ClientError>) {
-        if matches!(answer, Ok(_) | Err(ClientError::Unsupported { .. })) {
-            self.keep(connection);
+    fn release_if_usable<A>(&self, connection: Connection, response: &Result<A, ClientError>) {
+        if matches!(response, Ok(_) | Err(ClientError::Unsupported { .. })) {
+            self.release(connection);
         }
     }
 
@@ -351,7 +356,7 @@ impl Client {
     }
 }
 
-fn silent<Q: Ask>(node: &Node, deadline: Deadline) -> ClientError {
+fn timeout_error<Q: Ask>(node: &Node, deadline: Deadline) -> ClientError {
     let request = Q::NAME.strip_suffix("Request").unwrap_or(Q::NAME);
     let limit = if deadline.remaining().is_some() { deadline.straggler_max() } else { deadline.limit() };
     ClientError::Timeout { address: node.address.clone(), request, limit }

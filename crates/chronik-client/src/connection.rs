@@ -10,10 +10,10 @@ use chronik_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, Messag
 use chronik_types::ErrorCode;
 
 use crate::address::Address;
-use crate::ask::Ask;
 use crate::deadline::Deadline;
 use crate::error::ClientError;
-use crate::log_in::log_in;
+use crate::request::Ask;
+use crate::sasl::authenticate;
 use crate::security::Security;
 use crate::stream::Stream;
 
@@ -39,11 +39,11 @@ impl Connection {
         let stream = Stream::open(address, security, deadline)?;
         let mut connection =
             Self { stream, address: address.clone(), versions: BTreeMap::new(), correlation_id: 0 };
-        let answer = connection.api_versions(deadline)?;
-        let ranges = answer.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version)));
+        let response = connection.api_versions(deadline)?;
+        let ranges = response.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version)));
         connection.versions = ranges.collect();
-        if let Some(user) = &security.log_in {
-            log_in(&mut connection, user, deadline)?;
+        if let Some(user) = &security.sasl {
+            authenticate(&mut connection, user, deadline)?;
         }
         Ok(connection)
     }
@@ -84,12 +84,12 @@ impl Connection {
     /// Requests the node's API versions. A node that does not support the request's version responds in version 0
     /// (KIP-511), and the request is then repeated in that version.
     fn api_versions(&mut self, deadline: Deadline) -> Result<ApiVersionsResponse, ClientError> {
-        let question = ApiVersionsRequest {
+        let request = ApiVersionsRequest {
             client_software_name: CLIENT_ID.to_owned(),
             client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
         };
         let newest = ApiVersionsRequest::VERSION_MAX;
-        let frame = self.exchange_frames(&question, newest, deadline)?;
+        let frame = self.exchange_frames(&request, newest, deadline)?;
         // In every version, the error code follows the correlation id.
         let error =
             frame.get(4..6).and_then(|bytes| bytes.first_chunk()).map(|bytes| i16::from_be_bytes(*bytes));
@@ -110,16 +110,16 @@ impl Connection {
     }
 
     fn decode<Q: Ask>(&self, frame: &Bytes, version: i16) -> Result<Q::Answer, ClientError> {
-        let (correlation_id, answer) = frame::decode_response::<Q::Answer>(frame, version)
-            .map_err(|source| self.misunderstood::<Q>(source))?;
+        let (correlation_id, response) = frame::decode_response::<Q::Answer>(frame, version)
+            .map_err(|source| self.protocol_error::<Q>(source))?;
         if correlation_id == self.correlation_id {
-            Ok(answer)
+            Ok(response)
         } else {
             Err(ClientError::Closed { address: self.address.clone(), request: short_name::<Q>() })
         }
     }
 
-    fn misunderstood<Q: Message>(&self, source: FrameError) -> ClientError {
+    fn protocol_error<Q: Message>(&self, source: FrameError) -> ClientError {
         ClientError::Protocol {
             address: self.address.clone(),
             request: short_name::<Q>(),
@@ -135,10 +135,10 @@ impl Connection {
     ) -> Result<Bytes, ClientError> {
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let frame = frame::encode_request(self.correlation_id, Some(CLIENT_ID), request, version)
-            .map_err(|source| self.misunderstood::<Q>(source))?;
+            .map_err(|source| self.protocol_error::<Q>(source))?;
         let mut length = [0; frame::FRAME_LENGTH_BYTES];
-        let begun = self.write_whole(&frame, deadline).and_then(|()| self.read_whole(&mut length, deadline));
-        begun.map_err(|source| self.broken::<Q>(source, deadline))?;
+        let begun = self.write_frame(&frame, deadline).and_then(|()| self.read_fully(&mut length, deadline));
+        begun.map_err(|source| self.io_error::<Q>(source, deadline))?;
         if let Some(protocol) = other_protocol(length) {
             return Err(ClientError::Speaks { address: self.address.clone(), protocol });
         }
@@ -149,29 +149,29 @@ impl Connection {
             request: short_name::<Q>(),
             length: announced,
         })?;
-        let answer = self.read_answer(length, deadline);
-        answer.map(Bytes::from).map_err(|source| self.broken::<Q>(source, deadline))
+        let response = self.read_response(length, deadline);
+        response.map(Bytes::from).map_err(|source| self.io_error::<Q>(source, deadline))
     }
 
-    fn write_whole(&mut self, frame: &[u8], deadline: Deadline) -> io::Result<()> {
+    fn write_frame(&mut self, frame: &[u8], deadline: Deadline) -> io::Result<()> {
         self.stream.set_timeout(deadline.remaining().ok_or(io::ErrorKind::TimedOut)?)?;
         self.stream.write_all(frame)?;
         self.stream.flush()
     }
 
     /// Reads a response. The buffer grows as data arrives, because the announced length cannot be trusted.
-    fn read_answer(&mut self, length: usize, deadline: Deadline) -> io::Result<Vec<u8>> {
+    fn read_response(&mut self, length: usize, deadline: Deadline) -> io::Result<Vec<u8>> {
         const CHUNK_BYTES: usize = 1024 * 1024;
-        let mut answer = Vec::new();
-        while answer.len() < length {
-            let begin = answer.len();
-            answer.resize(length.min(begin + CHUNK_BYTES.max(begin)), 0);
-            self.read_whole(answer.get_mut(begin..).unwrap_or_default(), deadline)?;
+        let mut response = Vec::new();
+        while response.len() < length {
+            let begin = response.len();
+            response.resize(length.min(begin + CHUNK_BYTES.max(begin)), 0);
+            self.read_fully(response.get_mut(begin..).unwrap_or_default(), deadline)?;
         }
-        Ok(answer)
+        Ok(response)
     }
 
-    fn read_whole(&mut self, mut buffer: &mut [u8], deadline: Deadline) -> io::Result<()> {
+    fn read_fully(&mut self, mut buffer: &mut [u8], deadline: Deadline) -> io::Result<()> {
         while !buffer.is_empty() {
             let left = deadline.remaining().ok_or(io::ErrorKind::TimedOut)?;
             self.stream.set_timeout(left)?;
@@ -185,7 +185,7 @@ impl Connection {
         Ok(())
     }
 
-    fn broken<Q: Message>(&self, source: io::Error, deadline: Deadline) -> ClientError {
+    fn io_error<Q: Message>(&self, source: io::Error, deadline: Deadline) -> ClientError {
         let (address, request) = (self.address.clone(), short_name::<Q>());
         if matches!(source.kind(), io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock) {
             ClientError::Timeout { address, request, limit: deadline.limit() }

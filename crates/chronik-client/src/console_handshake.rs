@@ -25,7 +25,7 @@ impl Visitor {
     pub const BEGINNING: u8 = b'V';
 
     /// Encodes the user identification with its length prefix. Returns `None` if the name is too long.
-    pub(crate) fn introduction(&self) -> Option<Vec<u8>> {
+    pub(crate) fn encode(&self) -> Option<Vec<u8>> {
         let text = format!("{TAG}{} {}", self.address, self.principal);
         Some([&u16::try_from(text.len()).ok()?.to_be_bytes(), text.as_bytes()].concat())
     }

@@ -14,13 +14,13 @@ use crate::error::ClientError;
 /// the node listens on only one.
 pub(crate) fn dial(address: &Address, deadline: Deadline) -> Result<TcpStream, ClientError> {
     let deadline = deadline.at_most(CONNECT_MAX);
-    let numbers = resolve(address, deadline)?;
+    let candidates = resolve(address, deadline)?;
     let mut failure = io::Error::from(io::ErrorKind::TimedOut);
-    for (tried, number) in numbers.iter().enumerate() {
+    for (tried, candidate) in candidates.iter().enumerate() {
         let Some(left) = deadline.remaining() else { break };
         // Split the time, so that an unresponsive address leaves some for the others.
-        let share = left / u32::try_from(numbers.len() - tried).unwrap_or(u32::MAX);
-        match TcpStream::connect_timeout(number, share) {
+        let share = left / u32::try_from(candidates.len() - tried).unwrap_or(u32::MAX);
+        match TcpStream::connect_timeout(candidate, share) {
             Ok(stream) => {
                 stream.set_nodelay(true).map_err(|source| connect_error(address, source))?;
                 return Ok(stream);
@@ -35,10 +35,10 @@ pub(crate) fn dial(address: &Address, deadline: Deadline) -> Result<TcpStream, C
 pub fn survey(address: &Address, deadline: Deadline) -> Result<Vec<(SocketAddr, bool)>, ClientError> {
     let deadline = deadline.at_most(CONNECT_MAX);
     let mut seen = Vec::new();
-    for number in resolve(address, deadline)? {
+    for candidate in resolve(address, deadline)? {
         let left = deadline.remaining().unwrap_or(Duration::from_millis(1));
-        let is_open = TcpStream::connect_timeout(&number, left / 2).is_ok();
-        seen.push((number, is_open));
+        let is_open = TcpStream::connect_timeout(&candidate, left / 2).is_ok();
+        seen.push((candidate, is_open));
     }
     Ok(seen)
 }
@@ -56,8 +56,8 @@ fn connect_error(address: &Address, source: io::Error) -> ClientError {
 fn resolve(address: &Address, deadline: Deadline) -> Result<Vec<SocketAddr>, ClientError> {
     let unknown = || ClientError::Unknown { address: address.clone() };
     let target = (address.host.clone(), address.port);
-    if let Ok(number) = target.0.parse() {
-        return Ok(vec![SocketAddr::new(number, target.1)]);
+    if let Ok(candidate) = target.0.parse() {
+        return Ok(vec![SocketAddr::new(candidate, target.1)]);
     }
     let (sender, receiver) = mpsc::sync_channel(1);
     let resolver = thread::Builder::new().name("resolver".to_owned()).spawn(move || {
@@ -65,6 +65,6 @@ fn resolve(address: &Address, deadline: Deadline) -> Result<Vec<SocketAddr>, Cli
         drop(sender.send(target.to_socket_addrs().map(Iterator::collect::<Vec<_>>)));
     });
     resolver.map_err(|source| connect_error(address, source))?;
-    let numbers = deadline.remaining().and_then(|left| receiver.recv_timeout(left).ok());
-    numbers.and_then(Result::ok).filter(|numbers| !numbers.is_empty()).ok_or_else(unknown)
+    let candidates = deadline.remaining().and_then(|left| receiver.recv_timeout(left).ok());
+    candidates.and_then(Result::ok).filter(|candidates| !candidates.is_empty()).ok_or_else(unknown)
 }

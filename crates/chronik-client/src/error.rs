@@ -23,7 +23,7 @@ pub enum ClientError {
         address: Address,
     },
     /// The connection could not be established.
-    #[error("cannot connect to {address}: {}", plain(source))]
+    #[error("cannot connect to {address}: {}", without_errno(source))]
     Connect {
         /// The node's address.
         address: Address,
@@ -59,7 +59,7 @@ pub enum ClientError {
         request: &'static str,
     },
     /// The connection failed during a request.
-    #[error("the connection to {address} failed during {request}: {}", plain(source))]
+    #[error("the connection to {address} failed during {request}: {}", without_errno(source))]
     Broken {
         /// The node's address.
         address: Address,
@@ -130,7 +130,7 @@ pub enum ClientError {
 impl ClientError {
     /// Describes the cause without repeating the address.
     fn cause(&self) -> String {
-        if let Self::Connect { source, .. } = self { plain(source) } else { self.to_string() }
+        if let Self::Connect { source, .. } = self { without_errno(source) } else { self.to_string() }
     }
 
     /// Returns whether the request was never sent, so that it is safe to send it to another node.
@@ -175,10 +175,10 @@ impl ClientError {
 }
 
 /// Formats an I/O error without its error number.
-fn plain(error: &io::Error) -> String {
+fn without_errno(error: &io::Error) -> String {
     let text = error.to_string();
     match text.split_once(" (os error") {
-        Some((words, _)) => words.to_lowercase(),
+        Some((message, _)) => message.to_lowercase(),
         None => text,
     }
 }

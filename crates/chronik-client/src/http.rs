@@ -9,11 +9,11 @@ use crate::address::Address;
 use crate::deadline::Deadline;
 use crate::error::ClientError;
 use crate::http_transport;
-use crate::security::{LogIn, Security};
+use crate::security::{SaslCredentials, Security};
 use crate::stream::Stream;
 
 /// The maximum response size. The largest responses are metrics, at about 10 MB.
-const ANSWER_BYTES_MAX: u64 = 64 * 1024 * 1024;
+const RESPONSE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 /// An HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,16 +39,16 @@ pub fn http_get(
     const UNAUTHORIZED: u16 = 401;
     let open = || Stream::open(address, security, deadline);
     let token = security.http_token().map(|token| format!("Bearer {}", token.expose()));
-    let answer = exchange(open()?, address, path, token.as_deref(), deadline)?;
-    if answer.status == UNAUTHORIZED
-        && let Some(LogIn { user, password, .. }) =
-            security.log_in.as_ref().filter(|log_in| !log_in.user.is_empty())
+    let response = exchange(open()?, address, path, token.as_deref(), deadline)?;
+    if response.status == UNAUTHORIZED
+        && let Some(SaslCredentials { user, password, .. }) =
+            security.sasl.as_ref().filter(|sasl| !sasl.user.is_empty())
         && let Some(stream) = Some(open()?).filter(Stream::is_encrypted)
     {
         let basic = format!("Basic {}", STANDARD.encode(format!("{user}:{}", password.expose())));
         return exchange(stream, address, path, Some(&basic), deadline);
     }
-    Ok(answer)
+    Ok(response)
 }
 
 fn exchange(
@@ -63,7 +63,7 @@ fn exchange(
     let header = authorization.map(|value| ("Authorization", value));
     let failed = |error| client_error(error, address, deadline);
     let mut response = http_transport::get(stream, &url, header, deadline).map_err(failed)?;
-    let body = response.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_vec().map_err(failed)?;
+    let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_vec().map_err(failed)?;
     let date = response.headers().get("date").and_then(|date| date.to_str().ok());
     Ok(HttpAnswer {
         status: response.status().as_u16(),

@@ -61,7 +61,8 @@ fn parts(url: &str) -> Option<(Address, String)> {
 /// Fetches a document. `roots` is the path of a PEM file of trusted CAs; without it, the system's CAs are used.
 pub fn https_get(url: &str, roots: Option<&str>, deadline: Deadline) -> Result<Vec<u8>, FetchError> {
     let (address, path) = parts(url).ok_or_else(|| FetchError::Url(url.to_owned()))?;
-    let tls = Tls::of_settings(&|names| roots.filter(|_| names.contains(&"ssl.truststore.location")), true)?;
+    let tls =
+        Tls::from_settings(&|names| roots.filter(|_| names.contains(&"ssl.truststore.location")), true)?;
     let stream = Stream::encrypted(dial(&address, deadline)?, &address, &tls)?;
     fetch(stream, &format!("https://{address}{path}"), deadline)
 }

@@ -5,27 +5,27 @@
 //! whether to retry.
 
 mod address;
-mod ask;
 mod client;
 mod connection;
+mod console_handshake;
 mod deadline;
 mod dial;
 mod error;
 mod http;
 mod http_transport;
 mod https;
-mod log_in;
 mod partitioner;
 mod properties;
+mod request;
+mod sasl;
 mod security;
 mod stream;
 mod tls;
-mod visitor;
 
 pub use address::{Address, AddressError, DEFAULT_PORT, parse_addresses};
-pub use ask::Ask;
 pub use client::{Bootstrap, Client, Node};
 pub use connection::{ANSWER_BYTES_MAX, Connection};
+pub use console_handshake::Visitor;
 pub use deadline::{CONNECT_MAX, Deadline};
 pub use dial::survey;
 pub use error::ClientError;
@@ -33,5 +33,5 @@ pub use http::{HttpAnswer, http_get};
 pub use https::{FetchError, https_get};
 pub use partitioner::{murmur2, partition_of_key};
 pub use properties::parse_properties;
+pub use request::Ask;
 pub use security::{Security, SecurityError};
-pub use visitor::Visitor;

@@ -46,8 +46,8 @@ mod tests {
             (b"lkjh234lh9fiuh90y23oiuhsafujhadof229phr9h19h89h8", -58_897_971),
             (b"abc", 479_470_107),
         ];
-        for (key, wanted) in cases {
-            assert_eq!(murmur2(key).cast_signed(), wanted, "{}", key.escape_ascii());
+        for (key, expected) in cases {
+            assert_eq!(murmur2(key).cast_signed(), expected, "{}", key.escape_ascii());
         }
     }
 

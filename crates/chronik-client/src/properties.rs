@@ -13,7 +13,7 @@ pub fn parse_properties(text: &str) -> Result<BTreeMap<String, String>, (usize, 
             continue;
         }
         let mut logical = start.to_owned();
-        while goes_on(&logical) {
+        while is_continued(&logical) {
             logical.pop();
             let Some((next, _)) = lines.next() else { break };
             logical.push_str(next.trim_start_matches(is_space));
@@ -30,7 +30,7 @@ fn is_space(char: char) -> bool {
 }
 
 /// Returns whether a line ends in an unescaped backslash.
-fn goes_on(line: &str) -> bool {
+fn is_continued(line: &str) -> bool {
     line.chars().rev().take_while(|char| *char == '\\').count() % 2 == 1
 }
 
@@ -61,8 +61,8 @@ fn unescape(text: &str) -> Result<String, String> {
                 Some('f') => '\u{c}',
                 Some('u') => {
                     let digits: String = chars.by_ref().take(4).collect();
-                    let is_whole = digits.len() == 4 && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
-                    let unit = u16::from_str_radix(&digits, 16).ok().filter(|_| is_whole);
+                    let is_valid = digits.len() == 4 && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
+                    let unit = u16::from_str_radix(&digits, 16).ok().filter(|_| is_valid);
                     units.push(unit.ok_or_else(|| {
                         format!("invalid escape \\u{digits}; use \\u with four hexadecimal digits, or \\\\u for a \
                          literal backslash and u")

@@ -38,11 +38,11 @@ pub trait Ask: Message {
     }
 }
 
-macro_rules! asks {
-    ($($request:ident => $answer:ident $(, at most $max:literal)? $(, change = $change:literal)? $(, long = $long:literal)?;)*) => {
+macro_rules! requests {
+    ($($request:ident => $response:ident $(, at most $max:literal)? $(, change = $change:literal)? $(, long = $long:literal)?;)*) => {
         $(impl Ask for $request {
-            type Answer = $answer;
-            const VERSION_MAX: i16 = asks!(@max $request $($max)?);
+            type Answer = $response;
+            const VERSION_MAX: i16 = requests!(@max $request $($max)?);
             $(const IS_CHANGE: bool = $change;)?
             $(const IS_LONG: bool = $long;)?
         })*
@@ -51,7 +51,7 @@ macro_rules! asks {
     (@max $request:ident $max:literal) => { $max };
 }
 
-asks! {
+requests! {
     AlterPartitionReassignmentsRequest => AlterPartitionReassignmentsResponse, at most 0, change = true;
     ApiVersionsRequest => ApiVersionsResponse, at most 3;
     ConsumerGroupDescribeRequest => ConsumerGroupDescribeResponse;

@@ -6,25 +6,25 @@ use chronik_security::{Failure, Mechanism, ScramClient, digits};
 use crate::connection::Connection;
 use crate::deadline::Deadline;
 use crate::error::ClientError;
-use crate::security::LogIn;
+use crate::security::SaslCredentials;
 
 /// The number of random bytes in a SCRAM nonce.
 const NONCE_BYTES: usize = 32;
 
 /// Authenticates the client. With SCRAM, this also authenticates the server.
-pub(crate) fn log_in(
+pub(crate) fn authenticate(
     connection: &mut Connection,
-    user: &LogIn,
+    user: &SaslCredentials,
     deadline: Deadline,
 ) -> Result<(), ClientError> {
     let address = connection.address().clone();
-    let not_let_in = |reason: String| ClientError::NotLetIn { address: address.clone(), reason };
-    let failed = |failure: Failure| not_let_in(failure.to_string());
+    let auth_error = |reason: String| ClientError::NotLetIn { address: address.clone(), reason };
+    let failed = |failure: Failure| auth_error(failure.to_string());
     let mechanism = user.mechanism.name().to_owned();
     let offered = connection.ask(&SaslHandshakeRequest { mechanism }, deadline)?;
     if offered.error_code != 0 {
         let others = offered.mechanisms.join(", ");
-        return Err(not_let_in(if others.is_empty() {
+        return Err(auth_error(if others.is_empty() {
             "the listener does not use SASL; set security.protocol to PLAINTEXT or SSL".to_owned()
         } else {
             format!("the listener does not support {}; it supports {others}", user.mechanism)
@@ -32,16 +32,16 @@ pub(crate) fn log_in(
     }
     let mut send = |message: Vec<u8>| {
         let request = SaslAuthenticateRequest { auth_bytes: message.into() };
-        let answer = connection.ask(&request, deadline)?;
-        if answer.error_code == 0 {
-            return Ok(answer.auth_bytes);
+        let response = connection.ask(&request, deadline)?;
+        if response.error_code == 0 {
+            return Ok(response.auth_bytes);
         }
-        Err(not_let_in(answer.error_message.unwrap_or_else(|| "the server gave no reason".to_owned())))
+        Err(auth_error(response.error_message.unwrap_or_else(|| "the server gave no reason".to_owned())))
     };
     match user.mechanism {
         Mechanism::Scram(scram) => {
             let mut random = [0; NONCE_BYTES];
-            getrandom::fill(&mut random).map_err(|error| not_let_in(error.to_string()))?;
+            getrandom::fill(&mut random).map_err(|error| auth_error(error.to_string()))?;
             let (client, first) =
                 ScramClient::begin(scram, &user.user, user.password.clone(), &digits(&random));
             let (proof, second) = client.prove(&send(first)?).map_err(failed)?;
@@ -51,15 +51,15 @@ pub(crate) fn log_in(
             send(format!("\0{}\0{}", user.user, user.password.expose()).into_bytes()).map(drop)
         }
         Mechanism::OAuthBearer => {
-            let refusal =
+            let challenge =
                 send(format!("n,,\u{1}auth=Bearer {}\u{1}\u{1}", user.password.expose()).into_bytes())?;
-            if refusal.is_empty() {
+            if challenge.is_empty() {
                 return Ok(());
             }
             // The server sent an error challenge. RFC 7628 requires a one-byte reply, after which the server returns
             // the error.
             send(vec![1])?;
-            Err(not_let_in("the token was rejected".to_owned()))
+            Err(auth_error("the token was rejected".to_owned()))
         }
     }
 }

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use chronik_security::{JaasEntry, Mechanism, Secret};
 use thiserror::Error;
 
+use crate::console_handshake::Visitor;
 use crate::tls::Tls;
-use crate::visitor::Visitor;
 
 /// The TLS and SASL settings of a client. The default is plaintext without authentication, as in Kafka.
 #[derive(Clone, Debug, Default)]
@@ -17,7 +17,7 @@ pub struct Security {
     /// The TLS configuration, if enabled.
     pub(crate) tls: Option<Tls>,
     /// The SASL credentials, if enabled.
-    pub(crate) log_in: Option<LogIn>,
+    pub(crate) sasl: Option<SaslCredentials>,
     /// The bearer token for the HTTP ports of secured nodes.
     http_token: Option<Secret>,
     /// The console user on whose behalf requests are sent. If set, `tls` uses the node keys.
@@ -26,7 +26,7 @@ pub struct Security {
 
 /// A SASL mechanism and its credentials.
 #[derive(Clone, Debug)]
-pub(crate) struct LogIn {
+pub(crate) struct SaslCredentials {
     pub(crate) mechanism: Mechanism,
     /// Empty for OAUTHBEARER, where `password` holds a token that identifies the user.
     pub(crate) user: String,
@@ -69,7 +69,7 @@ impl Security {
             found.next().map(|value| value.trim()).filter(|value| !value.is_empty())
         };
         let protocol = get(&["security.protocol"]).unwrap_or("PLAINTEXT");
-        let (is_encrypted, is_proved) = match protocol.to_ascii_uppercase().as_str() {
+        let (is_encrypted, uses_sasl) = match protocol.to_ascii_uppercase().as_str() {
             "PLAINTEXT" => (false, false),
             "SSL" => (true, false),
             "SASL_PLAINTEXT" => (false, true),
@@ -86,8 +86,8 @@ impl Security {
         let algorithm = properties.get("ssl.endpoint.identification.algorithm").map(|value| value.trim());
         let checks_names = !matches!(algorithm, Some("" | "none"));
         Ok(Self {
-            tls: is_encrypted.then(|| Tls::of_settings(&get, checks_names)).transpose()?,
-            log_in: is_proved.then(|| LogIn::of_settings(&get)).transpose()?,
+            tls: is_encrypted.then(|| Tls::from_settings(&get, checks_names)).transpose()?,
+            sasl: uses_sasl.then(|| SaslCredentials::from_settings(&get)).transpose()?,
             http_token: None,
             visitor: None,
         })
@@ -111,8 +111,8 @@ impl Security {
     }
 }
 
-impl LogIn {
-    fn of_settings<'a>(get: &dyn Fn(&[&str]) -> Option<&'a str>) -> Result<Self, SecurityError> {
+impl SaslCredentials {
+    fn from_settings<'a>(get: &dyn Fn(&[&str]) -> Option<&'a str>) -> Result<Self, SecurityError> {
         const MECHANISM: &str = "sasl.mechanism";
         let name = get(&[MECHANISM, "sasl.mechanisms"]).ok_or(SecurityError::Missing(
             "security.protocol requires SASL, but sasl.mechanism is not set; the usual choice is SCRAM-SHA-512",
@@ -165,17 +165,17 @@ mod tests {
             ("sasl.mechanism", "SCRAM-SHA-512"),
             ("sasl.jaas.config", jaas),
         ];
-        let log_in = read(&java).unwrap().log_in.unwrap();
-        assert_eq!((log_in.user.as_str(), log_in.password.expose()), ("al=ice", "a\"b;c"));
+        let sasl = read(&java).unwrap().sasl.unwrap();
+        assert_eq!((sasl.user.as_str(), sasl.password.expose()), ("al=ice", "a\"b;c"));
         let others = [
             ("security.protocol", "sasl_plaintext"),
             ("sasl.mechanisms", "PLAIN"),
             ("sasl.username", "bob"),
             ("sasl.password", "x"),
         ];
-        let log_in = read(&others).unwrap().log_in.unwrap();
-        assert_eq!((log_in.user.as_str(), log_in.mechanism), ("bob", Mechanism::Plain));
-        assert!(read(&[]).unwrap().log_in.is_none());
+        let sasl = read(&others).unwrap().sasl.unwrap();
+        assert_eq!((sasl.user.as_str(), sasl.mechanism), ("bob", Mechanism::Plain));
+        assert!(read(&[]).unwrap().sasl.is_none());
     }
 
     #[test]

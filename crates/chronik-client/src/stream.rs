@@ -9,12 +9,12 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, StreamOwned};
 
 use crate::address::Address;
+use crate::console_handshake::Visitor;
 use crate::deadline::{CONNECT_MAX, Deadline};
 use crate::dial::dial;
 use crate::error::ClientError;
 use crate::security::Security;
 use crate::tls::Tls;
-use crate::visitor::Visitor;
 
 /// A plaintext or TLS connection.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ impl Stream {
         let mut stream = Self::encrypted(socket, address, tls)
             .map_err(|source| ClientError::Connect { address: address.clone(), source })?;
         if let Some(visitor) = &security.visitor {
-            stream.introduce(visitor, deadline.at_most(CONNECT_MAX)).map_err(|source| {
+            stream.send_console_handshake(visitor, deadline.at_most(CONNECT_MAX)).map_err(|source| {
                 ClientError::Broken {
                     address: address.clone(),
                     request: "the cluster secret handshake",
@@ -46,10 +46,10 @@ impl Stream {
         Ok(stream)
     }
 
-    fn introduce(&mut self, visitor: &Visitor, deadline: Deadline) -> io::Result<()> {
+    fn send_console_handshake(&mut self, visitor: &Visitor, deadline: Deadline) -> io::Result<()> {
         self.set_timeout(deadline.remaining().ok_or(io::ErrorKind::TimedOut)?)?;
         self.socket().write_all(&[Visitor::BEGINNING])?;
-        self.write_all(&visitor.introduction().ok_or(io::ErrorKind::InvalidInput)?)?;
+        self.write_all(&visitor.encode().ok_or(io::ErrorKind::InvalidInput)?)?;
         self.flush()
     }
 

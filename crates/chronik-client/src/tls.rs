@@ -41,7 +41,7 @@ struct Pem {
 
 impl Tls {
     /// Builds the configuration from client properties. `checks_names` enables host name verification.
-    pub(crate) fn of_settings<'a>(
+    pub(crate) fn from_settings<'a>(
         get: &dyn Fn(&[&str]) -> Option<&'a str>,
         checks_names: bool,
     ) -> Result<Self, SecurityError> {
@@ -61,7 +61,7 @@ impl Tls {
         };
         let verifier = WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(&provider));
         let verifier: Arc<dyn ServerCertVerifier> = verifier.build().map_err(missing)?;
-        let verifier = if checks_names { verifier } else { Arc::new(AnyName { verifier }) };
+        let verifier = if checks_names { verifier } else { Arc::new(SkipHostnameVerification { verifier }) };
         let wrong = |error: Error| SecurityError::File {
             name: "ssl.keystore.location",
             path: "the configured certificate and key".to_owned(),
@@ -72,7 +72,7 @@ impl Tls {
             .map_err(wrong)?
             .dangerous()
             .with_custom_certificate_verifier(verifier);
-        let config = match own(get)? {
+        let config = match client_identity(get)? {
             Some((chain, key)) => builder.with_client_auth_cert(chain, key).map_err(wrong)?,
             None => builder.with_no_client_auth(),
         };
@@ -92,13 +92,15 @@ fn roots<'a>(get: &dyn Fn(&[&str]) -> Option<&'a str>) -> Result<RootCertStore, 
     let mut roots = RootCertStore::empty();
     // System bundles contain obsolete certificates that rustls rejects; skip those.
     let (added_count, _) = roots.add_parsable_certificates(certificates(&pem)?);
-    if added_count == 0 { Err(pem.has_no("certificate")) } else { Ok(roots) }
+    if added_count == 0 { Err(pem.missing_error("certificate")) } else { Ok(roots) }
 }
 
 /// The client's certificate chain and private key.
-type Own = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
+type ClientIdentity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
-fn own<'a>(get: &dyn Fn(&[&str]) -> Option<&'a str>) -> Result<Option<Own>, SecurityError> {
+fn client_identity<'a>(
+    get: &dyn Fn(&[&str]) -> Option<&'a str>,
+) -> Result<Option<ClientIdentity>, SecurityError> {
     let chain = match (
         get(&["ssl.keystore.certificate.chain"]),
         get(&["ssl.certificate.location", "ssl.keystore.location"]),
@@ -115,15 +117,19 @@ fn own<'a>(get: &dyn Fn(&[&str]) -> Option<&'a str>) -> Result<Option<Own>, Secu
         }
     };
     let found =
-        PrivateKeyDer::from_pem_slice(&key.text).map_err(|_| key.has_no("unencrypted private key"))?;
+        PrivateKeyDer::from_pem_slice(&key.text).map_err(|_| key.missing_error("unencrypted private key"))?;
     let chain_found = certificates(&chain)?;
-    if chain_found.is_empty() { Err(chain.has_no("certificate")) } else { Ok(Some((chain_found, found))) }
+    if chain_found.is_empty() {
+        Err(chain.missing_error("certificate"))
+    } else {
+        Ok(Some((chain_found, found)))
+    }
 }
 
 fn certificates(pem: &Pem) -> Result<Vec<CertificateDer<'static>>, SecurityError> {
     CertificateDer::pem_slice_iter(&pem.text)
         .collect::<Result<_, _>>()
-        .map_err(|_| pem.has_no("valid certificate"))
+        .map_err(|_| pem.missing_error("valid certificate"))
 }
 
 fn inline_pem(name: &'static str, text: &str) -> Pem {
@@ -139,7 +145,7 @@ fn read(name: &'static str, path: &str) -> Result<Pem, SecurityError> {
 }
 
 impl Pem {
-    fn has_no(&self, what: &str) -> SecurityError {
+    fn missing_error(&self, what: &str) -> SecurityError {
         SecurityError::File {
             name: self.name,
             path: self.path.clone(),
@@ -150,11 +156,11 @@ impl Pem {
 
 /// Verifies a server's certificate chain but not its host name.
 #[derive(Debug)]
-struct AnyName {
+struct SkipHostnameVerification {
     verifier: Arc<dyn ServerCertVerifier>,
 }
 
-impl ServerCertVerifier for AnyName {
+impl ServerCertVerifier for SkipHostnameVerification {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,

@@ -21,27 +21,27 @@ use chronik_protocol::wire::Reader;
 const LIMIT: Duration = Duration::from_secs(10);
 
 /// Starts a broker that responds to each request with the result of `respond`. `None` closes the connection.
-fn broker(answer: impl Fn(&RequestHeader, u16) -> Option<Bytes> + Send + Clone + 'static) -> Address {
+fn broker(respond: impl Fn(&RequestHeader, u16) -> Option<Bytes> + Send + Clone + 'static) -> Address {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     thread::spawn(move || {
         for stream in listener.incoming().map_while(Result::ok) {
-            let answer = answer.clone();
-            thread::spawn(move || serve(stream, port, &answer));
+            let respond = respond.clone();
+            thread::spawn(move || serve(stream, port, &respond));
         }
     });
     Address { host: "127.0.0.1".to_owned(), port }
 }
 
-fn serve(mut stream: TcpStream, port: u16, answer: &impl Fn(&RequestHeader, u16) -> Option<Bytes>) {
+fn serve(mut stream: TcpStream, port: u16, respond: &impl Fn(&RequestHeader, u16) -> Option<Bytes>) {
     let mut length = [0; 4];
     while stream.read_exact(&mut length).is_ok() {
         let mut frame = vec![0; u32::from_be_bytes(length) as usize];
         stream.read_exact(&mut frame).unwrap();
         let frame = Bytes::from(frame);
         let header = RequestHeader::decode(&mut Reader::new(&frame)).unwrap();
-        let Some(answer) = answer(&header, port) else { return };
-        stream.write_all(&answer).unwrap();
+        let Some(response) = respond(&header, port) else { return };
+        stream.write_all(&response).unwrap();
     }
 }
 
@@ -50,8 +50,8 @@ fn old_broker(header: &RequestHeader, port: u16) -> Option<Bytes> {
     let id = header.correlation_id;
     match (header.api_key, header.api_version) {
         (ApiKey::ApiVersions, 3..) => {
-            let refusal = ApiVersionsResponse { error_code: 35, ..ApiVersionsResponse::default() };
-            encode_response(id, &refusal, 0).ok()
+            let unsupported = ApiVersionsResponse { error_code: 35, ..ApiVersionsResponse::default() };
+            encode_response(id, &unsupported, 0).ok()
         }
         (ApiKey::ApiVersions, version) => {
             let offered = [(18, 0, 2), (3, 0, 7), (2, 0, 4)];
@@ -60,14 +60,15 @@ fn old_broker(header: &RequestHeader, port: u16) -> Option<Bytes> {
                 min_version,
                 max_version,
             });
-            let answer = ApiVersionsResponse { api_keys: api_keys.into(), ..ApiVersionsResponse::default() };
-            encode_response(id, &answer, version).ok()
+            let response =
+                ApiVersionsResponse { api_keys: api_keys.into(), ..ApiVersionsResponse::default() };
+            encode_response(id, &response, version).ok()
         }
         (ApiKey::Metadata, 7) => {
             let host = "127.0.0.1".to_owned();
             let broker = MetadataResponseBroker { node_id: 5, host, port: port.into(), rack: None };
-            let answer = MetadataResponse { brokers: vec![broker], ..MetadataResponse::default() };
-            encode_response(id, &answer, 7).ok()
+            let response = MetadataResponse { brokers: vec![broker], ..MetadataResponse::default() };
+            encode_response(id, &response, 7).ok()
         }
         _ => None,
     }
@@ -123,47 +124,47 @@ fn nodes_are_queried_concurrently() {
             port: port.into(),
             rack: None,
         };
-        let answer = MetadataResponse { brokers: vec![node(1), node(2)], ..MetadataResponse::default() };
-        encode_response(header.correlation_id, &answer, 7).ok()
+        let response = MetadataResponse { brokers: vec![node(1), node(2)], ..MetadataResponse::default() };
+        encode_response(header.correlation_id, &response, 7).ok()
     });
     let bootstrap =
         Bootstrap { addresses: vec![address], origin: "the test".to_owned(), security: Arc::default() };
     let deadline = Deadline::after(LIMIT * 3).with_stragglers(LIMIT * 3);
     let client = Client::connect(&bootstrap, deadline).unwrap();
-    let answers = client.each([1, 2].map(|node| (node, ListOffsetsRequest::default())).into(), deadline);
-    assert!(answers.values().all(Result::is_ok), "{answers:?}");
+    let responses = client.each([1, 2].map(|node| (node, ListOffsetsRequest::default())).into(), deadline);
+    assert!(responses.values().all(Result::is_ok), "{responses:?}");
 }
 
 #[test]
 fn corrupt_responses_do_not_panic() {
     let deadline = Deadline::after(LIMIT);
-    let good = old_broker(
+    let valid = old_broker(
         &RequestHeader { api_key: ApiKey::ApiVersions, api_version: 2, correlation_id: 1, client_id: None },
         0,
     );
-    let good = good.unwrap();
+    let valid = valid.unwrap();
     // Corrupt each byte of a valid response, and truncate the response at each position.
-    for place in 0..good.len() {
+    for index in 0..valid.len() {
         for change in [0x01, 0x80, 0xff] {
-            let mut bytes = good.to_vec();
-            bytes[place] ^= change;
+            let mut bytes = valid.to_vec();
+            bytes[index] ^= change;
             let bytes = Bytes::from(bytes);
             // If the length now exceeds the data, the client sees the connection close.
-            let address = once(bytes);
+            let address = serve_once(bytes);
             drop(Connection::open(&address, &Security::default(), deadline));
         }
-        Connection::open(&once(good.slice(..place)), &Security::default(), deadline).unwrap_err();
+        Connection::open(&serve_once(valid.slice(..index)), &Security::default(), deadline).unwrap_err();
     }
 }
 
 /// Sends these bytes on the first connection, then closes it.
-fn once(bytes: Bytes) -> Address {
+fn serve_once(bytes: Bytes) -> Address {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     thread::spawn(move || {
         let (mut stream, _) = listener.accept().unwrap();
-        let mut question = [0; 4];
-        stream.read_exact(&mut question).unwrap();
+        let mut length_prefix = [0; 4];
+        stream.read_exact(&mut length_prefix).unwrap();
         stream.write_all(&bytes).unwrap();
     });
     Address { host: "127.0.0.1".to_owned(), port }
