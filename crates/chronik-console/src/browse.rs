@@ -13,19 +13,19 @@ use chronik_client::{Client, Deadline};
 use chronik_types::{TimestampMs, TopicPartition};
 
 use crate::cursor::Cursor;
+use crate::display::{DisplayRecord, LIST_BYTES_MAX, size_of};
 use crate::filter::Filter;
 use crate::records::NO_TIME;
-use crate::shown::{LISTED_BYTES_MAX, ShownRecord, size_of};
 
 /// The scan budget of one request, in record bytes and in time.
-const LOOK_BYTES_MAX: usize = 50_000_000;
-const LOOK_MAX: Duration = Duration::from_secs(5);
+const SCAN_BYTES_MAX: usize = 50_000_000;
+const SCAN_TIME_MAX: Duration = Duration::from_secs(5);
 /// How long a scan may go without receiving records from a leader.
-const SILENCE_MAX: Duration = Duration::from_secs(3);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
 /// The size limit of one chunk, estimated from the largest record seen. It avoids reading thirty 5 MB records from each
 /// of many partitions to show one.
-const STRETCH_BYTES_MAX: usize = 4_000_000;
-const STRETCH_RECORDS_MAX: usize = 20_000;
+const CHUNK_BYTES_MAX: usize = 4_000_000;
+const CHUNK_RECORDS_MAX: usize = 20_000;
 
 /// The order of the returned records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,11 +38,11 @@ pub(crate) enum Order {
 
 /// The result of one scan.
 #[derive(Debug, Default)]
-pub(crate) struct Found {
-    pub(crate) records: Vec<ShownRecord>,
+pub(crate) struct ScanResult {
+    pub(crate) records: Vec<DisplayRecord>,
     /// The position at which the next scan continues.
     pub(crate) cursor: Cursor,
-    pub(crate) looked_count: usize,
+    pub(crate) scanned_count: usize,
     pub(crate) is_end: bool,
 }
 
@@ -54,7 +54,7 @@ pub(crate) struct Browser<'a> {
     filter: &'a Filter,
     limit: usize,
     /// Whether to keep the full records, for a download.
-    is_whole: bool,
+    keeps_full_records: bool,
 }
 
 impl<'a> Browser<'a> {
@@ -64,15 +64,15 @@ impl<'a> Browser<'a> {
         topic: &'a str,
         filter: &'a Filter,
         limit: usize,
-        is_whole: bool,
+        keeps_full_records: bool,
     ) -> Self {
-        Self { client, layout, topic, filter, limit, is_whole }
+        Self { client, layout, topic, filter, limit, keeps_full_records }
     }
 
-    fn shown(&self, record: Record) -> ShownRecord {
-        let mut shown = ShownRecord::of(&record, LISTED_BYTES_MAX);
-        shown.whole = self.is_whole.then(|| Box::new(record));
-        shown
+    fn display_record(&self, record: Record) -> DisplayRecord {
+        let mut display_record = DisplayRecord::of(&record, LIST_BYTES_MAX);
+        display_record.full = self.keeps_full_records.then(|| Box::new(record));
+        display_record
     }
 
     fn reader(&self, ranges: impl IntoIterator<Item = (i32, Range)>) -> Reader {
@@ -82,20 +82,20 @@ impl<'a> Browser<'a> {
     }
 
     /// Returns the first matching records in the ranges.
-    pub(crate) fn oldest(&self, ranges: &BTreeMap<i32, Range>) -> Result<Found, AdminError> {
-        let mut found = Found {
+    pub(crate) fn oldest(&self, ranges: &BTreeMap<i32, Range>) -> Result<ScanResult, AdminError> {
+        let mut found = ScanResult {
             cursor: ranges.iter().map(|(partition, range)| (*partition, range.from)).collect(),
-            ..Found::default()
+            ..ScanResult::default()
         };
-        let (deadline, mut looked_bytes) = (Deadline::after(LOOK_MAX), 0);
+        let (deadline, mut scanned_bytes) = (Deadline::after(SCAN_TIME_MAX), 0);
         let mut reader = self.reader(
             ranges.iter().filter(|(_, range)| range.from < range.until).map(|(id, range)| (*id, *range)),
         );
         while found.records.len() < self.limit
-            && looked_bytes < LOOK_BYTES_MAX
+            && scanned_bytes < SCAN_BYTES_MAX
             && deadline.remaining().is_some()
         {
-            let Some(record) = reader.next(SILENCE_MAX)? else {
+            let Some(record) = reader.next(FETCH_TIMEOUT)? else {
                 found.cursor = ranges
                     .iter()
                     .map(|(partition, range)| (*partition, range.until.max(range.from)))
@@ -103,45 +103,45 @@ impl<'a> Browser<'a> {
                 found.is_end = true;
                 break;
             };
-            found.looked_count += 1;
-            looked_bytes += size_of(&record);
+            found.scanned_count += 1;
+            scanned_bytes += size_of(&record);
             found.cursor.insert(record.partition, record.offset.saturating_add(1));
             if self.filter.matches(&record) {
-                found.records.push(self.shown(record));
+                found.records.push(self.display_record(record));
             }
         }
         Ok(found)
     }
 
     /// Returns the last matching records in the ranges, newest first.
-    pub(crate) fn newest(&self, ranges: BTreeMap<i32, Range>) -> Result<Found, AdminError> {
-        let deadline = Deadline::after(LOOK_MAX);
+    pub(crate) fn newest(&self, ranges: BTreeMap<i32, Range>) -> Result<ScanResult, AdminError> {
+        let deadline = Deadline::after(SCAN_TIME_MAX);
         let mut tails: BTreeMap<i32, Tail> =
             ranges.into_iter().map(|(partition, range)| (partition, Tail::new(range, self.limit))).collect();
-        let (mut looked_count, mut looked_bytes) = (0, 0);
+        let (mut scanned_count, mut scanned_bytes) = (0, 0);
         loop {
-            let wanted = needed(&tails, self.limit);
-            if wanted.is_empty() || looked_bytes >= LOOK_BYTES_MAX || deadline.remaining().is_none() {
+            let pending = partitions_to_scan(&tails, self.limit);
+            if pending.is_empty() || scanned_bytes >= SCAN_BYTES_MAX || deadline.remaining().is_none() {
                 break;
             }
-            let stretches = tails.iter_mut().filter(|(partition, _)| wanted.contains(partition));
-            let stretches: Vec<(i32, Range)> =
-                stretches.map(|(partition, tail)| (*partition, tail.step_back())).collect();
-            let mut reader = self.reader(stretches);
-            while let Some(record) = reader.next(SILENCE_MAX)? {
+            let chunks = tails.iter_mut().filter(|(partition, _)| pending.contains(partition));
+            let chunks: Vec<(i32, Range)> =
+                chunks.map(|(partition, tail)| (*partition, tail.step_back())).collect();
+            let mut reader = self.reader(chunks);
+            while let Some(record) = reader.next(FETCH_TIMEOUT)? {
                 let Some(tail) = tails.get_mut(&record.partition) else { continue };
                 let bytes = size_of(&record);
-                looked_count += 1;
-                looked_bytes += bytes;
-                tail.see(record.timestamp, bytes);
+                scanned_count += 1;
+                scanned_bytes += bytes;
+                tail.observe(record.timestamp, bytes);
                 if self.filter.matches(&record) {
-                    tail.earlier.push_back(self.shown(record));
+                    tail.earlier.push_back(self.display_record(record));
                 }
             }
             tails.values_mut().for_each(Tail::join);
         }
-        let mut found = give(&tails, self.limit);
-        found.looked_count = looked_count;
+        let mut found = build_page(&tails, self.limit);
+        found.scanned_count = scanned_count;
         Ok(found)
     }
 }
@@ -152,12 +152,12 @@ struct Tail {
     start: i64,
     /// The lowest offset scanned so far.
     from: i64,
-    stretch: usize,
+    chunk: usize,
     /// The timestamp of the lowest scanned record. Unscanned records are assumed to be older.
     reached: Option<TimestampMs>,
-    records: VecDeque<ShownRecord>,
+    records: VecDeque<DisplayRecord>,
     /// The matches in the current chunk.
-    earlier: VecDeque<ShownRecord>,
+    earlier: VecDeque<DisplayRecord>,
     /// Whether the current chunk has yielded a record.
     has_seen: bool,
     largest_bytes: usize,
@@ -169,7 +169,7 @@ impl Tail {
             start: range.from,
             from: range.until.max(range.from),
             // Start small, because the record size is not known yet.
-            stretch: limit.min(8),
+            chunk: limit.min(8),
             reached: None,
             records: VecDeque::new(),
             earlier: VecDeque::new(),
@@ -178,20 +178,20 @@ impl Tail {
         }
     }
 
-    fn is_whole(&self) -> bool {
+    fn is_complete(&self) -> bool {
         self.from <= self.start
     }
 
     fn step_back(&mut self) -> Range {
         let until = self.from;
-        self.from = until.saturating_sub(i64::try_from(self.stretch).unwrap_or(i64::MAX)).max(self.start);
-        let most = (STRETCH_BYTES_MAX / self.largest_bytes).clamp(1, STRETCH_RECORDS_MAX);
-        self.stretch = self.stretch.saturating_mul(4).min(most);
+        self.from = until.saturating_sub(i64::try_from(self.chunk).unwrap_or(i64::MAX)).max(self.start);
+        let max_records = (CHUNK_BYTES_MAX / self.largest_bytes).clamp(1, CHUNK_RECORDS_MAX);
+        self.chunk = self.chunk.saturating_mul(4).min(max_records);
         self.has_seen = false;
         Range { from: self.from, until }
     }
 
-    fn see(&mut self, time: TimestampMs, bytes: usize) {
+    fn observe(&mut self, time: TimestampMs, bytes: usize) {
         if !self.has_seen {
             (self.has_seen, self.reached) = (true, Some(time));
         }
@@ -201,18 +201,18 @@ impl Tail {
     fn join(&mut self) {
         self.earlier.append(&mut self.records);
         std::mem::swap(&mut self.earlier, &mut self.records);
-        let most = (STRETCH_BYTES_MAX / self.largest_bytes).clamp(1, STRETCH_RECORDS_MAX);
-        self.stretch = self.stretch.min(most);
+        let max_records = (CHUNK_BYTES_MAX / self.largest_bytes).clamp(1, CHUNK_RECORDS_MAX);
+        self.chunk = self.chunk.min(max_records);
     }
 
     /// Returns the timestamp before which this partition may have unscanned records.
     fn horizon(&self) -> TimestampMs {
-        if self.is_whole() { NO_TIME } else { self.reached.unwrap_or(TimestampMs(i64::MAX)) }
+        if self.is_complete() { NO_TIME } else { self.reached.unwrap_or(TimestampMs(i64::MAX)) }
     }
 
     /// Returns the matches, newest first, each with the largest timestamp up to it as its sort key. This keeps the
     /// records in offset order, and no key is older than the horizon.
-    fn by_time(&self) -> Vec<(TimestampMs, &ShownRecord)> {
+    fn by_time(&self) -> Vec<(TimestampMs, &DisplayRecord)> {
         let timed = self.records.iter().scan(self.reached.unwrap_or(NO_TIME), |latest, record| {
             *latest = (*latest).max(record.timestamp);
             Some((*latest, record))
@@ -224,19 +224,19 @@ impl Tail {
 }
 
 /// Returns the partitions that must be scanned further back to determine the newest `limit` records.
-fn needed(tails: &BTreeMap<i32, Tail>, limit: usize) -> Vec<i32> {
+fn partitions_to_scan(tails: &BTreeMap<i32, Tail>, limit: usize) -> Vec<i32> {
     let mut times: Vec<TimestampMs> = tails.values().flat_map(Tail::by_time).map(|(time, _)| time).collect();
     times.sort_by_key(|time| std::cmp::Reverse(*time));
     // The timestamp of the oldest record that would be returned.
     let last = limit.checked_sub(1).and_then(|last| times.get(last)).copied().unwrap_or(NO_TIME);
     let holds_back = |tail: &Tail| {
-        !tail.is_whole() && (tail.reached.is_none() || last < tail.horizon() || last == NO_TIME)
+        !tail.is_complete() && (tail.reached.is_none() || last < tail.horizon() || last == NO_TIME)
     };
     tails.iter().filter(|(_, tail)| holds_back(tail)).map(|(partition, _)| *partition).collect()
 }
 
 /// Builds a page from the newest records whose order is certain, with each partition's next cursor.
-fn give(tails: &BTreeMap<i32, Tail>, limit: usize) -> Found {
+fn build_page(tails: &BTreeMap<i32, Tail>, limit: usize) -> ScanResult {
     let horizon = tails.values().map(Tail::horizon).max().unwrap_or(NO_TIME);
     let timed = tails.iter().flat_map(|(partition, tail)| {
         tail.by_time().into_iter().map(move |(time, record)| (time, *partition, record))
@@ -245,25 +245,25 @@ fn give(tails: &BTreeMap<i32, Tail>, limit: usize) -> Found {
     // The sort is stable, so each partition's records keep their order.
     timed.sort_by_key(|(time, partition, _)| (std::cmp::Reverse(*time), *partition));
     timed.truncate(limit);
-    let mut given: BTreeMap<i32, usize> = BTreeMap::new();
-    let records: Vec<ShownRecord> = timed
+    let mut returned: BTreeMap<i32, usize> = BTreeMap::new();
+    let records: Vec<DisplayRecord> = timed
         .into_iter()
         .map(|(_, partition, record)| {
-            *given.entry(partition).or_default() += 1;
+            *returned.entry(partition).or_default() += 1;
             record.clone()
         })
         .collect();
-    let goes_on = |(partition, tail): (&i32, &Tail)| {
-        let given = given.get(partition).copied().unwrap_or(0);
+    let next_cursor = |(partition, tail): (&i32, &Tail)| {
+        let returned = returned.get(partition).copied().unwrap_or(0);
         // Continue just after the newest match that was not returned. If all were returned, continue before the scanned
         // part.
-        let kept = tail.records.len().checked_sub(given + 1).and_then(|place| tail.records.get(place));
+        let kept = tail.records.len().checked_sub(returned + 1).and_then(|index| tail.records.get(index));
         (*partition, kept.map_or(tail.from, |record| record.offset.saturating_add(1)))
     };
-    let cursor: Cursor = tails.iter().map(goes_on).collect();
+    let cursor: Cursor = tails.iter().map(next_cursor).collect();
     let is_end =
         tails.iter().all(|(partition, tail)| cursor.get(partition).is_some_and(|next| *next <= tail.start));
-    Found { records, cursor, looked_count: 0, is_end }
+    ScanResult { records, cursor, scanned_count: 0, is_end }
 }
 
 #[cfg(test)]
@@ -272,12 +272,12 @@ mod tests {
 
     use super::*;
 
-    fn shown(partition: i32, offset: i64, time: i64) -> ShownRecord {
+    fn display_record(partition: i32, offset: i64, time: i64) -> DisplayRecord {
         let value = Some(Bytes::from_static(b"x"));
         let timestamp = TimestampMs(time);
         let record =
             Record { topic: "t".into(), partition, offset, timestamp, key: None, value, headers: Vec::new() };
-        ShownRecord::of(&record, 10)
+        DisplayRecord::of(&record, 10)
     }
 
     /// Pages backward through whole partitions, each given as a list of timestamps.
@@ -291,22 +291,22 @@ mod tests {
                 .map(|(id, until)| (*id, Tail::new(Range { from: 0, until: *until }, limit)))
                 .collect();
             loop {
-                let wanted = needed(&tails, limit);
-                if wanted.is_empty() {
+                let pending = partitions_to_scan(&tails, limit);
+                if pending.is_empty() {
                     break;
                 }
-                for id in wanted {
+                for id in pending {
                     let tail = tails.get_mut(&id).unwrap();
-                    let stretch = tail.step_back();
-                    for offset in stretch.from..stretch.until {
+                    let chunk = tail.step_back();
+                    for offset in chunk.from..chunk.until {
                         let time = partitions[usize::try_from(id).unwrap()][usize::try_from(offset).unwrap()];
-                        tail.see(TimestampMs(time), 1);
-                        tail.earlier.push_back(shown(id, offset, time));
+                        tail.observe(TimestampMs(time), 1);
+                        tail.earlier.push_back(display_record(id, offset, time));
                     }
                     tail.join();
                 }
             }
-            let found = give(&tails, limit);
+            let found = build_page(&tails, limit);
             seen.extend(found.records.iter().map(|record| (record.partition, record.offset)));
             cursor = found.cursor;
             if found.is_end {
@@ -327,8 +327,8 @@ mod tests {
             for (partition, times) in (0..).zip(partitions) {
                 let own: Vec<i64> =
                     seen.iter().filter(|(id, _)| *id == partition).map(|(_, offset)| *offset).collect();
-                let wanted: Vec<i64> = (0..i64::try_from(times.len()).unwrap()).rev().collect();
-                assert_eq!(own, wanted, "partition {partition} in pages of {limit}");
+                let expected: Vec<i64> = (0..i64::try_from(times.len()).unwrap()).rev().collect();
+                assert_eq!(own, expected, "partition {partition} in pages of {limit}");
             }
             seen.sort_unstable();
             seen.dedup();

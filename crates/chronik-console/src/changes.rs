@@ -16,11 +16,11 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-use crate::answer::Answer;
 use crate::collector::Collector;
+use crate::response::Answer;
 
 /// The timeout for a change.
-const CHANGE_MAX: Duration = Duration::from_secs(15);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -68,14 +68,14 @@ struct Reset {
 }
 
 /// Applies a change and responds with a description of the result.
-pub(crate) fn answer(collector: &Arc<Collector>, segments: &[&str], body: &[u8]) -> Answer {
+pub(crate) fn handle(collector: &Arc<Collector>, segments: &[&str], body: &[u8]) -> Answer {
     let client = match collector.client() {
         Ok(client) => client,
         Err(reason) => return Answer::refusal(503, &reason),
     };
     let change =
-        Change { client, now: collector.surroundings().now(), deadline: Deadline::after(CHANGE_MAX) };
-    match change.make(segments, body) {
+        Change { client, now: collector.surroundings().now(), deadline: Deadline::after(CHANGE_TIMEOUT) };
+    match change.apply(segments, body) {
         Ok(Some(done)) => Answer::json(&json!({ "done": done })),
         Ok(None) => Answer::refusal(404, "Unknown operation."),
         Err(error @ (AdminError::Client(_) | AdminError::Away { .. })) => {
@@ -92,12 +92,12 @@ struct Change {
 }
 
 impl Change {
-    fn make(&self, segments: &[&str], body: &[u8]) -> Result<Option<String>, AdminError> {
+    fn apply(&self, segments: &[&str], body: &[u8]) -> Result<Option<String>, AdminError> {
         let (client, deadline) = (&self.client, self.deadline);
         Ok(Some(match segments {
-            ["topics"] => self.create(&read(body)?)?,
+            ["topics"] => self.create(&parse_body(body)?)?,
             ["topics", topic, "configs"] => {
-                let Setting { name, value } = read(body)?;
+                let Setting { name, value } = parse_body(body)?;
                 let done = match &value {
                     Some(value) => format!("Set {name} of {topic} to {value}."),
                     None => format!("Reset {name} of {topic} to the cluster default."),
@@ -107,12 +107,12 @@ impl Change {
                 done
             }
             ["topics", topic, "partitions"] => {
-                let Count { count } = read(body)?;
+                let Count { count } = parse_body(body)?;
                 add_partitions(client, topic, count, false, deadline)?;
                 format!("{topic} now has {count} partitions.")
             }
             ["topics", topic, "replicas"] => {
-                let Count { count } = read(body)?;
+                let Count { count } = parse_body(body)?;
                 let layout = Layout::of_all(client, deadline)?;
                 let targets = spread(&layout, topic, usize::try_from(count).unwrap_or(0))?;
                 let targets = targets.into_iter().map(|(id, nodes)| (id, Some(nodes)));
@@ -121,25 +121,26 @@ impl Change {
                     "Changing the replication factor of {topic} to {count}; the Nodes page shows the progress."
                 )
             }
-            ["topics", topic, "records"] => self.produce(topic, read(body)?)?,
-            ["topics", topic, "trim"] => self.trim(topic, &read(body)?)?,
+            ["topics", topic, "records"] => self.produce(topic, parse_body(body)?)?,
+            ["topics", topic, "trim"] => self.trim(topic, &parse_body(body)?)?,
             ["topics", topic, "delete"] => {
-                confirm(topic, &read(body)?)?;
+                confirm(topic, &parse_body(body)?)?;
                 delete_topics(client, &[(*topic).to_owned()], deadline)?;
                 format!("Deleted topic {topic}.")
             }
-            ["groups", group, "reset"] => self.reset(group, &read(body)?)?,
+            ["groups", group, "reset"] => self.reset(group, &parse_body(body)?)?,
             ["groups", group, "delete"] => {
-                confirm(group, &read(body)?)?;
+                confirm(group, &parse_body(body)?)?;
                 delete_group(client, group, deadline)?;
                 format!("Deleted group {group}.")
             }
             ["moves", "cancel"] => {
-                let stay = moves(client, deadline)?.into_iter();
-                let stay: BTreeMap<_, _> =
-                    stay.map(|it| (TopicPartition::new(it.topic.as_str(), it.partition), None)).collect();
-                reassign(client, &stay, deadline)?;
-                format!("Cancelled {}.", counted(stay.len(), "reassignment"))
+                let cancellations = moves(client, deadline)?.into_iter();
+                let cancellations: BTreeMap<_, _> = cancellations
+                    .map(|it| (TopicPartition::new(it.topic.as_str(), it.partition), None))
+                    .collect();
+                reassign(client, &cancellations, deadline)?;
+                format!("Cancelled {}.", counted(cancellations.len(), "reassignment"))
             }
             _ => return Ok(None),
         }))
@@ -166,18 +167,18 @@ impl Change {
         let mut producer = Producer::new(self.client.clone(), topic, seed, self.deadline)?;
         producer.add(record)?;
         let sent = producer.send(self.now, self.deadline)?;
-        let place =
+        let position =
             sent.first().map(|sent| format!("offset {} of partition {}", sent.first_offset, sent.partition));
-        Ok(format!("Wrote the record to {}.", place.unwrap_or_default()))
+        Ok(format!("Wrote the record to {}.", position.unwrap_or_default()))
     }
 
     /// Returns each partition's start offset and the requested position, clamped to the partition's range.
-    fn places(
+    fn positions(
         &self,
         layout: &Layout,
         wanted: &str,
     ) -> Result<BTreeMap<TopicPartition, (i64, i64)>, AdminError> {
-        let find = |place| offsets_at(&self.client, layout, layout.ids(), place, self.deadline);
+        let find = |position| offsets_at(&self.client, layout, layout.ids(), position, self.deadline);
         let (starts, ends) = (find(Place::Start)?, find(Place::End)?);
         let found: Offsets = match wanted.trim() {
             "start" => starts.clone(),
@@ -193,33 +194,33 @@ impl Change {
                 find(Place::Time(time))?
             }
         };
-        let place = |id: TopicPartition| {
+        let position = |id: TopicPartition| {
             let (start, end) = (starts.get(&id)?.offset, ends.get(&id)?.offset);
             let wanted = found.get(&id).map(|found| found.offset).filter(|offset| *offset >= 0);
             Some((id, (start, wanted.unwrap_or(end).clamp(start, end))))
         };
-        let places: BTreeMap<_, _> = layout.ids().filter_map(place).collect();
-        if places.len() < layout.ids().count() {
+        let positions: BTreeMap<_, _> = layout.ids().filter_map(position).collect();
+        if positions.len() < layout.ids().count() {
             let attempt = "cannot look up the target offsets".to_owned();
             return Err(AdminError::Away {
                 attempt,
                 reason: "a partition leader is not responding".to_owned(),
             });
         }
-        Ok(places)
+        Ok(positions)
     }
 
     fn trim(&self, topic: &str, wanted: &Trim) -> Result<String, AdminError> {
         confirm(topic, &Confirmed { name: wanted.name.clone() })?;
         let layout = Layout::of(&self.client, [topic], self.deadline)?;
-        let places = self.places(&layout, &wanted.before)?;
-        let gone: i64 = places.values().map(|(start, place)| place - start).sum();
-        let offsets = places.into_iter().filter(|(_, (start, place))| start < place);
-        let offsets: BTreeMap<_, _> = offsets.map(|(id, (_, place))| (id, place)).collect();
+        let positions = self.positions(&layout, &wanted.before)?;
+        let deleted: i64 = positions.values().map(|(start, position)| position - start).sum();
+        let offsets = positions.into_iter().filter(|(_, (start, position))| start < position);
+        let offsets: BTreeMap<_, _> = offsets.map(|(id, (_, position))| (id, position)).collect();
         if !offsets.is_empty() {
             trim(&self.client, &layout, &offsets, self.deadline)?;
         }
-        Ok(format!("Deleted {} from {topic}.", counted(gone, "record")))
+        Ok(format!("Deleted {} from {topic}.", counted(deleted, "record")))
     }
 
     fn reset(&self, group: &str, wanted: &Reset) -> Result<String, AdminError> {
@@ -236,14 +237,15 @@ impl Change {
         }
         topics.dedup();
         let layout = Layout::of(&self.client, &topics, self.deadline)?;
-        let places = self.places(&layout, &wanted.to)?;
-        let offsets: BTreeMap<_, _> = places.into_iter().map(|(id, (_, place))| (id, place)).collect();
+        let positions = self.positions(&layout, &wanted.to)?;
+        let offsets: BTreeMap<_, _> =
+            positions.into_iter().map(|(id, (_, position))| (id, position)).collect();
         commit_offsets(&self.client, group, &offsets, self.deadline)?;
         Ok(format!("Reset {group} to {} in {}.", wanted.to.trim(), counted(offsets.len(), "partition")))
     }
 }
 
-fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, AdminError> {
+fn parse_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, AdminError> {
     serde_json::from_slice(body).map_err(|error| AdminError::Wrong(format!("invalid request body: {error}")))
 }
 

@@ -8,29 +8,29 @@ use chronik_client::{Bootstrap, Client, Deadline, Security};
 use parking_lot::{Condvar, Mutex};
 
 use crate::history::History;
-use crate::picture::Picture;
-use crate::schedule::{Ages, Interest, Look, ROUND};
+use crate::schedule::{Ages, Interest, ROUND, Refresh};
+use crate::view::ClusterView;
 use crate::{Entry, Surroundings};
 
 /// The polling interval after a failure. It is longer because nodes may log every attempt.
-const PAUSE_AFTER_TROUBLE: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// The timeout for one refresh.
-const PICTURE_MAX: Duration = Duration::from_secs(8);
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long to wait for a node after the others have responded, so that their data appears within 2 s.
 const STRAGGLER_MAX: Duration = Duration::from_millis(700);
 /// How long refreshing continues after a single request.
 const LINGER: Duration = Duration::from_secs(10);
 /// The maximum number of recently requested pages that are kept fresh. The oldest are dropped.
-const ASKED_MAX: usize = 32;
+const RECENT_REQUESTS_MAX: usize = 32;
 
 /// The latest view or an error message. `None` if the round changed nothing on the page.
-pub(crate) type News<'a> = Option<Result<&'a Picture, &'a str>>;
+pub(crate) type Update<'a> = Option<Result<&'a ClusterView, &'a str>>;
 
 /// An open page that receives updates.
 pub(crate) struct Watcher {
     pub(crate) interest: Interest,
     /// Called after each round. Returns false once the page has disconnected.
-    pub(crate) hear: Box<dyn Fn(News<'_>) -> bool + Send>,
+    pub(crate) on_update: Box<dyn Fn(Update<'_>) -> bool + Send>,
 }
 
 /// Maintains the cluster view of one console. Its thread runs only while there are open pages or recent requests.
@@ -39,15 +39,15 @@ pub(crate) struct Collector {
     surroundings: Arc<dyn Surroundings>,
     state: Mutex<State>,
     /// Signalled when a refresh has finished or failed.
-    taken: Condvar,
+    refreshed: Condvar,
     /// Signalled when the console has changed the cluster.
     changed: Condvar,
 }
 
 /// Resets the state if the thread panics, so that the next request starts a new one.
-struct Running<'a>(&'a Collector);
+struct PanicGuard<'a>(&'a Collector);
 
-impl Drop for Running<'_> {
+impl Drop for PanicGuard<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let mut state = self.0.state.lock();
@@ -58,13 +58,13 @@ impl Drop for Running<'_> {
 
 #[derive(Default)]
 struct State {
-    picture: Option<Arc<Picture>>,
-    trouble: Option<String>,
+    view: Option<Arc<ClusterView>>,
+    last_error: Option<String>,
     client: Option<Client>,
     history: History,
     watchers: Vec<Watcher>,
     /// The interests of recent single requests, each with its expiry.
-    asked: Vec<(Interest, Deadline)>,
+    requested: Vec<(Interest, Deadline)>,
     /// The node's metadata version before the last full refresh.
     metadata_version: Option<u64>,
     /// Whether the console has changed the cluster since then.
@@ -80,7 +80,7 @@ impl Collector {
             entry,
             surroundings,
             state: Mutex::default(),
-            taken: Condvar::new(),
+            refreshed: Condvar::new(),
             changed: Condvar::new(),
         })
     }
@@ -101,35 +101,35 @@ impl Collector {
     }
 
     /// Triggers an immediate refresh after the console has changed the cluster.
-    pub(crate) fn note_change(&self) {
+    pub(crate) fn notify_changed(&self) {
         self.state.lock().has_changed = true;
         self.changed.notify_one();
     }
 
     /// Returns the latest view. The first request waits for the initial refresh.
-    pub(crate) fn picture(self: &Arc<Self>, interest: Interest) -> Result<Arc<Picture>, String> {
+    pub(crate) fn view(self: &Arc<Self>, interest: Interest) -> Result<Arc<ClusterView>, String> {
         let mut state = self.state.lock();
-        state.asked.retain(|(other, _)| *other != interest);
-        state.asked.insert(0, (interest, Deadline::after(LINGER)));
-        state.asked.truncate(ASKED_MAX);
-        self.run(&mut state);
+        state.requested.retain(|(other, _)| *other != interest);
+        state.requested.insert(0, (interest, Deadline::after(LINGER)));
+        state.requested.truncate(RECENT_REQUESTS_MAX);
+        self.ensure_running(&mut state);
         if !state.is_fresh {
-            self.taken.wait_while_for(&mut state, |state| !state.is_fresh, PICTURE_MAX);
+            self.refreshed.wait_while_for(&mut state, |state| !state.is_fresh, REFRESH_TIMEOUT);
         }
-        match (&state.picture, &state.trouble) {
-            (Some(picture), _) => Ok(Arc::clone(picture)),
-            (None, Some(trouble)) => Err(trouble.clone()),
+        match (&state.view, &state.last_error) {
+            (Some(view), _) => Ok(Arc::clone(view)),
+            (None, Some(last_error)) => Err(last_error.clone()),
             (None, None) => Err("The cluster has not responded yet.".to_owned()),
         }
     }
 
     /// Sends the latest view to a watcher and subscribes it to updates.
     pub(crate) fn watch(self: &Arc<Self>, watcher: Watcher) {
-        let picture = self.picture(Interest::Nodes);
-        if (watcher.hear)(Some(picture.as_deref().map_err(String::as_str))) {
+        let view = self.view(Interest::Nodes);
+        if (watcher.on_update)(Some(view.as_deref().map_err(String::as_str))) {
             let mut state = self.state.lock();
             state.watchers.push(watcher);
-            self.run(&mut state);
+            self.ensure_running(&mut state);
         }
     }
 
@@ -138,7 +138,7 @@ impl Collector {
         if let Some(client) = &self.state.lock().client {
             return Ok(client.clone());
         }
-        self.connect(Deadline::after(PICTURE_MAX))
+        self.connect(Deadline::after(REFRESH_TIMEOUT))
     }
 
     fn connect(&self, deadline: Deadline) -> Result<Client, String> {
@@ -146,13 +146,13 @@ impl Collector {
             return Err(obstacle);
         }
         let client = Client::connect_to(&self.entry.bootstrap, self.entry.node, deadline)
-            .map_err(|error| self.silence(&error))?;
+            .map_err(|error| self.unreachable_message(&error))?;
         self.state.lock().client = Some(client.clone());
         Ok(client)
     }
 
     /// Formats the message for an unreachable cluster, with a hint if one applies.
-    fn silence(&self, error: &dyn std::fmt::Display) -> String {
+    fn unreachable_message(&self, error: &dyn std::fmt::Display) -> String {
         // The hint applies only to a node's console. A standalone console gets its address and credentials from the
         // CLI.
         let help = if self.entry.node.is_some() {
@@ -164,30 +164,30 @@ impl Collector {
     }
 
     /// Starts the thread unless it is running.
-    fn run(self: &Arc<Self>, state: &mut State) {
+    fn ensure_running(self: &Arc<Self>, state: &mut State) {
         if state.is_running {
             return;
         }
         let collector = Arc::clone(self);
-        let taking = move || collector.take_pictures();
-        match std::thread::Builder::new().name("console".to_owned()).spawn(taking) {
+        let body = move || collector.run_loop();
+        match std::thread::Builder::new().name("console".to_owned()).spawn(body) {
             Ok(_) => (state.is_running, state.is_fresh) = (true, false),
-            Err(error) => state.trouble = Some(format!("Cannot start the console thread: {error}.")),
+            Err(error) => state.last_error = Some(format!("Cannot start the console thread: {error}.")),
         }
     }
 
-    fn take_pictures(self: Arc<Self>) {
-        let _running = Running(&self);
+    fn run_loop(self: Arc<Self>) {
+        let _running = PanicGuard(&self);
         let mut ages = Ages::default();
         loop {
-            let look = self.round(&mut ages);
-            self.taken.notify_all();
-            self.tell(&look);
+            let refresh = self.round(&mut ages);
+            self.refreshed.notify_all();
+            self.notify_watchers(&refresh);
             let mut state = self.state.lock();
-            let pause = if state.trouble.is_some() { PAUSE_AFTER_TROUBLE } else { ROUND };
+            let pause = if state.last_error.is_some() { RETRY_INTERVAL } else { ROUND };
             self.changed.wait_while_for(&mut state, |state| !state.has_changed, pause);
-            state.asked.retain(|(_, until)| until.remaining().is_some());
-            if state.watchers.is_empty() && state.asked.is_empty() {
+            state.requested.retain(|(_, until)| until.remaining().is_some());
+            if state.watchers.is_empty() && state.requested.is_empty() {
                 // Drop the connections and the view, but keep the plot history.
                 *state = State { history: std::mem::take(&mut state.history), ..State::default() };
                 return;
@@ -197,108 +197,110 @@ impl Collector {
 
     /// Notifies the open pages of a round. Their events are built without holding the lock, because that is slow for
     /// large clusters.
-    fn tell(&self, look: &Look) {
-        let (picture, trouble, mut watchers) = {
+    fn notify_watchers(&self, refresh: &Refresh) {
+        let (view, last_error, mut watchers) = {
             let mut state = self.state.lock();
-            (state.picture.clone(), state.trouble.clone(), std::mem::take(&mut state.watchers))
+            (state.view.clone(), state.last_error.clone(), std::mem::take(&mut state.watchers))
         };
-        let newest = picture.as_deref().ok_or(trouble.as_deref().unwrap_or_default());
+        let newest = view.as_deref().ok_or(last_error.as_deref().unwrap_or_default());
         watchers.retain(|watcher| {
-            let is_news = match look {
-                Look::Whole => true,
-                Look::Lists => watcher.interest != Interest::Nodes,
-                Look::Selected(_) => matches!(watcher.interest, Interest::Topic(_) | Interest::Group(_)),
-                Look::Nodes => false,
+            let is_relevant = match refresh {
+                Refresh::Full => true,
+                Refresh::Lists => watcher.interest != Interest::Nodes,
+                Refresh::Selected(_) => matches!(watcher.interest, Interest::Topic(_) | Interest::Group(_)),
+                Refresh::Nodes => false,
             };
-            (watcher.hear)(is_news.then_some(newest))
+            (watcher.on_update)(is_relevant.then_some(newest))
         });
         self.state.lock().watchers.extend(watchers);
     }
 
     /// Runs the refresh that is due, stores the result, and returns the kind of refresh.
-    fn round(&self, ages: &mut Ages) -> Look {
-        let deadline = Deadline::after(PICTURE_MAX).with_stragglers(STRAGGLER_MAX);
-        if let Some(look) = self.look_in_part(ages, deadline) {
-            return look;
+    fn round(&self, ages: &mut Ages) -> Refresh {
+        let deadline = Deadline::after(REFRESH_TIMEOUT).with_stragglers(STRAGGLER_MAX);
+        if let Some(refresh) = self.refresh_partially(ages, deadline) {
+            return refresh;
         }
         *ages = Ages::default();
         self.state.lock().has_changed = false;
         let metadata_version = self.surroundings.metadata_version();
-        let looked = self.look_whole(deadline);
+        let result = self.fetch_snapshot(deadline);
         let mut state = self.state.lock();
         (state.is_fresh, state.metadata_version) = (true, metadata_version);
-        match looked {
-            Ok((snapshot, moves)) => self.note(&mut state, Arc::new(snapshot), Arc::new(moves)),
+        match result {
+            Ok((snapshot, moves)) => self.store_view(&mut state, Arc::new(snapshot), Arc::new(moves)),
             // Keep the last view and mark it as stale.
-            Err(trouble) => {
-                if let Some(picture) = &mut state.picture {
-                    Arc::make_mut(picture).trouble = Some(trouble.clone());
+            Err(error) => {
+                if let Some(view) = &mut state.view {
+                    Arc::make_mut(view).last_error = Some(error.clone());
                 }
-                state.trouble = Some(trouble);
+                state.last_error = Some(error);
             }
         }
-        Look::Whole
+        Refresh::Full
     }
 
     /// Updates the last view incrementally. Returns `None` if a full refresh is needed.
-    fn look_in_part(&self, ages: &mut Ages, deadline: Deadline) -> Option<Look> {
+    fn refresh_partially(&self, ages: &mut Ages, deadline: Deadline) -> Option<Refresh> {
         let state = Some(self.state.lock())
-            .filter(|state| state.is_fresh && state.trouble.is_none() && !state.has_changed)?;
-        let (last, client) = (state.picture.clone()?, state.client.clone()?);
+            .filter(|state| state.is_fresh && state.last_error.is_none() && !state.has_changed)?;
+        let (last, client) = (state.view.clone()?, state.client.clone()?);
         let watched = state.watchers.iter().map(|watcher| &watcher.interest);
         let interests: Vec<Interest> =
-            watched.chain(state.asked.iter().map(|(asked, _)| asked)).cloned().collect();
+            watched.chain(state.requested.iter().map(|(requested, _)| requested)).cloned().collect();
         let is_current = state.metadata_version.is_some()
             && state.metadata_version == self.surroundings.metadata_version();
         drop(state);
         // Reassignments progress, and a quorum recovers, without any metadata change.
-        let is_at_rest = is_current && last.moves.is_empty() && last.overview.is_well;
-        let look = ages.next_look(&last.snapshot, &interests, !is_at_rest);
-        let progress = match &look {
-            Look::Whole => return None,
+        let is_stable = is_current && last.moves.is_empty() && last.overview.is_well;
+        let refresh = ages.next_refresh(&last.snapshot, &interests, !is_stable);
+        let progress = match &refresh {
+            Refresh::Full => return None,
             _ if !last.snapshot.has_same_nodes(&client, deadline) => return None,
-            Look::Nodes => return Some(look),
-            Look::Lists => Progress::of_all(&client, &last.snapshot, deadline).ok()?,
-            Look::Selected(selection) => Progress::of(&client, &last.snapshot, selection, deadline).ok()?,
+            Refresh::Nodes => return Some(refresh),
+            Refresh::Lists => Progress::of_all(&client, &last.snapshot, deadline).ok()?,
+            Refresh::Selected(selection) => {
+                Progress::of(&client, &last.snapshot, selection, deadline).ok()?
+            }
         };
         // Drop this reference, so that the snapshot is updated in place unless a request holds it.
         drop(last);
         let mut state = self.state.lock();
-        let picture = Arc::make_mut(state.picture.as_mut()?);
-        progress.apply(Arc::make_mut(&mut picture.snapshot));
-        picture.at = self.surroundings.now();
-        if matches!(look, Look::Lists) {
-            let (snapshot, moves) = (Arc::clone(&picture.snapshot), Arc::clone(&picture.moves));
-            self.note(&mut state, snapshot, moves);
+        let view = Arc::make_mut(state.view.as_mut()?);
+        progress.apply(Arc::make_mut(&mut view.snapshot));
+        view.at = self.surroundings.now();
+        if matches!(refresh, Refresh::Lists) {
+            let (snapshot, moves) = (Arc::clone(&view.snapshot), Arc::clone(&view.moves));
+            self.store_view(&mut state, snapshot, moves);
         }
-        Some(look)
+        Some(refresh)
     }
 
-    fn look_whole(&self, deadline: Deadline) -> Result<(Snapshot, Vec<Move>), String> {
+    fn fetch_snapshot(&self, deadline: Deadline) -> Result<(Snapshot, Vec<Move>), String> {
         let known = self.state.lock().client.clone();
         let client = known.map_or_else(|| self.connect(deadline), Ok)?;
         let snapshot = Snapshot::take(&client, deadline).map_err(|error| {
             // Reconnect on the next refresh.
             self.state.lock().client = None;
-            self.silence(&error)
+            self.unreachable_message(&error)
         })?;
         // Listing reassignments needs a controller. Brokers before Kafka 2.4 do not support it, so errors are ignored.
-        let is_told = snapshot.operations.may_describe() && !snapshot.is_leaderless;
-        let ask =
+        let can_list = snapshot.operations.may_describe() && !snapshot.is_leaderless;
+        let fetch =
             || list_moves(&client, &snapshot.layout, &snapshot.disks, deadline.at_most(STRAGGLER_MAX)).ok();
-        let moves = is_told.then(ask).flatten().unwrap_or_default();
+        let moves = can_list.then(fetch).flatten().unwrap_or_default();
         Ok((snapshot, moves))
     }
 
     /// Builds the view from a snapshot and adds a sample to the history.
-    fn note(&self, state: &mut State, snapshot: Arc<Snapshot>, moves: Arc<Vec<Move>>) {
+    fn store_view(&self, state: &mut State, snapshot: Arc<Snapshot>, moves: Arc<Vec<Move>>) {
         let at = self.surroundings.now();
         let latency = self.surroundings.produce_p99_ms().filter(|_| snapshot.operations.may_describe());
         let rates = state.history.add(at.get(), &snapshot, latency);
-        state.trouble = None;
-        state.picture = Some(Arc::new(Picture {
+        state.last_error = None;
+        state.view = Some(Arc::new(ClusterView {
             at,
-            trouble: None,
+            last_error: None,
             node: self.entry.node,
             overview: Arc::new(Overview::of(&snapshot)),
             snapshot,

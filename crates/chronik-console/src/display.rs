@@ -7,9 +7,9 @@ use serde::Serialize;
 use serde::ser::{SerializeMap as _, Serializer};
 
 /// The bytes of a key or value shown in a list.
-pub(crate) const LISTED_BYTES_MAX: usize = 4 * 1024;
+pub(crate) const LIST_BYTES_MAX: usize = 4 * 1024;
 /// The bytes of a key or value shown in the detail view. Downloads are not truncated.
-pub(crate) const OPENED_BYTES_MAX: usize = 1024 * 1024;
+pub(crate) const DETAIL_BYTES_MAX: usize = 1024 * 1024;
 
 /// The first bytes of a key, a value, or a header's name or value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,7 +62,7 @@ fn hex(bytes: &[u8]) -> String {
 
 /// A record in a list or in the detail view.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct ShownRecord {
+pub(crate) struct DisplayRecord {
     pub(crate) partition: i32,
     pub(crate) offset: i64,
     time: Option<String>,
@@ -76,10 +76,10 @@ pub(crate) struct ShownRecord {
     pub(crate) timestamp: TimestampMs,
     /// The full record, if it is needed for a download.
     #[serde(skip)]
-    pub(crate) whole: Option<Box<Record>>,
+    pub(crate) full: Option<Box<Record>>,
 }
 
-impl ShownRecord {
+impl DisplayRecord {
     pub(crate) fn of(record: &Record, max: usize) -> Self {
         let excerpt = |bytes: Option<&Bytes>| Excerpt::of(bytes, max);
         Self {
@@ -95,7 +95,7 @@ impl ShownRecord {
                 .collect(),
             size_bytes: size_of(record),
             timestamp: record.timestamp,
-            whole: None,
+            full: None,
         }
     }
 }
@@ -113,9 +113,9 @@ mod tests {
 
     #[test]
     fn null_empty_text_and_binary_are_distinguishable() {
-        let check = |bytes: Option<&'static [u8]>, wanted: &str| {
+        let check = |bytes: Option<&'static [u8]>, expected: &str| {
             let excerpt = Excerpt::of(bytes.map(Bytes::from_static).as_ref(), 8);
-            assert_eq!(serde_json::to_string(&excerpt).unwrap(), wanted);
+            assert_eq!(serde_json::to_string(&excerpt).unwrap(), expected);
         };
         check(None, "null");
         check(Some(b""), r#""""#);

@@ -1,6 +1,6 @@
 //! The console's static files, which are embedded in the binary.
 
-use crate::answer::Answer;
+use crate::response::Answer;
 
 /// An embedded file and its content type.
 struct File {
@@ -33,7 +33,7 @@ files! {
 }
 
 /// Serves the file at a path. `/` is `index.html`.
-pub(crate) fn answer(path: &str) -> Answer {
+pub(crate) fn handle(path: &str) -> Answer {
     let name = match path.trim_start_matches('/') {
         "" => "index.html",
         name => name,
@@ -71,7 +71,7 @@ mod tests {
                 let path = entry.unwrap().path();
                 let name = path.strip_prefix(&web).unwrap().to_str().unwrap().to_owned();
                 if path.is_file() && !name.ends_with("LICENSE") {
-                    assert_eq!(answer(&format!("/{name}")).status, 200, "{name} is missing in FILES");
+                    assert_eq!(handle(&format!("/{name}")).status, 200, "{name} is missing in FILES");
                     count += 1;
                 }
             }
@@ -79,6 +79,6 @@ mod tests {
         assert_eq!(count, FILES.len());
         let size: usize = FILES.iter().map(|file| file.content.len()).sum();
         assert!(size < 120_000, "the web files total {size} bytes");
-        assert_eq!(answer("/../Cargo.toml").status, 404);
+        assert_eq!(handle("/../Cargo.toml").status, 404);
     }
 }

@@ -42,7 +42,7 @@ impl Filter {
         let mut chars = text.chars().peekable();
         let mut terms = Vec::new();
         loop {
-            skip_blanks(&mut chars);
+            skip_whitespace(&mut chars);
             match chars.peek() {
                 None => return Ok(Self(terms)),
                 Some('$') => terms.push(field(&mut chars)?),
@@ -67,13 +67,13 @@ impl Filter {
                     record.value.as_ref().and_then(|value| serde_json::from_slice::<Value>(value).ok());
                 json.as_ref()
                     .and_then(|json| find(json, path))
-                    .is_some_and(|found| holds(found, *operator, value))
+                    .is_some_and(|found| compare(found, *operator, value))
             }
         })
     }
 }
 
-fn skip_blanks(chars: &mut Peekable<Chars<'_>>) {
+fn skip_whitespace(chars: &mut Peekable<Chars<'_>>) {
     while chars.next_if(|char| char.is_whitespace()).is_some() {}
 }
 
@@ -125,7 +125,7 @@ fn field(chars: &mut Peekable<Chars<'_>>) -> Result<Term, String> {
     while let Some(char) = chars.next_if(|char| !char.is_whitespace() && !"=!<>".contains(*char)) {
         path.push(char);
     }
-    skip_blanks(chars);
+    skip_whitespace(chars);
     let operator = match chars.next() {
         Some('=') => Operator::Is,
         Some('!') if chars.next_if_eq(&'=').is_some() => Operator::IsNot,
@@ -137,7 +137,7 @@ fn field(chars: &mut Peekable<Chars<'_>>) -> Result<Term, String> {
             ));
         }
     };
-    skip_blanks(chars);
+    skip_whitespace(chars);
     let value = word(chars)?;
     let steps = path.split(['.', '[', ']']).skip(1).filter(|step| !step.is_empty());
     Ok(Term::Field { path: steps.map(ToOwned::to_owned).collect(), operator, value })
@@ -150,7 +150,7 @@ fn find<'a>(json: &'a Value, path: &[String]) -> Option<&'a Value> {
     })
 }
 
-fn holds(found: &Value, operator: Operator, wanted: &str) -> bool {
+fn compare(found: &Value, operator: Operator, wanted: &str) -> bool {
     // Compare numbers as text first: 1152921504606846976 and …977 are equal as floats.
     let text = found.as_str().map_or_else(|| found.to_string(), ToOwned::to_owned);
     let order = match (found.as_f64(), wanted.parse::<f64>()) {
@@ -178,7 +178,7 @@ fn contains(bytes: Option<&Bytes>, text: &str) -> bool {
     let Some(first) = text.first() else { return true };
     let (lower, upper) = (first.to_ascii_lowercase(), first.to_ascii_uppercase());
     memchr::memchr2_iter(lower, upper, bytes)
-        .any(|place| bytes.get(place..place + text.len()).is_some_and(|part| part.eq_ignore_ascii_case(text)))
+        .any(|index| bytes.get(index..index + text.len()).is_some_and(|part| part.eq_ignore_ascii_case(text)))
 }
 
 #[cfg(test)]
@@ -204,7 +204,7 @@ mod tests {
         let json =
             r#"{"id":1152921504606846976,"state":"paid","amount":107.04,"items":[{"sku":"a b"}],"ok":true}"#;
         let order = record(Some("c-419"), Some(json));
-        for (filter, wanted) in [
+        for (filter, expected) in [
             ("", true),
             ("PAID", true),
             ("paid c-41", true),
@@ -229,7 +229,7 @@ mod tests {
             ("$.state != open", true),
             ("http://x", false),
         ] {
-            assert_eq!(Filter::parse(filter).unwrap().matches(&order), wanted, "{filter}");
+            assert_eq!(Filter::parse(filter).unwrap().matches(&order), expected, "{filter}");
         }
         assert!(!Filter::parse("x").unwrap().matches(&record(None, None)));
         assert!(!Filter::parse("$.a = 1").unwrap().matches(&record(None, Some("no json"))));
@@ -237,13 +237,13 @@ mod tests {
 
     #[test]
     fn invalid_filters_are_rejected() {
-        for (filter, wanted) in [
+        for (filter, expected) in [
             ("$.state", "needs an operator"),
             ("$.a ! 1", "needs an operator"),
             ("\"open", "Missing closing quote"),
             ("key:", "Missing search text"),
         ] {
-            assert!(Filter::parse(filter).is_err_and(|error| error.contains(wanted)), "{filter}");
+            assert!(Filter::parse(filter).is_err_and(|error| error.contains(expected)), "{filter}");
         }
     }
 }

@@ -74,21 +74,21 @@ impl History {
             log_bytes: disks.collect(),
             produce_p99_ms,
         });
-        self.thin(at);
+        self.downsample(at);
         rates
     }
 
     /// Drops expired samples and downsamples older ones to one every 15 s.
-    fn thin(&mut self, now: i64) {
+    fn downsample(&mut self, now: i64) {
         while self.samples.front().is_some_and(|sample| now - sample.at > AGE_MS_MAX) {
             self.samples.pop_front();
         }
-        if let Some(place) = self.samples.len().checked_sub(FINE_MAX).filter(|place| *place > 0) {
-            let at = |place: usize| self.samples.get(place).map(|sample| sample.at);
-            if let (Some(before), Some(after)) = (at(place - 1), at(place))
+        if let Some(index) = self.samples.len().checked_sub(FINE_MAX).filter(|index| *index > 0) {
+            let at = |index: usize| self.samples.get(index).map(|sample| sample.at);
+            if let (Some(before), Some(after)) = (at(index - 1), at(index))
                 && after - before < COARSE_MS
             {
-                self.samples.remove(place);
+                self.samples.remove(index);
             }
         }
     }
@@ -180,8 +180,8 @@ mod tests {
     #[test]
     fn history_keeps_one_hour() {
         let mut history = History::default();
-        for look in 0..3_000 {
-            history.add(look * 2_000, &snapshot(&[("a", look), ("b", 0)]), Some(1.0));
+        for sample_index in 0..3_000 {
+            history.add(sample_index * 2_000, &snapshot(&[("a", sample_index), ("b", 0)]), Some(1.0));
         }
         let (first, last) = (history.samples.front().unwrap().at, history.samples.back().unwrap().at);
         assert!(last - first > AGE_MS_MAX - 2 * COARSE_MS, "{first} to {last}");

@@ -6,23 +6,23 @@
 //! One thread refreshes the view, and only while the console is in use. It uses the Kafka protocol, so any node can
 //! show the whole cluster, and the console also works with Apache Kafka.
 
-mod answer;
 mod browse;
 mod changes;
 mod collector;
 mod cursor;
+mod display;
 mod files;
 mod filter;
 mod guard;
 mod history;
 mod pages;
-mod picture;
 mod query;
 mod readers;
 mod records;
 mod reports;
+mod response;
 mod schedule;
-mod shown;
+mod view;
 
 use std::sync::Arc;
 
@@ -31,17 +31,17 @@ use chronik_admin::{Connected, Event};
 use chronik_client::{Bootstrap, Security};
 use chronik_types::TimestampMs;
 
-pub use answer::Answer;
 pub use guard::{Guard, Origin};
+pub use response::Answer;
 
-use collector::{Collector, News, Watcher};
+use collector::{Collector, Update, Watcher};
 use query::Query;
-use readers::Readers;
+use readers::ReadLimiter;
 use reports::Reports;
 use schedule::Interest;
 
 /// A server-sent event comment. Browsers ignore it, but writing it detects a closed page.
-const NO_NEWS: &[u8] = b":\n\n";
+const KEEP_ALIVE: &[u8] = b":\n\n";
 
 /// The services that the hosting process provides to the console.
 pub trait Surroundings: Send + Sync {
@@ -111,9 +111,9 @@ pub type Sink = Box<dyn Fn(Bytes) -> bool + Send>;
 pub struct Console {
     collector: Arc<Collector>,
     access: Access,
-    readers: Arc<Readers>,
+    readers: Arc<ReadLimiter>,
     /// For a logged-in user's console: the user's principal and the collector of the node's own console.
-    visitor: Option<(String, Arc<Collector>)>,
+    user: Option<(String, Arc<Collector>)>,
 }
 
 impl std::fmt::Debug for Console {
@@ -128,12 +128,7 @@ impl Console {
 
     /// Creates a console. It sends no requests to the cluster until it is first used.
     pub fn new(entry: Entry, access: Access, surroundings: Arc<dyn Surroundings>) -> Self {
-        Self {
-            collector: Collector::new(entry, surroundings),
-            access,
-            readers: Arc::default(),
-            visitor: None,
-        }
+        Self { collector: Collector::new(entry, surroundings), access, readers: Arc::default(), user: None }
     }
 
     /// Creates the console of a logged-in user, with its own view and plots. It connects with `security`, so the
@@ -145,7 +140,7 @@ impl Console {
             collector: self.collector.with_security(security),
             access: self.access,
             readers: Arc::clone(&self.readers),
-            visitor: Some((principal, Arc::clone(&self.collector))),
+            user: Some((principal, Arc::clone(&self.collector))),
         }
     }
 
@@ -156,9 +151,9 @@ impl Console {
     }
 
     fn reports(&self) -> Reports<'_> {
-        match &self.visitor {
-            Some((principal, node)) => Reports { node, visitor: Some((principal, &self.collector)) },
-            None => Reports { node: &self.collector, visitor: None },
+        match &self.user {
+            Some((principal, node)) => Reports { node, user: Some((principal, &self.collector)) },
+            None => Reports { node: &self.collector, user: None },
         }
     }
 
@@ -169,15 +164,15 @@ impl Console {
 
     /// Handles a read request. It may block for a few seconds while it waits for nodes.
     pub fn answer(&self, request: Request<'_>) -> Answer {
-        let Some(path) = request.path.strip_prefix(Self::API) else { return files::answer(request.path) };
+        let Some(path) = request.path.strip_prefix(Self::API) else { return files::handle(request.path) };
         let query = Query::parse(request.query);
         let segments: Vec<String> = path.split('/').map(query::decode).collect();
         let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
         let unavailable = |reason: String| Answer::refusal(503, &reason);
         match segments.as_slice() {
             ["topics", topic, "records", rest @ ..] => match self.access {
-                Access::Read | Access::Write => match self.readers.enter() {
-                    Some(_reading) => records::answer(&self.collector, topic, rest, &query),
+                Access::Read | Access::Write => match self.readers.acquire() {
+                    Some(_reading) => records::handle(&self.collector, topic, rest, &query),
                     None => Answer::refusal(503, "Too many concurrent record requests; try again shortly."),
                 },
                 Access::Metadata => Answer::refusal(
@@ -188,8 +183,8 @@ impl Console {
             ["clients"] => self.reports().clients(&query).unwrap_or_else(unavailable),
             ["events"] => self.reports().events(&query).unwrap_or_else(unavailable),
             ["topics", topic, "configs"] => pages::topic_configs(&self.collector, topic),
-            segments => match self.collector.picture(Interest::of(segments)) {
-                Ok(picture) => pages::answer(&picture, segments, &query),
+            segments => match self.collector.view(Interest::of(segments)) {
+                Ok(view) => pages::handle(&view, segments, &query),
                 Err(reason) => unavailable(reason),
             },
         }
@@ -205,29 +200,29 @@ impl Console {
         let path = path.strip_prefix(Self::API).unwrap_or_default();
         let segments: Vec<String> = path.split('/').map(query::decode).collect();
         let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
-        let answer = changes::answer(&self.collector, &segments, body);
-        if answer.status == 200 {
-            self.collector.note_change();
+        let response = changes::handle(&self.collector, &segments, body);
+        if response.status == 200 {
+            self.collector.notify_changed();
         }
-        answer
+        response
     }
 
-    /// Sends a page's data to `sink`, now and after each refresh, until the sink returns false. `want` is the data's
+    /// Sends a page's data to `sink`, now and after each refresh, until the sink returns false. `data_path` is the data's
     /// path after [`Console::API`], including the query.
-    pub fn watch(&self, want: &str, sink: Sink) {
-        let (path, query) = want.split_once('?').unwrap_or((want, ""));
+    pub fn watch(&self, data_path: &str, sink: Sink) {
+        let (path, query) = data_path.split_once('?').unwrap_or((data_path, ""));
         let segments: Vec<String> = path.split('/').map(query::decode).collect();
         let query = Query::parse(query);
         let interest = Interest::of(&segments.iter().map(String::as_str).collect::<Vec<_>>());
-        let hear = move |news: News<'_>| {
-            let Some(picture) = news else { return sink(Bytes::from_static(NO_NEWS)) };
+        let on_update = move |update: Update<'_>| {
+            let Some(view) = update else { return sink(Bytes::from_static(KEEP_ALIVE)) };
             let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
-            let answer = match picture {
-                Ok(picture) => pages::answer(picture, &segments, &query),
+            let response = match view {
+                Ok(view) => pages::handle(view, &segments, &query),
                 Err(reason) => Answer::refusal(503, reason),
             };
-            sink(answer.as_event())
+            sink(response.as_event())
         };
-        self.collector.watch(Watcher { interest, hear: Box::new(hear) });
+        self.collector.watch(Watcher { interest, on_update: Box::new(on_update) });
     }
 }

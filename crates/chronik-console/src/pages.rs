@@ -11,27 +11,27 @@ use chronik_client::Deadline;
 use chronik_types::TopicPartition;
 use serde_json::{Value, json};
 
-use crate::answer::Answer;
 use crate::collector::Collector;
-use crate::picture::Picture;
 use crate::query::Query;
+use crate::response::Answer;
+use crate::view::ClusterView;
 
 /// The maximum number of rows in a list. Users find other rows by filtering on the name.
 const ROWS_MAX: usize = 200;
 /// The maximum number of groups in a topic's row. The topic page lists all of them.
 const LISTED_READERS_MAX: usize = 6;
 /// The timeout for describing a topic's configs.
-const CONFIGS_MAX: std::time::Duration = std::time::Duration::from_secs(5);
+const CONFIGS_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// Returns the data of a page.
-pub(crate) fn answer(picture: &Picture, segments: &[&str], query: &Query) -> Answer {
+pub(crate) fn handle(view: &ClusterView, segments: &[&str], query: &Query) -> Answer {
     let data = match segments {
-        ["overview"] => Some(overview(picture)),
-        ["topics"] => Some(topics(picture, query)),
-        ["topics", name] => topic(picture, name),
-        ["groups"] => Some(groups(picture, query)),
-        ["groups", id] => group(picture, id),
-        ["nodes"] => Some(nodes(picture)),
+        ["overview"] => Some(overview(view)),
+        ["topics"] => Some(topics(view, query)),
+        ["topics", name] => topic(view, name),
+        ["groups"] => Some(groups(view, query)),
+        ["groups", id] => group(view, id),
+        ["nodes"] => Some(nodes(view)),
         // A heartbeat for pages that fetch their data with separate requests.
         ["pulse"] => Some(json!({})),
         _ => None,
@@ -39,9 +39,9 @@ pub(crate) fn answer(picture: &Picture, segments: &[&str], query: &Query) -> Ans
     match (data, segments) {
         (Some(mut data), _) => {
             if let Some(data) = data.as_object_mut() {
-                data.insert("at".to_owned(), json!(iso_time(picture.at)));
-                data.insert("node".to_owned(), json!(picture.node));
-                data.insert("trouble".to_owned(), json!(picture.trouble));
+                data.insert("at".to_owned(), json!(iso_time(view.at)));
+                data.insert("node".to_owned(), json!(view.node));
+                data.insert("trouble".to_owned(), json!(view.last_error));
             }
             Answer::json(&data)
         }
@@ -51,29 +51,29 @@ pub(crate) fn answer(picture: &Picture, segments: &[&str], query: &Query) -> Ans
     }
 }
 
-fn overview(picture: &Picture) -> Value {
-    let snapshot = &picture.snapshot;
+fn overview(view: &ClusterView) -> Value {
+    let snapshot = &view.snapshot;
     let own = || snapshot.layout.topics.values().filter(|topic| !topic.is_internal);
     json!({
-        "overview": &*picture.overview,
+        "overview": &*view.overview,
         "topic_count": own().count(),
         "partition_count": own().map(|topic| topic.partitions.len()).sum::<usize>(),
         "group_count": snapshot.groups.groups.len(),
         "missing": &snapshot.groups.missing,
-        "plots": &*picture.plots,
+        "plots": &*view.plots,
     })
 }
 
 /// Returns whether a name matches the `find` parameter. Without the parameter, every name matches.
-fn is_wanted(name: &str, query: &Query) -> bool {
+fn matches_search(name: &str, query: &Query) -> bool {
     query.get("find").is_none_or(|part| name.to_lowercase().contains(&part.to_lowercase()))
 }
 
-fn topics(picture: &Picture, query: &Query) -> Value {
-    let rate = |name: &Arc<str>| picture.rates.get(name).copied();
-    let mut topics = summarize_topics(&picture.snapshot);
+fn topics(view: &ClusterView, query: &Query) -> Value {
+    let rate = |name: &Arc<str>| view.rates.get(name).copied();
+    let mut topics = summarize_topics(&view.snapshot);
     let all = topics.len();
-    topics.retain(|topic| is_wanted(&topic.topic, query));
+    topics.retain(|topic| matches_search(&topic.topic, query));
     let internal_count = topics.iter().filter(|topic| topic.is_internal).count();
     if query.get("internal").is_none() {
         topics.retain(|topic| !topic.is_internal);
@@ -93,11 +93,11 @@ fn topics(picture: &Picture, query: &Query) -> Value {
         let mut row = json!(topic);
         if let Some(row) = row.as_object_mut() {
             row.insert("rate".to_owned(), json!(rate(&topic.topic)));
-            let groups = topic.groups.iter().filter_map(|id| picture.snapshot.groups.get(id));
+            let groups = topic.groups.iter().filter_map(|id| view.snapshot.groups.get(id));
             row.insert("group_count".to_owned(), json!(topic.groups.len()));
             row.insert(
                 "groups".to_owned(),
-                json!(readers(picture, &topic.topic, groups.take(LISTED_READERS_MAX))),
+                json!(readers(view, &topic.topic, groups.take(LISTED_READERS_MAX))),
             );
         }
         row
@@ -107,11 +107,11 @@ fn topics(picture: &Picture, query: &Query) -> Value {
 
 /// Returns the groups that consume a topic, each with its lag in that topic.
 fn readers<'a>(
-    picture: &Picture,
+    view: &ClusterView,
     topic: &Arc<str>,
     groups: impl Iterator<Item = &'a GatheredGroup>,
 ) -> Vec<Value> {
-    let snapshot = &picture.snapshot;
+    let snapshot = &view.snapshot;
     let row = |group: &GatheredGroup| {
         json!({
             "group": group.id,
@@ -123,8 +123,8 @@ fn readers<'a>(
     groups.map(row).collect()
 }
 
-fn topic(picture: &Picture, name: &str) -> Option<Value> {
-    let snapshot = &picture.snapshot;
+fn topic(view: &ClusterView, name: &str) -> Option<Value> {
+    let snapshot = &view.snapshot;
     let (name, topic) = snapshot.layout.topics.get_key_value(name)?;
     let partitions = topic.partitions.iter().map(|partition| {
         let id = TopicPartition::new(Arc::clone(name), partition.index);
@@ -142,9 +142,9 @@ fn topic(picture: &Picture, name: &str) -> Option<Value> {
         "topic": name,
         "is_internal": topic.is_internal,
         "is_compacted": snapshot.settings.get(name).is_some_and(|settings| settings.is_compacted),
-        "rate": picture.rates.get(name),
+        "rate": view.rates.get(name),
         "partitions": partitions.collect::<Vec<_>>(),
-        "groups": readers(picture, name, snapshot.groups.readers_of(name)),
+        "groups": readers(view, name, snapshot.groups.readers_of(name)),
     }))
 }
 
@@ -152,7 +152,7 @@ fn topic(picture: &Picture, name: &str) -> Option<Value> {
 pub(crate) fn topic_configs(collector: &Arc<Collector>, name: &str) -> Answer {
     let described = collector.client().and_then(|client| {
         let resources = [Resource::Topic(name.to_owned())];
-        let described = describe_configs(&client, &resources, None, Deadline::after(CONFIGS_MAX));
+        let described = describe_configs(&client, &resources, None, Deadline::after(CONFIGS_TIMEOUT));
         described.map_err(|error| format!("Cannot describe the configs of {name}: {error}."))
     });
     match described.map(|topics| topics.into_iter().next()) {
@@ -165,11 +165,12 @@ pub(crate) fn topic_configs(collector: &Arc<Collector>, name: &str) -> Answer {
     }
 }
 
-fn groups(picture: &Picture, query: &Query) -> Value {
-    let snapshot = &picture.snapshot;
+fn groups(view: &ClusterView, query: &Query) -> Value {
+    let snapshot = &view.snapshot;
     let all = &snapshot.groups.groups;
     let summary = |group: &GatheredGroup| group.summary(&snapshot.layout, &snapshot.starts, &snapshot.ends);
-    let mut groups: Vec<_> = all.iter().filter(|group| is_wanted(&group.id, query)).map(summary).collect();
+    let mut groups: Vec<_> =
+        all.iter().filter(|group| matches_search(&group.id, query)).map(summary).collect();
     if query.get("sort") == Some("lag") {
         groups.sort_by_key(|group| Reverse(group.lag));
     }
@@ -178,8 +179,8 @@ fn groups(picture: &Picture, query: &Query) -> Value {
     json!({ "groups": groups, "found_count": found, "count": all.len(), "missing": snapshot.groups.missing })
 }
 
-fn group(picture: &Picture, id: &str) -> Option<Value> {
-    let snapshot = &picture.snapshot;
+fn group(view: &ClusterView, id: &str) -> Option<Value> {
+    let snapshot = &view.snapshot;
     let group = snapshot.groups.get(id)?;
     let topics = group.topics().into_iter().filter_map(|name| {
         let (name, topic) = snapshot.layout.topics.get_key_value(name)?;
@@ -187,16 +188,16 @@ fn group(picture: &Picture, id: &str) -> Option<Value> {
     });
     let layout = Layout { topics: topics.collect(), ..Layout::default() };
     let detail = GroupDetail::assemble(group.clone(), &layout, &snapshot.starts, &snapshot.ends);
-    let why = why(&detail);
+    let explain_lag = explain_lag(&detail);
     let mut data = json!(detail);
     if let Some(data) = data.as_object_mut() {
-        data.insert("why".to_owned(), json!(why));
+        data.insert("why".to_owned(), json!(explain_lag));
     }
     Some(data)
 }
 
 /// Explains a group's lag and state.
-fn why(group: &GroupDetail) -> String {
+fn explain_lag(group: &GroupDetail) -> String {
     let lag = group.lag.map_or_else(
         || "The lag is unknown.".to_owned(),
         |lag| match lag {
@@ -204,9 +205,9 @@ fn why(group: &GroupDetail) -> String {
             lag => format!("The lag is {}.", counted(lag, "record")),
         },
     );
-    let waits = group.lag.is_none_or(|lag| lag > 0);
+    let has_lag = group.lag.is_none_or(|lag| lag > 0);
     let state = match (group.state.as_str(), group.members.len()) {
-        ("Empty", _) if waits => {
+        ("Empty", _) if has_lag => {
             "It has no members. Start its consumers; they resume from the committed offsets.".to_owned()
         }
         ("Empty", _) => "It has no members.".to_owned(),
@@ -219,8 +220,8 @@ fn why(group: &GroupDetail) -> String {
     format!("{lag} {state}")
 }
 
-fn nodes(picture: &Picture) -> Value {
-    let snapshot = &picture.snapshot;
+fn nodes(view: &ClusterView) -> Value {
+    let snapshot = &view.snapshot;
     let row = |node: &chronik_admin::NodeSummary| {
         let without = Overview::without(snapshot, node.node);
         let mut row = json!(node);
@@ -234,8 +235,8 @@ fn nodes(picture: &Picture) -> Value {
     json!({
         "may_describe": snapshot.operations.may_describe(),
         "cluster_id": snapshot.layout.cluster_id,
-        "nodes": picture.overview.nodes.iter().map(row).collect::<Vec<_>>(),
-        "moves": picture.moves.iter().take(ROWS_MAX).collect::<Vec<_>>(),
-        "move_count": picture.moves.len(),
+        "nodes": view.overview.nodes.iter().map(row).collect::<Vec<_>>(),
+        "moves": view.moves.iter().take(ROWS_MAX).collect::<Vec<_>>(),
+        "move_count": view.moves.len(),
     })
 }

@@ -11,29 +11,29 @@ const WAIT_MAX: Duration = Duration::from_secs(8);
 
 /// A counting semaphore for record requests.
 #[derive(Default)]
-pub(crate) struct Readers {
+pub(crate) struct ReadLimiter {
     count: Mutex<usize>,
-    left: Condvar,
+    released: Condvar,
 }
 
 /// A permit to read records, released on drop.
-pub(crate) struct Reading<'a>(&'a Readers);
+pub(crate) struct ReadPermit<'a>(&'a ReadLimiter);
 
-impl Readers {
+impl ReadLimiter {
     /// Waits for a permit. Returns `None` on timeout.
-    pub(crate) fn enter(&self) -> Option<Reading<'_>> {
+    pub(crate) fn acquire(&self) -> Option<ReadPermit<'_>> {
         let mut count = self.count.lock();
-        self.left.wait_while_for(&mut count, |count| *count >= READERS_MAX, WAIT_MAX);
+        self.released.wait_while_for(&mut count, |count| *count >= READERS_MAX, WAIT_MAX);
         (*count < READERS_MAX).then(|| {
             *count += 1;
-            Reading(self)
+            ReadPermit(self)
         })
     }
 }
 
-impl Drop for Reading<'_> {
+impl Drop for ReadPermit<'_> {
     fn drop(&mut self) {
         *self.0.count.lock() -= 1;
-        self.0.left.notify_one();
+        self.0.released.notify_one();
     }
 }

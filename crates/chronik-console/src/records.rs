@@ -9,41 +9,41 @@ use chronik_client::{Client, Deadline};
 use chronik_types::{TimestampMs, TopicPartition};
 use serde_json::json;
 
-use crate::answer::Answer;
 use crate::browse::{Browser, Order};
 use crate::collector::Collector;
 use crate::cursor::{self, Cursor};
+use crate::display::{DETAIL_BYTES_MAX, DisplayRecord};
 use crate::filter::Filter;
 use crate::query::Query;
+use crate::response::Answer;
 use crate::schedule::Interest;
-use crate::shown::{OPENED_BYTES_MAX, ShownRecord};
 
 /// The timeout for looking up a topic's start and end offsets.
-const ENDS_MAX: Duration = Duration::from_secs(2);
+const OFFSETS_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for a leader after the others have responded.
 const STRAGGLER_MAX: Duration = Duration::from_millis(700);
 /// The timeout for fetching a single record.
-const RECORD_MAX: Duration = Duration::from_secs(10);
+const RECORD_TIMEOUT: Duration = Duration::from_secs(10);
 /// The default and maximum number of records per page.
 const LIMIT: usize = 50;
 const LIMIT_MAX: usize = 500;
 
 /// Handles `records`, `records/PARTITION/OFFSET`, and the `value` and `key` downloads below the latter.
-pub(crate) fn answer(collector: &Arc<Collector>, topic: &str, rest: &[&str], query: &Query) -> Answer {
-    let answered = match rest {
+pub(crate) fn handle(collector: &Arc<Collector>, topic: &str, rest: &[&str], query: &Query) -> Answer {
+    let result = match rest {
         [] => page(collector, topic, query),
-        [partition, offset, part @ ..] => one(collector, topic, partition, offset, part),
+        [partition, offset, part @ ..] => single_record(collector, topic, partition, offset, part),
         _ => return Answer::refusal(404, "Page not found."),
     };
-    answered.unwrap_or_else(|refusal| refusal)
+    result.unwrap_or_else(|refusal| refusal)
 }
 
 /// Builds the response to an invalid request.
-fn wrong(reason: impl Into<String>) -> Answer {
+fn bad_request(reason: impl Into<String>) -> Answer {
     Answer::refusal(400, &reason.into())
 }
 
-fn silent(reason: &str) -> Answer {
+fn unavailable(reason: &str) -> Answer {
     Answer::refusal(503, reason)
 }
 
@@ -59,32 +59,32 @@ fn failed(error: &AdminError) -> Answer {
 /// Returns a page of records. `from` is `newest`, `start`, an offset, a time or `group:NAME`. `cursor` continues from a
 /// previous page, and `after` requests the records written since one.
 fn page(collector: &Arc<Collector>, topic: &str, query: &Query) -> Result<Answer, Answer> {
-    let filter = Filter::parse(query.get("filter").unwrap_or_default()).map_err(wrong)?;
-    let partition: Option<i32> = query.number("partition").map_err(wrong)?;
-    let limit = query.number::<usize>("limit").map_err(wrong)?.unwrap_or(LIMIT).clamp(1, LIMIT_MAX);
+    let filter = Filter::parse(query.get("filter").unwrap_or_default()).map_err(bad_request)?;
+    let partition: Option<i32> = query.number("partition").map_err(bad_request)?;
+    let limit = query.number::<usize>("limit").map_err(bad_request)?.unwrap_or(LIMIT).clamp(1, LIMIT_MAX);
     let from = query.get("from").unwrap_or("newest");
-    let is_saved = query.get("save").is_some();
-    let client = collector.client().map_err(|reason| silent(&reason))?;
-    let deadline = Deadline::after(ENDS_MAX).with_stragglers(STRAGGLER_MAX);
+    let is_download = query.get("save").is_some();
+    let client = collector.client().map_err(|reason| unavailable(&reason))?;
+    let deadline = Deadline::after(OFFSETS_TIMEOUT).with_stragglers(STRAGGLER_MAX);
     let layout = Layout::of(&client, [topic], deadline).map_err(|error| failed(&error))?;
     let wanted = |id: &TopicPartition| partition.is_none_or(|wanted| id.partition.0 == wanted);
     let ids: Vec<TopicPartition> = layout.ids().filter(wanted).collect();
     if ids.is_empty() {
-        return Err(wrong(format!("{topic} has no partition {}.", partition.unwrap_or(0))));
+        return Err(bad_request(format!("{topic} has no partition {}.", partition.unwrap_or(0))));
     }
-    let find = |place: Place| -> Result<Cursor, Answer> {
-        let found = offsets_at(&client, &layout, ids.iter().cloned(), place, deadline);
+    let find = |position: Place| -> Result<Cursor, Answer> {
+        let found = offsets_at(&client, &layout, ids.iter().cloned(), position, deadline);
         let found = found.map_err(|error| failed(&error))?;
         Ok(found.into_iter().map(|(id, found)| (id.partition.0, found.offset)).collect())
     };
     let starts = find(Place::Start)?;
     let ends = find(Place::StableEnd)?;
 
-    let after = query.get("after").map(cursor::read).transpose().map_err(wrong)?;
+    let after = query.get("after").map(cursor::read).transpose().map_err(bad_request)?;
     // A page that follows the topic shows the newest of the new records.
     let order = if from == "newest" || after.is_some() { Order::Backward } else { Order::Forward };
     let begin = match (query.get("cursor"), order) {
-        (Some(cursor), _) => cursor::read(cursor).map_err(wrong)?,
+        (Some(cursor), _) => cursor::read(cursor).map_err(bad_request)?,
         (None, Order::Backward) => ends.clone(),
         (None, Order::Forward) => begin(collector, topic, from, &starts, &ends, find)?,
     };
@@ -103,14 +103,14 @@ fn page(collector: &Arc<Collector>, topic: &str, query: &Query) -> Result<Answer
     let before: i64 = ranges.values().map(|range| range.until.saturating_sub(range.from).max(0)).sum();
     let missing: Vec<i32> =
         ids.iter().map(|id| id.partition.0).filter(|partition| !ends.contains_key(partition)).collect();
-    let browser = Browser::new(client.clone(), layout, topic, &filter, limit, is_saved);
+    let browser = Browser::new(client.clone(), layout, topic, &filter, limit, is_download);
     let found = match order {
         Order::Backward => browser.newest(ranges),
         Order::Forward => browser.oldest(&ranges),
     };
     let found = found.map_err(|error| failed(&error))?;
-    if is_saved {
-        return Ok(saved(topic, found.records, order));
+    if is_download {
+        return Ok(download(topic, found.records, order));
     }
     Ok(Answer::json(&json!({
         "records": found.records,
@@ -118,19 +118,19 @@ fn page(collector: &Arc<Collector>, topic: &str, query: &Query) -> Result<Answer
         "is_end": found.is_end,
         "cursor": cursor::write(&found.cursor),
         "end": cursor::write(&ends),
-        "looked_through": found.looked_count,
+        "looked_through": found.scanned_count,
         "offsets_before": before,
         "missing_partitions": missing,
     })))
 }
 
 /// Builds a JSON Lines download, oldest record first, which `chronik produce --format json` can write back unchanged.
-fn saved(topic: &str, mut records: Vec<ShownRecord>, order: Order) -> Answer {
+fn download(topic: &str, mut records: Vec<DisplayRecord>, order: Order) -> Answer {
     if order == Order::Backward {
         records.reverse();
     }
     let mut lines = Vec::new();
-    for record in records.into_iter().filter_map(|record| record.whole) {
+    for record in records.into_iter().filter_map(|record| record.full) {
         // Serialization cannot fail: every field is a string or a number.
         if serde_json::to_writer(&mut lines, &record).is_ok() {
             lines.push(b'\n');
@@ -154,12 +154,13 @@ fn begin(
         return Ok(starts.clone());
     }
     if let Some(group) = from.strip_prefix("group:") {
-        let picture =
-            collector.picture(Interest::Group(group.to_owned())).map_err(|reason| silent(&reason))?;
-        let groups = &picture.snapshot.groups.groups;
+        let view =
+            collector.view(Interest::Group(group.to_owned())).map_err(|reason| unavailable(&reason))?;
+        let groups = &view.snapshot.groups.groups;
         let commits = groups.iter().find(|other| other.id == group).and_then(|group| group.commits.as_ref());
-        let commits = commits
-            .ok_or_else(|| wrong(format!("The committed offsets of group {group} are not available.")))?;
+        let commits = commits.ok_or_else(|| {
+            bad_request(format!("The committed offsets of group {group} are not available."))
+        })?;
         let committed = |partition: &i32| commits.get(&TopicPartition::new(topic, *partition)).copied();
         // Without a commit, the position depends on the consumer's `auto.offset.reset`, so show all records.
         return Ok(starts
@@ -172,7 +173,7 @@ fn begin(
     }
     let time = parse_moment(from, collector.surroundings().now());
     let time = time.ok_or_else(|| {
-        wrong(format!("Invalid start position '{from}'. Use start, an offset, or a time such as 21:30, 2026-12-21T21:30 or 2h."))
+        bad_request(format!("Invalid start position '{from}'. Use start, an offset, or a time such as 21:30, 2026-12-21T21:30 or 2h."))
     })?;
     let found = find(Place::Time(time))?;
     // The leader returns -1 if no record has that timestamp or a later one.
@@ -182,27 +183,27 @@ fn begin(
     Ok(ends.iter().map(or_end).collect())
 }
 
-fn one(
+fn single_record(
     collector: &Arc<Collector>,
     topic: &str,
     partition: &str,
     offset: &str,
     part: &[&str],
 ) -> Result<Answer, Answer> {
-    let no_place = || wrong(format!("Invalid partition and offset: {partition}/{offset}."));
-    let place = partition.parse::<i32>().ok().zip(offset.parse::<i64>().ok());
-    let (partition, offset) = place.ok_or_else(no_place)?;
-    let client = collector.client().map_err(|reason| silent(&reason))?;
+    let invalid_position = || bad_request(format!("Invalid partition and offset: {partition}/{offset}."));
+    let position = partition.parse::<i32>().ok().zip(offset.parse::<i64>().ok());
+    let (partition, offset) = position.ok_or_else(invalid_position)?;
+    let client = collector.client().map_err(|reason| unavailable(&reason))?;
     let record = read_one(&client, topic, partition, offset).map_err(|error| failed(&error))?;
-    let gone = || {
+    let not_found = || {
         let reason = format!(
             "No record at offset {offset} of {topic}-{partition}: it was deleted or has not been written yet."
         );
         Answer::refusal(404, &reason)
     };
-    let record = record.filter(|record| record.offset == offset).ok_or_else(gone)?;
+    let record = record.filter(|record| record.offset == offset).ok_or_else(not_found)?;
     let (name, bytes) = match part {
-        [] => return Ok(Answer::json(&ShownRecord::of(&record, OPENED_BYTES_MAX))),
+        [] => return Ok(Answer::json(&DisplayRecord::of(&record, DETAIL_BYTES_MAX))),
         ["value"] => ("value", record.value),
         ["key"] => ("key", record.key),
         _ => return Err(Answer::refusal(404, "Page not found.")),
@@ -214,9 +215,9 @@ fn one(
 }
 
 fn read_one(client: &Client, topic: &str, partition: i32, offset: i64) -> Result<Option<Record>, AdminError> {
-    let layout = Layout::of(client, [topic], Deadline::after(ENDS_MAX))?;
+    let layout = Layout::of(client, [topic], Deadline::after(OFFSETS_TIMEOUT))?;
     let id = TopicPartition::new(topic, partition);
-    let deadline = Deadline::after(ENDS_MAX);
+    let deadline = Deadline::after(OFFSETS_TIMEOUT);
     let ends = offsets_at(client, &layout, [id.clone()], Place::StableEnd, deadline)?;
     let starts = offsets_at(client, &layout, [id.clone()], Place::Start, deadline)?;
     let offset_of = |found: &chronik_admin::Offsets| found.get(&id).map(|found| found.offset);
@@ -227,7 +228,7 @@ fn read_one(client: &Client, topic: &str, partition: i32, offset: i64) -> Result
         return Ok(None);
     }
     let range = Range { from: offset, until: offset.saturating_add(1) };
-    Reader::new(client.clone(), layout, [(id, range)]).next(RECORD_MAX)
+    Reader::new(client.clone(), layout, [(id, range)]).next(RECORD_TIMEOUT)
 }
 
 /// A timestamp before all others, for partitions without records.

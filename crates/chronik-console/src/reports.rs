@@ -13,13 +13,13 @@ use chronik_admin::{
 };
 use chronik_client::{Client, Deadline};
 
-use crate::answer::Answer;
 use crate::collector::Collector;
 use crate::query::{Query, encode};
+use crate::response::Answer;
 use crate::schedule::Interest;
 
 /// The timeout for the other nodes.
-const ANSWERS_MAX: Duration = Duration::from_millis(1_500);
+const REPORT_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How long to wait for a node after the others have responded.
 const STRAGGLER_MAX: Duration = Duration::from_millis(700);
 /// The maximum number of events in a response. The newest are kept.
@@ -32,23 +32,24 @@ pub(crate) struct Reports<'a> {
     /// The collector that uses the node's credentials.
     pub(crate) node: &'a Arc<Collector>,
     /// The logged-in user's principal, and the collector that acts as that user.
-    pub(crate) visitor: Option<(&'a str, &'a Arc<Collector>)>,
+    pub(crate) user: Option<(&'a str, &'a Arc<Collector>)>,
 }
 
 impl Reports<'_> {
     /// Returns events. `own` selects only this node's events, oldest first. `about` selects those that mention a name.
     pub(crate) fn events(&self, query: &Query) -> Result<Answer, String> {
-        let limited = self.visitor_without(|rights| rights.may_describe() && rights.may_describe_configs());
-        let picture = limited.map(|(_, collector)| collector.picture(Interest::Nodes)).transpose()?;
+        let limited =
+            self.restricted_user(|operations| operations.may_describe() && operations.may_describe_configs());
+        let view = limited.map(|(_, collector)| collector.view(Interest::Nodes)).transpose()?;
         let (is_own, about) = (query.get("own").is_some(), query.get("about"));
         let mut all =
             Events { events: self.node.surroundings().events().unwrap_or_default(), missing: Vec::new() };
         if !is_own {
             let named = about.map(|name| format!("&about={}", encode(name))).unwrap_or_default();
-            let narrowed = if picture.is_none() { format!("{named}&limit={EVENTS_MAX}") } else { named };
-            match self.gather(|client, deadline| events_by_query(client, &narrowed, deadline)) {
-                Ok(told) => {
-                    let Events { events, missing } = told.unwrap_or_default();
+            let narrowed = if view.is_none() { format!("{named}&limit={EVENTS_MAX}") } else { named };
+            match self.query_nodes(|client, deadline| events_by_query(client, &narrowed, deadline)) {
+                Ok(fetched) => {
+                    let Events { events, missing } = fetched.unwrap_or_default();
                     all.events.extend(events);
                     all.missing = missing;
                 }
@@ -60,8 +61,8 @@ impl Reports<'_> {
             }
         }
         all.events.retain(|event| about.is_none_or(|name| event.mentions(name)));
-        if let Some(picture) = picture {
-            all.events.retain(|event| is_shown(event, &picture.snapshot));
+        if let Some(view) = view {
+            all.events.retain(|event| is_shown(event, &view.snapshot));
             all.missing.push(
                 "Viewing all cluster events requires DESCRIBE and DESCRIBE_CONFIGS on the cluster".to_owned(),
             );
@@ -78,16 +79,17 @@ impl Reports<'_> {
 
     /// Returns clients. `own` selects only this node's connections.
     pub(crate) fn clients(&self, query: &Query) -> Result<Answer, String> {
-        let only = self.visitor_without(Operations::may_describe).map(|(principal, _)| principal);
-        let is_shown = |user: &str| only.is_none_or(|only| only == user);
+        let only = self.restricted_user(Operations::may_describe).map(|(principal, _)| principal);
+        let is_shown = |principal: &str| only.is_none_or(|only| only == principal);
         let own = || self.node.surroundings().clients().unwrap_or_default().into_iter();
         if query.get("own").is_some() {
             let connections = own().filter(|connection| is_shown(&connection.user)).collect();
             return Ok(Answer::json(&NodeClients { connections }));
         }
-        let told = self.gather(clients).map_err(|reason| format!("Cannot list clients: {reason}."))?;
+        let fetched =
+            self.query_nodes(clients).map_err(|reason| format!("Cannot list clients: {reason}."))?;
         let mut found =
-            told.unwrap_or_else(|| Clients { clients: summarize_clients(own()), missing: Vec::new() });
+            fetched.unwrap_or_else(|| Clients { clients: summarize_clients(own()), missing: Vec::new() });
         found.clients.retain(|client| is_shown(&client.user));
         found.clients.truncate(CLIENTS_MAX);
         found
@@ -97,25 +99,25 @@ impl Reports<'_> {
     }
 
     /// Returns the logged-in user, unless a broker confirms that the user has these permissions on the cluster.
-    fn visitor_without(&self, has_rights: fn(Operations) -> bool) -> Option<(&str, &Arc<Collector>)> {
-        self.visitor.filter(|(_, collector)| {
-            let ask = |client| cluster_operations(&client, Deadline::after(ANSWERS_MAX));
-            !collector.client().ok().and_then(ask).is_some_and(has_rights)
+    fn restricted_user(&self, is_authorized: fn(Operations) -> bool) -> Option<(&str, &Arc<Collector>)> {
+        self.user.filter(|(_, collector)| {
+            let fetch = |client| cluster_operations(&client, Deadline::after(REPORT_TIMEOUT));
+            !collector.client().ok().and_then(fetch).is_some_and(is_authorized)
         })
     }
 
     /// Queries all nodes. Returns `None` if this console's node is the only one.
-    fn gather<T>(
+    fn query_nodes<T>(
         &self,
-        ask: impl FnOnce(&Client, Deadline) -> Result<T, chronik_admin::AdminError>,
+        fetch: impl FnOnce(&Client, Deadline) -> Result<T, chronik_admin::AdminError>,
     ) -> Result<Option<T>, String> {
         let client = self.node.client()?;
-        let deadline = Deadline::after(ANSWERS_MAX).with_stragglers(STRAGGLER_MAX);
-        let told = Layout::of(&client, [""; 0], deadline).and_then(|layout| {
+        let deadline = Deadline::after(REPORT_TIMEOUT).with_stragglers(STRAGGLER_MAX);
+        let fetched = Layout::of(&client, [""; 0], deadline).and_then(|layout| {
             let has_others = layout.nodes.iter().any(|node| Some(node.id) != self.node.node());
-            has_others.then(|| ask(&client, deadline)).transpose()
+            has_others.then(|| fetch(&client, deadline)).transpose()
         });
-        told.map_err(|error| error.to_string())
+        fetched.map_err(|error| error.to_string())
     }
 }
 

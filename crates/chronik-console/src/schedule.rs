@@ -9,13 +9,13 @@ use chronik_admin::{GatheredGroup, Selection, Snapshot};
 /// The interval between rounds. Every round at least checks which nodes respond.
 pub(crate) const ROUND: Duration = Duration::from_secs(2);
 /// The full refresh interval per partition or committed offset: 120 s for 10,000 of each.
-const WHOLE_PAUSE_PER_ENTRY: Duration = Duration::from_millis(6);
+const FULL_INTERVAL_PER_ENTRY: Duration = Duration::from_millis(6);
 /// The full refresh interval per entry if the metadata has changed: 10 s for the same cluster.
-const OUTDATED_PAUSE_PER_ENTRY: Duration = Duration::from_micros(500);
+const OUTDATED_INTERVAL_PER_ENTRY: Duration = Duration::from_micros(500);
 /// The offset refresh interval per entry: 20 s for the same cluster.
-const PROGRESS_PAUSE_PER_ENTRY: Duration = Duration::from_millis(1);
+const OFFSETS_INTERVAL_PER_ENTRY: Duration = Duration::from_millis(1);
 /// The upper limit of every interval.
-const PAUSE_MAX: Duration = Duration::from_mins(5);
+const INTERVAL_MAX: Duration = Duration::from_mins(5);
 
 /// The offsets that a page displays.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,9 +42,9 @@ impl Interest {
 
 /// The data that a round refreshes.
 #[derive(Debug)]
-pub(crate) enum Look {
+pub(crate) enum Refresh {
     /// Everything.
-    Whole,
+    Full,
     /// The offsets of all topics and groups.
     Lists,
     /// The offsets of selected topics and groups.
@@ -56,26 +56,28 @@ pub(crate) enum Look {
 /// The time since each kind of refresh.
 #[derive(Debug, Default)]
 pub(crate) struct Ages {
-    whole: Duration,
+    full: Duration,
     lists: Duration,
     selected: Duration,
 }
 
 impl Ages {
     /// Chooses the next round's refresh. `is_outdated` means that the metadata may have changed since the snapshot.
-    pub(crate) fn next_look(
+    pub(crate) fn next_refresh(
         &mut self,
         snapshot: &Snapshot,
         interests: &[Interest],
         is_outdated: bool,
-    ) -> Look {
-        *self =
-            Self { whole: self.whole + ROUND, lists: self.lists + ROUND, selected: self.selected + ROUND };
+    ) -> Refresh {
+        *self = Self { full: self.full + ROUND, lists: self.lists + ROUND, selected: self.selected + ROUND };
         let all = entry_count(snapshot, snapshot.layout.topics.keys(), snapshot.groups.groups.iter());
-        if is_due(self.whole, if is_outdated { OUTDATED_PAUSE_PER_ENTRY } else { WHOLE_PAUSE_PER_ENTRY }, all)
-        {
+        if is_due(
+            self.full,
+            if is_outdated { OUTDATED_INTERVAL_PER_ENTRY } else { FULL_INTERVAL_PER_ENTRY },
+            all,
+        ) {
             *self = Self::default();
-            return Look::Whole;
+            return Refresh::Full;
         }
         let needs_lists = |interest: &Interest| match interest {
             Interest::Lists => true,
@@ -83,24 +85,24 @@ impl Ages {
             Interest::Group(id) => snapshot.groups.get(id).is_none(),
             Interest::Nodes | Interest::Topic(_) => false,
         };
-        if interests.iter().any(needs_lists) && is_due(self.lists, PROGRESS_PAUSE_PER_ENTRY, all) {
-            *self = Self { whole: self.whole, ..Self::default() };
-            return Look::Lists;
+        if interests.iter().any(needs_lists) && is_due(self.lists, OFFSETS_INTERVAL_PER_ENTRY, all) {
+            *self = Self { full: self.full, ..Self::default() };
+            return Refresh::Lists;
         }
         let selection = select(snapshot, interests);
         let groups = selection.groups.iter().filter_map(|id| snapshot.groups.get(id));
         let selected = entry_count(snapshot, selection.topics.iter(), groups);
-        if selected > 0 && is_due(self.selected, PROGRESS_PAUSE_PER_ENTRY, selected) {
+        if selected > 0 && is_due(self.selected, OFFSETS_INTERVAL_PER_ENTRY, selected) {
             self.selected = Duration::ZERO;
-            return Look::Selected(selection);
+            return Refresh::Selected(selection);
         }
-        Look::Nodes
+        Refresh::Nodes
     }
 }
 
 /// Returns whether waiting another round would exceed the interval.
-fn is_due(age: Duration, pause_per_entry: Duration, entry_count: usize) -> bool {
-    pause_per_entry.saturating_mul(u32::try_from(entry_count).unwrap_or(u32::MAX)).min(PAUSE_MAX)
+fn is_due(age: Duration, interval_per_entry: Duration, entry_count: usize) -> bool {
+    interval_per_entry.saturating_mul(u32::try_from(entry_count).unwrap_or(u32::MAX)).min(INTERVAL_MAX)
         < age + ROUND
 }
 
@@ -167,21 +169,21 @@ mod tests {
 
     #[test]
     fn large_cluster_refreshes_only_what_open_pages_show() {
-        let looks = |topic_count, interest: Interest, is_outdated| -> String {
+        let refreshes = |topic_count, interest: Interest, is_outdated| -> String {
             let (snapshot, mut ages, interests) = (cluster(topic_count), Ages::default(), [interest]);
-            let letter = |_| match ages.next_look(&snapshot, &interests, is_outdated) {
-                Look::Whole => 'W',
-                Look::Lists => 'L',
-                Look::Selected(_) => 's',
-                Look::Nodes => '.',
+            let letter = |_| match ages.next_refresh(&snapshot, &interests, is_outdated) {
+                Refresh::Full => 'W',
+                Refresh::Lists => 'L',
+                Refresh::Selected(_) => 's',
+                Refresh::Nodes => '.',
             };
             (0..60).map(letter).collect()
         };
-        assert_eq!(looks(30, Interest::Nodes, false), "W".repeat(60));
-        assert_eq!(looks(1_000, Interest::Nodes, false), ".".repeat(59) + "W");
-        assert_eq!(looks(1_000, Interest::Nodes, true), "....W".repeat(12));
-        assert_eq!(looks(1_000, Interest::Lists, false), ".........L".repeat(5) + ".........W");
-        assert_eq!(looks(1_000, Interest::Group("007".to_owned()), false), "s".repeat(59) + "W");
+        assert_eq!(refreshes(30, Interest::Nodes, false), "W".repeat(60));
+        assert_eq!(refreshes(1_000, Interest::Nodes, false), ".".repeat(59) + "W");
+        assert_eq!(refreshes(1_000, Interest::Nodes, true), "....W".repeat(12));
+        assert_eq!(refreshes(1_000, Interest::Lists, false), ".........L".repeat(5) + ".........W");
+        assert_eq!(refreshes(1_000, Interest::Group("007".to_owned()), false), "s".repeat(59) + "W");
     }
 
     #[test]

@@ -9,11 +9,11 @@ use serde_json::Value;
 
 /// The data that the pages are built from.
 #[derive(Clone, Debug)]
-pub(crate) struct Picture {
+pub(crate) struct ClusterView {
     /// The time of the last refresh.
     pub(crate) at: TimestampMs,
     /// The error of the latest refresh, if it failed and this view is stale.
-    pub(crate) trouble: Option<String>,
+    pub(crate) last_error: Option<String>,
     /// The node that hosts the console.
     pub(crate) node: Option<i32>,
     pub(crate) snapshot: Arc<Snapshot>,
