@@ -1,7 +1,7 @@
-//! Topics that were deleted lately.
+//! Remembers recently deleted topics, so that producers do not recreate them (ADR 4).
 //!
-//! A producer that does not know yet that its topic is gone goes on sending. Were the topic made again for it, it would have
-//! other partitions and configs than before, and nobody would have asked for it (ADR 4).
+//! A producer keeps sending until it learns that its topic was deleted. Auto-creation would then bring the topic back
+//! unintentionally, with default partitions and configs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,23 +10,23 @@ use chronik_metadata::{Delta, MetadataImage};
 use chronik_types::{LogIndex, MonotonicMs};
 use parking_lot::Mutex;
 
-/// How long a deleted topic is remembered, in milliseconds. Java's producer asks for the metadata of its topics again
-/// after five minutes at the latest, and gives up a batch after two.
+/// How long a deleted topic is remembered, in milliseconds. The Java producer refreshes its metadata within five
+/// minutes, and expires a batch after two.
 const REMEMBERED_MS: u64 = 600_000;
 
-/// The most topics that are remembered, the latest: their names take 3 MB at most.
+/// The maximum number of remembered topics; the newest are kept. Their names take at most 3 MB.
 const REMEMBERED_MAX: usize = 10_000;
 
-/// Topics that were deleted lately, as this node has seen it happen. A restart forgets them.
+/// The topics that this process has recently seen being deleted. The list is not persisted.
 #[derive(Debug, Default)]
 pub(crate) struct DeletedTopics(Mutex<Remembered>);
 
 #[derive(Debug, Default)]
 struct Remembered {
-    /// The last entry of the metadata log whose deletions are noted.
+    /// The last metadata entry whose deletions are recorded.
     recorded_to: LogIndex,
     deleted_at: BTreeMap<Arc<str>, MonotonicMs>,
-    /// The same, the earliest first.
+    /// The same topics, ordered by deletion time.
     by_time: BTreeSet<(MonotonicMs, Arc<str>)>,
 }
 
@@ -39,8 +39,8 @@ impl Remembered {
 }
 
 impl DeletedTopics {
-    /// Notes which topics a change of the image deletes, and which it makes again. What is replayed at a start was deleted at a
-    /// time that nobody knows.
+    /// Records the topics that a metadata change deletes or recreates. Ignores replayed entries, whose deletion times
+    /// are unknown.
     pub(crate) fn record(&self, image: &MetadataImage, delta: &Delta, now: MonotonicMs, is_replayed: bool) {
         let mut remembered = self.0.lock();
         remembered.recorded_to = image.applied_index();
@@ -62,8 +62,8 @@ impl DeletedTopics {
         }
     }
 
-    /// Whether a topic that the image does not have was deleted lately, or may have been: the image is published a moment
-    /// before its deletions are noted.
+    /// Returns whether a topic missing from `image` was recently deleted, or may have been: an image is published just
+    /// before its deletions are recorded.
     pub(crate) fn may_include(&self, image: &MetadataImage, name: &str, now: MonotonicMs) -> bool {
         let remembered = self.0.lock();
         let deleted_at = remembered.deleted_at.get(name);
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deleted_topic_is_remembered_for_ten_minutes_or_until_it_is_made_again() {
+    fn deleted_topic_is_remembered_for_ten_minutes_or_until_recreated() {
         let mut fixture = Fixture::default();
         fixture.apply(vec![create(1), create(2)], 0);
         assert!(!fixture.includes("t1", 0) && !fixture.includes("other", 0));
@@ -118,13 +118,13 @@ mod tests {
         assert!(!fixture.includes("t1", 6) && fixture.includes("t2", 6));
         let third = CreateTopic::new("t1", TopicId(4), 1, 1);
         fixture.apply(vec![delete(3), third.into()], 7);
-        assert!(!fixture.includes("t1", 7), "it is there");
+        assert!(!fixture.includes("t1", 7), "it was recreated");
         fixture.apply(Vec::new(), 5 + REMEMBERED_MS);
         assert!(fixture.topics.0.lock().deleted_at.is_empty());
     }
 
     #[test]
-    fn the_latest_are_remembered_and_no_more_than_so_many() {
+    fn only_the_newest_deletions_are_remembered() {
         let mut fixture = Fixture::default();
         let count = REMEMBERED_MAX as u128 + 2;
         fixture.apply((0..count).map(create).collect(), 0);
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn an_image_whose_deletions_are_not_noted_yet_may_lack_any_topic() {
+    fn any_topic_may_be_deleted_in_an_unrecorded_image() {
         let fixture = Fixture::default();
         let next = fixture.image.skip(LogIndex(1), Term(1));
         assert!(fixture.topics.may_include(&next, "t1", MonotonicMs(0)));

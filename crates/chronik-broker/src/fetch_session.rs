@@ -1,20 +1,21 @@
 //! Incremental fetch sessions (KIP-227).
 //!
-//! A session remembers which partitions a client fetches and what it was last told of each, so that a request
-//! names only what changed and a response holds only what is new. This is bookkeeping alone: reading the logs
-//! and writing the response belong to the Fetch API.
+//! A session caches the partitions that a client fetches and the offsets last sent for each, so that requests and
+//! responses contain only changes. This module only keeps that state. The Fetch handler reads the logs and builds the
+//! response.
 //!
 //! | request (session id, epoch) | meaning |
 //! |---|---|
-//! | (0, −1) | no session: a full fetch, nothing remembered |
-//! | (0, 0) | a full fetch that asks for a new session |
+//! | (0, −1) | a full fetch without a session |
+//! | (0, 0) | a full fetch that creates a session |
 //! | (id, 0) | closes `id`, then as (0, 0) |
 //! | (id, −1) | closes `id`, then as (0, −1) |
-//! | (id, n) | the n-th incremental fetch of `id`; any other number is `INVALID_FETCH_SESSION_EPOCH` |
+//! | (id, n) | the n-th incremental fetch of `id`; any other epoch is `INVALID_FETCH_SESSION_EPOCH` |
 //!
-//! Partitions are served in turns, and one that returned data goes to the back. In Kafka one that is new to a session
-//! begins at the back, and so it does here for consumers, who forget and name partitions all the time. In a follower's
-//! session it comes earlier until its first turn: a producer may wait for it, while those that fill whole answers only catch up.
+//! Partitions are served round-robin: one that returned data moves to the back. As in Kafka, a partition added to a
+//! consumer's session starts at the back, because consumers remove and add partitions constantly. A partition added to
+//! a follower's session has priority until its first turn. A producer may be waiting for it, whereas partitions that
+//! fill whole responses are only catching up.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,19 +27,19 @@ use parking_lot::Mutex;
 /// A session may be evicted for another once it has not been used for this long (`min.incremental.fetch.session.eviction.ms`).
 const EVICTION_AGE_MS_MIN: u64 = 120_000;
 
-/// The memory that one partition of a session takes. If the sessions' memory is spent, fetches are served without a session, as Kafka
-/// does beyond its slots; clients then name all their partitions each time.
+/// The memory of one cached partition. If session memory is exhausted, fetches are served without a session, as Kafka
+/// does when its slots are full. Clients then list all partitions in every request.
 const PARTITION_BYTES: u64 = 250;
 
-/// How many bytes of a topic's name come with a partition. No topic has a longer name, but anybody may ask for one, up to
-/// 32767 bytes long, which then counts for as many partitions as it takes.
+/// The topic name length that one partition's memory covers. No real topic has a longer name, but a client can send up
+/// to 32767 bytes, which then count as several partitions.
 const NAME_BYTES_PER_PARTITION: usize = 250;
 
-/// The most sessions of one follower: one for each of its lanes, and as many that lost connections have left behind. Whoever
-/// pretends to be a follower gets no more of what consumers share than that.
+/// The maximum number of sessions per follower: one per channel, plus as many left over from lost connections. This
+/// also limits what a client that impersonates a follower can take from consumers.
 const FOLLOWER_SESSIONS_MAX: usize = 6;
 
-/// Names a partition within a session. Requests up to v12 give a name and no id, later ones an id and no name.
+/// Identifies a partition in a session: by topic name up to Fetch version 12, and by topic id afterwards.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SessionKey {
     pub(crate) topic_id: TopicId,
@@ -47,13 +48,13 @@ pub(crate) struct SessionKey {
 }
 
 impl SessionKey {
-    /// For how many partitions it counts where sessions are bounded.
+    /// Returns how many partitions this key counts as toward the memory limit.
     fn weight(&self) -> usize {
         1 + self.topic.len() / NAME_BYTES_PER_PARTITION
     }
 }
 
-/// What a client asked for of one partition.
+/// The fetch parameters of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PartitionFetch {
     pub(crate) current_leader_epoch: i32,
@@ -63,15 +64,15 @@ pub(crate) struct PartitionFetch {
     pub(crate) max_bytes: i32,
 }
 
-/// One remembered partition.
+/// One partition of a session.
 #[derive(Clone, Debug)]
 struct CachedPartition {
     fetch: PartitionFetch,
-    /// What the client was last told; −1 makes the next response tell it again.
+    /// The value last sent to the client. −1 forces the next response to include the partition.
     sent_high_watermark: i64,
     sent_log_start_offset: i64,
-    /// Its place in the order of service. A partition that returned data goes to the back, so that a busy one
-    /// cannot keep the others from being answered.
+    /// The partition's position in the serving order. It moves to the back after returning data, so that a busy
+    /// partition cannot starve the others.
     turn: u64,
 }
 
@@ -83,17 +84,17 @@ pub(crate) struct FetchSession {
     uses_topic_ids: bool,
     is_follower: bool,
     by_key: BTreeMap<SessionKey, CachedPartition>,
-    /// For how many partitions they count.
+    /// The total weight of the keys.
     weight: usize,
-    /// Those that are no newcomers.
+    /// The serving order of all partitions except the newcomers.
     by_turn: BTreeMap<u64, SessionKey>,
-    /// Those that a follower has named since the session began, and that have not had a turn yet.
+    /// The partitions that a follower added after the session was created, and that have not had a turn yet.
     newcomers_by_turn: BTreeMap<u64, SessionKey>,
     next_turn: u64,
 }
 
 impl FetchSession {
-    /// The partitions that it begins with, in their order.
+    /// Creates a session with these partitions, in this order.
     fn new(
         id: i32,
         uses_topic_ids: bool,
@@ -139,8 +140,8 @@ impl FetchSession {
         }
     }
 
-    /// The partitions in the order in which they are to be served: a newcomer, then one of the others, and so on, the first
-    /// to come being the first of its kind. However many newcomers there are, half of each answer is left to the others.
+    /// Returns the partitions in serving order: newcomers alternate with the others, and each kind is first in, first
+    /// out. However many newcomers there are, the others get half of each response.
     pub(crate) fn partitions(&self) -> Vec<(SessionKey, PartitionFetch)> {
         let (mut newcomers, mut others) = (self.newcomers_by_turn.values(), self.by_turn.values());
         let pairs = std::iter::from_fn(|| {
@@ -154,8 +155,8 @@ impl FetchSession {
             .collect()
     }
 
-    /// Notes what the response says of a partition, and returns whether it must say it: always where there is
-    /// data, an error or a direction (`must_send`), otherwise only where an offset moved since the last time.
+    /// Records a partition's result, and returns whether the response must include it: always if it has data, an error
+    /// or a redirect, and otherwise only if an offset changed.
     pub(crate) fn update(&mut self, key: &SessionKey, summary: &PartitionSummary) -> bool {
         let Some(cached) = self.by_key.get_mut(key) else { return true };
         let mut must_send = summary.turn == Turn::Records || summary.is_redirect;
@@ -176,54 +177,54 @@ impl FetchSession {
             cached.sent_log_start_offset = summary.log_start_offset;
         }
         if summary.is_error {
-            // The next response tells this partition again, so that the client sees the error go.
+            // Force the partition into the next response too, so that the client sees the error clear.
             must_send = true;
             cached.sent_high_watermark = -1;
         }
         must_send
     }
 
-    /// The high watermark that the client was last told of a partition, −1 where it is to be told again.
+    /// Returns the high watermark last sent for a partition, or −1 if it must be sent again.
     pub(crate) fn sent_high_watermark(&self, key: &SessionKey) -> i64 {
         self.by_key.get(key).map_or(-1, |cached| cached.sent_high_watermark)
     }
 
-    /// The session's number.
+    /// Returns the session id.
     pub(crate) fn id(&self) -> i32 {
         self.id
     }
 }
 
-/// What a partition's turn has brought.
+/// The result of a partition's turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Turn {
-    /// Records.
+    /// The partition returned records.
     Records,
-    /// There are none to return.
+    /// The partition had no records to return.
     Nothing,
-    /// It has not had one: the answer was full, or there was an error.
+    /// The partition had no turn, because the response was full or there was an error.
     None,
 }
 
-/// What a response says of one partition, as far as sessions care.
+/// The parts of a partition's result that a session tracks.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PartitionSummary {
     pub(crate) high_watermark: i64,
     pub(crate) log_start_offset: i64,
     pub(crate) turn: Turn,
-    /// Whether the client is told to go on elsewhere: in its log, or at another replica.
+    /// Whether the client must continue at another offset or on another replica.
     pub(crate) is_redirect: bool,
     pub(crate) is_error: bool,
 }
 
 /// How a request is to be served.
 pub(crate) enum FetchContext {
-    /// Serve exactly what the request names; remember nothing.
+    /// Serve the requested partitions without a session.
     Sessionless,
-    /// Serve what the request names, and begin a session with the answer: a client that goes before it is answered
-    /// leaves none behind.
+    /// Serve the requested partitions, and create the session with the response. A client that disconnects earlier
+    /// leaves no session behind.
     Full,
-    /// Serve what the session holds; say only what is new.
+    /// Serve the session's partitions, and return only changes.
     Incremental(Arc<Mutex<FetchSession>>),
 }
 
@@ -244,9 +245,9 @@ struct Inner {
 
 struct Entry {
     session: Arc<Mutex<FetchSession>>,
-    /// Whose it is, where that is a follower.
+    /// The follower that owns the session, if any.
     follower: Option<NodeId>,
-    /// Who began it, where that matters.
+    /// The principal that created the session, if authorization is enabled.
     owner: Option<Arc<Principal>>,
     last_used: MonotonicMs,
     partition_count: usize,
@@ -256,7 +257,7 @@ struct Entry {
 pub(crate) struct SessionRequest<'a> {
     pub(crate) session_id: i32,
     pub(crate) session_epoch: i32,
-    /// Who asks. The sessions of others are none to him.
+    /// The requesting principal. Sessions of other principals are reported as not found.
     pub(crate) owner: Option<&'a Arc<Principal>>,
     pub(crate) uses_topic_ids: bool,
     pub(crate) partitions: &'a [(SessionKey, PartitionFetch)],
@@ -264,7 +265,8 @@ pub(crate) struct SessionRequest<'a> {
 }
 
 impl FetchSessions {
-    /// `seed` spreads session ids, so that a client of an earlier process does not hit a new session by chance.
+    /// Creates an empty cache. `seed` randomizes session ids, so that a client of an earlier process is unlikely to hit
+    /// a new session.
     pub(crate) fn new(slots_max: usize, memory_bytes: u64, seed: u32) -> Self {
         Self::with_partitions_max(
             slots_max,
@@ -283,7 +285,7 @@ impl FetchSessions {
         Self { slots_max, partitions_max, inner: Mutex::new(inner) }
     }
 
-    /// Finds the session that a request speaks of.
+    /// Looks up and updates the session of a request.
     pub(crate) fn context(
         &self,
         now: MonotonicMs,
@@ -303,7 +305,7 @@ impl FetchSessions {
         }
         let found = self.inner.lock().of(request).map(|entry| Arc::clone(&entry.session));
         let session = found.ok_or(ErrorCode::FetchSessionIdNotFound)?;
-        // The sessions of other clients are not held up by a request that changes many partitions of this one.
+        // Hold only this session's lock, so that a large update does not block other clients.
         let partition_count = {
             let mut session = session.lock();
             if session.epoch != request.session_epoch {
@@ -319,7 +321,7 @@ impl FetchSessions {
             for key in request.forgotten {
                 session.remove(key);
             }
-            // Numbers run from 1 to 2147483647 and start over at 1: 0 and −1 have meanings of their own.
+            // Epochs wrap from 2147483647 to 1, because 0 and −1 are reserved.
             session.epoch = if session.epoch == i32::MAX { 1 } else { session.epoch + 1 };
             session.weight
         };
@@ -332,14 +334,14 @@ impl FetchSessions {
         if self.partitions_max < inner.partition_count
             && !inner.evict_for_growth(request.session_id, self.partitions_max)
         {
-            // It has outgrown what sessions may hold. The client starts over with a full fetch.
+            // The session has outgrown the cache. The client restarts with a full fetch.
             inner.remove(request.session_id);
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
         Ok(FetchContext::Incremental(session))
     }
 
-    /// Begins a session of these partitions, unless there is no room. `follower` is a broker of this cluster.
+    /// Creates a session, or returns `None` if the cache is full. `follower` must be a broker of this cluster.
     pub(crate) fn create(
         &self,
         now: MonotonicMs,
@@ -374,7 +376,7 @@ impl FetchSessions {
 }
 
 impl Inner {
-    /// The session that a request speaks of, if it belongs to whoever asks.
+    /// Returns the request's session, if the requester owns it.
     fn of(&self, request: &SessionRequest<'_>) -> Option<&Entry> {
         let entry = self.sessions.get(&request.session_id)?;
         (entry.owner.as_ref() == request.owner).then_some(entry)
@@ -397,10 +399,11 @@ impl Inner {
         }
     }
 
-    /// Makes room for a follower's session of `partition_count` partitions, or says that there is none. Consumers' sessions go,
-    /// the least recently used first: a consumer without one names all its partitions each time, while without one a
-    /// follower of many partitions cannot keep up (Kafka gives them precedence too). Where the follower has many itself, its
-    /// own go before.
+    /// Evicts sessions to fit a follower's session, and returns whether it fits.
+    ///
+    /// Consumer sessions are evicted, least recently used first. A consumer can work without a session, but a follower
+    /// of many partitions cannot keep up; Kafka also prefers followers. A follower at its session limit loses its own
+    /// sessions first.
     fn evict_for_follower(
         &mut self,
         follower: NodeId,
@@ -421,7 +424,8 @@ impl Inner {
         true
     }
 
-    /// Whether a session that has grown may stay, after consumers' sessions have gone for it where it is a follower's.
+    /// Returns whether a session that has outgrown the cache may stay. Only a follower's may, by evicting consumer
+    /// sessions.
     fn evict_for_growth(&mut self, id: i32, partitions_max: usize) -> bool {
         let is_follower = self.sessions.get(&id).is_some_and(|entry| entry.follower.is_some());
         if !is_follower || partitions_max < self.count_of(|other| other.is_some()).1 {
@@ -433,13 +437,13 @@ impl Inner {
         true
     }
 
-    /// How many sessions and partitions those have for whom `matches` holds.
+    /// Counts the sessions and partitions whose follower id satisfies `matches`.
     fn count_of(&self, matches: impl Fn(Option<NodeId>) -> bool) -> (usize, usize) {
         let entries = self.sessions.values().filter(|entry| matches(entry.follower));
         entries.fold((0, 0), |(count, partitions), entry| (count + 1, partitions + entry.partition_count))
     }
 
-    /// Removes the least recently used session of those for whom `matches` holds. There is one.
+    /// Removes the least recently used session whose follower id satisfies `matches`. One must exist.
     fn remove_least_recent(&mut self, matches: impl Fn(Option<NodeId>) -> bool) {
         let mut by_last_used = self.by_last_used.iter().map(|&(_, id)| id);
         let found =
@@ -447,9 +451,9 @@ impl Inner {
         self.remove(found.expect("the caller counted a matching session"));
     }
 
-    /// Makes room for a consumer's session of `partition_count` partitions, or says that there is none: the least recently
-    /// used go when they have been idle for long, else the smallest of a consumer when slots are short and it is smaller
-    /// than the newcomer.
+    /// Evicts sessions to fit a consumer's session, and returns whether it fits. Long-idle sessions go first, least
+    /// recently used first. Then, if only a slot is missing, the smallest consumer session goes if it is smaller than
+    /// the new one.
     fn evict_for_consumer(
         &mut self,
         now: MonotonicMs,
@@ -486,7 +490,7 @@ impl Inner {
         partitions: impl Iterator<Item = (SessionKey, PartitionFetch)>,
     ) -> Arc<Mutex<FetchSession>> {
         let id = loop {
-            // A multiplication by an odd constant walks all numbers without repeating one soon.
+            // A full-period linear congruential generator, so ids do not repeat soon.
             self.next_id = self.next_id.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
             let id = i32::try_from(self.next_id >> 1).unwrap_or(1);
             if id != 0 && !self.sessions.contains_key(&id) {
@@ -552,12 +556,12 @@ mod tests {
         partitions: &[(SessionKey, PartitionFetch)],
     ) -> Option<i32> {
         let context = sessions.context(MonotonicMs(now), &request(0, 0, partitions));
-        assert!(matches!(context, Ok(FetchContext::Full)), "a full fetch was asked for");
+        assert!(matches!(context, Ok(FetchContext::Full)), "the request is a full fetch");
         let session = sessions.create(MonotonicMs(now), follower, None, true, partitions.iter().cloned());
         session.map(|session| session.lock().id())
     }
 
-    /// Replication point 18.
+    /// A session accepts only its next epoch (KIP-227).
     #[test]
     fn epochs_are_strict() {
         let sessions = FetchSessions::new(10, 1 << 20, 1);
@@ -577,9 +581,9 @@ mod tests {
         assert_eq!(send(id, 3), Err(ErrorCode::FetchSessionIdNotFound));
     }
 
-    /// Security point 13.
+    /// Another principal must get `FETCH_SESSION_ID_NOT_FOUND` for a session.
     #[test]
-    fn a_session_is_there_for_its_owner_alone() {
+    fn only_the_owner_can_use_or_close_a_session() {
         let sessions = FetchSessions::new(10, 1 << 20, 1);
         let [alice, bob] = ["alice", "bob"].map(|name| Arc::new(Principal::user(name)));
         let partitions = [(key(0), fetch(0))];
@@ -592,9 +596,9 @@ mod tests {
         };
         for other in [Some(&bob), None] {
             assert_eq!(send(other, 1), Err(ErrorCode::FetchSessionIdNotFound));
-            assert_eq!(send(other, -1), Ok(()), "it fetches without one");
+            assert_eq!(send(other, -1), Ok(()), "it fetches without a session");
         }
-        assert_eq!(send(Some(&alice), 1), Ok(()), "nobody else has ended it");
+        assert_eq!(send(Some(&alice), 1), Ok(()), "the others did not close the session");
     }
 
     #[test]
@@ -607,7 +611,7 @@ mod tests {
         assert_eq!(sessions.len(), 0);
     }
 
-    /// A name that no topic has may be long, and costs what it takes.
+    /// A requested name can be longer than any topic's, and is charged for its memory.
     #[test]
     fn long_names_count_for_more() {
         let sessions = FetchSessions::with_partitions_max(10, 100, 1);
@@ -615,9 +619,9 @@ mod tests {
             let topic = Arc::from("x".repeat(32_000));
             (SessionKey { topic_id: TopicId::ZERO, topic, partition }, fetch(0))
         };
-        assert!(open(&sessions, 0, &[named(0)]).is_none(), "it takes the place of 129 partitions");
+        assert!(open(&sessions, 0, &[named(0)]).is_none(), "it counts as 129 partitions");
         assert!(open(&sessions, 0, &some(100)).is_some());
-        // Nor may a session grow by it, or stay full once it has forgotten it.
+        // The limit also applies when a session grows, and removing the name frees its share.
         let sessions = FetchSessions::with_partitions_max(10, 200, 1);
         let id = open(&sessions, 0, &some(1)).unwrap();
         let (key, _) = named(0);
@@ -630,9 +634,9 @@ mod tests {
         assert_eq!(grown, Err(ErrorCode::FetchSessionIdNotFound));
     }
 
-    /// Replication point 18.
+    /// Changes of the high watermark or log start offset are sent even without records (KIP-227).
     #[test]
-    fn only_news_is_told_and_busy_partitions_go_to_the_back() {
+    fn only_changes_are_sent_and_busy_partitions_move_to_the_back() {
         let mut session = FetchSession::new(1, true, false, some(2).into_iter());
         let quiet = PartitionSummary {
             high_watermark: 5,
@@ -641,7 +645,7 @@ mod tests {
             is_redirect: false,
             is_error: false,
         };
-        assert!(session.update(&key(0), &quiet), "the first answer is news");
+        assert!(session.update(&key(0), &quiet), "the first result is always sent");
         assert!(!session.update(&key(0), &quiet));
         assert!(session.update(&key(0), &PartitionSummary { high_watermark: 6, ..quiet }));
         assert!(
@@ -649,7 +653,7 @@ mod tests {
         );
         let error = PartitionSummary { is_error: true, high_watermark: -1, log_start_offset: -1, ..quiet };
         assert!(session.update(&key(0), &error));
-        assert!(session.update(&key(0), &error), "an error is told every time");
+        assert!(session.update(&key(0), &error), "an error is sent every time");
         assert!(session.update(&key(0), &PartitionSummary { turn: Turn::Records, ..quiet }));
         assert_eq!(order(&session), [1, 0]);
         session.upsert(key(2), fetch(0), false);
@@ -657,7 +661,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_new_to_a_follower_has_every_other_turn_until_it_returns_data() {
+    fn partitions_added_by_a_follower_get_every_other_turn() {
         let mut session = FetchSession::new(1, true, true, some(4).into_iter());
         for partition in 4..7 {
             session.upsert(key(partition), fetch(0), true);
@@ -673,7 +677,7 @@ mod tests {
         session.update(&key(4), &summary);
         session.update(&key(0), &PartitionSummary { turn: Turn::Records, ..summary });
         session.update(&key(5), &PartitionSummary { turn: Turn::Records, ..summary });
-        assert_eq!(order(&session), [4, 1, 6, 2, 3, 0, 5], "who had nothing yet keeps its turn");
+        assert_eq!(order(&session), [4, 1, 6, 2, 3, 0, 5], "a partition without a turn keeps its position");
         session.update(&key(4), &PartitionSummary { turn: Turn::Nothing, ..summary });
         assert_eq!(order(&session), [6, 1, 2, 3, 0, 5, 4], "it had a turn, and nothing to return");
         session.remove(&key(4));
@@ -681,33 +685,33 @@ mod tests {
         assert_eq!(order(&session), [6, 1, 2, 3, 0, 5]);
     }
 
-    /// Followers that find consumers' sessions everywhere get their own all the same, up to a limit.
+    /// Followers get sessions even if consumers have filled the cache, up to a limit.
     #[test]
     fn followers_come_before_consumers() {
         let sessions = FetchSessions::with_partitions_max(10, 20, 1);
         let is_there = |id, epoch| sessions.context(MonotonicMs(3), &request(id, epoch, &[])).is_ok();
         let consumers: Vec<i32> = (0..10).map(|at| open(&sessions, at, &some(2)).unwrap()).collect();
-        let follower = open_for(&sessions, Some(NodeId(2)), 20, &some(3)).expect("consumers make room");
+        let follower = open_for(&sessions, Some(NodeId(2)), 20, &some(3)).expect("consumer sessions are evicted");
         assert!(!is_there(consumers[0], 1) && !is_there(consumers[1], 1) && is_there(consumers[2], 1));
-        assert_eq!(open(&sessions, 20, &some(5)), None, "no consumer takes a follower's place");
+        assert_eq!(open(&sessions, 20, &some(5)), None, "a consumer cannot evict a follower");
         let many = some(9);
         assert!(sessions.context(MonotonicMs(21), &request(follower, 1, &many)).is_ok(), "it may grow");
         assert_eq!(sessions.inner.lock().partition_count, 19);
         assert_eq!(
             open_for(&sessions, Some(NodeId(3)), 22, &some(12)),
             None,
-            "followers may fill the limit,"
+            "followers cannot exceed the limit"
         );
-        assert!(is_there(follower, 2), "and do not go for one another");
-        assert_eq!(sessions.len(), 6, "nor do consumers where that would not help");
+        assert!(is_there(follower, 2), "followers do not evict each other");
+        assert_eq!(sessions.len(), 6, "consumers are not evicted if that would not help");
         for at in 0..10 {
             assert!(open_for(&sessions, Some(NodeId(3)), 30 + at, &some(1)).is_some());
         }
-        assert!(is_there(follower, 3), "one that opens many loses its own");
+        assert!(is_there(follower, 3), "a follower with many sessions loses its own");
         let of_three = sessions.inner.lock().count_of(|follower| follower == Some(NodeId(3)));
         assert_eq!(of_three, (FOLLOWER_SESSIONS_MAX, FOLLOWER_SESSIONS_MAX));
         let more = some(17);
-        assert!(sessions.context(MonotonicMs(50), &request(follower, 4, &more)).is_err(), "there is an end");
+        assert!(sessions.context(MonotonicMs(50), &request(follower, 4, &more)).is_err(), "growth is limited");
     }
 
     #[test]
@@ -717,9 +721,9 @@ mod tests {
         let two = [(key(0), fetch(0)), (key(1), fetch(0))];
         let first = open(&sessions, 0, &two).unwrap();
         open(&sessions, 10, &one).unwrap();
-        assert_eq!(open(&sessions, 20, &one), None, "nobody is idle or smaller");
-        assert!(open(&sessions, 20, &two).is_some(), "the smaller session makes room");
-        assert!(open(&sessions, EVICTION_AGE_MS_MIN + 1, &one).is_some(), "the idle session makes room");
+        assert_eq!(open(&sessions, 20, &one), None, "no session is idle or smaller");
+        assert!(open(&sessions, 20, &two).is_some(), "the smaller session is evicted");
+        assert!(open(&sessions, EVICTION_AGE_MS_MIN + 1, &one).is_some(), "the idle session is evicted");
         assert_eq!(
             sessions.context(MonotonicMs(0), &request(first, 1, &[])).map(|_| ()),
             Err(ErrorCode::FetchSessionIdNotFound)
@@ -728,7 +732,7 @@ mod tests {
     }
 
     #[test]
-    fn sessions_hold_so_many_partitions_and_no_more() {
+    fn total_partition_count_is_limited() {
         let sessions = FetchSessions::with_partitions_max(100, 5, 1);
         let first = open(&sessions, 0, &some(3)).unwrap();
         assert_eq!(open(&sessions, 0, &some(3)), None, "there are not that many left");
@@ -737,7 +741,7 @@ mod tests {
         assert_eq!(
             sessions.context(MonotonicMs(1), &request(second, 1, &grown)).map(|_| ()),
             Err(ErrorCode::FetchSessionIdNotFound),
-            "nor can one grow into more"
+            "a session cannot grow beyond the limit"
         );
         let again = open(&sessions, 1, &some(2)).unwrap();
         assert!(matches!(
@@ -747,10 +751,10 @@ mod tests {
         let forgotten = [key(1)];
         let less = SessionRequest { forgotten: &forgotten, ..request(again, 1, &[]) };
         assert!(sessions.context(MonotonicMs(2), &less).is_ok());
-        assert!(open(&sessions, 2, &some(1)).is_some(), "what was forgotten is free again");
+        assert!(open(&sessions, 2, &some(1)).is_some(), "forgotten partitions are freed");
         assert_eq!(sessions.inner.lock().partition_count, 5);
         let later = 2 * EVICTION_AGE_MS_MIN;
-        assert!(open(&sessions, later, &some(5)).is_some(), "sessions that are idle go, as many as it takes");
+        assert!(open(&sessions, later, &some(5)).is_some(), "enough idle sessions are evicted");
         assert_eq!((sessions.len(), sessions.inner.lock().partition_count), (1, 5));
     }
 }

@@ -1,8 +1,8 @@
-//! The first batches of producers that this broker has refused, and that are to come again before any other (ADR 14).
+//! Tracks rejected first batches of idempotent producers, which must be resent before any later batch (ADR 14).
 //!
-//! A log that knows nothing of a producer takes any sequence number. A producer that has several batches under way may have
-//! its first one refused, for whatever passes, and the second taken a moment later: the first one is then out of order for
-//! ever, and librdkafka takes the answer to the second for an answer to both (KAFKA-15591).
+//! A log with no state for a producer accepts any sequence number. With several batches in flight, the first may be
+//! rejected with a transient error and the second accepted just after. The first is then permanently out of order, and
+//! librdkafka takes the second's acknowledgement for both (KAFKA-15591).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,15 +11,15 @@ use chronik_protocol::produce::TopicRef;
 use chronik_types::{MonotonicMs, PartitionIndex, ProducerEpoch, ProducerId, validate_topic_name};
 use parking_lot::Mutex;
 
-/// How long a refused batch is waited for: as long as clients may take to send it again. A producer that has given it up
-/// goes on afterwards, as on Kafka.
+/// How long a rejected batch blocks later ones: as long as clients may take to retry. After that, a producer that has
+/// dropped the batch continues, as on Kafka.
 const WAIT_MS_MAX: u64 = 60_000;
-/// How many are waited for. Where more are refused at once, those after them are not, as on Kafka.
+/// The maximum number of tracked batches. Beyond it, later batches are not blocked, as on Kafka.
 const WAITING_MAX: usize = 10_000;
 
 type Key = (ProducerId, TopicRef, PartitionIndex);
 
-/// Where a batch stands among those of its producer.
+/// A batch's producer, epoch and base sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Sequence {
     pub(crate) producer: ProducerId,
@@ -27,23 +27,23 @@ pub(crate) struct Sequence {
     pub(crate) base: i32,
 }
 
-/// A batch that is waited for.
+/// A rejected first batch.
 #[derive(Clone, Copy, Debug)]
 struct Refused {
     epoch: ProducerEpoch,
     since: MonotonicMs,
 }
 
-/// What is waited for, and since when.
+/// The rejected first batches that have not been resent.
 #[derive(Debug, Default)]
 pub(crate) struct FirstBatches {
     waiting: Mutex<BTreeMap<Key, Refused>>,
-    /// Nearly always nothing is waited for, which costs nobody a lock.
+    /// Avoids the lock while `waiting` is empty, which is nearly always.
     has_any: AtomicBool,
 }
 
 impl FirstBatches {
-    /// A producer's batch was refused with an error that passes, and may be sent again.
+    /// Records a batch that was rejected with a retriable error, if it is its producer's first.
     pub(crate) fn refused(
         &self,
         now: MonotonicMs,
@@ -57,7 +57,7 @@ impl FirstBatches {
         }
         let mut waiting = self.waiting.lock();
         let key = (producer, topic.clone(), index);
-        // One of an earlier epoch is late, and nobody sends it again.
+        // A batch of an earlier epoch is stale, and will not be resent.
         let is_late = waiting.get(&key).is_some_and(|newer| epoch < newer.epoch);
         if waiting.len() < WAITING_MAX && !is_late {
             waiting.insert(key, Refused { epoch, since: now });
@@ -65,7 +65,7 @@ impl FirstBatches {
         }
     }
 
-    /// Forgets those that have not come again. Most have gone to another broker.
+    /// Drops expired entries. Most of these batches were resent to another broker.
     pub(crate) fn forget_old(&self, now: MonotonicMs) {
         if self.has_any() {
             let mut waiting = self.waiting.lock();
@@ -74,13 +74,14 @@ impl FirstBatches {
         }
     }
 
-    /// Whether anything is waited for.
+    /// Returns whether any batch is tracked.
     pub(crate) fn has_any(&self) -> bool {
         self.has_any.load(Ordering::Acquire)
     }
 
-    /// Whether a batch must come again after its producer's first one. That one is not waited for any more when it is here,
-    /// or has come to another leader meanwhile: `is_known` tells whether the log has something of the producer's epoch.
+    /// Returns whether a batch must be rejected because its producer's first batch is outstanding. The entry is dropped
+    /// once the first batch arrives here or has reached another leader; `is_known` reports whether the log has records
+    /// of the producer's epoch.
     pub(crate) fn is_early(
         &self,
         now: MonotonicMs,
@@ -92,10 +93,10 @@ impl FirstBatches {
         let key = (sequence.producer, topic.clone(), index);
         let Some(refused) = self.waiting.lock().get(&key).copied() else { return false };
         if sequence.epoch < refused.epoch {
-            // It is late, and says nothing of those that are waited for.
+            // A stale batch does not affect the entry of a newer epoch.
             return false;
         }
-        // The log may be busy: nobody else waits for it here.
+        // `is_known` may block on the log, so the lock is not held.
         let is_early = sequence.epoch == refused.epoch
             && sequence.base > 0
             && now.since_ms(refused.since) < WAIT_MS_MAX
@@ -132,23 +133,23 @@ mod tests {
     }
 
     #[test]
-    fn others_wait_until_the_first_one_is_here_or_given_up() {
+    fn later_batches_are_rejected_until_the_first_arrives_or_expires() {
         let batches = FirstBatches::default();
-        assert!(!is_early(&batches, 0, sequence(1, 0, 5)), "a producer that has not been here");
+        assert!(!is_early(&batches, 0, sequence(1, 0, 5)), "an unknown producer");
         refuse(&batches, 0, sequence(1, 0, 5));
         batches.refused(MonotonicMs(0), &topic(), INDEX, None);
-        assert!(!is_early(&batches, 0, sequence(1, 0, 10)), "only the first batch is waited for");
+        assert!(!is_early(&batches, 0, sequence(1, 0, 10)), "only a first batch is tracked");
         for _ in 0..2 {
             refuse(&batches, 0, sequence(1, 0, 0));
             assert!(is_early(&batches, 1, sequence(1, 0, 5)));
-            assert!(!is_early(&batches, 1, sequence(2, 0, 5)), "others do not wait");
-            assert!(!is_early(&batches, 2, sequence(1, 0, 0)), "it is here");
+            assert!(!is_early(&batches, 1, sequence(2, 0, 5)), "other producers are unaffected");
+            assert!(!is_early(&batches, 2, sequence(1, 0, 0)), "the first batch is accepted");
             assert!(!is_early(&batches, 2, sequence(1, 0, 5)));
         }
         refuse(&batches, 0, sequence(1, 0, 0));
         assert!(is_early(&batches, 1, sequence(1, 0, 5)));
         let is_known = batches.is_early(MonotonicMs(1), &topic(), INDEX, sequence(1, 0, 5), || true);
-        assert!(!is_known, "it has come to another leader");
+        assert!(!is_known, "the first batch reached another leader");
         assert!(!is_early(&batches, 1, sequence(1, 0, 5)));
         refuse(&batches, 0, sequence(1, 0, 0));
         assert!(is_early(&batches, WAIT_MS_MAX - 1, sequence(1, 0, 5)));
@@ -161,18 +162,18 @@ mod tests {
         let batches = FirstBatches::default();
         refuse(&batches, 0, sequence(1, 3, 0));
         refuse(&batches, 0, sequence(1, 2, 0));
-        assert!(!is_early(&batches, 1, sequence(1, 2, 5)), "the log says what it thinks of that");
+        assert!(!is_early(&batches, 1, sequence(1, 2, 5)), "the log rejects a stale epoch");
         assert!(is_early(&batches, 1, sequence(1, 3, 5)));
-        assert!(!is_early(&batches, 1, sequence(1, 4, 0)), "nobody sends that epoch again");
+        assert!(!is_early(&batches, 1, sequence(1, 4, 0)), "the old epoch will not be resent");
         assert!(!batches.has_any());
     }
 
     #[test]
-    fn there_is_an_end_to_what_is_waited_for() {
+    fn tracked_batches_are_bounded_in_number_and_time() {
         let batches = FirstBatches::default();
         let no_topic = TopicRef::Name("no topic".to_owned());
         batches.refused(MonotonicMs(0), &no_topic, INDEX, Some(sequence(1, 0, 0)));
-        assert!(!batches.has_any(), "what cannot be a topic is not remembered");
+        assert!(!batches.has_any(), "an invalid topic name is not tracked");
         let number = |at: usize| i64::try_from(at).unwrap_or(0);
         for producer in 0..=WAITING_MAX {
             refuse(&batches, 0, sequence(number(producer), 0, 0));
@@ -181,6 +182,6 @@ mod tests {
         batches.forget_old(MonotonicMs(WAIT_MS_MAX - 1));
         assert!(is_early(&batches, 1, sequence(0, 0, 5)));
         batches.forget_old(MonotonicMs(WAIT_MS_MAX));
-        assert!(!batches.has_any(), "most have gone to another broker, and never come again");
+        assert!(!batches.has_any(), "expired entries are dropped");
     }
 }

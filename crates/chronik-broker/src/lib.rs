@@ -1,8 +1,10 @@
-//! What every Kafka request means.
+//! Kafka request handling and the node lifecycle.
 //!
-//! The broker composes the cores: partition logs, the metadata image, groups, replication. It opens no
-//! socket, no file and no clock: requests, disks and the time are handed in, and answers leave through the
-//! responder that came with the request.
+//! The broker combines the core crates: partition logs, the metadata image, coordinators and replication. It opens no
+//! sockets or files and reads no system clock. The caller supplies requests, disks and the time, and each response goes
+//! to the [`Responder`] that came with its request.
+//!
+//! Start with [`node`] for startup and shutdown, and with [`Broker::handle`] for the request path.
 
 mod api;
 mod assembly;

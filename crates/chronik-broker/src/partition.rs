@@ -1,9 +1,9 @@
-//! One partition as this broker serves it: its log, its leadership, and who waits for it.
+//! One partition on this broker: its log, its role, and the requests that wait for it.
 //!
-//! Two threads at once meet here, and only here on the data path: the append queue (whoever finds the log free
-//! writes for all that are queued), the high watermark, and the waiters. A parked fetch registers itself before
-//! it looks at the high watermark a last time; an append moves the high watermark before it looks at the waiters.
-//! So one of the two always sees the other, and no wake-up is lost.
+//! This is the only place on the data path where threads share state: the append queue, the high watermark and the
+//! waiting requests. The thread that gets the append lock writes all queued batches. A parked fetch registers itself
+//! before its last check of the high watermark, and an append advances the high watermark before it checks for waiters.
+//! One of the two always sees the other, so no wake-up is lost.
 //!
 //! Locks are taken in this order: `changing_role`, `appending`, `replicas`. No callback runs with any of them held.
 
@@ -43,23 +43,23 @@ pub(crate) use readers::Isolation;
 use readers::{Readers, Redirects};
 use replicas::{Committing, Replicas, Trimming, deposed, fail, undecided};
 
-/// Called once with what became of an append, when it may be acknowledged: when it is committed, or, for those who
-/// do not ask for that, when it is in the leader's log.
+/// Called once with an append's result when it can be acknowledged: after the commit, or after the leader's write,
+/// depending on its [`Confirmation`].
 pub(crate) type AppendDone = Box<dyn FnOnce(Now, Result<Appended, AppendError>) + Send>;
 
-/// Told that records have become readable. It is called without any lock held.
+/// A listener for newly readable records. It is woken with no lock held.
 pub(crate) trait Watcher: Send + Sync {
-    /// `bytes` more can be read; returns whether the watcher has now seen enough to be woken.
+    /// Reports `bytes` more readable bytes. Returns whether the watcher should be woken.
     fn arrived(&self, bytes: u64) -> bool;
-    /// It has seen enough.
+    /// Wakes the watcher.
     fn wake(self: Arc<Self>, now: Now);
 }
 
-/// What partitions share with the broker.
+/// The broker's services that all partitions use.
 pub(crate) struct PartitionServices {
     pub(crate) node_id: NodeId,
     pub(crate) metadata: Arc<dyn MetadataLog>,
-    /// Takes changes of the ISR.
+    /// Proposes ISR changes.
     pub(crate) isr_batcher: Arc<IsrBatcher>,
     pub(crate) flush_queue: Arc<FlushQueue>,
     pub(crate) clock: SharedClock,
@@ -90,40 +90,41 @@ pub(crate) struct Partition {
     services: Arc<PartitionServices>,
     leader_epoch: AtomicI32,
     lifecycle: AtomicLifecycle,
-    /// Others have replicas of it, so that it may be given to them.
+    /// Whether the partition has other replicas, which could become its leader.
     is_replicated: AtomicBool,
     initial_sync: InitialSyncFlush,
-    /// This process has registered, and is in the ISR.
+    /// Whether this incarnation is registered and in the ISR.
     is_in_sync: AtomicBool,
-    /// The disk has kept it from becoming what the image says.
+    /// Whether a disk error prevented the last role change.
     pub(crate) role_change_failed: AtomicBool,
-    /// The last role change found the partition locked for too long.
+    /// Whether the last role change timed out waiting for a lock.
     is_role_change_postponed: AtomicBool,
     changing_role: Mutex<()>,
-    /// This replica is in neither ISR nor ELR, so truncating its log loses nothing that was committed.
+    /// Whether this replica is in neither the ISR nor the ELR, so that truncating its log loses nothing committed.
     may_truncate: AtomicBool,
-    /// While this broker leads, appends stay in the queue: another is about to take over. Counts who holds them.
+    /// The number of handovers that have paused appends. While it is positive and this broker leads, appends stay
+    /// queued.
     holds_appends: AtomicUsize,
-    /// The last append found the disk full. The log says so once, not for each batch that is refused.
+    /// Whether the last append found the disk full, so that the error is logged only once.
     is_disk_full: AtomicBool,
-    /// The last read failed.
+    /// Whether the last read failed.
     is_unreadable: AtomicBool,
-    /// Where some of what was given from the disk lately begins.
+    /// The start offsets of some recent reads from disk.
     recent_reads: RecentReads,
     high_watermark: AtomicI64,
-    /// The syncing thread has been asked to make durable whose log this is.
+    /// Whether a sync of the log's identity (its topic id) has been requested and is pending.
     is_identifying: AtomicBool,
     appends: Mutex<Queued>,
     appending: Mutex<()>,
     replicas: Mutex<Replicas>,
     redirects: Redirects,
-    /// Told of what is committed.
+    /// The watchers of committed records.
     readers: Readers,
-    /// Told of what is in the log: followers.
+    /// The watchers of appended records, which are followers.
     append_watchers: Mutex<BTreeMap<u64, Arc<dyn Watcher>>>,
 }
 
-/// The appends that are written together; most often it is one.
+/// The appends that are written together, usually just one.
 type Queued = SmallVec<[AppendJob; 1]>;
 
 struct AppendJob {
@@ -131,7 +132,7 @@ struct AppendJob {
     batch: Option<ValidatedBatch>,
     size_bytes: u64,
     confirmation: Confirmation,
-    /// Written in this leader epoch or not at all; in whichever it is where there is none.
+    /// The only leader epoch in which the batch may be written. `None` allows any.
     only_in: Option<LeaderEpoch>,
     done: AppendDone,
 }
@@ -141,7 +142,7 @@ struct AppendJob {
 pub(crate) enum Confirmation {
     /// When it is in the leader's log (`acks` 0 and 1).
     Appended,
-    /// When all replicas in sync have it (`acks=all`).
+    /// When all in-sync replicas have it (`acks=all`).
     Committed,
 }
 
@@ -153,7 +154,7 @@ impl Partition {
         log: Arc<Log>,
         services: Arc<PartitionServices>,
     ) -> Self {
-        // What is committed beyond that is known once this broker leads, or hears from its leader.
+        // The true high watermark may be higher. This broker learns it as leader, or from its leader.
         let high_watermark = log.high_watermark();
         Self {
             topic,
@@ -191,7 +192,7 @@ impl Partition {
         &self.log
     }
 
-    /// The epoch in which this broker leads, −1 before the first.
+    /// Returns the current leader epoch, or −1 before the first role change.
     pub(crate) fn leader_epoch(&self) -> LeaderEpoch {
         LeaderEpoch(self.leader_epoch.load(Ordering::Acquire))
     }
@@ -201,23 +202,24 @@ impl Partition {
         Offset(self.high_watermark.load(Ordering::SeqCst))
     }
 
-    /// Everything below this offset is decided: committed, and in no transaction that may yet be aborted.
+    /// Returns the last stable offset. All records below it are committed and in no open transaction.
     pub(crate) fn last_stable_offset(&self) -> Offset {
         self.log.last_stable_offset(self.high_watermark())
     }
 
-    /// Says why the partition cannot be served now, if so: another broker leads it, or may do so by now.
+    /// Fails unless this broker is the leader and cannot have been deposed.
     pub(crate) fn check_leader(&self) -> Result<(), ErrorCode> {
         self.check_role()?;
         if self.may_be_deposed() { Err(ErrorCode::NotLeaderOrFollower) } else { Ok(()) }
     }
 
-    /// Whether the cluster may have given the lead to another broker without this one's knowing.
+    /// Returns whether another broker may have been elected without this one's knowledge, because its quorum lease has
+    /// expired.
     pub(crate) fn may_be_deposed(&self) -> bool {
         self.is_replicated() && self.services.metadata.contact_until() < self.services.clock.now().monotonic
     }
 
-    /// The same, as far as this broker knows.
+    /// Fails unless this broker is the leader according to its own state. Ignores the quorum lease.
     pub(crate) fn check_role(&self) -> Result<(), ErrorCode> {
         match self.lifecycle.get() {
             Lifecycle::Leading => Ok(()),
@@ -226,7 +228,7 @@ impl Partition {
         }
     }
 
-    /// Compares the leader epoch that a client knows (−1: none) with the one in force (KIP-320).
+    /// Validates a client's leader epoch against the current one (KIP-320). −1 skips the check.
     pub(crate) fn check_leader_epoch(&self, known: i32) -> Result<(), ErrorCode> {
         let current = self.leader_epoch().get();
         if known == LeaderEpoch::NONE.get() || known == current {
@@ -250,8 +252,8 @@ impl Partition {
         self.append_with(now, batch, origin, Confirmation::Committed, done);
     }
 
-    /// Queues a batch that a coordinator of this leader epoch has decided, which is confirmed once it is committed. In
-    /// another epoch it would contradict what others have decided meanwhile, and is refused (replication points 9 and 14).
+    /// Queues a coordinator's batch, which is confirmed once it is committed. The batch is rejected in any leader epoch
+    /// other than `epoch`, because it could contradict what a later coordinator has written.
     pub(crate) fn append_in(
         self: &Arc<Self>,
         now: Now,
@@ -262,8 +264,8 @@ impl Partition {
         self.enqueue(now, pending, Confirmation::Committed, Some(epoch), done);
     }
 
-    /// Checks a batch on this thread, and queues it. It is written by this call, or by another thread that is writing to
-    /// this partition now.
+    /// Validates a batch on this thread and queues it. Either this call writes it, or a thread that is currently
+    /// writing to this partition does.
     pub(crate) fn append_with(
         self: &Arc<Self>,
         now: Now,
@@ -293,8 +295,8 @@ impl Partition {
         }
     }
 
-    /// Does `work` while nobody appends, then `follow_up` with what that gave, and then answers those who came meanwhile and
-    /// left their batches in the queue. They come last, as their batches may have to be written.
+    /// Runs `work` under the append lock, then `follow_up` with its result, and then drains the appends that were
+    /// queued in between. The drain comes last because it may write to disk.
     fn without_appends<T, U>(
         self: &Arc<Self>,
         now: Now,
@@ -310,22 +312,22 @@ impl Partition {
         done
     }
 
-    /// The log's end; nothing, while a coordinator's batch may be on its way there.
+    /// Returns the log end offset, or `None` if a coordinator's batch may still be queued or being written.
     pub(crate) fn coordinator_log_end(self: &Arc<Self>, now: Now) -> Option<Offset> {
         let appending = self.appending.try_lock()?;
         let has_no_coordinator_batch = self.appends.lock().iter().all(|job| job.only_in.is_none());
         let end = self.log.log_end_offset();
         drop(appending);
-        // Others have left their batches to whoever held it.
+        // Other threads may have queued batches while the lock was held.
         self.drain(now);
         has_no_coordinator_batch.then_some(end)
     }
 
-    /// Writes what is queued, unless another thread does so already. Whoever has held `appending` for another reason calls it
-    /// afterwards, as [`without_appends`](Self::without_appends) does.
+    /// Writes the queued batches, unless another thread is doing so. Any code that holds `appending` for another reason
+    /// must call this afterwards, as [`without_appends`](Self::without_appends) does.
     fn drain(self: &Arc<Self>, now: Now) {
-        // Whoever pushes after the holder's last look at the queue finds the lock free: the holder looks again
-        // after it has let go.
+        // The lock holder checks the queue again after unlocking, so a batch that was queued while it held the lock is
+        // not stranded.
         while !self.appends.lock().is_empty() {
             if self.awaits_identity() {
                 return;
@@ -336,7 +338,7 @@ impl Partition {
             };
             if is_held() {
                 drop(appending);
-                // Whoever has let them go meanwhile found the lock taken.
+                // A concurrent `release_appends` could not take the lock, so check again.
                 if is_held() {
                     return;
                 }
@@ -346,7 +348,7 @@ impl Partition {
             if jobs.is_empty() {
                 continue;
             }
-            // No role begins while `appending` is held.
+            // The role cannot change while `appending` is held.
             let epoch = self.leader_epoch();
             let stale = take_stale(&mut jobs, epoch);
             let results = match self.lifecycle.get() {
@@ -361,7 +363,7 @@ impl Partition {
             };
             let written = Written::of(&results, &jobs);
             if let Some(written) = &written {
-                // Noted before anybody else can append: the ends must arrive in order.
+                // Record this under the append lock, so that end offsets are recorded in order.
                 self.replicas.lock().wrote(
                     written.end,
                     written.bytes,
@@ -376,10 +378,10 @@ impl Partition {
         }
     }
 
-    /// Whether what is queued waits for a sync of whose log this is, as before a log's first batch. No thread that serves
-    /// clients waits for a sync: the syncing thread goes on with the queue.
+    /// Returns whether the queue must wait until the log's identity is synced, as it must before the first batch.
+    /// Network threads never wait for a sync, so the sync thread drains the queue afterwards.
     fn awaits_identity(self: &Arc<Self>) -> bool {
-        // Every append asks, and after the first batch one look at the log answers.
+        // This runs on every append. After the first batch it is a single check.
         let is_awaited = self.needs_identity_sync() && self.check_role().is_ok();
         if is_awaited && !self.is_identifying.swap(true, Ordering::AcqRel) {
             let partition = Arc::clone(self);
@@ -391,28 +393,30 @@ impl Partition {
         is_awaited
     }
 
-    /// Nothing is owed to a log that has failed: whoever uses it hears of that.
+    /// Returns whether the log's identity must be synced first. False for a failed log, whose operations report the
+    /// failure.
     fn needs_identity_sync(&self) -> bool {
         !self.log.is_identified() && self.log.check_usable().is_ok()
     }
 
-    /// Does `work` that changes the log: at once, or on the syncing thread, where it is to be synced first whose log this is.
+    /// Runs `work`, which changes the log: at once, or on the sync thread after the log's identity is synced.
     fn after_identity_sync(&self, work: impl FnOnce(Now) + Send + 'static) {
         let clock = Arc::clone(&self.services.clock);
         if self.needs_identity_sync() {
-            // What has failed shows again in the work.
+            // If the sync failed, `work` gets the same error from the log.
             self.services.flush_queue.identify(&self.log, Box::new(move |_| work(clock.now())));
         } else {
             work(clock.now());
         }
     }
 
-    /// Has appends wait until another broker leads, or until as many calls of [`release_appends`](Self::release_appends).
+    /// Pauses appends until another broker leads, or until a matching [`release_appends`](Self::release_appends).
     pub(crate) fn hold_appends(&self) {
         self.holds_appends.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Ends what [`hold_appends`](Self::hold_appends) has begun: what has waited is written, or refused where another leads.
+    /// Undoes one [`hold_appends`](Self::hold_appends). Queued batches are written, or rejected if another broker now
+    /// leads.
     pub(crate) fn release_appends(self: &Arc<Self>, now: Now) {
         self.holds_appends.fetch_sub(1, Ordering::AcqRel);
         self.drain(now);
@@ -423,12 +427,12 @@ impl Partition {
         !self.appends.lock().is_empty()
     }
 
-    /// Whether nobody writes, and all replicas in sync have everything.
+    /// Returns whether no write is in progress and all records are committed.
     pub(crate) fn is_all_committed(&self) -> bool {
         self.appending.try_lock().is_some() && self.log.log_end_offset() <= self.high_watermark()
     }
 
-    /// Tells everyone what was appended: at once, or after the sync that `flush.messages` asks for.
+    /// Wakes the followers and confirms the appends: at once, or after the sync that `flush.messages` requires.
     fn settle(
         self: &Arc<Self>,
         now: Now,
@@ -444,7 +448,7 @@ impl Partition {
         self.traffic.produced(results.len(), failed_count, records, bytes);
         self.log_disk_state(&results);
         if let Some(written) = &written {
-            // Followers fetch what is in the log, committed or not.
+            // Followers fetch uncommitted records too.
             wake(&self.append_watchers, now, written.bytes);
         }
         let sync_up_to = results.iter().flatten().filter_map(|appended| appended.sync_up_to).max();
@@ -465,7 +469,7 @@ impl Partition {
                     }
                     partition.confirm(now, epoch, results, waiting);
                 }
-                // LOG-3: the directory is offline. What waits for this sync, or behind it, is never committed.
+                // LOG-3: the directory is offline. Appends that wait for this sync, or behind it, never commit.
                 Err(error) => {
                     for (job, result) in waiting.into_iter().zip(results) {
                         (job.done)(now, result.and(Err(AppendError::Log(error.clone()))));
@@ -477,29 +481,29 @@ impl Partition {
                 }
             }
         });
-        // The queue wakes its thread itself, whoever asks first.
+        // The flush queue wakes the sync thread itself.
         self.services.flush_queue.request(&self.log, sync_up_to, Some(finish));
     }
 
-    /// Whether others have replicas of it.
+    /// Returns whether the partition has other replicas.
     pub(crate) fn is_replicated(&self) -> bool {
         self.is_replicated.load(Ordering::Acquire)
     }
 
-    /// Notes that records from this offset on are given from the disk, to a follower or a client; whether they were lately.
+    /// Records a read from disk at `offset`, by a follower or a client. Returns whether it repeats a recent read.
     pub(crate) fn is_repeated_read(&self, to_follower: bool, offset: Offset) -> bool {
         self.recent_reads.record(to_follower, offset)
     }
 
-    /// Notes how a read went; whether that is news.
+    /// Records whether a read succeeded. Returns whether that differs from the previous read.
     pub(crate) fn record_read(&self, succeeded: bool) -> bool {
         self.is_unreadable.load(Ordering::Relaxed) == succeeded
             && self.is_unreadable.swap(!succeeded, Ordering::Relaxed) == succeeded
     }
 
-    /// Counts what this broker has written in `epoch`, and answers those who wait for no more than that, or for what is
-    /// committed by now. The others wait on. Where another epoch has begun meanwhile, what was written may have been cut
-    /// away, and others' records may stand in its place.
+    /// Reports the records written in `epoch` to the leader state, and completes the appends that are now confirmed.
+    /// The others wait for their commit. If the epoch has changed, the records may have been truncated and replaced, so
+    /// the outcome of `acks=all` appends is unknown.
     fn confirm(
         self: &Arc<Self>,
         now: Now,
@@ -542,7 +546,7 @@ impl Partition {
         }
     }
 
-    /// Tells the operator when the disk has become full, and when appends succeed again.
+    /// Logs when the disk becomes full, and when appends succeed again.
     fn log_disk_state(&self, results: &[Result<Appended, AppendError>]) {
         let full = results.iter().find_map(|result| match result {
             Err(AppendError::Log(error @ LogError::DiskFull { .. })) => Some(error),
@@ -560,33 +564,34 @@ impl Partition {
         }
     }
 
-    /// Tells `watcher`, known as `id`, of everything that becomes readable from now on.
+    /// Registers `watcher` under `id` for records that become readable at `isolation`.
     pub(crate) fn watch(&self, id: u64, isolation: Isolation, watcher: Arc<dyn Watcher>) {
         self.readers.insert(id, isolation, watcher);
     }
 
-    /// Forgets a watcher.
+    /// Unregisters a watcher.
     pub(crate) fn unwatch(&self, id: u64) {
         let committed = self.readers.remove(id);
         let appended = self.append_watchers.lock().remove(&id);
         drop((committed, appended));
     }
 
-    /// Tells `watcher`, known as `id`, of everything that is appended from now on.
+    /// Registers `watcher` under `id` for all appended records.
     pub(crate) fn watch_appends(&self, id: u64, watcher: Arc<dyn Watcher>) {
         self.append_watchers.lock().insert(id, watcher);
     }
 
-    /// Other nodes hold the partition now, and this one does not. Whoever waits has been told who leads.
+    /// Retires the partition after it was reassigned to other brokers. Its waiting requests have already been
+    /// redirected to the new leader.
     pub(crate) fn mark_reassigned(self: &Arc<Self>, now: Now) {
         self.lifecycle.set_reassigned();
         self.retire(now);
     }
 
-    /// The topic was deleted: nothing more is appended, and everyone who waits is woken to see it.
+    /// Retires the partition after its topic was deleted: rejects further appends, and wakes all waiting requests.
     pub(crate) fn retire(self: &Arc<Self>, now: Now) {
         self.lifecycle.set_deleted();
-        // An append that is under way finishes before the log goes; those that queued up meanwhile are refused.
+        // An append in progress finishes before the log is removed. Queued appends are rejected.
         let begin = || {
             let mut replicas = self.replicas.lock();
             let waiting = replicas.begin(replicas::Role::None, self.log.log_end_offset());
@@ -603,8 +608,8 @@ impl Partition {
         });
     }
 
-    /// This broker may have been replaced: whoever waits for it, as leader or as follower, is told to look elsewhere. What is
-    /// under way may yet be committed, as with any leader that is deposed.
+    /// Fails the requests that wait for this broker as leader or follower, if it may have been deposed. As with any
+    /// deposed leader, appends in flight may still commit.
     pub(crate) fn on_lease_lost(self: &Arc<Self>, now: Now) {
         if !self.may_be_deposed() {
             return;
@@ -617,24 +622,25 @@ impl Partition {
         self.readers.wake_all(now);
     }
 
-    /// Wakes all who wait, however little there is to see.
+    /// Wakes all watchers, regardless of the bytes available.
     fn wake_all(&self, now: Now) {
         self.readers.wake_all(now);
         wake(&self.append_watchers, now, u64::MAX);
     }
 }
 
-/// Where some of what was given lately begins. Whoever cannot read something asks for it again, with other requests in between.
+/// The start offsets of some recent reads. A reader that cannot decode a batch fetches it again, possibly after other
+/// requests.
 #[derive(Default)]
 struct RecentReads([AtomicI64; Self::COUNT]);
 
 impl RecentReads {
-    /// More than a client has under way, and little enough for ten thousand partitions.
+    /// More than a client has in flight, and small enough for ten thousand partitions.
     const COUNT: usize = 8;
 
-    /// Notes an offset, in the place of another one perhaps; whether it was noted already.
+    /// Records an offset, possibly evicting another. Returns whether it was already recorded.
     fn record(&self, to_follower: bool, offset: Offset) -> bool {
-        // Never 0, with which places begin.
+        // Never 0, the initial value of a slot.
         let mark = (offset.get() << 2) | if to_follower { 2 } else { 1 };
         let at = mark.unsigned_abs().wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 61;
         let slot = usize::try_from(at).ok().and_then(|at| self.0.get(at));
@@ -642,20 +648,20 @@ impl RecentReads {
     }
 }
 
-/// What a group of appends wrote.
+/// A summary of the records that a group of appends wrote.
 struct Written {
     /// The first offset.
     first: Offset,
-    /// The log's end after it.
+    /// The log end offset afterwards.
     end: Offset,
     record_count: i64,
     bytes: u64,
-    /// Where `flush.messages` asks for a sync.
+    /// The offset up to which `flush.messages` requires a sync.
     sync_up_to: Option<Offset>,
 }
 
 impl Written {
-    /// `None` where nothing was written, as when all are duplicates.
+    /// Returns `None` if nothing was written, for example if all batches were duplicates.
     fn of(results: &[Result<Appended, AppendError>], jobs: &[AppendJob]) -> Option<Self> {
         let mut written: Option<Self> = None;
         for (appended, bytes) in
@@ -688,7 +694,7 @@ impl Written {
     }
 }
 
-/// Takes out the jobs that are for another leader epoch than this.
+/// Removes and returns the jobs that are restricted to another leader epoch.
 fn take_stale(jobs: &mut Queued, epoch: LeaderEpoch) -> Vec<AppendJob> {
     let is_stale = |job: &AppendJob| job.only_in.is_some_and(|only| only != epoch);
     if !jobs.iter().any(is_stale) {

@@ -1,7 +1,7 @@
-//! Which partitions this broker serves right now.
+//! The partitions that this broker serves.
 //!
-//! The metadata image says what exists. A partition's log is opened when someone first asks for it, so that
-//! thousands of idle partitions cost nothing but their place in the image.
+//! The metadata image defines which partitions exist. Each is opened on first use, so that thousands of idle partitions
+//! cost only their entries in the image.
 
 mod metadata_queue;
 
@@ -31,13 +31,13 @@ pub use metadata_queue::MetadataQueue;
 struct Removals {
     /// Deleted topics that the apply thread has not removed yet.
     deleted_topics: BTreeSet<TopicId>,
-    /// The image has been as new as the cluster's: a topic that it does not have is no topic any more.
+    /// Whether the image has caught up with the cluster, so that a topic missing from it no longer exists.
     is_image_current: bool,
-    /// The partitions that this broker has seen go to other nodes before that.
+    /// The partitions that were reassigned away from this broker before the image caught up.
     reassigned: BTreeSet<(TopicId, PartitionIndex)>,
 }
 
-/// The partitions that have been asked for.
+/// The open partitions of this broker.
 pub struct Partitions {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) logs: Arc<LogManager>,
@@ -48,10 +48,10 @@ pub struct Partitions {
     postponed: Mutex<BTreeSet<(TopicId, PartitionIndex)>>,
     services: Arc<PartitionServices>,
     open: RwLock<HashMap<(TopicId, PartitionIndex), Arc<Partition>>>,
-    /// Held while one partition is opened or one log is deleted, so that none is opened for a topic that has just gone. Role
-    /// changes do not take it. Its holder may take it again.
+    /// Held while a partition is opened or a log is deleted, so that no partition of a just-deleted topic is opened.
+    /// Role changes do not take it. It is reentrant.
     changing: ReentrantMutex<()>,
-    /// What the partitions that are gone have done, so that the broker's sums never go back.
+    /// The traffic of closed partitions, so that the broker's totals never decrease.
     closed_traffic: Mutex<Traffic>,
 }
 
@@ -88,7 +88,7 @@ impl Partitions {
         }
     }
 
-    /// What clients have written and read, by topic and in all. Only topics that have been asked for are told.
+    /// Returns the traffic per topic and in total. Only topics with an open partition are listed.
     #[expect(clippy::iter_over_hash_type, reason = "sums do not depend on the order, and are keyed by name")]
     pub fn traffic(&self) -> TopicTraffic {
         let mut sums = TopicTraffic { total: *self.closed_traffic.lock(), ..TopicTraffic::default() };
@@ -100,7 +100,7 @@ impl Partitions {
         sums
     }
 
-    /// Whether what this broker has copied of a partition is being synced, before anybody may count on it.
+    /// Returns whether a partition's initial sync is being flushed, so that its next fetch must wait.
     pub(crate) fn is_syncing(&self, (topic_id, index): (TopicId, PartitionIndex)) -> bool {
         self.get(topic_id, index).is_some_and(|partition| partition.is_syncing())
     }
@@ -125,13 +125,13 @@ impl Partitions {
         change.old.as_deref().is_some_and(holds) && !holds(&change.new)
     }
 
-    /// Brings the partitions that `delta` names in line with the newest image; `all_configs` if the broker's own values have
-    /// changed too. Called on the apply thread.
+    /// Updates the partitions in `delta` to the newest image. `all_configs` means that broker configs changed too.
+    /// Called on the apply thread.
     pub(crate) fn apply(&self, delta: &Delta, all_configs: bool) {
-        // A partition that is being opened by an older image is in `open` after this.
+        // Wait for any partition that is being opened with an older image, so that it is in `open`.
         drop(self.changing.lock());
         let image = self.cluster.metadata.image();
-        // A log may be there without anybody having asked for its partition since the start.
+        // Update logs too, because a recovered log may have no open partition yet.
         if all_configs {
             self.update_configs(&image, image.topics());
         } else {
@@ -153,7 +153,7 @@ impl Partitions {
         if !delta.brokers_changed.is_empty() {
             for partition in self.open_partitions() {
                 if is_own {
-                    // Once it is registered it may lead.
+                    // This broker may lead once it is registered.
                     self.update_role_or_postpone(&partition);
                 } else if partition.leads_followers() {
                     let image = self.cluster.metadata.image();
@@ -199,21 +199,21 @@ impl Partitions {
         }
     }
 
-    /// Every partition that has been asked for, in an order that does not change from run to run.
+    /// Returns all open partitions, in a deterministic order.
     pub(crate) fn open_partitions(&self) -> Vec<Arc<Partition>> {
         let mut found: Vec<_> = self.open.read().values().cloned().collect();
         found.sort_unstable_by_key(|partition| (partition.topic_id, partition.index));
         found
     }
 
-    /// Gives the logs of these topics the settings that are in force now.
+    /// Applies the current configs to the logs of these topics.
     fn update_configs<'a>(&self, image: &MetadataImage, topics: impl Iterator<Item = &'a Arc<TopicImage>>) {
         let values = self.cluster.configs.values();
         for topic in topics {
             let config = topic_log_config(image, &values, &topic.name);
             for (index, _) in topic.partitions() {
                 let name = TopicPartition { topic: Arc::clone(&topic.name), partition: index };
-                // A newer topic of the same name may have been opened meanwhile.
+                // The log may already belong to a newer topic with the same name.
                 let is_own = |log: &Arc<Log>| log.topic_id() == topic.id || log.topic_id() == TopicId::ZERO;
                 if let Some(log) = self.logs.get(&name).filter(is_own) {
                     log.update_config(Arc::clone(&config));
@@ -236,11 +236,12 @@ impl Partitions {
         self.delete_log(now, topic_id, name);
     }
 
-    /// The partition is on other nodes now. What is replayed at a start says so too of partitions that came back later: then their
-    /// logs stay until the image is up to date, and [`clean_up_stray_logs`](Self::retire_strays) looks at them.
+    /// Closes a partition that was reassigned away, and deletes its log. Entries replayed at startup may remove a
+    /// partition that later came back, so until the image is current the log is left for
+    /// [`clean_up_stray_logs`](Self::clean_up_stray_logs).
     fn remove_reassigned(&self, change: &PartitionChange) {
         let (now, key) = (self.cluster.clock.now(), (change.topic_id, change.partition));
-        // A later entry may have assigned the partition to this broker again, and the ISR may count on its log by now.
+        // A later entry may have assigned the partition to this broker again, and its log may be in the ISR by now.
         let is_back = || {
             let image = self.cluster.metadata.image();
             let state = image.topic_by_id(key.0).and_then(|topic| topic.partition(key.1));
@@ -267,7 +268,7 @@ impl Partitions {
         }
     }
 
-    /// Forgets a partition; what it has done stays in the broker's sums.
+    /// Closes a partition, and keeps its traffic in the broker's totals.
     fn close(&self, key: (TopicId, PartitionIndex)) {
         let partition = self.open.write().remove(&key);
         if let Some(partition) = partition {
@@ -281,7 +282,7 @@ impl Partitions {
     }
 
     fn delete_log(&self, now: Now, topic_id: TopicId, name: &TopicPartition) {
-        // A topic of the same name may have come in its place by now.
+        // The log may already belong to a newer topic with the same name.
         let is_other = |log: &Arc<Log>| {
             log.is_unclaimed() || log.topic_id() != topic_id && log.topic_id() != TopicId::ZERO
         };
@@ -296,14 +297,15 @@ impl Partitions {
 }
 
 impl Partitions {
-    /// Looks at the logs that the image does not give this broker. Called once at start, before the first request.
+    /// Handles the logs that the image does not assign to this broker. Called once at startup, before the first
+    /// request.
     ///
-    /// | the log is of | it is |
+    /// | the log belongs to | action |
     /// |---|---|
-    /// | a partition that this broker has seen go to other nodes while it caught up with the metadata | deleted |
-    /// | a partition of other nodes otherwise, as in or after a forced recovery, whose metadata may be wrong about it | set aside |
-    /// | an earlier topic of a name that the image has, or a partition that its topic does not have | set aside |
-    /// | no topic that the image has: this node may have lost its metadata, or an operator has put it there | left alone |
+    /// | a partition that was reassigned away while this broker caught up with the metadata | deleted |
+    /// | any other partition of other nodes, as in or after a forced recovery, whose metadata may be wrong | set aside |
+    /// | an earlier topic with an existing name, or a partition that its topic does not have | set aside |
+    /// | no known topic: this node may have lost its metadata, or an operator copied it there | left unchanged |
     pub fn clean_up_stray_logs(&self) {
         let reassigned = {
             let mut removals = self.removals.lock();
@@ -313,7 +315,7 @@ impl Partitions {
         let now = self.cluster.clock.now();
         for log in self.logs.logs() {
             let name = log.topic_partition();
-            // Somebody may open a new topic's partition of this name meanwhile, and has set this log aside for it.
+            // Another thread may have set this log aside to open a new topic's partition with the same name.
             let _changing = self.changing.lock();
             if !self.logs.get(name).is_some_and(|found| Arc::ptr_eq(&found, &log)) {
                 continue;
@@ -322,7 +324,7 @@ impl Partitions {
             if self.awaits_deletion(log.topic_id()) {
                 continue;
             }
-            // A directory whose id was lost belongs to whoever has its name now.
+            // A directory whose topic id was lost belongs to the current topic of its name.
             let is_same = |id: TopicId| log.topic_id() == id || log.topic_id() == TopicId::ZERO;
             let named = image.topic(&name.topic);
             let owner = named.filter(|topic| is_same(topic.id));
@@ -359,8 +361,8 @@ impl Partitions {
         }
     }
 
-    /// Gives a partition the role that the newest image has for it. Returns false if that is postponed, because another thread
-    /// holds the partition. A disk failure is logged, and the partition is tried again with the next replica check.
+    /// Updates a partition's role to the newest image. Returns false if that is postponed because another thread holds
+    /// the partition. A disk failure is logged, and retried at the next replica check.
     pub(crate) fn refresh_role(&self, now: Now, partition: &Arc<Partition>) -> bool {
         match partition.update_role(now, |image| self.leader_context(image, &partition.topic)) {
             Ok(()) => true,
@@ -373,7 +375,7 @@ impl Partitions {
         }
     }
 
-    /// What the image says of the brokers, and of what `topic` asks of its replicas.
+    /// Returns the broker states and settings that a leader of `topic` needs.
     pub(crate) fn leader_context<'a>(&self, image: &'a MetadataImage, topic: &Arc<str>) -> LeaderContext<'a> {
         let settings = LeaderSettings {
             min_insync: self.cluster.min_insync_replicas(image, topic),
@@ -384,7 +386,7 @@ impl Partitions {
         LeaderContext { image, is_registered, settings }
     }
 
-    /// Where this broker would go on as a follower of a partition, which need not be open for that.
+    /// Returns the position from which this broker would fetch a partition, without opening it.
     pub(crate) fn fetch_position(
         &self,
         topic: &TopicImage,
@@ -404,13 +406,12 @@ impl Partitions {
         )
     }
 
-    /// How many records the replica of a partition lacks that is furthest behind, where this broker leads it and it has
-    /// been asked for.
+    /// Returns a partition's largest replica lag in records, if this broker leads it and it is open.
     pub fn replica_lag_max(&self, topic: &TopicImage, index: PartitionIndex) -> Option<u64> {
         self.get(topic.id, index)?.replica_lag_max()
     }
 
-    /// Whether a follower of this partition has neither opened it nor any log of it, having asked from its beginning.
+    /// Returns whether a followed partition is closed, has no log, and was fetched from offset 0.
     pub(crate) fn is_untouched(
         &self,
         topic: &TopicImage,
@@ -423,14 +424,14 @@ impl Partitions {
             && self.logs.get(&name).is_none()
     }
 
-    /// The partition of a topic known by name.
+    /// Returns a partition by topic name, opening it if necessary.
     pub(crate) fn partition_by_name(&self, topic: &str, partition: i32) -> Result<Arc<Partition>, ErrorCode> {
         let image = self.cluster.metadata.image();
         let topic = image.topic(topic).ok_or(ErrorCode::UnknownTopicOrPartition)?;
         self.partition_of(topic, PartitionIndex(partition))
     }
 
-    /// The partition of a topic known by id.
+    /// Returns a partition by topic id, opening it if necessary.
     pub(crate) fn partition_by_id(
         &self,
         topic_id: TopicId,
@@ -441,7 +442,7 @@ impl Partitions {
         self.partition_of(topic, PartitionIndex(partition))
     }
 
-    /// The partition of a topic in the image, opened now where nobody has asked for it before.
+    /// Returns a partition of a topic in the image, opening it if necessary.
     pub(crate) fn partition_of(
         &self,
         topic: &TopicImage,
@@ -464,7 +465,7 @@ impl Partitions {
         if let Some(partition) = self.get(topic.id, index) {
             return Ok(partition);
         }
-        // The image may have moved on since the caller looked; what is opened now must exist now.
+        // The caller's image may be stale. Open the partition only if it exists in the current one.
         let image = self.cluster.metadata.image();
         let topic = image.topic_by_id(topic.id).ok_or(ErrorCode::UnknownTopicOrPartition)?;
         let state = topic.partition(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
@@ -482,7 +483,7 @@ impl Partitions {
             self.delete_log(self.cluster.clock.now(), *found, &name);
             opened = open();
         }
-        // A full disk has kept it from being recovered when the others of its kind were set aside.
+        // A full disk delayed this stray log's recovery until after the other stray logs were set aside.
         if let Err(LogError::InconsistentTopicId { found, .. }) = &opened
             && self.removals.lock().is_image_current
             && image.topic_by_id(*found).is_none()

@@ -1,16 +1,17 @@
-//! What a node's last process left behind: whether the logs can have lost what they acknowledged.
+//! The `registration` file, which tells a restarted broker whether its logs may have lost acknowledged records.
 //!
-//! A broker keeps the epoch of its registration beside its logs. It tells that epoch when it registers anew, unless the
-//! machine has started again without the logs having been closed in good order: what was not synced is gone then, and the
-//! cluster must not count on this node's copies (KIP-966). A process that was killed on a machine that went on has lost
-//! nothing, unless its disk failed or its logs are found damaged: then the record is given up before anything else.
-//! Whatever is missing, unreadable or of another registration counts as a loss.
+//! A broker stores its broker epoch next to its logs, and reports it when it registers again. It omits the epoch if the
+//! machine rebooted without a graceful shutdown: unsynced data is then lost, and the cluster must not trust this node's
+//! replicas (KIP-966). A process that was killed without a reboot has lost nothing, unless its disk failed or its logs
+//! are corrupt, in which case the file is invalidated first. A file that is missing, unreadable or from another
+//! registration counts as data loss.
 //!
-//! A process that asks to be registered and ends without an answer does not know its epoch, and may be registered long
-//! after. So each process notes its incarnation before it asks, and the next one tells these with the last epoch known.
+//! A process that exits while its registration is pending does not know its epoch, and the registration may be applied
+//! much later. Each process therefore persists its incarnation id before it registers, and the next process reports
+//! these ids with the last known epoch.
 //!
-//! On a full disk the record is written over. Nodes that fill up together and are started over and over would tell the
-//! cluster otherwise, all of them, that they may have lost something.
+//! On a full disk the file is overwritten in place. Otherwise nodes that fill up together and restart repeatedly would
+//! all report possible data loss.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,72 +21,71 @@ use chronik_disk::{Disk, OpenMode, is_disk_full};
 use chronik_types::BrokerEpoch;
 use parking_lot::Mutex;
 
-/// The file, in the data directory. No partition's directory can have this name.
+/// The file's name in the data directory. It cannot collide with a partition directory.
 const FILE: &str = "registration";
-/// What the first line says.
+/// The file's first line.
 const VERSION: &str = "version=1";
 
-/// The room that the file keeps on the disk: more than it ever says, with as many processes as it names.
+/// The disk space reserved for the file, which exceeds its size with the maximum number of incarnations.
 const PREALLOCATED_BYTES: u64 = 4096;
 
-/// How many processes may have begun, one after the other, without hearing of a registration. One before these that is
-/// registered after all counts as a loss, which costs a replica its place in the ISR until it has caught up.
+/// The maximum number of consecutive incarnations recorded without a confirmed registration. If an older one is
+/// registered after all, that counts as data loss, and the replicas leave the ISR until they have caught up.
 const INCARNATIONS_MAX: usize = 64;
 
-/// What the logs hold, if nothing of it can have been lost since it was written.
+/// The registration under which the logs were written, if they have lost nothing since.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PreviousLife {
-    /// The epoch of the last registration that a process has heard of.
+    /// The broker epoch of the last confirmed registration.
     pub epoch: BrokerEpoch,
-    /// The processes that have begun since, in this order.
+    /// The incarnations that have started since, in order.
     pub incarnations: Vec<u128>,
 }
 
-/// The record of this node's registration.
+/// The file that records this node's registration.
 #[derive(Clone)]
 pub struct LastLife {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     boot_id: String,
-    /// Held while the record is written.
+    /// Held while the file is written.
     process: Arc<Mutex<Process>>,
 }
 
-/// What is known of this process.
+/// The state of this process.
 #[derive(Default)]
 struct Process {
     incarnation: Option<u128>,
-    /// Nothing that it notes is to be believed.
+    /// Whether the file was permanently invalidated, so that this process must not write it again.
     is_invalidated: bool,
 }
 
 impl LastLife {
-    /// The record in a data directory, on a machine that calls this boot so (empty where it does not say: then every
-    /// start counts as a boot).
+    /// Creates a handle for the file in `dir`. `boot_id` identifies the machine's current boot; if it is empty, every
+    /// start counts as a reboot.
     pub fn new(disk: Arc<dyn Disk>, dir: &Path, boot_id: String) -> Self {
         Self { disk, path: dir.join(FILE), boot_id, process: Arc::default() }
     }
 
-    /// Under what the logs were last written, if nothing of them can have been lost since.
+    /// Returns the registration under which the logs were last written, unless they may have lost records since.
     pub fn previous(&self) -> Option<PreviousLife> {
         let record = Record::parse(&self.disk.read_file(&self.path).ok()?)?;
         let is_same_boot = !record.boot_id.is_empty() && record.boot_id == self.boot_id;
         (record.is_clean || is_same_boot).then_some(record.registration)
     }
 
-    /// The last registration that this disk knows of, whatever it has lost since.
+    /// Returns the last broker epoch recorded on this disk, even if records were lost since.
     pub fn disk_epoch(&self) -> Option<BrokerEpoch> {
         Record::parse(&self.disk.read_file(&self.path).ok()?).map(|record| record.registration.epoch)
     }
 
-    /// Whether no process has ever heard of its registration on this disk.
+    /// Returns whether no registration was ever confirmed on this disk.
     pub fn is_first(&self) -> bool {
         self.disk.exists(&self.path).is_ok_and(|exists| !exists)
     }
 
-    /// Notes that this process has begun, before it asks to be registered with what it takes for its previous life. It may
-    /// write from then on, also where it cannot note its registration: from now on what the disk holds depends on the
-    /// machine again.
+    /// Records that this incarnation has started, before it registers with `previous`. Also clears the graceful
+    /// shutdown flag, because the process may write to its logs even if it cannot persist its registration.
     pub fn begin(&self, previous: Option<&PreviousLife>, incarnation: u128) -> io::Result<()> {
         let mut process = self.process.lock();
         process.incarnation = Some(incarnation);
@@ -95,13 +95,14 @@ impl LastLife {
                 let incarnations = incarnations.iter().skip(forgotten).copied().chain([incarnation]);
                 self.write(PreviousLife { epoch: *epoch, incarnations: incarnations.collect() }, false)
             }
-            // There is nothing to forget, and the next process is to know that too.
+            // There is nothing to invalidate, and the next process must also find no file.
             None if self.is_first() => Ok(()),
             None => self.invalidate(),
         }
     }
 
-    /// Notes that the logs were closed in good order, under this registration, or under none that this process has heard of.
+    /// Records a graceful shutdown under `epoch`, or under the previous registration if this process never had one
+    /// confirmed.
     pub fn end(&self, epoch: Option<BrokerEpoch>) -> io::Result<()> {
         if let Some(epoch) = epoch {
             return self.persist(epoch, true);
@@ -113,35 +114,35 @@ impl LastLife {
         }
     }
 
-    /// The logs may lack something from now on, whatever this process notes later.
+    /// Invalidates the file for the rest of this process's lifetime, because the logs may lose records at any time.
     pub fn invalidate_permanently(&self) -> io::Result<()> {
         let mut process = self.process.lock();
         process.is_invalidated = true;
         self.invalidate()
     }
 
-    /// The logs may lack something, until the next registration has told so.
+    /// Invalidates the file until the next registration, which reports the possible data loss.
     pub fn invalidate(&self) -> io::Result<()> {
-        // Of no boot, so that nobody believes it. Whose disk it is is known for as long as there is room to say it.
+        // An empty boot id matches no boot. The epoch is kept if space allows, because it still identifies the disk.
         let known = self.disk.read_file(&self.path).ok().and_then(|contents| Record::parse(&contents));
         let text = known.map_or_else(String::new, |known| {
             Record { boot_id: String::new(), is_clean: false, ..known }.to_text()
         });
         let written = self.disk.replace_file(&self.path, text.as_bytes());
-        // A file without contents outlives a power loss. Where nothing can be written, no file is as good.
+        // An empty file survives a power loss. If nothing can be written, a missing file has the same effect.
         written.or_else(|_| self.disk.replace_file(&self.path, b"")).or_else(|_| {
             self.disk.remove_file_if_there(&self.path)?;
             self.path.parent().map_or(Ok(()), |dir| self.disk.sync_dir(dir))
         })
     }
 
-    /// Who notes the registrations of this process.
+    /// Returns a tracker that persists this process's registrations.
     pub fn tracker(&self) -> RegistrationTracker {
         RegistrationTracker { record: self.clone(), persisted: Mutex::default() }
     }
 
-    /// Notes the registration under which the logs are written from now on, or were when they were closed. This process
-    /// may be registered once more without hearing of it.
+    /// Persists the registration under which the logs are being written, or were closed if `is_clean`. Includes this
+    /// incarnation's id, because it may be registered again without learning of it.
     pub fn persist(&self, epoch: BrokerEpoch, is_clean: bool) -> io::Result<()> {
         let process = self.process.lock();
         if process.is_invalidated {
@@ -166,9 +167,10 @@ impl LastLife {
         }
     }
 
-    /// Writes the record over the old one. What is left of a longer one lies behind the end of this one. Should the power fail
-    /// in the middle, what is found is of a boot that is over, or no record, or says that the logs were closed in good order:
-    /// then nothing was written to them since, or they are closed now.
+    /// Overwrites the file in place. Leftover bytes of a longer record follow the end marker, and are ignored.
+    ///
+    /// This is safe against a power failure during the write. The result then has an old boot id, is unparsable, or
+    /// claims a graceful shutdown. In the last case the logs are either unchanged since that shutdown or closed now.
     fn overwrite(&self, contents: &[u8]) -> io::Result<()> {
         let file = self.disk.open(&self.path, OpenMode::ReadWrite)?;
         file.reserve(contents.len() as u64)?;
@@ -177,7 +179,8 @@ impl LastLife {
     }
 }
 
-/// Tells an operator what to do where the record could not be taken back: the logs may lack something, and the next start is to know.
+/// Logs a failure to invalidate the file, with the remedy. The next start would otherwise trust logs that may lack
+/// records.
 pub(crate) fn report(outcome: io::Result<()>) {
     if let Err(error) = outcome {
         tracing::error!(
@@ -187,7 +190,7 @@ pub(crate) fn report(outcome: io::Result<()>) {
     }
 }
 
-/// What the file says.
+/// The file's contents.
 struct Record {
     registration: PreviousLife,
     boot_id: String,
@@ -206,7 +209,7 @@ impl Record {
         let mut incarnations = Vec::new();
         loop {
             match lines.next()? {
-                // The last line shows that the file is whole.
+                // The end marker shows that the file is complete.
                 "end" => {
                     return Some(Self {
                         registration: PreviousLife { epoch, incarnations },
@@ -236,15 +239,15 @@ impl Record {
     }
 }
 
-/// Keeps the record up to date while the process runs. It hears of each registration before anybody counts on what this
-/// process replicates under it: the end of a process that was heard of and had noted nothing would look like a loss.
+/// Keeps the registration file current. It sees each registration before the cluster relies on this process's replicas
+/// under it; otherwise a crash after the registration would look like data loss.
 pub struct RegistrationTracker {
     record: LastLife,
     persisted: Mutex<Option<BrokerEpoch>>,
 }
 
 impl RegistrationTracker {
-    /// This process's registration in the newest image. Writes to the disk where it is a new one.
+    /// Takes this process's broker epoch in the newest image, and persists it if it has changed.
     pub fn observe(&self, epoch: Option<BrokerEpoch>) {
         let Some(new) = epoch else { return };
         let mut persisted = self.persisted.lock();
@@ -269,7 +272,7 @@ mod tests {
 
     const DIR: &str = "/data";
 
-    /// A disk, and the record on it as of a boot.
+    /// Returns a disk, and a function that opens the file on it under a given boot id.
     fn machine() -> (SimDisk, impl Fn(&str) -> LastLife) {
         let disk = SimDisk::new();
         disk.create_dir_all(Path::new(DIR)).unwrap();
@@ -281,9 +284,9 @@ mod tests {
         record.previous().map(|registration| registration.epoch)
     }
 
-    /// A process may be registered after its end, when nobody is left to note that.
+    /// A process's registration may be applied after the process has exited.
     #[test]
-    fn processes_that_heard_of_no_registration_are_known() {
+    fn incarnations_without_a_confirmed_registration_are_recorded() {
         let (_, on) = machine();
         let begin = |boot: &str, incarnation: u128| {
             let record = on(boot);
@@ -294,17 +297,17 @@ mod tests {
             Some(PreviousLife { epoch: BrokerEpoch(epoch), incarnations: incarnations.to_vec() })
         };
         let first = begin("a", 1);
-        assert_eq!(on("a").previous(), None, "there was no registration before it");
-        assert!(on("a").is_first(), "nor is there one yet");
+        assert_eq!(on("a").previous(), None, "there was no earlier registration");
+        assert!(on("a").is_first(), "no registration is confirmed yet");
         first.end(Some(BrokerEpoch(7))).unwrap();
         assert!(!on("b").is_first());
-        assert_eq!(on("b").previous(), known(7, &[1]), "it may have been registered once more");
+        assert_eq!(on("b").previous(), known(7, &[1]), "it may have been registered again");
         begin("b", 2);
         let third = begin("b", u128::MAX);
         assert_eq!(on("b").previous(), known(7, &[1, 2, u128::MAX]));
-        assert_eq!(on("c").previous(), None, "the last of them may have written, and lost it with the power");
+        assert_eq!(on("c").previous(), None, "the reboot may have lost the last incarnation's writes");
         third.end(None).unwrap();
-        assert_eq!(on("c").previous(), known(7, &[1, 2, u128::MAX]), "but it has ended in good order");
+        assert_eq!(on("c").previous(), known(7, &[1, 2, u128::MAX]), "it shut down gracefully");
         third.persist(BrokerEpoch(9), false).unwrap();
         assert_eq!(on("b").previous(), known(9, &[u128::MAX]));
         for incarnation in 0..100 {
@@ -313,7 +316,7 @@ mod tests {
         let last: Vec<u128> = (36..100).collect();
         assert_eq!(on("b").previous(), known(9, &last));
         on("b").begin(None, 3).unwrap();
-        assert_eq!(on("b").previous(), None, "its logs were found damaged");
+        assert_eq!(on("b").previous(), None, "its logs were found corrupt");
         let failing = on("b");
         failing.persist(BrokerEpoch(11), false).unwrap();
         failing.invalidate_permanently().unwrap();
@@ -322,9 +325,9 @@ mod tests {
         assert_eq!(on("b").previous(), None);
     }
 
-    /// Replication point 6.
+    /// A restart without a reboot is clean, even on a full disk (KIP-966).
     #[test]
-    fn processes_that_are_started_and_killed_on_a_full_disk_are_known() {
+    fn incarnations_are_recorded_on_a_full_disk() {
         let (disk, on) = machine();
         on("a").persist(BrokerEpoch(7), true).unwrap();
         disk.set_capacity_bytes(Some(disk.used_bytes()));
@@ -338,11 +341,11 @@ mod tests {
             }
         }
         assert_eq!(on("a").previous().unwrap().incarnations.len(), 31);
-        assert_eq!(on("b").previous(), None, "the machine has started again");
+        assert_eq!(on("b").previous(), None, "the machine has rebooted");
     }
 
     #[test]
-    fn each_registration_is_noted_once_and_none_after_a_loss() {
+    fn each_registration_is_persisted_once_and_none_after_invalidation() {
         let (disk, on) = machine();
         let record = on("boot");
         let tracker = record.tracker();
@@ -353,41 +356,41 @@ mod tests {
         let before = disk.operation_count();
         tracker.observe(Some(BrokerEpoch(7)));
         tracker.observe(None);
-        assert_eq!(disk.operation_count(), before, "nothing is new");
+        assert_eq!(disk.operation_count(), before, "the epoch is unchanged");
         tracker.observe(Some(BrokerEpoch(9)));
         assert_eq!(epoch(&record), Some(BrokerEpoch(9)));
-        record.invalidate_permanently().expect("it is forgotten");
+        record.invalidate_permanently().expect("the file is invalidated");
         tracker.observe(Some(BrokerEpoch(11)));
         assert_eq!(epoch(&record), None);
     }
 
-    /// Replication point 6.
+    /// After an unclean shutdown with a reboot, a broker must register without its previous epoch (KIP-966).
     #[test]
-    fn only_a_whole_record_of_this_boot_or_of_a_clean_end_counts() {
+    fn only_a_complete_file_of_this_boot_or_a_graceful_shutdown_is_trusted() {
         let (disk, on) = machine();
-        assert_eq!(epoch(&on("a")), None, "there is none");
+        assert_eq!(epoch(&on("a")), None, "there is no file");
         on("a").persist(BrokerEpoch(7), false).unwrap();
         assert_eq!(epoch(&on("a")), Some(BrokerEpoch(7)), "the process was killed");
-        assert_eq!(epoch(&on("b")), None, "the machine has started again");
+        assert_eq!(epoch(&on("b")), None, "the machine has rebooted");
         on("b").persist(BrokerEpoch(9), true).unwrap();
-        assert_eq!(epoch(&on("c")), Some(BrokerEpoch(9)), "it was closed before that");
+        assert_eq!(epoch(&on("c")), Some(BrokerEpoch(9)), "it shut down gracefully before the reboot");
         on("c").invalidate().unwrap();
         assert_eq!(epoch(&on("c")), None);
-        assert_eq!(on("d").disk_epoch(), Some(BrokerEpoch(9)), "whose disk it is is known all the same");
+        assert_eq!(on("d").disk_epoch(), Some(BrokerEpoch(9)), "the disk's epoch is still known");
         let failing = on("c");
         failing.persist(BrokerEpoch(9), false).unwrap();
-        assert_eq!(epoch(&on("c")), Some(BrokerEpoch(9)), "it has registered since, and told so");
+        assert_eq!(epoch(&on("c")), Some(BrokerEpoch(9)), "it has registered since and reported the loss");
         failing.invalidate_permanently().unwrap();
         failing.clone().persist(BrokerEpoch(9), true).unwrap();
         assert_eq!(epoch(&on("c")), None, "its disk has failed");
         on("").persist(BrokerEpoch(9), false).unwrap();
-        assert_eq!(epoch(&on("")), None, "boots cannot be told apart");
+        assert_eq!(epoch(&on("")), None, "the boot id is unknown");
         on("a").persist(BrokerEpoch(11), false).unwrap();
         on("a").begin(on("a").previous().as_ref(), 12).unwrap();
         let contents = disk.read_file(&Path::new(DIR).join(FILE)).unwrap();
         for len in 0..contents.len() - 1 {
             disk.replace_file(&Path::new(DIR).join(FILE), &contents[..len]).unwrap();
-            assert_eq!(epoch(&on("a")), None, "cut off after {len} bytes");
+            assert_eq!(epoch(&on("a")), None, "truncated to {len} bytes");
         }
     }
 }

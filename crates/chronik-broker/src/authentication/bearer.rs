@@ -2,7 +2,7 @@
 
 use chronik_security::Failure;
 
-/// The token that a client sends, and its authorization id if it has one.
+/// Parses the client's message, and returns the token and the optional authorization id.
 pub(super) fn token(message: &[u8]) -> Result<(&str, Option<&str>), Failure> {
     let unreadable = Failure::new("malformed OAUTHBEARER message");
     let text = std::str::from_utf8(message).map_err(|_| unreadable)?;
@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_found_among_what_comes_with_it() {
+    fn token_is_parsed_among_extensions_and_malformed_messages_are_rejected() {
         for good in [&b"n,,\x01auth=Bearer a.b.c\x01\x01"[..], b"n,,\x01host=x\x01auth=bearer a.b.c\x01\x01"]
         {
             assert_eq!(token(good), Ok(("a.b.c", None)));

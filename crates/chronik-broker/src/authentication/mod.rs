@@ -1,7 +1,7 @@
-//! Who may come in: users with their passwords, and the messages by which they prove them.
+//! SASL authentication with PLAIN, SCRAM and OAUTHBEARER.
 //!
-//! Users are those of the configuration, and those that the metadata holds. A configured one comes first, so that whoever administers a
-//! cluster is never locked out by what is stored.
+//! Users come from the node configuration and from the metadata. Configured users take precedence, so that stored
+//! credentials can never lock out the administrator.
 
 mod bearer;
 mod hash_queue;
@@ -22,41 +22,41 @@ use crate::connection::{Connection, Session, Step};
 
 pub(crate) use passwords::Passwords;
 
-/// How much of a name that somebody claims is shown.
+/// The maximum number of characters logged of an unverified user name.
 const LOGGED_CHARS_MAX: usize = 64;
-/// What a client is told whose token is not taken; it answers with one byte, and hears then that it failed.
+/// The challenge for a rejected token. The client replies with one byte, and then gets the failure.
 const TOKEN_REFUSED: &[u8] = br#"{"status":"invalid_token"}"#;
 
-/// Runs what keeps a processor busy for milliseconds away from the threads that serve clients; `false` if it has stopped.
+/// Runs a CPU-intensive job off the network threads. Returns `false` if the worker has stopped.
 pub type Worker = Box<dyn Fn(Box<dyn FnOnce() + Send>) -> bool + Send + Sync>;
 
-/// Says whose token it is and until when it holds.
+/// Validates a token at the given time, and returns its principal and expiry time.
 pub type TokenCheck =
     Box<dyn Fn(&str, TimestampMs) -> Result<(Principal, TimestampMs), Failure> + Send + Sync>;
 
-/// What a message of a client has come to.
+/// The result of evaluating one SASL token.
 #[derive(Debug)]
 pub(crate) enum AuthOutcome {
-    /// The client has to send another one; this is for it.
+    /// The exchange continues with this challenge.
     Challenge(Vec<u8>),
-    /// The client is in.
+    /// The client is authenticated.
     Success {
-        /// What proves the server to it.
+        /// The final token, which authenticates the server to the client.
         token: Vec<u8>,
-        /// After how long it has to log in again, in milliseconds; 0 for never.
+        /// The session lifetime in milliseconds, or 0 if the session never expires.
         lifetime_ms: u64,
     },
-    /// It is not, and is told this.
+    /// Authentication failed with this error message.
     Rejected(String),
     /// The credentials could not be checked, and the connection is closed without a response; the text is for the log. Kafka's Java
     /// client treats every error code in a SASL response as fatal, and retries after a disconnect.
     Disconnect(String),
 }
 
-/// Hears the verdict, at once or later.
+/// Receives the outcome, at once or later.
 pub(crate) type AuthCallback = Box<dyn FnOnce(AuthOutcome) + Send>;
 
-/// Who may come in.
+/// Authenticates clients.
 pub(crate) struct Authenticator {
     cluster: Arc<Cluster>,
     passwords: Arc<Passwords>,
@@ -64,7 +64,7 @@ pub(crate) struct Authenticator {
     counts: Mutex<BTreeMap<(Mechanism, bool), u64>>,
 }
 
-/// Somebody who is logging in.
+/// An authentication in progress.
 struct Attempt {
     connection: Arc<Connection>,
     mechanism: Mechanism,
@@ -72,7 +72,7 @@ struct Attempt {
 }
 
 impl Attempt {
-    /// The verdict, in the same words for every reason.
+    /// Returns the failure for the client. Its message does not reveal the cause.
     fn failed(&self) -> AuthOutcome {
         let is_reauthentication = self.connection.with_sasl_state(|sasl| sasl.session.is_some());
         let what = if is_reauthentication { "re-authentication" } else { "authentication" };
@@ -84,7 +84,7 @@ impl Attempt {
 }
 
 impl Authenticator {
-    /// With `seed` goes what ends with the process.
+    /// Creates the authenticator. `seed` provides keys that last only for this process.
     pub(crate) fn new(cluster: &Arc<Cluster>, seed: &[u8; 32]) -> Self {
         Self {
             passwords: Arc::new(Passwords::new(&cluster.config.security.users, seed)),
@@ -94,27 +94,27 @@ impl Authenticator {
         }
     }
 
-    /// Sets who hashes passwords; only the first call counts.
+    /// Sets the worker that hashes passwords. Returns false if one is already set.
     pub(crate) fn set_worker(&self, worker: Worker) -> bool {
         self.passwords.set_worker(worker)
     }
 
-    /// Sets who checks tokens; only the first call counts.
+    /// Sets the token validator. Returns false if one is already set.
     pub(crate) fn set_token_check(&self, check: TokenCheck) -> bool {
         self.token_check.set(check).is_ok()
     }
 
-    /// Whether the configuration has this user, who cannot be changed by requests then.
+    /// Returns whether the node configuration defines this user, in which case requests cannot change it.
     pub(crate) fn is_configured(&self, user: &str) -> bool {
         self.passwords.is_configured(user)
     }
 
-    /// How many have logged in, and how many failed, by the mechanism.
+    /// Returns the number of authentications, by mechanism and by whether they succeeded.
     pub(crate) fn counts(&self) -> BTreeMap<(Mechanism, bool), u64> {
         self.counts.lock().clone()
     }
 
-    /// Takes the next message of a client that has chosen its mechanism.
+    /// Evaluates the client's next SASL token.
     pub(crate) fn evaluate(
         self: &Arc<Self>,
         now: Now,
@@ -127,7 +127,7 @@ impl Authenticator {
         match step {
             Step::Handshake => done(AuthOutcome::Rejected("No SASL mechanism has been selected".to_owned())),
             Step::Refused(text) => done(AuthOutcome::Rejected(text)),
-            // The byte that answers a refused token, which is counted and logged already.
+            // The client acknowledges a rejected token, whose failure was already counted and logged.
             Step::Wait(mechanism) => done(attempt(mechanism).failed()),
             Step::First(mechanism @ Mechanism::Scram(scram)) => {
                 done(self.begin_scram(&attempt(mechanism), scram, message));
@@ -201,7 +201,7 @@ impl Authenticator {
         }
     }
 
-    /// Lets somebody in, unless another user or another mechanism has the connection already.
+    /// Starts the session, unless the connection is already authenticated as another principal.
     fn start_session(
         &self,
         attempt: &Attempt,
@@ -247,7 +247,7 @@ impl Authenticator {
         AuthOutcome::Success { token, lifetime_ms: lifetime_ms.unwrap_or_default() }
     }
 
-    /// What a client hears who is not let in. The reason is for the log alone: it would tell who there is.
+    /// Fails an attempt. The cause is only logged, because it would reveal which users exist.
     fn reject(&self, attempt: &Attempt, user: Option<&str>, failure: Failure) -> AuthOutcome {
         if failure.is_temporary() {
             let mechanism = attempt.mechanism;
@@ -280,7 +280,7 @@ impl Authenticator {
         *count = count.saturating_add(1);
     }
 
-    /// Whether this client may begin to log in now.
+    /// Returns whether this client may start to authenticate now.
     pub(crate) fn may_begin(connection: &Connection, now: MonotonicMs) -> bool {
         !connection.access.mechanisms.is_empty() && connection.with_sasl_state(|sasl| sasl.may_begin(now))
     }

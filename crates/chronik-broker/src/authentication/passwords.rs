@@ -1,8 +1,9 @@
-//! Users with their passwords.
+//! Password verification for PLAIN, and credential lookup for SCRAM.
 //!
-//! A stored user has hashes for SCRAM. A password that comes by PLAIN has to be hashed as often to be compared, which takes a
-//! processor more than a millisecond: 10,000 clients that return after a failover would keep one busy for 14 s. So that is done elsewhere,
-//! and whoever was right once is known again by a cheaper hash, under a key that ends with the process.
+//! Stored users have only SCRAM credentials. Verifying a PLAIN password against them takes the same hash iterations,
+//! more than a millisecond of CPU time: 10,000 clients reconnecting after a failover would occupy a core for 14 s.
+//! Hashing therefore runs on a worker thread, and verified passwords are cached as cheap hashes under a per-process
+//! key.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -17,15 +18,15 @@ use super::Worker;
 use super::hash_queue::{Added, CheckId, Checked, HashQueue, WAITER_BYTES, Waiter};
 use crate::connection::Connection;
 
-/// How many users are known again. Past it the memory begins anew.
+/// The maximum number of cached users. The cache is cleared when it is full.
 const CACHED_MAX: usize = 10_000;
-/// What is told where the user or the password is wrong.
+/// The failure for an unknown user or a wrong password.
 const INVALID_CREDENTIALS: Failure = Failure::new("unknown user or wrong password");
 
-/// The users of the configuration, and what is known of others.
+/// The configured users, and the cache of verified passwords.
 pub(crate) struct Passwords {
     configured: BTreeMap<String, Configured>,
-    /// Ends with the process.
+    /// A random key that lasts only for this process.
     cache_key: [u8; 32],
     verified: Mutex<BTreeMap<String, [u8; 32]>>,
     queue: Mutex<HashQueue>,
@@ -34,14 +35,14 @@ pub(crate) struct Passwords {
 
 struct Configured {
     password: Secret,
-    /// Made at the first log-in, when the cluster has the id that salts come from.
+    /// Derived on first use, because the salts depend on the cluster id.
     credentials: BTreeMap<ScramMechanism, OnceLock<Arc<ScramCredential>>>,
 }
 
-/// What a log-in by SCRAM is checked with.
+/// The credential for a SCRAM exchange.
 pub(super) struct Found {
     pub(super) credential: Arc<ScramCredential>,
-    /// There is such a user.
+    /// Whether the user exists.
     pub(super) is_known: bool,
 }
 
@@ -69,7 +70,7 @@ impl Passwords {
         self.configured.contains_key(user)
     }
 
-    /// The credential of a user, or what looks like one.
+    /// Returns a user's credential, or a decoy for an unknown user.
     pub(super) fn credential(&self, image: &MetadataImage, user: &str, mechanism: ScramMechanism) -> Found {
         let decoy = self.decoy(image, user, mechanism);
         let found = match self.configured.get(user) {
@@ -88,14 +89,14 @@ impl Passwords {
         Found { credential: found.map_or(decoy, Arc::clone), is_known: found.is_some() }
     }
 
-    /// The credential that an unknown user seems to have. Its salt comes from the cluster's id, which is random and equal on all
-    /// nodes. Any client is shown salts, so one that came from a password would let it guess that offline.
+    /// Returns the decoy credential for a user. Its salt derives from the cluster id, which is random and the same on
+    /// all nodes. Any client can see salts, so a salt derived from a password would allow offline guessing.
     fn decoy(&self, image: &MetadataImage, user: &str, mechanism: ScramMechanism) -> Arc<ScramCredential> {
         let key = image.cluster_id().map_or(self.cache_key.as_slice(), str::as_bytes);
         Arc::new(ScramCredential::of_nobody(mechanism, key, user))
     }
 
-    /// Checks a password that has come as it is.
+    /// Verifies a plaintext password.
     pub(super) fn check(
         self: &Arc<Self>,
         image: &MetadataImage,
@@ -105,7 +106,7 @@ impl Passwords {
     ) {
         let PlainLogin { user, password } = login;
         if let Some(known) = self.configured.get(&user) {
-            // Hashes of the same length take the same time to compare, whatever is in them.
+            // Compare hashes, so that the time taken does not depend on the password.
             let hash = |password: &Secret| keyed_hash(&self.cache_key, &[password.expose().as_bytes()]);
             return checked(if hash(&known.password) == hash(&password) {
                 Ok(())
@@ -113,7 +114,7 @@ impl Passwords {
                 Err(INVALID_CREDENTIALS)
             });
         }
-        // A user may have credentials of different passwords: either lets in, as either does by SCRAM.
+        // A user's mechanisms may have different passwords. Each is accepted, as it would be with SCRAM.
         let stored: Vec<(ScramMechanism, Arc<ScramCredential>)> = ScramMechanism::ALL
             .into_iter()
             .filter_map(|mechanism| Some((mechanism, Arc::clone(image.scram_credential(&user, mechanism)?))))
@@ -127,7 +128,7 @@ impl Passwords {
             return checked(Ok(()));
         }
         let passwords = Arc::clone(self);
-        // The answer to somebody who is not there takes as long.
+        // Hash against a decoy for unknown users, so that their failure takes just as long.
         let decoy = || {
             let mechanism = ScramMechanism::Sha256;
             (mechanism, self.decoy(image, &user, mechanism))

@@ -1,4 +1,4 @@
-//! Reading a partition of an internal topic into its coordinator, a chunk at a time and with no lock held.
+//! Replays a partition of an internal topic into a coordinator, one chunk at a time and without holding a lock.
 
 use std::sync::Arc;
 
@@ -10,12 +10,12 @@ use chronik_types::Offset;
 
 use crate::partition::Partition;
 
-/// How much of the log is read at once, in bytes. A batch that is larger is read whole.
+/// The size of one read, in bytes. A larger batch is read whole.
 pub(super) const CHUNK_BYTES_MAX: usize = 1024 * 1024;
-/// The most that a compressed batch may become, in bytes. Coordinators compress nothing; this is for logs that another
-/// program, such as Apache Kafka, has written.
+/// The maximum decompressed size of a batch, in bytes. Chronik's coordinators never compress, but logs written by
+/// Apache Kafka may be compressed.
 const INFLATED_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// The most that a marker may take, in bytes. It is one small record.
+/// The maximum size of a transaction marker, which is one small record, in bytes.
 const MARKER_BYTES_MAX: usize = 4096;
 
 /// Why a shard could not be loaded.
@@ -24,44 +24,44 @@ pub(super) enum LoadError {
     /// The log cannot be read.
     #[error("cannot read the log at offset {offset}")]
     Read {
-        /// Where.
+        /// The offset of the read.
         offset: i64,
-        /// Why.
+        /// The cause.
         #[source]
         source: LogError,
     },
-    /// One of its files cannot be read.
+    /// A segment file cannot be read.
     #[error("cannot read a segment at byte {position}")]
     File {
-        /// Where.
+        /// The byte position in the file.
         position: u64,
-        /// Why.
+        /// The cause.
         #[source]
         source: std::io::Error,
     },
-    /// What was read is no batch.
+    /// A batch is corrupt.
     #[error("the log has a corrupt batch after offset {offset}; restore the partition's directory")]
     Batch {
-        /// Where the read began.
+        /// The offset of the read.
         offset: i64,
-        /// What is wrong with it.
+        /// The cause.
         #[source]
         source: BatchError,
     },
 }
 
-/// What a chunk has come to.
+/// The result of reading one chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Progress {
-    /// So many bytes were read, and there is more.
+    /// This many bytes were read, and more remain.
     More(usize),
-    /// The rest is in the log and not committed yet.
+    /// The remaining records are not committed yet.
     NotCommitted,
     /// Everything has been read.
     Done,
 }
 
-/// A coordinator on its way from its log.
+/// A coordinator that is being loaded.
 pub(super) struct Load<C> {
     pub(super) partition: Arc<Partition>,
     pub(super) coordinator: C,
@@ -69,9 +69,9 @@ pub(super) struct Load<C> {
     next: Offset,
     /// The offset at which the last read found nothing.
     found_empty: Option<Offset>,
-    /// The end of the log when the load began. Records below it may not be committed yet: those of the leader before, or of an
-    /// earlier coordinator in the same epoch. They are replayed once they are committed. If the load ended at the high
-    /// watermark of 90 while the log ended at 100, the last ten records would be committed without this coordinator's knowing.
+    /// The log end offset when the load started. Records below it, from the previous leader or an earlier coordinator
+    /// in the same epoch, may be uncommitted, and are replayed once they commit. Stopping at a high watermark of 90
+    /// with a log end of 100 would let ten records commit without the coordinator seeing them.
     end: Offset,
 }
 
@@ -81,12 +81,12 @@ impl<C: Coordinator> Load<C> {
         Self { partition, coordinator, record_count: 0, next, found_empty: None, end }
     }
 
-    /// Whether there is nothing to read.
+    /// Returns whether nothing is left to read.
     pub(super) fn is_empty(&self) -> bool {
         self.end <= self.next
     }
 
-    /// Reads and replays one chunk of what is committed.
+    /// Reads and replays one chunk of committed records.
     pub(super) fn read_chunk(&mut self) -> Result<Progress, LoadError> {
         let offset = self.next;
         if self.is_empty() {
@@ -123,19 +123,19 @@ impl<C: Coordinator> Load<C> {
         if offset < after {
             self.next = after;
         } else if read.is_held_back {
-            // The next batch is not committed as a whole, or its header has rotted and is repaired soon.
+            // The next batch is only partly committed, or its header is corrupt and will be repaired soon.
             return Ok(Progress::NotCommitted);
         } else if self.found_empty.replace(offset) == Some(offset) {
-            // The last batches below the end were compacted away. The log is asked twice before the load goes on without them,
-            // since records that are passed over by mistake would not be missed.
+            // Compaction removed the last batches below the end. Require two empty reads before skipping them, because
+            // records skipped by mistake would go unnoticed.
             self.next = if read.next_offset <= offset { committed_end } else { read.next_offset };
         }
         let byte_count = parts.iter().map(Bytes::len).sum();
         Ok(if self.end <= self.next { Progress::Done } else { Progress::More(byte_count) })
     }
 
-    /// Replays batches of which the first begins at `next` or later, and gives the offset after the last. Their checksums are
-    /// compared here: bytes may have changed since they were written.
+    /// Replays batches that start at or after `next`, and returns the offset after the last. Verifies their checksums,
+    /// because the data may have been corrupted on disk.
     fn replay(&mut self, part: &Bytes, mut next: Offset) -> Result<Offset, BatchError> {
         for batch in BatchIter::new(part) {
             let batch = batch?;
@@ -151,12 +151,12 @@ impl<C: Coordinator> Load<C> {
             let mut records = RecordIter::new(batch.bytes, INFLATED_BYTES_MAX)?;
             while let Some(record) = records.next_record()? {
                 let Some(key) = record.key else { continue };
-                // Copied: the coordinator must not hold on to the chunk of log that it was read from.
+                // Copy the record, so that the coordinator does not keep the whole chunk alive.
                 let copied = Record {
                     key: Bytes::copy_from_slice(key),
                     value: record.value.map(Bytes::copy_from_slice),
                 };
-                // One record that cannot be read must not keep all others of its partition from being served.
+                // One unreadable record must not make the whole shard unavailable.
                 if let Err(error) = self.coordinator.replay(record.offset, producer, &copied) {
                     self.log_skipped(record.offset, &error);
                 }
@@ -166,8 +166,8 @@ impl<C: Coordinator> Load<C> {
         Ok(next)
     }
 
-    /// Replays a control batch, which holds one record. Markers of transactions are the only control records that a
-    /// partition leader writes.
+    /// Replays a control batch, which has one record. Transaction markers are the only control records that partition
+    /// leaders write.
     fn replay_control(&mut self, offset: Offset, producer: Producer, batch: &[u8]) {
         let marker = RecordIter::new(batch, MARKER_BYTES_MAX).and_then(|mut records| {
             records.next_record()?.map_or(Ok(None), |record| EndTxnMarker::from_record(&record))

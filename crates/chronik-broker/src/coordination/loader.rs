@@ -1,8 +1,8 @@
-//! Makes the coordinators of one topic and loads them in the background: one after the other, a chunk at a time, on the
-//! thread of the timers.
+//! Creates the coordinators of one internal topic and loads them in the background: sequentially, in chunks, on the
+//! timer thread.
 //!
-//! A turn reads no more than [`TURN_BYTES_MAX`], so that other timers are late by milliseconds at most, however large the
-//! log has become. Requests never wait for a load; they are refused with `COORDINATOR_LOAD_IN_PROGRESS`.
+//! A turn reads at most [`TURN_BYTES_MAX`], so other timers are delayed by milliseconds at most, however large the log
+//! is. Requests never wait for a load; they fail with `COORDINATOR_LOAD_IN_PROGRESS`.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -19,36 +19,35 @@ use super::load::{CHUNK_BYTES_MAX, Load, LoadError, Progress};
 use super::shard::Shard;
 use super::topic_deletions::TopicDeletions;
 
-/// How much one turn reads, in bytes.
+/// The bytes read per turn.
 const TURN_BYTES_MAX: usize = CHUNK_BYTES_MAX;
-/// What opening a log counts for, in bytes: its files may have to be made.
+/// The cost of opening a log, in bytes of a turn. Its files may have to be created.
 const OPEN_COST_BYTES: usize = 64 * 1024;
-/// The pause between two turns, in which the other timers have theirs.
+/// The pause between two turns, during which other timers run.
 const TURN_PAUSE_MS: u64 = 1;
-/// How long to wait for the rest of a log to be committed before looking again. Followers take milliseconds.
+/// The polling interval while the rest of a log is uncommitted. Followers normally catch up within milliseconds.
 const NOT_COMMITTED_PAUSE_MS: u64 = 20;
-/// The longest time after a failed load until the log is read again. A disk or a log that fails for so long is mended by a
-/// human.
+/// The longest delay before a failed load is retried. A failure that lasts this long needs an operator.
 const RETRY_MS: u64 = 10_000;
-/// The time after the first failure: bytes that were read wrongly once may be right the next time. It doubles with each
-/// further failure, up to [`RETRY_MS`].
+/// The delay after the first failure, which may be a transient read error. It doubles with each further failure, up to
+/// [`RETRY_MS`].
 const FIRST_RETRY_MS: u64 = 100;
 
-/// Makes and loads the coordinators of one topic.
+/// Creates and loads the coordinators of one internal topic.
 pub(super) struct Loader<C: Coordinator> {
     partitions: Weak<Partitions>,
-    /// Who does what the coordinators cannot do by their logs.
+    /// Runs the coordinators' external actions.
     pub(super) actions: Arc<dyn ActionRunner<C>>,
     pub(super) deletions: TopicDeletions,
-    /// The settings in force.
+    /// The current settings.
     config: RwLock<C::Config>,
     queue: Mutex<Queue<C>>,
 }
 
-/// The shards that are being loaded. Bounded by the partitions of the topic, each of which has one shard.
+/// The shards being loaded. Bounded by the topic's partition count, because each partition has one shard.
 struct Queue<C: Coordinator> {
     waiting: VecDeque<Job<C>>,
-    /// The earliest turn that has been arranged for.
+    /// The time of the earliest scheduled turn.
     armed: Option<MonotonicMs>,
 }
 
@@ -56,7 +55,7 @@ struct Job<C: Coordinator> {
     shard: Arc<Shard<C>>,
     /// `None` until its first turn.
     load: Option<Load<C>>,
-    /// The load does not go on before.
+    /// The load pauses until this time.
     not_before: MonotonicMs,
     started: Now,
     /// How long to wait after the next failure, in milliseconds.
@@ -79,7 +78,7 @@ impl<C: Coordinator> Loader<C> {
         }
     }
 
-    /// The broker, unless it has ended.
+    /// Returns the broker's partitions, or `None` if the broker was dropped.
     pub(super) fn partitions(&self) -> Option<Arc<Partitions>> {
         self.partitions.upgrade()
     }
@@ -88,19 +87,19 @@ impl<C: Coordinator> Loader<C> {
         self.config.read().clone()
     }
 
-    /// Coordinators that are made from now on have these settings.
+    /// Sets the settings for coordinators created from now on.
     pub(super) fn set_config(&self, config: &C::Config) {
         self.config.write().clone_from(config);
     }
 
-    /// A coordinator that has read nothing yet.
+    /// Creates an empty coordinator.
     pub(super) fn new_coordinator(&self, partitions: &Partitions) -> C {
         let seed = (u64::from(partitions.cluster.random.next_u32()) << 32)
             | u64::from(partitions.cluster.random.next_u32());
         C::new(self.config(), seed)
     }
 
-    /// Has `shard` loaded.
+    /// Queues `shard` for loading.
     pub(super) fn load(self: &Arc<Self>, partitions: &Partitions, now: Now, shard: Arc<Shard<C>>) {
         let not_before = now.monotonic;
         self.queue.lock().waiting.push_back(Job {
@@ -113,15 +112,15 @@ impl<C: Coordinator> Loader<C> {
         self.arm(partitions, not_before);
     }
 
-    /// A request needs `shard`, which is loaded before all others then. If its log is empty, as that of a new topic is, it is
-    /// loaded by this call, so that the first request to a new topic need not be sent again.
+    /// Moves `shard` to the front of the queue, because a request needs it. An empty log, as in a new topic, is loaded
+    /// at once, so that the first request needs no retry.
     pub(super) fn prioritize(self: &Arc<Self>, partitions: &Partitions, shard: &Arc<Shard<C>>) {
         if let Some(job) = self.take_unstarted(shard) {
             self.begin_first(partitions, job);
         }
     }
 
-    /// [`Loader::prioritize`], with something that happens while the job is out of the queue.
+    /// Like [`Loader::prioritize`], but calls `interleaved` while the job is out of the queue.
     #[cfg(test)]
     pub(super) fn prioritize_around(
         self: &Arc<Self>,
@@ -140,7 +139,7 @@ impl<C: Coordinator> Loader<C> {
         } else {
             let not_before = job.not_before;
             self.queue.lock().waiting.push_front(job);
-            // Its turn may have come and gone while it was out of the queue.
+            // The scheduled turn may have run while the job was out of the queue.
             self.arm(partitions, not_before);
         }
     }
@@ -152,7 +151,7 @@ impl<C: Coordinator> Loader<C> {
         queue.waiting.remove(position)
     }
 
-    /// Arranges for a turn at `deadline`, unless there is one before that.
+    /// Schedules a turn at `deadline`, unless an earlier one is scheduled.
     fn arm(self: &Arc<Self>, partitions: &Partitions, deadline: MonotonicMs) {
         {
             let mut queue = self.queue.lock();
@@ -164,7 +163,7 @@ impl<C: Coordinator> Loader<C> {
         partitions.cluster.timers.arm(deadline, Arc::clone(self) as Arc<dyn Expire>);
     }
 
-    /// Loads what is due, up to the bound of a turn, and gives when to go on.
+    /// Runs one turn of the loads that are due. Returns when to continue.
     fn turn(self: &Arc<Self>, partitions: &Partitions, now: Now) -> Option<MonotonicMs> {
         let mut read_bytes = 0_usize;
         let job_count = self.queue.lock().waiting.len();
@@ -176,7 +175,7 @@ impl<C: Coordinator> Loader<C> {
             }
             loop {
                 if TURN_BYTES_MAX <= read_bytes {
-                    // First in line, so that shards become ready one by one.
+                    // Keep the job at the front, so that shards become available one by one.
                     self.queue.lock().waiting.push_front(job);
                     return Some(now.monotonic.plus_ms(TURN_PAUSE_MS));
                 }
@@ -209,20 +208,20 @@ impl<C: Coordinator> Loader<C> {
     }
 }
 
-/// A load that has failed. The reason has been logged if a human has to mend it.
+/// A failed load. The cause has been logged if it needs an operator.
 struct Abandoned {
-    /// When to try again, in milliseconds.
+    /// The retry delay, in milliseconds.
     retry_ms: u64,
 }
 
 impl<C: Coordinator> Job<C> {
-    /// The load, which begins with this call unless it has begun before.
+    /// Returns the load, starting it if necessary.
     fn begin(&mut self, loader: &Loader<C>, partitions: &Partitions) -> Result<&mut Load<C>, Abandoned> {
         match &mut self.load {
             Some(load) => Ok(load),
             none => {
                 let partition = self.shard.open(partitions).map_err(|error| Abandoned {
-                    // The partition has not taken up yet that it leads.
+                    // The partition has not applied its leadership yet.
                     retry_ms: if error == ErrorCode::NotLeaderOrFollower {
                         NOT_COMMITTED_PAUSE_MS
                     } else {

@@ -1,12 +1,12 @@
-//! The coordinators of this broker: one [`Shard`] for each partition of an internal topic that it leads.
+//! The coordinator runtime: one [`Shard`] for each partition of an internal topic that this broker leads.
 //!
-//! [`Shards`] holds those of one topic, such as `__consumer_offsets`, and knows nothing of what they coordinate: the rules are
-//! those of a [`Coordinator`]; here they meet the log, the timers and the connections.
+//! [`Shards`] holds the shards of one topic, such as `__consumer_offsets`. A [`Coordinator`] implements the state
+//! machine, and this module connects it to the log, timers and client connections.
 //!
-//! A shard belongs to one leader epoch. It is made when the metadata image says that this broker leads the partition, is
-//! loaded from the partition's log in the background, and ends when the topic is deleted or any broker is elected in a later
-//! epoch. Say that this broker leads partition 7 in epoch 3 and is elected again in epoch 5: the shard of epoch 3 tells all
-//! who wait `NOT_COORDINATOR`, and that of epoch 5 reads the log anew.
+//! A shard belongs to one leader epoch. It is created when the metadata makes this broker the partition's leader, and
+//! loaded from the log in the background. It is retired when the topic is deleted or the leader epoch changes. For
+//! example, if this broker leads in epoch 3 and is elected again in epoch 5, the first shard fails its pending requests
+//! with `NOT_COORDINATOR`, and a new shard reloads the log.
 
 mod load;
 mod loader;
@@ -31,13 +31,13 @@ use loader::Loader;
 use shard::ShardId;
 pub(crate) use shard::{ResponseCallback, Shard};
 
-/// Does what coordinators ask for beside their log.
+/// Runs the actions of a coordinator other than writes to its log.
 pub(crate) trait ActionRunner<C: Coordinator>: Send + Sync {
-    /// Begins an errand of `shard`, whose coordinator is told the outcome. Called with no lock held.
+    /// Starts an action of `shard`, and later reports the outcome to its coordinator. Called with no lock held.
     fn run(&self, now: Now, shard: &Arc<Shard<C>>, action: C::Errand);
 }
 
-/// For coordinators that ask for nothing.
+/// The runner for coordinators that have no external actions.
 pub(crate) struct NoActions;
 
 impl<C: Coordinator<Errand = Infallible>> ActionRunner<C> for NoActions {
@@ -46,19 +46,19 @@ impl<C: Coordinator<Errand = Infallible>> ActionRunner<C> for NoActions {
     }
 }
 
-/// Shards by partition, in an order that does not change from run to run.
+/// Shards by partition, in a deterministic order.
 type ByPartition<C> = BTreeMap<(TopicId, PartitionIndex), Arc<Shard<C>>>;
 
 /// The shards of one internal topic.
 pub(crate) struct Shards<C: Coordinator> {
     by_partition: RwLock<ByPartition<C>>,
-    /// Held while shards are made and retired.
+    /// Held while shards are created and retired.
     changing: Mutex<()>,
     loader: Arc<Loader<C>>,
 }
 
 impl<C: Coordinator> Shards<C> {
-    /// No shards, with the settings that the broker has started with.
+    /// Creates an empty set of shards.
     pub(crate) fn new(
         partitions: Weak<Partitions>,
         config: C::Config,
@@ -71,12 +71,12 @@ impl<C: Coordinator> Shards<C> {
         }
     }
 
-    /// The settings in force.
+    /// Returns the current settings.
     pub(crate) fn config(&self) -> C::Config {
         self.loader.config()
     }
 
-    /// Puts other settings in force, for the coordinators that there are and those to come.
+    /// Applies new settings to all current and future coordinators.
     pub(crate) fn set_config(&self, now: Now, config: &C::Config) {
         self.loader.set_config(config);
         for shard in self.all() {
@@ -84,7 +84,7 @@ impl<C: Coordinator> Shards<C> {
         }
     }
 
-    /// The leader of the partition whose coordinator coordinates `key`, as far as this broker knows.
+    /// Returns the broker that coordinates `key`, as far as this broker knows.
     pub(crate) fn leader(partitions: &Partitions, key: &str) -> Option<NodeId> {
         let image = partitions.cluster.metadata.image();
         let (topic_id, index) = partition_of_key::<C>(&image, key)?;
@@ -96,7 +96,7 @@ impl<C: Coordinator> Shards<C> {
         self.by_partition.read().get(&(topic_id, index)).cloned()
     }
 
-    /// Every shard that has been made, in the order of the partitions.
+    /// Returns all existing shards, in partition order.
     pub(crate) fn all(&self) -> Vec<Arc<Shard<C>>> {
         self.by_partition.read().values().cloned().collect()
     }
@@ -105,8 +105,8 @@ impl<C: Coordinator> Shards<C> {
         self.by_partition.write().remove(&key)
     }
 
-    /// The shard that coordinates `key`, the name by which clients find a coordinator. Where another broker coordinates it, the
-    /// shard refuses everything with `NOT_COORDINATOR`, in the form of each request.
+    /// Returns the shard for `key`, a group id or transactional id. If this broker is not the coordinator, returns a
+    /// placeholder that fails every request with `NOT_COORDINATOR` in that request's response format.
     pub(crate) fn coordinating(&self, partitions: &Partitions, now: Now, key: &str) -> Arc<Shard<C>> {
         self.find(partitions, now, key).unwrap_or_else(|error| {
             tracing::debug!(topic = C::TOPIC, key, %error, "this broker is not the coordinator for the key");
@@ -145,8 +145,8 @@ impl<C: Coordinator> Shards<C> {
             .collect()
     }
 
-    /// Whether this broker leads a partition by its own image, and another broker may have been elected for it by now, since
-    /// this one has no contact with the cluster.
+    /// Returns whether this broker leads a partition of the topic according to its image, but may have been deposed
+    /// because its quorum lease has expired.
     pub(crate) fn may_be_deposed(partitions: &Partitions) -> bool {
         let image = partitions.cluster.metadata.image();
         let all = image.topic(C::TOPIC).into_iter().flat_map(|topic| topic.partitions());
@@ -154,7 +154,7 @@ impl<C: Coordinator> Shards<C> {
         led.any(|(_, partition)| partitions.cluster.known_leader(partition).is_none())
     }
 
-    /// The shard of a partition that this broker leads. One that is not loaded yet is loaded before all others.
+    /// Returns the shard of a partition that this broker leads, and prioritizes its load if it is still loading.
     fn led(
         &self,
         partitions: &Partitions,
@@ -179,8 +179,8 @@ impl<C: Coordinator> Shards<C> {
         Ok(shard)
     }
 
-    /// Follows a change of the image: shards are made and retired as their partitions change leaders, and all coordinators
-    /// hear of deleted topics.
+    /// Applies a metadata change: creates and retires shards as leaders change, and passes topic deletions to the
+    /// coordinators.
     pub(crate) fn apply(&self, partitions: &Partitions, delta: &Delta) {
         let now = partitions.cluster.clock.now();
         for topic in delta.topics_deleted.iter().filter(|topic| &*topic.name == C::TOPIC) {
@@ -202,11 +202,11 @@ impl<C: Coordinator> Shards<C> {
     /// Records the topics that an entry deletes for the shards that this broker leads in `image`. Called on the Raft thread, so it
     /// takes no lock that is held during IO.
     pub(crate) fn record_deletions(&self, cluster: &Cluster, image: &MetadataImage, delta: &Delta) {
-        // A snapshot may delete a topic and bring a new one of the same name. The coordinators' state under that name belongs to
-        // the new topic by then.
+        // A snapshot may delete a topic and create another with the same name. The coordinators' state under that name
+        // then belongs to the new topic.
         let gone = delta.topics_deleted.iter().filter(|topic| image.topic(&topic.name).is_none());
         let names: BTreeSet<String> = gone.map(|topic| topic.name.to_string()).collect();
-        // Entries from before this process's registration were for an earlier incarnation's coordinators.
+        // Entries from before this incarnation's registration applied to an earlier incarnation's coordinators.
         if names.is_empty() || cluster.epoch_in(image).is_none() {
             return;
         }
@@ -218,8 +218,7 @@ impl<C: Coordinator> Shards<C> {
         }
     }
 
-    /// Retires the shards of partitions that another replica may lead by now, since this broker has no contact with the
-    /// cluster.
+    /// Retires the shards of replicated partitions, which may have a new leader now that the quorum lease has expired.
     pub(crate) fn on_lease_lost(&self, now: Now, image: &MetadataImage) {
         self.retire_where(now, |(topic_id, index)| {
             let partition = image.topic_by_id(topic_id).and_then(|topic| topic.partition(index));
@@ -238,7 +237,7 @@ impl<C: Coordinator> Shards<C> {
         }
     }
 
-    /// Brings one partition's shard in line with the image as it is now, and gives it if this broker leads.
+    /// Creates or retires one partition's shard to match the current image. Returns the shard if this broker leads.
     fn follow_image(
         &self,
         partitions: &Partitions,
@@ -246,7 +245,7 @@ impl<C: Coordinator> Shards<C> {
         topic_id: TopicId,
         index: PartitionIndex,
     ) -> Option<Arc<Shard<C>>> {
-        // The image is read under the lock: of two threads that come here the later one acts on the later image.
+        // Read the image under the lock, so that the later of two threads acts on the later image.
         let changing = self.changing.lock();
         let image = partitions.cluster.metadata.image();
         let key = (topic_id, index);
@@ -278,7 +277,8 @@ impl<C: Coordinator> Shards<C> {
         next
     }
 
-    /// Hurries the load of a key's shard, which has not begun, as a request does; `interleaved` happens in the middle of that.
+    /// Prioritizes the unstarted load of a key's shard, as a request does, and calls `interleaved` in the middle of
+    /// that.
     #[cfg(test)]
     pub(crate) fn prioritize_around(&self, partitions: &Partitions, key: &str, interleaved: impl FnOnce()) {
         let (topic_id, index) =
@@ -288,7 +288,7 @@ impl<C: Coordinator> Shards<C> {
     }
 }
 
-/// What a coordinator is told of a request beside its body.
+/// Builds the request context that a coordinator needs.
 pub(crate) fn coordinator_context(cluster: &Cluster, context: &RequestContext) -> CoordinatorContext {
     CoordinatorContext {
         request_id: RequestId(cluster.next_parked_id()),
@@ -299,7 +299,7 @@ pub(crate) fn coordinator_context(cluster: &Cluster, context: &RequestContext) -
     }
 }
 
-/// The partition whose leader coordinates `key`.
+/// Returns the partition that `key` hashes to.
 fn partition_of_key<C: Coordinator>(image: &MetadataImage, key: &str) -> Option<(TopicId, PartitionIndex)> {
     let topic = image.topic(C::TOPIC)?;
     let partition_count = i32::try_from(topic.partitions().count()).unwrap_or(i32::MAX);

@@ -1,9 +1,9 @@
-//! One partition of an internal topic in one leader epoch: its coordinator, and the requests that wait for it.
+//! A shard: the coordinator of one internal partition in one leader epoch, and its pending requests.
 //!
-//! The coordinator is called under the shard's lock, and its writes are appended under that lock, so that they stand in the
-//! log in the order of their ids. The partition reports the outcome of a write from within the append or later, from any
-//! thread. The outcome is queued, and the next thread that finds the lock free tells the coordinator: so an outcome never
-//! waits for the lock that its own append holds. Answers are sent with no lock held.
+//! The coordinator runs under the shard's lock, and its writes are appended under that lock, so they appear in the log
+//! in id order. The partition reports a write's outcome from within the append or later, on any thread. Outcomes are
+//! therefore queued, and the next thread that finds the lock free delivers them; an outcome never blocks on the lock
+//! that its own append holds. Responses are sent with no lock held.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Weak};
@@ -22,22 +22,22 @@ use crate::waiting::Waiting;
 use super::loader::Loader;
 use super::writes::{Writes, encode, is_certain};
 
-/// Sends the answer to one request.
+/// Sends the response to one request.
 pub(crate) type ResponseCallback<R> = Box<dyn FnOnce(R) + Send>;
 
-/// One partition of an internal topic, as long as this broker leads it in one epoch.
+/// One partition of an internal topic, while this broker leads it in one epoch.
 pub(crate) struct Shard<C: Coordinator> {
     loader: Weak<Loader<C>>,
-    /// `None` for a shard that refuses everything, see [`Shard::not_coordinator`].
+    /// `None` for the placeholder from [`Shard::not_coordinator`].
     id: Option<ShardId>,
     state: Mutex<State<C>>,
-    /// Outcomes of writes that the coordinator has not been told. Bounded by its own bound on pending writes.
+    /// Write outcomes not yet delivered to the coordinator. Bounded by its limit on pending writes.
     outcomes: Mutex<Vec<WriteOutcome>>,
-    /// The requests that the coordinator holds; it completes each of them, also one whose client is gone.
+    /// The requests that the coordinator holds. It completes each one, even if the client has disconnected.
     waiting: Mutex<BTreeMap<RequestId, PendingRequest<C::Response>>>,
 }
 
-/// A partition, and the leader epoch of a shard of it.
+/// Identifies a shard by partition and leader epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ShardId {
     pub(super) topic_id: TopicId,
@@ -50,10 +50,10 @@ struct State<C> {
     phase: Phase,
     /// Set while loaded.
     partition: Option<Arc<Partition>>,
-    /// Topics that were deleted while the shard was loading. Bounded by the topics that there were.
+    /// Topics deleted while the shard was loading. Bounded by the number of topics that existed.
     deleted_topics: BTreeSet<String>,
-    /// Counts how often the shard was loaded and unloaded. Write ids begin anew with each coordinator, and the outcome of an
-    /// earlier one's write 3 must not be taken for that of this one's.
+    /// Incremented on every load and unload. Write ids restart with each coordinator, so this keeps an earlier
+    /// coordinator's outcomes from matching the current one's writes.
     generation: u64,
     writes: Writes,
     timer: Option<(MonotonicMs, TimerKey)>,
@@ -61,11 +61,11 @@ struct State<C> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// The log has to be read first; every request is refused with `COORDINATOR_LOAD_IN_PROGRESS`.
+    /// The log is being replayed. Every request fails with `COORDINATOR_LOAD_IN_PROGRESS`.
     Loading,
     Loaded,
-    /// Another broker leads the partition, or its topic is deleted. A retired shard stays so: if this broker is elected again,
-    /// that epoch has a shard of its own.
+    /// Another broker leads the partition, or the topic was deleted. This phase is final: a later election of this
+    /// broker creates a new shard.
     Retired,
 }
 
@@ -76,10 +76,10 @@ struct WriteOutcome {
     outcome: Result<Appended, AppendError>,
 }
 
-/// A request that waits for the coordinator, and its response once that is there.
+/// A request that waits for the coordinator, and a slot for its response.
 type PendingRequest<R> = Arc<Waiting<(ResponseCallback<R>, Option<R>)>>;
 
-/// What a coordinator has left to be done once the shard's lock is free.
+/// Work to do after the shard's lock is released.
 struct DeferredWork<C: Coordinator> {
     responses: Vec<(PendingRequest<C::Response>, C::Response)>,
     actions: Vec<C::Errand>,
@@ -92,12 +92,12 @@ impl<C: Coordinator> Default for DeferredWork<C> {
 }
 
 impl<C: Coordinator> Shard<C> {
-    /// The shard of a partition that this broker has begun to lead. It has read nothing yet.
+    /// Creates the unloaded shard of a partition that this broker has started to lead.
     pub(super) fn new(partitions: &Partitions, loader: &Arc<Loader<C>>, shard_id: ShardId) -> Self {
         Self::with(loader, Some(shard_id), Phase::Loading, loader.new_coordinator(partitions))
     }
 
-    /// A shard that refuses everything with `NOT_COORDINATOR`.
+    /// Creates a placeholder that fails every request with `NOT_COORDINATOR`.
     pub(super) fn not_coordinator(partitions: &Partitions, loader: &Arc<Loader<C>>) -> Self {
         let mut coordinator = loader.new_coordinator(partitions);
         let effects = coordinator.unload();
@@ -128,24 +128,24 @@ impl<C: Coordinator> Shard<C> {
         self.loader.upgrade()?.partitions()
     }
 
-    /// The epoch in which this broker leads the partition, −1 for [`Shard::not_coordinator`].
+    /// Returns the shard's leader epoch, or −1 for [`Shard::not_coordinator`].
     pub(crate) fn leader_epoch(&self) -> LeaderEpoch {
         self.id.map_or(LeaderEpoch::NONE, |shard_id| shard_id.leader_epoch)
     }
 
-    /// Whether the log still has to be read.
+    /// Returns whether the shard is still loading.
     pub(super) fn is_loading(self: &Arc<Self>, now: Now) -> bool {
         let is_loading = self.state.lock().phase == Phase::Loading;
         self.deliver_outcomes(now);
         is_loading
     }
 
-    /// The partition to load from, once it has taken up the lead in this shard's epoch: before that, its log may still be
-    /// truncated and get the records of another leader. Any other reason why there is none is logged.
+    /// Returns the partition to load from, once it leads in this shard's epoch. Until then its log may still be
+    /// truncated or receive another leader's records. Logs all other errors.
     pub(super) fn open(&self, partitions: &Partitions) -> Result<Arc<Partition>, ErrorCode> {
         let shard_id = self.id.ok_or(ErrorCode::NotCoordinator)?;
-        // Until this process is registered, it was an earlier process of this node that was elected. A log that is made now
-        // would hide that the disk has been replaced.
+        // Until this incarnation is registered, the elected leader is an earlier one. Creating the log now would hide
+        // that the disk was replaced.
         if partitions.cluster.registered_epoch().is_none() {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
@@ -158,7 +158,7 @@ impl<C: Coordinator> Shard<C> {
                 Ok(partition)
             });
         opened.inspect_err(|error| {
-            // The image is there a moment before the partition has taken it up.
+            // Not an error: the partition applies the image slightly later.
             if *error != ErrorCode::NotLeaderOrFollower {
                 tracing::error!(
                     topic = C::TOPIC,
@@ -172,18 +172,18 @@ impl<C: Coordinator> Shard<C> {
         })
     }
 
-    /// The log has been read into `coordinator`: requests are served from now on.
+    /// Installs the loaded `coordinator`, and starts serving requests.
     pub(super) fn finish_loading(self: &Arc<Self>, now: Now, partition: Arc<Partition>, coordinator: C) {
         let Some(loader) = self.loader.upgrade() else { return };
         let mut deferred = DeferredWork::default();
         {
             let mut state = self.state.lock();
             if state.phase != Phase::Loading {
-                // This broker was deposed meanwhile.
+                // This broker was deposed during the load.
                 return;
             }
             state.coordinator = coordinator;
-            // The coordinator may have been made before a setting changed.
+            // The settings may have changed since the coordinator was created.
             state.coordinator.set_config(now, loader.config());
             state.partition = Some(partition);
             state.phase = Phase::Loaded;
@@ -199,7 +199,7 @@ impl<C: Coordinator> Shard<C> {
         self.after(now, deferred);
     }
 
-    /// Settings have changed.
+    /// Applies new settings.
     pub(super) fn set_config(self: &Arc<Self>, now: Now, config: &C::Config) {
         {
             let mut state = self.state.lock();
@@ -209,8 +209,8 @@ impl<C: Coordinator> Shard<C> {
         self.deliver_outcomes(now);
     }
 
-    /// Has the coordinator handle a request. `respond` is called once, unless the client closes its `connection` first; a
-    /// request of this broker itself has none.
+    /// Passes a request to the coordinator. Calls `respond` once, unless the client closes `connection` first. Requests
+    /// from this broker itself have no connection.
     pub(crate) fn submit(
         self: &Arc<Self>,
         now: Now,
@@ -222,7 +222,7 @@ impl<C: Coordinator> Shard<C> {
         self.submit_as(now, AppendOrigin::Coordinator, id, connection, respond, run);
     }
 
-    /// The same for a request that writes in the transaction of a producer, or ends it: what it writes is appended as `origin`.
+    /// Like [`Self::submit`], but appends with `origin`. For requests that write in a producer's transaction or end it.
     pub(crate) fn submit_as(
         self: &Arc<Self>,
         now: Now,
@@ -232,7 +232,7 @@ impl<C: Coordinator> Shard<C> {
         respond: ResponseCallback<C::Response>,
         run: impl FnOnce(&mut C) -> Effects<C::Response>,
     ) {
-        // Without partitions the broker is gone, and its connections with it.
+        // The broker was dropped, and its connections with it.
         let Some(partitions) = self.partitions() else { return };
         let finish = |(respond, response): (ResponseCallback<C::Response>, Option<C::Response>), _| {
             if let Some(response) = response {
@@ -247,7 +247,7 @@ impl<C: Coordinator> Shard<C> {
         }
     }
 
-    /// Tells the coordinator something that nobody waits for.
+    /// Passes an event that needs no response to the coordinator.
     pub(crate) fn notify(self: &Arc<Self>, now: Now, run: impl FnOnce(&mut C) -> Effects<C::Response>) {
         self.run(now, AppendOrigin::Coordinator, |state| run(&mut state.coordinator));
     }
@@ -267,7 +267,8 @@ impl<C: Coordinator> Shard<C> {
         found
     }
 
-    /// Reads from the coordinator, unless the shard is in use: its lock may wait for the disk, and not every thread may.
+    /// Reads from the coordinator unless the shard is locked. The lock may be held during disk IO, which some threads
+    /// must not wait for.
     pub(crate) fn try_read<T>(self: &Arc<Self>, now: Now, read: impl FnOnce(&C) -> T) -> Option<T> {
         let found = read(&self.state.try_lock()?.coordinator);
         self.deliver_outcomes(now);
@@ -295,8 +296,8 @@ impl<C: Coordinator> Shard<C> {
         }
     }
 
-    /// This broker does not lead the partition any more: every request that waits is refused with `NOT_COORDINATOR`, by what is
-    /// given. That is called with no lock held, since a refused request of this broker asks for the next shard at once.
+    /// Retires the shard. The returned closure fails all pending requests with `NOT_COORDINATOR`. Call it with no lock
+    /// held, because a failed request from this broker looks up the next shard at once.
     pub(super) fn retire(self: Arc<Self>) -> impl FnOnce(Now) {
         let mut deferred = DeferredWork::default();
         self.unload(&mut self.state.lock(), Phase::Retired, &mut deferred);
@@ -311,8 +312,8 @@ impl<C: Coordinator> Shard<C> {
         if phase == Phase::Loading
             && let Some((loader, partitions)) = &reachable
         {
-            // Requests that come before the log has been read again hear `COORDINATOR_LOAD_IN_PROGRESS` from a coordinator that
-            // has read nothing, and not `NOT_COORDINATOR`.
+            // An empty coordinator returns `COORDINATOR_LOAD_IN_PROGRESS` during the reload, whereas the unloaded one
+            // would return `NOT_COORDINATOR`.
             state.coordinator = loader.new_coordinator(partitions);
         }
         state.phase = phase;
@@ -343,7 +344,7 @@ impl<C: Coordinator> Shard<C> {
         self.after(now, deferred);
     }
 
-    /// Appends the writes, collects the answers and errands, and sets the timer anew.
+    /// Appends the writes, collects the responses and actions, and rearms the timer.
     fn apply_effects(
         self: &Arc<Self>,
         state: &mut State<C>,
@@ -361,7 +362,7 @@ impl<C: Coordinator> Shard<C> {
                     tracing::error!(topic = C::TOPIC, "cannot encode a state change of {}: {error}", C::KIND);
                     let effects = state.coordinator.failed(now, id, ErrorCode::UnknownServerError);
                     self.collect(effects.completions, deferred);
-                    // Their ids are the highest, so they are appended last.
+                    // These writes have the highest ids, so they are appended last.
                     writes.extend(effects.writes);
                     continue;
                 }
@@ -393,13 +394,13 @@ impl<C: Coordinator> Shard<C> {
         }
     }
 
-    /// Does what is left, and tells the coordinator of outcomes that came while the lock was held.
+    /// Runs the deferred work, and delivers the outcomes that arrived while the lock was held.
     fn after(self: &Arc<Self>, now: Now, deferred: DeferredWork<C>) {
         self.finish(now, deferred);
         self.deliver_outcomes(now);
     }
 
-    /// Sends the answers, and has the errands run.
+    /// Sends the responses and starts the actions.
     fn finish(self: &Arc<Self>, now: Now, DeferredWork { responses, actions }: DeferredWork<C>) {
         for (waiting, response) in responses {
             waiting.with_request(|(_, slot)| *slot = Some(response));
@@ -414,8 +415,8 @@ impl<C: Coordinator> Shard<C> {
         }
     }
 
-    /// Tells the coordinator the outcomes of its writes, unless another thread holds the lock: every thread calls this after it
-    /// has released the lock, so that no outcome is left behind.
+    /// Delivers write outcomes to the coordinator, unless another thread holds the lock. Every thread calls this after
+    /// releasing the lock, so no outcome is missed.
     fn deliver_outcomes(self: &Arc<Self>, now: Now) {
         while !self.outcomes.lock().is_empty() {
             let mut deferred = DeferredWork::default();
@@ -440,7 +441,7 @@ impl<C: Coordinator> Shard<C> {
         deferred: &mut DeferredWork<C>,
     ) {
         let refused = match &outcome {
-            // A marker of a transaction that has ended already. Another may be open by now.
+            // This is a marker for a transaction that has already ended. Another transaction may be open by now.
             Ok(appended) if appended.is_duplicate => Some(ErrorCode::DuplicateSequenceNumber),
             Err(error) if is_certain(error) => Some(error.error_code()),
             Ok(_) | Err(_) => None,
@@ -453,7 +454,7 @@ impl<C: Coordinator> Shard<C> {
             Ok(appended) => refused.is_none().then_some(appended.first_offset),
             Err(_) if refused.is_some() => None,
             Err(error) => {
-                // Only the log can tell whether the write is in it: it is read again.
+                // Only the log knows whether the write succeeded, so reload it.
                 self.log_unknown_outcome(&error);
                 self.unload(state, Phase::Loading, deferred);
                 if let Some(loader) = self.loader.upgrade()
@@ -470,7 +471,7 @@ impl<C: Coordinator> Shard<C> {
         }
     }
 
-    /// Reports an outcome for a write, which is named by its position among those that are under way.
+    /// Reports the outcome of the in-flight write at `position`.
     #[cfg(test)]
     pub(crate) fn decide(
         self: &Arc<Self>,
@@ -489,7 +490,7 @@ impl<C: Coordinator> Shard<C> {
     fn log_unknown_outcome(&self, error: &AppendError) {
         let partition = self.id.map(|shard_id| shard_id.index.get());
         if matches!(error, AppendError::Undecided { .. }) {
-            // So ends every lead that another broker takes over.
+            // This is normal when another broker takes over the leadership.
             tracing::debug!(topic = C::TOPIC, partition, "reloading the coordinator from its log: {error}");
         } else {
             tracing::error!(
@@ -506,7 +507,7 @@ impl<C: Coordinator> Shard<C> {
             return;
         }
         let Some(deadline) = state.coordinator.next_deadline() else { return };
-        // A timer that fires early costs one look. Setting it anew whenever a request moves the next deadline would cost more.
+        // An early timer costs one poll, which is cheaper than rearming whenever a request postpones the deadline.
         if state.timer.is_some_and(|(armed, _)| armed <= deadline) {
             return;
         }
@@ -525,12 +526,12 @@ impl<C: Coordinator> Shard<C> {
 impl<C: Coordinator> Expire for Shard<C> {
     fn expire(self: Arc<Self>, now: Now) {
         if self.partitions().is_none_or(|partitions| partitions.cluster.is_stopping()) {
-            // Clients that wait are sent away, as Kafka does it, and find their coordinator again when the broker is back.
+            // Fail the pending requests, as Kafka does. Clients find their coordinator again after the restart.
             self.retire()(now);
             return;
         }
         self.run(now, AppendOrigin::Coordinator, |state| {
-            // The key that was armed is spent, unless an earlier one has taken its place meanwhile.
+            // The armed timer has fired, unless another one has replaced it since.
             if state.timer.is_some_and(|(armed, _)| armed <= now.monotonic) {
                 state.timer = None;
             }

@@ -1,4 +1,4 @@
-//! The writes of one coordinator on their way through the log.
+//! Encodes a coordinator's writes, and orders their outcomes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,14 +10,14 @@ use chronik_types::{Now, Offset, ProducerEpoch, ProducerId};
 
 use crate::partition::marker_batch;
 
-/// The writes that are under way. The coordinator is told of commits in the order of the log, while two threads may report
-/// two writes in any order. Say that writes 7 and 8 are under way, and 8 is reported as committed first: it waits here until
-/// 7 is committed or has failed. Bounded by the coordinator's own bound on pending writes.
+/// The writes in flight. The coordinator must see commits in log order, but threads may report them in any order. If
+/// write 8 is reported as committed before write 7, it waits here until 7 commits or fails. Bounded by the
+/// coordinator's limit on pending writes.
 #[derive(Default)]
 pub(super) struct Writes {
     /// Neither committed nor failed.
     undecided: BTreeSet<WriteId>,
-    /// Committed, while an earlier write is undecided; with the first offset of each.
+    /// Committed writes that wait for an earlier one, with their first offsets.
     committed: BTreeMap<WriteId, Offset>,
 }
 
@@ -26,8 +26,7 @@ impl Writes {
         self.undecided.insert(write);
     }
 
-    /// Notes that a write is committed at an offset, or has failed. Gives the commits that the coordinator can be told of
-    /// now, in their order.
+    /// Records that a write committed at an offset, or failed. Returns the commits that can now be delivered, in order.
     pub(super) fn decide(
         &mut self,
         write: WriteId,
@@ -48,8 +47,8 @@ impl Writes {
     }
 }
 
-/// Whether a write that failed so is certainly not in the log. After an error of the disk a part of it may be there, and a
-/// write that was in the log when this broker seemed to be deposed may be committed yet.
+/// Returns whether a write that failed with `error` is certainly not in the log. After a disk error part of it may be
+/// there, and a write that was appended before this broker appeared to be deposed may still commit.
 pub(super) fn is_certain(error: &AppendError) -> bool {
     !matches!(
         error,
@@ -57,7 +56,7 @@ pub(super) fn is_certain(error: &AppendError) -> bool {
     )
 }
 
-/// The bytes of a batch. All its records get the time of `now`.
+/// Encodes a batch. All its records get the timestamp `now`.
 pub(super) fn encode(now: Now, batch: &Batch) -> Result<BytesMut, BuildError> {
     let options = |producer: Option<Producer>| BatchOptions {
         producer_id: producer.map_or(ProducerId::NONE, |producer| producer.id),

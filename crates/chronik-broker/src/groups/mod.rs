@@ -1,7 +1,7 @@
-//! The groups that this broker coordinates, in the partitions of `__consumer_offsets` that it leads.
+//! The group coordinator, for the partitions of `__consumer_offsets` that this broker leads.
 //!
-//! The rules of groups are those of [`GroupCoordinator`], and `coordination` runs it; here the requests and their answers
-//! find the way to it and back.
+//! [`GroupCoordinator`] implements the protocol, and the `coordination` module runs it. This module routes requests to
+//! the right shard and sends the responses.
 
 mod reply;
 
@@ -25,14 +25,14 @@ use crate::partitions::Partitions;
 /// The groups that this broker coordinates.
 pub struct Groups {
     partitions: Arc<Partitions>,
-    /// Those of `__consumer_offsets`.
+    /// The shards of `__consumer_offsets`.
     shards: Shards<GroupCoordinator>,
 }
 
 /// One partition of `__consumer_offsets` that this broker leads.
 pub(crate) type GroupShard = Shard<GroupCoordinator>;
 
-/// The metadata image, as the coordinator asks it.
+/// Gives the coordinator access to the topics of a metadata image.
 pub(crate) struct ImageTopics(pub(crate) Arc<MetadataImage>);
 
 impl Topics for ImageTopics {
@@ -50,12 +50,13 @@ impl Topics for ImageTopics {
     }
 }
 
-/// The metadata image for a client that may not do this to every topic.
+/// Like [`ImageTopics`], but also authorizes `operation` on each topic for a client.
 pub(crate) struct AllowedTopics<'a> {
     pub(crate) topics: ImageTopics,
     pub(crate) permissions: Permissions<'a>,
     pub(crate) operation: Operation,
-    /// Whether the client has named topics, and hears of those that it may not have. Otherwise they are left out.
+    /// Whether the client requested specific topics, so that denials are counted and logged. Otherwise unauthorized
+    /// topics are silently omitted.
     pub(crate) are_named: bool,
 }
 
@@ -83,7 +84,7 @@ impl Topics for AllowedTopics<'_> {
 }
 
 impl Groups {
-    /// No groups, with the settings that the broker has started with.
+    /// Creates the component, with no shards yet.
     pub(crate) fn new(partitions: &Arc<Partitions>, config: GroupConfig) -> Self {
         Self {
             partitions: Arc::clone(partitions),
@@ -96,47 +97,46 @@ impl Groups {
         self.shards.record_deletions(&self.partitions.cluster, image, delta);
     }
 
-    /// Follows a change of the image.
+    /// Applies a metadata change.
     pub(crate) fn apply(&self, delta: &Delta) {
         self.shards.apply(&self.partitions, delta);
     }
 
-    /// Sends away the members of groups that another broker may coordinate by now, since this one has no contact with the
-    /// cluster.
+    /// Unloads the groups that may have a new coordinator now that the quorum lease has expired.
     pub(crate) fn on_lease_lost(&self, now: Now) {
         self.shards.on_lease_lost(now, &self.partitions.cluster.metadata.image());
     }
 
-    /// Hurries the load of a group's shard, which has not begun, as a request does; `interleaved` happens in the middle of that.
+    /// Prioritizes the unstarted load of a group's shard, as a request does, and calls `interleaved` in the middle of
+    /// that.
     #[cfg(test)]
     pub(crate) fn prioritize_around(&self, group_id: &str, interleaved: impl FnOnce()) {
         self.shards.prioritize_around(&self.partitions, group_id, interleaved);
     }
 
-    /// What the coordinator asks of the image as it is now.
+    /// Returns the topics of the current image.
     pub(crate) fn topics(&self) -> ImageTopics {
         ImageTopics(self.partitions.cluster.metadata.image())
     }
 
-    /// The shard of a group. Where this broker does not coordinate the group it is one that refuses
-    /// everything with `NOT_COORDINATOR`, in the form of each request.
+    /// Returns a group's shard. If this broker is not the coordinator, returns a placeholder that fails every request
+    /// with `NOT_COORDINATOR`.
     pub(crate) fn shard_of(&self, now: Now, group_id: &str) -> Arc<GroupShard> {
         self.shards.coordinating(&self.partitions, now, group_id)
     }
 
-    /// Every shard of groups that this broker leads, loaded or not.
+    /// Returns all group shards that this broker leads, loaded or not.
     pub(crate) fn shards_led(&self, now: Now) -> Vec<Arc<GroupShard>> {
         self.shards.all_led(&self.partitions, now)
     }
 
-    /// Whether another broker may coordinate groups by now that this one has coordinated: this one has no contact with the
-    /// cluster.
+    /// Returns whether this broker's groups may have a new coordinator, because its quorum lease has expired.
     pub(crate) fn may_be_coordinated_elsewhere(&self) -> bool {
         Shards::<GroupCoordinator>::may_be_deposed(&self.partitions)
     }
 
-    /// Whether another broker may take over the groups of a partition that this one leads without any client's noticing. Where
-    /// the shard is in use the answer is no, and the controller asks again: it must not wait for the shard's disk.
+    /// Returns whether a partition's groups can move to another coordinator without disturbing any client. Returns
+    /// false if the shard is locked: the controller must not block on disk IO, and checks again later.
     pub(crate) fn are_stable(&self, now: Now, topic_id: TopicId, index: PartitionIndex) -> bool {
         let shard = self.shards.get(topic_id, index);
         shard
@@ -144,33 +144,33 @@ impl Groups {
             .unwrap_or(false)
     }
 
-    /// Begins to load every shard of groups that this broker leads, so that members' sessions and the retention of offsets run
-    /// from its start and not from the first request. The loads go on with the timers.
+    /// Starts loading all group shards that this broker leads, so that session timeouts and offset retention run
+    /// without waiting for a request. The loads continue on the timer thread.
     pub fn load(&self, now: Now) {
         let shard_count = self.shards_led(now).len();
         tracing::debug!(shard_count, "coordinating groups");
     }
 
-    /// Changes the settings of groups, for those that there are and those to come. A session that has begun keeps
-    /// its timeout; everything else counts from now on.
+    /// Applies new settings to all current and future groups. Existing sessions keep their timeouts; all other settings
+    /// take effect at once.
     pub fn set_config(&self, now: Now, config: &GroupConfig) {
         self.shards.set_config(now, config);
     }
 
-    /// The settings of groups that are in force.
+    /// Returns the current group settings.
     pub fn config(&self) -> GroupConfig {
         self.shards.config()
     }
 
-    /// The groups that this broker coordinates, shard by shard and in the order of their ids within each. Partitions without a
-    /// shard are left alone.
+    /// Returns statistics of this broker's groups, ordered by shard and then by group id. Does not create missing
+    /// shards.
     pub fn stats(&self) -> Vec<GroupStats> {
         let now = self.partitions.cluster.clock.now();
         self.shards.all().iter().flat_map(|shard| shard.read(now, GroupCoordinator::group_stats)).collect()
     }
 
-    /// Hands a request to its group's shard. The answer comes at once or later, in the form of the request's
-    /// version; it is dropped if the client goes first.
+    /// Passes a request to its group's shard. The response is sent at once or later, and dropped if the client
+    /// disconnects first.
     pub(crate) fn run(
         &self,
         context: RequestContext,
@@ -180,7 +180,7 @@ impl Groups {
         self.run_as(context, AppendOrigin::Coordinator, group_id, run);
     }
 
-    /// The same for a request that writes in the transaction of a producer: what it writes is appended as `origin`.
+    /// Like [`Self::run`], but appends with `origin`. For requests that write in a producer's transaction.
     pub(crate) fn run_as(
         &self,
         context: RequestContext,
@@ -193,13 +193,13 @@ impl Groups {
         let (now, connection) = (context.now, Arc::clone(&context.connection));
         let respond: ResponseCallback<Response> = Box::new(move |response| reply::send(context, response));
         shard.submit_as(now, origin, caller.request_id, Some(&connection), respond, |coordinator| {
-            // The request may have waited for the shard while that waited for its disk, and is heard only now.
+            // Read the clock again, because the request may have waited for a shard that was blocked on disk IO.
             run(coordinator, self.partitions.cluster.clock.now(), &caller)
         });
     }
 
-    /// Ends a transaction in a partition of `__consumer_offsets`: the offsets in it are committed, or go. `done` hears what a leader
-    /// of any other partition would say.
+    /// Ends a transaction in a partition of `__consumer_offsets`, which commits or discards its pending offsets. `done`
+    /// gets the error codes that the leader of an ordinary partition would return.
     pub(crate) fn end_transaction(
         &self,
         now: Now,
@@ -232,7 +232,7 @@ impl Groups {
             let code = if is_elsewhere {
                 ErrorCode::NotLeaderOrFollower
             } else if code == ErrorCode::DuplicateSequenceNumber {
-                // It has ended already.
+                // The transaction has already ended.
                 ErrorCode::None
             } else {
                 code

@@ -1,11 +1,11 @@
-//! From the coordinator's answer to the client's.
+//! Converts group coordinator results to Kafka responses.
 
 use chronik_coordinator::Response;
 use chronik_protocol::messages::DeleteGroupsResponse;
 
 use crate::context::RequestContext;
 
-/// Answers `context` with what the coordinator says.
+/// Sends the coordinator's result to the client.
 pub(super) fn send(context: RequestContext, response: Response) {
     match response {
         Response::JoinGroup(response) => context.reply(&response),
@@ -18,7 +18,7 @@ pub(super) fn send(context: RequestContext, response: Response) {
         Response::DeleteGroups(results) => {
             context.reply(&DeleteGroupsResponse { results, ..Default::default() });
         }
-        // Whoever places markers hears of them; no request of a client is one marker.
+        // `Ended` is only for the marker receiver, never the result of a client request.
         Response::Overtaken => context.close_because(
             "late transactional offset commit: the producer has switched to a newer connection".to_owned(),
         ),

@@ -1,4 +1,4 @@
-//! The metadata log is opened before all else.
+//! Opens the metadata log, the first step of startup.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,18 +10,18 @@ use chronik_raft::{RaftConfig, RaftDriver, RaftError, RaftHandle, RaftTimeouts, 
 use chronik_types::{LogIndex, MonotonicMs, NodeId, Term};
 use thiserror::Error;
 
-/// The directory of the metadata log within the data directory. No partition's directory can have this name: theirs
-/// end in a dash and a number.
+/// The metadata log's directory in the data directory. It cannot collide with a partition directory, whose name ends in
+/// a dash and a number.
 pub const METADATA_DIR: &str = "raft";
-/// The file that one process holds locked while it uses the data directory, beside the lock of the logs.
+/// The lock file in the metadata log's directory, held while a process uses it. The logs have a separate lock.
 pub const METADATA_LOCK: &str = ".lock";
 
-/// The metadata log, with what only the node asks of it and not its broker.
+/// The metadata log, with the operations that only the node needs and the broker does not.
 pub trait Quorum: MetadataLog {
-    /// Sets who is told, where this node leads, of what it hears of brokers and the image does not say.
+    /// Sets the listener that the Raft leader notifies of broker liveness changes that the image does not reflect yet.
     fn set_liveness_listener(&self, listener: LivenessListener);
 
-    /// Hands the lead to another node.
+    /// Transfers the Raft leadership to another node.
     fn transfer_leadership(&self, to: NodeId);
 }
 
@@ -35,15 +35,15 @@ impl Quorum for RaftHandle {
     }
 }
 
-/// Why the metadata log was not opened.
+/// An error from opening the metadata log.
 #[derive(Debug, Error)]
 pub enum OpenMetadataError {
-    /// Its directory cannot be made.
+    /// The directory cannot be created.
     #[error("cannot create the directory {path}")]
     Directory {
         /// The directory.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         #[source]
         source: io::Error,
     },
@@ -58,7 +58,7 @@ pub enum OpenMetadataError {
     Lock {
         /// The data directory.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         #[source]
         source: io::Error,
     },
@@ -69,17 +69,17 @@ pub enum OpenMetadataError {
 
 /// The metadata log of a node.
 pub struct OpenMetadata {
-    /// Drives it: whoever holds this polls it when it is woken.
+    /// The Raft driver. Its owner must poll it whenever it is woken.
     pub driver: RaftDriver,
-    /// The way to it.
+    /// The handle for proposals and reads.
     pub handle: RaftHandle,
-    /// The last entry that it had, and its term.
+    /// The index and term of the log's last entry when it was opened.
     pub replayed_to: (LogIndex, Term),
-    /// The lock of the directory, to be held for as long as the driver.
+    /// The directory lock. Keep it for as long as the driver.
     pub lock: Box<dyn DiskLock>,
 }
 
-/// Opens the metadata log in a data directory. A node that is its only voter leads when this returns.
+/// Opens the metadata log in a data directory. A node that is the only voter is the leader when this returns.
 pub fn open_metadata(
     disk: &Arc<dyn Disk>,
     data_dir: &Path,
@@ -90,7 +90,7 @@ pub fn open_metadata(
     open_metadata_with_timeouts(disk, data_dir, config, RaftTimeouts::default(), transport, now)
 }
 
-/// As [`open_metadata`], with other timeouts than the defaults.
+/// Like [`open_metadata`], with custom timeouts.
 pub fn open_metadata_with_timeouts(
     disk: &Arc<dyn Disk>,
     data_dir: &Path,
@@ -121,7 +121,7 @@ pub fn open_metadata_with_timeouts(
 fn log_end(driver: &RaftDriver) -> (LogIndex, Term) {
     let (node, image) = (driver.node(), driver.handle().image());
     let index = node.last_index();
-    // An entry that is no longer in the log is in the snapshot, and applied.
+    // An entry that is no longer in the log is in the snapshot, and has been applied.
     let term = node.log_entry(index).map_or(image.applied_term(), |(term, _)| term);
     (index, term)
 }

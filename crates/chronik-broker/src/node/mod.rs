@@ -1,14 +1,14 @@
-//! One node of a cluster, from its disk to its last word.
+//! The lifecycle of a node, from opening its data directory to shutdown.
 //!
-//! The server, the simulation and the broker's tests run the same node: they hand it a disk, a clock and the ways to other nodes,
-//! and call its duties when those are due. So what is simulated is what ships. Nothing here waits, starts a thread or opens a
-//! socket. This is the only module of the crate that may use `chronik-raft`.
+//! The server, the simulator and the broker's tests run the same node, so the simulated code is the shipped code. They
+//! supply a disk, a clock and peer connections, and run the node's background tasks when they are due. This module
+//! never sleeps, starts a thread or opens a socket. It is the only module of the crate that may use `chronik-raft`.
 //!
-//! 1. [`open_metadata`]: the metadata log comes first, because it says which topics there are and what their settings are.
-//! 2. [`Recovery`](crate::Recovery): the logs are recovered, by as many threads as there are.
-//! 3. [`Node::start`]: the broker follows the metadata, and its duties become due.
-//! 4. [`Node::enter_service`]: it registers, and waits until its cluster counts on it.
-//! 5. [`Node::leave`]: it hands over what it leads; then [`Node::shut_down`].
+//! 1. [`open_metadata`] opens the metadata log, which defines the topics and their configs.
+//! 2. [`Recovery`](crate::Recovery) recovers the logs, on any number of threads.
+//! 3. [`Node::start`] creates the broker and schedules its background tasks.
+//! 4. [`Node::enter_service`] registers the broker and waits until it is unfenced.
+//! 5. [`Node::leave`] hands over its leaderships, and [`Node::shut_down`] closes the logs.
 
 mod metadata;
 mod running;

@@ -1,4 +1,4 @@
-//! A node that runs.
+//! A running node.
 
 use std::sync::Arc;
 
@@ -18,31 +18,31 @@ use crate::registration_file::LastLife;
 use super::metadata::Quorum;
 use super::task::{Duty, Wake};
 
-/// What a node is made of.
+/// The inputs of [`Node::start`].
 pub struct NodeParts {
-    /// The settings of its broker.
+    /// The broker's settings.
     pub config: BrokerConfig,
-    /// Its logs.
+    /// The recovered logs.
     pub recovered: Recovered,
-    /// Its metadata log,
+    /// The metadata log, for the node's own use.
     pub raft: Arc<dyn Quorum>,
-    /// as the broker is to see it,
+    /// The same log, as the broker sees it.
     pub metadata: Arc<dyn MetadataLog>,
-    /// and the last entry that it had when the process started.
+    /// The index and term of the metadata log's last entry at startup.
     pub replayed_to: (LogIndex, Term),
-    /// The way to other brokers.
+    /// Sends requests to other brokers.
     pub peers: Arc<dyn PeerClient>,
     /// The clock.
     pub clock: SharedClock,
     /// Seeds every random choice.
     pub seed: [u8; 32],
-    /// Told when a duty is due.
+    /// Schedules background tasks.
     pub wake: Wake,
 }
 
-/// A node: a broker with its logs and its part of the metadata log.
+/// A node: a broker with its logs and its replica of the metadata log.
 pub struct Node {
-    /// Its broker, which answers requests.
+    /// The broker, which handles requests.
     pub broker: Arc<Broker>,
     /// Its logs.
     pub logs: Arc<LogManager>,
@@ -52,13 +52,13 @@ pub struct Node {
     registration_file: LastLife,
 }
 
-/// Why the end of a node was not noted: the next process takes this one for killed, and nothing is lost by that.
+/// Why a graceful shutdown was not recorded. No data is lost: the next process treats this one as killed.
 #[derive(Debug, Error)]
 pub enum ShutDownError {
-    /// The logs cannot be closed in good order.
+    /// The logs cannot be closed.
     #[error(transparent)]
     Logs(#[from] LogError),
-    /// The record of the registration cannot be written.
+    /// The registration file cannot be written.
     #[error("cannot record the graceful shutdown in the registration file")]
     Record(#[from] std::io::Error),
 }
@@ -75,7 +75,7 @@ impl Node {
         self.metadata.image()
     }
 
-    /// Puts a node together. Its duties are called from now on when they are due.
+    /// Assembles a node. The caller must run its background tasks from now on.
     pub fn start(parts: NodeParts) -> Self {
         let NodeParts { config, recovered, raft, metadata, replayed_to, peers, clock, seed, wake } = parts;
         let (logs, registration_file) = (Arc::clone(&recovered.logs), recovered.registration_file.clone());
@@ -85,7 +85,7 @@ impl Node {
         };
         let metadata = Arc::new(MetadataQueue::new(metadata, Box::new(waker(Duty::Apply))));
         logs.flush_queue().set_waker(Box::new(waker(Duty::Sync)));
-        // A topic may keep more by now than it did when this node last heard of it.
+        // A topic's retention may have been raised while this node was offline.
         logs.hold_deletions();
         let broker = recovered.into_broker(
             config,
@@ -112,11 +112,12 @@ impl Node {
         Self { broker, logs, raft, metadata, clock, registration_file }
     }
 
-    /// The last thing that a node does, once no request is left: syncs, writes the checkpoint, closes what is open.
+    /// Syncs, checkpoints and closes the logs, and records the graceful shutdown. Call it last, when no request is
+    /// left.
     pub fn shut_down(&self, now: Now) -> Result<(), ShutDownError> {
-        // The next process would not know of the deletions that are still queued.
+        // Apply the queued deletions, which the next process would not know about.
         self.broker.apply_metadata();
-        // Where a sync has failed, the directory is offline, and whoever listens to that has given up the record.
+        // If a sync fails, the directory goes offline, and its listener invalidates the registration file.
         self.logs.shutdown(now)?;
         Ok(self.registration_file.end(self.broker.cluster.registered_epoch())?)
     }

@@ -1,4 +1,5 @@
-//! How a node of a cluster ends in good order: partitions first, then the metadata log, then the clients.
+//! Graceful shutdown of a cluster node: it hands over its partitions, then the Raft leadership, and then drains its
+//! clients.
 
 use std::sync::Arc;
 
@@ -8,21 +9,20 @@ use parking_lot::Mutex;
 
 use super::running::Node;
 
-/// How long handing over may take by default, in milliseconds. It takes one entry of the metadata log; where that has no majority
-/// there is nobody to hand over to.
+/// The default handover timeout, in milliseconds. A handover is one metadata entry, and is impossible without a quorum.
 const HAND_OVER_MS_MAX: u64 = 1_500;
-/// How long a successor in the lead of the metadata log is awaited, in milliseconds: an election's time.
+/// How long to wait for the Raft leadership transfer, in milliseconds: about one election.
 const SUCCESSOR_MS_MAX: u64 = 500;
-/// How often either is looked for, in milliseconds.
+/// The polling interval for both steps, in milliseconds.
 const CHECK_MS: u64 = 5;
-/// How long clients may still send here what belongs elsewhere by now, in milliseconds. They hear the new leader from
-/// the answer, which is faster for them than a connection that closes under their requests.
+/// How long the node keeps serving after the handover, in milliseconds. Clients find the new leader faster from an
+/// error response than from a closed connection.
 const LINGER_MS: u64 = 150;
 
-/// What handing over has come to: how many partitions have no other leader, or why nothing was handed over.
+/// The handover's result: the number of partitions with no other possible leader, or an error.
 type Outcome = Arc<Mutex<Option<Result<usize, ProposeError>>>>;
 
-/// How far a node has come on its way out.
+/// The progress of a graceful shutdown.
 pub struct Exit {
     began: MonotonicMs,
     hand_over_ms_max: u64,
@@ -44,7 +44,7 @@ enum Stage {
 }
 
 impl Node {
-    /// Begins to hand over what this node leads. A single node has nobody to hand over to.
+    /// Starts to hand over this node's leaderships. A standalone node has nothing to hand over.
     pub fn begin_to_leave(&self, now: Now) -> Exit {
         let outcome = Outcome::default();
         let slot = Arc::clone(&outcome);
@@ -52,8 +52,8 @@ impl Node {
         Exit { began: now.monotonic, hand_over_ms_max: HAND_OVER_MS_MAX, stage: Stage::HandingOver(outcome) }
     }
 
-    /// Takes the node a step further, and says when the next one is due; `None` when its clients may be sent away. `connected`
-    /// are the nodes that it reaches.
+    /// Advances the shutdown. Returns when to call it again, or `None` once client connections may be closed.
+    /// `connected` lists the nodes that this node can reach.
     pub fn leave(&self, shutdown: &mut Exit, connected: &[NodeId], now: Now) -> Option<MonotonicMs> {
         let now = now.monotonic;
         let lingering = Stage::Lingering { until: now.plus_ms(LINGER_MS) };
@@ -64,7 +64,8 @@ impl Node {
                 if outcome.is_none() && took_ms < shutdown.hand_over_ms_max {
                     return Some(now.plus_ms(CHECK_MS));
                 }
-                // With many partitions on busy cores the apply thread may still be at work. It goes on meanwhile.
+                // With many partitions and busy cores, the apply thread may still be working on the handover. It
+                // continues in the background.
                 match outcome.or_else(|| self.broker.controller.committed_hand_over().map(Ok)) {
                     None => tracing::warn!(
                         "Stopping without handing over leaderships: no quorum within {} ms",
@@ -88,7 +89,8 @@ impl Node {
                 };
                 Some(now.plus_ms(CHECK_MS))
             }
-            // A successor that is told is there at once; one that has to find out takes its time.
+            // A transfer is immediate, whereas a successor that must detect the loss of its leader needs an election
+            // timeout.
             Stage::Transferring { to, until } => {
                 if *until <= now || self.raft.quorum().leader == Some(*to) {
                     shutdown.stage = lingering;
@@ -99,7 +101,7 @@ impl Node {
         }
     }
 
-    /// Who is to lead the metadata log after this node, where it does now.
+    /// Returns the next Raft leader, if this node is the current one.
     fn successor(&self, connected: &[NodeId]) -> Option<NodeId> {
         let (quorum, image) = (self.raft.quorum(), self.raft.image());
         let is_active = |node: NodeId| image.broker(node).is_some_and(|broker| broker.is_active());
@@ -107,7 +109,7 @@ impl Node {
     }
 }
 
-/// The first of these nodes that votes, in service if there is one: to a learner nothing can be handed over.
+/// Returns the first connected voter, preferring an active one. Learners cannot lead.
 fn successor(connected: &[NodeId], voters: &[NodeId], is_active: impl Fn(NodeId) -> bool) -> Option<NodeId> {
     let voting = || connected.iter().copied().filter(|node| voters.contains(node));
     voting().find(|node| is_active(*node)).or_else(|| voting().next())
@@ -118,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_metadata_log_is_handed_over_to_a_voter() {
+    fn successor_is_a_connected_voter() {
         let of = |connected: &[i32], active: &[i32]| {
             let connected: Vec<NodeId> = connected.iter().copied().map(NodeId).collect();
             let voters = [1, 3, 4].map(NodeId);

@@ -1,10 +1,10 @@
-//! A node's way into service.
+//! Takes a started node through registration until it can serve clients.
 //!
-//! | stage | left when |
+//! | stage | ends when |
 //! |---|---|
-//! | unregistered | the cluster has a name, or this node is the one to give it, and the logs are recovered |
-//! | asked | the metadata log has answered; where it has refused, the node asks again |
-//! | registered | the controller has heard of the broker, the cluster has begun, and this node knows all that was decided |
+//! | unregistered | the cluster has an id or this node can assign one, and the logs are recovered |
+//! | registering | the proposal completes; if it fails, the node retries |
+//! | registered | the broker is unfenced, the cluster is bootstrapped, and the local image is current |
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,11 +15,11 @@ use parking_lot::Mutex;
 
 use super::running::Node;
 
-/// How far a node has come on its way into service.
+/// The progress of a node's startup.
 #[derive(Default)]
 pub struct Entry {
     stage: Stage,
-    /// The cluster is asked at the moment for what it has decided.
+    /// Whether a metadata read barrier is in flight.
     is_barrier_in_flight: Arc<AtomicBool>,
 }
 
@@ -33,14 +33,14 @@ enum Stage {
 }
 
 impl Entry {
-    /// Whether the node serves.
+    /// Returns whether startup is complete.
     pub fn is_serving(&self) -> bool {
         matches!(self.stage, Stage::Serving)
     }
 }
 
 impl Node {
-    /// Takes the node a step further, and says whether it serves. An error means that it never will.
+    /// Advances the startup, and returns whether the node can serve clients. An error is permanent.
     pub fn enter_service(&self, startup: &mut Entry, now: Now) -> Result<bool, ProposeError> {
         let broker = &self.broker;
         if matches!(startup.stage, Stage::Unregistered) && broker.controller.may_register() {
@@ -54,7 +54,7 @@ impl Node {
             match outcome {
                 None => {}
                 Some(Ok(())) => startup.stage = Stage::Registered,
-                // Neither mends itself.
+                // These errors are permanent.
                 Some(Err(error @ (ProposeError::Stopped { .. } | ProposeError::CannotApply(_)))) => {
                     return Err(error);
                 }
@@ -64,7 +64,7 @@ impl Node {
                 }
             }
         }
-        // Also where this node cannot register, for want of the room that deletions make.
+        // This runs even if the node cannot register yet, because it may need the disk space that deletions free.
         let are_settings_known = self.has_current_configs(startup);
         let is_in_contact = broker.cluster.is_in_contact(now.monotonic);
         if are_settings_known
@@ -73,7 +73,7 @@ impl Node {
             && broker.cluster.is_in_service()
             && broker.cluster.is_initialized()
         {
-            // Only now is the image as new as the cluster's, and says what belongs to whom.
+            // The image is now current, so it shows which logs belong to this broker.
             broker.partitions.clean_up_stray_logs();
             broker.groups.load(now);
             broker.transactions.load(now);
@@ -82,8 +82,8 @@ impl Node {
         Ok(startup.is_serving())
     }
 
-    /// Whether the cluster has said what it has decided, so that what may go of the logs goes by settings that are in force. Asks,
-    /// unless a question is under way.
+    /// Returns whether the image is known to be current, so that retention and compaction use the right topic configs.
+    /// If not, starts a read barrier unless one is in flight.
     fn has_current_configs(&self, startup: &Entry) -> bool {
         let are_known = !self.logs.holds_deletions();
         if !are_known && !startup.is_barrier_in_flight.swap(true, Ordering::AcqRel) {

@@ -1,4 +1,4 @@
-//! What a node does besides answering requests.
+//! The background tasks of a node.
 
 use std::sync::Arc;
 
@@ -6,35 +6,35 @@ use chronik_types::{MonotonicMs, Now};
 
 use super::running::Node;
 
-/// How long the upkeep of logs waits for its next turn at the most.
+/// The longest time between two runs of log maintenance.
 const MAINTENANCE_INTERVAL_MS: u64 = 1_000;
-/// How long it waits at the least, unless it is woken: upkeep that is late must not take a core for itself.
+/// The shortest time between two runs unless the task is woken, so that overdue maintenance cannot occupy a core.
 const MAINTENANCE_PAUSE_MS: u64 = 5;
 
-/// One of the duties of a node. On a server each has a thread. The metadata log and the cleaners of logs are driven by
-/// themselves.
+/// A background task of a node. The server runs each on its own thread. The Raft driver and the log cleaners are run
+/// separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Duty {
-    /// Ends waits: parked fetches, delayed joins, whatever has a deadline.
+    /// Expires timers: parked fetches, delayed joins and all other deadlines.
     Timers,
-    /// What the leader of the metadata log has to see to.
+    /// Runs the controller's work, such as elections and balancing.
     Controller,
     /// Checkpoints, retention, removal of deleted files.
     Maintenance,
-    /// Looks through the logs for what has rotted on the disk.
+    /// Scans the logs for corruption.
     Scrub,
-    /// Syncs logs to disk: all that have asked since its last turn, each file once.
+    /// Syncs the logs with pending flush requests, each file once per run.
     Sync,
     /// Applies metadata changes to the partitions, and completes the requests that waited for the metadata log.
     Apply,
 }
 
 impl Duty {
-    /// All duties, in the order in which a server stops them.
+    /// All tasks, in the order in which the server stops them.
     pub const ALL: [Self; 6] =
         [Self::Timers, Self::Controller, Self::Maintenance, Self::Scrub, Self::Sync, Self::Apply];
 
-    /// The name of the duty's thread.
+    /// Returns the name of the task's thread.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Timers => "timers",
@@ -47,18 +47,18 @@ impl Duty {
     }
 }
 
-/// Called, from any thread, when a duty is due at a time: at once where that has passed, as 0 always has.
+/// Schedules a task to run at a given time, from any thread. A time in the past, such as 0, means immediately.
 pub type Wake = Arc<dyn Fn(Duty, MonotonicMs) + Send + Sync>;
 
 impl Node {
-    /// Does what is due of a duty, and says when it wants to run again unless it is woken before.
+    /// Runs a task's due work. Returns when to run it again unless it is woken first.
     pub fn run(&self, task: Duty, now: Now) -> Option<MonotonicMs> {
         match task {
             Duty::Timers => self.broker.run_timers(now),
             Duty::Controller => self.broker.controller.run(now),
             Duty::Maintenance => {
                 let wanted = self.logs.maintain(now);
-                // From when it ends, so that slow upkeep does not follow itself without a pause.
+                // Measure from the end of the run, so that slow maintenance still pauses between runs.
                 let ended = self.clock.now().monotonic;
                 Some(
                     wanted.clamp(ended.plus_ms(MAINTENANCE_PAUSE_MS), ended.plus_ms(MAINTENANCE_INTERVAL_MS)),

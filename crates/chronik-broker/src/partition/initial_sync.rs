@@ -1,8 +1,8 @@
-//! When a follower syncs a log that it copies from its beginning, and when its next fetch waits for that.
+//! Flushes a log to disk during its initial sync, in which a follower replicates it from the start.
 //!
-//! A fetch from the high watermark lets the follower into the ISR, and the old replicas may be deleted at once: the records of years, on
-//! three disks so far, would be in the memory of new machines alone. So that fetch waits until the whole copy is on the disk. Earlier
-//! pieces are synced beside the fetches, one at a time, which keeps the last sync short.
+//! A fetch at the high watermark admits the follower to the ISR, and the old replicas may then be deleted at once.
+//! Years of records could thus exist only in the page cache of new machines. That fetch therefore waits until the whole
+//! log is on disk. Earlier pieces are flushed in the background, one at a time, which keeps the final flush short.
 
 mod restart;
 
@@ -15,36 +15,37 @@ use parking_lot::Mutex;
 
 use super::Partition;
 
-/// A piece is synced once it has this size. Larger pieces would hold up other work of the syncing thread, such as the first record of a
-/// new topic, and producers too: the kernel takes a core and the disk for as long as it writes a piece.
+/// A piece is flushed once it has this size. Larger pieces would delay other work on the sync thread, such as a new
+/// topic's first record. They would also delay producers, because the kernel occupies a core and the disk while it
+/// writes.
 const PIECE_BYTES_MIN: u64 = 4 << 20;
-/// A piece grows to this size while the one before it is synced. With 30 ms for a sync that allows a copy 1 GB/s.
+/// A piece can grow to this size while the previous one is flushed. At 30 ms per flush, that allows 1 GB/s.
 const PIECE_BYTES_MAX: u64 = 32 << 20;
 
-/// How far a copy is synced.
+/// The flush state of an initial sync.
 #[derive(Debug, Default)]
 pub(super) struct InitialSyncFlush {
-    /// The log is being copied, and its last sync has not begun.
+    /// Whether an initial sync is running and its final flush has not started.
     is_active: AtomicBool,
-    /// The bytes that have come since the last sync began.
+    /// The bytes received since the last flush started.
     piece_bytes: AtomicU64,
     is_piece_syncing: AtomicBool,
-    /// The syncs under way that the next fetch waits for.
+    /// The number of flushes in flight that the next fetch must wait for.
     awaited_count: AtomicUsize,
-    /// The leader that this process last fetched the copy from.
+    /// The leader from which this process last fetched during the initial sync.
     source: Mutex<Option<NodeId>>,
 }
 
 impl InitialSyncFlush {
-    /// Notes that the log is copied from its beginning, if it is.
+    /// Marks the start of an initial sync, if `is_initial_sync` is true.
     pub(super) fn begin_if(&self, is_initial_sync: bool) {
         self.is_active.fetch_or(is_initial_sync, Ordering::AcqRel);
     }
 }
 
 impl Partition {
-    /// Begins the sync that an answer of `size_bytes` has made due. `high_watermark` is the leader's; `None` where it is not known whether
-    /// the copy has all that is committed, as after a cut, an error or a restart.
+    /// Starts any flush that is due after a response of `size_bytes`. `high_watermark` is the leader's, or `None` if it
+    /// is unknown whether the log has all committed records, as after a truncation, an error or a restart.
     pub(crate) fn flush_initial_sync(self: &Arc<Self>, high_watermark: Option<Offset>, size_bytes: u64) {
         let copy = &self.initial_sync;
         if !copy.is_active.load(Ordering::Acquire) {
@@ -53,7 +54,8 @@ impl Partition {
         let piece_bytes = copy.piece_bytes.fetch_add(size_bytes, Ordering::AcqRel).saturating_add(size_bytes);
         let end = self.log.log_end_offset();
         let is_piece = high_watermark.is_some_and(|high_watermark| end < high_watermark);
-        // An empty copy ends too: its next record comes as to any replica in sync, and a producer may wait for it.
+        // The initial sync of an empty log ends too. Its next record is replicated normally, and a producer may wait
+        // for it.
         if high_watermark.is_some() && !is_piece {
             copy.is_active.store(false, Ordering::Release);
         }
@@ -70,7 +72,7 @@ impl Partition {
         let synced = move |outcome: Result<Offset, LogError>| {
             let copy = &partition.initial_sync;
             match outcome {
-                // The log directory is offline, and the fetch goes on waiting.
+                // The log directory is offline, so the next fetch stays blocked.
                 Err(_) => {}
                 Ok(_) if is_piece => {
                     if copy.is_active.load(Ordering::Acquire) {
@@ -78,14 +80,14 @@ impl Partition {
                     }
                     copy.is_piece_syncing.store(false, Ordering::Release);
                 }
-                // The last pieces stay in memory for the consumers at the log's end.
+                // The last pieces stay in the page cache for consumers at the end of the log.
                 Ok(_) => drop(copy.awaited_count.fetch_sub(1, Ordering::AcqRel)),
             }
         };
         self.services.flush_queue.request(&self.log, end, Some(Box::new(synced)));
     }
 
-    /// Whether the next fetch waits for a sync.
+    /// Returns whether the next fetch must wait for a flush.
     pub(crate) fn is_syncing(&self) -> bool {
         let copy = &self.initial_sync;
         0 < copy.awaited_count.load(Ordering::Acquire)

@@ -164,7 +164,7 @@ impl IsrBatcher {
             | ProposeError::TooLarge { .. }
             | ProposeError::UnknownFormat { .. }
             | ProposeError::FormatNotInForce { .. } => (FailedProposal::NotTaken, None),
-            // A leader of the metadata log may have taken the batch.
+            // The Raft leader may have accepted the batch.
             ProposeError::Unacceptable { .. }
             | ProposeError::LeadershipLost
             | ProposeError::TimedOut { .. }

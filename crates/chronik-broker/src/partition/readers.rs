@@ -1,4 +1,5 @@
-//! Consumers: those that wait here for what is committed, and those that read from followers (KIP-392).
+//! Consumers of a partition: parked fetches that wait for committed records, and consumers that fetch from followers
+//! (KIP-392).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,34 +11,34 @@ use parking_lot::Mutex;
 
 use super::{Partition, Watcher};
 
-/// How long a consumer may read from a follower before it asks the leader again, in milliseconds. Java's and librdkafka's do so
-/// after 5 minutes, and franz-go's after 30.
+/// How long a consumer may fetch from a follower before it returns to the leader, in milliseconds. The Java client and
+/// librdkafka return after 5 minutes, and franz-go after 30.
 const FOLLOWER_READ_MS_MAX: u64 = 31 * 60_000;
 
-/// Which of the committed records a reader wants (`isolation.level`).
+/// A consumer's `isolation.level`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Isolation {
-    /// All of them (`read_uncommitted`).
+    /// All records below the high watermark.
     #[default]
     ReadUncommitted,
-    /// Those before the first transaction that may yet be aborted (`read_committed`).
+    /// The records below the last stable offset.
     ReadCommitted,
 }
 
-/// One who waits, and what for.
+/// A watcher and its isolation level.
 type Reader = (Isolation, Arc<dyn Watcher>);
 
-/// Those who wait for records to become readable.
+/// The watchers that wait for records to become readable.
 ///
-/// Whoever wants decided records is not woken while a transaction holds them back: it would ask in a circle for as long as that is
-/// open. Say that a transaction has begun at offset 100 and the high watermark moves from 100 to 180: such a reader hears nothing. Once
-/// the marker at 180 is committed it hears of all that came since.
+/// A `read_committed` watcher is not woken while an open transaction hides the new records, or its consumer would spin
+/// on empty fetches. If a transaction starts at offset 100 and the high watermark moves from 100 to 180, the watcher is
+/// not notified. Once the marker at 180 commits, it is notified of all those bytes.
 #[derive(Default)]
 pub(super) struct Readers {
     waiting: Mutex<BTreeMap<u64, Reader>>,
-    /// Up to where everything was decided when readers were last told.
+    /// The last stable offset at the last notification.
     stable_up_to: AtomicI64,
-    /// Bytes that were committed since, while a transaction held them back.
+    /// The bytes committed since then, but hidden by an open transaction.
     held_back_bytes: AtomicU64,
 }
 
@@ -50,17 +51,17 @@ impl Readers {
         self.waiting.lock().remove(&id).map(|(_, watcher)| watcher)
     }
 
-    /// Wakes all, however little there is to see.
+    /// Wakes all watchers, regardless of the bytes available.
     pub(super) fn wake_all(&self, now: Now) {
         self.wake_for(now, u64::MAX, u64::MAX);
     }
 
-    /// The high watermark has moved over so many bytes.
+    /// Notifies the watchers that the high watermark has advanced by `bytes`.
     pub(super) fn wake(&self, now: Now, bytes: u64, log: &Log) {
         self.wake_for(now, bytes, self.newly_stable(bytes, log));
     }
 
-    /// How many bytes have become decided with these; 0 where none have.
+    /// Returns how many bytes became stable when `bytes` were committed, or 0 if none did.
     fn newly_stable(&self, bytes: u64, log: &Log) -> u64 {
         if log.first_unstable_offset().is_none() && self.held_back_bytes.load(Ordering::Acquire) == 0 {
             self.stable_up_to.store(log.high_watermark().get(), Ordering::Release);
@@ -71,7 +72,7 @@ impl Readers {
         if self.stable_up_to.swap(stable_up_to, Ordering::AcqRel) == stable_up_to {
             return 0;
         }
-        // Of two threads that come at once one may have taken what both have brought.
+        // A concurrent thread may already have taken this thread's bytes, so report at least 1.
         self.held_back_bytes.swap(0, Ordering::AcqRel).max(1)
     }
 
@@ -93,23 +94,23 @@ impl Readers {
     }
 }
 
-/// The followers that this leader has sent consumers to.
+/// The followers to which this leader has redirected consumers.
 #[derive(Debug, Default)]
 pub(super) struct Redirects {
-    /// So that those who have sent nobody need not look further.
+    /// Avoids the lock if no consumer was ever redirected.
     is_any: AtomicBool,
-    /// When a consumer was sent to each of them last.
+    /// The time of the last redirect to each follower.
     at: Mutex<BTreeMap<NodeId, MonotonicMs>>,
 }
 
 impl Partition {
-    /// Takes in whether the cluster counts on what this broker has; says whether that has ended now.
+    /// Sets whether this broker is in the ISR. Returns whether it has just left.
     pub(super) fn leaves_isr(&self, is_in_sync: bool) -> bool {
         self.is_in_sync.swap(is_in_sync, Ordering::AcqRel) && !is_in_sync
     }
 
-    /// Says why consumers cannot read here from a follower, if so. One that is not in sync may lag for ever, one without contact
-    /// does not know whether it is, and one with a hole in its log would pass over records.
+    /// Fails if this follower cannot serve consumers. An out-of-sync follower may lag indefinitely, one without a
+    /// quorum lease cannot know whether it is in sync, and one with a hole in its log would skip records.
     pub(crate) fn check_follower(&self) -> Result<(), ErrorCode> {
         let has_no_hole = || self.log.hole_within().is_none();
         if self.is_in_sync.load(Ordering::Acquire) && !self.may_be_deposed() && has_no_hole() {
@@ -119,18 +120,19 @@ impl Partition {
         }
     }
 
-    /// Tells those who wait at a follower what is committed beyond `before`.
+    /// On a follower, wakes consumers if the high watermark has advanced beyond `before`.
     pub(super) fn wake_readers(&self, now: Now, before: Offset) {
         let high_watermark = self.high_watermark();
         if before < high_watermark {
-            // What was written before this broker followed has no size here.
+            // The sizes of records written before this broker became a follower are unknown.
             let bytes = self.replicas.lock().take_sizes(high_watermark).max(1);
             self.readers.wake(now, bytes, &self.log);
         }
     }
 
-    /// Whom of `nodes` a consumer is to read this offset from, where this broker leads: the one in sync that is furthest ahead.
-    /// What is deleted here is read from nobody; and a leader that may have been replaced knows nobody's state.
+    /// On the leader, picks the preferred read replica for `offset`: the in-sync follower among `nodes` that is
+    /// furthest ahead. Returns `None` if the offset is deleted here, or if this broker may have been deposed and its
+    /// follower states are stale.
     pub(crate) fn preferred_of(&self, nodes: &[NodeId], offset: Offset) -> Option<NodeId> {
         if nodes.is_empty() || offset < self.log.log_start_offset() || self.may_be_deposed() {
             return None;
@@ -146,14 +148,14 @@ impl Partition {
         holders.max().map(|(_, _, node)| node)
     }
 
-    /// A consumer has been sent to a follower.
+    /// Records that a consumer was redirected to a follower.
     pub(crate) fn record_redirect(&self, now: MonotonicMs, node: NodeId) {
         self.redirects.at.lock().insert(node, now);
         self.redirects.is_any.store(true, Ordering::Release);
     }
 
-    /// Whether consumers may be reading from a follower. It is told then at once of what is committed, and not only when there are
-    /// more records: they wait for that.
+    /// Returns whether consumers may be fetching from a follower. If so, the leader sends it each new high watermark at
+    /// once instead of with the next records, because those consumers wait for it.
     pub(crate) fn may_have_readers(&self, now: MonotonicMs, node: NodeId) -> bool {
         let sent_at = || self.redirects.at.lock().get(&node).copied();
         self.redirects.is_any.load(Ordering::Acquire)

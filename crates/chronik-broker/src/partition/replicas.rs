@@ -1,4 +1,4 @@
-//! What a partition knows of its replicas, and who waits for them.
+//! A partition's replication state, and the requests that wait for replication.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -8,29 +8,30 @@ use chronik_types::{ErrorCode, LeaderEpoch, NodeId, Now, Offset, PartitionEpoch}
 
 use super::AppendDone;
 
-/// Appends whose sizes are remembered until they are committed. Beyond it the newest share one entry, and a fetch that
-/// waits for many bytes may be woken a little late or early.
+/// The maximum number of uncommitted appends whose sizes are tracked. Beyond it the newest share one entry, so a fetch
+/// with a large `min_bytes` may wake slightly early or late.
 const UNCOMMITTED_SIZES_MAX: usize = 1024;
 
-/// Appends that wait for a partition's replicas. Clients that do not wait as long as the replicas take leave theirs behind.
+/// The maximum number of appends that wait for replication. They accumulate if clients time out before the replicas
+/// catch up.
 const COMMITTING_MAX: usize = 100_000;
 
-/// Requests that wait until a partition's replicas have deleted records.
+/// The maximum number of `DeleteRecords` requests that wait for a partition's replicas.
 const TRIMMING_MAX: usize = 1_000;
 
-/// What this broker is for a partition.
+/// This broker's role for a partition.
 #[derive(Debug, Default)]
 pub(super) enum Role {
-    /// Neither: the metadata image has no leader, or has not been looked at yet.
+    /// The partition has no leader, or no image has been applied yet.
     #[default]
     None,
-    /// It leads.
+    /// This broker is the leader.
     Leader(Box<Leader>),
-    /// It follows.
+    /// This broker is a follower.
     Follower {
-        /// Whom.
+        /// The leader.
         leader: NodeId,
-        /// In which epoch.
+        /// The leader's epoch.
         leader_epoch: LeaderEpoch,
     },
 }
@@ -41,45 +42,45 @@ pub(super) struct Committing {
     pub(super) done: AppendDone,
 }
 
-/// Called once with the low watermark when it has reached what was asked for, or with why it will not here.
+/// Called once with the low watermark when it reaches the requested offset, or with an error.
 pub(crate) type TrimmedDone = Box<dyn FnOnce(Result<Offset, ErrorCode>) + Send>;
 
-/// Somebody who waits until no live replica holds anything below an offset.
+/// A request that waits until no live replica has records below an offset.
 pub(super) struct Trimming {
     pub(super) before: Offset,
     pub(super) done: TrimmedDone,
 }
 
-/// What is known of an ISR proposal that has failed.
+/// How an ISR proposal failed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum FailedProposal {
-    /// The metadata log has looked at it behind all that was proposed before, of which nothing takes effect afterwards.
+    /// The state machine rejected it. That happened after all earlier attempts, so none of them can take effect later.
     Refused,
-    /// No leader of the metadata log has taken it, which says nothing of one before it.
+    /// No Raft leader accepted it, but an earlier attempt may still take effect.
     NotTaken,
-    /// The outcome is unknown: the change of the ISR may still be applied later.
+    /// The outcome is unknown, and the ISR change may still be applied.
     Unknown,
 }
 
-/// The part of a partition's state that followers change, under one lock.
+/// The partition state that replication changes, under one lock.
 #[derive(Default)]
 pub(super) struct Replicas {
     pub(super) role: Role,
-    /// By the offset that the high watermark has to reach, and the order of arrival. Bounded by what connections may
-    /// have under way.
+    /// Keyed by the high watermark that completes the append, then by arrival. Bounded by the requests in flight on all
+    /// connections.
     committing: BTreeMap<(Offset, u64), Committing>,
     next_serial: u64,
-    /// Where appends end that are not committed yet, with their sizes in bytes.
+    /// The end offset and size in bytes of each uncommitted append.
     uncommitted: VecDeque<(Offset, u64)>,
-    /// First offsets of appends whose sync is under way: the leader counts nothing beyond the first of them.
+    /// The first offsets of the appends that are being synced. The leader's own log counts only up to the lowest.
     syncing: BTreeSet<Offset>,
-    /// Everything below is written.
+    /// The end offset of all completed writes.
     written_end: Offset,
-    /// Those who wait for the low watermark. Clients that do not wait as long as the replicas take leave theirs behind.
+    /// The requests that wait for the low watermark. They accumulate if clients time out before the replicas follow.
     trimming: VecDeque<Trimming>,
-    /// A proposal whose outcome is not known, until it is proposed again.
+    /// The partition epoch of an ISR proposal with an unknown outcome, until it is proposed again.
     pub(super) unknown_proposal: Option<PartitionEpoch>,
-    /// The last partition epoch against which there was one.
+    /// The latest partition epoch for which a proposal had an unknown outcome.
     unknown_epoch: Option<PartitionEpoch>,
 }
 
@@ -106,7 +107,7 @@ impl Replicas {
         )
     }
 
-    /// Begins a role: what was known under the last one is forgotten, and those who waited for it are given back.
+    /// Starts a new role. Clears the previous role's state, and returns its waiting appends.
     pub(super) fn begin(&mut self, role: Role, log_end_offset: Offset) -> Vec<Committing> {
         self.role = role;
         self.uncommitted.clear();
@@ -117,8 +118,8 @@ impl Replicas {
         self.take_all()
     }
 
-    /// Notes that a proposal against `partition_epoch` has failed, and says whether it, or one like it before it, may yet take
-    /// effect (KIP-497): then both ISRs count, and it is to be proposed again.
+    /// Records a failed proposal for `partition_epoch`. Returns whether it or an earlier attempt may still take effect
+    /// (KIP-497). If so, the old and the new ISR both count, and the proposal must be repeated.
     pub(super) fn may_take_effect(
         &mut self,
         partition_epoch: PartitionEpoch,
@@ -134,14 +135,15 @@ impl Replicas {
         may
     }
 
-    /// Waits for the low watermark. With too many the oldest is given back: its client has long stopped waiting.
+    /// Adds a request that waits for the low watermark. Over the limit, returns the oldest, whose client has long timed
+    /// out.
     #[must_use]
     pub(super) fn wait_for_trim(&mut self, trimming: Trimming) -> Option<Trimming> {
         self.trimming.push_back(trimming);
         if TRIMMING_MAX < self.trimming.len() { self.trimming.pop_front() } else { None }
     }
 
-    /// Those who waited for no more than this low watermark.
+    /// Removes and returns the requests that `low_watermark` satisfies.
     pub(super) fn take_trimmed(&mut self, low_watermark: Offset) -> Vec<Trimming> {
         let (done, rest): (Vec<_>, Vec<_>) = std::mem::take(&mut self.trimming)
             .into_iter()
@@ -150,22 +152,22 @@ impl Replicas {
         done
     }
 
-    /// Whether anybody waits for the low watermark.
+    /// Returns whether any request waits for the low watermark.
     pub(super) fn is_trimming(&self) -> bool {
         !self.trimming.is_empty()
     }
 
-    /// Everyone who waits for the low watermark.
+    /// Removes and returns all requests that wait for the low watermark.
     pub(super) fn take_all_trimming(&mut self) -> Vec<Trimming> {
         std::mem::take(&mut self.trimming).into()
     }
 
-    /// Everyone who waits.
+    /// Removes and returns all waiting appends.
     pub(super) fn take_all(&mut self) -> Vec<Committing> {
         std::mem::take(&mut self.committing).into_values().collect()
     }
 
-    /// Batches up to `end` are in the log. Where they wait for a sync, `syncing_from` is the first of them.
+    /// Records a write up to `end`. If it waits for a sync, `syncing_from` is its first offset.
     pub(super) fn wrote(&mut self, end: Offset, bytes: u64, syncing_from: Option<Offset>) {
         self.written_end = self.written_end.max(end);
         self.syncing.extend(syncing_from);
@@ -179,18 +181,18 @@ impl Replicas {
         }
     }
 
-    /// The sync that began with this append has ended.
+    /// Records that the sync of the append at `from` has finished.
     pub(super) fn synced(&mut self, from: Offset) {
         self.syncing.remove(&from);
     }
 
-    /// As far as the leader's own log counts.
+    /// Returns the offset up to which the leader's own log counts toward the high watermark.
     pub(super) fn counted_end(&self) -> Offset {
         self.syncing.first().copied().unwrap_or(self.written_end).min(self.written_end)
     }
 
-    /// Keeps an append until everything up to its end is committed. With too many the oldest offset is given back, to be
-    /// told that nobody knows: its client has long stopped waiting.
+    /// Adds an append that waits for its commit. Over the limit, returns the append with the lowest offset, to be
+    /// failed with an unknown outcome. Its client has long timed out.
     #[must_use]
     pub(super) fn wait(&mut self, committing: Committing) -> Option<Committing> {
         let key = (committing.appended.last_offset.next(), self.next_serial);
@@ -200,7 +202,7 @@ impl Replicas {
         is_full.then(|| self.committing.pop_first()).flatten().map(|(_, oldest)| oldest)
     }
 
-    /// Those who waited for no more than this.
+    /// Removes and returns the appends that `high_watermark` commits.
     pub(super) fn take_committed(&mut self, high_watermark: Offset) -> Vec<Committing> {
         let mut committed = Vec::new();
         while let Some(first) = self.committing.first_entry().filter(|first| first.key().0 <= high_watermark)
@@ -210,7 +212,7 @@ impl Replicas {
         committed
     }
 
-    /// The bytes of the appends that end at or below this, which are committed now.
+    /// Removes the sizes of the appends that `high_watermark` commits, and returns their sum in bytes.
     pub(super) fn take_sizes(&mut self, high_watermark: Offset) -> u64 {
         let mut total = 0_u64;
         while self.uncommitted.front().is_some_and(|(end, _)| *end <= high_watermark) {
@@ -222,17 +224,18 @@ impl Replicas {
     }
 }
 
-/// The error for those whose leader was deposed before they were in its log.
+/// Returns the error for a batch that was not written because the leader was deposed.
 pub(super) fn deposed(epoch: LeaderEpoch, latest_epoch: LeaderEpoch) -> AppendError {
     AppendError::LeaderEpochRegressed { epoch, latest_epoch }
 }
 
-/// The error for those who wait no longer for what is in the log to be committed (replication point 9).
+/// Returns the error for a batch that is in the log, but whose commit this broker no longer awaits. A deposed leader
+/// must fail every waiting append.
 pub(super) fn undecided(appended: &Appended) -> AppendError {
     AppendError::Undecided { last_offset: appended.last_offset }
 }
 
-/// Tells those who waited for this broker as the leader to look elsewhere.
+/// Fails the requests that waited for this broker as leader, so that their clients look for the new one.
 pub(super) fn fail(now: Now, waiting: Vec<Committing>, trimming: Vec<Trimming>) {
     for Committing { appended, done } in waiting {
         done(now, Err(undecided(&appended)));
@@ -261,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn appends_are_given_back_in_order_once_committed() {
+    fn appends_are_returned_in_order_once_committed() {
         let mut replicas = Replicas::default();
         for last_offset in [4, 1, 4, 9] {
             assert!(replicas.wait(committing(last_offset)).is_none());
@@ -272,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_counts_beyond_a_sync_that_is_under_way() {
+    fn counted_end_stops_at_a_sync_in_flight() {
         let mut replicas = Replicas::default();
         replicas.wrote(Offset(3), 30, None);
         replicas.wrote(Offset(5), 20, Some(Offset(3)));

@@ -1,4 +1,4 @@
-//! A partition as leader and as follower.
+//! Replication of one partition, as leader and as follower.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,23 +16,23 @@ use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Now, Offset};
 use super::replicas::{Committing, FailedProposal, Replicas, Role, TrimmedDone, Trimming};
 use super::{Partition, wake};
 
-/// What is left to do once the lock on the replicas is let go.
+/// Work to do after the `replicas` lock is released.
 #[derive(Default)]
 pub(super) struct Deferred {
-    /// The high watermark has moved over this many bytes.
+    /// The bytes by which the high watermark advanced.
     committed_bytes: Option<u64>,
     done: Vec<Committing>,
-    /// The low watermark has reached what these wait for.
+    /// The requests that the low watermark now satisfies.
     trimmed: Vec<(TrimmedDone, Offset)>,
     propose: Option<IsrProposal>,
 }
 
-/// What a leader answered to a fetch of this partition.
+/// This partition's part of a leader's fetch response.
 #[derive(Clone, Debug)]
 pub(crate) struct LeaderResponse {
-    /// The epoch in which the follower asked.
+    /// The leader epoch in the request.
     pub(crate) leader_epoch: LeaderEpoch,
-    /// Where it asked from.
+    /// The fetch offset in the request.
     pub(crate) fetched_from: Offset,
     pub(crate) error: ErrorCode,
     pub(crate) high_watermark: Offset,
@@ -42,32 +42,32 @@ pub(crate) struct LeaderResponse {
 }
 
 impl LeaderResponse {
-    /// Whether the leader has served the fetch: it has neither refused it nor found that the logs diverge.
+    /// Returns whether the leader served the fetch, with neither an error nor a diverging epoch.
     pub(crate) fn is_served(&self) -> bool {
         self.error.is_none() && self.diverging.is_none()
     }
 }
 
-/// Where a follower stands after an answer.
+/// A follower's next step after a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Applied {
-    /// It goes on from here.
+    /// Fetch from this position.
     At(FetchPosition),
-    /// It tries again after this time, from here.
+    /// Retry after a delay.
     Wait {
-        /// From where.
+        /// The position to fetch from.
         position: FetchPosition,
-        /// Milliseconds.
+        /// The delay in milliseconds.
         delay_ms: u64,
     },
-    /// It does not follow in that epoch any more.
+    /// This broker is no longer a follower in that epoch.
     Over,
 }
 
-/// What the image says of the brokers and the topic's settings.
+/// The broker states and topic settings that a leader needs from the image.
 pub(crate) struct LeaderContext<'a> {
     pub(crate) image: &'a MetadataImage,
-    /// Whether this process is registered, and not an earlier one of this node.
+    /// Whether the registered incarnation of this node is this process.
     pub(crate) is_registered: bool,
     pub(crate) settings: LeaderSettings,
 }
@@ -78,7 +78,7 @@ impl Membership for LeaderContext<'_> {
     }
 }
 
-/// A log, as the follower's rules look at it.
+/// Adapts a log to the follower state machine.
 struct Own<'a>(&'a Log);
 
 impl OwnLog for Own<'_> {
@@ -113,8 +113,9 @@ impl Partition {
         self.truncate_to(now, hole)
     }
 
-    /// A compacted log that is cut below its high watermark begins anew. What is left might lack what records had replaced that
-    /// are cut off, and have what they had deleted, where the leader has compacted those away.
+    /// Truncates the log. A compacted log that would be truncated below its high watermark is emptied instead. Its
+    /// remainder could lack values that the truncated records had replaced, and keep values that they had deleted, and
+    /// the leader may have compacted those records away.
     fn truncate_to(&self, now: Now, offset: Offset) -> Result<(), LogError> {
         let restarts = self.log.config().cleanup_policy.compact && offset < self.high_watermark();
         if restarts {
@@ -130,16 +131,16 @@ impl Partition {
         Ok(())
     }
 
-    /// Takes in what a leader's event asks for, as far as it is done under the lock.
+    /// Applies the effects of a leader event that need the lock, and returns the rest.
     pub(super) fn follow_up(&self, replicas: &mut Replicas, effects: Effects) -> Deferred {
         let mut deferred = Deferred { propose: effects.propose, ..Deferred::default() };
         if let Some(high_watermark) = effects.high_watermark {
-            // REPL-1: it never goes back within a leader epoch, here or in the log.
+            // REPL-1: the high watermark never decreases within a leader epoch, here or in the log.
             if self.high_watermark() < high_watermark {
                 self.high_watermark.store(high_watermark.get(), Ordering::SeqCst);
                 self.log.set_high_watermark(high_watermark);
             }
-            // What an earlier role wrote has no size here, and is news all the same.
+            // Records from an earlier role have no known size, but must still wake consumers.
             deferred.committed_bytes = Some(replicas.take_sizes(high_watermark).max(1));
             deferred.done = replicas.take_committed(high_watermark);
         }
@@ -152,7 +153,7 @@ impl Partition {
         deferred
     }
 
-    /// Does the rest, with no lock held.
+    /// Runs the deferred work. Call it with no lock held.
     pub(super) fn run(self: &Arc<Self>, now: Now, deferred: Deferred) {
         let Deferred { committed_bytes, done, trimmed, propose } = deferred;
         if let Some(bytes) = committed_bytes {
@@ -169,14 +170,13 @@ impl Partition {
         }
     }
 
-    /// The first offset that any live replica still holds, where this broker leads (KIP-107).
+    /// On the leader, returns the lowest log start offset of any live replica (KIP-107).
     fn low_watermark(&self, replicas: &mut Replicas) -> Option<Offset> {
         let own = self.log.log_start_offset();
         replicas.leader().map(|leader| leader.low_watermark(own))
     }
 
-    /// Deletes everything below an offset here, and calls `done` once no live replica holds any of it. The log
-    /// names `requester`.
+    /// Deletes the records below `before`, and calls `done` once all live replicas have done so. `requester` is logged.
     pub(crate) fn trim(self: &Arc<Self>, before: Offset, requester: Arc<str>, done: TrimmedDone) {
         let partition = Arc::clone(self);
         self.after_identity_sync(move |now| partition.trim_now(now, before, &requester, done));
@@ -212,11 +212,11 @@ impl Partition {
         if let Some(abandoned) = abandoned {
             (abandoned.done)(Err(ErrorCode::RequestTimedOut));
         }
-        // Followers that wait for records are told where the log starts now.
+        // Wake the parked follower fetches, so that they get the new log start offset.
         wake(&self.append_watchers, now, u64::MAX);
     }
 
-    /// Has the leader's state take in an event, if this broker leads, and does what follows from it.
+    /// On the leader, passes an event to the leader state machine and applies its effects.
     fn with_leader(self: &Arc<Self>, now: Now, event: impl FnOnce(&mut Leader) -> Effects) {
         let deferred = {
             let mut replicas = self.replicas.lock();
@@ -226,8 +226,8 @@ impl Partition {
         self.run(now, deferred);
     }
 
-    /// A follower has asked for records, and so has told how far it has come.
-    /// It was asked in `epoch`; in another one it says nothing about this log.
+    /// Records a follower's progress from its fetch. A fetch from another leader epoch says nothing about this log, and
+    /// is ignored.
     pub(crate) fn replica_fetched(self: &Arc<Self>, now: Now, epoch: LeaderEpoch, fetch: FollowerFetch) {
         self.with_leader(now, |leader| {
             if leader.leader_epoch() == epoch {
@@ -238,12 +238,12 @@ impl Partition {
         });
     }
 
-    /// Brokers have entered or left service.
+    /// Handles brokers becoming active or inactive.
     pub(crate) fn membership_changed(self: &Arc<Self>, now: Now, leader_context: &LeaderContext<'_>) {
         self.with_leader(now, |leader| leader.membership_changed(now.monotonic, leader_context));
     }
 
-    /// Looks for replicas that have fallen behind, and proposes again what has no known outcome.
+    /// Shrinks the ISR if replicas lag, and repeats an ISR proposal whose outcome is unknown.
     pub(crate) fn check_replicas(self: &Arc<Self>, now: Now) {
         let unknown = self.replicas.lock().unknown_proposal.take();
         self.with_leader(now, |leader| {
@@ -253,22 +253,23 @@ impl Partition {
         });
     }
 
-    /// Whether enough replicas are in sync for `acks=all`, where this broker leads.
+    /// On the leader, returns whether the ISR satisfies `min.insync.replicas`.
     pub(crate) fn has_enough_in_sync(&self) -> Option<bool> {
         self.replicas.lock().leader().map(|leader| leader.has_enough_in_sync())
     }
 
-    /// Whether a broker holds a replica, where this one leads.
+    /// Returns whether this broker leads and `node` is a replica.
     pub(crate) fn has_follower(&self, node: NodeId) -> bool {
         self.replicas.lock().leader().is_some_and(|leader| leader.replica(node).is_some())
     }
 
-    /// Whether a broker is being given the partition, and reads it from its beginning.
+    /// Returns whether this broker leads and `node` is in its initial sync of the partition.
     pub(crate) fn is_initial_sync_target(&self, node: NodeId) -> bool {
         self.replicas.lock().leader().is_some_and(|leader| leader.is_copied_to(node))
     }
 
-    /// How much those lack to whom the partition is copied, in bytes, where this broker leads. Records count as equally large.
+    /// On the leader, estimates the bytes that replicas in their initial sync still lack. Assumes that all records have
+    /// the same size.
     pub(crate) fn bytes_to_copy(&self) -> Option<u64> {
         let start = self.log.log_start_offset();
         let missing_count = self.replicas.lock().leader()?.records_to_copy(start)?;
@@ -277,17 +278,17 @@ impl Partition {
         Some(u64::try_from(bytes).unwrap_or(u64::MAX))
     }
 
-    /// Whether the newest committed offset is known here (KIP-207).
+    /// Returns whether this broker leads and its high watermark has caught up since the election (KIP-207).
     pub(crate) fn is_settled(&self) -> bool {
         self.replicas.lock().leader().is_some_and(|leader| leader.is_settled())
     }
 
-    /// How many records the replica lacks that is furthest behind, where this broker leads.
+    /// On the leader, returns the largest replica lag in records.
     pub(crate) fn replica_lag_max(&self) -> Option<u64> {
         self.replicas.lock().leader().map(|leader| leader.replica_lag_max())
     }
 
-    /// Whether any other broker holds a replica.
+    /// Returns whether this broker leads and has followers.
     pub(crate) fn leads_followers(&self) -> bool {
         self.replicas.lock().leader().is_some_and(|leader| leader.is_replicated())
     }
@@ -311,12 +312,12 @@ impl Partition {
         });
     }
 
-    /// Where this broker would go on as a follower.
+    /// Returns the position from which this broker would fetch as a follower.
     pub(crate) fn fetch_position(&self) -> FetchPosition {
         position_in(&self.log, self.leader_epoch())
     }
 
-    /// Takes in what the leader answered.
+    /// Applies the leader's fetch response.
     pub(crate) fn apply_response(self: &Arc<Self>, now: Now, response: LeaderResponse) -> Applied {
         let (fetched_from, leader_high_watermark) =
             (response.fetched_from, response.is_served().then_some(response.high_watermark));
@@ -336,7 +337,7 @@ impl Partition {
         });
         match applied {
             Applied::At(_) => self.flush_initial_sync(leader_high_watermark, size_bytes),
-            // The records were appended before the error, and the next fetch tells the leader of them.
+            // The records were appended before the error, and the next fetch acknowledges them to the leader.
             Applied::Wait { position, .. } if fetched_from < position.fetch_offset => {
                 self.flush_initial_sync(None, size_bytes);
             }
@@ -345,7 +346,7 @@ impl Partition {
         applied
     }
 
-    /// Where to go on after an answer that was asked for from `fetched_from`; `applied` is how long to wait, in milliseconds.
+    /// Returns the next step after a response for `fetched_from`. `applied` holds the delay in milliseconds.
     fn position_after(&self, fetched_from: Offset, applied: Option<Result<u64, AppendError>>) -> Applied {
         let Some(applied) = applied else { return Applied::Over };
         match applied {
@@ -361,8 +362,8 @@ impl Partition {
                 );
                 let mut position = self.fetch_position();
                 if self.log.check_usable().is_err() {
-                    // What was appended last may never get to the disk. Asking from its end would tell the leader
-                    // that it is there.
+                    // The last append may never reach the disk, and fetching from its end would acknowledge it to the
+                    // leader.
                     position.fetch_offset = position.fetch_offset.min(fetched_from);
                 }
                 Applied::Wait { position, delay_ms: STORAGE_BACKOFF_MS }
@@ -389,14 +390,14 @@ impl Partition {
                     let len_bytes = response.records.len() as u64;
                     let appended = self.log.append_as_follower(now, response.records, response.leader_epoch);
                     if let Err(AppendError::Log(LogError::DiskFull { .. })) = &appended {
-                        // What is committed, or gone at the leader, may go here too, and make room.
+                        // Still advance the high watermark and log start offset, so that deletions can free disk space.
                         self.follow_leader_offsets(response.high_watermark, response.log_start_offset)?;
                     }
                     let appended = appended?;
                     self.replicas.lock().wrote(self.log.log_end_offset(), len_bytes, None);
                     if let Some(up_to) = appended.sync_up_to {
-                        // The next fetch tells the leader that this replica has the records: by then they must be
-                        // on its disk, or all replicas together could lose what was acknowledged.
+                        // The next fetch acknowledges these records. They must be on disk by then, or all replicas
+                        // could lose acknowledged records together.
                         self.log.sync_up_to(up_to)?;
                     }
                 }
@@ -416,7 +417,8 @@ impl Partition {
                 Ok(0)
             }
             Step::StartAt(offset) => {
-                // What a compacted log keeps from before that has no other place.
+                // A compacted log restarts at the leader's log start offset, because older records may be the only ones
+                // for their keys.
                 let is_compacted = self.log.config().cleanup_policy.compact;
                 let leader_start = response.log_start_offset;
                 let begins_earlier = is_compacted && (Offset::ZERO..offset).contains(&leader_start);
@@ -435,7 +437,7 @@ impl Partition {
         }
     }
 
-    /// Moves the high watermark and the start to where the leader has them, within this log.
+    /// Advances the high watermark and log start offset to the leader's, within the bounds of this log.
     fn follow_leader_offsets(
         &self,
         high_watermark: Offset,
@@ -451,8 +453,8 @@ impl Partition {
         Ok(())
     }
 
-    /// Takes in what the leader says of a log that begins later than it did. Where the leader's begins no earlier, nothing is
-    /// missing at the beginning; what is missing further on is missing still.
+    /// Resolves a hole with the leader's log start offset. If this log starts later than it used to but no later than
+    /// the leader's, nothing is missing at the start. A hole further on remains, and is truncated if that is allowed.
     fn settle_hole(&self, now: Now, response: &Answer) -> Result<(), LogError> {
         let is_served = response.error.is_none() || response.error == ErrorCode::OffsetOutOfRange;
         if !is_served || response.log_start_offset < Offset::ZERO {
@@ -467,9 +469,11 @@ impl Partition {
         }
     }
 
-    /// A log that was begun anew where the leader's begins may have been begun within a batch: deleted records go one by
-    /// one, and batches come whole. Then it begins with that batch (KAFKA-6975), and its start moves on once it is there. So
-    /// does one of which everything lies below the leader's start: that may be another history, which nobody can tell.
+    /// Restarts the log at the first fetched batch, if that batch spans the log end offset.
+    ///
+    /// A log that was reset to the leader's log start offset may start inside a batch, because records are deleted
+    /// individually but fetched in whole batches (KAFKA-6975). Its start offset advances again after the append. The
+    /// same applies to a log that lies entirely below the leader's start, because it may have diverged undetectably.
     fn begin_with_batch(&self, now: Now, leader_start: Offset, records: &[u8]) -> Result<(), AppendError> {
         let end = self.log.log_end_offset();
         let Ok(first) = BatchHeader::parse(records) else { return Ok(()) };
@@ -480,18 +484,18 @@ impl Partition {
         Ok(())
     }
 
-    /// A follower's high watermark: what it was told, within its own log.
+    /// Sets a follower's high watermark, which the caller has limited to this log.
     fn set_follower_high_watermark(&self, high_watermark: Offset) {
         self.high_watermark.store(high_watermark.get(), Ordering::SeqCst);
         self.log.set_high_watermark(high_watermark);
     }
 }
 
-/// Where a follower of `log` goes on in `leader_epoch`.
+/// Returns the position from which a follower with `log` fetches in `leader_epoch`.
 pub(crate) fn position_in(log: &Log, leader_epoch: LeaderEpoch) -> FetchPosition {
-    // Not an epoch that this broker began as a leader and in which it has no records: a log that a power loss has cut is
-    // no part of the epoch that its leader was in, and would be taken for one up to its end. Nor what lies behind a hole:
-    // the leader takes all below this offset for copied.
+    // Report the epoch of the last record, not an empty epoch that this broker began as leader. A log that lost its
+    // tail in a power failure would otherwise seem to match that epoch up to its end. Also stop at a hole, because the
+    // leader treats everything below the fetch offset as replicated.
     let fetch_offset = log.hole().unwrap_or_else(|| log.log_end_offset());
     let last_fetched_epoch = log.epoch_before(fetch_offset).unwrap_or(LeaderEpoch::NONE);
     FetchPosition {

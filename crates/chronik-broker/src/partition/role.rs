@@ -1,8 +1,8 @@
-//! Changes a partition's role to what the newest metadata image says.
+//! Makes a partition leader or follower according to the newest metadata image.
 //!
-//! The apply thread does so for each changed partition, and a network thread for a partition that it needs earlier. Each reads
-//! the image under the partition's `changing_role` lock, so an older state never replaces a newer one. Requests that wait for the
-//! partition are completed after that lock is released.
+//! The apply thread does this for each changed partition, and a network thread does it for a partition that it needs
+//! sooner. Both read the image under the partition's `changing_role` lock, so an older state never replaces a newer
+//! one. Waiting requests are completed after that lock is released.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -37,7 +37,7 @@ impl From<LogError> for RoleChangeError {
     }
 }
 
-/// What a role change leaves to be done with no lock held.
+/// Work to do after a role change, with no lock held.
 #[derive(Default)]
 struct Completions {
     /// Requests that waited for the earlier role.
@@ -136,14 +136,15 @@ impl Partition {
             Some(leader) if leader == node && leader_context.is_registered => {
                 self.lead(now, state, leader_context, completions)
             }
-            // An earlier process was elected. Whether this one still has what that one had, the cluster decides when it
-            // registers; until then it must add nothing to that epoch, not even its beginning.
+            // An earlier incarnation was elected. The cluster decides at registration whether this one still has its
+            // records. Until then it must write nothing in that epoch, not even the epoch's start offset.
             Some(leader) if leader == node => self.follow(now, None, state.leader_epoch, false, completions),
             leader => {
-                // While the image still counts on what is here, this process has told nobody yet that it lacks records.
+                // While the replica is in the ISR or ELR, the cluster relies on it: this process has not reported any
+                // loss yet.
                 let is_counted_on = state.isr.contains(&node) || state.elr.contains(&node);
                 let is_empty = self.log.log_end_offset() <= self.log.log_start_offset();
-                // After a restart in the middle of a copy too.
+                // This also covers a restart during an initial sync.
                 let is_initial_sync = !is_counted_on && is_empty || state.is_copying(node);
                 self.initial_sync.begin_if(is_initial_sync);
                 let may_truncate = leader_context.is_registered && !is_counted_on;
@@ -152,8 +153,8 @@ impl Partition {
         }
     }
 
-    /// Takes the lead, or takes up a change of the ISR while it leads. The epoch is in the log before anything is
-    /// appended under it.
+    /// Becomes the leader, or applies an ISR change as leader. The epoch is persisted before any record is appended in
+    /// it.
     fn lead(
         &self,
         now: Now,
@@ -180,7 +181,7 @@ impl Partition {
         if state.leader_epoch < self.leader_epoch() || self.lifecycle.is_removed() {
             return Ok(());
         }
-        // From here on this log is what the others are to have, and what it lacks is gone.
+        // This log is now authoritative, so any records missing from it are lost.
         self.log.forget_hole()?;
         self.log.begin_epoch(state.leader_epoch)?;
         if LeaderEpoch(0) < state.leader_epoch && state.replicas.len() > 1 {
@@ -196,7 +197,7 @@ impl Partition {
             self.high_watermark(),
             leader_context.settings,
         );
-        // Alone in sync, it has committed what it has.
+        // If the leader is the only in-sync replica, its whole log is committed.
         let appended = leader.appended(now.monotonic, end);
         let configured = leader.configure(now.monotonic, leader_context.settings);
         let effects = Effects {
@@ -211,7 +212,7 @@ impl Partition {
         Ok(())
     }
 
-    /// Takes up what has changed within the epoch in which this broker leads; nothing, where it does not lead in it.
+    /// Applies a change within the current leader epoch. Returns `None` unless this broker leads in that epoch.
     fn update_leader_state(
         &self,
         now: Now,
@@ -228,11 +229,11 @@ impl Partition {
         Some(self.follow_up(&mut replicas, effects))
     }
 
-    /// Follows `leader`, or nobody, from now on. Everyone who waits for this broker as the leader is told so.
+    /// Becomes a follower of `leader`, or of no broker, and fails the requests that waited for this broker as leader.
     ///
-    /// It goes on from its log's end, which must have nothing missing before it: what the leader counts as copied is all
-    /// that lies below. So a log with a hole is cut there first, and the leader's records take the place of its own; one that
-    /// only begins later than it did, once the leader says that it still has what came before.
+    /// The leader treats everything below a follower's fetch offset as replicated, so the log must have no gap before
+    /// its end. A log with a hole is therefore truncated at the hole and refetched. A log that only starts later than
+    /// it used to is truncated once the leader reports that it still has the earlier records.
     fn follow(
         &self,
         now: Now,
@@ -252,7 +253,7 @@ impl Partition {
         self.may_truncate.store(may_truncate, Ordering::Release);
         let hole = self.log.hole_within().filter(|_| may_truncate && leader.is_some());
         let outcome = hole.map_or(Ok(()), |hole| self.truncate_at_hole(now, hole));
-        // Without the cut it must not follow; it is tried again.
+        // If the truncation failed, do not follow. The role change is retried.
         let leader = leader.filter(|_| outcome.is_ok());
         let mut replicas = self.replicas.lock();
         if replicas.follows(leader, leader_epoch) {
@@ -267,8 +268,8 @@ impl Partition {
         Ok(outcome?)
     }
 
-    /// Whether it follows in this way already and has nothing to cut. What it writes for its leader meanwhile must not keep
-    /// the metadata waiting.
+    /// Returns whether the role is unchanged and no truncation is needed. This avoids the append lock, so that a
+    /// replicated write cannot delay the metadata.
     fn already_follows(&self, leader: Option<NodeId>, leader_epoch: LeaderEpoch, may_truncate: bool) -> bool {
         let must_truncate = may_truncate && self.log.hole_within().is_some();
         let is_unchanged = !must_truncate && self.replicas.lock().follows(leader, leader_epoch);

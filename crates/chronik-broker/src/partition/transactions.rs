@@ -1,4 +1,4 @@
-//! How a transaction ends in a partition.
+//! Writes transaction markers to a partition.
 
 use std::sync::Arc;
 
@@ -10,22 +10,23 @@ use chronik_types::{ErrorCode, LeaderEpoch, Now, ProducerId};
 
 use super::{Confirmation, Partition};
 
-/// Called once with what became of a marker.
+/// Called once with the result of a marker write.
 pub(crate) type MarkerDone = Box<dyn FnOnce(Now, ErrorCode) + Send>;
 
-/// The end of a producer's transaction, as its coordinator tells every partition of it.
+/// The end of a producer's transaction, as sent to each of its partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TransactionEnd {
-    /// Whose it is. Where the epoch rises with each transaction, it has risen.
+    /// The producer. If its epoch is bumped with each transaction, this has the bumped epoch.
     pub(crate) producer: Producer,
-    /// How it ends.
+    /// The commit or abort marker.
     pub(crate) marker: EndTxnMarker,
-    /// Who ends it: its coordinator, which says which transaction it means, or the leader itself.
+    /// The marker's origin: the coordinator, with the transaction's number, or the partition leader itself.
     pub(crate) origin: AppendOrigin,
 }
 
 impl Partition {
-    /// What aborts an open transaction that no coordinator knows, as long as the log has doubts about it.
+    /// Returns the abort for a hanging transaction. The log accepts it only while the transaction is still marked as
+    /// suspect.
     pub(crate) fn abort_of_hanging(&self, producer_id: ProducerId) -> Option<TransactionEnd> {
         let mut open = self.log.open_transactions().into_iter();
         let open = open.find(|open| open.producer_id == producer_id)?;
@@ -39,8 +40,8 @@ impl Partition {
         })
     }
 
-    /// Ends a transaction here; `done` hears `NONE` once the marker is committed, and so it does where there was nothing to end. With
-    /// `only_in` the marker is meant for the leader of that epoch, and no other.
+    /// Writes a marker. `done` gets `NONE` once the marker is committed, or if the transaction has already ended. With
+    /// `only_in`, the marker is written only in that leader epoch.
     pub(crate) fn end_transaction(
         self: &Arc<Self>,
         now: Now,

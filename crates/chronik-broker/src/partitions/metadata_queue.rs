@@ -30,7 +30,7 @@ pub(crate) struct MetadataChanges {
     /// The merged deltas, without created topics and members. A partition's `old` state has this node as a replica if any
     /// state before the last one had.
     pub(crate) delta: Delta,
-    /// Whether the broker configs in force have changed.
+    /// Whether the effective broker configs have changed.
     pub(crate) broker_configs_changed: bool,
 }
 
