@@ -691,7 +691,8 @@ mod tests {
         let sessions = FetchSessions::with_partitions_max(10, 20, 1);
         let is_there = |id, epoch| sessions.context(MonotonicMs(3), &request(id, epoch, &[])).is_ok();
         let consumers: Vec<i32> = (0..10).map(|at| open(&sessions, at, &some(2)).unwrap()).collect();
-        let follower = open_for(&sessions, Some(NodeId(2)), 20, &some(3)).expect("consumer sessions are evicted");
+        let follower =
+            open_for(&sessions, Some(NodeId(2)), 20, &some(3)).expect("consumer sessions are evicted");
         assert!(!is_there(consumers[0], 1) && !is_there(consumers[1], 1) && is_there(consumers[2], 1));
         assert_eq!(open(&sessions, 20, &some(5)), None, "a consumer cannot evict a follower");
         let many = some(9);
@@ -711,7 +712,10 @@ mod tests {
         let of_three = sessions.inner.lock().count_of(|follower| follower == Some(NodeId(3)));
         assert_eq!(of_three, (FOLLOWER_SESSIONS_MAX, FOLLOWER_SESSIONS_MAX));
         let more = some(17);
-        assert!(sessions.context(MonotonicMs(50), &request(follower, 4, &more)).is_err(), "growth is limited");
+        assert!(
+            sessions.context(MonotonicMs(50), &request(follower, 4, &more)).is_err(),
+            "growth is limited"
+        );
     }
 
     #[test]

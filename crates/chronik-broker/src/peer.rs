@@ -1,4 +1,4 @@
-//! How a broker reaches another one.
+//! The client interface for requests from this broker to other brokers.
 
 use bytes::Bytes;
 use chronik_metadata::MetadataImage;
@@ -6,68 +6,68 @@ use chronik_types::NodeId;
 
 use crate::cluster::REPLICATION;
 
-/// What a broker calls itself when it asks another one.
+/// The client id of all inter-broker requests.
 pub(crate) const CLIENT_ID: &str = "chronik-replica-fetcher";
 
-/// The connections to one leader. Requests on one are answered in order, and one waits for what is new.
+/// One of the connections to another broker. Responses on a connection arrive in order, and a fetch may be parked, so
+/// each kind of traffic has its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lane {
-    /// Partitions that keep up. The leader holds the request until there is something to say.
+    /// Fetches for partitions that are caught up. The leader parks each request until it has new data.
     Main,
-    /// Partitions that have just been taken up, however far they are behind. They neither wait for the others nor starve
-    /// them.
+    /// Fetches for newly followed or lagging partitions. They neither wait for the main channel nor starve it.
     Newcomers,
-    /// Partitions that this broker is given, until it has everything of them once: a few at a time, and no faster than is allowed.
+    /// Fetches for replicas being added to this broker, until they first catch up. Throttled, and a few at a time.
     Moves,
-    /// Single batches in the place of damaged ones, of any replica. Nothing is followed over it.
+    /// Fetches of single batches from any replica, to repair corruption.
     Repairs,
-    /// Questions where partitions begin and end, of whoever leads them. Nothing is followed over it.
+    /// Requests to partition leaders for their start and end offsets.
     Bounds,
     /// Requests for how far the other broker has compacted its replicas.
     Compaction,
-    /// The question how full the other broker's disk is, of the controller.
+    /// The controller's requests for the other broker's disk usage.
     Disks,
-    /// The ends of transactions, for the partitions that the other broker leads.
+    /// Transaction markers for partitions that the other broker leads.
     Markers,
-    /// The same for partitions in which that takes long.
+    /// Transaction markers for partitions that are slow to commit them.
     LateMarkers,
-    /// Questions of partition leaders about transactions that the other broker coordinates; there are [`VERIFICATION_CHANNELS`].
+    /// Verification requests from partition leaders to a transaction coordinator. There are [`VERIFICATION_CHANNELS`]
+    /// of these.
     Questions(u8),
 }
 
-/// How many questions about transactions one broker may ask another at a time.
+/// The number of verification requests that one broker may have in flight to another.
 pub(crate) const VERIFICATION_CHANNELS: usize = 2;
 
 impl Lane {
-    /// Those over which partitions are followed.
+    /// The channels that carry replica fetches.
     pub(crate) const ALL: [Self; 3] = [Self::Main, Self::Newcomers, Self::Moves];
 }
 
-/// Why there is no answer. The connection is of no more use.
+/// Why a request got no response. The connection is no longer usable.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct PeerError(pub String);
 
-/// Called once with the answer, without its length, or with why there is none. It may take its time: records are
-/// written from within.
+/// Called once with the response frame, without its length prefix, or with an error. It may block, because it appends
+/// fetched records.
 pub type PeerAnswer = Box<dyn FnOnce(Result<Bytes, PeerError>) + Send>;
 
 /// Sends requests to other brokers.
 pub trait PeerClient: Send + Sync {
-    /// Sends a whole frame, its length included, to the broker at this address. Requests of one lane arrive in order;
-    /// the caller has one under way on each. Never waits, and never calls `done` before it returns.
+    /// Sends a complete frame, including its length prefix, to the broker at `address`. Requests on one channel arrive
+    /// in order, and the caller keeps at most one in flight. Never blocks, and never calls `done` before it returns.
     fn call(&self, to: NodeId, channel: Lane, address: (String, u16), frame: Bytes, done: PeerAnswer);
 }
 
-/// Where a broker is reached by the others: at the address that it has registered for them, or, where an older build has
-/// registered none, at the one that clients are told.
+/// Returns a broker's replication address, or its client address if an older build registered it without one.
 pub(crate) fn endpoint_of(image: &MetadataImage, node: NodeId) -> Option<(String, u16)> {
     let endpoints = &image.broker(node)?.endpoints;
     let endpoint = endpoints.iter().find(|endpoint| endpoint.listener == REPLICATION).or(endpoints.first())?;
     Some((endpoint.host.clone(), u16::try_from(endpoint.port).ok()?))
 }
 
-/// For a broker without others.
+/// The peer client of a standalone broker.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NoPeerClient;
 

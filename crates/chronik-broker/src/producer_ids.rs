@@ -1,4 +1,4 @@
-//! Producer ids: blocks from the metadata log, given out one by one (KIP-730).
+//! Allocates producer ids from blocks that the metadata log reserves (KIP-730).
 
 use std::sync::Arc;
 
@@ -8,16 +8,16 @@ use parking_lot::Mutex;
 
 use crate::cluster::Cluster;
 
-/// How many ids one block has. A restart skips what is left of a block; the ids are 63 bits wide.
+/// The number of ids per block. A restart skips the rest of a block, which is harmless with 63-bit ids.
 const BLOCK_COUNT: i32 = 1_000;
 
-/// What a producer hears where there is no id for it yet. Java's would take `COORDINATOR_NOT_AVAILABLE` for a reason to look for
-/// the coordinator of a transactional id, which it has not.
+/// The error while no id is available. `COORDINATOR_NOT_AVAILABLE` would make the Java producer look up a transaction
+/// coordinator, although it has no transactional id.
 const TRY_AGAIN: ErrorCode = ErrorCode::CoordinatorLoadInProgress;
 
 type IdDone = Box<dyn FnOnce(Result<ProducerId, ErrorCode>) + Send>;
 
-/// The block in hand, and who waits for the next.
+/// The current block, and the requests that wait for the next.
 pub(crate) struct ProducerIds {
     cluster: Arc<Cluster>,
     state: Mutex<State>,
@@ -37,7 +37,7 @@ impl ProducerIds {
         Self { cluster, state: Mutex::default() }
     }
 
-    /// Gives `done` an id that no producer has had, at once or when the next block has come.
+    /// Calls `done` with an unused producer id, at once or after the next block is reserved.
     pub(crate) fn allocate(self: &Arc<Self>, done: IdDone) {
         let mut state = self.state.lock();
         if state.next < state.end {
@@ -83,7 +83,7 @@ impl ProducerIds {
             state.is_fetching = false;
             let waiting = std::mem::take(&mut state.waiting);
             let allocated = block.map(|(first, count)| {
-                // A block serves those who wait first; more than a block's worth are told to try again.
+                // Serve the waiting requests first. Any beyond the block's size must retry.
                 let served = count.min(i64::try_from(waiting.len()).unwrap_or(i64::MAX));
                 state.next = first.saturating_add(served);
                 state.end = first.saturating_add(count);
@@ -101,7 +101,7 @@ impl ProducerIds {
     }
 }
 
-/// Errors of the metadata log are passing.
+/// Logs a failed reservation, and returns a retriable error because such failures are transient.
 fn refused(error: &ProposeError) -> ErrorCode {
     tracing::warn!("cannot allocate a block of producer ids: {error}");
     TRY_AGAIN

@@ -1,4 +1,4 @@
-//! Randomness that comes from one seed.
+//! The broker's seeded random number generator.
 
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
@@ -6,7 +6,7 @@ use rand::{Rng, SeedableRng};
 
 use chronik_types::TopicId;
 
-/// A seeded generator that threads share. Nothing on the data path draws from it.
+/// A seeded generator that threads share. The data path never uses it.
 pub(crate) struct Random(Mutex<StdRng>);
 
 impl Random {
@@ -23,8 +23,8 @@ impl Random {
         (u128::from(generator.next_u64()) << 64) | u128::from(generator.next_u64())
     }
 
-    /// An id for a topic or cluster: a version-4 UUID whose text does not begin with a dash, so that tools do not
-    /// take it for an option (Kafka keeps to the same).
+    /// Returns a topic or cluster id: a version 4 UUID. As in Kafka, its text never starts with a dash, so that tools
+    /// do not mistake it for an option.
     pub(crate) fn uuid(&self) -> TopicId {
         loop {
             let bits = self.next_u128();
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_gives_the_same_ids_and_none_twice() {
+    fn equal_seeds_give_the_same_unique_ids() {
         let (first, second) = (Random::new([7; 32]), Random::new([7; 32]));
         let mut seen = std::collections::BTreeSet::new();
         for _ in 0..1_000 {

@@ -1,4 +1,4 @@
-//! How an answer leaves the broker.
+//! The types that carry a response from the broker to the network layer.
 
 mod record_memory;
 
@@ -11,27 +11,27 @@ use smallvec::{SmallVec, smallvec};
 
 pub(crate) use record_memory::{RecordLease, RecordMemory};
 
-/// Takes the answer to one request. It is called at most once, at once or later and from any thread; it never
-/// blocks. Dropping it unanswered closes the connection.
+/// Receives the reply to one request. It is called at most once, at any time and from any thread, and never blocks.
+/// Dropping it without a reply closes the connection.
 pub type Responder = Box<dyn FnOnce(Reply) + Send>;
 
-/// The answer to one request.
+/// The reply to one request.
 #[derive(Debug)]
 pub enum Reply {
-    /// These bytes, in the order of requests on the connection.
+    /// Send this response, in request order.
     Response(Response),
-    /// These bytes, and then the connection is closed; the text says why, for the log.
+    /// Send this response and then close the connection. The string is the reason to log.
     Last(Response, String),
-    /// Nothing is sent (Produce with `acks=0`).
+    /// Send nothing (Produce with `acks=0`).
     Nothing,
-    /// The connection is closed once everything before has been sent; the text says why, for the log.
+    /// Close the connection after all earlier responses are sent. The string is the reason to log.
     Close(String),
 }
 
-/// A whole response frame, its 4-byte length included, as parts that are sent one after the other.
+/// A complete response frame, including its 4-byte length prefix, as a sequence of parts.
 #[derive(Debug, Default)]
 pub struct Response {
-    /// The parts, in order. Only an answer with records has more than one.
+    /// The parts, in order. Only a response with records has more than one.
     pub parts: SmallVec<[ResponsePart; 1]>,
 }
 
@@ -51,15 +51,15 @@ impl From<Bytes> for Response {
 /// One part of a response.
 #[derive(Clone)]
 pub enum ResponsePart {
-    /// Bytes in memory, shared with whoever else holds them.
+    /// Shared bytes in memory.
     Bytes(Bytes),
-    /// A region of a segment file. It is immutable: a segment that is deleted meanwhile stays readable.
+    /// An immutable region of a segment file. It stays readable even if the segment is deleted.
     File {
         /// The file.
         file: Arc<dyn DiskFile>,
         /// Where the region starts, in bytes.
         position: u64,
-        /// How long it is, in bytes.
+        /// The region's length, in bytes.
         len_bytes: u64,
     },
 }

@@ -1,7 +1,7 @@
-//! What clients write and read, counted where it happens.
+//! Counters for traffic and for partition changes.
 //!
-//! Each partition counts for itself, so that no two partitions meet on one cache line; sums are made when somebody asks
-//! for them. The numbers only grow. They mean what Kafka's `BrokerTopicMetrics` of the same names mean.
+//! Each partition has its own traffic counters, so that no two partitions contend for a cache line. They are summed on
+//! demand, never decrease, and have the meaning of Kafka's `BrokerTopicMetrics` with the same names.
 
 use std::collections::BTreeMap;
 use std::ops::AddAssign;
@@ -23,31 +23,31 @@ pub(crate) struct TrafficCounters {
     failed_fetch_requests: AtomicU64,
 }
 
-/// What was written and read, from the start of the process on.
+/// Traffic totals since the process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
     /// Records appended.
     pub messages_in: u64,
     /// Bytes of the batches appended.
     pub bytes_in: u64,
-    /// Bytes of record data given to consumers.
+    /// Bytes of record data sent to consumers.
     pub bytes_out: u64,
-    /// Batches that producers wanted appended, one for each partition of a request.
+    /// Produced batches, one for each partition of a request.
     pub produce_requests: u64,
-    /// Those of them that failed.
+    /// The batches that failed.
     pub failed_produce_requests: u64,
-    /// Reads, one for each partition that a fetch asked for.
+    /// Reads, one for each partition of a fetch.
     pub fetch_requests: u64,
-    /// Those of them that failed.
+    /// The reads that failed.
     pub failed_fetch_requests: u64,
 }
 
 /// The traffic of a broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopicTraffic {
-    /// Of all topics, those that have been deleted included.
+    /// The total of all topics, including deleted ones.
     pub total: Traffic,
-    /// Of each topic that somebody has asked for.
+    /// The traffic of each topic with an open partition.
     pub topics: BTreeMap<Arc<str>, Traffic>,
 }
 
@@ -64,7 +64,7 @@ impl AddAssign for Traffic {
 }
 
 impl TrafficCounters {
-    /// Notes one write to the log: so many batches were asked for, so many of them failed.
+    /// Counts one write to the log, with `requests` batches of which `failed` failed.
     pub(crate) fn produced(&self, requests: usize, failed: usize, records: i64, bytes: u64) {
         self.produce_requests.fetch_add(requests as u64, Ordering::Relaxed);
         if failed > 0 {
@@ -76,7 +76,7 @@ impl TrafficCounters {
         }
     }
 
-    /// Notes one answered read.
+    /// Counts one read of a partition.
     pub(crate) fn fetched(&self, succeeded: bool, bytes: u64) {
         self.fetch_requests.fetch_add(1, Ordering::Relaxed);
         if !succeeded {
@@ -87,7 +87,7 @@ impl TrafficCounters {
         }
     }
 
-    /// The counters now.
+    /// Returns the current values.
     pub(crate) fn read(&self) -> Traffic {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         Traffic {
@@ -102,7 +102,7 @@ impl TrafficCounters {
     }
 }
 
-/// How often the partitions of the cluster changed, as this broker saw it in the metadata log.
+/// Counts the leader and ISR changes that this broker sees in the metadata log.
 #[derive(Debug, Default)]
 pub(crate) struct PartitionChangeCounters {
     elections: AtomicU64,
@@ -111,16 +111,16 @@ pub(crate) struct PartitionChangeCounters {
     isr_expands: AtomicU64,
 }
 
-/// How often the partitions of the cluster changed since the process started, all partitions together.
+/// The leader and ISR changes of all partitions in the cluster since this process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PartitionChanges {
-    /// Partitions that got another leader, the first one not counted.
+    /// Leader changes, excluding each partition's first leader.
     pub elections: u64,
-    /// Those of them whose new leader was neither in sync nor in the ELR, so that records may have been lost.
+    /// Leader changes to a replica outside the ISR and the ELR, which may have lost records.
     pub unclean_elections: u64,
-    /// Times that replicas left the ISR of a partition.
+    /// ISR changes that removed replicas.
     pub isr_shrinks: u64,
-    /// Times that replicas came back into it.
+    /// ISR changes that added replicas.
     pub isr_expands: u64,
 }
 
@@ -132,7 +132,7 @@ impl PartitionChangeCounters {
             }
         };
         for change in &delta.partitions_changed {
-            // Before the first leader there is no ISR, and nothing that could change.
+            // A partition has no ISR before its first leader, so nothing counts as a change.
             let Some(old) = change.old.as_ref().filter(|old| !old.is_new()) else { continue };
             let new = &change.new;
             let elected = new

@@ -1,8 +1,7 @@
-//! Deadlines of parked requests.
+//! The broker's timers, such as the deadlines of parked requests.
 //!
-//! A map ordered by deadline: arming and disarming cost a logarithm, and nothing is ever scanned. The process
-//! that owns a clock calls [`Timers::take_due`] and is told through the waker when a deadline earlier than all
-//! others appears.
+//! Timers are kept in a map ordered by deadline, so arming and disarming take logarithmic time and nothing is scanned.
+//! The timer task calls [`Timers::run`], and the waker notifies it of a new earliest deadline.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -10,17 +9,17 @@ use std::sync::{Arc, OnceLock};
 use chronik_types::{MonotonicMs, Now};
 use parking_lot::Mutex;
 
-/// How often a broker that stops expires all deadlines. Its time stands still then, so a target that arms itself again until a time has
-/// come would go on for ever.
+/// How many times a stopping broker expires all timers. Its time does not advance, so a target that rearms itself until
+/// some deadline would otherwise loop forever.
 const LAST_ROUNDS_MAX: usize = 16;
 
-/// Something that is told when its time is up.
+/// The target of a timer.
 pub(crate) trait Expire: Send + Sync {
     /// The deadline has passed. Called at most once for each arming.
     fn expire(self: Arc<Self>, now: Now);
 }
 
-/// Names an armed deadline, for disarming.
+/// Identifies an armed timer, for disarming.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TimerKey {
     deadline: MonotonicMs,
@@ -29,8 +28,7 @@ pub(crate) struct TimerKey {
 
 type Waker = Box<dyn Fn(MonotonicMs) + Send + Sync>;
 
-/// All armed deadlines. Bounded by what arms them: each is one parked request, of which each connection has a
-/// bounded number.
+/// All armed timers. Their number is bounded by the parked requests, which are limited per connection.
 #[derive(Default)]
 pub(crate) struct Timers {
     armed: Mutex<Armed>,
@@ -44,7 +42,8 @@ struct Armed {
 }
 
 impl Timers {
-    /// Sets what is called, from any thread, when a new earliest deadline appears. Only the first call counts.
+    /// Sets the callback that any thread calls after arming a new earliest deadline. Returns false if one is already
+    /// set.
     pub(crate) fn set_waker(&self, waker: Waker) -> bool {
         self.waker.set(waker).is_ok()
     }
@@ -64,10 +63,10 @@ impl Timers {
         key
     }
 
-    /// Forgets a deadline; one that has passed already is no error.
+    /// Cancels a timer. Does nothing if it has already expired.
     pub(crate) fn disarm(&self, key: TimerKey) {
         let removed = self.armed.lock().by_deadline.remove(&key);
-        // The target is dropped outside the lock: its own drop may want to disarm others.
+        // Drop the target outside the lock, because its destructor may disarm other timers.
         drop(removed);
     }
 
@@ -138,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_target_that_arms_itself_again_does_not_keep_a_broker_from_stopping() {
+    fn target_that_rearms_itself_does_not_block_shutdown() {
         let again = Arc::new(Again(Arc::default(), AtomicU64::new(0)));
         again.0.arm(MonotonicMs(5), again.clone());
         again.0.run_all(at(0));
@@ -146,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_due_expires_once_and_the_rest_waits() {
+    fn due_timers_expire_once_and_others_wait() {
         let timers = Timers::default();
         let woken = Arc::new(AtomicU64::new(0));
         let seen = Arc::clone(&woken);
@@ -155,7 +154,7 @@ mod tests {
         timers.arm(MonotonicMs(20), counter.clone());
         assert_eq!(woken.load(Ordering::Relaxed), 20);
         timers.arm(MonotonicMs(30), counter.clone());
-        assert_eq!(woken.load(Ordering::Relaxed), 20, "a later deadline wakes nobody");
+        assert_eq!(woken.load(Ordering::Relaxed), 20, "a later deadline does not call the waker");
         let early = timers.arm(MonotonicMs(10), counter.clone());
         assert_eq!(woken.load(Ordering::Relaxed), 10);
         timers.disarm(early);

@@ -1,8 +1,9 @@
-//! A request that waits: until what it waits for is there, until its time is up, or until its connection ends. Whichever comes
-//! first ends the wait, once.
+//! A parked request. It completes exactly once: when its condition is met, when it times out, or when its connection
+//! closes.
 //!
-//! Every request waits so: a fetch for records, a produce for replicas, a request to the controller for what it has proposed, one
-//! to a coordinator for the commit of its records. What a request has begun goes on when its client is gone.
+//! All parked requests use this type: a fetch that waits for records, a produce for replicas, an admin request for its
+//! proposal, and a coordinator request for its commit. Work that a request has started continues if its client
+//! disconnects.
 
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -13,25 +14,26 @@ use crate::cluster::Cluster;
 use crate::connection::{Connection, Parked};
 use crate::timers::{Expire, TimerKey};
 
-/// Answers a request with what there is at this time.
+/// Responds to a request with the state at the given time.
 type Finish<T> = Box<dyn Fn(T, Now) + Send + Sync>;
 
-/// A request that waits, with all that its answer needs.
+/// A parked request, with the state that its response needs.
 pub(crate) struct Waiting<T: Send + 'static> {
     id: u64,
-    /// Weak, since the cluster's timers hold what waits.
+    /// Weak, because the cluster's timers hold the parked requests.
     cluster: Weak<Cluster>,
-    /// `None` for a request of this broker itself, and for a produce: its records are appended though the client is gone.
+    /// `None` for this broker's own requests, and for a produce, whose records are appended even if the client
+    /// disconnects.
     connection: Option<Arc<Connection>>,
     timer: OnceLock<TimerKey>,
-    /// `None` once the request is answered, or its client gone.
+    /// `None` once the request has completed or its client has disconnected.
     request: Mutex<Option<T>>,
     finish: Finish<T>,
 }
 
 impl<T: Send + 'static> Waiting<T> {
-    /// A request that is answered by [`Waiting::end`], and is not held by anything else yet. `request` is told the number that
-    /// names this wait among all others of the broker.
+    /// Creates a request that [`Waiting::end`] completes. It is not parked yet. `request` receives an id that is unique
+    /// within the broker.
     pub(crate) fn new(
         cluster: &Arc<Cluster>,
         connection: Option<&Arc<Connection>>,
@@ -49,7 +51,7 @@ impl<T: Send + 'static> Waiting<T> {
         })
     }
 
-    /// Has the connection hold the request, until this deadline at the latest. Called once.
+    /// Parks the request on its connection until `deadline` at the latest. Call it once.
     pub(crate) fn park(self: &Arc<Self>, deadline: MonotonicMs) {
         if let Some(cluster) = self.cluster.upgrade() {
             let armed = self.timer.set(cluster.timers.arm(deadline, Arc::clone(self) as Arc<dyn Expire>));
@@ -58,32 +60,32 @@ impl<T: Send + 'static> Waiting<T> {
         self.park_without_deadline();
     }
 
-    /// Has the connection hold the request, where what it waits for keeps the time itself. Called once.
+    /// Parks the request without a timer, for operations that have their own timeout. Call it once.
     pub(crate) fn park_without_deadline(self: &Arc<Self>) {
         if let Some(connection) = &self.connection {
             connection.park(self.id, Arc::clone(self) as Arc<dyn Parked>);
             if connection.is_closed() {
-                // The client went between the look and the parking.
+                // The client disconnected while the request was being parked.
                 self.cancel();
             }
         }
         if self.is_over() {
-            // Whoever ended it may have come while it was being parked.
+            // Another thread may have completed the request while it was being parked.
             self.unregister();
         }
     }
 
-    /// Whether the request is answered, or its client gone.
+    /// Returns whether the request has completed or its client has disconnected.
     pub(crate) fn is_over(&self) -> bool {
         self.request.lock().is_none()
     }
 
-    /// Looks at the request, unless the wait is over.
+    /// Calls `access` with the request, unless it has completed.
     pub(crate) fn with_request<R>(&self, access: impl FnOnce(&mut T) -> R) -> Option<R> {
         self.request.lock().as_mut().map(access)
     }
 
-    /// Answers the request, unless the wait is over.
+    /// Responds to the request, unless it has completed.
     pub(crate) fn end(&self, now: Now) {
         if let Some(request) = self.take() {
             (self.finish)(request, now);

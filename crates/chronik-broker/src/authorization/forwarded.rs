@@ -1,5 +1,7 @@
-//! Requests that one node passes on to another. They carry who has asked, and not the rights of the node: it stands in the place of the
-//! client's id, as in `10.0.0.7 User:alice`.
+//! Authorization of requests that one node forwards to another.
+//!
+//! They run with the original client's permissions, not the node's. The client id field carries the client's address
+//! and principal, as in `10.0.0.7 User:alice`.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -7,13 +9,13 @@ use chronik_security::{Asker, Principal};
 
 use crate::context::RequestContext;
 
-/// The client id under which a request is passed on.
+/// Returns the client id under which to forward a request.
 pub(crate) fn client_id(context: &RequestContext) -> String {
     let connection = &context.connection;
     format!("{} {}", connection.peer.ip().to_canonical(), connection.principal())
 }
 
-/// Who has asked the other node. Where that did not say so, nobody in particular.
+/// Returns the original client of a forwarded request, or the anonymous principal if the client id cannot be parsed.
 pub(super) fn asker(context: &RequestContext) -> Asker {
     let named = context.header.client_id.as_deref().and_then(|id| {
         let (host, principal) = id.split_once(' ')?;

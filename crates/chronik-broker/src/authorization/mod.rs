@@ -1,7 +1,7 @@
-//! What clients may do: the authorizer's decisions as handlers ask for them, counted and told.
+//! ACL authorization for request handlers. Denials are counted and logged.
 //!
-//! Handlers ask before they look whether something exists, so that nobody learns of names by what is refused. Without an authorizer
-//! everybody may do everything, and nothing here costs more than a comparison.
+//! Handlers authorize a resource before they check whether it exists, so that errors do not reveal names. If
+//! authorization is disabled, all requests are allowed at the cost of one comparison.
 
 mod forwarded;
 mod topics;
@@ -24,11 +24,11 @@ use crate::context::RequestContext;
 pub(crate) use forwarded::client_id as forwarded_client_id;
 pub(crate) use topics::TopicPermissions;
 
-/// The changes that nobody may make whom no ACL lets, also while rights are only rehearsed: or a stranger would grant himself rights to
-/// keep.
+/// The APIs that are enforced even in audit-only mode. Otherwise an unauthenticated client could grant itself lasting
+/// access.
 const ALWAYS_ENFORCED: [ApiKey; 4] =
     [ApiKey::CreateAcls, ApiKey::DeleteAcls, ApiKey::AlterUserScramCredentials, ApiKey::AlterClientQuotas];
-/// What the nodes of a cluster ask each other for. One that has proved to be there may have that, and nothing else.
+/// The inter-node APIs. An authenticated cluster node may use these and no others.
 const NODE_APIS: [ApiKey; 9] = [
     ApiKey::ApiVersions,
     ApiKey::Fetch,
@@ -40,21 +40,21 @@ const NODE_APIS: [ApiKey; 9] = [
     ApiKey::DescribeQuorum,
     ApiKey::DescribeLogDirs,
 ];
-/// Operations have numbers below this one.
+/// An upper bound on the operation codes.
 const OPERATION_CODES: usize = 16;
-/// How much of a name is told in the log.
+/// The maximum number of characters logged of a name.
 const LOGGED_CHARS_MAX: usize = 249;
 
-/// How often clients were refused, by what they wanted to do.
+/// The number of ACL denials, by operation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DenialCounts {
-    /// How often they were refused.
+    /// The enforced denials.
     pub denied: BTreeMap<&'static str, u64>,
-    /// How often they would have been, if rights were more than rehearsed.
+    /// The denials that were only logged, in audit-only mode.
     pub would_deny: BTreeMap<&'static str, u64>,
 }
 
-/// Decides what clients may do.
+/// Authorizes requests against the ACLs in the metadata.
 pub(crate) struct AccessControl {
     cluster: Arc<Cluster>,
     mode: Authorization,
@@ -64,7 +64,7 @@ pub(crate) struct AccessControl {
 }
 
 impl AccessControl {
-    /// With the settings that the broker has started with.
+    /// Creates the component from the broker's security settings.
     pub(crate) fn new(cluster: &Arc<Cluster>) -> Self {
         let security = &cluster.config.security;
         Self {
@@ -79,12 +79,12 @@ impl AccessControl {
         }
     }
 
-    /// Whether there is no authorizer: no ACLs then, and everybody may do everything.
+    /// Returns whether authorization is disabled.
     pub(crate) fn is_off(&self) -> bool {
         self.mode == Authorization::Off
     }
 
-    /// What the client behind a request may do, as things are at this moment.
+    /// Returns the current permissions of a request's client.
     pub(crate) fn permissions(&self, context: &RequestContext) -> Permissions<'_> {
         let (connection, api_key) = (&context.connection, context.api_key());
         if connection.id == ConnectionId::FORWARDED && !self.is_off() {
@@ -93,7 +93,7 @@ impl AccessControl {
         self.permissions_of(connection, api_key)
     }
 
-    /// The same, where the request itself is elsewhere.
+    /// Like [`Self::permissions`], for callers without the request context.
     pub(crate) fn permissions_of(&self, connection: &Connection, api_key: ApiKey) -> Permissions<'_> {
         if self.is_off() || connection.access.node.is_some() {
             return Permissions(None);
@@ -110,18 +110,18 @@ impl AccessControl {
         }))
     }
 
-    /// Which topics the client may read or write, as its connection remembers it.
+    /// Returns the client's permissions for `operation` on topics, backed by its connection's cache.
     pub(crate) fn topics(&self, context: &RequestContext, operation: Operation) -> TopicPermissions<'_> {
         TopicPermissions::new(self, &context.connection, context.api_key(), operation)
     }
 
-    /// Whether a node asks for what nodes may not have.
+    /// Returns whether the peer is a cluster node and `api_key` is not an inter-node API.
     pub(crate) fn refuses_node(&self, connection: &Connection, api_key: ApiKey) -> bool {
         !self.is_off() && connection.access.node.is_some() && !NODE_APIS.contains(&api_key)
     }
 
-    /// Whether the client may fetch as this follower: it has proved to be it, or has `CLUSTER_ACTION`. Whoever could say so without
-    /// would move the high watermark (CVE-2018-1288).
+    /// Returns whether the client may fetch as the follower `node`: it is authenticated as that node, or has
+    /// `CLUSTER_ACTION`. Otherwise any client could advance the high watermark (CVE-2018-1288).
     pub(crate) fn may_fetch_as(&self, context: &RequestContext, node: NodeId) -> bool {
         match context.connection.access.node {
             _ if self.is_off() => true,
@@ -130,13 +130,13 @@ impl AccessControl {
         }
     }
 
-    /// Whose a fetch session is that a client begins: nobody else may go on with it. Without an authorizer, and among nodes, its number is
-    /// enough.
+    /// Returns the principal that owns a fetch session created on `connection`; no other may use the session. Returns
+    /// `None` for cluster nodes and if authorization is disabled, in which case the session id suffices.
     pub(crate) fn session_owner(&self, connection: &Connection) -> Option<Arc<Principal>> {
         (!self.is_off() && connection.access.node.is_none()).then(|| connection.principal())
     }
 
-    /// How often clients were refused.
+    /// Returns the denial counts.
     pub(crate) fn counts(&self) -> DenialCounts {
         let read = |counts: &[AtomicU64; OPERATION_CODES]| {
             let of = |operation: &Operation| {
@@ -153,7 +153,7 @@ fn index_of(operation: Operation) -> usize {
     usize::try_from(operation.code()).unwrap_or_default()
 }
 
-/// What one client may do.
+/// The permissions of one client. `None` allows everything.
 pub(crate) struct Permissions<'a>(Option<Checked<'a>>);
 
 struct Checked<'a> {
@@ -164,29 +164,30 @@ struct Checked<'a> {
 }
 
 impl Permissions<'_> {
-    /// Whether the client may do this. A refusal is counted and told.
+    /// Returns whether the operation may proceed. A denial is counted and logged.
     pub(crate) fn authorize(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.allows(operation, resource) || self.deny(operation, resource)
     }
 
-    /// Whether an ACL lets the client do this. Nobody hears of it where not: something else may let it.
+    /// Returns whether the ACLs allow the operation, without recording a denial. Use it if another permission can also
+    /// allow the request.
     pub(crate) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
         let Some(Checked { access_control, image, asker, .. }) = &self.0 else { return true };
         access_control.authorizer.allows(image.acls(), asker, operation, resource)
     }
 
-    /// Whether the client is shown this among others. Nobody hears of what is left out.
+    /// Returns whether to include a resource in a listing. Omissions are not recorded as denials.
     pub(crate) fn is_visible(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.is_audit_only() || self.allows(operation, resource)
     }
 
-    /// Whether there may be a resource of this type to which the client may do this.
+    /// Returns whether the ACLs allow the operation on any resource of this type.
     pub(crate) fn allows_any(&self, operation: Operation, resource_type: ResourceType) -> bool {
         let Some(Checked { access_control, image, asker, .. }) = &self.0 else { return true };
         access_control.authorizer.allows_any(image.acls(), asker, operation, resource_type)
     }
 
-    /// Of these operations, those that the client may do (KIP-430): bits by the numbers of operations.
+    /// Returns the operations in `all` that the client may perform, as a bit set indexed by operation code (KIP-430).
     pub(crate) fn operations(&self, resource: Resource<'_>, all: i32) -> i32 {
         if self.0.is_none() {
             return all;
@@ -196,7 +197,7 @@ impl Permissions<'_> {
             .fold(0, |bits, (_, bit)| bits | bit)
     }
 
-    /// Counts a refusal and tells it. Says whether the client gets what it wants all the same.
+    /// Counts and logs a denial. Returns whether the operation may proceed anyway, as in audit-only mode.
     pub(crate) fn deny(&self, operation: Operation, resource: Resource<'_>) -> bool {
         let Some(Checked { access_control, asker, api_key, .. }) = &self.0 else { return true };
         let passes = self.is_audit_only();
@@ -215,14 +216,14 @@ impl Permissions<'_> {
         passes
     }
 
-    /// Whether the client gets what no ACL lets it have.
+    /// Returns whether denials are not enforced for this request.
     fn is_audit_only(&self) -> bool {
         let Some(Checked { access_control, api_key, .. }) = &self.0 else { return true };
         access_control.mode == Authorization::Rehearsed && !ALWAYS_ENFORCED.contains(api_key)
     }
 }
 
-/// What a refusal is called, by what was refused.
+/// Returns Kafka's authorization error and message for a resource type.
 pub(crate) fn refusal(resource_type: ResourceType) -> (ErrorCode, &'static str) {
     match resource_type {
         ResourceType::Topic => (ErrorCode::TopicAuthorizationFailed, "Topic authorization failed."),

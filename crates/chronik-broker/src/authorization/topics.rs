@@ -1,5 +1,5 @@
-//! The rights that Produce and Fetch look at for each topic. What a connection was allowed once is remembered until ACLs change: a
-//! look at one set then, without a lock that others take.
+//! Topic authorization for Produce and Fetch. Each connection caches its authorized topics until any ACL changes, so
+//! the usual check is one set lookup without a shared lock.
 
 use std::cell::{OnceCell, RefCell};
 use std::sync::Arc;
@@ -12,18 +12,19 @@ use chronik_types::TopicId;
 use super::{AccessControl, Permissions};
 use crate::connection::{AuthorizedTopics, Connection};
 
-/// How many topics a connection remembers. One takes some 20 bytes; beyond it, each request decides anew.
+/// The maximum number of cached topics per connection, at about 20 bytes each. Further topics are authorized on every
+/// request.
 const CACHED_MAX: usize = 20_000;
 
-/// Which topics one client may read or write.
+/// One client's permission to read or write topics.
 pub(crate) struct TopicPermissions<'a> {
     access_control: &'a AccessControl,
     connection: Arc<Connection>,
     api_key: ApiKey,
     operation: Operation,
-    /// `None` where everybody may do everything.
+    /// `None` if everything is allowed.
     cached: Option<Arc<AuthorizedTopics>>,
-    /// Made where something is not known.
+    /// Created on the first cache miss.
     permissions: OnceCell<Permissions<'a>>,
     newly_authorized: RefCell<Vec<TopicId>>,
 }
@@ -54,7 +55,7 @@ impl<'a> TopicPermissions<'a> {
         }
     }
 
-    /// Whether the client may use a topic that exists. A refusal is counted and told.
+    /// Authorizes an existing topic. A denial is counted and logged.
     pub(crate) fn authorize(&self, topic: &TopicImage) -> bool {
         let Some(cached) = &self.cached else { return true };
         if cached.topics(self.operation).contains(&topic.id) {
@@ -68,17 +69,17 @@ impl<'a> TopicPermissions<'a> {
         self.permissions().deny(self.operation, resource)
     }
 
-    /// The same for a name that no topic has.
+    /// Like [`Self::authorize`], for the name of a topic that does not exist.
     pub(crate) fn authorize_name(&self, name: &str) -> bool {
         self.cached.is_none() || self.permissions().authorize(self.operation, Resource::topic(name))
     }
 
-    /// Whether everybody may do everything.
+    /// Returns whether everything is allowed.
     pub(crate) fn is_open(&self) -> bool {
         self.cached.is_none()
     }
 
-    /// All rights of the client; `None` where everybody may do everything.
+    /// Returns the client's full permissions, or `None` if everything is allowed.
     pub(crate) fn permissions_if_enabled(&self) -> Option<&Permissions<'a>> {
         self.cached.as_ref().map(|_| self.permissions())
     }

@@ -1,9 +1,9 @@
-//! Quotas of clients: which of them counts for whom, and what follows when it is spent.
+//! Client quotas: finds the quotas that apply to a client, and throttles the client when it exceeds them.
 //!
-//! An answer goes at once and says how long the client has to wait; its connection is not read until then (KIP-219). All quotas hold for
-//! this broker alone. Nodes of the cluster have none.
+//! A throttled response is sent at once with its throttle time, and the connection is muted for that long (KIP-219).
+//! Quotas apply per broker. Cluster nodes are exempt.
 //!
-//! A change of quotas applies to existing debts, and unmutes the connections that no longer have to wait.
+//! A quota change applies to existing debts, and unmutes the connections that no longer have to wait.
 
 mod mutations;
 mod muted;
@@ -29,22 +29,22 @@ use crate::peer::CLIENT_ID as NODE_CLIENT_ID;
 
 use muted::MutedConnections;
 
-/// How many meters there are, at most, of those who have spent something. Whoever comes beyond that shares one.
+/// The maximum number of usage meters. Further clients share one meter.
 const METERS_MAX: usize = 100_000;
 /// The memory that a request of another node may always take, in bytes: enough for a replica fetch of 100,000 partitions.
 const NODE_REQUEST_BYTES_MIN: u64 = 128 << 20;
-/// The longest that a client waits for having kept the broker's threads busy, in milliseconds.
+/// The longest throttle time for the request quota, in milliseconds.
 const REQUEST_THROTTLE_MS_MAX: u64 = 1_000;
-/// The quota of threads counts hundredths of one of them.
+/// The request quota is a percentage of one thread.
 const HUNDREDTHS: f64 = 100.0;
 
-/// Whose meter it is, and of what.
+/// A meter's quota kind and entity. The kind is `None` for the connection rate.
 type MeterKey = (Option<QuotaKind>, QuotaEntity);
 
-/// The quotas that are set, and how much of them is spent.
+/// The usage of all client quotas.
 pub(crate) struct Quotas {
     cluster: Arc<Cluster>,
-    /// Whether anybody has one. Where nobody has, nothing else is looked at.
+    /// Whether any quota is set. If not, all checks are skipped.
     are_set: AtomicBool,
     meters: Mutex<BTreeMap<MeterKey, Arc<QuotaMeter>>>,
     /// `max.request.memory.bytes`, which applies to every client.
@@ -52,12 +52,12 @@ pub(crate) struct Quotas {
     /// Applies to other nodes if `request_memory` is lower.
     node_request_memory: Arc<Limit>,
     muted: Arc<MutedConnections>,
-    /// The last change of quotas that meters and muted connections have followed.
+    /// The last quota change that was applied to the meters and muted connections.
     changed_at: Mutex<LogIndex>,
 }
 
 impl Quotas {
-    /// Those of the image.
+    /// Creates the component from the current image.
     pub(crate) fn new(cluster: &Arc<Cluster>) -> Self {
         let image = cluster.metadata.image();
         let quotas = Self {
@@ -74,7 +74,7 @@ impl Quotas {
         quotas
     }
 
-    /// Follows a change of the image.
+    /// Applies a metadata change.
     pub(crate) fn follow_image(&self, image: &MetadataImage) {
         self.are_set.store(image.all_client_quotas().next().is_some(), Ordering::Relaxed);
         let changed_at = image.client_quotas_changed_at();
@@ -112,13 +112,13 @@ impl Quotas {
         }
     }
 
-    /// Whether anybody has a quota.
+    /// Returns whether any quota is set.
     pub(crate) fn are_set(&self) -> bool {
         self.are_set.load(Ordering::Relaxed)
     }
 
-    /// Has the client pay for the bytes of a request, where its API counts them, and wait for the time that earlier requests took.
-    /// The answer tells the longer of the two waits. The connection remembers this client's quotas for [`Self::spend_time`].
+    /// Charges a produce request's bytes, and throttles the client for the processing time of its earlier requests. The
+    /// response reports the longer throttle. Also caches the client's quotas for [`Self::spend_time`].
     pub(crate) fn charge_request(&self, context: &RequestContext, amount: usize) {
         let Some(quotas) = self.of(context) else { return };
         let now = context.now.monotonic;
@@ -130,14 +130,15 @@ impl Quotas {
         }
     }
 
-    /// Has the client wait for the time of earlier requests, where a request is refused before it names its client.
+    /// Throttles the client for its earlier requests, if a request is rejected before its client id is known.
     pub(crate) fn charge_refusal(&self, now: MonotonicMs, connection: &Arc<Connection>) {
         if let Some(quotas) = connection.quotas().filter(|_| self.are_set()) {
             self.mute(connection, now, &quotas, debt_ms(now, &quotas, QuotaKind::Request));
         }
     }
 
-    /// Has the client pay for an answer, unless it has to wait for that: it gets an empty one then.
+    /// Charges a fetch response's bytes. Returns false if the client must be throttled instead, and gets an empty
+    /// response.
     pub(crate) fn try_charge_fetch(&self, context: &RequestContext, amount: u64) -> bool {
         let Some(quotas) = self.of(context).filter(|_| context.quota == Quota::Fetch) else { return true };
         let Some(SpentQuota { rate, meter }) = quotas.of(QuotaKind::Fetch) else { return true };
@@ -152,23 +153,24 @@ impl Quotas {
         }
     }
 
-    /// The most that one answer may take, so that it can be afforded after a rest.
+    /// Returns the largest fetch response that the client's quota can ever allow, in bytes.
     pub(crate) fn amount_max(&self, context: &RequestContext) -> i32 {
         let quotas = self.of(context).filter(|_| context.quota == Quota::Fetch);
         let rate = quotas.as_ref().and_then(|quotas| quotas.of(QuotaKind::Fetch)).map(|quota| quota.rate);
         rate.map_or(i32::MAX, |rate| saturating_i32(rate * (number_of_ms(BURST_MS) / 1_000.0)).max(1))
     }
 
-    /// Has the client pay for the time that the broker's threads have had with a request. That request's answer may have gone, so
-    /// the next one tells the wait: 5.25 s of a quota of half a thread are 10.5 s, and 500 ms more than may be spent at once.
+    /// Charges a request's processing time. Its response may already be sent, so the next one reports the throttle. For
+    /// example, 5.25 s under a quota of half a thread cost 10.5 s, which is 500 ms more than the allowed burst.
     pub(crate) fn spend_time(&self, now: MonotonicMs, connection: &Connection, seconds: f64) {
-        // The quotas are those of its last request.
+        // Use the quotas of the connection's last request.
         let Some(quotas) = connection.quotas().filter(|_| self.are_set()) else { return };
         let Some(SpentQuota { rate, meter }) = quotas.of(QuotaKind::Request) else { return };
         meter.spend(now.0, seconds * HUNDREDTHS, *rate, BURST_MS);
     }
 
-    /// How long a connection from an address is held before it is closed, in milliseconds; `None` where it is welcome.
+    /// Applies the connection rate quota of an IP address. Returns `None` to accept a new connection, or how long to
+    /// hold it before closing it, in milliseconds.
     pub(crate) fn connection_delay_ms(&self, now: MonotonicMs, from: IpAddr) -> Option<u64> {
         if !self.are_set() {
             return None;
@@ -185,7 +187,8 @@ impl Quotas {
 
     /// Whether a request comes from another node.
     fn is_node(&self, connection: &Connection, client_id: &str) -> bool {
-        // Nodes that have not proved to be there are known by their name, which is good enough where nothing else is checked.
+        // Without authorization, unauthenticated nodes are recognized by their client id, which suffices because
+        // nothing else is checked either.
         connection.access.node.is_some()
             || self.cluster.config.security.authorization == Authorization::Off && client_id == NODE_CLIENT_ID
     }
@@ -197,7 +200,8 @@ impl Quotas {
         Arc::clone(if is_raised { &self.node_request_memory } else { &self.request_memory })
     }
 
-    /// The quotas of whoever asks. A connection looks them up once, until quotas change or another id is named.
+    /// Returns the quotas of a request's client. The connection caches them until the quotas, the client id or the
+    /// principal change.
     fn of(&self, context: &RequestContext) -> Option<Arc<ClientQuotas>> {
         if !self.are_set() {
             return None;
@@ -205,7 +209,8 @@ impl Quotas {
         let connection = &context.connection;
         let client_id = context.header.client_id.as_deref().unwrap_or_default();
         let is_node = connection.id == ConnectionId::FORWARDED || self.is_node(connection, client_id);
-        // A client that has yet to log in is no user: it would share the quota of ANONYMOUS with every stranger.
+        // A client that has yet to authenticate is exempt, or it would share the quota of ANONYMOUS with all
+        // unauthenticated clients.
         if is_node || connection.awaits_authentication() {
             return None;
         }
@@ -235,7 +240,8 @@ impl Quotas {
         let quota = |kind: QuotaKind| {
             let rate = |entity: &QuotaEntity| image.client_quotas(entity)?.get(kind.key()).copied();
             let (entity, rate) = entities.iter().find_map(|entity| Some((entity, rate(entity)?)))?;
-            // A user's quota is shared by its clients, and a client's by all users; those that defaults are for have one each.
+            // A user quota is shared by the user's clients, and a client-id quota by all users. A default quota gives
+            // each entity its own meter.
             let own = QuotaEntity {
                 user: entity.user.as_ref().map(|_| QuotaName::from(Some(principal.name()))),
                 client_id: entity.client_id.as_ref().map(|_| QuotaName::from(Some(client_id))),
@@ -254,7 +260,7 @@ impl Quotas {
             return Arc::clone(meter);
         }
         if METERS_MAX <= meters.len() {
-            // One that nothing is spent of is like a new one, unless a connection holds it.
+            // A meter without debt equals a new one, so it can be dropped unless a connection holds it.
             meters.retain(|_, meter| !meter.is_free(now.0) || 1 < Arc::strong_count(meter));
         }
         let entity = if meters.len() < METERS_MAX { entity } else { QuotaEntity::default() };

@@ -1,5 +1,7 @@
-//! The quota of partitions that are made and deleted (KIP-599). Clients that know it are told when they have spent it, and nothing is done
-//! then; for older ones it is done, and they wait.
+//! The controller mutation quota, which limits partition creations and deletions (KIP-599).
+//!
+//! If the quota is exhausted, a client that supports it gets `THROTTLING_QUOTA_EXCEEDED` and nothing changes. For an
+//! older client the change is made, and the client is throttled.
 
 use std::sync::Arc;
 
@@ -11,7 +13,7 @@ use super::{MutedConnections, Quotas, number};
 use crate::connection::{ClientQuotas, Connection, SpentQuota};
 use crate::context::{Quota, RequestContext};
 
-/// What one request may still change.
+/// The mutation quota of one request.
 pub(crate) struct Mutations {
     quotas: Option<Arc<ClientQuotas>>,
     connection: Arc<Connection>,
@@ -21,7 +23,7 @@ pub(crate) struct Mutations {
 }
 
 impl Quotas {
-    /// What a request may change; anything, where its API does not count changes.
+    /// Returns a request's mutation quota, which is unlimited if its API has none.
     pub(crate) fn mutations(&self, context: &RequestContext) -> Mutations {
         let (quotas, rejects) = match context.quota {
             Quota::Mutation { rejects_from } => (self.of(context), rejects_from <= context.version()),
@@ -38,7 +40,8 @@ impl Quotas {
 }
 
 impl Mutations {
-    /// Spends the quota of so many partitions. Where it is spent already nothing may be changed; the last change may be a large one.
+    /// Charges `partition_count` mutations. Fails only if the quota is already exhausted, so the last accepted change
+    /// may exceed it by any amount.
     pub(crate) fn take(&self, partition_count: usize) -> Result<(), Refusal> {
         let quota = self.quotas.as_ref().and_then(|quotas| quotas.of(QuotaKind::Mutation));
         let Some(SpentQuota { rate, meter }) = quota else { return Ok(()) };

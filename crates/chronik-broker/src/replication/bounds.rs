@@ -1,5 +1,5 @@
-//! Where partitions begin and end that this broker has no replica of: their leaders are asked, as a consumer would ask
-//! them, over a connection of its own.
+//! Gets the start and end offsets of partitions that have no replica on this broker. It queries their leaders as a
+//! consumer would, on a dedicated channel.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,32 +13,32 @@ use chronik_types::{ErrorCode, LeaderEpoch, NodeId, TopicPartition};
 use super::Followers;
 use crate::peer::{CLIENT_ID, Lane, PeerError, endpoint_of};
 
-/// Flexible, and known to every build.
+/// The `ListOffsets` version, which is flexible and supported by every build.
 pub(super) const VERSION: i16 = 7;
-/// The replica id of a consumer, who hears of committed records only.
+/// The replica id of a consumer, which sees only committed offsets.
 const CONSUMER: i32 = -1;
-/// Stands for the end of a partition.
+/// The timestamp that requests the end offset.
 const LATEST: i64 = -1;
-/// Stands for its first offset.
+/// The timestamp that requests the start offset.
 const EARLIEST: i64 = -2;
 
-/// Where a partition begins and ends for its consumers.
+/// The offset range of a partition that consumers can read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartitionBounds {
-    /// Its first offset.
+    /// The first offset.
     pub log_start_offset: i64,
-    /// The offset behind its last committed record.
+    /// The offset after the last committed record.
     pub high_watermark: i64,
 }
 
-/// Called once with what the leader has told.
+/// Called once with the offsets that the leader returned.
 pub type BoundsCallback = Box<dyn FnOnce(BTreeMap<TopicPartition, PartitionBounds>) + Send>;
 
 type OffsetsCallback = Box<dyn FnOnce(BTreeMap<TopicPartition, i64>) + Send>;
 
 impl Followers {
-    /// Asks a leader where these partitions begin and end. Those that it does not lead are missing in the answer, and all
-    /// where it does not answer. For one question at a time to each leader.
+    /// Requests the offset ranges of `partitions` from `leader`. The result omits partitions that it does not lead, and
+    /// is empty if it does not respond. Keep at most one request per leader in flight.
     pub fn ask_bounds(
         self: &Arc<Self>,
         leader: NodeId,

@@ -1,7 +1,7 @@
-//! One connection to one leader, and the partitions that are fetched over it.
+//! A fetch channel: one connection to one leader, and the partitions fetched over it.
 //!
-//! What is under way is one request. Its answer is worked off on the thread that brings it, outside of all locks but
-//! those of the partitions, and then the next request goes out.
+//! Each channel has at most one request in flight. The thread that receives the response applies it, holding only the
+//! partitions' locks, and then sends the next request.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -17,39 +17,39 @@ use crate::partition::Applied;
 use crate::peer::{Lane, PeerError, endpoint_of};
 use crate::timers::{Expire, TimerKey};
 
-/// The first pause after a failure, in milliseconds. Each failure doubles it.
+/// The backoff after the first failure, in milliseconds. Each further failure doubles it.
 const BACKOFF_MS_MIN: u64 = 20;
-/// The longest pause: a leader that is back is found within this.
+/// The longest backoff, which bounds the time to notice that a leader is back.
 const BACKOFF_MS_MAX: u64 = 500;
-/// How long a leader may hold a request for newcomers. They go over to the main lane when that asks next, and until
-/// then this is what a producer may wait for them.
+/// How long the leader may park a catch-up fetch. Caught-up partitions join the main channel only with its next
+/// request, and until then a producer may wait this long for them.
 const CATCH_UP_WAIT_MS: i32 = 10;
 
-/// How soon a partition is looked at again that is being synced, in milliseconds.
+/// How often a partition that is being flushed is checked, in milliseconds.
 const SYNC_CHECK_MS: u64 = 5;
 
-/// The state of a lane.
+/// The state of one channel.
 #[derive(Default)]
 pub(super) struct ChannelState {
     fetcher: Fetcher<Key>,
-    /// Those of the newcomers that have caught up, ready for the main lane.
+    /// The caught-up partitions that are ready for the main channel.
     caught_up: BTreeSet<Key>,
-    /// Those of the newcomers that lacked committed records when the leader last spoke of them. That it is silent about
-    /// one, or gives no records, may only mean that the answer was full before its turn came.
+    /// The partitions that lacked committed records in the leader's last response for them. A later response may omit
+    /// such a partition, or have no records for it, only because it was full.
     behind: BTreeSet<Key>,
-    /// Those that are copied no faster than is allowed until they have had everything once, and how fast that is.
+    /// The partitions that are throttled until they first catch up, with their rates.
     pub(super) throttled: BTreeMap<Key, Rates>,
-    /// Those of the copies whose last records have brought them no nearer to the end of the log than they were before.
+    /// The throttled partitions whose last response did not reduce their lag.
     not_gaining: BTreeSet<Key>,
     pub(super) rates_known_at: Option<MonotonicMs>,
-    /// Those of which nothing is asked for until what there is has been synced.
+    /// The partitions that are not fetched until their flush completes.
     syncing: BTreeSet<Key>,
     /// When the last request was sent.
     pub(super) requested_at: MonotonicMs,
-    /// The shortest time that an answer has taken on this connection, in milliseconds.
+    /// The shortest round-trip time on this connection, in milliseconds.
     round_trip_ms: Option<u64>,
     failure_count: u32,
-    /// Nothing is sent before.
+    /// The end of the current backoff.
     not_before: Option<MonotonicMs>,
     timer: Option<TimerKey>,
 }
@@ -64,13 +64,13 @@ impl ChannelState {
         self.fetcher.follow(key, position);
     }
 
-    /// Follows one that is copied no faster than is allowed.
+    /// Follows a partition at throttled rates.
     pub(super) fn follow_throttled(&mut self, key: Key, position: FetchPosition, rates: Rates) {
         self.follow(key, position);
         self.throttled.insert(key, rates);
     }
 
-    /// Notes whether the last records of a copy have brought it nearer to the end of the log.
+    /// Records whether the last response reduced a throttled partition's lag.
     pub(super) fn record_gain(&mut self, key: Key, has_gained: bool) {
         if has_gained {
             self.not_gaining.remove(&key);
@@ -79,7 +79,7 @@ impl ChannelState {
         }
     }
 
-    /// Leaves each copy alone until the time that `until` gives for its rates, and for whether it gains ground.
+    /// Delays each throttled partition until the time that `until` returns, given its rates and whether it is gaining.
     pub(super) fn delay_throttled(&mut self, until: impl Fn(&Rates, bool) -> Option<MonotonicMs>) {
         for (key, rates) in &self.throttled {
             if let Some(until) = until(rates, !self.not_gaining.contains(key)) {
@@ -88,7 +88,8 @@ impl ChannelState {
         }
     }
 
-    /// How large the answer to the request under way may be, where a rate bounds all of its partitions. Producers may wait for any other.
+    /// Returns the size limit for the response to the current request, if all its partitions are throttled. Other
+    /// responses are not limited, because producers may wait for them.
     fn copied_bytes_max(&self) -> Option<i32> {
         let bytes_max = self.fetcher.asked().try_fold(0, |most: u64, key| {
             Some(most.max(response_bytes_max(self.throttled.get(&key)?, self.round_trip_ms.unwrap_or(0))?))
@@ -96,12 +97,12 @@ impl ChannelState {
         bytes_max?.try_into().ok()
     }
 
-    /// What there is of a partition is being synced: nothing is asked for until that is done.
+    /// Stops fetching a partition until its flush completes.
     pub(super) fn wait_for_sync(&mut self, key: Key) {
         self.syncing.insert(key);
     }
 
-    /// Leaves alone those that are still being synced.
+    /// Delays the partitions that are still being flushed.
     fn delay_unflushed(&mut self, now: MonotonicMs, is_syncing: impl Fn(Key) -> bool) {
         self.syncing.retain(|key| is_syncing(*key));
         for key in &self.syncing {
@@ -118,7 +119,8 @@ impl ChannelState {
         self.fetcher.stop(key);
     }
 
-    /// Hands a partition to the lane `next`, which waits for the same sync. False where this lane does not follow the partition.
+    /// Moves a partition to the channel `next`, including any pending flush. Returns false if this channel does not
+    /// have the partition.
     pub(super) fn transfer(&mut self, key: Key, next: &mut Self) -> bool {
         let Some(position) = self.fetcher.position(&key) else { return false };
         next.follow(key, position);
@@ -129,7 +131,7 @@ impl ChannelState {
         true
     }
 
-    /// Something has changed: a pause after a failure is over.
+    /// Ends the backoff, because the metadata has changed.
     pub(super) fn try_at_once(&mut self) {
         self.not_before = None;
         self.failure_count = 0;
@@ -144,7 +146,7 @@ impl ChannelState {
     }
 }
 
-/// Sends again when a pause is over.
+/// The timer that resumes a channel after a delay.
 struct Retry {
     fetchers: Weak<Followers>,
     leader: NodeId,
@@ -161,7 +163,7 @@ impl Expire for Retry {
 }
 
 impl Followers {
-    /// Sends the next request of a lane, if there is something to ask for and nothing under way.
+    /// Sends a channel's next request, if it has partitions to fetch and no request in flight.
     pub(super) fn send_next(self: &Arc<Self>, now: Now, leader: NodeId, channel: Lane) {
         if self.cluster.is_stopping() {
             return;
@@ -171,7 +173,7 @@ impl Followers {
         }
         let image = self.cluster.metadata.image();
         let Some(address) = endpoint_of(&image, leader) else { return };
-        // Before this life of the broker is registered, a leader would take it for the one before.
+        // Until this incarnation is registered, the leader would mistake it for the previous one.
         let Some(own) =
             image.broker(self.cluster.node_id()).filter(|own| own.incarnation == self.cluster.incarnation)
         else {
@@ -235,7 +237,7 @@ impl Followers {
         state.timer = Some(self.cluster.timers.arm(at, Arc::new(retry)));
     }
 
-    /// Partitions that have caught up are fetched with all others from now on.
+    /// Moves caught-up partitions to the main channel.
     fn promote_caught_up(&self, leader: NodeId) {
         self.with_channels(leader, |Channels { catch_up, main, .. }| {
             if main.fetcher.is_in_flight() {
@@ -247,8 +249,9 @@ impl Followers {
         });
     }
 
-    /// Partitions of the main lane that lack committed records are fetched with the newcomers until they have them, so that
-    /// they take nothing of the answers that others wait for. For them nobody waits: no replica in sync lacks any.
+    /// Moves partitions that lack committed records from the main channel to the catch-up channel, so that they do not
+    /// fill responses that producers wait for. No producer waits for them, because an in-sync replica has all committed
+    /// records.
     fn demote_lagging(&self, leader: NodeId, keys: &[Key]) {
         self.with_channels(leader, |Channels { catch_up, main, .. }| {
             for key in keys {
@@ -289,7 +292,7 @@ impl Followers {
                         | ErrorCode::FetchSessionTopicIdError
                 );
                 if is_session {
-                    // A new session needs no pause.
+                    // Create a new session without a backoff.
                     state.fetcher.failed();
                 } else {
                     state.failed(now.monotonic);
@@ -316,7 +319,7 @@ impl Followers {
         }
     }
 
-    /// Gives each partition its part of the answer, and notes where it stands then.
+    /// Applies each partition's part of the response, and updates its fetch position and channel.
     fn process_response(self: &Arc<Self>, now: Now, leader: NodeId, channel: Lane, decoded: DecodedResponse) {
         let state = self.channel(leader, channel);
         let image = self.cluster.metadata.image();
@@ -337,7 +340,7 @@ impl Followers {
             let (topic_id, index) = key;
             let Some(topic) = image.topic_by_id(topic_id) else { continue };
             let applied = if is_caught_up && self.partitions.is_untouched(topic, index, requested) {
-                // Nobody has written to it: it is not opened for that, so that idle partitions cost next to nothing.
+                // Do not open a partition that was never written, so that idle partitions stay cheap.
                 Applied::At(requested)
             } else {
                 match self.partitions.partition_of(topic, index) {
@@ -383,8 +386,8 @@ impl Followers {
                             }
                         }
                         Lane::Newcomers | Lane::Moves if !is_served => drop(state.behind.remove(&key)),
-                        // Once that is on the disk the leader is asked again, and says whether there is more. It may wait for this
-                        // replica from then on, and its producers with it: nothing slows this one down any more.
+                        // After the flush, the next fetch shows whether more records remain. That fetch may admit this
+                        // replica to the ISR, where producers wait for it, so stop throttling it.
                         Lane::Newcomers | Lane::Moves if is_syncing => {
                             state.behind.remove(&key);
                             state.throttled.remove(&key);
@@ -396,10 +399,11 @@ impl Followers {
                         Lane::Newcomers => {
                             state.behind.remove(&key);
                             state.throttled.remove(&key);
-                            // With records too: a producer may wait for the next ones by now.
+                            // Promote it even if the response had records, because a producer may already wait for the
+                            // next ones.
                             state.caught_up.insert(key);
                         }
-                        // Nothing is followed over them.
+                        // The main channel needs no action here, and the others carry no replica fetches.
                         Lane::Main
                         | Lane::Repairs
                         | Lane::Bounds
@@ -416,7 +420,7 @@ impl Followers {
                         state.fetcher.delay(&key, now.monotonic.plus_ms(delay_ms));
                     }
                 }
-                // Its new leader is told by the image. Until then, or until this broker can follow that, nobody is asked in vain.
+                // The image will name the new leader. Back off until this broker follows it, to avoid useless fetches.
                 Applied::Over => {
                     let is_same_epoch = |position: FetchPosition| {
                         position.current_leader_epoch == requested.current_leader_epoch
@@ -428,7 +432,7 @@ impl Followers {
             }
         }
         if matches!(channel, Lane::Newcomers | Lane::Moves) {
-            // In a session the leader is silent about those of whom there is nothing new.
+            // An incremental response omits the partitions that have no changes.
             let mut state = state.lock();
             let silent =
                 state.fetcher.asked().filter(|key| !named.contains(key) && !state.behind.contains(key));
@@ -460,7 +464,7 @@ mod tests {
     use super::*;
     use crate::tests::leadership::three_brokers;
 
-    /// Long enough for a thread to come to the lock that it waits for.
+    /// Long enough for a thread to block on a lock.
     const PAUSE: Duration = Duration::from_millis(100);
 
     fn key() -> Key {
@@ -476,7 +480,7 @@ mod tests {
         }
     }
 
-    /// Somebody stops a partition while it is about to go over from one lane to the other.
+    /// Stops a partition while it is being moved between channels.
     fn stop_while(begins_in: Lane, go_over: impl Fn(&Followers, NodeId) + Sync) {
         let fixture = three_brokers();
         let fetchers = &fixture.broker.followers;
@@ -484,7 +488,7 @@ mod tests {
         let position = position();
         let epoch = position.current_leader_epoch;
         let channels = [Lane::Newcomers, Lane::Main].map(|channel| fetchers.channel(leader, channel));
-        // Nobody says anything: it is a wait.
+        // Nothing is ever sent, so `recv_timeout` acts as a sleep.
         let (_silent, receiver) = mpsc::channel::<()>();
         for held in &channels {
             fetchers.followed.lock().insert(key(), (leader, epoch));
@@ -509,7 +513,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_that_is_handed_back_still_waits_for_its_sync() {
+    fn demoted_partition_still_waits_for_its_flush() {
         let fixture = three_brokers();
         let fetchers = &fixture.broker.followers;
         let main = fetchers.channel(NodeId(2), Lane::Main);
@@ -520,12 +524,12 @@ mod tests {
     }
 
     #[test]
-    fn who_stops_while_newcomers_go_over_is_fetched_in_no_lane() {
+    fn partition_stopped_during_promotion_is_in_no_channel() {
         stop_while(Lane::Newcomers, Followers::promote_caught_up);
     }
 
     #[test]
-    fn who_stops_while_it_is_handed_back_is_fetched_in_no_lane() {
+    fn partition_stopped_during_demotion_is_in_no_channel() {
         stop_while(Lane::Main, |fetchers, leader| fetchers.demote_lagging(leader, &[key()]));
     }
 }

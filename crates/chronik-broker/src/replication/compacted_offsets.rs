@@ -52,7 +52,7 @@ struct QueryState {
 }
 
 impl Query {
-    /// Notes the offset of one replica; 0 if it is unknown.
+    /// Adds the offset of one replica, which is 0 if it is unknown.
     fn add(&self, offset: Offset) {
         let mut state = self.state.lock();
         state.missing_count = state.missing_count.saturating_sub(1);

@@ -1,4 +1,4 @@
-//! Asks brokers how full their disks are, and with what.
+//! Gets the disk usage and partition sizes of brokers.
 
 use std::collections::BTreeMap;
 
@@ -12,14 +12,14 @@ use chronik_types::{NodeId, PartitionIndex};
 use super::Followers;
 use crate::peer::{CLIENT_ID, Lane, PeerError, endpoint_of};
 
-/// The first that tells how much a disk holds (KIP-827).
+/// The first `DescribeLogDirs` version that returns the disk size (KIP-827).
 const VERSION: i16 = 4;
 
-/// Called once with what the broker has told, if it has.
+/// Called once with the broker's report, or `None` if the request failed.
 pub(crate) type DiskReportCallback = Box<dyn FnOnce(Option<DiskReport>) + Send>;
 
 impl Followers {
-    /// Asks a broker, this one too, how full its disk is. For one question at a time to each.
+    /// Requests a disk report from a broker, which may be this one. Keep at most one request per broker in flight.
     pub(crate) fn request_disk_report(&self, broker: NodeId, done: DiskReportCallback) {
         let image = self.cluster.metadata.image();
         if broker == self.cluster.node_id() {
@@ -62,7 +62,7 @@ impl Followers {
     }
 }
 
-/// What the first directory that works has and holds; none where its size is unknown.
+/// Builds the report for the first online directory. Returns `None` if its size is unknown.
 fn report(image: &MetadataImage, response: &DescribeLogDirsResponse) -> Option<DiskReport> {
     let dir = response.results.iter().find(|dir| dir.error_code == 0)?;
     let disk =

@@ -1,28 +1,28 @@
-//! Copies slow down while the cores of this node are busy, since producers would wait behind them for a core (ADR 29).
+//! Slows initial syncs while this node's CPU is busy, so that they do not delay producers (ADR 29).
 //!
-//! Only the ground that copies gain is slowed down: on busy cores they gain 10 MB/s instead of up to 50, so a partition that is written
-//! at 20 MB/s is copied at 30 MB/s. Every copy that would end on idle cores still ends.
+//! Only the net gain of a sync is limited. On a busy CPU a sync gains 10 MB/s instead of up to 50, so a partition that
+//! receives 20 MB/s is replicated at 30 MB/s. Every sync that would finish on an idle CPU therefore still finishes.
 
 use std::sync::OnceLock;
 
 use chronik_types::MonotonicMs;
 use parking_lot::Mutex;
 
-/// Tells how idle the cores of this node have been in the last half second or so, in percent; `None` where that is not known.
+/// Returns this node's CPU idle percentage over about the last half second, or `None` if it is unknown.
 pub type IdleGauge = Box<dyn Fn(MonotonicMs) -> Option<u64> + Send + Sync>;
 
-/// Copies have their whole rate while so much of the cores is idle, in percent.
+/// Syncs run at their full rate from this idle percentage.
 const IDLE_PERCENT_ENOUGH: u64 = 35;
-/// With less idle time the p99 of producers is several times the usual one.
+/// Below this idle percentage, the p99 latency of producers is several times higher than usual.
 const IDLE_PERCENT_NONE: u64 = 15;
-/// The rate is divided by no more than this: a partition may lack a replica until its copy ends.
+/// The largest slowdown factor, because a partition may be under-replicated until its sync finishes.
 const SLOWDOWN_MAX: u64 = 5;
-/// No copy is slowed down below this rate, in bytes per second. It takes a few percent of one core.
+/// The lowest rate that a slowdown can cause, in bytes per second. It costs a few percent of one core.
 const RATE_MIN: u64 = 10_000_000;
-/// How often the log says that copies are slowed down, in milliseconds.
+/// How often a slowdown is logged, in milliseconds.
 const LOG_INTERVAL_MS: u64 = 600_000;
 
-/// What the cores of this node have to spare for copies.
+/// Measures the CPU time available for initial syncs.
 #[derive(Default)]
 pub(super) struct Headroom {
     gauge: OnceLock<IdleGauge>,
@@ -30,13 +30,13 @@ pub(super) struct Headroom {
 }
 
 impl Headroom {
-    /// False where a gauge is set already.
+    /// Sets the gauge. Returns false if one is already set.
     pub(super) fn set_gauge(&self, gauge: IdleGauge) -> bool {
         self.gauge.set(gauge).is_ok()
     }
 
-    /// How many bytes `gained_bytes` count for at `rate`: as many on idle cores, and up to five times as many on busy ones.
-    /// None count where the idle time is not known.
+    /// Returns the bytes to charge at `rate` for `gained_bytes`: the same on an idle CPU, and up to five times as many
+    /// on a busy one. Returns 0 if the idle time is unknown.
     pub(super) fn charged_bytes(&self, now: MonotonicMs, rate: u64, gained_bytes: u64) -> u64 {
         let Some(idle_percent) = self.gauge.get().and_then(|gauge| gauge(now)) else { return 0 };
         let allowed = allowed_rate(rate, idle_percent);
@@ -63,7 +63,7 @@ impl Headroom {
     }
 }
 
-/// The part of a rate that copies may have: all of 50 MB/s at 35 % idle, half at 25 %, and a fifth from 19 % down.
+/// Returns the allowed part of `rate`. Of 50 MB/s, that is all at 35 % idle, half at 25 %, and a fifth at 19 % or less.
 fn allowed_rate(rate: u64, idle_percent: u64) -> u64 {
     let band = IDLE_PERCENT_ENOUGH - IDLE_PERCENT_NONE;
     let lacking = IDLE_PERCENT_ENOUGH.saturating_sub(idle_percent).min(band);
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rate_falls_with_the_idle_time_to_a_fifth_and_a_low_one_stays() {
+    fn rate_falls_with_idle_time_to_a_fifth_but_not_below_the_minimum() {
         let megabytes =
             |rate: u64| [100, 35, 30, 25, 19, 0].map(|idle| allowed_rate(rate * 1_000_000, idle) / 1_000_000);
         assert_eq!(megabytes(50), [50, 50, 37, 25, 10, 10]);
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_tells_of_it_every_ten_minutes() {
+    fn slowdown_is_logged_every_ten_minutes() {
         let headroom = Headroom::default();
         let logged =
             [0, 1, 9, 10, 19, 25].map(|minutes| headroom.is_time_to_log(MonotonicMs(minutes * 60_000)));

@@ -1,11 +1,11 @@
-//! Which partitions are copied to this broker, a few at a time, however many are to come.
+//! Schedules the initial syncs of replicas that are being added to this broker, a few at a time.
 //!
-//! | a partition that this broker is given | what it does |
+//! | state of the replica | handling |
 //! |---|---|
-//! | is new here, and fewer than [`INITIAL_SYNCS_MAX`] are copied | it is copied, in the lane of moves |
-//! | is new here, and as many are copied | it waits; those with the fewest replicas in sync go first |
-//! | has everything, on the disk too | it goes over to the newcomers, and makes room for the next |
-//! | had everything before, and has another leader now | it is fetched with the newcomers at once |
+//! | new, and fewer than [`INITIAL_SYNCS_MAX`] syncs are running | fetched on the initial sync channel |
+//! | new, and all sync slots are taken | queued; partitions with the smallest ISR go first |
+//! | caught up and flushed to disk | moved to the catch-up channel, which frees its slot |
+//! | caught up earlier, and now has another leader | fetched on the catch-up channel at once |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,51 +20,52 @@ use super::throttle::throttle_name;
 use super::{Followers, Key};
 use crate::peer::Lane;
 
-/// How many partitions are copied to a broker at once: enough to keep a disk busy, and few enough that the first are done soon.
+/// The number of concurrent initial syncs: enough to keep a disk busy, and few enough that the first finish soon.
 const INITIAL_SYNCS_MAX: usize = 4;
-/// Copies stop while less than this is free on the disk, in percent: a full disk takes all other partitions out of sync too.
+/// Initial syncs pause below this percentage of free disk space, because a full disk would take all other partitions
+/// out of sync too.
 const FREE_PERCENT_MIN: u64 = 5;
-/// On a large disk this is enough to go on.
+/// On a large disk, this much free space suffices.
 const FREE_BYTES_ENOUGH: u64 = 10_000_000_000;
-/// How soon it is looked again whether there is room, in milliseconds.
+/// How often paused syncs recheck the free space, in milliseconds.
 const DISK_CHECK_MS: u64 = 5_000;
-/// For so long a copy may lack as many records as before until the log says so, in milliseconds.
+/// How long a sync may fail to reduce its lag before a warning is logged, in milliseconds.
 const NO_PROGRESS_MS_MAX: u64 = 600_000;
 
-/// The partitions that this broker is given.
+/// The initial syncs of this broker.
 #[derive(Debug, Default)]
 pub(super) struct InitialSyncs(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
     running: BTreeMap<Key, Progress>,
-    /// Those that wait, by how many replicas are in sync, and the same by key.
+    /// The queued partitions, ordered by ISR size. `in_sync` indexes them by key.
     waiting: BTreeSet<(usize, Key)>,
     in_sync: BTreeMap<Key, usize>,
-    /// Those that have had everything once.
+    /// The partitions that have caught up once.
     arrived: BTreeSet<Key>,
-    /// The log has said that there is no room.
+    /// Whether the lack of disk space has been logged.
     is_low_disk_logged: bool,
 }
 
-/// How near a copy has come to the log's end.
+/// The lowest lag of a sync, and since when it has not improved.
 #[derive(Clone, Copy, Debug)]
 struct Progress {
     missing_records: i64,
     since: MonotonicMs,
 }
 
-/// How a partition is to be fetched.
+/// Where a partition is fetched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Placement {
-    /// In this lane.
+    /// On this channel.
     Into(Lane),
-    /// Not yet.
+    /// Nowhere yet: it is queued.
     Later,
 }
 
 impl InitialSyncs {
-    /// A partition is followed from now on.
+    /// Registers a followed partition, and returns where to fetch it.
     pub(super) fn enter(&self, key: Key, state: &PartitionImage, own: NodeId) -> Placement {
         let mut syncs = self.0.lock();
         if !state.is_copying(own) {
@@ -84,7 +85,7 @@ impl InitialSyncs {
         Placement::Later
     }
 
-    /// It is followed no more, or not as it was.
+    /// Removes a partition from the running and queued syncs, when it is no longer followed or its leader changes.
     pub(super) fn leave(&self, key: &Key) {
         let mut syncs = self.0.lock();
         syncs.running.remove(key);
@@ -93,12 +94,12 @@ impl InitialSyncs {
         }
     }
 
-    /// It is no business of this broker any more.
+    /// Forgets that a partition has caught up, when this broker no longer replicates it.
     pub(super) fn forget(&self, key: &Key) {
         self.0.lock().arrived.remove(key);
     }
 
-    /// It has everything.
+    /// Marks a sync as complete.
     fn arrived(&self, key: Key) {
         let mut syncs = self.0.lock();
         if syncs.running.remove(&key).is_some() {
@@ -106,14 +107,15 @@ impl InitialSyncs {
         }
     }
 
-    /// The next that waits, where there is room for it.
+    /// Starts and returns the next queued sync, if a slot is free.
     fn next(&self) -> Option<Key> {
         let mut syncs = self.0.lock();
         if INITIAL_SYNCS_MAX <= syncs.running.len() { None } else { syncs.take_first() }
     }
 
-    /// How many bytes of an answer with `record_count` records have brought a copy nearer to the end of its log than it ever was.
-    /// A copy that lacked 900 records, gets 100 in 1 MB and lacks 840 then has gained 0.6 MB: the writers have added the rest.
+    /// Returns how many bytes of a response with `record_count` records reduced a sync's lag below its previous
+    /// minimum. If the lag drops from 900 to 840 after 100 records in 1 MB, the sync gained 0.6 MB; producers added the
+    /// rest.
     pub(super) fn gained_bytes(
         &self,
         key: &Key,
@@ -129,7 +131,8 @@ impl InitialSyncs {
         size_bytes.saturating_mul(gained_count).checked_div(record_count).unwrap_or(0)
     }
 
-    /// Whether a copy lacks as many records as long before. It is said again after the same time.
+    /// Records a sync's lag, and returns whether it has not improved for [`NO_PROGRESS_MS_MAX`]. Returns true once per
+    /// such period.
     fn is_stalled(&self, now: MonotonicMs, key: &Key, missing_records: i64) -> bool {
         let mut syncs = self.0.lock();
         let Some(progress) = syncs.running.get_mut(key) else { return false };
@@ -151,14 +154,14 @@ impl State {
     }
 }
 
-/// Whether copies may take more of a disk.
+/// Returns whether a disk has enough free space for initial syncs.
 fn has_disk_space(space: DiskSpace) -> bool {
     let needed = (space.total_bytes / 100).saturating_mul(FREE_PERCENT_MIN).min(FREE_BYTES_ENOUGH);
     needed <= space.usable_bytes
 }
 
 impl Followers {
-    /// Begins with what has waited for others to arrive. Gives the leaders that have something to be asked for.
+    /// Starts queued syncs while slots are free. Returns the leaders to fetch from.
     pub(super) fn begin_waiting(&self, image: &MetadataImage) -> BTreeSet<NodeId> {
         let mut leaders = BTreeSet::new();
         while let Some(key) = self.initial_syncs.next() {
@@ -170,7 +173,7 @@ impl Followers {
             };
             let position = self.partitions.fetch_position(topic, key.1, epoch);
             self.follow_in(image, leader, Lane::Moves, key, position);
-            // Somebody may have stopped it, and have found it in no lane yet.
+            // A concurrent `stop` may have run before the partition was added to the channel.
             if self.followed.lock().get(&key) != Some(&(leader, epoch)) {
                 self.channel(leader, Lane::Moves).lock().stop(&key);
                 self.initial_syncs.leave(&key);
@@ -181,7 +184,7 @@ impl Followers {
         leaders
     }
 
-    /// Partitions that were copied have everything, and are fetched with the newcomers from now on.
+    /// Moves partitions that have completed their initial sync to the catch-up channel.
     pub(super) fn promote_synced(self: &Arc<Self>, leader: NodeId, keys: &[Key]) {
         self.with_channels(leader, |channels| {
             for key in keys {
@@ -200,7 +203,7 @@ impl Followers {
         }
     }
 
-    /// Leaves copies alone while there is little room on the disk.
+    /// Delays initial syncs while disk space is low.
     pub(super) fn pause_if_disk_is_low(&self, now: MonotonicMs, state: &mut ChannelState) {
         if state.throttled.is_empty() {
             return;
@@ -219,7 +222,7 @@ impl Followers {
         }
     }
 
-    /// Says so where a copy does not come nearer to the end of its log, as writers are faster.
+    /// Logs a warning if a sync is not catching up with its producers.
     pub(super) fn warn_if_not_gaining(
         &self,
         now: MonotonicMs,
@@ -248,7 +251,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn copies_stop_before_a_disk_is_full() {
+    fn syncs_pause_before_the_disk_is_full() {
         let space = |usable_bytes, total_bytes| has_disk_space(DiskSpace { usable_bytes, total_bytes });
         assert!(space(5_000, 100_000) && !space(4_999, 100_000));
         let large = 2_000_000_000_000;
@@ -259,7 +262,7 @@ mod tests {
         (TopicId(1), PartitionIndex(index))
     }
 
-    /// A partition that moves from so many nodes to node 4.
+    /// Returns a partition with `in_sync` replicas that is being reassigned to node 4.
     fn moving(in_sync: i32) -> PartitionImage {
         let origin: Arc<[NodeId]> = (1..=in_sync).map(NodeId).collect();
         let target: Arc<[NodeId]> = [NodeId(4)].into();
@@ -279,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_few_are_copied_at_once_and_the_next_begins_when_one_has_arrived() {
+    fn syncs_are_limited_and_the_next_starts_when_one_completes() {
         let (syncs, own) = (InitialSyncs::default(), NodeId(4));
         let entries: Vec<Placement> = (0..7)
             .map(|index| syncs.enter(key(index), &moving(if index == 6 { 1 } else { 3 }), own))
@@ -291,35 +294,31 @@ mod tests {
         assert_eq!((syncs.next(), syncs.next()), (Some(key(6)), None), "it has a single replica in sync");
         syncs.leave(&key(1));
         syncs.leave(&key(4));
-        assert_eq!(syncs.next(), Some(key(5)), "nobody waits for the fourth any more");
+        assert_eq!(syncs.next(), Some(key(5)), "partition 4 left the queue");
         let again = syncs.enter(key(0), &moving(3), own);
-        assert_eq!(
-            again,
-            Placement::Into(Lane::Newcomers),
-            "another leader finds that it has almost everything"
-        );
+        assert_eq!(again, Placement::Into(Lane::Newcomers), "it already completed its initial sync");
         syncs.forget(&key(0));
         syncs.leave(&key(2));
-        assert_eq!(syncs.enter(key(0), &moving(3), own), now, "it went and comes back");
+        assert_eq!(syncs.enter(key(0), &moving(3), own), now, "it was removed and added again");
     }
 
     #[test]
-    fn a_copy_gains_what_the_writers_have_not_added() {
+    fn gain_excludes_records_added_by_producers() {
         let syncs = InitialSyncs::default();
         syncs.enter(key(0), &moving(3), NodeId(4));
         let gained = |record_count, missing| syncs.gained_bytes(&key(0), 1_000_000, record_count, missing);
-        assert_eq!(gained(100, 900), 1_000_000, "the first answer");
+        assert_eq!(gained(100, 900), 1_000_000, "the first response");
         syncs.is_stalled(MonotonicMs(0), &key(0), 900);
         assert_eq!([800, 840, 900, 950].map(|missing| gained(100, missing)), [1_000_000, 600_000, 0, 0]);
         assert_eq!(
             [0, -5].map(|record_count| gained(record_count, 800)),
             [0, 0],
-            "nothing came, or the log was cut"
+            "no records arrived, or the log was truncated"
         );
     }
 
     #[test]
-    fn a_copy_that_comes_no_nearer_is_told_every_ten_minutes() {
+    fn stalled_sync_is_reported_every_ten_minutes() {
         let (syncs, minutes) = (InitialSyncs::default(), |minutes: u64| MonotonicMs(minutes * 60_000));
         syncs.enter(key(0), &moving(3), NodeId(4));
         let stalled =

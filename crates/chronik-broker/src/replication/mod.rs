@@ -1,4 +1,8 @@
-//! This broker as a follower: whom it fetches from, over which connections, and what it does with the answers.
+//! The replica fetchers: decides from which leader and on which channel each partition is fetched, and applies the
+//! responses.
+//!
+//! The module also sends this broker's other requests about replicas: corruption repair, compacted offsets, offset
+//! ranges and disk usage.
 
 mod bounds;
 mod channel;
@@ -39,28 +43,29 @@ pub use request::is_from_node;
 use throttle::Throttle;
 use unreachable::{UnreachableLeader, UnreachableLeaders};
 
-/// A partition, as fetchers name it.
+/// Identifies a partition.
 pub(crate) type Key = (TopicId, PartitionIndex);
 
-/// How often leaders look for replicas that have fallen behind: a fraction of the time that they may.
+/// The number of checks for lagging replicas per `replica.lag.time.max.ms`.
 const LAG_CHECKS_PER_LIMIT: u64 = 4;
 
-/// The longest pause between two looks, in milliseconds: proposals whose outcome is unknown are made again then.
+/// The longest time between two checks, in milliseconds. Each check also repeats ISR proposals with an unknown outcome.
 const CHECK_MS_MAX: u64 = 1_000;
 
 type SharedChannel = Arc<Mutex<ChannelState>>;
 
-/// What this broker follows.
+/// The replica fetchers of this broker.
 pub struct Followers {
     cluster: Arc<Cluster>,
     partitions: Arc<Partitions>,
     repairs: Repairs,
     peers: Arc<dyn PeerClient>,
     followed: Mutex<BTreeMap<Key, (NodeId, LeaderEpoch)>>,
-    /// Partitions of which nothing is fetched because their logs could not be recovered: a fetch tells the leader that
-    /// this broker has everything before it, which is enough to be in sync with an empty partition. They are tried again
-    /// and again, at most as many as there are such logs. Held while it is decided from whom a partition is fetched, so
-    /// that the newest image decides last. Partitions with a postponed role change wait here too.
+    /// The partitions that are not fetched, because their log is not recovered or their role change is postponed. A
+    /// fetch acknowledges all earlier records, which for an empty partition is enough to join the ISR. They are retried
+    /// periodically, and bounded by the number of such partitions.
+    ///
+    /// This lock is also held while a partition's leader is chosen, so that the newest image wins.
     blocked: Mutex<BTreeSet<Key>>,
     channels: Mutex<BTreeMap<(NodeId, Lane), SharedChannel>>,
     unreachable: UnreachableLeaders,
@@ -70,7 +75,7 @@ pub struct Followers {
     compacted_offset_queries: CompactedOffsetQueries,
 }
 
-/// The lanes of one leader over which partitions are followed.
+/// The fetch channels to one leader.
 struct Channels<'a> {
     initial_sync: &'a mut ChannelState,
     catch_up: &'a mut ChannelState,
@@ -96,7 +101,7 @@ impl Followers {
         }
     }
 
-    /// Sets the gauge by which copies slow down on busy cores; without one they keep their rate. Only the first call counts.
+    /// Sets the gauge that slows initial syncs on a busy CPU. Without one they keep their full rate. Call it once.
     pub fn set_idle_gauge(&self, gauge: IdleGauge) {
         let is_first = self.headroom.set_gauge(gauge);
         debug_assert!(is_first, "the idle gauge is set once");
@@ -106,10 +111,10 @@ impl Followers {
         Arc::clone(self.channels.lock().entry((leader, channel)).or_default())
     }
 
-    /// Stops fetching a partition, wherever it is fetched from.
+    /// Stops fetching a partition on all channels.
     fn stop(&self, key: &Key) {
         let Some((leader, _)) = self.followed.lock().remove(key) else { return };
-        // One that goes over from one lane to the next meanwhile would be missed in both.
+        // Lock all channels together, or a partition that is moving between two could be missed in both.
         self.with_channels(leader, |channels| {
             channels.initial_sync.stop(key);
             channels.catch_up.stop(key);
@@ -118,7 +123,7 @@ impl Followers {
         self.initial_syncs.leave(key);
     }
 
-    /// Holds the lanes of a leader, in the order in which partitions go through them: whoever holds two takes them in this order.
+    /// Locks the fetch channels to a leader. The lock order is the order in which partitions pass through them.
     fn with_channels<T>(&self, leader: NodeId, run: impl FnOnce(Channels<'_>) -> T) -> T {
         let [initial_sync, catch_up, main] =
             [Lane::Moves, Lane::Newcomers, Lane::Main].map(|channel| self.channel(leader, channel));
@@ -130,7 +135,7 @@ impl Followers {
 }
 
 impl Followers {
-    /// Follows, and stops following, as the image says.
+    /// Starts and stops fetching partitions according to a metadata change.
     pub(crate) fn follow_image(self: &Arc<Self>, image: &MetadataImage, delta: &Delta) {
         let mut touched = BTreeSet::new();
         for topic in &delta.topics_deleted {
@@ -146,10 +151,10 @@ impl Followers {
             let key = (change.topic_id, change.partition);
             touched.extend(self.follow_partition(&mut blocked, image, key, &change.new));
         }
-        // A leader that has registered anew may listen elsewhere, and is tried at once.
+        // A leader that has registered again may have a new address, so retry it at once.
         touched.extend(delta.brokers_changed.iter().copied().filter(|node| *node != self.cluster.node_id()));
         if delta.brokers_changed.contains(&self.cluster.node_id()) {
-            // Now that this broker is registered, leaders may be asked.
+            // This broker may have just registered, which allows it to fetch.
             touched.extend(self.channels.lock().keys().map(|(leader, _)| *leader));
         }
         touched.extend(self.begin_waiting(image));
@@ -166,8 +171,8 @@ impl Followers {
         }
     }
 
-    /// Sees to it that a partition is fetched from its leader, and from nobody else, or from nobody at all while its log
-    /// is not recovered; gives the leader where that is new.
+    /// Ensures that a partition is fetched from its current leader only, or not at all while it is blocked. Returns the
+    /// leader if fetching from it starts now.
     fn follow_partition(
         &self,
         blocked: &mut BTreeSet<Key>,
@@ -216,7 +221,8 @@ impl Followers {
             return None;
         }
         let position = self.partitions.fetch_position(topic, index, state.leader_epoch);
-        // The last process may have ended before its sync did, and the first fetch may bring the copy into the ISR.
+        // The previous process may have exited before its flush finished, and the first fetch may admit this replica to
+        // the ISR.
         if state.is_copying(self.cluster.node_id())
             && position.log_start_offset < position.fetch_offset
             && let Ok(partition) = self.partitions.partition_of(topic, index)
@@ -230,7 +236,7 @@ impl Followers {
         Some(leader)
     }
 
-    /// Fetches a partition in a lane from now on.
+    /// Adds a partition to a channel.
     fn follow_in(
         &self,
         image: &MetadataImage,
@@ -247,7 +253,7 @@ impl Followers {
         } else {
             state.follow(key, position);
         }
-        // Another leader may have it counted as in sync as soon as it is asked.
+        // Even a new leader may admit this replica to the ISR on its first fetch, so keep waiting for the flush.
         if self.partitions.is_syncing(key) {
             state.wait_for_sync(key);
         }
@@ -278,12 +284,12 @@ impl Followers {
         self.followed.lock().get(&key).map(|(leader, _)| *leader)
     }
 
-    /// How many leaders this broker has been unable to fetch from for longer than a restart takes.
+    /// Returns the number of leaders that have been unreachable for longer than a restart takes.
     pub fn unreached_leader_count(&self) -> usize {
         self.unreachable.warned_count()
     }
 
-    /// Warns of leaders that have been out of reach for long.
+    /// Logs a warning for each leader that has been unreachable for long.
     fn warn_of_unreachable_leaders(&self, now: Now) {
         if self.unreachable.is_empty() {
             return;
@@ -299,7 +305,7 @@ impl Followers {
         }
     }
 
-    /// From now on this broker looks for replicas that have fallen behind, on all partitions that it leads. Called once.
+    /// Starts the periodic check for lagging replicas of the partitions that this broker leads. Call it once.
     pub(crate) fn start_checks(self: &Arc<Self>, now: Now) {
         let pause_ms =
             (self.cluster.config.replica_lag_time_max_ms / LAG_CHECKS_PER_LIMIT).clamp(1, CHECK_MS_MAX);
@@ -308,7 +314,7 @@ impl Followers {
     }
 }
 
-/// Looks for replicas that have fallen behind, again and again.
+/// The periodic timer that checks for lagging replicas and retries blocked work.
 struct ReplicaCheck {
     fetchers: Weak<Followers>,
     pause_ms: u64,

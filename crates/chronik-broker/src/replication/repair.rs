@@ -1,8 +1,8 @@
-//! Repairing what has rotted on this broker's disks with what other replicas have.
+//! Repairs corrupt batches on this broker's disks from other replicas.
 //!
-//! Below the high watermark all replicas hold the same bytes. So a broker that finds a batch damaged asks another replica for
-//! it, as Kafka's replica verification does, and writes it over its own. Neither the ISR nor the lead changes for that, and
-//! whoever reads finds the record again within milliseconds.
+//! All replicas hold the same bytes below the high watermark. A broker that finds a corrupt batch fetches it from
+//! another replica, as Kafka's replica verification tool does, and overwrites its own. The ISR and the leader do not
+//! change, and readers get the records again within milliseconds.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,7 +20,7 @@ use crate::peer::{Lane, PeerError, endpoint_of};
 /// The state of repairs.
 pub(crate) struct Repairs {
     scrubber: Mutex<Scrubber>,
-    /// Whether another replica is being asked. What is found damaged meanwhile is found again.
+    /// Whether a repair request is in flight. Corruption that is found during that time is found again later.
     is_request_in_flight: AtomicBool,
 }
 
@@ -32,8 +32,8 @@ impl Repairs {
 }
 
 impl Followers {
-    /// Looks through the logs for what has rotted, a little at a time, and has it repaired. Says when it wants to be called
-    /// again. For one thread, which waits for the disk here.
+    /// Scans a small part of the logs for corruption, and requests a repair if it finds any. Returns when to run again.
+    /// Call it from one thread only; it blocks on disk IO.
     pub fn scrub(self: &Arc<Self>, now: Now) -> MonotonicMs {
         let ScrubStep { next, damage } = self.repairs.scrubber.lock().step(now);
         if let Some(damage) = damage {
@@ -64,7 +64,7 @@ impl Followers {
         {
             return;
         }
-        // One after the other, and then all of them again.
+        // Try each replica in turn, then start another round.
         let request_number = damage.count_question();
         let (round, at) = (request_number / sources.len(), request_number % sources.len());
         let wanted_offset = damage.wanted_offset(round);
@@ -83,7 +83,7 @@ impl Followers {
         self.peers.call(source, Lane::Repairs, address, frame, done);
     }
 
-    /// Who else has the partition and is in service: the leader first, then those in sync, then the others.
+    /// Returns the partition's other active replicas: the leader first, then the ISR, then the rest.
     fn other_replicas(&self, image: &MetadataImage, damage: &Damage) -> Vec<NodeId> {
         let topic = image.topic_by_id(damage.log.topic_id());
         let index = damage.log.topic_partition().partition;
@@ -99,8 +99,7 @@ impl Followers {
     }
 }
 
-/// Takes in what another replica has answered. Where it has not helped, the place is found damaged again, and another one is
-/// asked.
+/// Applies a repair response. If it does not help, the corruption is found again and the next replica is tried.
 fn repair(damage: &Damage, source: NodeId, response: Result<Bytes, PeerError>) {
     let partition = damage.log.topic_partition();
     let offset = damage.offset;

@@ -1,4 +1,4 @@
-//! Fetch requests of a follower, and what their answers say.
+//! Encodes a follower's fetch requests, and decodes the responses.
 
 use bytes::Bytes;
 use chronik_protocol::api::ApiKey;
@@ -14,21 +14,21 @@ use super::Key;
 use crate::partition::LeaderResponse;
 use crate::peer::CLIENT_ID;
 
-/// Names topics by id, says the broker's epoch, and carries where logs part ways.
+/// The Fetch version, which has topic ids, the broker epoch and diverging epochs.
 const VERSION: i16 = 16;
 
-/// Who reads under this id reads what is committed from any replica, and not of the leader alone: Kafka's replica verification
-/// does (its "debugging consumer").
+/// The replica id that reads committed records from any replica, not only the leader. Kafka calls it the "debugging
+/// consumer", and uses it for replica verification.
 pub(crate) const ANY_REPLICA_READER: i32 = -2;
 
-/// How many bytes are asked for to repair a damaged place: its neighbours may be damaged as well. One batch comes however
-/// large it is.
+/// The size of a repair fetch, which covers neighbouring batches that may be corrupt too. At least one batch is
+/// returned, however large.
 const REPAIR_BYTES_MAX: i32 = 1 << 20;
-/// The session epoch of a fetch that wants no session.
+/// The session epoch of a sessionless fetch.
 const NO_SESSION: i32 = -1;
 
-/// Whether a request, of which this is the beginning without its length, is another node's; `None` where more must
-/// be seen. Clients of Kafka ask for versions first, and call themselves something else.
+/// Returns whether a request comes from another node, given its first bytes after the length prefix, or `None` if more
+/// bytes are needed. Kafka clients start with `ApiVersions`, and use other client ids.
 pub fn is_from_node(beginning: &[u8]) -> Option<bool> {
     let api_key = ApiKey::from_key(i16::from_be_bytes(*beginning.first_chunk()?));
     if !matches!(
@@ -44,7 +44,7 @@ pub fn is_from_node(beginning: &[u8]) -> Option<bool> {
     ) {
         return Some(false);
     }
-    // Behind the key come the version and a number that the client chooses.
+    // The client id follows the API key, the version and the correlation id.
     let name = beginning.get(8..)?;
     if usize::try_from(i16::from_be_bytes(*name.first_chunk()?)) != Ok(CLIENT_ID.len()) {
         return Some(false);
@@ -52,7 +52,7 @@ pub fn is_from_node(beginning: &[u8]) -> Option<bool> {
     Some(name.get(2..2 + CLIENT_ID.len())? == CLIENT_ID.as_bytes())
 }
 
-/// What bounds a request.
+/// The time and size limits of a fetch.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Bounds {
     pub(super) max_wait_ms: i32,
@@ -60,7 +60,7 @@ pub(super) struct Bounds {
     pub(super) partition_max_bytes: i32,
 }
 
-/// A request as a frame.
+/// Encodes a replica fetch.
 pub(super) fn encode(
     node: NodeId,
     broker_epoch: BrokerEpoch,
@@ -112,8 +112,8 @@ pub(super) fn encode(
     encode_request(0, Some(CLIENT_ID), &request, VERSION)
 }
 
-/// Asks any replica for the batch that holds an offset, or the first one behind it. It is committed, so that no leader is
-/// needed to tell what it is.
+/// Encodes a fetch, for any replica, of the batch at or after `offset`. The batch is committed, so it need not come
+/// from the leader.
 pub(super) fn encode_repair(
     topic_id: TopicId,
     partition: PartitionIndex,
@@ -138,14 +138,14 @@ pub(super) fn encode_repair(
     encode_request(0, Some(CLIENT_ID), &request, VERSION)
 }
 
-/// A leader's answer.
+/// A decoded fetch response.
 pub(super) struct DecodedResponse {
     pub(super) error: ErrorCode,
     pub(super) session_id: i32,
     pub(super) partitions: Vec<(Key, PartitionData)>,
 }
 
-/// Reads an answer.
+/// Decodes a fetch response.
 pub(super) fn decode(frame: &Bytes) -> Result<DecodedResponse, FrameError> {
     let (_, response) = decode_response::<FetchResponse>(frame, VERSION)?;
     let partitions = response
@@ -163,7 +163,7 @@ pub(super) fn decode(frame: &Bytes) -> Result<DecodedResponse, FrameError> {
     Ok(DecodedResponse { error, session_id: response.session_id, partitions })
 }
 
-/// What the answer means for a partition that was asked for at `requested`.
+/// Combines a partition's response data with the position that was requested.
 pub(super) fn to_leader_response(requested: FetchPosition, data: PartitionData) -> LeaderResponse {
     let diverging = (data.diverging_epoch.end_offset >= 0).then_some(EpochEnd {
         leader_epoch: LeaderEpoch(data.diverging_epoch.epoch),
@@ -187,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_are_told_from_clients_by_the_beginning_of_their_first_request() {
+    fn nodes_are_distinguished_from_clients_by_a_request_prefix() {
         let bounds = Bounds { max_wait_ms: 1, max_bytes: 1, partition_max_bytes: 1 };
         let plan = FetchPlan { session_id: 0, session_epoch: 0, fetch: Vec::new(), forget: Vec::new() };
         let nodes = encode(NodeId(1), BrokerEpoch(1), bounds, &plan).unwrap();
@@ -202,7 +202,7 @@ mod tests {
             let clients = encode_request(0, Some(name), &FetchRequest::default(), VERSION).unwrap();
             assert_eq!(is_from_node(&clients[FRAME_LENGTH_BYTES..]), Some(false), "{name}");
         }
-        // What clients begin with.
+        // `ApiVersions`, the first request of clients.
         assert_eq!(is_from_node(&[0, 18]), Some(false));
     }
 }

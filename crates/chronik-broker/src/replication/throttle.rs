@@ -1,14 +1,16 @@
-//! How fast this broker copies partitions that it is given.
+//! Throttles the replication of replicas that are being added to this broker.
 //!
-//! `cluster.move.bytes.per.second` bounds what each broker takes in of partitions that move, and what it sends. Where an operator has set a
-//! rate that takes its place (KIP-73): `kafka-reassign-partitions.sh --throttle` sets rates on the brokers, and names on the topics whom
-//! they are for. A replica that is in sync, or has had everything once, is never held up: producers may wait for it.
+//! `cluster.move.bytes.per.second` limits each broker's inbound and outbound reassignment traffic. Kafka's replication
+//! throttles override it (KIP-73): `kafka-reassign-partitions.sh --throttle` sets rates on the brokers, and lists the
+//! throttled replicas on the topics. A replica that is in sync or has caught up once is never throttled, because
+//! producers may wait for it.
 //!
-//! At 1 MB/s an answer with 500 kB of a partition that is copied has the next one asked for half a second later, for it and all others
-//! that are copied. What a leader may send is shared out among those that copy from it: with 50 MB/s and two of them each takes 25 MB/s.
+//! At 1 MB/s, a response with 500 kB of throttled data delays the next fetch of all partitions at that rate by half a
+//! second. A leader's outbound rate is divided among the brokers that sync from it: with 50 MB/s and two brokers, each
+//! fetches at 25 MB/s.
 //!
-//! Answers are small, so that the rate holds over milliseconds too: the threads that send and write them also serve producers and replicas
-//! in sync, which wait meanwhile.
+//! Responses are kept small, so that the rate also holds over milliseconds. The threads that send and write them also
+//! serve producers and in-sync replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,45 +22,47 @@ use super::channel::ChannelState;
 use super::{Followers, Key};
 use crate::config::MOVE_BYTES_PER_SECOND;
 
-/// Kafka's throttles: the configs of topics that name replicas, and those of brokers that say how fast, in bytes per second.
+/// Kafka's throttle configs: the topic configs that list replicas, and the broker configs that set rates in bytes per
+/// second.
 const RECEIVED_REPLICAS: &str = "follower.replication.throttled.replicas";
 const SENT_REPLICAS: &str = "leader.replication.throttled.replicas";
 const RECEIVED_RATE: &str = "follower.replication.throttled.rate";
 const SENT_RATE: &str = "leader.replication.throttled.rate";
 
-/// The longest time until somebody looks again, in milliseconds. A rate that is changed counts by then at the latest.
+/// The longest delay before a throttle is checked again, in milliseconds. A changed rate takes effect within this time.
 const PAUSE_MS_MAX: u64 = 10_000;
-/// For how long it is taken for known how fast partitions may be copied, and who copies from whom, in milliseconds.
+/// How long the rates and the counts of syncing brokers are cached, in milliseconds.
 const RATES_KNOWN_MS: u64 = 1_000;
-/// An answer holds what may be copied in this time, in milliseconds, or in two round trips to a leader that is further away.
+/// A response holds the data that the rate allows in this many milliseconds, or in two round trips if that is longer.
 const RESPONSE_MS: u64 = 5;
-/// Smaller answers would save producers no time, and cost more requests.
+/// Smaller responses would not reduce producer latency, and would need more requests.
 const RESPONSE_BYTES_MIN: u64 = 128 << 10;
 
-/// Whose time copies take.
+/// A budget that throttled bytes are charged to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Account {
-    /// That of this broker, which takes them in.
+    /// This broker's inbound traffic.
     Received,
-    /// That of a leader, which sends them here.
+    /// A leader's outbound traffic to this broker.
     Sent(NodeId),
-    /// That of this broker's cores, for the ground that copies gain (`headroom.rs`). Kafka's throttles have no such account.
+    /// This broker's CPU, charged for the net gain of syncs (`headroom.rs`). Kafka's throttles do not use it.
     Cores,
 }
 
-/// Bytes per second, by account. Partitions of one rate share it: what an operator has slowed down takes nothing of what others may have.
+/// The rate of each account, in bytes per second. Only partitions with the same rate share a budget, so a manually
+/// throttled partition does not slow the others.
 pub(super) type Rates = BTreeMap<Account, u64>;
 
-/// When what was copied so far will have taken its time, by account and rate.
+/// Tracks when the bytes charged so far are paid off, by account and rate.
 #[derive(Debug, Default)]
 pub(super) struct Throttle {
-    /// In microseconds: a small answer takes less than a millisecond.
+    /// In microseconds, because a small response costs less than a millisecond.
     free_at_us: Mutex<BTreeMap<(Account, u64), u64>>,
     copiers: Mutex<Option<(MonotonicMs, BTreeMap<NodeId, u64>)>>,
 }
 
 impl Throttle {
-    /// Counts bytes from when they were asked for, so that their time on the way is a part of the pause.
+    /// Charges bytes from the time of their request, so that the transfer time counts toward the delay.
     fn spend(&self, requested_at: MonotonicMs, bytes: u64, rates: impl IntoIterator<Item = (Account, u64)>) {
         let mut accounts = self.free_at_us.lock();
         accounts
@@ -70,7 +74,7 @@ impl Throttle {
         }
     }
 
-    /// Until when nothing is to be asked for, or when to look again; `None` where it may be now.
+    /// Returns when to fetch or check again, or `None` if a fetch is allowed now.
     fn held_until(
         &self,
         now: MonotonicMs,
@@ -82,7 +86,7 @@ impl Throttle {
         (now < free_at).then(|| free_at.min(now.plus_ms(PAUSE_MS_MAX)))
     }
 
-    /// How many brokers copy partitions from a leader, as far as these move.
+    /// Returns the number of brokers that are syncing reassigned partitions from `leader`.
     fn copier_count(&self, now: MonotonicMs, image: &MetadataImage, leader: NodeId) -> u64 {
         let mut known = self.copiers.lock();
         let is_old = |at: MonotonicMs| RATES_KNOWN_MS <= now.since_ms(at);
@@ -93,13 +97,13 @@ impl Throttle {
     }
 }
 
-/// The accounts of a copy with their rates; that of the cores only `with_cores`.
+/// Returns the accounts and rates to charge. Includes the CPU account only if `with_cores`.
 fn accounts(rates: &Rates, with_cores: bool) -> impl Iterator<Item = (Account, u64)> {
     let all = rates.iter().map(|(account, rate)| (*account, *rate));
     all.filter(move |(account, _)| with_cores || *account != Account::Cores)
 }
 
-/// How large an answer may be for a partition that is copied at these rates; `None` where no rate bounds it.
+/// Returns the response size limit for a partition with these rates, or `None` if it is not throttled.
 pub(super) fn response_bytes_max(rates: &Rates, round_trip_ms: u64) -> Option<u64> {
     let ms = RESPONSE_MS.max(round_trip_ms.saturating_mul(2));
     Some((rates.values().min()?.saturating_mul(ms) / 1_000).max(RESPONSE_BYTES_MIN))
@@ -118,12 +122,12 @@ fn copiers(image: &MetadataImage) -> BTreeMap<NodeId, u64> {
     counts
 }
 
-/// Whether a list of `partition:broker` pairs, or `*` for all, names this replica.
+/// Returns whether a list of `partition:broker` pairs, or `*` for all, includes this replica.
 fn names(list: &str, index: PartitionIndex, node: NodeId) -> bool {
     list.trim() == "*" || list.split(',').any(|pair| pair.trim() == format!("{index}:{node}"))
 }
 
-/// What an operator would change for a partition to be copied faster.
+/// Returns the config that an operator must raise to speed up a partition's sync.
 pub(super) fn throttle_name(image: &MetadataImage, (topic_id, _): Key) -> &'static str {
     let topic = image.topic_by_id(topic_id).map(|topic| ConfigResource::Topic(topic.name.clone()));
     let has = |name: &str| {
@@ -137,8 +141,8 @@ pub(super) fn throttle_name(image: &MetadataImage, (topic_id, _): Key) -> &'stat
 }
 
 impl Followers {
-    /// How fast a partition may be copied that this broker does not have in sync. Nothing bounds one that does not move, unless an
-    /// operator has said so.
+    /// Returns the throttle rates for a partition that is out of sync on this broker. A partition that is not being
+    /// reassigned is throttled only by an explicit Kafka throttle.
     pub(super) fn copy_rates(&self, image: &MetadataImage, (topic_id, index): Key) -> Rates {
         let own = self.cluster.node_id();
         let topic = image.topic_by_id(topic_id);
@@ -156,7 +160,7 @@ impl Followers {
         let received = of_topic(RECEIVED_REPLICAS)
             .filter(|list| names(list, index, own))
             .and_then(|_| rate_of(own, RECEIVED_RATE));
-        // Whoever copies from a leader knows its rate too, and keeps to its share.
+        // Each follower enforces its own share of the leader's rate.
         let sent = of_topic(SENT_REPLICAS)
             .filter(|list| names(list, index, leader))
             .and_then(|_| rate_of(leader, SENT_RATE));
@@ -173,13 +177,13 @@ impl Followers {
         rates.into_iter().filter_map(|(account, rate)| Some((account, rate?))).collect()
     }
 
-    /// What bounds partitions that move where nobody has set a throttle.
+    /// Returns the default rate for a replica that is being added, which applies if no Kafka throttle is set.
     fn usual_rate(&self, state: &PartitionImage) -> Option<u64> {
         let is_added = state.is_copying(self.cluster.node_id());
         is_added.then(|| self.cluster.balance_config().move_bytes_per_second)
     }
 
-    /// Counts what has come of a partition that is copied.
+    /// Charges the fetched bytes of a throttled partition.
     pub(super) fn count_copied(
         &self,
         now: MonotonicMs,
@@ -194,8 +198,8 @@ impl Followers {
         }
     }
 
-    /// Counts the part of an answer that has brought a copy nearer to the end of its log. The cores hold up no copy that has gained
-    /// nothing, or it would lose ground to its writers for as long as other copies gain some.
+    /// Charges the CPU account for the part of a response that reduced a sync's lag. A sync that gained nothing is
+    /// exempt from that account, or it would keep falling behind its producers while other syncs gain.
     pub(super) fn count_gained(
         &self,
         now: MonotonicMs,
@@ -211,7 +215,7 @@ impl Followers {
                 state.throttled.get(&key).and_then(|rates| rates.get(&Account::Cores).copied()),
             )
         };
-        // The gauge may read a file, and the lane of the replicas in sync takes this lane's lock too.
+        // The channel's lock is released first: the gauge may read a file, and the main channel takes that lock too.
         if let Some(rate) = rate {
             let charged_bytes = self.headroom.charged_bytes(now, rate, gained_bytes);
             self.throttle.spend(requested_at, charged_bytes, [(Account::Cores, rate)]);
@@ -229,7 +233,7 @@ impl Followers {
         state.rates_known_at = Some(now);
     }
 
-    /// Leaves alone what is copied, each partition while there was enough at its rate.
+    /// Delays each throttled partition that has used up its rate.
     pub(super) fn delay_throttled(&self, now: MonotonicMs, image: &MetadataImage, state: &mut ChannelState) {
         self.look_up_rates(now, image, state);
         state.delay_throttled(|rates, is_gaining| self.throttle.held_until(now, accounts(rates, is_gaining)));
@@ -249,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn all_that_is_copied_at_one_rate_shares_it() {
+    fn partitions_with_the_same_rate_share_a_budget() {
         let throttle = Throttle::default();
         let rates = received(1_000_000);
         assert_eq!(throttle.held_until(at(0), rates), None);
@@ -258,18 +262,22 @@ mod tests {
         assert_eq!(throttle.held_until(at(100), rates), Some(at(1_000)));
         assert_eq!(throttle.held_until(at(1_000), rates), None);
         throttle.spend(at(5_000), 1_000, rates);
-        assert_eq!(throttle.held_until(at(5_000), rates), Some(at(5_001)), "nothing is saved up");
+        assert_eq!(
+            throttle.held_until(at(5_000), rates),
+            Some(at(5_001)),
+            "unused budget does not accumulate"
+        );
         let slow = received(1);
         throttle.spend(at(6_000), 1 << 30, slow);
-        assert_eq!(throttle.held_until(at(6_000), slow), Some(at(16_000)), "somebody may raise the rate");
-        assert_eq!(throttle.held_until(at(16_000), slow), Some(at(26_000)), "nobody has");
+        assert_eq!(throttle.held_until(at(6_000), slow), Some(at(16_000)), "the rate may be raised");
+        assert_eq!(throttle.held_until(at(16_000), slow), Some(at(26_000)), "the rate is unchanged");
         assert_eq!(throttle.held_until(at(17_000), rates), None);
         throttle.spend(at(17_000), 1, received(0));
-        assert_eq!(throttle.held_until(at(0), []), None, "nothing bounds it");
+        assert_eq!(throttle.held_until(at(0), []), None, "it is not throttled");
     }
 
-    /// Of one leader a partition comes at 1 MB/s, as an operator has said, and another at 2 MB/s: what is owed at one rate is forgotten by
-    /// no look at the other.
+    /// One leader serves one partition at a manual rate of 1 MB/s and another at 2 MB/s. Checking one rate must not
+    /// clear the other's debt.
     #[test]
     fn each_rate_has_its_account() {
         let throttle = Throttle::default();
@@ -284,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_that_take_less_than_a_millisecond_add_up() {
+    fn responses_below_a_millisecond_add_up() {
         let (throttle, rates) = (Throttle::default(), received(50_000_000));
         for _ in 0..100 {
             throttle.spend(at(0), 40_000, rates);
@@ -293,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lists_name_replicas_as_kafka_writes_them() {
+    fn replica_lists_use_kafkas_format() {
         let is_named = |list| names(list, PartitionIndex(1), NodeId(23));
         assert!(is_named("*") && is_named("0:1,1:23") && is_named("0:1, 1:23"));
         assert!(!is_named("") && !is_named("1:2,11:23,1:234"));

@@ -1,37 +1,37 @@
-//! Leaders that this broker cannot fetch from. One that restarts is away for a moment, and nobody is told; one that stays
-//! out of reach is told in the log, again now and then, and in a metric. Without that a cluster looks healthy on every
-//! node while only one copy of its records is left.
+//! Reports leaders that this broker cannot fetch from, in the log and in a metric. Otherwise a cluster could look
+//! healthy on every node while only one replica of its records is current. A brief outage, such as a restart, is not
+//! reported.
 //!
-//! | state of a leader | what happens | next |
+//! | state | event | next state |
 //! |---|---|---|
-//! | reached | a fetch fails | failing, not told |
-//! | failing, not told | [`WARN_AFTER_MS`] have passed | failing, told by a warning |
-//! | failing, told | [`WARN_AGAIN_MS`] have passed | the same, told by another warning |
-//! | failing | a fetch is answered | reached; said where the failure was told |
-//! | failing | nothing is fetched from that leader any more | reached |
+//! | reachable | a fetch fails | failing |
+//! | failing | [`WARN_AFTER_MS`] pass | warned; a warning is logged |
+//! | warned | [`WARN_AGAIN_MS`] pass | warned; the warning is repeated |
+//! | failing or warned | a fetch succeeds | reachable; logged if it was warned |
+//! | failing or warned | no partition is fetched from that leader any more | reachable |
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_types::{MonotonicMs, NodeId};
 use parking_lot::Mutex;
 
-/// How long fetches from a leader fail before that is told: longer than an election or a quick restart takes.
+/// How long fetches must fail before the first warning: longer than an election or a quick restart.
 pub(crate) const WARN_AFTER_MS: u64 = 5_000;
-/// After how long it is told again.
+/// The interval between repeated warnings.
 pub(crate) const WARN_AGAIN_MS: u64 = 300_000;
 
 struct Failing {
     since: MonotonicMs,
     logged_at: Option<MonotonicMs>,
-    /// What went wrong last.
+    /// The last error.
     reason: String,
 }
 
-/// The leaders from which fetches fail, each with its reason; at most as many as there are brokers.
+/// The leaders whose fetches fail. Bounded by the number of brokers.
 #[derive(Default)]
 pub(crate) struct UnreachableLeaders(Mutex<BTreeMap<NodeId, Failing>>);
 
-/// A leader that is to be told as unreached now.
+/// A leader for which a warning is due.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct UnreachableLeader {
     pub(crate) leader: NodeId,
@@ -40,7 +40,7 @@ pub(crate) struct UnreachableLeader {
 }
 
 impl UnreachableLeaders {
-    /// A fetch has failed.
+    /// Records a failed fetch.
     pub(crate) fn failed(&self, now: MonotonicMs, leader: NodeId, reason: String) {
         let mut leaders = self.0.lock();
         let failing =
@@ -48,7 +48,7 @@ impl UnreachableLeaders {
         failing.reason = reason;
     }
 
-    /// A fetch was answered. Gives for how long that leader was out of reach, where that was told.
+    /// Records a successful fetch. Returns the outage's duration in milliseconds, if a warning was logged.
     pub(crate) fn succeeded(&self, now: MonotonicMs, leader: NodeId) -> Option<u64> {
         let failing = self.0.lock().remove(&leader)?;
         failing.logged_at.map(|_| now.since_ms(failing.since))
@@ -58,7 +58,7 @@ impl UnreachableLeaders {
         self.0.lock().is_empty()
     }
 
-    /// Forgets all leaders but these, and gives those that are to be told now.
+    /// Drops the leaders that are not in `followed`, and returns those for which a warning is due.
     pub(crate) fn due(&self, now: MonotonicMs, followed: &BTreeSet<NodeId>) -> Vec<UnreachableLeader> {
         let mut leaders = self.0.lock();
         leaders.retain(|leader, _| followed.contains(leader));
@@ -77,7 +77,7 @@ impl UnreachableLeaders {
         due
     }
 
-    /// How many leaders have been told as unreached, and still are.
+    /// Returns the number of leaders that were reported and are still unreachable.
     pub(crate) fn warned_count(&self) -> usize {
         self.0.lock().values().filter(|failing| failing.logged_at.is_some()).count()
     }
@@ -90,7 +90,7 @@ mod tests {
     const LEADER: NodeId = NodeId(2);
 
     #[test]
-    fn a_leader_out_of_reach_is_told_once_and_then_now_and_then() {
+    fn unreachable_leader_is_reported_after_a_delay_and_then_periodically() {
         let unreachable = UnreachableLeaders::default();
         let followed = BTreeSet::from([LEADER]);
         let fail = |at_ms| unreachable.failed(MonotonicMs(at_ms), LEADER, format!("at {at_ms}"));
@@ -99,8 +99,8 @@ mod tests {
             due.into_iter().map(|warned| (warned.lasted_ms, warned.reason)).collect::<Vec<_>>()
         };
         fail(1_000);
-        assert!(warned(1_000 + WARN_AFTER_MS - 1).is_empty(), "it may restart");
-        assert_eq!(unreachable.succeeded(MonotonicMs(5_000), LEADER), None, "nobody was told");
+        assert!(warned(1_000 + WARN_AFTER_MS - 1).is_empty(), "it may be restarting");
+        assert_eq!(unreachable.succeeded(MonotonicMs(5_000), LEADER), None, "no warning was logged");
         fail(6_000);
         fail(7_000);
         let first_ms = 6_000 + WARN_AFTER_MS;
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_is_followed_no_more_is_forgotten() {
+    fn leader_that_is_no_longer_followed_is_dropped() {
         let unreachable = UnreachableLeaders::default();
         unreachable.failed(MonotonicMs(0), LEADER, String::new());
         assert!(unreachable.due(MonotonicMs(WARN_AFTER_MS), &BTreeSet::new()).is_empty());

@@ -1,4 +1,4 @@
-//! Asks all coordinators of the cluster which producers have a transaction under way.
+//! Queries all transaction coordinators for the producers that have an active transaction.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,12 +13,12 @@ use crate::peer::Lane;
 use super::Transactions;
 use super::hanging::{ActiveProducers, ActiveProducersCallback};
 
-/// `ListTransactions` as brokers send it to each other.
+/// The `ListTransactions` version used between brokers.
 const VERSION: i16 = 0;
-/// The states in which a transaction may still have records in a partition.
+/// The states in which a transaction may still be open in a partition.
 const ACTIVE_STATES: [&str; 3] = ["Ongoing", "PrepareCommit", "PrepareAbort"];
 
-/// The answers that are there. `None` once somebody could not be asked.
+/// The responses so far. `known` becomes `None` if any query fails.
 struct Gathered {
     missing: BTreeSet<NodeId>,
     known: Option<BTreeSet<ProducerId>>,
@@ -44,7 +44,7 @@ impl ActiveProducers for Transactions {
             return;
         };
         if leaders.is_empty() {
-            // There has never been a coordinator.
+            // The transaction state topic does not exist, so there was never a coordinator.
             done(now, Some(BTreeSet::new()));
             return;
         }
@@ -71,7 +71,7 @@ impl ActiveProducers for Transactions {
     }
 }
 
-/// Notes what one broker knows; the last one ends the question.
+/// Adds one broker's response. The last one completes the query.
 fn add_response(
     gathered: &Mutex<Gathered>,
     now: Now,

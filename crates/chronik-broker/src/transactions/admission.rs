@@ -1,9 +1,9 @@
-//! Which batches may open a transaction in a partition (KIP-890).
+//! Holds transactional batches until the coordinator has verified their transaction (KIP-890).
 //!
-//! A batch that would open its producer's transaction waits here until the transaction's coordinator has confirmed that the partition
-//! belongs to it, or has taken the partition in. The producer's batches that come meanwhile wait behind it, as they would be out of
-//! order without it. Say that batches 0 and 1 of a producer come in two requests: the coordinator is asked once, and both are appended
-//! in their order.
+//! A batch that would open a transaction in a partition waits here until the coordinator confirms that the partition
+//! belongs to the transaction, or adds it. Later batches of the same producer queue behind it, to keep their order. If
+//! batches 0 and 1 arrive in two requests, the coordinator gets one verification request, and both are appended in
+//! order.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -23,34 +23,35 @@ use crate::cluster::Cluster;
 use crate::partition::Partition;
 use crate::timers::Expire;
 
-/// `add.partitions.to.txn.retry.backoff.ms`: how long to wait before a coordinator is asked again that has not finished the
-/// producer's last transaction.
+/// `add.partitions.to.txn.retry.backoff.ms`: the retry delay while the coordinator is still completing the producer's
+/// previous transaction.
 const RETRY_MS: u64 = 20;
-/// `add.partitions.to.txn.retry.backoff.max.ms`: for how long it is asked again.
+/// `add.partitions.to.txn.retry.backoff.max.ms`: how long such retries continue.
 const RETRIES_MS_MAX: u64 = 100;
 
-/// Whoever finds the coordinators of transactions.
+/// Sends verification requests to transaction coordinators.
 pub(crate) trait Coordinators: Send + Sync {
-    /// Asks the coordinator of a transaction. `code` is called once, from any thread, before this returns perhaps, and at the latest
-    /// when no client would wait any longer.
+    /// Sends a request to the transaction's coordinator. Calls `done` once, from any thread, possibly before this
+    /// returns and at the latest when the client has timed out.
     fn verify(&self, now: Now, request: VerificationRequest, done: VerificationCallback);
 }
 
-/// What a coordinator is asked, as with `AddPartitionsToTxn` from version 4 on.
+/// A request to verify or add partitions, as in `AddPartitionsToTxn` from version 4.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct VerificationRequest {
     pub(crate) transactional_id: Arc<str>,
     pub(crate) producer: Producer,
     pub(crate) partitions: Vec<TopicPartition>,
-    /// Whether partitions that are not in the transaction are taken in. Else that is an error.
+    /// Whether to add partitions that are not in the transaction. Otherwise they fail.
     pub(crate) adds: bool,
 }
 
-/// Called with the error code of each partition, in the order of the question: what the coordinator says, or `NETWORK_EXCEPTION` where
-/// it cannot be reached.
+/// Called with each partition's error code, in request order: the coordinator's result, or `NETWORK_EXCEPTION` if it is
+/// unreachable.
 pub(crate) type VerificationCallback = Box<dyn FnOnce(Now, Vec<ErrorCode>) + Send>;
 
-/// The request that a batch comes with, which says what it may ask for and which errors its client knows.
+/// The API and version that carried a batch. They determine whether partitions are added, and which errors the client
+/// understands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RequestKind {
     /// A `Produce` of this version.
@@ -60,7 +61,8 @@ pub(crate) enum RequestKind {
 }
 
 impl RequestKind {
-    /// Whether the client leaves it to partitions to join its transactions, whose epochs rise then (`transaction.version` 2).
+    /// Returns whether the client relies on the broker to add partitions to its transaction, and has its epoch bumped
+    /// with each transaction (`transaction.version` 2).
     pub(crate) fn adds(self) -> bool {
         match self {
             Self::Produce(version) => 12 <= version,
@@ -68,7 +70,7 @@ impl RequestKind {
         }
     }
 
-    /// What the client hears of an answer of the coordinator.
+    /// Translates a coordinator's error for the client.
     pub(crate) fn error(self, code: ErrorCode) -> ErrorCode {
         let knows_abortable = match self {
             Self::Produce(version) => 11 <= version,
@@ -77,7 +79,7 @@ impl RequestKind {
         match (self, code) {
             (_, ErrorCode::ProducerFenced) => ErrorCode::InvalidProducerEpoch,
             (_, ErrorCode::TransactionAbortable) if !knows_abortable => ErrorCode::InvalidTxnState,
-            // Tried again, without a look for another leader.
+            // The client retries this error without looking for a new leader.
             (
                 Self::Produce(_),
                 ErrorCode::NetworkException
@@ -97,16 +99,16 @@ impl RequestKind {
 /// Why a batch may not open its transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct NotAdmitted {
-    /// What the client is told.
+    /// The error for the client.
     pub(crate) code: ErrorCode,
-    /// What the coordinator has said.
+    /// The error that the coordinator returned.
     pub(crate) coordinator_error: ErrorCode,
 }
 
-/// Appends a batch, or tells its client why not.
+/// Appends a batch, or returns the error to its client.
 pub(crate) type Append = Box<dyn FnOnce(Now, Result<AppendOrigin, NotAdmitted>) + Send>;
 
-/// A batch of a transaction, and where it goes.
+/// A transactional batch and its partition.
 pub(crate) struct TransactionalBatch {
     pub(crate) partition: Arc<Partition>,
     pub(crate) header: BatchHeader,
@@ -119,7 +121,7 @@ impl TransactionalBatch {
     }
 }
 
-/// The header of a batch with offsets that a coordinator of groups writes for a producer.
+/// Returns the header of the batch that the group coordinator writes for a transactional offset commit.
 pub(crate) fn header_of_offsets(
     now: Now,
     producer_id: ProducerId,
@@ -141,7 +143,7 @@ pub(crate) fn header_of_offsets(
     }
 }
 
-/// What a batch needs to be appended with, if its coordinator has to be asked first.
+/// Returns the admission that a batch needs, or `None` if it needs no verification.
 fn needed(partition: &Partition, header: &BatchHeader, kind: RequestKind) -> Option<Admission> {
     let log = partition.log();
     if log.has_open_transaction(header.producer_id, header.producer_epoch) {
@@ -154,7 +156,7 @@ fn needed(partition: &Partition, header: &BatchHeader, kind: RequestKind) -> Opt
 /// A producer in a partition.
 type Key = (ProducerId, TopicId, PartitionIndex);
 
-/// A batch that waits for its coordinator, or for one before it that does.
+/// A batch that waits for its own verification, or behind a batch that does.
 struct Waiting {
     batch: TransactionalBatch,
     kind: RequestKind,
@@ -167,7 +169,7 @@ impl Waiting {
     }
 }
 
-/// What is to be known of the first batch that waits, which stays where it is.
+/// A copy of the properties of a queue's first batch, which stays queued.
 struct Front {
     partition: Arc<Partition>,
     header: BatchHeader,
@@ -180,22 +182,22 @@ impl Front {
     }
 }
 
-/// What comes next where a question has been answered.
+/// The next step for a queue after a verification response.
 enum Next {
-    /// A batch that the answer is about.
+    /// A batch that the response covers.
     Decided(Waiting),
-    /// One of another epoch, with a question of its own.
+    /// A batch of another producer epoch, which needs its own verification.
     Undecided(PendingVerification, Front),
 }
 
-/// The batches that wait. Bounded by the requests that connections may have under way.
+/// The batches that wait for verification. Bounded by the requests in flight on all connections.
 pub(crate) struct Admissions {
     cluster: Arc<Cluster>,
     coordinators: Mutex<Arc<dyn Coordinators>>,
-    /// Whoever begins a queue asks about its first batch; whoever is told the answer goes on with the next one. So one question is under
-    /// way for each queue.
+    /// The thread that creates a queue sends the request for its first batch, and the thread that gets the response
+    /// continues with the next. Each queue thus has one request in flight.
     waiting: Mutex<BTreeMap<Key, VecDeque<Waiting>>>,
-    /// Whether any do, so that others need not look.
+    /// Avoids the lock while no batch waits.
     has_any: AtomicBool,
 }
 
@@ -209,14 +211,14 @@ impl Admissions {
         })
     }
 
-    /// From now on others are asked.
+    /// Replaces the coordinators.
     #[cfg(test)]
     pub(crate) fn set_coordinators(&self, coordinators: Arc<dyn Coordinators>) {
         *self.coordinators.lock() = coordinators;
     }
 
-    /// Appends the batches of one request, all of one producer, as soon as their transaction allows. The coordinator is asked once for
-    /// all partitions in which they would open it.
+    /// Appends the batches of one request, which all have the same producer, as soon as their transaction allows. Sends
+    /// one verification request for all partitions that need it.
     pub(crate) fn admit(
         self: &Arc<Self>,
         now: Now,
@@ -246,7 +248,7 @@ impl Admissions {
         }
     }
 
-    /// Puts a batch behind others of its producer that wait for the same partition; gives it back where there are none.
+    /// Queues a batch behind its producer's earlier batches for the partition. Returns it if there are none.
     fn wait_behind(&self, waiting: Waiting) -> Option<Waiting> {
         if !self.has_any.load(Ordering::Acquire) {
             return Some(waiting);
@@ -258,7 +260,8 @@ impl Admissions {
         None
     }
 
-    /// Has a batch wait for its coordinator; false where another one has begun to meanwhile, behind which it waits.
+    /// Queues a batch for verification. Returns false if another thread has just created the queue, so that the batch
+    /// waits behind that thread's.
     fn begin_queue(&self, key: Key, waiting: Waiting) -> bool {
         let mut all = self.waiting.lock();
         self.has_any.store(true, Ordering::Release);
@@ -267,14 +270,15 @@ impl Admissions {
         is_first
     }
 
-    /// What the first batch that waits needs, where that is not what its coordinator was asked for.
+    /// Returns the admission that the queue's first batch needs now, if it differs from the `requested` one.
     fn needed_instead(&self, key: Key, requested: Admission) -> Option<(Arc<Partition>, Admission)> {
         let front = self.waiting.lock().get(&key)?.front()?.front();
         let admission = front.needed().filter(|needed| *needed != requested)?;
         Some((front.partition, admission))
     }
 
-    /// Lets go what has waited for an answer about this epoch of a producer. What comes behind it in another epoch is another matter.
+    /// Releases the queued batches of one producer epoch with the verification's result. A following batch of another
+    /// epoch is verified separately.
     fn decide(
         self: &Arc<Self>,
         now: Now,
@@ -298,13 +302,13 @@ impl Admissions {
                 pending.add(&front.partition, key, admission);
                 Arc::new(pending).expire(now);
             }
-            // The log says what is the matter with it.
+            // No verification is needed, and the log accepts or rejects the batch.
             None => self.decide(now, key, front.header.producer_epoch, Ok(AppendOrigin::Client)),
         }
     }
 
-    /// The first batch that waits. The queue is there until the last one is appended, so that nobody overtakes those in it; who comes
-    /// after that begins another one, and asks for himself.
+    /// Returns the next step for a queue. The queue exists until its last batch is appended, so that no new batch can
+    /// overtake it. A batch that arrives later creates a new queue and its own request.
     fn next(self: &Arc<Self>, now: Now, key: Key, epoch: ProducerEpoch) -> Option<Next> {
         let mut all = self.waiting.lock();
         let others = all.get_mut(&key)?;
@@ -320,20 +324,20 @@ impl Admissions {
     }
 }
 
-/// A question that is under way.
+/// A verification request in flight.
 struct PendingVerification {
     admissions: Arc<Admissions>,
     request: VerificationRequest,
-    /// Where batches wait for each partition's answer, and what they are appended with.
+    /// For each partition, its queue and the admission to append with.
     queues: Vec<(Key, Admission)>,
-    /// Up to when it is asked again.
+    /// The deadline for retries.
     retried_until: MonotonicMs,
-    /// Whether its answer is taken as it is, whatever markers have come meanwhile.
+    /// Whether to accept the response even if markers were written since the request.
     is_last: bool,
 }
 
 impl PendingVerification {
-    /// A question about the transaction of a batch, and no partition yet.
+    /// Creates a request for a batch's transaction, with no partitions yet.
     fn new(admissions: &Arc<Admissions>, now: Now, waiting: &Waiting) -> Self {
         let BatchHeader { producer_id: id, producer_epoch: epoch, .. } = waiting.batch.header;
         let request = VerificationRequest {
@@ -361,7 +365,8 @@ impl PendingVerification {
     fn on_response(self: Arc<Self>, now: Now, codes: &[ErrorCode]) {
         let is_busy = codes.contains(&ErrorCode::ConcurrentTransactions);
         if self.request.adds && is_busy && now.monotonic < self.retried_until {
-            // The coordinator is about to finish the transaction before. That a client tries again takes longer.
+            // The coordinator is about to complete the previous transaction. Retrying here is faster than a client
+            // retry.
             let timers = &self.admissions.cluster.timers;
             timers.arm(now.monotonic.plus_ms(RETRY_MS), Arc::clone(&self) as Arc<dyn Expire>);
             return;
@@ -374,15 +379,17 @@ impl PendingVerification {
             is_last: true,
         };
         let codes = codes.iter().copied().chain(std::iter::repeat(ErrorCode::NetworkException));
-        // A node that cannot write its metadata log does not learn that it was replaced, and may have asked its own outdated shard.
+        // A node that cannot write its metadata log does not learn that it was deposed, and may have queried its own
+        // stale shard.
         let may_be_outdated = self.admissions.cluster.disk_state() != DiskState::Healthy;
         let codes = codes.map(|code| {
             let is_about_state = matches!(code, ErrorCode::TransactionAbortable | ErrorCode::InvalidTxnState);
             if may_be_outdated && is_about_state { ErrorCode::CoordinatorNotAvailable } else { code }
         });
         for ((key, admission), code) in self.queues.iter().zip(codes) {
-            // A coordinator that was busy agrees after the marker of the transaction before, which has voided what was asked for. Only the
-            // coordinator can tell that marker from this transaction's own.
+            // A busy coordinator agrees only after writing the previous transaction's marker, which invalidates the
+            // requested admission. Only the coordinator can distinguish that marker from this transaction's own, so
+            // verify again.
             if code.is_none()
                 && !self.is_last
                 && let Some((partition, admission)) = self.admissions.needed_instead(*key, *admission)
@@ -400,7 +407,7 @@ impl PendingVerification {
 }
 
 impl Expire for PendingVerification {
-    /// Asks, for the first time or again.
+    /// Sends the request, initially or as a retry.
     fn expire(self: Arc<Self>, now: Now) {
         let coordinators = Arc::clone(&self.admissions.coordinators.lock());
         let request = self.request.clone();
@@ -412,9 +419,9 @@ impl Expire for PendingVerification {
 mod tests {
     use super::*;
 
-    /// What `Produce` makes of the answers is in the tests of the broker.
+    /// The broker's tests cover the translation for `Produce`.
     #[test]
-    fn offsets_are_refused_in_the_words_of_group_coordinators() {
+    fn txn_offset_commit_errors_are_translated_for_the_client_version() {
         let cases = [
             (3, ErrorCode::TransactionAbortable, ErrorCode::InvalidTxnState),
             (4, ErrorCode::TransactionAbortable, ErrorCode::TransactionAbortable),

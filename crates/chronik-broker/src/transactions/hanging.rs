@@ -1,10 +1,13 @@
-//! Transactions that no coordinator knows, and that nobody would end.
+//! Finds and aborts hanging transactions, which are open in a partition but unknown to every coordinator.
 //!
-//! An unclean election may lose the marker of a transaction, and a log that is restored from elsewhere may hold half of one. Readers of
-//! decided records would wait for its end for ever; on Kafka an operator has to find it and abort it (KIP-664). Here the leader does:
-//! whatever is open for longer than any transaction may take is asked about, of all coordinators, and aborted if twice in a row none of
-//! them has a transaction of that producer under way. Once is not enough: a broker that has just returned may not have heard yet which
-//! transactions it coordinates, and one of them may be a commit that its client knows of.
+//! An unclean election can lose a transaction's marker, and a restored log can hold half a transaction.
+//! `read_committed` consumers would then wait forever. On Kafka an operator must find and abort the transaction
+//! (KIP-664); here the partition leader does.
+//!
+//! If a transaction stays open beyond the maximum timeout, the leader queries all coordinators. It aborts the
+//! transaction if, twice in a row, none has an active transaction for that producer. One query is not enough: a broker
+//! that has just restarted may not know yet which transactions it coordinates, and one of them may be an acknowledged
+//! commit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,39 +21,40 @@ use crate::timers::Expire;
 
 use super::receiver::MarkerReceiver;
 
-/// How often leaders look, in milliseconds.
+/// The interval between checks, in milliseconds.
 const CHECK_INTERVAL_MS: u64 = 60_000;
-/// What a coordinator may take to end a transaction whose time is up, in milliseconds.
+/// The time that a coordinator gets to abort a timed-out transaction, in milliseconds.
 const GRACE_MS: u64 = 60_000;
 
-/// Called once with the producers that have a transaction under way; `None` where some coordinator could not be asked.
+/// Called once with the producers that have an active transaction, or `None` if any coordinator could not be queried.
 pub(crate) type ActiveProducersCallback = Box<dyn FnOnce(Now, Option<BTreeSet<ProducerId>>) + Send>;
 
-/// Whoever can ask all coordinators of the cluster.
+/// Queries all transaction coordinators of the cluster.
 pub(crate) trait ActiveProducers: Send + Sync {
-    /// The longest that a transaction may take, in milliseconds (`transaction.max.timeout.ms`).
+    /// Returns `transaction.max.timeout.ms`.
     fn timeout_ms_max(&self) -> u64;
 
-    /// Asks which of these producers have a transaction under way. `done` is called with no lock held, before this returns perhaps.
+    /// Finds which of `producers` have an active transaction. Calls `done` with no lock held, possibly before this
+    /// returns.
     fn query(&self, now: Now, producers: BTreeSet<ProducerId>, done: ActiveProducersCallback);
 }
 
-/// A transaction in a partition, which nothing but its end changes.
+/// Identifies an open transaction in a partition. The key is stable until the transaction ends.
 type Key = (TopicId, PartitionIndex, ProducerId, Offset);
 
-/// Looks for such transactions in the partitions that this broker leads.
+/// Checks the partitions that this broker leads for hanging transactions.
 pub(crate) struct HangingTransactions {
     partitions: Arc<Partitions>,
     receiver: Arc<MarkerReceiver>,
     active_producers: Arc<dyn ActiveProducers>,
-    /// Since when each transaction is known to be open here. What batches say of their time is their producers' word.
+    /// When this broker first saw each open transaction. Batch timestamps come from producers, and are not trusted.
     open_since: Mutex<BTreeMap<Key, MonotonicMs>>,
-    /// Those that no coordinator knew at the last answer.
+    /// The transactions that no coordinator knew in the last query.
     unknown: Mutex<BTreeSet<Key>>,
 }
 
 impl HangingTransactions {
-    /// Looks from now on, for as long as the broker lives.
+    /// Starts the periodic check, which runs until the broker stops.
     pub(crate) fn watch(
         now: Now,
         partitions: &Arc<Partitions>,
@@ -96,7 +100,8 @@ impl HangingTransactions {
 
     fn check(self: &Arc<Self>, now: Now) {
         let mut suspects = self.overdue(now);
-        // From here on whoever goes on with one of them asks its coordinator first, and so ends the doubts.
+        // Mark them in the log. A producer that continues one must then be verified by its coordinator, which clears
+        // the mark.
         suspects.retain(|(partition, producer_id, first_offset)| {
             partition.log().doubt_transaction(*producer_id, *first_offset)
         });
@@ -137,7 +142,7 @@ fn abort(
     );
     if let Some(end) = partition.abort_of_hanging(producer_id) {
         let epoch = Some(partition.leader_epoch());
-        // Where that fails it is looked at again.
+        // If the abort fails, the next check retries it.
         receiver.end(now, &partition.topic, partition.index.get(), epoch, end, Box::new(|_, _| ()));
     }
 }

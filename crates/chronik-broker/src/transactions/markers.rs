@@ -1,11 +1,12 @@
-//! Tells partitions how their transactions end, until all of them know.
+//! Sends transaction markers to partition leaders, and retries until all are written.
 //!
-//! A coordinator that has decided the end of a transaction has its markers placed here. Each goes to whoever leads its partition when
-//! it is sent, by a call where that is this broker. A partition without a leader is waited for, and only one whose topic is deleted
-//! needs none.
+//! The transaction coordinator passes each commit or abort to this module. Each marker goes to its partition's current
+//! leader, by a direct call if that is this broker. A leaderless partition is retried; only a deleted one needs no
+//! marker.
 //!
-//! Say that `a-0` and `a-1` are led by broker 2, and `a-1` has lost its followers. Broker 2 answers after 200 ms that the marker in `a-1`
-//! is not committed. It is asked again over a connection of its own, so that further transactions in `a-0` end at once.
+//! Slow partitions use a separate channel. Suppose that broker 2 leads `a-0` and `a-1`, and `a-1` has lost its
+//! followers. Broker 2 reports after 200 ms that the marker in `a-1` is not committed. That marker is retried on the
+//! slow channel, so that later transactions in `a-0` complete at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,14 +29,14 @@ use super::TransactionShard;
 use super::peers::{Peers, Queues};
 use super::receiver::{MarkerReceiver, RAISES_EPOCH_FROM};
 
-/// `WriteTxnMarkers` as brokers send it to each other.
+/// The `WriteTxnMarkers` version used between brokers.
 const VERSION: i16 = 2;
-/// How long to wait before a marker is sent again that was not placed, in milliseconds. A change of leaders ends the wait.
+/// The retry delay for a marker that was not written, in milliseconds. A leader change triggers an immediate retry.
 const RETRY_MS: u64 = 100;
-/// After how long the log tells that a transaction does not end, in milliseconds.
+/// How long a transaction may wait for its markers before a warning is logged, in milliseconds.
 const WARN_AFTER_MS: u64 = 30_000;
 
-/// The end of one transaction, on its way.
+/// A transaction whose markers are being written.
 struct EndingTransaction {
     shard: Arc<TransactionShard>,
     markers: Markers,
@@ -43,12 +44,12 @@ struct EndingTransaction {
     has_warned: AtomicBool,
 }
 
-/// One marker that is to be placed.
+/// One marker to write.
 struct PendingMarker {
     end: Arc<EndingTransaction>,
     topic: Arc<str>,
     partition: i32,
-    /// The epoch of the leader that it is sent to.
+    /// The epoch of the leader to which it was sent.
     leader_epoch: LeaderEpoch,
 }
 
@@ -58,17 +59,17 @@ impl PendingMarker {
     }
 }
 
-/// Has markers placed.
+/// Sends transaction markers.
 pub(crate) struct MarkerSender {
     cluster: Arc<Cluster>,
     receiver: Arc<MarkerReceiver>,
     peers: Arc<Peers>,
-    /// Markers that other brokers place. Bounded by the partitions of the transactions that are open.
+    /// The markers queued for other brokers. Bounded by the partitions of the open transactions.
     queues: Queues<PendingMarker, 1>,
     slow_queues: Queues<PendingMarker, 1>,
-    /// The partitions in which a marker takes long, so that others do not wait for it.
+    /// The partitions that are slow to commit markers, and use a separate channel so that they do not delay others.
     slow: Mutex<BTreeSet<(Arc<str>, i32)>>,
-    /// Markers that are tried again later, or when leaders change.
+    /// The markers to retry after a delay or a leader change.
     postponed: Mutex<Vec<PendingMarker>>,
 }
 
@@ -85,7 +86,7 @@ impl MarkerSender {
         })
     }
 
-    /// Has the markers of an end placed. The coordinator is told of each.
+    /// Writes a transaction's markers, and reports each completed one to its coordinator.
     pub(super) fn write(self: &Arc<Self>, now: Now, shard: &Arc<TransactionShard>, markers: Markers) {
         let partitions = markers.partitions.clone();
         let end = Arc::new(EndingTransaction {
@@ -103,7 +104,7 @@ impl MarkerSender {
         self.send(now, partitions.iter().map(marker).collect());
     }
 
-    /// Leaders have changed, or topics are gone: what waits for that goes on.
+    /// Retries the postponed markers after a leader change or topic deletion.
     pub(super) fn follow_image(self: &Arc<Self>) {
         if !self.postponed.lock().is_empty() {
             let now = self.cluster.clock.now().monotonic;
@@ -152,7 +153,8 @@ impl MarkerSender {
         }
     }
 
-    /// Partitions that this broker does not know: they are deleted, or newer than what it knows of the cluster.
+    /// Checks partitions that are missing from the image against a fresh one. They are either deleted or newer than
+    /// this broker's metadata.
     fn recheck_missing(self: &Arc<Self>, pending: Vec<PendingMarker>) {
         let sender = Arc::clone(self);
         self.cluster.with_fresh_image(move |image| {
@@ -167,12 +169,12 @@ impl MarkerSender {
             };
             let (there, gone): (Vec<_>, Vec<_>) = pending.into_iter().partition(is_there);
             sender.outcome(now, gone.into_iter().map(|marker| (marker, ErrorCode::None)).collect());
-            // Not at once: the image that this broker goes by may be a moment behind the one that it was just shown.
+            // Retry after a delay, because the published image may briefly lag behind the barrier's.
             sender.postpone(now, there);
         });
     }
 
-    /// Sends a broker what has gathered for it, unless it has not answered the last request.
+    /// Sends the markers queued for a broker, unless a request is already in flight.
     fn send_next(self: &Arc<Self>, to: NodeId, is_slow: bool) {
         let queues = if is_slow { &self.slow_queues } else { &self.queues };
         let Some((at, mut pending)) = queues.take(to) else { return };
@@ -193,7 +195,8 @@ impl MarkerSender {
         let mut placed: BTreeMap<usize, (Arc<EndingTransaction>, PartitionSet)> = BTreeMap::new();
         let mut postponed = Vec::new();
         for (marker, code) in outcomes {
-            // A later epoch is given to nobody before this transaction has ended everywhere: so it has ended here.
+            // A newer producer epoch exists only after this transaction has ended in all partitions, so
+            // `INVALID_PRODUCER_EPOCH` means success.
             if matches!(code, ErrorCode::None | ErrorCode::InvalidProducerEpoch) {
                 self.slow.lock().remove(&marker.key());
                 let key = Arc::as_ptr(&marker.end).addr();
@@ -234,7 +237,7 @@ impl MarkerSender {
 }
 
 impl Expire for MarkerSender {
-    /// Sends again what is still wanted.
+    /// Resends the postponed markers that their coordinator still awaits.
     fn expire(self: Arc<Self>, now: Now) {
         let mut pending = std::mem::take(&mut *self.postponed.lock());
         if self.cluster.is_stopping() {
@@ -281,7 +284,7 @@ fn end_of(end: &EndingTransaction) -> TransactionEnd {
     }
 }
 
-/// The request for these markers, which are put in the order of the request.
+/// Builds the request, and sorts `pending` into request order.
 fn request_of(pending: &mut [PendingMarker]) -> WriteTxnMarkersRequest {
     pending.sort_by(|one, other| {
         let key = |marker: &PendingMarker| Arc::as_ptr(&marker.end).addr();
@@ -309,7 +312,7 @@ fn request_of(pending: &mut [PendingMarker]) -> WriteTxnMarkersRequest {
     request
 }
 
-/// What has become of the markers of a request, which the answer names in their order.
+/// Pairs each marker with its result. The response lists them in request order.
 fn outcomes_of(
     pending: Vec<PendingMarker>,
     response: WriteTxnMarkersResponse,

@@ -1,11 +1,11 @@
-//! Transactions, where partitions and those who coordinate transactions meet.
+//! The transaction coordinator, and its communication with partition leaders.
 //!
-//! The rules of transactional ids are those of [`TransactionCoordinator`], and `coordination` runs it; here the requests and their
-//! answers find the way to it and back, and it finds the way to partitions:
+//! [`TransactionCoordinator`] implements the protocol, and the `coordination` module runs it. This module routes
+//! requests to the right shard, and connects coordinators with partitions:
 //!
-//! - A partition asks before a batch opens a transaction in it (`admission`), by way of `verifier` where another broker coordinates.
-//! - A coordinator tells partitions how a transaction ends (`markers`); each broker takes that in by its `receiver`.
-//! - What stays open without a coordinator that knows of it is aborted in the end (`orphans`).
+//! - `admission` holds a batch that would open a transaction until `verification` has checked it with the coordinator.
+//! - `markers` sends a coordinator's commit and abort markers, and `receiver` writes them on each partition leader.
+//! - `hanging` aborts open transactions that no coordinator knows, using `active_producers` to query the coordinators.
 
 mod active_producers;
 pub(crate) mod admission;
@@ -42,17 +42,17 @@ use verification::Verifier;
 /// One partition of `__transaction_state` that this broker leads.
 pub(crate) type TransactionShard = Shard<TransactionCoordinator>;
 
-/// The transactions that this broker coordinates, and its way to those that others do.
+/// This broker's transaction coordinators, and its client for those on other brokers.
 pub struct Transactions {
     partitions: Arc<Partitions>,
-    /// Those of `__transaction_state`.
+    /// The shards of `__transaction_state`.
     shards: Shards<TransactionCoordinator>,
     markers: Arc<MarkerSender>,
     verifier: Arc<Verifier>,
     peers: Arc<Peers>,
 }
 
-/// Does what coordinators of transactions ask for beside their log.
+/// Runs the external actions of transaction coordinators.
 struct Runner {
     producer_ids: Arc<ProducerIds>,
     partitions: Arc<Partitions>,
@@ -78,7 +78,7 @@ impl ActionRunner<TransactionCoordinator> for Runner {
 }
 
 impl Transactions {
-    /// No transactions, with the settings that the broker has started with.
+    /// Creates the component, with no shards yet.
     pub(crate) fn new(
         partitions: &Arc<Partitions>,
         producer_ids: &Arc<ProducerIds>,
@@ -101,7 +101,7 @@ impl Transactions {
         })
     }
 
-    /// Follows a change of the image.
+    /// Applies a metadata change.
     pub(crate) fn apply(&self, delta: &Delta) {
         self.shards.apply(&self.partitions, delta);
         if !delta.partitions_changed.is_empty() || !delta.topics_deleted.is_empty() {
@@ -109,27 +109,26 @@ impl Transactions {
         }
     }
 
-    /// Sends away the producers whose transactions another broker may coordinate by now, since this one has no contact with the
-    /// cluster.
+    /// Unloads the transactions that may have a new coordinator now that the quorum lease has expired.
     pub(crate) fn on_lease_lost(&self, now: Now) {
         self.shards.on_lease_lost(now, &self.partitions.cluster.metadata.image());
     }
 
-    /// Begins to load every shard that this broker leads, so that transactions time out, and those that were ending go on with it,
-    /// without a request.
+    /// Starts loading all shards that this broker leads, so that transactions time out and interrupted commits and
+    /// aborts resume without waiting for a request.
     pub fn load(&self, now: Now) {
         let shard_count = self.shards.all_led(&self.partitions, now).len();
         tracing::debug!(shard_count, "coordinating transactions");
     }
 
-    /// The shard of a transactional id. Where this broker does not coordinate the id it is one that refuses everything with
-    /// `NOT_COORDINATOR`.
+    /// Returns the shard of a transactional id. If this broker is not the coordinator, returns a placeholder that fails
+    /// every request with `NOT_COORDINATOR`.
     pub(crate) fn shard_of(&self, now: Now, transactional_id: &str) -> Arc<TransactionShard> {
         self.shards.coordinating(&self.partitions, now, transactional_id)
     }
 
-    /// Hands a request to its id's shard. The answer comes at once or later, in the form of the request's version; it is dropped if
-    /// the client goes first.
+    /// Passes a request to its transactional id's shard. The response is sent at once or later, and dropped if the
+    /// client disconnects first.
     pub(crate) fn run(
         &self,
         context: RequestContext,
@@ -142,19 +141,19 @@ impl Transactions {
         let respond: ResponseCallback<TransactionResponse> =
             Box::new(move |response| reply::send(context, response));
         shard.submit(now, caller.request_id, Some(&connection), respond, |coordinator| {
-            // The request may have waited for the shard while that waited for its disk.
+            // Read the clock again, because the request may have waited for a shard that was blocked on disk IO.
             run(coordinator, self.partitions.cluster.clock.now(), &caller)
         });
     }
 
-    /// The ids that this broker coordinates and a request asks for.
+    /// Lists this broker's transactional ids that match the request's filters.
     pub(crate) fn list(&self, now: Now, request: &ListTransactionsRequest) -> ListTransactionsResponse {
         let refuse = |error: ErrorCode| ListTransactionsResponse {
             error_code: error.code(),
             ..ListTransactionsResponse::default()
         };
         if Shards::<TransactionCoordinator>::may_be_deposed(&self.partitions) {
-            // Nothing would pass for a cluster without transactions.
+            // An empty list would look like a cluster without transactions.
             return refuse(ErrorCode::CoordinatorNotAvailable);
         }
         let pattern = request.transactional_id_pattern.as_deref().filter(|pattern| !pattern.is_empty());
@@ -176,7 +175,7 @@ impl Transactions {
             }
         }
         let filter = TransactionFilter {
-            // Who asks for states that there are not is given none.
+            // A filter with only unknown states matches nothing.
             states: (!request.state_filters.is_empty()).then_some(states),
             producer_ids: request.producer_id_filters.iter().copied().map(ProducerId).collect(),
             duration_ms: request.duration_filter,
@@ -185,7 +184,7 @@ impl Transactions {
         for shard in self.shards.all_led(&self.partitions, now) {
             match shard.read(now, |coordinator| coordinator.list_transactions(now, &filter)) {
                 Ok(transactions) => response.transaction_states.extend(transactions),
-                // A list that lacks a shard's ids says so, and gives no others, as Kafka's.
+                // Like Kafka, return an error instead of a partial list.
                 Err(error) => return refuse(error),
             }
         }

@@ -1,4 +1,4 @@
-//! Requests about transactions from one broker to another.
+//! Sends inter-broker transaction requests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use crate::cluster::Cluster;
 use crate::peer::{CLIENT_ID, Lane, PeerClient, endpoint_of};
 
-/// The way to other brokers.
+/// A typed client for requests to other brokers.
 pub(crate) struct Peers {
     cluster: Arc<Cluster>,
     client: Arc<dyn PeerClient>,
@@ -22,7 +22,8 @@ impl Peers {
         Arc::new(Self { cluster: Arc::clone(cluster), client })
     }
 
-    /// Asks a broker. `done` is called once, with nothing where there is no answer, and before this returns perhaps.
+    /// Sends a request to a broker. Calls `done` once, possibly before this returns, with `None` if there is no valid
+    /// response.
     pub(super) fn send<Q: Message, R: Message>(
         &self,
         to: NodeId,
@@ -58,7 +59,7 @@ impl Peers {
     }
 }
 
-/// What waits for the connections to each broker. A request takes all that has gathered, and `N` may be under way.
+/// The items queued for each broker. One request takes all queued items, and `N` requests may be in flight per broker.
 pub(super) struct Queues<T, const N: usize>(Mutex<BTreeMap<NodeId, Queue<T, N>>>);
 
 struct Queue<T, const N: usize> {
@@ -79,7 +80,8 @@ impl<T, const N: usize> Queues<T, N> {
         queue.waiting.push(item);
     }
 
-    /// What the next request takes, and the number of its connection; nothing where all are in use, or nothing waits.
+    /// Reserves a free channel, and returns its index with the queued items. Returns `None` if all channels are busy or
+    /// nothing is queued.
     pub(super) fn take(&self, to: NodeId) -> Option<(usize, Vec<T>)> {
         let mut queues = self.0.lock();
         let queue = queues.get_mut(&to).filter(|queue| !queue.waiting.is_empty())?;
@@ -90,7 +92,7 @@ impl<T, const N: usize> Queues<T, N> {
         Some((at, std::mem::take(&mut queue.waiting)))
     }
 
-    /// The request over this connection is answered, or never will be.
+    /// Frees a channel after its request has completed or failed.
     pub(super) fn release(&self, to: NodeId, at: usize) {
         let mut queues = self.0.lock();
         if let Some(is_busy) = queues.get_mut(&to).and_then(|queue| queue.is_busy.get_mut(at)) {

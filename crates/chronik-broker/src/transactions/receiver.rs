@@ -1,7 +1,8 @@
-//! The end of transactions in the partitions that this broker leads, as `WriteTxnMarkers` asks for it.
+//! Writes transaction markers to the partitions that this broker leads, for `WriteTxnMarkers`.
 //!
-//! The answer comes once the markers are committed, or soon: a partition without followers must not hold up others. It says
-//! `REQUEST_TIMED_OUT` then of those that are not, and a coordinator that asks again waits for the same commit.
+//! The response is sent once the markers are committed, or after a short timeout so that a partition without followers
+//! does not delay the others. Uncommitted markers then get `REQUEST_TIMED_OUT`, and the coordinator's retry waits for
+//! the same commit.
 
 use std::sync::Arc;
 
@@ -21,17 +22,18 @@ use crate::partition::{MarkerDone, TransactionEnd};
 use crate::partitions::Partitions;
 use crate::timers::{Expire, TimerKey};
 
-/// How long the answer to a coordinator waits for markers to be committed, in milliseconds.
+/// How long a coordinator's request waits for its markers to commit, in milliseconds.
 const WAIT_MS: u64 = 200;
-/// The same for an operator's abort. Kafka's Admin does not retry `REQUEST_TIMED_OUT`, and waits for 30 seconds.
+/// How long an operator's abort waits. Kafka's admin client does not retry `REQUEST_TIMED_OUT`, and waits for 30
+/// seconds.
 const OPERATOR_WAIT_MS: u64 = 25_000;
-/// The transaction version from which on a producer's epoch rises with each transaction (KIP-890).
+/// The first transaction version that bumps the producer epoch with each transaction (KIP-890).
 pub(super) const RAISES_EPOCH_FROM: i8 = 2;
 
-/// Called once with the answer, before [`MarkerReceiver::write`] returns perhaps.
+/// Called once with the response, possibly before [`MarkerReceiver::write`] returns.
 pub(crate) type MarkersWritten = Box<dyn FnOnce(WriteTxnMarkersResponse) + Send>;
 
-/// Ends transactions in the partitions of this broker.
+/// Writes transaction markers to local partitions.
 pub(crate) struct MarkerReceiver {
     partitions: Arc<Partitions>,
     groups: Arc<Groups>,
@@ -42,7 +44,7 @@ impl MarkerReceiver {
         Arc::new(Self { partitions: Arc::clone(partitions), groups: Arc::clone(groups) })
     }
 
-    /// Ends the transactions that a request names.
+    /// Writes the markers of a request.
     pub(crate) fn write(&self, now: Now, request: WriteTxnMarkersRequest, done: MarkersWritten) {
         let mut ends = Vec::new();
         for (marker_at, marker) in request.markers.iter().enumerate() {
@@ -55,11 +57,11 @@ impl MarkerReceiver {
                 }
             }
         }
-        // Only coordinators name leader epochs.
+        // Only coordinators send leader epochs.
         let is_of_coordinator = ends.iter().any(|(.., only_in, _)| only_in.is_some());
         let pending = PendingResponse {
             response: timed_out_response(request),
-            // One more until all have been handed out.
+            // The extra count is released after all writes have started.
             missing_count: ends.len() + 1,
             done: Some(done),
             timer: None,
@@ -81,8 +83,8 @@ impl MarkerReceiver {
         writes.set(None);
     }
 
-    /// Ends a transaction in one partition. `done` hears `NONE` once the marker is committed, and so it does where there was nothing to
-    /// end. With `only_in` the marker is meant for the leader of that epoch, and no other.
+    /// Writes a marker to one partition. `done` gets `NONE` once the marker is committed, or if the transaction has
+    /// already ended. With `only_in`, the marker is written only in that leader epoch.
     pub(super) fn end(
         &self,
         now: Now,
@@ -119,7 +121,7 @@ fn end_of(marker: &WritableTxnMarker) -> TransactionEnd {
     }
 }
 
-/// The answer, as long as nothing is committed.
+/// Returns the initial response, in which every partition has timed out.
 fn timed_out_response(request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
     let partition = |partition_index| WritableTxnMarkerPartitionResult {
         partition_index,
@@ -139,7 +141,7 @@ fn timed_out_response(request: WriteTxnMarkersRequest) -> WriteTxnMarkersRespons
     WriteTxnMarkersResponse { markers: request.markers.into_iter().map(marker).collect() }
 }
 
-/// Where the outcome of a marker goes in the answer.
+/// The position of a marker's result in the response.
 #[derive(Clone, Copy, Debug)]
 struct ResponseSlot {
     marker: usize,
@@ -147,7 +149,7 @@ struct ResponseSlot {
     partition: usize,
 }
 
-/// A request whose markers are on their way into the logs.
+/// A request whose markers are being written.
 struct MarkerWrites {
     partitions: Arc<Partitions>,
     pending: Mutex<PendingResponse>,
@@ -173,12 +175,12 @@ impl PendingResponse {
 }
 
 impl MarkerWrites {
-    /// Notes an outcome, or that all have been handed out; the last one answers.
+    /// Records one result, or with `None` that all writes have started. The last call sends the response.
     fn set(&self, outcome: Option<(ResponseSlot, ErrorCode)>) {
         let completed = {
             let mut pending = self.pending.lock();
             if let Some((slot, code)) = outcome {
-                // Where the answer has left there is no place any more.
+                // The slot no longer exists if the response has been sent.
                 let _filled: Option<()> = pending.fill(slot, code);
             }
             pending.missing_count = pending.missing_count.saturating_sub(1);
@@ -192,7 +194,7 @@ impl MarkerWrites {
         }
     }
 
-    /// Answers after this time with what is there by then.
+    /// Arms the timer that sends the response with the results so far.
     fn wait_at_most(self: &Arc<Self>, now: Now, wait_ms: u64) {
         if 1 < self.pending.lock().missing_count {
             let deadline = now.monotonic.plus_ms(wait_ms);

@@ -1,11 +1,11 @@
-//! From the coordinator's answer to the client's.
+//! Converts transaction coordinator results to Kafka responses.
 
 use chronik_coordinator::TransactionResponse;
 use chronik_protocol::messages::AddPartitionsToTxnResponse;
 
 use crate::context::RequestContext;
 
-/// Answers `context` with what the coordinator says.
+/// Sends the coordinator's result to the client.
 pub(super) fn send(context: RequestContext, response: TransactionResponse) {
     match response {
         TransactionResponse::InitProducerId(response) => context.reply(&response),

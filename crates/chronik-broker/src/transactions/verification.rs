@@ -1,4 +1,5 @@
-//! Asks the coordinator of a transaction for a partition leader: whether a partition belongs to it, or to take it in.
+//! Sends a partition leader's verification requests to the transaction coordinator, which checks that a partition
+//! belongs to the transaction or adds it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,21 +21,21 @@ use crate::peer::{Lane, VERIFICATION_CHANNELS};
 use super::admission::{VerificationCallback, VerificationRequest};
 use super::peers::{Peers, Queues};
 
-/// `AddPartitionsToTxn` as leaders of partitions send it.
+/// The `AddPartitionsToTxn` version used between brokers.
 const VERSION: i16 = 5;
 
-/// A question, and who waits for the answer.
+/// A verification request and its callback.
 struct QueuedRequest {
     verification: VerificationRequest,
     done: VerificationCallback,
 }
 
-/// The questions that are on their way.
+/// Sends verification requests to local and remote coordinators.
 pub(super) struct Verifier {
     partitions: Arc<Partitions>,
     peers: Arc<Peers>,
-    /// Bounded by the requests that connections may have under way. A coordinator may take as long for its answer as another transaction
-    /// needs to end, so several are asked at a time.
+    /// Bounded by the requests in flight on all connections. Several channels are used, because a coordinator may delay
+    /// a response until another transaction has ended.
     queues: Queues<QueuedRequest, VERIFICATION_CHANNELS>,
 }
 
@@ -43,7 +44,7 @@ impl Verifier {
         Arc::new(Self { partitions: Arc::clone(partitions), peers, queues: Queues::default() })
     }
 
-    /// Asks whoever coordinates the transaction.
+    /// Sends a request to the transaction's coordinator.
     pub(super) fn verify(
         self: &Arc<Self>,
         now: Now,
@@ -86,10 +87,10 @@ impl Verifier {
         }
     }
 
-    /// Sends a broker what has gathered for it, as long as there is a connection to do so.
+    /// Sends the requests queued for a broker, while a channel is free.
     fn send_next(self: &Arc<Self>, to: NodeId) {
         let Some((at, gathered)) = self.queues.take(to) else { return };
-        // An answer tells questions apart by their transactional ids.
+        // Results are matched by transactional id, so each id may appear only once per request.
         let mut ids = BTreeSet::new();
         let (batch, later): (Vec<_>, Vec<_>) = gathered
             .into_iter()
@@ -141,7 +142,7 @@ fn transaction_of(verification: &VerificationRequest) -> AddPartitionsToTxnTrans
     }
 }
 
-/// What is said of each partition of a question; `NETWORK_EXCEPTION` where nothing is.
+/// Returns each partition's error code, or `NETWORK_EXCEPTION` if the result lacks it.
 fn codes_of(verification: &VerificationRequest, result: Option<&AddPartitionsToTxnResult>) -> Vec<ErrorCode> {
     let code = |topic: &str, partition: i32| {
         let topic = result?.topic_results.iter().find(|result| result.name == topic)?;
