@@ -469,7 +469,7 @@ impl FileSystem for SimFileSystem {
     fn sync(&self) -> io::Result<()> {
         let mut state = self.disk.state.lock();
         if state.generation != self.generation {
-            return Err(io::Error::other("the file system is from before a crash"));
+            return Err(io::Error::other("the file system handle was opened before a simulated crash"));
         }
         let outcome = state.begin_name(Operation::SyncAll, &self.path);
         if outcome.is_ok() {
@@ -497,7 +497,7 @@ impl SimFile {
         let mut state = self.disk.state.lock();
         if state.generation != self.generation {
             return Err(io::Error::other(format!(
-                "{}: the handle is from before a crash",
+                "{}: the file was opened before a simulated crash",
                 self.path.display()
             )));
         }

@@ -577,7 +577,7 @@ impl<'a> Appending<'a> {
             add(&self.log.dir.shared.counters.disk_full_count, 1);
             // What was written of the batches must not be found by a recovery, nor stay in the way of the next append.
             if let Err(source) = file.truncate(position) {
-                let error = LogError::io("cut back a failed append to", &path, source);
+                let error = LogError::io("roll back a failed append to", &path, source);
                 self.log.dir.take_offline(&error);
             }
         }
@@ -674,7 +674,7 @@ fn split_batches(mut records: Bytes) -> Result<Vec<(BatchHeader, Bytes)>, Append
         let last_offset = header
             .last_offset()
             .filter(|_| header.last_offset_delta >= 0 && header.base_offset.get() >= 0)
-            .ok_or(AppendError::Batch(BatchError::Inconsistent("its last offset is not an offset")))?;
+            .ok_or(AppendError::Batch(BatchError::Inconsistent("the last offset is out of range")))?;
         if let Some(expected) = next_offset.filter(|&expected| header.base_offset < expected) {
             let base_offset = header.base_offset;
             return Err(AppendError::UnexpectedOffset { base_offset, log_end_offset: expected });

@@ -221,7 +221,8 @@ impl LogDir {
     pub(crate) fn take_offline(&self, error: &LogError) {
         let reason: Arc<str> = error.to_string().into();
         if self.offline.set(reason).is_ok() {
-            tracing::error!(dir = %self.path.display(), %error, "log directory goes offline; its partitions take no requests until the disk is repaired and the broker restarted");
+            tracing::error!(dir = %self.path.display(), %error, "log directory is offline; its partitions reject requests until the disk is repaired and the \
+             broker is restarted");
             self.shared.tell_offline();
         }
     }
@@ -230,7 +231,7 @@ impl LogDir {
     pub(crate) fn forget_failed_sync(&self) {
         let mark = self.path.join(names::SYNC_FAILED);
         if let Err(error) = self.disk.remove_file_if_there(&mark) {
-            tracing::warn!(path = %mark.display(), %error, "the word of a failed sync stays; the next start writes what is not synced once more");
+            tracing::warn!(path = %mark.display(), %error, "cannot remove the failed-sync marker; the next startup will rewrite unsynced data again");
         }
     }
 
@@ -261,7 +262,7 @@ impl LogDir {
     pub(crate) fn sync_failed(&self, path: &Path, source: io::Error) -> LogError {
         let mark = self.path.join(names::SYNC_FAILED);
         if let Err(error) = self.disk.open(&mark, OpenMode::Create) {
-            tracing::error!(path = %mark.display(), %error, "cannot leave word that a sync has failed; restart the machine before the broker");
+            tracing::error!(path = %mark.display(), %error, "cannot create the failed-sync marker; reboot the machine before restarting the broker");
         }
         let error = LogError::io("sync", path, source);
         self.take_offline(&error);
@@ -438,7 +439,7 @@ impl LogDir {
             let paid =
                 if kind == NoteKind::Delete { self.pay_deletion(&partition) } else { pay_start(&partition) };
             if let Err(error) = paid {
-                tracing::debug!(%partition, %error, "the journal has no room yet");
+                tracing::debug!(%partition, %error, "cannot write a deferred journal entry yet");
                 return;
             }
         }
@@ -480,7 +481,7 @@ impl LogDir {
         *journal = Journal::new(self.path.clone(), generation);
         // It takes over the room that the old one keeps, which goes after the checkpoint.
         if let Err(error) = journal.open(&*self.disk) {
-            tracing::debug!(dir = %self.path.display(), %error, "the journal is made with its first note");
+            tracing::debug!(dir = %self.path.display(), %error, "cannot create the journal; will retry with its first entry");
         }
         self.generation.store(generation, Ordering::Release);
     }
@@ -493,7 +494,7 @@ impl LogDir {
     /// Leaves the room that the journal keeps to others.
     pub(crate) fn give_journal_room_back(&self) {
         if let Err(error) = self.journal.lock().give_room_back() {
-            tracing::debug!(dir = %self.path.display(), %error, "the journal keeps its room");
+            tracing::debug!(dir = %self.path.display(), %error, "cannot release the journal's reserved disk space");
         }
     }
 

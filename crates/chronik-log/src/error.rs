@@ -15,10 +15,10 @@ use chronik_types::{
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum AppendError {
     /// The bytes are not one whole, intact batch that may be appended.
-    #[error("the batch is refused: {0}")]
+    #[error("invalid record batch: {0}")]
     Batch(#[source] BatchError),
     /// The batch is larger than a whole segment may be.
-    #[error("the batch has {size_bytes} bytes and segment.bytes allows {max_bytes}")]
+    #[error("the batch size of {size_bytes} bytes exceeds segment.bytes={max_bytes}")]
     LargerThanSegment {
         /// The size of the batch.
         size_bytes: u64,
@@ -29,10 +29,12 @@ pub enum AppendError {
     #[error("{0}")]
     Records(RefusedRecords),
     /// The batch could not be written in the topic's codec.
-    #[error("the batch cannot be stored as compression.type asks: {0}")]
+    #[error("cannot recompress the batch to the topic's compression.type: {0}")]
     Recompress(#[source] Arc<CompressError>),
     /// The sequence number does not follow the producer's last one.
-    #[error("producer {producer_id} sent sequence {sequence} after {last_sequence}")]
+    #[error(
+        "out of order sequence number: producer {producer_id} sent sequence {sequence} after {last_sequence}"
+    )]
     OutOfOrderSequence {
         /// The producer.
         producer_id: ProducerId,
@@ -44,8 +46,8 @@ pub enum AppendError {
     /// The sequence number is further on than the producer's last one, soon after an election: the batches between them may
     /// be waiting for the leader before (ADR 14).
     #[error(
-        "producer {producer_id} sent sequence {sequence} after {last_sequence}, and earlier batches may still be on their \
-         way from the leader before; send it again after them"
+        "producer {producer_id} sent sequence {sequence} after {last_sequence}; earlier batches may still be \
+         in flight to the previous leader, so retry this batch after them"
     )]
     SequenceAhead {
         /// The producer.
@@ -59,7 +61,7 @@ pub enum AppendError {
     #[error("cannot accept a new producer id: {0}")]
     TooManyProducers(LimitReached),
     /// The producer has a newer epoch.
-    #[error("producer {producer_id} has epoch {current_epoch} and the batch {epoch}")]
+    #[error("producer {producer_id} sent epoch {epoch}, but its current epoch is {current_epoch}")]
     InvalidProducerEpoch {
         /// The producer.
         producer_id: ProducerId,
@@ -69,14 +71,15 @@ pub enum AppendError {
         current_epoch: ProducerEpoch,
     },
     /// A batch outside a transaction from a producer that has one open.
-    #[error("producer {producer_id} has a transaction open and sent a batch outside it")]
+    #[error("producer {producer_id} sent a non-transactional batch during an open transaction")]
     InvalidTxnState {
         /// The producer.
         producer_id: ProducerId,
     },
     /// The batch would open a transaction, and nobody has [admitted](crate::Admission) it.
     #[error(
-        "producer {producer_id} has no transaction open here, and its coordinator was not asked whether this batch may open one"
+        "producer {producer_id} has no open transaction on this partition, and the batch was not verified \
+         with its transaction coordinator"
     )]
     NotAdmitted {
         /// The producer.
@@ -93,7 +96,7 @@ pub enum AppendError {
         current_epoch: i32,
     },
     /// A batch replicated from the leader does not start at or after the log's end.
-    #[error("a replicated batch starts at offset {base_offset} and the log ends at {log_end_offset}")]
+    #[error("a replicated batch starts at offset {base_offset}, below the log end offset {log_end_offset}")]
     UnexpectedOffset {
         /// The batch's base offset.
         base_offset: Offset,
@@ -102,7 +105,7 @@ pub enum AppendError {
     },
     /// A batch carries an older leader epoch than the log already holds (LOG-1), or a leader that was replaced
     /// appends.
-    #[error("leader epoch {epoch} is below {latest_epoch}, which the log already holds")]
+    #[error("leader epoch {epoch} is older than the log's latest epoch {latest_epoch}")]
     LeaderEpochRegressed {
         /// The batch's epoch.
         epoch: LeaderEpoch,
@@ -111,7 +114,7 @@ pub enum AppendError {
     },
     /// A replicated batch carries a later leader epoch than that of the leader which sent it: it was damaged on its way.
     #[error(
-        "a batch of leader epoch {epoch} came from the leader of epoch {leader_epoch}; it is fetched again"
+        "received a batch with leader epoch {epoch} from the leader of epoch {leader_epoch}; fetching it again"
     )]
     LeaderEpochAhead {
         /// The batch's epoch.
@@ -122,14 +125,14 @@ pub enum AppendError {
     /// The batch is in the log, and this broker cannot tell whether it is or will be committed: that is for the leader after it
     /// to say.
     #[error(
-        "the batch that ends at offset {last_offset} is in the log, and may be committed or cut away by another leader"
+        "the batch ending at offset {last_offset} was appended, but another leader may either commit or truncate it"
     )]
     Undecided {
         /// The batch's last offset.
         last_offset: Offset,
     },
     /// The log has used up the range of offsets.
-    #[error("the log has no offsets left")]
+    #[error("the log has reached the maximum offset")]
     OffsetsExhausted,
     /// The log itself cannot take it.
     #[error(transparent)]
@@ -184,9 +187,9 @@ impl RefusedRecords {
     /// What is wrong with one of the records.
     pub fn describe(&self, fault: &RecordFault) -> String {
         match fault.kind {
-            RecordFaultKind::NoKey => "a record of a compacted topic must have a key".to_owned(),
+            RecordFaultKind::NoKey => "a record in a compacted topic must have a key".to_owned(),
             RecordFaultKind::TimestampRange(timestamp) => format!(
-                "timestamp {timestamp} is out of range: the topic takes {} to {}",
+                "timestamp {timestamp} is out of range: the topic accepts {} to {}",
                 self.timestamp_min, self.timestamp_max
             ),
             RecordFaultKind::TimestampType => {
@@ -198,7 +201,7 @@ impl RefusedRecords {
 
 impl fmt::Display for RefusedRecords {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} records of the batch are refused", self.fault_count)?;
+        write!(f, "{} records in the batch were rejected", self.fault_count)?;
         if let Some(first) = self.faults.first() {
             write!(f, "; record {}: {}", first.index, self.describe(first))?;
         }
@@ -210,7 +213,9 @@ impl fmt::Display for RefusedRecords {
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum LogError {
     /// The offset lies outside the log.
-    #[error("offset {offset} is outside the log, which holds {log_start_offset} to {log_end_offset}")]
+    #[error(
+        "offset {offset} is out of range: the log starts at {log_start_offset} and ends at {log_end_offset}"
+    )]
     OffsetOutOfRange {
         /// The offset asked for.
         offset: Offset,
@@ -220,7 +225,7 @@ pub enum LogError {
         log_end_offset: Offset,
     },
     /// The file system is full. Nothing was appended; the same append succeeds once space is back.
-    #[error("no space left on the file system of {path} while trying to {attempt}; free space or add some")]
+    #[error("cannot {attempt} {path}: no space left on the file system; free or add disk space")]
     DiskFull {
         /// What was attempted.
         attempt: &'static str,
@@ -228,7 +233,7 @@ pub enum LogError {
         path: PathBuf,
     },
     /// The log's directory failed before and takes no requests (LOG-3).
-    #[error("log directory {dir} is offline since: {reason}; repair the disk and restart")]
+    #[error("log directory {dir} is offline: {reason}; repair the disk and restart the broker")]
     Offline {
         /// The log directory.
         dir: PathBuf,
@@ -247,7 +252,7 @@ pub enum LogError {
         source: Arc<io::Error>,
     },
     /// A stored batch does not check (LOG-2).
-    #[error("{path} holds a bad batch at byte {position}: {source}")]
+    #[error("corrupt batch at byte {position} of {path}: {source}")]
     Corrupt {
         /// The segment file.
         path: PathBuf,
@@ -261,7 +266,7 @@ pub enum LogError {
     #[error("the log is closed")]
     Closed,
     /// The partition's directory belongs to a topic of the same name with another id.
-    #[error("the directory of the partition belongs to topic id {found}, not {expected}")]
+    #[error("the partition directory has topic id {found}, expected {expected}")]
     InconsistentTopicId {
         /// The id on disk.
         found: TopicId,
@@ -269,12 +274,13 @@ pub enum LogError {
         expected: TopicId,
     },
     /// A directory has the name of a partition's, and holds something else.
-    #[error("{0} is called like the directory of a partition and holds nothing of one")]
+    #[error("{0} is named like a partition directory but contains no partition files")]
     NotAPartition(PathBuf),
     /// The log holds records in a format of before Kafka 0.11, which cannot be served and are not touched.
     #[error(
-        "{path} holds records of the old format {magic} at byte {position}, which Chronik does not read; the partition \
-         stays offline and its files as they are: copy the topic with Kafka, which writes the new format"
+        "{path} contains records in the unsupported message format v{magic} at byte {position}; the \
+         partition stays offline and its files are unchanged. Copy the topic with Kafka to convert it to \
+         format v2"
     )]
     OldFormat {
         /// The segment file.
@@ -285,7 +291,7 @@ pub enum LogError {
         magic: i8,
     },
     /// Another process uses the log directory.
-    #[error("log directory {0} is in use by another process; stop it, or name another directory")]
+    #[error("log directory {0} is in use by another process; stop that process or use another directory")]
     Locked(PathBuf),
 }
 

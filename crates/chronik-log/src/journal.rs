@@ -116,7 +116,7 @@ impl Journal {
             kept = self.room.keep(&*file, self.len_bytes);
         }
         if let Err(error) = kept {
-            tracing::debug!(path = %self.path().display(), %error, "no more room can be kept for the journal");
+            tracing::debug!(path = %self.path().display(), %error, "cannot reserve more disk space for the journal");
         }
         Ok(file)
     }
@@ -158,7 +158,7 @@ impl Journal {
             let path = self.dir.join(&entry.name);
             let cut = disk.open(&path, OpenMode::ReadWrite).and_then(|file| file.truncate(file.len_bytes()?));
             if let Err(error) = cut {
-                tracing::debug!(path = %path.display(), %error, "an older journal keeps its room");
+                tracing::debug!(path = %path.display(), %error, "cannot release the reserved disk space of an older journal");
             }
         }
     }

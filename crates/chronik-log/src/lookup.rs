@@ -170,7 +170,7 @@ impl Log {
         });
         if !matches {
             let path = self.file_path(candidate.base_offset, crate::names::TIME_INDEX);
-            tracing::warn!(path = %path.display(), "the time index is damaged; searching the segment from its beginning");
+            tracing::warn!(path = %path.display(), "the time index is corrupt; scanning the segment from the start");
             return Ok(candidate.base_offset);
         }
         Ok(offset)

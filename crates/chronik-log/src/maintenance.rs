@@ -75,7 +75,7 @@ pub(crate) fn run(manager: &LogManager, now: Now) -> MonotonicMs {
                 }
                 Ok(_) => {}
                 Err(error) => {
-                    tracing::warn!(dir = %home.dir.path.display(), %error, "cannot write the checkpoint; it is tried again");
+                    tracing::warn!(dir = %home.dir.path.display(), %error, "cannot write the checkpoint; will retry");
                 }
             }
         }
@@ -255,7 +255,7 @@ fn prepare_together(manager: &LogManager, home: &ManagedDir, logs: &[Arc<Log>]) 
     let written: Vec<&Arc<Log>> = unsynced.into_iter().filter(|log| log.write_rest().is_ok()).collect();
     // Should the sync take longer than this process has, the next one finds nothing to recover.
     if let Err(error) = write_checkpoint(manager, home, false, None) {
-        tracing::debug!(dir = %dir.path.display(), %error, "no checkpoint before the last sync");
+        tracing::debug!(dir = %dir.path.display(), %error, "cannot write a checkpoint before the final sync");
     }
     sync_together(dir, &written)
 }
@@ -388,7 +388,7 @@ pub(crate) fn shut_down(manager: &LogManager, now: Now) -> Result<(), LogError> 
             write_checkpoint(manager, home, true, Some(&logs)).map(|_| ())
         });
         if let Err(error) = result {
-            tracing::error!(dir = %dir.path.display(), %error, "the log directory could not be shut down cleanly");
+            tracing::error!(dir = %dir.path.display(), %error, "cannot shut down the log directory cleanly");
             first_error.get_or_insert(error);
         }
         for log in logs.iter().filter(|log| Arc::ptr_eq(&log.dir, dir)) {

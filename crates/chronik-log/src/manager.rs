@@ -175,7 +175,7 @@ impl LogManager {
         }
         dir.disk
             .create_dir_all(&path)
-            .map_err(|source| dir.write_failed("make the directory", &path, source))?;
+            .map_err(|source| dir.write_failed("create the directory", &path, source))?;
         let metadata = partition_metadata::format(topic_id);
         replace_unsynced(&dir, &path.join(names::PARTITION_METADATA), metadata.as_bytes())?;
         let owed_identity = OwedIdentity::of_new(Arc::clone(&self.log_dirs));
@@ -254,7 +254,7 @@ impl LogManager {
             return Err(failed.error.clone());
         }
         let Some((_, path)) = self.rename_away(now, partition, names::STRAY_DIR)? else { return Ok(false) };
-        tracing::warn!(%partition, path = %path.display(), "no topic claims this partition; its directory was renamed and is kept");
+        tracing::warn!(%partition, path = %path.display(), "no topic owns this partition; renamed its directory as stray and kept the data");
         Ok(true)
     }
 
@@ -410,14 +410,14 @@ impl LogManager {
             }
             match self.delete_now(now, partition) {
                 Ok(_) => drop(self.failed.write().remove(partition)),
-                Err(error) => tracing::warn!(%partition, %error, "cannot delete a log; it is tried again"),
+                Err(error) => tracing::warn!(%partition, %error, "cannot delete the log; will retry"),
             }
             return;
         }
         match recovered {
             Some(Ok(log)) => {
                 log.dir.sync_recovery();
-                tracing::info!(%partition, "the partition is recovered");
+                tracing::info!(%partition, "recovered the partition");
                 let log = Arc::new(log);
                 self.logs.write().insert(partition.clone(), Arc::clone(&log));
                 self.failed.write().remove(partition);
@@ -425,7 +425,7 @@ impl LogManager {
                 log.dir.mark_synced_notes();
             }
             Some(Err(error)) => {
-                tracing::debug!(%partition, %error, "the partition cannot be recovered yet");
+                tracing::debug!(%partition, %error, "cannot recover the partition yet");
                 if !matches!(error, LogError::DiskFull { .. }) {
                     self.shared.note_loss();
                 }

@@ -346,7 +346,7 @@ impl Log {
             }
             Ok(_) | Err(ScanError::Batch { .. }) => {
                 let path = self.file_path(target.base_offset, names::INDEX);
-                tracing::warn!(path = %path.display(), "the offset index is damaged; reading the segment from its beginning");
+                tracing::warn!(path = %path.display(), "the offset index is corrupt; scanning the segment from the start");
                 Ok(0)
             }
         }

@@ -45,7 +45,7 @@ impl RemovalQueue {
                 if entry.is_dir { disk.remove_dir_all(&entry.path) } else { disk.remove_file(&entry.path) };
             match removed {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    tracing::warn!(path = %entry.path.display(), %error, "cannot remove; the next start tries again");
+                    tracing::warn!(path = %entry.path.display(), %error, "cannot remove the path; will retry at the next startup");
                 }
                 Ok(()) | Err(_) => {}
             }

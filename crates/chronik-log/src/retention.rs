@@ -107,7 +107,7 @@ impl Expired {
         let Reasons { below_start, too_much, too_old } = self.reasons;
         let limit = |limit: Option<u64>| limit.map_or_else(|| "-1".to_owned(), |limit| limit.to_string());
         let reasons = [
-            (below_start, "lie below the log's start".to_owned()),
+            (below_start, "are below the log start offset".to_owned()),
             (too_much, format!("exceed retention.bytes={}", limit(self.config.retention_bytes))),
             (too_old, format!("are older than retention.ms={}", limit(self.config.retention_ms))),
         ];
@@ -223,8 +223,8 @@ impl Log {
         let is_news = self.is_ahead_of_clock.swap(is_ahead, Ordering::Relaxed) != is_ahead;
         if is_ahead && is_news {
             tracing::warn!(
-                "{} has records with timestamps up to {newest}, {} ms ahead of the clock: they are kept until \
-                 retention.ms has passed from there",
+                "{} has records with timestamps up to {newest}, {} ms in the future; they are retained until \
+                 retention.ms after that timestamp",
                 self.topic_partition(),
                 newest - now.wall.get()
             );

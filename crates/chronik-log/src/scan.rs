@@ -35,7 +35,7 @@ impl FoundBatch {
 pub(crate) enum ScanError {
     #[error(transparent)]
     Io(#[from] io::Error),
-    #[error("bad batch at byte {position}: {error}")]
+    #[error("corrupt batch at byte {position}: {error}")]
     Batch { position: u64, error: BatchError },
 }
 
@@ -162,7 +162,7 @@ impl<'a> BatchWalker<'a> {
             if header.size_bytes > available {
                 Err(BatchError::Truncated { needed_bytes: header.size_bytes, available_bytes: available })
             } else if header.last_offset_delta < 0 || header.last_offset().is_none() {
-                Err(BatchError::Inconsistent("its last offset is not an offset"))
+                Err(BatchError::Inconsistent("the last offset is out of range"))
             } else {
                 Ok(header)
             }

@@ -324,7 +324,7 @@ impl Walk {
             Err(_) if !log.is_still(&stretch.place(0)) => (look.read_bytes, Outcome::GoesOn),
             Err(Flaw::Closed(error)) => {
                 let partition = log.topic_partition();
-                tracing::warn!(%partition, segment = stretch.base_offset, %error, "cannot look through a segment");
+                tracing::warn!(%partition, segment = stretch.base_offset, %error, "cannot scrub the segment");
                 self.next_offset = stretch.next_offset;
                 (look.read_bytes, Outcome::GoesOn)
             }
@@ -368,11 +368,11 @@ impl Stretch {
         let base_offset = header.base_offset.get();
         let last_offset = header.last_offset().map_or(i64::MAX, Offset::get);
         if base_offset < expected.unwrap_or(self.base_offset) || self.next_offset <= last_offset {
-            return Some(format!("it claims to hold offsets {base_offset} to {last_offset}"));
+            return Some(format!("the batch has unexpected offsets {base_offset} to {last_offset}"));
         }
         let epoch = header.partition_leader_epoch.get();
         let known = self.epochs.epoch_for_offset(base_offset).filter(|known| *known != epoch);
-        known.map(|known| format!("it claims to be of leader epoch {epoch}, not {known}"))
+        known.map(|known| format!("the batch has leader epoch {epoch}, expected {known}"))
     }
 }
 

@@ -216,11 +216,11 @@ impl StartingLogManager {
                 self.recovered.lock().logs.insert(partition, Arc::new(log));
             }
             Err(error @ LogError::NotAPartition(_)) => {
-                tracing::warn!("{error}; it is left as it is");
+                tracing::warn!("{error}; ignoring it");
                 self.recovered.lock().others.insert(partition);
             }
             Err(error) => {
-                tracing::error!(%partition, dir = %dir.path.display(), %error, "cannot recover the partition; its files stay as they are");
+                tracing::error!(%partition, dir = %dir.path.display(), %error, "cannot recover the partition; its files are kept");
                 let waits = !had_room && matches!(error, LogError::DiskFull { .. });
                 if !waits {
                     self.shared.note_loss();
@@ -254,12 +254,12 @@ impl StartingLogManager {
             let path = path.to_owned();
             move |source| LogError::io(attempt, &path, source)
         };
-        make_dir(&*disk, path).map_err(failed("make the log directory", path))?;
+        make_dir(&*disk, path).map_err(failed("create the log directory", path))?;
         let lock = lock_dir(&*disk, path)?;
         let entries = disk.read_dir(path).map_err(failed("list", path))?;
         let loaded = checkpoint::load(&*disk, path);
         for damaged in &loaded.damaged {
-            tracing::warn!(path = %damaged.display(), "the checkpoint is damaged; what it knew is read from the logs");
+            tracing::warn!(path = %damaged.display(), "the checkpoint is corrupt; recovering its state from the logs");
         }
         // Nobody knows then how long the logs were.
         if loaded.checkpoint.is_none() && !loaded.damaged.is_empty() {
@@ -307,7 +307,7 @@ impl StartingLogManager {
         // A restart of the machine leaves what is on the disk, but is not always told from the first start of all.
         let has_failed_sync = entries.iter().any(|entry| entry.name == names::SYNC_FAILED);
         if has_failed_sync {
-            tracing::warn!(dir = %path.display(), "the last process could not sync what it had written; all that may not be on the disk is read and written again");
+            tracing::warn!(dir = %path.display(), "a sync failed before the restart; rewriting all data that may not be on disk");
         }
         let dir = Arc::new(LogDir::new(Arc::clone(&disk), path.to_owned(), Arc::clone(&self.shared)));
         let mut known: BTreeMap<String, PartitionCheckpoint> =
@@ -351,7 +351,7 @@ impl StartingLogManager {
                 notes.get(&name).is_some_and(|notes| notes.iter().any(|note| note.kind == NoteKind::Delete));
             if !deleted && lost.log_end_offset > lost.log_start_offset {
                 self.shared.note_loss();
-                tracing::warn!(dir = %path.display(), partition = %name, "the directory of a partition is gone, with its records");
+                tracing::warn!(dir = %path.display(), partition = %name, "data was lost: the directory of a non-empty partition is missing");
             }
         }
         self.dirs.push(ManagedDir::new(dir, lock, journals));
@@ -368,7 +368,7 @@ impl StartingLogManager {
                 .then(|| other.dir.path.clone())
         });
         if let Some(first) = twice {
-            tracing::error!(partition = %task.partition, first = %first.display(), second = %task.dir.path.display(), "two log directories hold the same partition; the second is left alone");
+            tracing::error!(partition = %task.partition, first = %first.display(), second = %task.dir.path.display(), "two log directories contain the same partition; ignoring the second");
             return;
         }
         self.tasks.push(Mutex::new(Some(task)));
@@ -426,7 +426,7 @@ fn read_journal(disk: &dyn Disk, dir: &Path, generation: u64, notes: &mut BTreeM
         Err(_) => (Vec::new(), false),
     };
     if !whole {
-        tracing::warn!(path = %path.display(), "the journal ends in a note that is damaged; the sizes of the logs tell what it was to tell");
+        tracing::warn!(path = %path.display(), "the journal ends in a corrupt entry; using the segment sizes to detect later changes");
     }
     for note in found {
         notes.entry(note.partition.clone()).or_default().push(note);

@@ -266,7 +266,7 @@ impl Log {
                 return Ok(found);
             }
         }
-        let source = BatchError::Inconsistent("its headers are read differently each time");
+        let source = BatchError::Inconsistent("repeated reads of the batch headers return different data");
         Err(LogError::Corrupt { path: self.file_path(base_offset, names::LOG), position: found.0, source })
     }
 
@@ -282,7 +282,7 @@ impl Log {
         let base_offset = segment.base_offset;
         let path = self.file_path(base_offset, names::LOG);
         if end_bytes < segment.size_bytes {
-            file.truncate(end_bytes).map_err(|source| self.dir.cut_failed("cut", &path, source))?;
+            file.truncate(end_bytes).map_err(|source| self.dir.cut_failed("truncate", &path, source))?;
             // What is appended now must not come to lie before, or between, batches that the power brings back.
             file.sync_data().map_err(|source| self.dir.sync_failed(&path, source))?;
         }
@@ -306,20 +306,20 @@ impl Log {
         segment
             .offset_index
             .truncate(index.as_deref(), |entry: &OffsetEntry| entry.relative_offset < relative_end)
-            .map_err(|source| self.dir.cut_failed("cut", &path, source))?;
+            .map_err(|source| self.dir.cut_failed("truncate", &path, source))?;
         let path = self.file_path(segment.base_offset, names::TIME_INDEX);
         let index = self.open_index(&path, segment.time_index.on_disk_count())?;
         segment
             .time_index
             .truncate(index.as_deref(), |entry: &TimeEntry| entry.relative_offset < relative_end)
-            .map_err(|source| self.dir.cut_failed("cut", &path, source))?;
+            .map_err(|source| self.dir.cut_failed("truncate", &path, source))?;
         let path = self.file_path(segment.base_offset, names::TXN_INDEX);
         let index = self.open_index(&path, segment.txn_index.on_disk_count())?;
         let end_offset = segment.base_offset.saturating_add(i64::from(relative_end));
         segment
             .txn_index
             .truncate(index.as_deref(), |entry: &AbortedTransaction| entry.marker_offset.get() < end_offset)
-            .map_err(|source| self.dir.cut_failed("cut", &path, source))
+            .map_err(|source| self.dir.cut_failed("truncate", &path, source))
     }
 
     fn open_index(

@@ -134,7 +134,7 @@ impl Log {
                     return Err(LogError::io("read the aborted transactions of", &self.path(), error));
                 }
                 Ok(_) if attempts_left == 0 => {
-                    let error = io::Error::other("its segments are replaced all the time");
+                    let error = io::Error::other("the segments were replaced during every attempt");
                     return Err(LogError::io("read the aborted transactions of", &self.path(), error));
                 }
                 Ok(_) | Err(_) => attempts_left -= 1,
@@ -158,7 +158,7 @@ impl Log {
                     let end = at.saturating_add(ENTRIES_READ).min(on_disk_count);
                     let entries = read_entries(&*file, at..end)?;
                     if entries.len() < (end - at) as usize {
-                        return Err(io::Error::other("the index is cut off"));
+                        return Err(io::Error::other("the transaction index is truncated"));
                     }
                     if !search.take(&entries) {
                         return Ok(search.found);

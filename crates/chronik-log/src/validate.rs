@@ -93,7 +93,9 @@ fn validate_client(
     })?;
     check_faults(&facts, config, now)?;
     let Some(recompressed) = recompressed else {
-        return Err(AppendError::Batch(BatchError::Inconsistent("it was not written in the topic's codec")));
+        return Err(AppendError::Batch(BatchError::Inconsistent(
+            "recompression to the topic's codec produced no batch",
+        )));
     };
     Ok(ValidatedBatch { batch: recompressed.batch, header: recompressed.header, origin, log_append_time })
 }
@@ -159,11 +161,11 @@ fn stamped(
 fn check_own_batch(batch: &[u8]) -> Result<BatchHeader, BatchError> {
     let header = BatchHeader::parse(batch)?;
     if batch.len() != header.size_bytes {
-        return Err(BatchError::NotOneBatch("its length is not that of its bytes"));
+        return Err(BatchError::NotOneBatch("the length field does not match the batch size"));
     }
     header.check_crc(batch)?;
     if header.record_count <= 0 || header.last_offset_delta != header.record_count - 1 {
-        return Err(BatchError::Inconsistent("its record count and its last offset delta disagree"));
+        return Err(BatchError::Inconsistent("the record count does not match the last offset delta"));
     }
     Ok(header)
 }

@@ -126,7 +126,7 @@ impl fmt::Display for TopicNameError {
                 write!(f, "a topic name cannot be longer than {TOPIC_NAME_BYTES_MAX} characters")
             }
             Self::IllegalCharacter => {
-                f.write_str("a topic name holds only ASCII letters and digits, '.', '_' and '-'")
+                f.write_str("a topic name may contain only ASCII letters, digits, '.', '_' and '-'")
             }
         }
     }

@@ -516,7 +516,7 @@ fn names(path: &Path) -> io::Result<Vec<String>> {
             Component::ParentDir | Component::Prefix(_) => {
                 return Err(io::Error::new(
                     io::ErrorKind::InvalidInput,
-                    format!("{}: \"..\" has no meaning on the simulated disk", path.display()),
+                    format!("{}: the simulated disk does not support \"..\"", path.display()),
                 ));
             }
         }

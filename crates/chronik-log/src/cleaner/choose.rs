@@ -91,7 +91,7 @@ impl Log {
         if !(config.cleanup_policy.delete && cleaned_up_to < start) {
             tracing::warn!(
                 partition = %self.topic_partition(), cleaned_up_to, log_start_offset = start, log_end_offset = end,
-                "the log was cleaned up to an offset that it does not have any more; all of it is cleaned again"
+                "the cleaner checkpoint is outside the log's offset range; cleaning from the log start offset"
             );
         }
         self.set_cleaned_up_to(Some(start));

@@ -31,7 +31,7 @@ pub(super) const INFLATED_BYTES_MAX: usize = 256 * 1024 * 1024;
 pub(super) enum FilterError {
     #[error("{0}")]
     Read(#[from] BatchError),
-    #[error("it cannot be written anew: {0}")]
+    #[error("cannot rewrite the batch: {0}")]
     Build(#[from] BuildError),
 }
 
@@ -76,7 +76,7 @@ impl Filter<'_> {
         let horizon = header.attributes.has_delete_horizon().then_some(header.base_timestamp.get());
         let last_offset = header
             .last_offset()
-            .ok_or(FilterError::Read(BatchError::Inconsistent("its last offset is not an offset")))?;
+            .ok_or(FilterError::Read(BatchError::Inconsistent("the last offset is out of range")))?;
         let is_expired = horizon.is_some_and(|horizon| horizon <= self.now_ms);
         let is_due = is_expired && last_offset.get() < self.removal_bound;
         let discarded = is_discardable && (!is_control || is_due);

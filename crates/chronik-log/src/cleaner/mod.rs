@@ -220,7 +220,7 @@ impl Cleaner {
                 continue;
             }
             if let Err(error) = log.roll_overdue(&config, now) {
-                tracing::warn!(%partition, %error, "cannot close a segment that is to be cleaned");
+                tracing::warn!(%partition, %error, "cannot roll the active segment for compaction");
             }
             let is_removable = |dirt: &Dirt| {
                 state.retained.get(partition).is_some_and(|retained| {
@@ -256,7 +256,7 @@ impl Cleaner {
             CleanError::Changed => {}
             // The disk is full, or its directory is offline and was reported; neither is the log's fault.
             CleanError::Log(LogError::DiskFull { .. } | LogError::Offline { .. } | LogError::Closed) => {
-                tracing::warn!(%partition, %error, "cannot clean the log; it is tried again");
+                tracing::warn!(%partition, %error, "cannot clean the log; will retry");
                 state.deferred.insert(partition.clone(), until);
             }
             CleanError::Batch { .. }
@@ -271,8 +271,9 @@ impl Cleaner {
                 state.deferred.insert(partition.clone(), now.monotonic.plus_ms(retry_ms));
                 tracing::error!(
                     %partition, %error, retry_ms,
-                    "the log is not compacted any more and grows until a retry succeeds; a corrupt batch is repaired \
-                     from another replica. If the error persists, rebuild this replica or delete the affected records"
+                    "compaction failed, and the log will grow until a retry succeeds. A corrupt batch is \
+                     repaired from another replica. If the error persists, rebuild this replica or delete the \
+                     affected records"
                 );
             }
         }
@@ -379,7 +380,7 @@ impl CleanerWorker {
         log.finish_clean(pass.cut_count, pass.end_offset());
         let written = self.cleaner.manager.write_cleaner_offsets(&log.dir);
         if let Err(error) = written {
-            tracing::warn!(partition = %log.topic_partition(), %error, "cannot note how far the log is clean; it is tried again");
+            tracing::warn!(partition = %log.topic_partition(), %error, "cannot write the cleaner checkpoint; will retry");
         }
         tracing::info!(
             partition = %log.topic_partition(),

@@ -30,13 +30,13 @@ use crate::{LogConfig, LogError, names};
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CleanError {
     /// The log was cut, deleted or is not compacted any more.
-    #[error("the log has changed")]
+    #[error("the log changed during compaction")]
     Changed,
-    #[error("{path} holds a batch at byte {position} that cannot be cleaned: {source}")]
+    #[error("cannot clean the batch at byte {position} of {path}: {source}")]
     Batch { path: PathBuf, position: u64, source: FilterError },
     #[error("cannot read {path}: {source}")]
     Read { path: PathBuf, source: std::io::Error },
-    #[error("the cleaned segment of {0} would be larger than a segment can be")]
+    #[error("the cleaned segment for {0} would exceed the maximum segment size")]
     TooLarge(PathBuf),
     #[error("the transaction marker at byte {position} of {path} contradicts the transaction index")]
     TransactionIndex { path: PathBuf, position: u64 },

@@ -52,7 +52,7 @@ impl ProducerLimits {
             return Ok(());
         };
         Err(limit.refuse(now, |reached| {
-            tracing::warn!("Refused the first batch of producer {producer_id} for {partition}: {reached}");
+            tracing::warn!("Rejected the first batch of producer {producer_id} for {partition}: {reached}");
         }))
     }
 }

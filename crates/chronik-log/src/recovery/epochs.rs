@@ -22,7 +22,7 @@ impl Recovery<'_> {
             if self.was_cut() {
                 self.cut_epochs();
             } else if !there && !self.epochs.entries().is_empty() {
-                tracing::warn!(path = %path.display(), "the leader epochs are missing; they are written anew from the checkpoint");
+                tracing::warn!(path = %path.display(), "the leader epoch file is missing; restoring it from the checkpoint");
                 self.epochs_changed = true;
             }
             return;
@@ -34,7 +34,7 @@ impl Recovery<'_> {
                 self.cut_epochs();
             }
             None if there || has_segments => {
-                tracing::warn!(path = %path.display(), "the leader epochs are missing or damaged; they are read from the batches");
+                tracing::warn!(path = %path.display(), "the leader epoch file is missing or corrupt; rebuilding it from the batches");
                 self.epochs_changed = true;
             }
             None => {}
@@ -99,7 +99,7 @@ impl Recovery<'_> {
                 Err(ScanError::Io(source)) => return Err(LogError::io("read", &path, source)),
                 // Whoever reads there is told; the log is as whole as it was.
                 Err(ScanError::Batch { position, error }) => {
-                    tracing::warn!(path = %path.display(), position, %error, "the leader epochs cannot be read");
+                    tracing::warn!(path = %path.display(), position, %error, "cannot read leader epochs from the segment");
                     break;
                 }
             }
@@ -108,7 +108,7 @@ impl Recovery<'_> {
         let epoch_max = known.first().map_or(i32::MAX, |first| first.epoch);
         found.retain(|entry: &EpochEntry| entry.epoch <= epoch_max);
         if !found.is_empty() {
-            tracing::warn!(path = %self.path.display(), "the leader epochs begin later than the log; what comes before is read from the batches");
+            tracing::warn!(path = %self.path.display(), "the first leader epoch starts after the log start offset; rebuilding earlier epochs from the batches");
             self.epochs = EpochCache::from_entries(found.into_iter().chain(known));
             self.epochs_changed = true;
         }

@@ -96,7 +96,7 @@ impl Recovery<'_> {
         if entry.len_bytes > 0 {
             let path = self.path.join(&entry.name);
             let emptied = self.dir.open(&path, OpenMode::ReadWrite).and_then(|file| file.truncate(0));
-            emptied.map_err(|source| self.dir.write_failed("cut", &path, source))?;
+            emptied.map_err(|source| self.dir.write_failed("truncate", &path, source))?;
         }
         Ok(())
     }
@@ -208,7 +208,7 @@ impl Recovery<'_> {
             .cloned()
             .collect();
         for (offset, extension) in orphans {
-            self.warn(offset, &extension, "the index has no segment; it is removed");
+            self.warn(offset, &extension, "removing an index file that has no segment");
             self.remove_file(offset, &extension)?;
         }
         Ok(())

@@ -29,7 +29,7 @@ impl Recovery<'_> {
         let noted: BTreeSet<i64> = noted.into_iter().flatten().collect();
         let mut found = std::mem::take(&mut self.lost_from);
         for offset in self.missing_segments(segments) {
-            self.warn(offset, names::LOG, "the segment is gone, though others behind it are there");
+            self.warn(offset, names::LOG, "the segment is missing, but later segments exist");
             self.dir.shared.note_loss();
             // The next checkpoint knows nothing of what is missing, so that it is told once.
             self.dir.mark_changed();
@@ -39,7 +39,11 @@ impl Recovery<'_> {
             && found.insert(offset)
             && !noted.contains(&offset)
         {
-            self.warn(offset, names::LOG, "the log began here once, or further on, and does not any more");
+            self.warn(
+                offset,
+                names::LOG,
+                "the log now starts after its recorded start offset; its first segments were lost or deleted",
+            );
         }
         let news = found.first().copied();
         found.extend(noted);

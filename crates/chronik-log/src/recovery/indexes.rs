@@ -22,7 +22,7 @@ impl Recovery<'_> {
         for (extension, wanted_bytes) in wanted {
             let len = self.file_len(base_offset, extension).unwrap_or(0);
             if len < wanted_bytes {
-                self.warn(base_offset, extension, "the index is missing or cut off; it is made anew");
+                self.warn(base_offset, extension, "the index is missing or truncated; rebuilding it");
                 return Ok(false);
             }
             if wanted_bytes < len {
@@ -35,7 +35,7 @@ impl Recovery<'_> {
     pub(super) fn cut_file(&self, offset: i64, extension: &str, len: u64) -> Result<(), LogError> {
         let path = self.dir.file_path(&self.partition, offset, extension);
         let cut = self.dir.open(&path, OpenMode::ReadWrite).and_then(|file| file.truncate(len));
-        cut.map_err(|source| self.dir.write_failed("cut", &path, source))
+        cut.map_err(|source| self.dir.write_failed("truncate", &path, source))
     }
 
     /// Makes a segment's indexes anew from its headers.

@@ -198,7 +198,7 @@ impl Recovery<'_> {
                 self.warn(
                     base_offset,
                     names::LOG,
-                    "what came before is lost; the segment and those after it are removed",
+                    "earlier data was lost; removing this segment and all later segments",
                 );
                 lost.extend(bases.iter().skip(at).map(|(base_offset, _)| *base_offset));
                 break;
@@ -219,11 +219,7 @@ impl Recovery<'_> {
             let was_emptied =
                 len == 0 && !had_records && (self.may_be_compacted() || self.was_cleaned(base_offset));
             if let Some(next_base) = next_base.filter(|_| segment.size_bytes == 0 && !was_emptied) {
-                self.warn(
-                    base_offset,
-                    names::LOG,
-                    "the segment holds nothing that can be read; it is removed",
-                );
+                self.warn(base_offset, names::LOG, "the segment contains no readable batch; removing it");
                 lost.push(base_offset);
                 if self.known.rebooted || had_records {
                     self.note_lost(base_offset, next_base);
@@ -446,9 +442,9 @@ impl Recovery<'_> {
         }
         let topic_id = from_checkpoint.unwrap_or(TopicId::ZERO);
         if topic_id == TopicId::ZERO {
-            tracing::warn!(path = %path.display(), "the topic id is missing; the topic of this name that is opened next is taken to be the owner");
+            tracing::warn!(path = %path.display(), "the topic id is missing; the log will be assigned to the next topic opened with this name");
         } else {
-            tracing::warn!(path = %path.display(), %topic_id, "the topic id is missing; it is written anew from the checkpoint");
+            tracing::warn!(path = %path.display(), %topic_id, "the topic id is missing; restoring it from the checkpoint");
             replace_unsynced(self.dir, &path, partition_metadata::format(topic_id).as_bytes())?;
         }
         Ok(topic_id)
@@ -564,7 +560,7 @@ impl Recovery<'_> {
         if found_end < certain_end && !self.known.rebooted {
             tracing::warn!(
                 path = %self.path.display(), found_end, certain_end,
-                "the log ends before its checkpoint: data that was there is gone"
+                "data was lost: the log ends before its checkpointed end offset"
             );
             self.dir.shared.note_loss();
             let lost_file =

@@ -52,7 +52,7 @@ pub(crate) fn rebuild_producers(
             from_offset = offset;
             break;
         }
-        tracing::warn!(path = %path.display(), "the producer snapshot is damaged; an earlier one is taken");
+        tracing::warn!(path = %path.display(), "the producer snapshot is corrupt; falling back to an earlier one");
         damaged.push(offset);
         let removed = dir.disk.remove_file_if_there(&path);
         removed.map_err(|source| dir.write_failed("remove", &path, source))?;

@@ -62,7 +62,7 @@ impl Recovery<'_> {
         let checked_bytes = segment.size_bytes;
         if len < checked_bytes || (is_closed && len != checked_bytes) {
             let what = format!(
-                "the segment has {len} bytes and the checkpoint knows {checked_bytes}; it is read anew"
+                "the segment has {len} bytes, but the checkpoint records {checked_bytes}; rescanning it"
             );
             self.warn(base_offset, names::LOG, &what);
             if len < checked_bytes {
@@ -80,7 +80,7 @@ impl Recovery<'_> {
                 self.warn(
                     base_offset,
                     names::LOG,
-                    "the segment has grown and the journal does not know of it",
+                    "the segment has grown, but the journal records no append",
                 );
             }
             self.scan(&mut segment, len, next_base, base_offset)?;
@@ -188,13 +188,13 @@ impl Recovery<'_> {
                     self.note_lost(segment.next_offset, next_base);
                 }
             }
-            tracing::warn!(path = %path.display(), position, lost_bytes, reason = %error, "the segment is cut before its first bad batch");
+            tracing::warn!(path = %path.display(), position, lost_bytes, reason = %error, "truncating the segment at its first incomplete or corrupt batch");
         }
         if segment.size_bytes < len {
             if next_base.is_some() {
                 self.keep_lost()?;
             }
-            file.truncate(segment.size_bytes).map_err(|e| self.dir.write_failed("cut", &path, e))?;
+            file.truncate(segment.size_bytes).map_err(|e| self.dir.write_failed("truncate", &path, e))?;
         }
         if next_base.is_some() {
             // A segment that is closed has all its index entries on disk.
@@ -234,7 +234,7 @@ impl Recovery<'_> {
             (self.epochs_changed, self.producers_end) = (epochs_changed, producers_end);
         }
         let position = last.map_or(segment.size_bytes, |(position, _)| position);
-        let source = BatchError::Inconsistent("its file is read differently each time");
+        let source = BatchError::Inconsistent("repeated reads of the segment return different data");
         Err(LogError::Corrupt { path: path.to_owned(), position, source })
     }
 
@@ -268,7 +268,7 @@ impl Recovery<'_> {
             if self.known.has_failed_sync {
                 file.write_all_at(bytes, found.position).map_err(|source| {
                     let path = self.dir.file_path(&self.partition, segment.base_offset, names::LOG);
-                    io::Error::other(self.dir.write_failed("write again", &path, source))
+                    io::Error::other(self.dir.write_failed("rewrite", &path, source))
                 })?;
             }
         }
@@ -300,18 +300,18 @@ impl Recovery<'_> {
             || base_offset < self.cleaned_end()
             || self.known.last_writer != LastWriter::Chronik;
         if base_offset < segment.next_offset || (!gap_is_normal && segment.next_offset < base_offset) {
-            return Err(bad("its base offset does not follow"));
+            return Err(bad("the base offset does not follow the previous batch"));
         }
         if next_base.is_some_and(|next| next <= last_offset) {
-            return Err(bad("its offsets reach into the next segment"));
+            return Err(bad("the offsets overlap the next segment"));
         }
         if segment.relative(last_offset).is_none_or(|relative| i32::try_from(relative).is_err()) {
-            return Err(bad("its offsets are too far from the segment's"));
+            return Err(bad("the offsets are too far from the segment's base offset"));
         }
         let epoch = header.partition_leader_epoch.get();
         let latest = self.epochs.epoch_for_offset(base_offset).unwrap_or(-1);
         if epoch < latest {
-            return Err(bad("its leader epoch is below that of an earlier batch"));
+            return Err(bad("the leader epoch is older than that of an earlier batch"));
         }
         if self.epochs.latest().is_none_or(|entry| entry.epoch < epoch) && epoch >= 0 {
             // As in a replica: what is missing before it may have been of this epoch.

@@ -29,7 +29,7 @@ impl Recovery<'_> {
         let entries = self.read_txn_index(segment, len)?;
         let count = u32::try_from(entries.len()).unwrap_or(u32::MAX);
         if count < known_count {
-            self.warn(base_offset, names::TXN_INDEX, "the index is missing or cut off; it is made anew");
+            self.warn(base_offset, names::TXN_INDEX, "the index is missing or truncated; rebuilding it");
             self.unindexed_aborts.insert(base_offset);
             return Ok(());
         }
