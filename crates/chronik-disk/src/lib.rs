@@ -13,7 +13,7 @@ mod monitored;
 #[cfg(target_os = "linux")]
 mod page_cache;
 mod real;
-mod room;
+mod reservation;
 mod sim;
 
 use std::io::{self, IoSlice};
@@ -23,7 +23,7 @@ use std::sync::Arc;
 pub use health::{DISK_CHECK_MS, DiskHealth, DiskHealthOptions, DiskState};
 pub use layer::{DiskLayer, FileLayer};
 pub use real::{LockHolder, RealDisk};
-pub use room::{KeptRoom, is_disk_full};
+pub use reservation::{KeptRoom, is_disk_full};
 pub use sim::{Crash, Fault, FaultRule, Operation, SECTOR_BYTES, SimDisk};
 
 /// How a file is opened.
