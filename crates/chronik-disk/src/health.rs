@@ -1,12 +1,13 @@
-//! Whether a disk works, is full or has stalled, judged by real operations (ADR 33).
+//! Detects whether a disk is healthy, full or stalled by observing real operations (ADR 33).
 //!
-//! | state | entered when |
+//! | State | Entered when |
 //! |---|---|
 //! | `Full` | a probe fails for lack of space, or other writes do so repeatedly |
-//! | `Stalled` | a read or write takes the stall timeout; or a sync does, and no other sync completes in that time |
+//! | `Stalled` | a read or write exceeds the stall timeout; or a sync does, and no other sync completes in that time |
 //! | `Healthy` | neither has happened for the recovery delay, and a probe succeeds |
 //!
-//! One thread calls [`DiskHealth::check`], which never touches the disk. Another runs the probes that are due, and may hang in them.
+//! One thread calls [`DiskHealth::check`], which never accesses the disk. A second thread runs the probes, because a
+//! probe can hang.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,28 +19,29 @@ use parking_lot::Mutex;
 use crate::monitored::{Activity, InFlight, MonitoredDisk};
 use crate::{Disk, OpenMode, is_disk_full};
 
-/// How often [`DiskHealth::check`] is to be called, in milliseconds.
+/// The interval at which to call [`DiskHealth::check`], in milliseconds.
 pub const DISK_CHECK_MS: u64 = 250;
 
-/// The most time that counts between two checks, in milliseconds. A longer gap means that the process was paused.
+/// The maximum time counted between two checks, in milliseconds. A longer gap means that the process was paused.
 const CHECK_GAP_MS_MAX: u64 = 1_000;
-/// Failed writes at two checks within this time mean a full disk, in milliseconds. Followers retry after a second. One failure can be
-/// the cleaner's, which then deletes its output.
+/// The disk is full if two checks within this many milliseconds see failed writes. Followers retry after a second. A
+/// single failure may come from the cleaner, which then deletes its output.
 const REPEATED_FAILURE_MS: u64 = 2_500;
-/// The first recovery delay, in milliseconds. It is longer than the pause between two attempts of a follower.
+/// The initial recovery delay, in milliseconds. It is longer than a follower's retry backoff.
 const RECOVERY_DELAY_MS_MIN: u64 = 3_000;
 /// The longest recovery delay, in milliseconds.
 const RECOVERY_DELAY_MS_MAX: u64 = 48_000;
 /// A disk that fails again within this time of its recovery gets twice the recovery delay, in milliseconds.
 const RELAPSE_MS: u64 = 60_000;
-/// The pause between two probes, in milliseconds.
+/// The interval between probes, in milliseconds.
 const PROBE_INTERVAL_MS: u64 = 2_000;
 
 /// The file that a probe writes and removes. No partition can have this name.
 const PROBE_FILE: &str = ".disk-probe";
-/// What a probe writes, in bytes: one block.
+/// The size of a normal probe write, in bytes: one block.
 const PROBE_BYTES: u64 = 4 << 10;
-/// What a probe writes at most to a disk that was full or is nearly so, in bytes: a large batch. A quota does not show in the free space.
+/// The maximum size of a probe write to a full or nearly full disk, in bytes: a large batch. A real write is needed
+/// because the reported free space does not reflect quotas.
 const LARGE_PROBE_BYTES: u64 = 1 << 20;
 /// The free space that a full disk needs to recover, in bytes.
 const HEADROOM_BYTES_MAX: u64 = 64 << 20;
@@ -49,7 +51,7 @@ const HEADROOM_DIVISOR: u64 = 50;
 /// The condition of a disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DiskState {
-    /// It takes writes.
+    /// The disk accepts writes.
     #[default]
     Healthy,
     /// Writes fail with `ENOSPC` or `EDQUOT`.
@@ -65,11 +67,11 @@ pub struct DiskHealthOptions {
     pub dir: PathBuf,
     /// How long an operation may make no progress, in milliseconds.
     pub stall_timeout_ms: u64,
-    /// Whether a healthy disk is probed too, so that the failure of an idle one is noticed.
+    /// Whether to probe a healthy disk too, so that failures are detected while it is idle.
     pub probes_when_healthy: bool,
 }
 
-/// What a probe tests.
+/// The condition that a probe tests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Probe {
     /// A write succeeds.
@@ -80,7 +82,7 @@ enum Probe {
     Headroom,
 }
 
-/// Watches one disk.
+/// Monitors the health of one disk.
 pub struct DiskHealth {
     disk: Arc<dyn Disk>,
     activity: Arc<Activity>,
@@ -94,7 +96,7 @@ pub struct DiskHealth {
 struct Tracker {
     state: DiskState,
     checked_at_ms: Option<u64>,
-    /// How long the oldest short operation has been in flight, at least.
+    /// A lower bound on the age of the oldest short operation in flight.
     short_age_ms: u64,
     /// The same for long operations.
     long_age_ms: u64,
@@ -102,7 +104,7 @@ struct Tracker {
     since_sync_ms: u64,
     no_space_count: u64,
     since_no_space_ms: Option<u64>,
-    /// How long the disk has been without the fault of its state.
+    /// The time since the fault that caused the current state was last seen.
     quiet_ms: u64,
     recovery_delay_ms: u64,
     since_recovery_ms: Option<u64>,
@@ -113,14 +115,14 @@ struct Tracker {
 }
 
 impl DiskHealth {
-    /// Watches `below`, as far as it is used through [`disk`](Self::disk).
+    /// Monitors `inner`. Only operations that go through [`disk`](Self::disk) are observed.
     pub fn new(below: Arc<dyn Disk>, options: DiskHealthOptions) -> Self {
         let activity = Arc::<Activity>::default();
         let disk = Arc::new(MonitoredDisk { below, activity: Arc::clone(&activity) });
         Self { disk, activity, options, tracker: Mutex::default() }
     }
 
-    /// The disk to use.
+    /// The monitored disk, through which callers must do their I/O.
     pub fn disk(&self) -> Arc<dyn Disk> {
         Arc::clone(&self.disk)
     }
@@ -156,7 +158,7 @@ impl DiskHealth {
         self.tracker.lock().due_probe.is_some()
     }
 
-    /// Runs the probe that is due, if there is one. It blocks for as long as the disk does.
+    /// Runs the probe that is due, if any. Blocks for as long as the disk does.
     pub fn probe(&self) {
         let Some(probe) = self.tracker.lock().due_probe else { return };
         let outcome = self.run(probe);
@@ -171,12 +173,14 @@ impl DiskHealth {
         let headroom_bytes = (space.total_bytes / HEADROOM_DIVISOR).min(HEADROOM_BYTES_MAX);
         let large_bytes = (headroom_bytes / 4).clamp(PROBE_BYTES, LARGE_PROBE_BYTES);
         let len_bytes = match probe {
-            // Nothing is written, so that repeated probes do not take the last space from retention or the metadata log.
+            // Skip the write, so that repeated probes do not take the last free space from retention or the metadata
+            // log.
             Probe::Headroom if space.usable_bytes < headroom_bytes => {
                 return Err(io::ErrorKind::StorageFull.into());
             }
             Probe::Headroom => large_bytes,
-            // A few free blocks, as after a restart on a full disk, take no batch. A privileged process may have more than is shown.
+            // A few free blocks, as after a restart on a full disk, are too little for a batch. Try a real write,
+            // because a privileged process may have more space than is reported.
             Probe::Write if space.usable_bytes < large_bytes => large_bytes,
             Probe::Write | Probe::Sync => PROBE_BYTES,
         };
@@ -207,7 +211,7 @@ impl Tracker {
         }
     }
 
-    /// Notes the writes that have failed since the last check, and returns whether they show a full disk.
+    /// Records the writes that failed since the last check, and returns whether they indicate a full disk.
     fn note_failures(&mut self, activity: &Activity) -> bool {
         let count = activity.no_space_count.load(Ordering::Relaxed);
         if count == std::mem::replace(&mut self.no_space_count, count) {
@@ -249,7 +253,7 @@ impl Tracker {
         if self.due_probe.is_some() || self.since_probe_ms.is_some_and(|ms| ms < interval_ms) {
             return;
         }
-        // A sync that takes long may be a large one on a busy disk. A small sync beside it tells.
+        // A slow sync may just be a large one on a busy disk. A small concurrent sync distinguishes that from a stall.
         let progress = (interval_ms <= self.long_age_ms.min(self.since_sync_ms)).then_some(Probe::Sync);
         let routine =
             (self.state == DiskState::Healthy && options.probes_when_healthy).then_some(Probe::Write);

@@ -1,4 +1,5 @@
-//! Disks over other disks: a layer changes single calls, and passes the others on to the disk below.
+//! Helper traits for wrapping a [`Disk`] or [`DiskFile`]. A wrapper overrides individual methods and delegates the
+//! rest.
 
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -6,9 +7,9 @@ use std::sync::Arc;
 
 use crate::{DirEntry, Disk, DiskFile, DiskLock, DiskSpace, FileSystem, OpenMode};
 
-/// A disk that passes everything on to the one below, but for what it defines itself.
+/// A disk wrapper. Methods that it does not override are delegated to the wrapped disk.
 pub trait DiskLayer: Send + Sync + 'static {
-    /// The disk below.
+    /// The wrapped disk.
     fn below(&self) -> &dyn Disk;
 
     /// See [`Disk::open`].
@@ -37,9 +38,9 @@ pub trait DiskLayer: Send + Sync + 'static {
     }
 }
 
-/// A file that passes everything on to the one below, but for what it defines itself.
+/// A file wrapper. Methods that it does not override are delegated to the wrapped file.
 pub trait FileLayer: Send + Sync + 'static {
-    /// The file below.
+    /// The wrapped file.
     fn below(&self) -> &dyn DiskFile;
 
     /// See [`DiskFile::read_at`].
@@ -72,7 +73,8 @@ pub trait FileLayer: Send + Sync + 'static {
         self.below().sync_data()
     }
 
-    /// See [`DiskFile::raw_fd`]. There is none unless the layer gives one: through it the file is read past the layer.
+    /// See [`DiskFile::raw_fd`]. Returns `None` by default, because reads through the descriptor would bypass the
+    /// wrapper.
     fn raw_fd(&self) -> Option<i32> {
         None
     }

@@ -1,11 +1,11 @@
-//! The disk as a trait.
+//! The file system abstraction, with a real and a simulated implementation.
 //!
-//! Everything that Chronik keeps goes through [`Disk`]: partition logs, the Raft log, checkpoints. The core
-//! crates see only this trait, so a whole cluster can run in one test over disks in memory that lose what was
-//! not synced, tear writes, fill up and fail.
+//! All persistent state goes through the [`Disk`] trait: partition logs, the Raft log and checkpoints. The core crates
+//! use only this trait, so one test can run a whole cluster on in-memory disks ([`SimDisk`]) that lose unsynced data,
+//! tear writes, fill up and fail. The server uses [`RealDisk`].
 //!
-//! All calls are synchronous and may be made from any thread. No call retries: a failed sync in particular is
-//! reported once, and the caller must never take a later success for the earlier data (LOG-3).
+//! All calls are synchronous and thread-safe, and none retries. In particular, a failed sync is reported only once: a
+//! later successful sync does not mean that the earlier data is durable (LOG-3).
 
 mod health;
 mod layer;
@@ -33,9 +33,9 @@ pub enum OpenMode {
     Read,
     /// An existing file, for reading and writing.
     ReadWrite,
-    /// For reading and writing; created empty where there is none.
+    /// For reading and writing; creates an empty file if none exists.
     Create,
-    /// For reading and writing; a file that exists already is an error.
+    /// For reading and writing; fails if the file already exists.
     CreateNew,
 }
 
@@ -57,30 +57,30 @@ pub struct DirEntry {
 pub trait Disk: Send + Sync + 'static {
     /// Opens a file.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>>;
-    /// Makes a directory and those above it; one that exists is no error.
+    /// Creates a directory and its parents. Succeeds if the directory already exists.
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
     /// Lists a directory, sorted by name.
     fn read_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>>;
-    /// Renames a file or directory, replacing a file of the new name.
+    /// Renames a file or directory, replacing any file at the destination.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a file.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
-    /// Removes a directory with all that is in it.
+    /// Removes a directory recursively.
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
     /// Whether a file or directory of this name exists.
     fn exists(&self, path: &Path) -> io::Result<bool>;
-    /// Makes the names in a directory durable.
+    /// Makes a directory's entries durable.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
-    /// The file system that holds `path`, to be synced as a whole. An error of kind `Unsupported` says that files can only
-    /// be synced one by one here.
+    /// Opens the file system that contains `path`, so that it can be synced as a whole. Fails with `Unsupported` if
+    /// files can only be synced individually.
     fn file_system(&self, path: &Path) -> io::Result<Arc<dyn FileSystem>>;
-    /// Bytes that can still be written to the file system that holds `path`, and its size in bytes.
+    /// Returns the usable and total size of the file system that contains `path`.
     fn space(&self, path: &Path) -> io::Result<DiskSpace>;
-    /// Takes an exclusive lock on the file `path`, created where there is none, for as long as the guard lives.
-    /// An error of kind `WouldBlock` says that another process holds it.
+    /// Locks the file `path` exclusively until the guard is dropped, creating the file if needed. Fails with
+    /// `WouldBlock` if another process holds the lock.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>>;
 
-    /// Removes a file; one that is not there is no error.
+    /// Removes a file. Succeeds if the file does not exist.
     fn remove_file_if_there(&self, path: &Path) -> io::Result<()> {
         match self.remove_file(path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -98,8 +98,8 @@ pub trait Disk: Send + Sync + 'static {
         Ok(contents)
     }
 
-    /// Replaces a file so that, whatever happens, the old or the new contents are found whole: writes
-    /// `<path>.tmp`, syncs it, renames it over `path` and syncs the directory.
+    /// Replaces a file atomically, so that a crash leaves either the old or the new contents. Writes `<path>.tmp`,
+    /// syncs it, renames it to `path` and syncs the directory.
     fn replace_file(&self, path: &Path, contents: &[u8]) -> io::Result<()> {
         let mut temporary = path.as_os_str().to_owned();
         temporary.push(".tmp");
@@ -115,13 +115,13 @@ pub trait Disk: Send + Sync + 'static {
     }
 }
 
-/// Gives a file these contents. Where that fails nothing of them takes up room.
+/// Replaces a file's contents in place. If the write fails, the file is truncated to free the partially written data.
 pub fn write_new(file: &dyn DiskFile, contents: &[u8]) -> io::Result<()> {
     file.truncate(0)?;
     file.write_all_at(contents, 0).inspect_err(|_| drop(file.truncate(0)))
 }
 
-/// Room on a file system.
+/// The disk space of a file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskSpace {
     /// Bytes that this process may still write.
@@ -130,42 +130,46 @@ pub struct DiskSpace {
     pub total_bytes: u64,
 }
 
-/// A file system that is synced as a whole: of thousands of small files this takes a hundredth of the time that their own
-/// syncs take, and next to a program that writes a lot it takes as long as that program's data does.
+/// A file system that can be synced as a whole (`syncfs`). For thousands of small files this is about 100 times faster
+/// than syncing each file, but it also waits for all data that other programs have written.
 pub trait FileSystem: Send + Sync + 'static {
-    /// Makes all names and bytes durable that anybody has written to it so far. It fails where any of them could not be
-    /// written since the file system was opened here.
+    /// Makes all directory entries and data on the file system durable, including those of other processes. Fails if
+    /// any writeback has failed since this handle was opened.
     fn sync(&self) -> io::Result<()>;
 }
 
-/// A held lock; dropping it gives the lock back.
+/// A held lock, released on drop.
 pub trait DiskLock: Send + Sync {}
 
-/// An open file. Reads and writes say where: there is no cursor.
+/// An open file. All reads and writes are positional: there is no cursor.
 pub trait DiskFile: Send + Sync + 'static {
     /// Reads up to `buffer.len()` bytes at `offset_bytes`, fewer only at the end of the file.
     fn read_at(&self, buffer: &mut [u8], offset_bytes: u64) -> io::Result<usize>;
     /// Writes all of `bytes` at `offset_bytes`. After an error any part of them may have been written.
     fn write_all_at(&self, bytes: &[u8], offset_bytes: u64) -> io::Result<()>;
-    /// Writes all the slices one after the other at `offset_bytes`, in as few system calls as the platform
-    /// takes. After an error any part of them may have been written.
+    /// Writes all slices consecutively at `offset_bytes`, in as few system calls as possible. After an error, any part
+    /// of them may have been written.
     fn write_all_vectored_at(&self, slices: &mut [IoSlice<'_>], offset_bytes: u64) -> io::Result<()>;
-    /// Cuts or extends (with zeros) the file to `len_bytes`.
+    /// Truncates the file to `len_bytes`, or extends it with zeros.
     fn truncate(&self, len_bytes: u64) -> io::Result<()>;
-    /// Keeps room on the disk for the file to grow to `len_bytes`, and leaves its length as it is: a write within that
-    /// finds room on a full disk too. What is kept is given back when the file is cut, even to the length that it has, and
-    /// outlasts a power loss once the file is synced. A file system that cannot do this keeps nothing, which is no error.
+    /// Reserves disk space for the file to grow to `len_bytes`, without changing its length. Writes within the
+    /// reservation succeed even on a full disk.
+    ///
+    /// Truncating the file releases the reservation, even if the length stays the same. The reservation survives a
+    /// power loss once the file is synced. On a file system without support for reservations, this succeeds and does
+    /// nothing.
     fn reserve(&self, len_bytes: u64) -> io::Result<()>;
     /// Makes the file's bytes and length durable (fdatasync).
     fn sync_data(&self) -> io::Result<()>;
     /// The file's length in bytes.
     fn len_bytes(&self) -> io::Result<u64>;
-    /// Nobody is about to read this part again: the system need not keep it in memory, where it would take the place of what
-    /// others read. What is not on the disk yet stays. This is a wish, and nothing comes of it where the system has no ear for it.
+    /// Advises the kernel to drop a range from the page cache, so that it does not displace data that others read.
+    /// Dirty pages stay. This is only a hint, and does nothing on unsupported platforms.
     fn forget(&self, _offset_bytes: u64, _len_bytes: u64) {}
-    /// This part is about to be read: the system may bring it into memory. A wish like [`forget`](Self::forget), which never waits.
+    /// Advises the kernel to read a range into the page cache. Like [`evict_from_cache`](Self::evict_from_cache), this
+    /// is only a hint and never blocks.
     fn read_ahead(&self, _offset_bytes: u64, _len_bytes: u64) {}
-    /// The operating system's descriptor, where there is one, for sending file regions without a copy.
+    /// The file descriptor, if there is one, for zero-copy sends.
     fn raw_fd(&self) -> Option<i32> {
         None
     }

@@ -1,5 +1,5 @@
-//! A disk that counts what [`DiskHealth`](crate::DiskHealth) needs: operations in flight, completed syncs, and writes that failed for
-//! lack of space. It reads no clock and takes no lock.
+//! A disk wrapper that collects the counters for [`DiskHealth`](crate::DiskHealth): operations in flight, completed
+//! syncs, and writes that failed for lack of space. It reads no clock and takes no lock.
 
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -80,7 +80,7 @@ pub(crate) struct Monitored<T: ?Sized> {
     pub(crate) activity: Arc<Activity>,
 }
 
-/// See the module's description.
+/// A disk whose operations are counted.
 pub(crate) type MonitoredDisk = Monitored<dyn Disk>;
 
 impl MonitoredDisk {

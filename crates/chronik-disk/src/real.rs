@@ -1,6 +1,6 @@
-//! The disk of the machine: thin over the operating system, with no cache and no retry of its own.
+//! [`Disk`] on the operating system's file system: a thin wrapper that adds no caching and no retries.
 
-#![expect(clippy::disallowed_methods, reason = "this is the one place where the core's files are real ones")]
+#![expect(clippy::disallowed_methods, reason = "this module is the core's only access to real files")]
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -19,26 +19,27 @@ use rustix::process::{Flock, FlockType, fcntl_getlk};
 use crate::page_cache;
 use crate::{DirEntry, Disk, DiskFile, DiskLock, DiskSpace, FileSystem, OpenMode};
 
-/// How many slices one `pwritev` takes; Linux's own limit (`IOV_MAX`).
+/// The maximum number of slices in one `pwritev` (Linux's `IOV_MAX`).
 const SLICES_PER_CALL_MAX: usize = 1024;
 
-/// The file systems of this machine.
+/// The operating system's file system.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealDisk;
 
-/// An open file of this machine.
+/// An open operating system file.
 #[derive(Debug)]
 struct RealFile(File);
 
-/// A file as the system knows it, whatever its name is: device and inode.
+/// Identifies a file independently of its name: device and inode.
 type FileId = (u64, u64);
 
-/// The files that this process holds locked. An `fcntl` lock goes when the process closes any descriptor of its file, so
-/// that a file which is in here must not be opened for a look at its lock.
+/// The files that this process has locked. Closing any descriptor of a file releases the process's `fcntl` lock on it,
+/// so these files must not be opened again to inspect the lock.
 static LOCKED_FILES: Mutex<BTreeSet<FileId>> = Mutex::new(BTreeSet::new());
 
-/// Two locks on one file, given back when the descriptor closes, however the process ends: one of `flock`, and one of
-/// `fcntl`, which is what Java's `FileChannel.tryLock` takes and sees, and with it Kafka. The system keeps them apart.
+/// An `flock` lock and an `fcntl` lock on one file. The kernel treats the two kinds as independent, and Kafka (through
+/// Java's `FileChannel.tryLock`) takes and sees only `fcntl` locks. Both are released when the descriptor closes,
+/// however the process exits.
 #[derive(Debug)]
 struct RealLock {
     id: FileId,
@@ -50,23 +51,24 @@ impl DiskLock for RealLock {}
 
 impl Drop for RealLock {
     fn drop(&mut self) {
-        // Nobody may open the file before it is closed here: closing it would end the next lock too.
+        // Close the file under the mutex. If another thread locked the file first, this close would release its lock
+        // too.
         let mut locked_files = LOCKED_FILES.lock();
         drop(self.file.take());
         locked_files.remove(&self.id);
     }
 }
 
-/// Who holds a file locked.
+/// The holder of a file lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LockHolder {
-    /// The process, unless it runs in another container, where its number would mean nothing here.
+    /// The process id, or `None` if the holder runs in another PID namespace.
     pub process: Option<u32>,
 }
 
 impl RealDisk {
-    /// Who holds a lock on a file by `fcntl`, as Kafka and Chronik do. Nothing is written, and a file that is not there is not
-    /// made. `None` where nobody does, or the system cannot tell.
+    /// Returns the holder of an `fcntl` lock, the kind that both Kafka and Chronik take. Never writes or creates the
+    /// file. Returns `None` if the file is not locked or the query fails.
     pub fn lock_holder(&self, path: &Path) -> Option<LockHolder> {
         let locked_files = LOCKED_FILES.lock();
         if locked_files.contains(&file_id(&fs::metadata(path).ok()?)) {
@@ -82,7 +84,7 @@ fn file_id(metadata: &fs::Metadata) -> FileId {
     (metadata.dev(), metadata.ino())
 }
 
-/// Takes a lock by `fcntl`. False on a file system that has none.
+/// Takes an `fcntl` lock. Returns false if the file system does not support them.
 fn lock_for_java(file: &File) -> io::Result<bool> {
     match fcntl_lock(file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(true),
@@ -92,14 +94,14 @@ fn lock_for_java(file: &File) -> io::Result<bool> {
     }
 }
 
-/// Whether the file lies on NFS or SMB, which turn a lock of `flock` into one of `fcntl`: there the second of both would find the
-/// first in its way.
+/// Whether the file is on NFS or SMB. These implement `flock` with `fcntl`, so the second of the two locks would
+/// conflict with the first.
 #[cfg(target_os = "linux")]
 fn has_one_kind_of_lock(file: &File) -> bool {
     const NFS: u64 = 0x6969;
     const SMB: [u64; 3] = [0x517b, 0xff53_4d42, 0xfe53_4d42];
     rustix::fs::fstatfs(file).is_ok_and(|found| {
-        // The magic numbers have 32 bits, and may come with a sign.
+        // The magic numbers have 32 bits and may be sign-extended.
         let kind = u64::from(u32::try_from(found.f_type & 0xffff_ffff).unwrap_or_default());
         kind == NFS || SMB.contains(&kind)
     })
@@ -110,7 +112,7 @@ fn has_one_kind_of_lock(_file: &File) -> bool {
     false
 }
 
-/// A directory of the file system, held open: the kernel tells through it what could not be written since.
+/// An open directory on the file system. `syncfs` on it reports the writeback errors since it was opened.
 #[cfg(target_os = "linux")]
 #[derive(Debug)]
 struct RealFileSystem(File);
@@ -122,8 +124,8 @@ impl FileSystem for RealFileSystem {
     }
 }
 
-/// Whether `syncfs` writes all and tells what it could not write: it does so on ext4, XFS, Btrfs and F2FS. FUSE does nothing for
-/// it, and overlayfs passes no errors on.
+/// Whether `syncfs` writes everything and reports errors, as it does on ext4, XFS, Btrfs and F2FS. It does nothing on
+/// FUSE, and overlayfs does not propagate errors.
 #[cfg(target_os = "linux")]
 fn syncs_as_a_whole(dir: &File) -> bool {
     const KNOWN: [u64; 4] = [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010];
@@ -131,7 +133,7 @@ fn syncs_as_a_whole(dir: &File) -> bool {
         .is_ok_and(|found| u64::try_from(found.f_type).is_ok_and(|kind| KNOWN.contains(&kind)))
 }
 
-/// Before Linux 5.8 `syncfs` says nothing of what it could not write.
+/// Whether this kernel release reports writeback errors from `syncfs`, which Linux does since 5.8.
 #[cfg(target_os = "linux")]
 fn tells_failed_writes(release: &str) -> bool {
     let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(str::parse::<u32>);
@@ -168,7 +170,7 @@ impl Disk for RealDisk {
         let mut entries = Vec::new();
         for entry in fs::read_dir(path)? {
             let entry = entry?;
-            // A file removed between the listing and this call is one that is not there.
+            // Skip a file that was removed after the listing.
             let metadata = match fs::metadata(entry.path()) {
                 Ok(metadata) => metadata,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
@@ -282,12 +284,12 @@ impl DiskFile for RealFile {
 
     fn write_all_vectored_at(&self, slices: &mut [IoSlice<'_>], offset_bytes: u64) -> io::Result<()> {
         if let [only] = slices {
-            // `pwrite` has no list of slices to copy and check.
+            // `pwrite` is cheaper: the kernel has no slice list to copy and check.
             return self.write_all_at(only, offset_bytes);
         }
         let mut rest = slices;
         let mut offset_bytes = offset_bytes;
-        // Empty slices at the front would make a write of nothing look like a full disk.
+        // Skip leading empty slices: a zero-length write would be mistaken for a full disk.
         IoSlice::advance_slices(&mut rest, 0);
         while !rest.is_empty() {
             let batch = &rest[..rest.len().min(SLICES_PER_CALL_MAX)];
@@ -357,7 +359,7 @@ impl DiskFile for RealFile {
 mod tests {
     use super::*;
 
-    /// Whether this thread asks the disk for a byte of a file. `None` where the kernel keeps no count.
+    /// Whether reading a byte causes disk I/O on this thread. `None` if the kernel has no I/O accounting.
     fn asks_the_disk(file: &dyn DiskFile, position: u64) -> Option<bool> {
         let asked_bytes = || {
             let counts = fs::read_to_string("/proc/thread-self/io").ok()?;
@@ -369,10 +371,10 @@ mod tests {
     }
 
     #[test]
-    fn advice_takes_its_range_out_of_memory_or_into_it_and_leaves_the_rest() {
-        // The kernel forgets what it has read together as a whole, which is 2 MB at most.
+    fn advice_evicts_or_loads_only_its_range() {
+        // The kernel evicts a whole folio at a time, which is at most 2 MB.
         const PART: u64 = 4 << 20;
-        /// The kernel may take any page back at any time, so one undisturbed attempt is waited for.
+        /// The kernel may reclaim any page at any time, so retry until one attempt is undisturbed.
         const ATTEMPTS_MAX: usize = 200;
         let dir = tempfile::tempdir().unwrap();
         let file = RealDisk.open(&dir.path().join("file"), OpenMode::CreateNew).unwrap();
@@ -385,7 +387,7 @@ mod tests {
             [PART / 2, PART + PART / 2].map(|position| asks_the_disk(&*file, position))
         };
         let forget_first = || {
-            // An empty range is nothing, where `posix_fadvise` takes it for all the rest of the file.
+            // An empty range must be a no-op, although `posix_fadvise` treats it as the rest of the file.
             file.forget(0, 0);
             file.forget(0, PART);
         };
@@ -393,9 +395,9 @@ mod tests {
             file.forget(0, 2 * PART);
             file.read_ahead(PART, PART);
         };
-        // A tmpfs has no other place for a file than memory.
+        // A tmpfs keeps files only in memory.
         let has_disk = syncs_as_a_whole(&File::open(dir.path()).unwrap());
-        for (name, advise) in [("forget", &forget_first as &dyn Fn()), ("read_ahead", &read_second)] {
+        for (name, advise) in [("evict_from_cache", &forget_first as &dyn Fn()), ("read_ahead", &read_second)] {
             let is_as_advised = |found: [Option<bool>; 2]| {
                 !has_disk || matches!(found, [Some(true), Some(false)] | [None, None])
             };
@@ -407,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn old_kernels_are_not_believed() {
+    fn syncfs_is_trusted_only_since_linux_5_8() {
         for (release, is_believed) in [
             ("6.18.44-generic\n", true),
             ("5.8.0", true),

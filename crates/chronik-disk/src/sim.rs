@@ -1,8 +1,8 @@
-//! A disk in memory that behaves like the worst real one: what was not synced may be lost, by sectors and by
-//! names; writes tear; syncs fail and take the unsynced bytes with them; it fills up; bits flip.
+//! An in-memory disk that simulates the worst behaviour of a real one. A power loss drops unsynced sectors and
+//! directory changes, writes tear, failed syncs discard dirty data, the disk fills up, and bits flip.
 //!
-//! Everything that looks random comes from seeds, so a failing run can be run again. A [`SimDisk`] is a handle:
-//! clones show the same disk, and handles to files die with the crash that they lived through.
+//! All randomness comes from seeds, so a failing run can be replayed. A [`SimDisk`] is a handle: its clones share one
+//! disk. A crash invalidates all open file handles.
 
 mod tree;
 
@@ -16,35 +16,35 @@ use parking_lot::Mutex;
 use crate::{DirEntry, Disk, DiskFile, DiskLock, DiskSpace, FileSystem, OpenMode};
 use tree::{Inode, InodeId, Tree};
 
-/// What a disk writes whole or not at all.
+/// The unit that a disk writes atomically.
 pub const SECTOR_BYTES: usize = 512;
 
-/// The size that [`Disk::space`] tells where no capacity is set.
+/// The size that [`Disk::space`] reports if no capacity is set.
 const UNLIMITED_BYTES: u64 = 1 << 50;
 
-/// Linux's error numbers, so that callers see what a real disk would tell them.
+/// Linux error numbers, so that callers see the same errors as from a real disk.
 const EIO: i32 = 5;
 const EBADF: i32 = 9;
 const ENOSPC: i32 = 28;
 
-/// How the machine stops.
+/// The kind of crash to simulate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Crash {
-    /// The process dies and the kernel lives on: every written byte and every name is found again.
+    /// The process dies but the kernel keeps running, so all written data and directory changes survive.
     Process,
-    /// The power fails: a part of what was not synced, drawn from `seed`, is lost.
+    /// The power fails, and a random part of the unsynced state is lost.
     PowerLoss {
         /// Decides which sectors, lengths and names survive.
         seed: u64,
     },
 }
 
-/// The kinds of operation that a fault can strike.
+/// The operations into which a fault can be injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
     /// Opening a file, creating it or not.
     Open,
-    /// Making a directory.
+    /// Creating a directory.
     CreateDir,
     /// Listing a directory.
     ReadDir,
@@ -52,7 +52,7 @@ pub enum Operation {
     Rename,
     /// Removing a file or a directory.
     Remove,
-    /// Making names durable.
+    /// Syncing a directory.
     SyncDir,
     /// Reading from a file.
     Read,
@@ -60,16 +60,16 @@ pub enum Operation {
     Write,
     /// Setting a file's length.
     Truncate,
-    /// Keeping room for a file.
+    /// Reserving disk space for a file.
     Reserve,
-    /// Making a file's bytes durable.
+    /// Syncing a file.
     Sync,
-    /// Making a whole file system durable.
+    /// Syncing a whole file system.
     SyncAll,
 }
 
 impl Operation {
-    /// Whether the operation can change what is read after a crash; only these are counted.
+    /// Whether the operation can change the state after a crash. Only such operations are counted.
     const fn changes_disk(self) -> bool {
         match self {
             Self::Open | Self::ReadDir | Self::Read | Self::Reserve => false,
@@ -85,7 +85,7 @@ impl Operation {
     }
 }
 
-/// What goes wrong.
+/// An injected fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// The operation fails with EIO and changes nothing, except that a failed sync marks the unsynced bytes as
@@ -94,9 +94,9 @@ pub enum Fault {
     Io,
     /// The operation fails with ENOSPC and changes nothing.
     NoSpace,
-    /// A write leaves its first `written_bytes` behind and fails with EIO.
+    /// A write stores only its first `written_bytes` and fails with EIO.
     Torn {
-        /// How much of the write is found in the file.
+        /// The number of bytes that reach the file.
         written_bytes: usize,
     },
     /// A read or write succeeds with one bit of its byte at `position_bytes` (modulo its length) inverted.
@@ -108,33 +108,33 @@ pub enum Fault {
     },
 }
 
-/// When a fault strikes.
+/// Specifies which operations get a fault.
 #[derive(Clone, Debug)]
 pub struct FaultRule {
     /// The kind of operation.
     pub operation: Operation,
-    /// Only paths that contain this text; the empty text is in all of them.
+    /// Matches only paths that contain this string. The empty string matches every path.
     pub path_contains: String,
     /// How many matching operations pass before the first fault.
     pub skip_count: u64,
     /// How many matching operations fail after that.
     pub fault_count: u64,
-    /// What happens to them.
+    /// The fault to inject.
     pub fault: Fault,
 }
 
 impl FaultRule {
-    /// The next `operation` on a path that contains `path_contains` meets `fault`, once.
+    /// Injects `fault` into the next `operation` on a path that contains `path_contains`.
     pub fn once(operation: Operation, path_contains: impl Into<String>, fault: Fault) -> Self {
         Self { operation, path_contains: path_contains.into(), skip_count: 0, fault_count: 1, fault }
     }
 
-    /// Every `operation` on a path that contains `path_contains` meets `fault` until the rules are cleared.
+    /// Injects `fault` into every `operation` on a path that contains `path_contains`, until the rules are cleared.
     pub fn always(operation: Operation, path_contains: impl Into<String>, fault: Fault) -> Self {
         Self { operation, path_contains: path_contains.into(), skip_count: 0, fault_count: u64::MAX, fault }
     }
 
-    /// The same rule with the first `skip_count` matches let through.
+    /// Lets the first `skip_count` matching operations succeed.
     #[must_use]
     pub fn after(mut self, skip_count: u64) -> Self {
         self.skip_count = skip_count;
@@ -142,7 +142,7 @@ impl FaultRule {
     }
 }
 
-/// A disk in memory; see the module's text.
+/// An in-memory disk that simulates crashes and faults. Clones share the same disk.
 #[derive(Clone, Default)]
 pub struct SimDisk {
     state: Arc<Mutex<State>>,
@@ -151,23 +151,23 @@ pub struct SimDisk {
 #[derive(Default)]
 struct State {
     tree: Tree,
-    /// Goes up by one with every crash; handles of an earlier generation are dead.
+    /// Incremented by every crash, which invalidates the handles of earlier generations.
     generation: u64,
     rules: Vec<FaultRule>,
     capacity_bytes: Option<u64>,
-    /// Files are kept no room.
+    /// Simulates a file system that cannot reserve space.
     reserves_nothing: bool,
     /// Paths of held locks.
     locks: BTreeSet<PathBuf>,
     /// Operations that changed the disk so far.
     operation_count: u64,
-    /// Those of them that made something durable.
+    /// How many of those were syncs.
     sync_count: u64,
-    /// Syncs of files, one by one or all together, that a fault has struck.
+    /// File and file system syncs that failed because of an injected fault.
     failed_sync_count: u64,
     /// The disk stops when `operation_count` reaches this.
     stop_at: Option<u64>,
-    /// Nothing works until the next crash.
+    /// All operations fail until the next crash.
     stopped: bool,
 }
 
@@ -177,8 +177,8 @@ impl SimDisk {
         Self::default()
     }
 
-    /// Stops the machine and starts it again: handles and locks are gone, and so is what `crash` takes. Fault
-    /// rules and the capacity stay; a disk that had stopped works again.
+    /// Simulates a crash and restart. Invalidates all handles and locks, and drops the data that `crash` loses. Fault
+    /// rules and the capacity stay, and a stopped disk works again.
     pub fn crash(&self, crash: Crash) {
         let mut state = self.state.lock();
         state.generation += 1;
@@ -192,59 +192,60 @@ impl SimDisk {
         state.tree.forget_unreachable();
     }
 
-    /// Another disk with only what is durable on this one for certain: what a checker holds promises against.
+    /// Returns a new disk with only the state that is guaranteed to be durable. Checkers verify durability guarantees
+    /// against it.
     #[must_use]
     pub fn durable_copy(&self) -> Self {
         let tree = self.state.lock().tree.durable();
         Self { state: Arc::new(Mutex::new(State { tree, ..State::default() })) }
     }
 
-    /// Adds a fault. Of several rules that match an operation the first that is due decides; all of them count it.
+    /// Adds a fault rule. If several rules match an operation, the first that is due applies, and all of them count the
+    /// operation.
     pub fn inject(&self, rule: FaultRule) {
         self.state.lock().rules.push(rule);
     }
 
-    /// Takes all faults back.
+    /// Removes all fault rules.
     pub fn clear_faults(&self) {
         self.state.lock().rules.clear();
     }
 
-    /// Lets files hold `capacity_bytes` in all; a write beyond that fills the disk and fails with ENOSPC.
+    /// Limits the total size of all files. A write beyond the limit fills the disk and fails with ENOSPC.
     pub fn set_capacity_bytes(&self, capacity_bytes: Option<u64>) {
         self.state.lock().capacity_bytes = capacity_bytes;
     }
 
-    /// Lets the file system be one that cannot keep room for files, and has kept none.
+    /// Simulates a file system that cannot reserve space, and drops existing reservations.
     pub fn reserve_nothing(&self) {
         let mut state = self.state.lock();
         state.reserves_nothing = true;
         state.tree.forget_reserved();
     }
 
-    /// How many operations have changed, or tried to change, what a crash leaves.
+    /// The number of operations that changed, or tried to change, the state after a crash.
     pub fn operation_count(&self) -> u64 {
         self.state.lock().operation_count
     }
 
-    /// How many of these were syncs, of files or directories: what a caller waits for on a real disk.
+    /// The number of file and directory syncs, which are the slow operations on a real disk.
     pub fn sync_count(&self) -> u64 {
         self.state.lock().sync_count
     }
 
-    /// How many syncs of files a fault has struck.
+    /// The number of file syncs that failed because of an injected fault.
     pub fn failed_sync_count(&self) -> u64 {
         self.state.lock().failed_sync_count
     }
 
-    /// Lets `count` further changing operations through and fails all that follow, until [`SimDisk::crash`]. A
-    /// write that comes first after the stop leaves a part of itself behind, as a process that is killed in
-    /// the middle of one does.
+    /// Allows `count` more modifying operations and fails all later ones, until [`SimDisk::crash`]. If the first to
+    /// fail is a write, it is torn, as if the process had been killed during it.
     pub fn stop_after(&self, count: u64) {
         let mut state = self.state.lock();
         state.stop_at = Some(state.operation_count.saturating_add(count));
     }
 
-    /// Inverts bits of a byte at rest, in what is seen now and in what a power loss leaves.
+    /// Flips bits of a stored byte, both in the visible and in the durable contents.
     pub fn corrupt(&self, path: &Path, offset_bytes: u64, mask: u8) -> io::Result<()> {
         let mut state = self.state.lock();
         let id = state.tree.lookup(path)?;
@@ -254,31 +255,32 @@ impl SimDisk {
         file.corrupt(usize_from(offset_bytes)?, mask)
     }
 
-    /// Lets bits of a byte at rest be read inverted until the byte is written again, or [`SimDisk::restore`] is called.
+    /// Makes reads return flipped bits for a stored byte, until the byte is rewritten or [`SimDisk::restore`] is
+    /// called.
     pub fn rot(&self, path: &Path, offset_bytes: u64, mask: u8) -> io::Result<()> {
         let mut state = self.state.lock();
         let id = state.tree.lookup(path)?;
         state.tree.file_mut(id)?.rot(usize_from(offset_bytes)?, mask)
     }
 
-    /// Lets every byte that has rotted, and was not written since, be read as it was.
+    /// Undoes all reversible corruption.
     pub fn restore(&self) {
         self.state.lock().tree.restore();
     }
 
-    /// Whether there are bytes that have rotted and were not written since.
+    /// Whether any reversibly corrupted byte has not been rewritten yet.
     pub fn is_rotten(&self) -> bool {
         self.state.lock().tree.is_rotten()
     }
 
-    /// The bytes held in files and kept for them.
+    /// The bytes stored in files or reserved for them.
     pub fn used_bytes(&self) -> u64 {
         self.state.lock().tree.used_bytes()
     }
 }
 
 impl State {
-    /// Counts an operation and tells which fault it meets.
+    /// Counts an operation and returns the fault to inject, if any.
     fn begin(&mut self, operation: Operation, path: &Path) -> io::Result<Option<Fault>> {
         if self.stopped {
             return Err(stopped());
@@ -287,7 +289,7 @@ impl State {
             if self.stop_at.is_some_and(|stop_at| stop_at <= self.operation_count) {
                 self.stopped = true;
                 if operation == Operation::Write {
-                    // Which part is left depends on the place of the stop alone.
+                    // The torn length depends only on the stop position, so runs are reproducible.
                     let seed = self.operation_count;
                     let written_bytes = usize_from(SplitMix64(seed).next() % 8192)?;
                     return Ok(Some(Fault::Torn { written_bytes }));
@@ -315,7 +317,7 @@ impl State {
         Ok(struck)
     }
 
-    /// As [`State::begin`], for operations on names, which either happen or fail.
+    /// Like [`State::begin`], for operations that either succeed or fail completely.
     fn begin_name(&mut self, operation: Operation, path: &Path) -> io::Result<()> {
         match self.begin(operation, path)? {
             None => Ok(()),
@@ -326,7 +328,8 @@ impl State {
         }
     }
 
-    /// How many of `wanted_bytes` at `offset_bytes` fit on the disk, in a file that has `held_bytes` of it.
+    /// How many of `wanted_bytes` at `offset_bytes` fit on the disk, for a file that already occupies
+    /// `allocated_bytes`.
     fn room(&self, held_bytes: u64, offset_bytes: u64, wanted_bytes: usize) -> io::Result<usize> {
         let Some(capacity_bytes) = self.capacity_bytes else {
             return Ok(wanted_bytes);
@@ -347,7 +350,7 @@ impl Disk for SimDisk {
             (Err(error), OpenMode::Create | OpenMode::CreateNew)
                 if error.kind() == io::ErrorKind::NotFound =>
             {
-                // A new name is a change of the disk, unlike the opening of an old one.
+                // Creating a file modifies the disk; opening an existing one does not.
                 if state.stop_at.is_some_and(|stop_at| stop_at <= state.operation_count) {
                     state.stopped = true;
                     return Err(stopped());
@@ -476,7 +479,7 @@ impl FileSystem for SimFileSystem {
             state.tree.sync_all();
         } else if !state.stopped {
             state.failed_sync_count += 1;
-            // As with a single file: the kernel reports the failure once and calls the pages clean.
+            // As for a single file, the kernel reports the failure once and marks the pages clean.
             state.tree.forget_dirty();
         }
         outcome
@@ -492,7 +495,7 @@ struct SimFile {
 }
 
 impl SimFile {
-    /// Runs `work` on the disk's state unless this handle died in a crash.
+    /// Runs `work` on the disk's state, unless a crash has invalidated this handle.
     fn with_state<R>(&self, work: impl FnOnce(&mut State) -> io::Result<R>) -> io::Result<R> {
         let mut state = self.disk.state.lock();
         if state.generation != self.generation {
@@ -594,7 +597,7 @@ impl DiskFile for SimFile {
             let file = state.tree.file_mut(self.inode)?;
             match outcome {
                 Ok(()) => file.sync(),
-                // The kernel reports the failure once and calls the pages clean.
+                // The kernel reports the failure once and marks the pages clean.
                 Err(_) if !stopped_now => file.forget_dirty(),
                 Err(_) => {}
             }
@@ -612,7 +615,7 @@ impl DiskFile for SimFile {
     }
 }
 
-/// Steele, Lea and Flood's `SplitMix64`: small, and good enough to choose what a crash takes.
+/// Steele, Lea and Flood's `SplitMix64`: small, and good enough to choose the data that a crash loses.
 struct SplitMix64(u64);
 
 impl SplitMix64 {

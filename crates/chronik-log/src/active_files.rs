@@ -1,21 +1,21 @@
-//! The files that logs keep open to append to: one for each log that is written to, as long as there are not too many.
+//! Limits how many active segment files stay open for appending.
 //!
-//! A log that finds no place opens its file for each append and closes it again, which costs microseconds. So a broker
-//! with more busy partitions than open files goes on, and leaves files for its connections. Logs give their places back
-//! when nothing has been appended for a while.
+//! Each log that is being written keeps its active segment open if a slot is free. Otherwise it opens and closes the
+//! file for each append, which costs microseconds. So a broker keeps working with more busy partitions than file
+//! descriptors, and leaves descriptors for its connections. An idle log releases its slot.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use chronik_disk::DiskFile;
 
-/// How many files are kept open, and may be.
+/// Counts the open files and enforces the limit.
 pub(crate) struct ActiveFiles {
     capacity: usize,
     open_count: Arc<AtomicUsize>,
 }
 
-/// A file that is kept open; it gives its place back when it is dropped.
+/// A file that is kept open. Dropping it releases its slot.
 pub(crate) struct ActiveFile {
     pub(crate) file: Arc<dyn DiskFile>,
     open_count: Arc<AtomicUsize>,
@@ -32,7 +32,7 @@ impl ActiveFiles {
         Self { capacity, open_count: Arc::default() }
     }
 
-    /// Keeps a file open, if there is a place for it.
+    /// Keeps a file open if a slot is free.
     pub(crate) fn keep(&self, file: &Arc<dyn DiskFile>) -> Option<ActiveFile> {
         let take = |count: usize| (count < self.capacity).then_some(count + 1);
         self.open_count.fetch_update(Ordering::AcqRel, Ordering::Acquire, take).ok()?;

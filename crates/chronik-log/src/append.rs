@@ -1,29 +1,31 @@
-//! What an append takes and gives.
+//! The argument and result types of appends. The logic is in `appender`.
 
 use bytes::BytesMut;
 use chronik_types::{LeaderEpoch, Offset, TimestampMs};
 
-/// Who appends, which says what is checked and what is stamped.
+/// The source of an append, which determines how the batch is validated and which fields the broker sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AppendOrigin {
-    /// A producer: everything is checked; offsets, leader epoch and (if so configured) time are stamped.
+    /// A producer. The batch is fully validated, and the broker sets its offsets, its leader epoch and, if configured,
+    /// its timestamp.
     Client,
-    /// The same, and the batch may open a transaction.
+    /// Like `Client`, but the batch may also open a transaction.
     Admitted(Admission),
-    /// A coordinator of this broker: stamped like a client's, with no sequence and no size limit.
+    /// A coordinator on this broker. Fields are set as for `Client`, but there is no sequence check and no size limit.
     Coordinator,
-    /// The same for a producer's transaction (`TxnOffsetCommit`), which the batch may open where it is admitted.
+    /// Like `Coordinator`, within a producer's transaction (`TxnOffsetCommit`). With a guard, the batch may open the
+    /// transaction.
     InTransaction(Option<Admission>),
-    /// The coordinator of a producer's transactions, which ends one with a marker. Where none is open the marker is written only if
-    /// it tells of a later coordinator than the log knows.
+    /// A transaction coordinator that writes a marker. If no transaction is open, the marker is written only if it has
+    /// a later coordinator epoch than the log knows.
     EndOfTransaction(TransactionNumber),
-    /// The leader itself, which ends a transaction that no coordinator knows. Nothing is written unless the log has
-    /// [doubts](crate::Log::doubt_transaction) about it still.
+    /// The leader, aborting a hanging transaction that no coordinator knows. The marker is written only if the
+    /// transaction is still [marked as possibly hanging](crate::Log::doubt_transaction).
     EndOfDoubted,
 }
 
 impl AppendOrigin {
-    /// What a coordinator of this broker appends with that writes for a producer, where the producer itself would append with this.
+    /// Converts a producer's origin into that of a coordinator on this broker that writes on the producer's behalf.
     #[must_use]
     pub fn for_producer(self) -> Self {
         match self {
@@ -39,12 +41,13 @@ impl AppendOrigin {
         matches!(self, Self::Client | Self::Admitted(_))
     }
 
-    /// The transaction that a marker ends, where its sender counts on one to be open.
+    /// The transaction that a marker is meant to end, if the marker comes from a transaction coordinator.
     pub(crate) fn ends(self) -> Option<TransactionNumber> {
         if let Self::EndOfTransaction(ended) = self { Some(ended) } else { None }
     }
 
-    /// Whether a batch may open its producer's transaction where the producer has had so many markers.
+    /// Whether a batch may open its producer's transaction, given the number of markers that the log has seen for the
+    /// producer.
     pub(crate) fn may_open_transaction(self, leader_epoch: LeaderEpoch, marker_count: u32) -> bool {
         match self {
             Self::Admitted(admission) | Self::InTransaction(Some(admission)) => {
@@ -56,12 +59,14 @@ impl AppendOrigin {
     }
 }
 
-/// Says that a batch may open its producer's transaction in a log (KIP-890). The transaction's coordinator knows of the partition, and
-/// was asked after this was [given](crate::Log::needs_admission). The next marker of the producer voids it, so that no batch opens a
-/// transaction that has ended, and that nobody would end again.
+/// Permits a batch to open its producer's transaction in a log (KIP-890).
+///
+/// The broker [obtains the guard](crate::Log::needs_admission) and then verifies with the transaction coordinator that
+/// the partition is part of the transaction. The producer's next marker invalidates the guard. This keeps a late batch
+/// from reopening a completed transaction, which would then hang.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Admission {
-    /// A leader that has followed another meanwhile may have missed a marker.
+    /// A broker that was a follower in between may have missed a marker.
     pub(crate) leader_epoch: LeaderEpoch,
     /// How many markers of the producer the log had seen.
     pub(crate) marker_count: u32,
@@ -70,63 +75,65 @@ pub struct Admission {
 }
 
 impl Admission {
-    /// For a producer whose epoch rises with each transaction: its sequence begins with 0 where the log knows nothing of it.
+    /// Requires sequence number 0 if the log has no state for the producer. Use this for producers whose epoch is
+    /// bumped with each transaction.
     #[must_use]
     pub fn beginning_at_zero(self) -> Self {
         Self { begins_at_zero: true, ..self }
     }
 }
 
-/// Which transaction a marker ends, as far as its sender tells.
+/// Identifies the transaction that a marker ends, if the sender provides that information.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TransactionNumber {
-    /// Counts the transactions of one coordinator epoch, from 1 on; 0 where nobody counts. A marker that comes twice, the second time
-    /// when its producer has the next transaction open, ends one all the same.
+    /// Numbers the transactions within one coordinator epoch from 1; 0 if the sender does not number them. This keeps a
+    /// duplicate marker from also ending the producer's next transaction.
     pub number: u64,
-    /// Whether the producer's epoch rises with each transaction (`transaction.version` 2): a marker that does not raise it is late.
+    /// Whether the producer's epoch is bumped with each transaction (`transaction.version` 2). If so, a marker that
+    /// does not bump it is stale.
     pub raises_epoch: bool,
 }
 
-/// One batch to append, with what is to be done for it.
+/// A batch to append, with its origin.
 #[derive(Debug)]
 pub struct PendingBatch {
-    /// Exactly one v2 batch, whole. Stamped where it lies.
+    /// Exactly one complete v2 batch. The append modifies its header in place.
     pub batch: BytesMut,
-    /// Who appends it.
+    /// The source of the batch.
     pub origin: AppendOrigin,
 }
 
-/// Where a batch starts that is in the log, and of which nobody remembers where (ADR 12).
+/// The first offset reported for a duplicate batch whose original offset is no longer known (ADR 12).
 pub const UNKNOWN_OFFSET: Offset = Offset(-1);
 
-/// A batch that is in the log.
+/// The result of a successful append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Appended {
-    /// The offset of the batch's first record. For a duplicate, of the batch that was appended before;
-    /// [`UNKNOWN_OFFSET`] if so much has followed that nobody remembers where that was.
+    /// The offset of the batch's first record. For a duplicate, this is the offset of the original batch, or
+    /// [`UNKNOWN_OFFSET`] if the original is too old to be remembered.
     pub first_offset: Offset,
-    /// The offset of its last record, or where that is not known the last at which it may be.
+    /// The offset of the last record, or an upper bound if that is unknown.
     pub last_offset: Offset,
-    /// What Produce answers as log append time: the broker's time with `LogAppendTime`, the earlier batch's
-    /// timestamp for a duplicate, −1 otherwise.
+    /// The log append time for the Produce response: the broker's time with `LogAppendTime`, the original batch's
+    /// timestamp for a duplicate, and −1 otherwise.
     pub log_append_time: TimestampMs,
-    /// The log's first offset at that moment.
+    /// The log start offset at the time of the append.
     pub log_start_offset: Offset,
-    /// Whether the log held the batch already (KIP-98); nothing was written then.
+    /// Whether the log already had the batch (KIP-98), in which case nothing was written.
     pub is_duplicate: bool,
-    /// Where `flush.messages` asks for a sync: hand the log and this offset to the flush queue, and acknowledge
-    /// when the queue says that it is done.
+    /// Set if `flush.messages` requires a sync. The caller passes the log and this offset to the flush queue, and
+    /// acknowledges the batch once the sync completes.
     pub sync_up_to: Option<Offset>,
 }
 
-/// What a replica's append changed.
+/// The result of a follower's append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaAppended {
-    /// Base offset of the first batch appended, or the log's end where there was none.
+    /// The base offset of the first appended batch, or the log end offset if there was none.
     pub first_offset: Offset,
-    /// The log's end after it.
+    /// The log end offset after the append.
     pub log_end_offset: Offset,
-    /// The newest leader epoch in the log, −1 where there is none.
+    /// The latest leader epoch in the log, or −1 if there is none.
     pub leader_epoch: LeaderEpoch,
     /// As in [`Appended::sync_up_to`].
     pub sync_up_to: Option<Offset>,

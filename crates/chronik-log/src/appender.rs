@@ -1,7 +1,7 @@
-//! Appending to a log.
+//! Appends batches to a log, as leader or follower, and rolls segments.
 //!
-//! Batches that are appended together go into the file with one vectored write. Until that write has succeeded
-//! nothing of them is visible, and what they did to the producers' state can be taken back.
+//! Batches that are appended together form a group, which is written with one vectored write. Readers see none of the
+//! group until that write succeeds. If it fails, the group's changes to the producer state are undone.
 
 use std::collections::BTreeSet;
 use std::io::IoSlice;
@@ -25,23 +25,23 @@ use crate::tail_ring::TailRing;
 use crate::validate::{ValidatedBatch, validate};
 use crate::{AppendError, LogConfig, LogError, names};
 
-/// The most batches of one vectored write; what a system takes in one call (`IOV_MAX`).
+/// The maximum number of batches in one vectored write (`IOV_MAX`).
 const GROUP_BATCHES_MAX: usize = 1024;
 
-/// How long after an election a batch with a gap before it is sent back to be sent again: as long as a client may wait for
-/// an answer of the leader before (librdkafka's `socket.timeout.ms`).
+/// For this long after an election, a batch with a sequence gap gets a retriable error. A client may wait this long for
+/// a response from the previous leader (librdkafka's `socket.timeout.ms`).
 const EARLIER_BATCHES_MS_MAX: u64 = 60_000;
-/// The same for a producer of which nothing is known, in a log whose first records are deleted. Its batches may be among
-/// them, and it would wait for nothing.
+/// The same period for an unknown producer, if the log's first records have been deleted. It is shorter because the
+/// producer's earlier batches may be among the deleted ones, in which case waiting is pointless.
 const FIRST_BATCHES_MS_MAX: u64 = 10_000;
 
-/// Batches that are stamped and wait for their write.
+/// Batches that have their offsets and are waiting to be written.
 #[derive(Default)]
 struct Group {
     batches: SmallVec<[GroupBatch; 1]>,
     bytes: u64,
     undo: Vec<Undo>,
-    /// Whose transactions they belong to.
+    /// The producer ids of the transactional batches.
     transactional: Vec<i64>,
     /// The transactions that they end.
     ended: Vec<EndedTransaction>,
@@ -51,12 +51,12 @@ struct GroupBatch {
     bytes: Bytes,
     facts: BatchFacts,
     record_count: u64,
-    /// Where the batch's result goes.
+    /// The batch's index in `Appending::results`.
     index: usize,
     log_append_time: TimestampMs,
 }
 
-/// One append call while it runs.
+/// The state of one append call.
 struct Appending<'a> {
     log: &'a Log,
     writer: &'a mut Writer,
@@ -68,12 +68,12 @@ struct Appending<'a> {
     tail: Tail,
 }
 
-/// Whether what is appended stays in memory for readers at the log's end.
+/// Whether appended batches stay in the tail ring for readers at the end of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Tail {
-    /// The leader's: consumers and followers read there.
+    /// On the leader, which consumers and followers read from.
     Kept,
-    /// A follower's, of which nobody reads. Its memory is the leaders'.
+    /// On a follower, which has no readers. This leaves the memory to the partitions that the broker leads.
     Dropped,
 }
 
@@ -90,7 +90,7 @@ impl Log {
         results.pop().unwrap_or(Err(AppendError::Log(LogError::Closed)))
     }
 
-    /// Appends several batches with one vectored write. Each has its own result, in order: one that is refused
+    /// Appends several batches with one vectored write, and returns one result per batch, in order. A rejected batch
     /// does not fail the others.
     pub fn append_many(
         &self,
@@ -106,7 +106,7 @@ impl Log {
         self.append_all(now, &mut validated.into_iter(), leader_epoch)
     }
 
-    /// Like [`Log::append_many`] with batches that [`Log::validate`] has let pass.
+    /// Like [`Log::append_many`], for batches that have passed [`Log::validate`].
     pub fn append_validated(
         &self,
         now: Now,
@@ -143,13 +143,13 @@ impl Log {
                 appending.settle(index, Err(error));
             }
         }
-        // An error is in the results of the batches that it concerns.
+        // Any error is already stored in the results of the affected batches.
         drop(appending.write_group());
         appending.results
     }
 
-    /// Appends what was fetched from the leader, verbatim: whole batches, offsets at or after the log's end. A
-    /// last batch that is cut off is ignored.
+    /// Appends batches fetched from the leader, verbatim. Their offsets must be at or after the log end offset. A
+    /// partial batch at the end is ignored.
     pub fn append_as_follower(
         &self,
         now: Now,
@@ -160,7 +160,8 @@ impl Log {
         let appended = self.try_append_as_follower(now, records, leader_epoch);
         let end = self.log_end_offset();
         if appended.is_err() && before < end && self.config().flush_messages.is_some() {
-            // Nobody is told of what was written before the error, and the next fetch says that all of it is on the disk.
+            // The caller does not learn of the batches written before the error, but the next fetch acknowledges them
+            // as durable.
             self.sync_up_to(end)?;
         }
         appended
@@ -184,7 +185,7 @@ impl Log {
         for (header, bytes) in batches {
             let index = appending.next_index();
             if let Err(error) = appending.add_replica_batch(index, &header, bytes, leader_epoch) {
-                // What was taken before it is in the producers' state, and so must be in the log, or undone.
+                // The earlier batches are already in the producer state, so they must be written or undone.
                 drop(appending.write_group());
                 return Err(error);
             }
@@ -212,7 +213,7 @@ impl Log {
         Ok(self.assign_epoch(writer, leader_epoch.get(), self.log_end_offset().get())?)
     }
 
-    /// `segment.ms` less what this log's jitter takes off. The jitter is spread by the partition's name.
+    /// `segment.ms` minus this log's jitter, which is derived from a hash of the partition name.
     fn rolled_after_ms(&self, config: &LogConfig) -> u64 {
         if config.segment_jitter_ms == 0 {
             return config.segment_ms;
@@ -223,12 +224,12 @@ impl Log {
         config.segment_ms.saturating_sub(u64::try_from(less).unwrap_or(0))
     }
 
-    /// Closes the last segment and begins one at `base_offset`.
+    /// Closes the active segment and starts a new one at `base_offset`.
     pub(crate) fn roll(&self, writer: &mut Writer, now: Now, base_offset: i64) -> Result<(), LogError> {
         let (closing, ahead) = {
             let mut view = self.view.lock();
-            // A replica's segment may begin with its first batch, far behind what compaction has removed. If that was not written,
-            // what comes instead may lie before it.
+            // On a follower, the active segment may start at its first batch, after a large compaction gap. If writing
+            // that batch failed, the next batch may have a lower offset than the segment.
             let ahead = view.segments.last().is_some_and(|segment| base_offset < segment.base_offset);
             let closing = view.segments.last_mut().map(|segment| {
                 segment.add_time_entry();
@@ -237,10 +238,10 @@ impl Log {
             (closing, closing.filter(|_| ahead))
         };
         if let Some(closing) = closing {
-            // Before one that is ahead all are closed.
+            // If the active segment is ahead, it is empty and the segments before it are already closed.
             if ahead.is_none() {
                 self.write_indexes(closing)?;
-                // What was synced so far had no indexes, which are believed after a loss of power.
+                // Earlier syncs did not cover the indexes, which recovery trusts after a power loss.
                 writer.unsynced.insert(closing);
             }
             self.take_snapshot(writer, base_offset)?;
@@ -270,7 +271,7 @@ impl Log {
         let path = self.file_path(base_offset, names::LOG);
         let create = || {
             let file = self.dir.open(&path, OpenMode::Create)?;
-            // A file of this name that is not in the log is the leftover of a failed attempt.
+            // An existing file with this name is left over from a failed attempt.
             if file.len_bytes()? > 0 {
                 file.truncate(0)?;
             }
@@ -279,7 +280,7 @@ impl Log {
         create().map_err(|source| self.dir.write_failed("create", &path, source))
     }
 
-    /// The file that appends go to.
+    /// Returns the active segment's file, opening it if needed.
     pub(crate) fn active_file(
         &self,
         writer: &mut Writer,
@@ -312,7 +313,7 @@ impl<'a> Appending<'a> {
         }
     }
 
-    /// The place of the next batch's result, which is a refusal until it is settled.
+    /// Adds a result slot for the next batch and returns its index. The slot holds an error until it is set.
     fn next_index(&mut self) -> usize {
         self.results.push(Err(AppendError::Log(LogError::Closed)));
         self.results.len() - 1
@@ -324,8 +325,8 @@ impl<'a> Appending<'a> {
         }
     }
 
-    /// Where a producer's first batch has failed just now, those that came with it are not taken in its stead: it would be out
-    /// of order for ever (ADR 14). `begun` has the producers whose first batches came along.
+    /// Rejects a batch if its producer's first batch has just failed in the same call. Accepting it would leave the
+    /// first batch permanently out of order (ADR 14). `begun` holds the producers whose first batch is in this call.
     fn check_begun(&self, begun: &mut BTreeSet<ProducerId>, header: &BatchHeader) -> Result<(), AppendError> {
         let (producer_id, sequence) = (header.producer_id, header.base_sequence);
         if producer_id.get() >= 0 && sequence == 0 {
@@ -338,7 +339,7 @@ impl<'a> Appending<'a> {
         Ok(())
     }
 
-    /// Checks a batch against its producer's state, stamps it and adds it to the group.
+    /// Validates a batch against its producer's state, assigns its offset and leader epoch, and adds it to the group.
     fn add_client_batch(
         &mut self,
         index: usize,
@@ -346,7 +347,8 @@ impl<'a> Appending<'a> {
         leader_epoch: LeaderEpoch,
     ) -> Result<(), AppendError> {
         let ValidatedBatch { mut batch, header, origin, log_append_time } = validated;
-        // A replica takes what is in its leader's log, whatever the topic's segments hold by now.
+        // Only the leader checks this. A follower accepts the leader's batches regardless of the current
+        // `segment.bytes`.
         let (size_bytes, max_bytes) = (header.size_bytes as u64, self.config.segment_bytes);
         if max_bytes < size_bytes {
             return Err(AppendError::LargerThanSegment { size_bytes, max_bytes });
@@ -365,14 +367,15 @@ impl<'a> Appending<'a> {
             Prepared::Stateless => None,
             Prepared::Update(entry) => Some(entry),
             Prepared::Duplicate(earlier) => {
-                // The earlier one may still wait in this group. Its write decides for both.
+                // The original may still be in this group, so write the group first. If that fails, both fail.
                 self.write_group()?;
                 self.settle(index, Ok(self.duplicate_of(earlier)));
                 return Ok(());
             }
             Prepared::Ended { is_repeated } => {
-                // Whoever is told so may go on with the next transaction, so what has ended this one must be committed. Say that the
-                // marker lies at 150, and others have written up to 900 since: whoever asks again waits for 150 all the same.
+                // After this response the producer may start its next transaction, so the earlier marker must be
+                // committed first. Wait only for that marker: if it is at 150 and the log has since grown to 900, a
+                // retry waits for 150.
                 self.write_group()?;
                 if let (AppendOrigin::EndOfTransaction(ended), false) = (origin, is_repeated) {
                     self.writer.producers.void_admissions(header.producer_id, ended.number);
@@ -407,7 +410,8 @@ impl<'a> Appending<'a> {
         Ok(())
     }
 
-    /// Soon after an election, a producer's batch may come before those that it sent to the leader before.
+    /// Shortly after an election, returns a retriable error for a batch that may have overtaken batches sent to the
+    /// previous leader.
     fn check_not_ahead(&self, header: &BatchHeader) -> Result<(), AppendError> {
         let Some(elected) = self.writer.elected else { return Ok(()) };
         let Some(gap) = self.writer.producers.gap_before(header) else { return Ok(()) };
@@ -431,8 +435,7 @@ impl<'a> Appending<'a> {
             log_append_time: TimestampMs(earlier.timestamp),
             log_start_offset: self.log.log_start_offset(),
             is_duplicate: true,
-            // The batch may be in the log and not on the disk yet; then its second acknowledgement waits as its
-            // first one does.
+            // The original may not be synced yet. In that case the duplicate's acknowledgement waits for the sync too.
             sync_up_to: self
                 .config
                 .flush_messages
@@ -455,7 +458,7 @@ impl<'a> Appending<'a> {
             return Err(AppendError::UnexpectedOffset { base_offset: header.base_offset, log_end_offset });
         }
         let epoch = header.partition_leader_epoch;
-        // No checksum covers the epoch, and no leader has batches of a later one.
+        // The CRC does not cover the epoch. A leader has no batches from a later epoch, so this one is corrupt.
         if leader_epoch < epoch {
             return Err(AppendError::LeaderEpochAhead { epoch, leader_epoch });
         }
@@ -465,10 +468,10 @@ impl<'a> Appending<'a> {
         }
         let facts = self.make_room(base_offset, header)?;
         if self.log.latest_epoch().unwrap_or(LeaderEpoch::NONE) != epoch {
-            // The epoch is only known to begin here once everything before it is in the log.
+            // Write the earlier batches first: only then is the new epoch's start offset certain.
             self.write_group()?;
-            // What compaction has left out before its first batch may have been of either epoch. A replica that has records
-            // there, and none of this epoch, must not take them for the leader's.
+            // Records that compaction removed before this batch may have belonged to either epoch. Start the epoch at
+            // the beginning of the gap, so that a replica with older-epoch records there detects the divergence.
             self.log.take_over_epoch(self.writer, epoch.get(), self.next_offset)?;
         }
         let marker = marker_of(header, &bytes);
@@ -502,7 +505,7 @@ impl<'a> Appending<'a> {
         self.group.batches.push(GroupBatch { bytes, facts, record_count, index, log_append_time });
     }
 
-    /// Makes sure that the last segment takes the batch, rolling it where it does not.
+    /// Rolls the active segment if the batch does not fit into it.
     fn make_room(&mut self, base_offset: i64, header: &BatchHeader) -> Result<BatchFacts, AppendError> {
         let last_offset = base_offset
             .checked_add(i64::from(header.last_offset_delta))
@@ -523,7 +526,8 @@ impl<'a> Appending<'a> {
         let full = if let Some(full) = is_full() {
             full
         } else {
-            // The first segment tells where the log begins. What a compacted one begins with may lie far behind.
+            // The first segment's base offset defines the log start, although the first batch of a compacted log may
+            // come much later.
             self.log.roll(self.writer, self.now, self.next_offset)?;
             is_full().unwrap_or(true)
         };
@@ -531,15 +535,16 @@ impl<'a> Appending<'a> {
             self.write_group()?;
         }
         if full {
-            // It begins where the last one ends, whatever compaction has left out between them: so a recovery knows a gap between
-            // two segments for what a loss of power has taken. Where offsets are too far apart, it begins with the batch.
+            // Start the new segment where the last one ends, even across a compaction gap. Recovery can then treat any
+            // gap between segments as data lost in a power failure. Only if the relative offsets would overflow does
+            // the segment start at the batch.
             let is_near = last_offset.saturating_sub(self.next_offset) <= i64::from(i32::MAX);
             self.log.roll(self.writer, self.now, if is_near { self.next_offset } else { base_offset })?;
         }
         Ok(facts)
     }
 
-    /// Writes the group and lets readers see it; or, when the write fails, takes all of it back.
+    /// Writes the group and makes it visible to readers. If the write fails, undoes the whole group.
     fn write_group(&mut self) -> Result<(), LogError> {
         let group = std::mem::take(&mut self.group);
         if group.batches.is_empty() {
@@ -575,7 +580,7 @@ impl<'a> Appending<'a> {
         let error = self.log.dir.write_failed("append to", &path, source);
         if matches!(error, LogError::DiskFull { .. }) {
             add(&self.log.dir.shared.counters.disk_full_count, 1);
-            // What was written of the batches must not be found by a recovery, nor stay in the way of the next append.
+            // Remove the partial write, so that neither recovery nor the next append encounters it.
             if let Err(source) = file.truncate(position) {
                 let error = LogError::io("roll back a failed append to", &path, source);
                 self.log.dir.take_offline(&error);
@@ -592,7 +597,7 @@ impl<'a> Appending<'a> {
         add(&counters.appended_batch_count, group.batches.len() as u64);
         add(&counters.appended_bytes, group.bytes);
         if !group.transactional.is_empty() {
-            // Before the high watermark can pass them.
+            // Publish the transactions before the high watermark can pass them.
             log.publish_transactions(&mut self.writer.producers, &group.transactional, &group.ended);
         }
         // Dropped outside the lock.
@@ -606,7 +611,7 @@ impl<'a> Appending<'a> {
                         Box::new(TailRing::new(Arc::clone(&log.dir.shared.tail_memory)))
                     })),
                     Tail::Dropped => {
-                        // It reaches up to the log's end, or there is none.
+                        // The ring must reach the log end offset, so drop it.
                         old_ring = view.ring.take();
                         None
                     }
@@ -655,7 +660,7 @@ impl<'a> Appending<'a> {
     }
 }
 
-/// The whole batches at the front of what a leader sent, each with its header and checked.
+/// Splits the leader's data into complete batches, and validates their CRCs and offsets.
 fn split_batches(mut records: Bytes) -> Result<Vec<(BatchHeader, Bytes)>, AppendError> {
     use chronik_protocol::records::BatchError;
 

@@ -1,6 +1,6 @@
-//! Big-endian numbers out of untrusted bytes, and into a buffer.
+//! Reads big-endian integers and strings from untrusted bytes, and writes them to a buffer.
 
-/// Reads numbers one after the other; `None` at the end of the bytes, for good.
+/// Reads values sequentially. Each method returns `None` if too few bytes are left.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ByteReader<'a> {
     rest: &'a [u8],
@@ -53,14 +53,14 @@ impl<'a> ByteReader<'a> {
         Some(head)
     }
 
-    /// A string after its length in 16 bits.
+    /// Reads a string with a 16-bit length prefix.
     pub(crate) fn read_str(&mut self) -> Option<&'a str> {
         let len = self.read_u16()?;
         std::str::from_utf8(self.read_bytes(usize::from(len))?).ok()
     }
 }
 
-/// A string after its length in 16 bits; the names written so are far shorter.
+/// Writes a string with a 16-bit length prefix. It is used only for names, which are far shorter than the maximum.
 pub(crate) fn put_str(out: &mut Vec<u8>, text: &str) {
     let len = u16::try_from(text.len()).expect("names are bounded by a file system's 255 bytes");
     put_u16(out, len);

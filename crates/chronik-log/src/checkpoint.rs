@@ -1,13 +1,14 @@
-//! The checkpoint of a log directory: all that a restart needs to know of its partitions without looking at their
-//! data.
+//! The checkpoint of a log directory: the state that a restart needs to open its partitions without scanning them.
 //!
-//! It is written every few seconds while anything changes. There are two files: one is synced, at most every
-//! [`SYNCED_INTERVAL_MS`]; the other is not, and is the newer one mostly. A restart takes the newest that is whole.
-//! After the process died that is the last one written, synced or not. After a power loss the unsynced one may be
-//! torn, and the synced one is there; both say where each log was synced up to, and nothing above that is believed
-//! then.
+//! The checkpoint is written every few seconds while anything changes, to one of two files. One file is synced,
+//! normally once per [`SYNCED_INTERVAL_MS`]. The other is not synced and is usually newer. A restart uses the newest
+//! intact file:
 //!
-//! Layout: magic, generation, boot id, whether it ends a clean shutdown, number of partitions, the partitions, and the CRC-32C of all that.
+//! - After a process crash, that is the last one written, synced or not.
+//! - After a power loss, the unsynced file may be torn, but the synced one is intact. Both record each log's recovery
+//!   point, and recovery trusts nothing above it.
+//!
+//! Layout: magic, generation, boot id, clean-shutdown flag, partition count, the partitions, and a CRC-32C of all that.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -25,27 +26,27 @@ use crate::segment::Segment;
 
 /// "CHRNKCP" and the version of the format.
 const MAGIC: u64 = u64::from_be_bytes(*b"CHRNKCP1");
-/// The file that is synced.
+/// The name of the synced file.
 const SYNCED: &str = "chronik-checkpoint";
-/// The file that is not.
+/// The name of the unsynced file.
 const RECENT: &str = "chronik-checkpoint.recent";
 
-/// Whether a file's name is that of a checkpoint.
+/// Whether `name` is the name of a checkpoint file.
 pub(crate) fn is_name(name: &str) -> bool {
     name == SYNCED || name == RECENT
 }
 
-/// How often the synced file is renewed while the logs change. What is not synced costs time after a power loss, never
-/// data; a sync costs every appender some.
+/// The interval between synced checkpoints while the logs change. An unsynced checkpoint costs recovery time after a
+/// power loss, but never data, whereas each sync slows down appends.
 pub(crate) const SYNCED_INTERVAL_MS: u64 = 60_000;
-/// The most producers of one log that a checkpoint holds. With more, recovery takes the last snapshot and what was
-/// appended since, as Kafka does.
+/// The maximum number of producers that a checkpoint stores for one log. With more, recovery loads the last snapshot
+/// and replays the later batches, as Kafka does.
 const PRODUCERS_MAX: usize = 1000;
-/// What a partition says of its producers; anything else is what earlier versions wrote.
+/// Flags that say whether a partition's producer state follows. Any other value means the encoding of earlier versions.
 const WITHOUT_PRODUCERS: u8 = 0;
 const WITH_PRODUCERS: u8 = 2;
-/// Added to either where something of transactions follows: those whose markers may not be committed, and how many entries the index
-/// of aborted ones has for each segment. Earlier versions can read what is without that.
+/// A flag that is added if transaction state follows: the transactions whose markers may be uncommitted, and the number
+/// of transaction index entries of each segment. Earlier versions can read checkpoints without this flag.
 const WITH_TRANSACTIONS: u8 = 4;
 
 /// One partition in a checkpoint.
@@ -56,7 +57,7 @@ pub(crate) struct PartitionCheckpoint {
     pub(crate) log_start_offset: i64,
     pub(crate) log_end_offset: i64,
     pub(crate) high_watermark: i64,
-    /// Everything below was synced.
+    /// The offset below which the log was synced.
     pub(crate) recovery_point: i64,
     pub(crate) segments: Vec<Segment>,
     pub(crate) epochs: EpochCache,
@@ -64,7 +65,7 @@ pub(crate) struct PartitionCheckpoint {
     pub(crate) producers: Option<ProducerState>,
 }
 
-/// A checkpoint as it was read.
+/// A decoded checkpoint.
 #[derive(Debug, Default)]
 pub(crate) struct Checkpoint {
     pub(crate) generation: u64,
@@ -113,8 +114,8 @@ impl CheckpointWriter {
         for segment in segments {
             put_segment(out, segment);
         }
-        // An epoch without records may give way to another leader's history, of which nothing but its records tells the next
-        // process. They tell it of an epoch that begins here, too.
+        // Omit an epoch without records. Another leader's history may replace it, and a restart can detect that only
+        // from the records. Recovery also finds an epoch that starts here from its records.
         let [_, log_end_offset, ..] = offsets;
         let with_records = || epochs.entries().iter().filter(|entry| entry.start_offset < log_end_offset);
         put_len(out, with_records().count());
@@ -139,7 +140,7 @@ impl CheckpointWriter {
         self.count += 1;
     }
 
-    /// Adds what an earlier checkpoint says of a partition.
+    /// Copies a partition from an earlier checkpoint.
     pub(crate) fn carry(&mut self, earlier: &PartitionCheckpoint) {
         let offsets = [
             earlier.log_start_offset,
@@ -175,7 +176,7 @@ fn put_segment(out: &mut Vec<u8>, segment: &Segment) {
     put_i64(out, segment.created_ms);
     put_i64(out, segment.last_append_ms);
     put_u64(out, segment.bytes_since_index);
-    // Only what is in the index files counts; recovery does not miss the other entries.
+    // Count only the entries in the index files. Recovery does not need the unwritten ones.
     put_u32(out, segment.offset_index.on_disk_count());
     put_u32(out, segment.time_index.on_disk_count());
     let last = segment.offset_index.last_on_disk();
@@ -246,7 +247,7 @@ fn read_partition(reader: &mut ByteReader<'_>) -> Option<PartitionCheckpoint> {
     })
 }
 
-/// Reads a checkpoint; `None` when it is not whole or does not check.
+/// Decodes a checkpoint. Returns `None` if it is incomplete or corrupt.
 pub(crate) fn decode(contents: &[u8]) -> Option<Checkpoint> {
     let (covered, crc) = contents.split_last_chunk::<4>()?;
     if u32::from_be_bytes(*crc) != crc32c::crc32c(covered) {
@@ -266,12 +267,12 @@ pub(crate) fn decode(contents: &[u8]) -> Option<Checkpoint> {
     reader.rest().is_empty().then_some(Checkpoint { generation, boot_id, clean, partitions })
 }
 
-/// What is found of the two files.
+/// The result of loading the two checkpoint files.
 #[derive(Debug, Default)]
 pub(crate) struct Loaded {
-    /// The newest checkpoint that is whole.
+    /// The newest intact checkpoint.
     pub(crate) checkpoint: Option<Checkpoint>,
-    /// Files that are not.
+    /// The files that are corrupt or unreadable.
     pub(crate) damaged: Vec<PathBuf>,
 }
 
@@ -297,7 +298,7 @@ pub(crate) fn load(disk: &dyn Disk, dir: &Path) -> Loaded {
     loaded
 }
 
-/// Puts a checkpoint in place of the older one of its file.
+/// Replaces the synced or the unsynced checkpoint file.
 pub(crate) fn store(disk: &dyn Disk, dir: &Path, contents: &[u8], synced: bool) -> io::Result<()> {
     if synced {
         disk.replace_file(&dir.join(SYNCED), contents)?;
@@ -309,7 +310,7 @@ pub(crate) fn store(disk: &dyn Disk, dir: &Path, contents: &[u8], synced: bool) 
     disk.rename(&temporary, &dir.join(RECENT))
 }
 
-/// Fails where the disk is too full for a checkpoint of `len_bytes`.
+/// Fails if the disk is too full for a checkpoint of `len_bytes`.
 pub(crate) fn require_room(disk: &dyn Disk, dir: &Path, len_bytes: u64) -> io::Result<()> {
     let file = disk.open(&dir.join(format!("{RECENT}{}", names::TMP)), OpenMode::Create)?;
     file.truncate(0)?;

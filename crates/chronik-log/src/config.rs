@@ -1,12 +1,12 @@
-//! What can be set about a log, under Kafka's own names.
+//! Log settings, under Kafka's names.
 //!
-//! [`LogConfig`] is the part of a topic's configuration that the log obeys; it may change while the log runs.
-//! [`ManagerOptions`] is the broker's part, read once at start. Fields carry Kafka's name with the dots made
-//! underscores; the documentation gives the name, so that a message can say it.
+//! [`LogConfig`] holds the topic settings that affect a log, and can change at runtime. [`ManagerOptions`] holds the
+//! broker settings, which are read once at startup. Fields are named after Kafka's settings, with underscores for dots,
+//! and their documentation gives the exact name.
 
 use chronik_protocol::records::{Compression, TimestampType};
 
-/// What becomes of old records (`cleanup.policy`).
+/// How old records are removed (`cleanup.policy`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CleanupPolicy {
     /// Segments beyond the retention limits are deleted.
@@ -24,21 +24,21 @@ impl CleanupPolicy {
     pub const COMPACT_AND_DELETE: Self = Self { delete: true, compact: true };
 }
 
-/// A topic's settings as far as its logs obey them.
+/// The topic settings that affect a log.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LogConfig {
     /// `segment.bytes`: a segment does not grow beyond this.
     pub segment_bytes: u64,
     /// `segment.ms`: a segment with data is closed after this long.
     pub segment_ms: u64,
-    /// `segment.jitter.ms`: the most that may be taken off `segment_ms`, differently for each log, so that
-    /// segments do not all roll at once.
+    /// `segment.jitter.ms`: the maximum amount subtracted from `segment_ms`. It differs per log, so that segments do
+    /// not all roll at once.
     pub segment_jitter_ms: u64,
-    /// `segment.index.bytes`: an offset index that reaches this closes its segment.
+    /// `segment.index.bytes`: a segment is rolled when an index reaches this size.
     pub segment_index_bytes: u64,
     /// `index.interval.bytes`: log bytes between two index entries.
     pub index_interval_bytes: u64,
-    /// `retention.ms`: a segment whose newest record is older is deleted; `None` (−1) keeps it for ever.
+    /// `retention.ms`: a segment whose newest record is older than this is deleted; `None` (−1) sets no limit.
     pub retention_ms: Option<u64>,
     /// `retention.bytes`: beyond this the oldest segments are deleted; `None` (−1) sets no limit.
     pub retention_bytes: Option<u64>,
@@ -46,7 +46,7 @@ pub struct LogConfig {
     pub cleanup_policy: CleanupPolicy,
     /// `compression.type`: the codec in which batches are stored; `None` (`producer`) keeps each batch's own.
     pub compression_type: Option<Compression>,
-    /// `compression.gzip.level`, `.lz4.level` or `.zstd.level`, whichever belongs to `compression_type`; `None` takes
+    /// `compression.gzip.level`, `.lz4.level` or `.zstd.level`, whichever matches `compression_type`; `None` selects
     /// the codec's default.
     pub compression_level: Option<i32>,
     /// `min.cleanable.dirty.ratio`: the share of a compacted log that must be uncleaned before it is cleaned again,
@@ -54,27 +54,28 @@ pub struct LogConfig {
     pub min_cleanable_dirty_ratio: f64,
     /// `min.compaction.lag.ms`: a segment whose newest record is younger is not cleaned.
     pub min_compaction_lag_ms: u64,
-    /// `max.compaction.lag.ms`: a segment whose first record is older is cleaned whatever the ratio, and is closed for
-    /// that where it is still appended to; `None` sets no limit.
+    /// `max.compaction.lag.ms`: a segment whose first record is older than this is cleaned regardless of the dirty
+    /// ratio, and is rolled first if it is active; `None` sets no limit.
     pub max_compaction_lag_ms: Option<u64>,
-    /// `delete.retention.ms`: how long a tombstone stays after a clean first found it.
+    /// `delete.retention.ms`: how long a tombstone is retained after compaction first encounters it.
     pub delete_retention_ms: u64,
     /// `max.message.bytes`: the largest batch that a client may append.
     pub max_message_bytes: usize,
     /// `message.timestamp.type`.
     pub message_timestamp_type: TimestampType,
-    /// `message.timestamp.before.max.ms`: how far in the past a record's timestamp may lie; `None` sets no limit.
+    /// `message.timestamp.before.max.ms`: how far in the past a record's timestamp may be; `None` sets no limit.
     pub message_timestamp_before_max_ms: Option<u64>,
-    /// `message.timestamp.after.max.ms`: how far in the future a record's timestamp may lie; `None` sets no limit.
+    /// `message.timestamp.after.max.ms`: how far in the future a record's timestamp may be; `None` sets no limit.
     pub message_timestamp_after_max_ms: Option<u64>,
-    /// `flush.messages`: after this many records the log asks to be synced; `None` leaves it to the system.
+    /// `flush.messages`: the log requests a sync after this many records; `None` leaves flushing to the operating
+    /// system.
     pub flush_messages: Option<u64>,
-    /// `flush.ms`: data older than this is synced; `None` leaves it to the system.
+    /// `flush.ms`: data older than this is synced; `None` leaves flushing to the operating system.
     pub flush_ms: Option<u64>,
     /// `file.delete.delay.ms`: how long a deleted segment's files stay under their `.deleted` name.
     pub file_delete_delay_ms: u64,
-    /// Not a setting: whether nobody knows the topic, so that the log may be a compacted one whatever `cleanup_policy` says.
-    /// Then a recovery takes gaps in it for normal, and keeps what it would remove of another log.
+    /// Not a setting: whether the topic is missing from the metadata, so that the log may be compacted regardless of
+    /// `cleanup_policy`. Recovery then accepts offset gaps, and keeps data that it would remove from other logs.
     pub is_topic_unknown: bool,
 }
 
@@ -115,27 +116,27 @@ impl Default for LogConfig {
 /// The broker's settings for all its logs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ManagerOptions {
-    /// What the operating system calls this boot (`/proc/sys/kernel/random/boot_id`). After a start under another
-    /// id only what was synced is believed without a look.
+    /// The operating system's boot id (`/proc/sys/kernel/random/boot_id`). If it has changed since the last checkpoint,
+    /// recovery trusts only synced data and validates the rest.
     pub boot_id: String,
-    /// How long between two checkpoints.
+    /// The interval between checkpoints.
     pub checkpoint_interval_ms: u64,
-    /// Bytes appended since the last checkpoint that make the next one due at once. They bound the time that a
-    /// restart spends on checking what was appended.
+    /// A checkpoint is written early once this many bytes have been appended since the last one. This bounds the data
+    /// that a restart must validate.
     pub checkpoint_bytes_max: u64,
     /// `log.retention.check.interval.ms`.
     pub retention_check_interval_ms: u64,
-    /// `producer.id.expiration.ms`: a producer that was silent for this long is forgotten.
+    /// `producer.id.expiration.ms`: the state of a producer expires after it has been idle for this long.
     pub producer_id_expiration_ms: u64,
-    /// The most bytes of recent batches that one log keeps in memory.
+    /// The maximum size of one log's tail ring, which caches recent batches.
     pub tail_ring_bytes_max: u64,
-    /// The most bytes of recent batches that all logs together keep in memory.
+    /// The maximum total size of all tail rings.
     pub tail_memory_bytes_max: u64,
-    /// A log that was not appended to for this long gives its recent batches' memory back.
+    /// A log frees its tail ring after this long without an append.
     pub tail_idle_ms: u64,
-    /// The most segment and index files that are kept open for reading. Unsent responses may hold half of them.
+    /// The maximum number of segment and index files kept open for reading. Unsent responses may pin half of them.
     pub open_files_max: usize,
-    /// The most segment files that are kept open to append to; the other logs open theirs for each append.
+    /// The maximum number of active segments kept open. Other logs open their file for each append.
     pub active_files_max: usize,
 }
 

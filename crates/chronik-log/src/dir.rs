@@ -1,4 +1,5 @@
-//! What the logs of one log directory share: its disk, whether it still works, and what is to be noted there.
+//! State that logs share. [`LogDir`] is one log directory: its disk, its offline state, its journal, and the flags that
+//! schedule checkpoints. [`Shared`] holds the caches, limits and listeners of all directories.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -22,18 +23,18 @@ use crate::removal::RemovalQueue;
 use crate::stats::{LogCounters, add};
 use crate::tail_ring::MemoryBudget;
 
-/// Places that wait to be looked at out of turn. Whoever stumbles there again says so again.
+/// The maximum number of queued corruption reports. Further ones are dropped; the next failed read reports them again.
 const SUSPECTS_MAX: usize = 64;
 
-/// From how many files on all of the file system is synced instead of each file. A sync of one takes some 3 ms, so that these
-/// take 200 ms; all of a file system with ten thousand new partitions takes 2 s. It waits for other programs' data too, but so
-/// does each single sync, for a part of it, beside a program that writes all the time.
+/// With at least this many files, the whole file system is synced instead of each file. One file takes about 3 ms, so
+/// 64 take 200 ms, while a file system with 10,000 new partitions takes 2 s. `syncfs` also waits for other programs'
+/// data, but next to a program that writes constantly, each single sync waits for part of that too.
 const SYNCED_TOGETHER_MIN: usize = 64;
 
-/// Called when something is to be seen to at once.
+/// A callback that signals urgent work or an event.
 pub(crate) type Waker = Box<dyn Fn() + Send + Sync>;
 
-/// What all log directories of a broker share.
+/// The state that all log directories of a broker share.
 pub(crate) struct Shared {
     pub(crate) options: ManagerOptions,
     pub(crate) files: FileCache,
@@ -44,12 +45,13 @@ pub(crate) struct Shared {
     pub(crate) waker: OnceLock<Waker>,
     pub(crate) offline_listener: OnceLock<Waker>,
     pub(crate) loss_listener: OnceLock<Waker>,
-    /// Where readers have stumbled over what is on the disk.
+    /// Offsets at which readers suspect corruption, queued for the scrubber.
     suspects: Mutex<VecDeque<(TopicPartition, i64)>>,
     pub(crate) scrub_waker: OnceLock<Waker>,
-    /// Records are gone that were in some log when the last process ended.
+    /// Whether any log has lost records that it had when the previous process exited.
     has_lost_records: AtomicBool,
-    /// Numbers the logs, so that a file of a deleted log is never taken for one of its successor.
+    /// The source of file generations, which keep a cached file of a deleted log from being mistaken for one of its
+    /// successor.
     next_file_number: AtomicU64,
 }
 
@@ -76,8 +78,8 @@ impl Shared {
         self.next_file_number.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Notes that records are gone which were in a log when the last process ended. Called before a recovery changes
-    /// anything that shows it.
+    /// Reports that a log has lost records that it had when the previous process exited. Call this before recovery
+    /// changes the evidence.
     pub(crate) fn note_loss(&self) {
         if !self.has_lost_records.swap(true, Ordering::AcqRel)
             && let Some(tell) = self.loss_listener.get()
@@ -90,14 +92,14 @@ impl Shared {
         self.has_lost_records.load(Ordering::Acquire)
     }
 
-    /// Tells whoever listens that a directory is offline.
+    /// Notifies the listener that a directory is offline.
     pub(crate) fn tell_offline(&self) {
         if let Some(tell) = self.offline_listener.get() {
             tell();
         }
     }
 
-    /// Has the scrubber look at what follows an offset, soon.
+    /// Asks the scrubber to verify the batches from `offset` on soon.
     pub(crate) fn suspect(&self, partition: &TopicPartition, offset: i64) {
         {
             let mut suspects = self.suspects.lock();
@@ -128,38 +130,42 @@ pub(crate) struct LogDir {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) path: PathBuf,
     pub(crate) shared: Arc<Shared>,
-    /// Where many files can be synced together. It is opened with the directory, and tells what could not be written since.
+    /// The file system, if it can be synced as a whole. It is opened with the directory, so that it reports all
+    /// writeback errors since then.
     file_system: Option<Arc<dyn FileSystem>>,
-    /// The file system has failed to write something, perhaps another program's.
+    /// Set once a file system sync has failed, possibly because of another program's data. Files are then synced
+    /// individually.
     syncs_singly: AtomicBool,
     offline: OnceLock<Arc<str>>,
     journal: Mutex<Journal>,
-    /// The generation of `journal`, readable without its lock. A log that noted itself under an older generation
-    /// notes itself again before it writes.
+    /// The generation of `journal`, readable without its lock. A log whose last entry is from an older generation
+    /// writes a new entry before it appends.
     generation: AtomicU64,
-    /// Whether directories of partitions may have got other names that a power loss would take back.
+    /// Whether partition directories may have been renamed without a sync, so that a power loss could undo the rename.
     has_unsynced_renames: AtomicBool,
-    /// Journals that nothing is added to any more, with notes of deletions that are to be synced with the renames.
+    /// Closed journals whose deletion entries must be synced together with the renames.
     unsynced_journals: Mutex<Vec<(PathBuf, Arc<dyn DiskFile>)>>,
-    /// Held while renames are synced: whoever has had it knows that those before are durable. Locked before the journal.
+    /// Held while renames are synced, so that a thread that acquires it knows that earlier renames are durable. Lock
+    /// order: before `journal`.
     syncing_renames: Mutex<()>,
     /// Bytes appended since the last checkpoint.
     uncheckpointed_bytes: AtomicU64,
-    /// Whether a log's start moved, so that segments can go.
+    /// Whether a log start offset has advanced, so that segments can be deleted.
     start_moved: AtomicBool,
     /// Whether anything changed since the last checkpoint.
     changed: AtomicBool,
-    /// Whether the journal was told, since the last synced checkpoint, what must outlast a power loss. Then the next one
-    /// is synced too: with it goes the journal, and an older checkpoint without the journal speaks of what is no more.
+    /// Whether the journal has received an entry that must survive a power loss since the last synced checkpoint. If
+    /// so, the next checkpoint is synced too, because it deletes the journal, and the older checkpoint is wrong without
+    /// it.
     has_synced_notes: AtomicBool,
-    /// Whether a recovery has noted a cut that is to be synced before anybody appends.
+    /// Whether recovery has journaled a truncation that must be synced before any append.
     has_unsynced_cuts: AtomicBool,
-    /// Whether the file that says how far logs were cleaned is behind.
+    /// Whether the cleaner checkpoint file is out of date.
     cleaner_offsets_changed: AtomicBool,
-    /// Held while that file is written.
+    /// Held while the cleaner checkpoint file is written.
     pub(crate) cleaner_offsets: Mutex<()>,
-    /// Notes that a full disk has not taken. Each is written as soon as there is room for it. Locked after a log's writer,
-    /// and before the journal.
+    /// Journal entries that could not be written because the disk was full. They are written once space is available.
+    /// Lock order: after a log's `writer` and before `journal`.
     owed_notes: Mutex<BTreeSet<(TopicPartition, NoteKind)>>,
     pub(crate) removals: RemovalQueue,
 }
@@ -177,14 +183,14 @@ impl LogDir {
             offline: OnceLock::new(),
             journal,
             generation: AtomicU64::new(0),
-            // The last process may have left some.
+            // The previous process may have left unsynced renames.
             has_unsynced_renames: AtomicBool::new(true),
             unsynced_journals: Mutex::default(),
             syncing_renames: Mutex::new(()),
             uncheckpointed_bytes: AtomicU64::new(0),
             start_moved: AtomicBool::new(false),
             changed: AtomicBool::new(false),
-            // The last process may have left some.
+            // The previous process may have left such entries.
             has_synced_notes: AtomicBool::new(true),
             has_unsynced_cuts: AtomicBool::new(false),
             cleaner_offsets_changed: AtomicBool::new(false),
@@ -204,7 +210,7 @@ impl LogDir {
         self.partition_path(partition).join(names::file(offset, extension))
     }
 
-    /// Fails once the directory is offline.
+    /// Fails if the directory is offline.
     pub(crate) fn check_online(&self) -> Result<(), LogError> {
         match self.offline.get() {
             None => Ok(()),
@@ -217,7 +223,7 @@ impl LogDir {
         self.offline.get().cloned()
     }
 
-    /// Takes the directory offline, for good (LOG-3).
+    /// Takes the directory offline until the broker restarts (LOG-3).
     pub(crate) fn take_offline(&self, error: &LogError) {
         let reason: Arc<str> = error.to_string().into();
         if self.offline.set(reason).is_ok() {
@@ -227,7 +233,7 @@ impl LogDir {
         }
     }
 
-    /// Removes the word of a failed sync, once all that it may be about was written anew.
+    /// Removes the failed-sync marker. Call this once all data that the failure may have affected has been rewritten.
     pub(crate) fn forget_failed_sync(&self) {
         let mark = self.path.join(names::SYNC_FAILED);
         if let Err(error) = self.disk.remove_file_if_there(&mark) {
@@ -235,8 +241,8 @@ impl LogDir {
         }
     }
 
-    /// What a failed write means: a full disk and too many open files are only reported, as both pass; anything else
-    /// takes the directory offline.
+    /// Handles a failed write. A full disk and too many open files are transient, so they are only reported. Any other
+    /// error takes the directory offline.
     pub(crate) fn write_failed(&self, attempt: &'static str, path: &Path, source: io::Error) -> LogError {
         let passes = is_disk_full(&source) || is_out_of_files(&source);
         let error = LogError::io(attempt, path, source);
@@ -246,19 +252,20 @@ impl LogDir {
         error
     }
 
-    /// What a failed step of a cut means: the directory is offline, as the log is neither what it was nor what it was
-    /// to become.
+    /// Handles a failed step of a truncation or segment swap. The log is left half changed, so the directory goes
+    /// offline.
     pub(crate) fn cut_failed(&self, attempt: &'static str, path: &Path, source: io::Error) -> LogError {
         let error = LogError::io(attempt, path, source);
         self.take_offline(&error);
         error
     }
 
-    /// What a failed sync means: the directory is offline, even where the disk was only full, as nobody knows what
-    /// of the data is lost (LOG-3).
+    /// Handles a failed sync. The directory goes offline even if the disk was only full, because it is unknown which
+    /// data was lost (LOG-3).
     ///
-    /// The kernel takes what it could not write for written from then on: the next process reads it all, and its syncs
-    /// succeed without a byte reaching the disk. So a file tells the next process, for as long as the machine runs.
+    /// The kernel marks the unwritten pages clean. The next process would read them from the page cache, and its syncs
+    /// would succeed without writing them. So a marker file warns the next process. The marker needs no sync, because
+    /// it matters only until the machine reboots.
     pub(crate) fn sync_failed(&self, path: &Path, source: io::Error) -> LogError {
         let mark = self.path.join(names::SYNC_FAILED);
         if let Err(error) = self.disk.open(&mark, OpenMode::Create) {
@@ -269,7 +276,7 @@ impl LogDir {
         error
     }
 
-    /// Whether so many files are synced faster by [`sync_all`](Self::sync_all) than one by one, and it can be done.
+    /// Whether [`sync_all`](Self::sync_all) is available and faster than syncing `file_count` files individually.
     pub(crate) fn is_synced_together(&self, file_count: usize) -> bool {
         self.can_sync_all() && SYNCED_TOGETHER_MIN <= file_count
     }
@@ -279,8 +286,8 @@ impl LogDir {
         self.file_system.is_some() && !self.syncs_singly.load(Ordering::Acquire)
     }
 
-    /// Does what [`sync_all`](Self::sync_all) does, but for its failure, which may be another program's: each file tells its own
-    /// then, and the file system is not asked again, as it tells a failure once.
+    /// Like [`sync_all`](Self::sync_all), but a failure only returns false, because it may concern another program's
+    /// data. Files are then synced individually from now on, because the file system reports a failure only once.
     pub(crate) fn try_sync_all(&self) -> bool {
         add(&self.shared.counters.sync_count, 1);
         let is_synced = self.file_system.as_ref().is_some_and(|all| all.sync().is_ok());
@@ -288,7 +295,7 @@ impl LogDir {
         is_synced
     }
 
-    /// Makes everything durable that was written to the directory, and all else on its file system.
+    /// Syncs the whole file system that contains the directory.
     pub(crate) fn sync_all(&self) -> Result<(), LogError> {
         add(&self.shared.counters.sync_count, 1);
         let unsupported = || io::ErrorKind::Unsupported.into();
@@ -300,12 +307,12 @@ impl LogDir {
         self.disk.open(path, mode)
     }
 
-    /// The journal's generation; a log that noted itself under it need not do so again.
+    /// The journal's generation. A log needs only one append entry per generation.
     pub(crate) fn generation(&self) -> u64 {
         self.generation.load(Ordering::Acquire)
     }
 
-    /// Notes in the journal what is about to happen to a topic's partition, and gives the journal's generation.
+    /// Journals a change that is about to be made to a partition, and returns the journal's generation.
     pub(crate) fn note(
         &self,
         partition: &TopicPartition,
@@ -323,19 +330,20 @@ impl LogDir {
             let noted = journal.note(&*self.disk, partition, topic_id, kind, offset);
             let file = noted.map_err(|source| self.write_failed("write the journal", &path, source))?;
             if kind == NoteKind::Delete {
-                // Under the journal's lock: who begins the next one must know that this one is to be synced.
+                // Set this under the journal's lock, so that `start_journal` knows that this journal must be synced.
                 self.has_unsynced_renames.store(true, Ordering::Release);
             }
             (path, journal.generation(), file)
         };
-        // Others may go on with theirs meanwhile.
+        // Sync without the lock, so that other threads can write their entries.
         if kind.is_synced() {
             self.sync_journal(&path, &*file)?;
         }
         Ok(generation)
     }
 
-    /// Notes again what older journals say of a partition, before they go. [`LogDir::sync_journal_now`] is to follow.
+    /// Copies a partition's entries from older journals before those are deleted. Call [`LogDir::sync_journal_now`]
+    /// afterwards.
     pub(crate) fn note_again(&self, partition: &TopicPartition, notes: &[Note]) -> Result<(), LogError> {
         let mut journal = self.journal.lock();
         let path = journal.path();
@@ -346,8 +354,8 @@ impl LogDir {
         Ok(())
     }
 
-    /// Notes that a loss of power has cut a log, of many perhaps. Nobody appends to them before
-    /// [`sync_recovery`](Self::sync_recovery).
+    /// Journals that a power loss has truncated a log. Many logs may be affected, so the entry is not synced here. Call
+    /// [`sync_recovery`](Self::sync_recovery) before any append.
     pub(crate) fn note_cut_in_recovery(
         &self,
         partition: &TopicPartition,
@@ -363,7 +371,7 @@ impl LogDir {
         Ok(())
     }
 
-    /// Makes durable what recoveries have noted. Where that fails the directory is offline.
+    /// Syncs the journal entries that recovery has written. A failure takes the directory offline.
     pub(crate) fn sync_recovery(&self) {
         if self.has_unsynced_cuts.swap(false, Ordering::AcqRel)
             && let Err(error) = self.sync_journal_now()
@@ -372,7 +380,8 @@ impl LogDir {
         }
     }
 
-    /// Notes what makes room on the disk, from which a full disk must not keep anyone. What it has no room for is owed.
+    /// Journals a change that frees disk space. A full disk must not block such a change, so the entry is then
+    /// deferred.
     pub(crate) fn note_or_owe(
         &self,
         partition: &TopicPartition,
@@ -387,7 +396,8 @@ impl LogDir {
         };
         let mut owed = self.owed_notes.lock();
         if kind == NoteKind::Delete {
-            // What its log owed is of no account, and must not come to lie behind the notes of another of its name.
+            // The deleted log's deferred entries are obsolete, and must not follow the entries of a new log with the
+            // same name.
             owed.retain(|(of, _)| of != partition);
         }
         if is_owed {
@@ -396,12 +406,12 @@ impl LogDir {
         Ok(())
     }
 
-    /// Writes the note of a deletion that is owed, before there is another log of the partition's name.
+    /// Writes the partition's deferred deletion entry, if any. Call this before creating a log with the same name.
     pub(crate) fn pay_deletion(&self, partition: &TopicPartition) -> Result<(), LogError> {
         self.pay(partition, TopicId::ZERO, NoteKind::Delete, 0)
     }
 
-    /// Writes the note of a log's start if it is owed. The caller holds the log's writer, and the log is not closed.
+    /// Writes the deferred log start entry, if any. The caller holds the log's `writer`, and the log is not closed.
     pub(crate) fn pay_start(
         &self,
         partition: &TopicPartition,
@@ -411,7 +421,8 @@ impl LogDir {
         self.pay(partition, topic_id, NoteKind::LogStart, start)
     }
 
-    /// In one step: a second note of a deletion would delete the log that has come after the first.
+    /// Writes a deferred entry and dequeues it atomically. A duplicate deletion entry would apply to the partition's
+    /// next log.
     fn pay(
         &self,
         partition: &TopicPartition,
@@ -424,7 +435,7 @@ impl LogDir {
         if owed.contains(&key) {
             self.note(partition, topic_id, kind, offset)?;
             if kind == NoteKind::Delete {
-                // Whoever has made names durable since the deletion did so without its note.
+                // Any sync of the renames since the deletion did not include this entry.
                 self.has_unsynced_renames.store(true, Ordering::Release);
             }
             owed.remove(&key);
@@ -432,7 +443,7 @@ impl LogDir {
         Ok(())
     }
 
-    /// Writes what is owed, as far as there is room. `pay_start` has a log pay its own.
+    /// Writes deferred entries until one fails. `write_deferred_start` makes a log write its own log start entry.
     pub(crate) fn pay_notes(&self, pay_start: impl Fn(&TopicPartition) -> Result<(), LogError>) {
         let owed: Vec<(TopicPartition, NoteKind)> = self.owed_notes.lock().iter().cloned().collect();
         for (partition, kind) in owed {
@@ -445,13 +456,13 @@ impl LogDir {
         }
     }
 
-    /// Makes all that the journal says durable, and the next checkpoint too.
+    /// Syncs the journal, and makes the next checkpoint a synced one.
     pub(crate) fn sync_notes(&self) -> Result<(), LogError> {
         self.mark_synced_notes();
         self.sync_journal_now()
     }
 
-    /// Makes all that the journal says durable.
+    /// Syncs the journal.
     pub(crate) fn sync_journal_now(&self) -> Result<(), LogError> {
         let (path, file) = self.newest_journal();
         file.map_or(Ok(()), |file| self.sync_journal(&path, &*file))
@@ -462,15 +473,15 @@ impl LogDir {
         (journal.path(), journal.file())
     }
 
-    /// With the names in the directory.
+    /// Syncs a journal file and the log directory.
     fn sync_journal(&self, path: &Path, file: &dyn DiskFile) -> Result<(), LogError> {
         let synced = file.sync_data().and_then(|()| self.disk.sync_dir(&self.path));
         synced.map_err(|source| self.sync_failed(path, source))
     }
 
-    /// Starts a new journal, for the checkpoint of `generation` that is about to be made. Where the old one says something
-    /// that is owed to the next log of a deleted one's name, [`sync_renames`](Self::sync_renames) makes it durable. Appends
-    /// wait for the journal, so nothing is synced here.
+    /// Starts a new journal for the upcoming checkpoint of `generation`. This syncs nothing, because appends wait for
+    /// the journal's lock. If the old journal has unsynced deletion entries, [`sync_renames`](Self::sync_renames) syncs
+    /// it later.
     pub(crate) fn start_journal(&self, generation: u64) {
         let mut journal = self.journal.lock();
         if self.has_unsynced_renames.load(Ordering::Acquire)
@@ -479,38 +490,40 @@ impl LogDir {
             self.unsynced_journals.lock().push((journal.path(), file));
         }
         *journal = Journal::new(self.path.clone(), generation);
-        // It takes over the room that the old one keeps, which goes after the checkpoint.
+        // If needed, the new journal takes over the reserved space of the old one, which is deleted after the
+        // checkpoint.
         if let Err(error) = journal.open(&*self.disk) {
             tracing::debug!(dir = %self.path.display(), %error, "cannot create the journal; will retry with its first entry");
         }
         self.generation.store(generation, Ordering::Release);
     }
 
-    /// Has the journals of earlier processes keep no room any more.
+    /// Releases the space reserved by the journals of earlier processes.
     pub(crate) fn take_room_of_older_journals(&self) {
         self.journal.lock().take_room_of_older(&*self.disk);
     }
 
-    /// Leaves the room that the journal keeps to others.
+    /// Releases the journal's reserved space.
     pub(crate) fn give_journal_room_back(&self) {
         if let Err(error) = self.journal.lock().give_room_back() {
             tracing::debug!(dir = %self.path.display(), %error, "cannot release the journal's reserved disk space");
         }
     }
 
-    /// Notes that a partition's directory got another name. The next checkpoint, which knows the log no more, is synced for
-    /// the sake of the next log of the name.
+    /// Records that a partition directory was renamed. The next checkpoint omits that log and is synced, to protect a
+    /// new log with the same name.
     pub(crate) fn mark_renamed(&self) {
         self.has_unsynced_renames.store(true, Ordering::Release);
         self.mark_synced_notes();
     }
 
-    /// Makes the new names durable, and that what they were called is deleted, before something else takes their place:
-    /// what Kafka's checkpoints say of a deleted log has no topic id, and holds until a note or a checkpoint ends it.
+    /// Makes directory renames and their deletion entries durable, before a new log reuses a name. Kafka's checkpoint
+    /// files have no topic ids, so their offsets for a deleted log apply until a journal entry or a checkpoint
+    /// overrides them.
     pub(crate) fn sync_renames(&self) -> Result<(), LogError> {
         let _syncing = self.syncing_renames.lock();
         let mut journals = {
-            // A journal that is begun meanwhile would let go of the one before, which has the note.
+            // Hold the lock: a concurrent `start_journal` would otherwise drop the journal that has the entry.
             let journal = self.journal.lock();
             if !self.has_unsynced_renames.swap(false, Ordering::AcqRel) {
                 return Ok(());
@@ -537,7 +550,7 @@ impl LogDir {
         }
     }
 
-    /// Whether so much was appended since the last checkpoint that the next one is due.
+    /// Whether enough bytes have been appended to make a checkpoint due early.
     pub(crate) fn checkpoint_is_due(&self) -> bool {
         self.uncheckpointed_bytes.load(Ordering::Relaxed) >= self.shared.options.checkpoint_bytes_max
     }
@@ -551,7 +564,7 @@ impl LogDir {
         self.start_moved.swap(false, Ordering::AcqRel)
     }
 
-    /// Asks that the next checkpoint be synced, for the sake of what the journal says that must outlast a power loss.
+    /// Makes the next checkpoint a synced one, because it replaces journal entries that must survive a power loss.
     pub(crate) fn mark_synced_notes(&self) {
         self.has_synced_notes.store(true, Ordering::Release);
         self.mark_changed();
@@ -570,12 +583,12 @@ impl LogDir {
         self.cleaner_offsets_changed.swap(false, Ordering::AcqRel)
     }
 
-    /// Notes that something changed which the next checkpoint must hold.
+    /// Records that the next checkpoint has changes to store.
     pub(crate) fn mark_changed(&self) {
         self.changed.store(true, Ordering::Release);
     }
 
-    /// Whether anything changed since this was asked last; the bytes are counted anew.
+    /// Returns whether anything changed since the last call, and resets the count of appended bytes.
     pub(crate) fn take_changed(&self) -> bool {
         self.uncheckpointed_bytes.store(0, Ordering::Relaxed);
         self.changed.swap(false, Ordering::AcqRel)

@@ -1,4 +1,5 @@
-//! Where each leader epoch starts in a log (KIP-101), and Kafka's `leader-epoch-checkpoint` file.
+//! The leader epoch cache, which holds the start offset of each epoch (KIP-101), and Kafka's `leader-epoch-checkpoint`
+//! file.
 
 use std::fmt::Write as _;
 
@@ -16,7 +17,7 @@ pub(crate) struct EpochCache {
 }
 
 impl EpochCache {
-    /// The entries that can stand together; one that contradicts a later one gives way to it.
+    /// Builds a cache from entries. An entry that conflicts with a later one is dropped.
     pub(crate) fn from_entries(entries: impl IntoIterator<Item = EpochEntry>) -> Self {
         let mut cache = Self::default();
         for entry in entries {
@@ -41,7 +42,7 @@ impl EpochCache {
             && self.latest().is_none_or(|latest| latest.epoch != epoch || start_offset < latest.start_offset)
     }
 
-    /// Notes that `epoch` starts at `start_offset`. Entries that contradict it are dropped.
+    /// Records that `epoch` starts at `start_offset`, and drops conflicting entries. Returns whether the cache changed.
     pub(crate) fn assign(&mut self, epoch: i32, start_offset: i64) -> bool {
         if !self.would_assign(epoch, start_offset) {
             return false;
@@ -53,8 +54,8 @@ impl EpochCache {
         true
     }
 
-    /// The epoch asked for, or the one before it that the log holds, with the offset where the next one starts (the
-    /// log's end for the latest). `None` for an epoch above all known ones.
+    /// Returns the largest known epoch that is at most `epoch`, and its end offset: the start of the next epoch, or the
+    /// log end offset. Returns `None` if `epoch` is above all known epochs.
     pub(crate) fn end_offset_for(&self, epoch: i32, log_end_offset: i64) -> Option<(i32, i64)> {
         if epoch < 0 {
             return None;
@@ -64,7 +65,7 @@ impl EpochCache {
         }
         let next = self.entries.partition_point(|entry| entry.epoch <= epoch);
         let higher = self.entries.get(next)?;
-        // Below the first known epoch the records are gone; the follower is to go on from where the log starts.
+        // Records before the first known epoch are deleted, so the follower continues from the log start offset.
         let found = next.checked_sub(1).and_then(|at| self.entries.get(at));
         Some((found.map_or(epoch, |entry| entry.epoch), higher.start_offset))
     }
@@ -82,7 +83,7 @@ impl EpochCache {
         self.entries.len() != before
     }
 
-    /// Drops the epochs that end at or before `start_offset`; the one that spans it starts there from now on.
+    /// Drops the epochs that end at or before `start_offset`, and moves the start of the first remaining epoch there.
     pub(crate) fn truncate_from_start(&mut self, start_offset: i64) -> bool {
         let spanning = self.entries.partition_point(|entry| entry.start_offset <= start_offset);
         let Some(last) = spanning.checked_sub(1) else { return false };
@@ -102,13 +103,13 @@ impl EpochCache {
     pub(crate) fn to_file(&self) -> String {
         let mut text = format!("0\n{}\n", self.entries.len());
         for entry in &self.entries {
-            writeln!(text, "{} {}", entry.epoch, entry.start_offset).expect("a String takes everything");
+            writeln!(text, "writing to a String cannot fail", entry.epoch, entry.start_offset).expect("a String takes everything");
         }
         text
     }
 
-    /// Reads what [`to_file`](Self::to_file) writes; `None` for anything else. Every line has its end: without that a number
-    /// may have lost digits.
+    /// Parses the output of [`to_file`](Self::to_file), and returns `None` for anything else. The final newline is
+    /// required, because without it the last number may be truncated.
     pub(crate) fn from_file(text: &str) -> Option<Self> {
         let mut lines = text.strip_suffix('\n')?.lines();
         if lines.next()? != "0" {
@@ -158,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn assigning_drops_what_contradicts() {
+    fn assign_drops_conflicting_entries() {
         let mut epochs = cache(&[(1, 0), (2, 10)]);
         assert!(!epochs.assign(2, 20), "the latest epoch keeps its start");
         assert!(!epochs.assign(-1, 20));
@@ -170,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn truncation_from_both_ends() {
+    fn truncation_drops_epochs_from_either_end() {
         let mut epochs = cache(&[(1, 0), (2, 10), (3, 20)]);
         assert!(!epochs.truncate_from_end(21));
         assert!(epochs.truncate_from_end(20));
@@ -182,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_goes_there_and_back() {
+    fn the_file_round_trips() {
         let epochs = cache(&[(0, 0), (5, 1234)]);
         assert_eq!(epochs.to_file(), "0\n2\n0 0\n5 1234\n");
         assert_eq!(EpochCache::from_file(&epochs.to_file()), Some(epochs));

@@ -1,4 +1,4 @@
-//! What can go wrong with a log, and the Kafka error code for each.
+//! The errors of log operations, and their Kafka error codes.
 
 use std::fmt;
 use std::io;
@@ -14,10 +14,10 @@ use chronik_types::{
 /// Why a batch was not appended.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum AppendError {
-    /// The bytes are not one whole, intact batch that may be appended.
+    /// The batch is malformed, corrupt or not allowed.
     #[error("invalid record batch: {0}")]
     Batch(#[source] BatchError),
-    /// The batch is larger than a whole segment may be.
+    /// The batch is larger than a segment.
     #[error("the batch size of {size_bytes} bytes exceeds segment.bytes={max_bytes}")]
     LargerThanSegment {
         /// The size of the batch.
@@ -25,7 +25,7 @@ pub enum AppendError {
         /// `segment.bytes`.
         max_bytes: u64,
     },
-    /// Single records are refused, and the batch with them.
+    /// Some records are invalid, so the whole batch is rejected.
     #[error("{0}")]
     Records(RefusedRecords),
     /// The batch could not be written in the topic's codec.
@@ -40,11 +40,11 @@ pub enum AppendError {
         producer_id: ProducerId,
         /// The first sequence number of the batch.
         sequence: i32,
-        /// The last one that was appended, −1 where there is none.
+        /// The last appended sequence number, or −1 if there is none.
         last_sequence: i32,
     },
-    /// The sequence number is further on than the producer's last one, soon after an election: the batches between them may
-    /// be waiting for the leader before (ADR 14).
+    /// The sequence number leaves a gap shortly after an election. The missing batches may still be in flight to the
+    /// previous leader (ADR 14).
     #[error(
         "producer {producer_id} sent sequence {sequence} after {last_sequence}; earlier batches may still be \
          in flight to the previous leader, so retry this batch after them"
@@ -54,10 +54,10 @@ pub enum AppendError {
         producer_id: ProducerId,
         /// The first sequence number of the batch.
         sequence: i32,
-        /// The last one that was appended, −1 where there is none.
+        /// The last appended sequence number, or −1 if there is none.
         last_sequence: i32,
     },
-    /// The producer is new to the partition, and no more producers may be remembered.
+    /// The producer is new to the partition, and a limit on producer ids is reached.
     #[error("cannot accept a new producer id: {0}")]
     TooManyProducers(LimitReached),
     /// The producer has a newer epoch.
@@ -70,13 +70,13 @@ pub enum AppendError {
         /// The newest epoch that was appended.
         current_epoch: ProducerEpoch,
     },
-    /// A batch outside a transaction from a producer that has one open.
+    /// A producer with an open transaction sent a non-transactional batch.
     #[error("producer {producer_id} sent a non-transactional batch during an open transaction")]
     InvalidTxnState {
         /// The producer.
         producer_id: ProducerId,
     },
-    /// The batch would open a transaction, and nobody has [admitted](crate::Admission) it.
+    /// The batch would open a transaction, but has no valid [guard](crate::Admission).
     #[error(
         "producer {producer_id} has no open transaction on this partition, and the batch was not verified \
          with its transaction coordinator"
@@ -85,14 +85,14 @@ pub enum AppendError {
         /// The producer.
         producer_id: ProducerId,
     },
-    /// The marker of a coordinator that a newer one replaced.
+    /// The marker comes from a coordinator that a newer one has fenced.
     #[error("coordinator epoch {epoch} is older than {current_epoch} for producer {producer_id}")]
     TransactionCoordinatorFenced {
         /// The producer.
         producer_id: ProducerId,
         /// The marker's coordinator epoch.
         epoch: i32,
-        /// The newest that was appended.
+        /// The latest coordinator epoch in the log.
         current_epoch: i32,
     },
     /// A batch replicated from the leader does not start at or after the log's end.
@@ -100,30 +100,29 @@ pub enum AppendError {
     UnexpectedOffset {
         /// The batch's base offset.
         base_offset: Offset,
-        /// The log's end.
+        /// The log end offset.
         log_end_offset: Offset,
     },
-    /// A batch carries an older leader epoch than the log already holds (LOG-1), or a leader that was replaced
-    /// appends.
+    /// A batch has an older leader epoch than the log's latest (LOG-1), or a deposed leader tried to append.
     #[error("leader epoch {epoch} is older than the log's latest epoch {latest_epoch}")]
     LeaderEpochRegressed {
         /// The batch's epoch.
         epoch: LeaderEpoch,
-        /// The log's newest.
+        /// The log's latest epoch.
         latest_epoch: LeaderEpoch,
     },
-    /// A replicated batch carries a later leader epoch than that of the leader which sent it: it was damaged on its way.
+    /// A replicated batch has a later epoch than the leader that sent it, so it was corrupted in transit.
     #[error(
         "received a batch with leader epoch {epoch} from the leader of epoch {leader_epoch}; fetching it again"
     )]
     LeaderEpochAhead {
         /// The batch's epoch.
         epoch: LeaderEpoch,
-        /// The leader's.
+        /// The leader's epoch.
         leader_epoch: LeaderEpoch,
     },
-    /// The batch is in the log, and this broker cannot tell whether it is or will be committed: that is for the leader after it
-    /// to say.
+    /// The batch was appended, but this broker cannot determine whether it will be committed. That depends on the next
+    /// leader.
     #[error(
         "the batch ending at offset {last_offset} was appended, but another leader may either commit or truncate it"
     )]
@@ -134,13 +133,13 @@ pub enum AppendError {
     /// The log has used up the range of offsets.
     #[error("the log has reached the maximum offset")]
     OffsetsExhausted,
-    /// The log itself cannot take it.
+    /// The log is unavailable or the write failed.
     #[error(transparent)]
     Log(#[from] LogError),
 }
 
 impl AppendError {
-    /// The error code that Kafka answers with.
+    /// The Kafka error code for the response.
     pub fn error_code(&self) -> ErrorCode {
         match self {
             Self::Batch(error) => error.error_code(),
@@ -151,7 +150,7 @@ impl AppendError {
             Self::TooManyProducers(reached) => reached.error_code(),
             Self::InvalidProducerEpoch { .. } => ErrorCode::InvalidProducerEpoch,
             Self::InvalidTxnState { .. } => ErrorCode::InvalidTxnState,
-            // The transaction has just ended. The coordinator says why when the batch comes again.
+            // The transaction has just ended. When the producer retries, verification returns the coordinator's error.
             Self::NotAdmitted { .. } => ErrorCode::NotEnoughReplicas,
             Self::TransactionCoordinatorFenced { .. } => ErrorCode::TransactionCoordinatorFenced,
             Self::LeaderEpochAhead { .. } => ErrorCode::CorruptMessage,
@@ -164,12 +163,12 @@ impl AppendError {
     }
 }
 
-/// The records for which a batch is refused (KIP-467).
+/// The invalid records that caused a batch to be rejected (KIP-467).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RefusedRecords {
-    /// The first of them, in order.
+    /// The first invalid records, in order.
     pub faults: Arc<[RecordFault]>,
-    /// All of them.
+    /// The total number of invalid records.
     pub fault_count: usize,
     /// The earliest timestamp that the topic allowed at that moment.
     pub timestamp_min: TimestampMs,
@@ -178,13 +177,13 @@ pub struct RefusedRecords {
 }
 
 impl RefusedRecords {
-    /// Bad timestamps have an error of their own, which wins over the others.
+    /// The Kafka error code. An invalid timestamp takes precedence over other faults.
     pub fn error_code(&self) -> ErrorCode {
         let is_time = |fault: &RecordFault| fault.kind != RecordFaultKind::NoKey;
         if self.faults.iter().any(is_time) { ErrorCode::InvalidTimestamp } else { ErrorCode::InvalidRecord }
     }
 
-    /// What is wrong with one of the records.
+    /// The error message for one record.
     pub fn describe(&self, fault: &RecordFault) -> String {
         match fault.kind {
             RecordFaultKind::NoKey => "a record in a compacted topic must have a key".to_owned(),
@@ -209,56 +208,56 @@ impl fmt::Display for RefusedRecords {
     }
 }
 
-/// Why a log could not do what it was asked.
+/// The error of a log operation.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum LogError {
-    /// The offset lies outside the log.
+    /// The offset is outside the log's range.
     #[error(
         "offset {offset} is out of range: the log starts at {log_start_offset} and ends at {log_end_offset}"
     )]
     OffsetOutOfRange {
-        /// The offset asked for.
+        /// The requested offset.
         offset: Offset,
-        /// The first offset that the log holds.
+        /// The log start offset.
         log_start_offset: Offset,
-        /// The offset after the last.
+        /// The log end offset.
         log_end_offset: Offset,
     },
-    /// The file system is full. Nothing was appended; the same append succeeds once space is back.
+    /// The file system is full. Nothing was appended, and the same append succeeds once space is available.
     #[error("cannot {attempt} {path}: no space left on the file system; free or add disk space")]
     DiskFull {
-        /// What was attempted.
+        /// The operation that failed.
         attempt: &'static str,
-        /// On what.
+        /// The file or directory.
         path: PathBuf,
     },
-    /// The log's directory failed before and takes no requests (LOG-3).
+    /// The log directory is offline after an earlier failure, and rejects all requests (LOG-3).
     #[error("log directory {dir} is offline: {reason}; repair the disk and restart the broker")]
     Offline {
         /// The log directory.
         dir: PathBuf,
-        /// Its first failure.
+        /// The failure that took it offline.
         reason: Arc<str>,
     },
     /// A file operation failed.
     #[error("cannot {attempt} {path}: {source}")]
     Io {
-        /// What was attempted.
+        /// The operation that failed.
         attempt: &'static str,
-        /// On what.
+        /// The file or directory.
         path: PathBuf,
-        /// What the operating system said.
+        /// The operating system's error.
         #[source]
         source: Arc<io::Error>,
     },
-    /// A stored batch does not check (LOG-2).
+    /// A stored batch is corrupt (LOG-2).
     #[error("corrupt batch at byte {position} of {path}: {source}")]
     Corrupt {
         /// The segment file.
         path: PathBuf,
-        /// Where the batch starts.
+        /// The position of the batch in the file.
         position: u64,
-        /// What is wrong with it.
+        /// The validation error.
         #[source]
         source: BatchError,
     },
@@ -270,13 +269,13 @@ pub enum LogError {
     InconsistentTopicId {
         /// The id on disk.
         found: TopicId,
-        /// The id asked for.
+        /// The requested id.
         expected: TopicId,
     },
-    /// A directory has the name of a partition's, and holds something else.
+    /// A directory is named like a partition, but has no partition files.
     #[error("{0} is named like a partition directory but contains no partition files")]
     NotAPartition(PathBuf),
-    /// The log holds records in a format of before Kafka 0.11, which cannot be served and are not touched.
+    /// The log has records in a format from before Kafka 0.11. Chronik neither serves nor modifies it.
     #[error(
         "{path} contains records in the unsupported message format v{magic} at byte {position}; the \
          partition stays offline and its files are unchanged. Copy the topic with Kafka to convert it to \
@@ -285,9 +284,9 @@ pub enum LogError {
     OldFormat {
         /// The segment file.
         path: PathBuf,
-        /// Where the first of them begins.
+        /// The position of the first such record.
         position: u64,
-        /// Their format, 0 or 1.
+        /// The message format, 0 or 1.
         magic: i8,
     },
     /// Another process uses the log directory.
@@ -296,7 +295,7 @@ pub enum LogError {
 }
 
 impl LogError {
-    /// The error code that Kafka answers with.
+    /// The Kafka error code for the response.
     pub fn error_code(&self) -> ErrorCode {
         match self {
             Self::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange,
@@ -312,8 +311,7 @@ impl LogError {
         }
     }
 
-    /// Whether what failed may succeed later without anybody having repaired anything: the disk was full, or too many files
-    /// were open.
+    /// Whether the operation may succeed later without a repair: the disk was full, or too many files were open.
     pub(crate) fn passes(&self) -> bool {
         match self {
             Self::DiskFull { .. } => true,
@@ -329,7 +327,7 @@ impl LogError {
         }
     }
 
-    /// The error of a file operation: a full file system is told apart from everything else.
+    /// Wraps an I/O error, distinguishing a full disk from other failures.
     pub(crate) fn io(attempt: &'static str, path: &Path, source: io::Error) -> Self {
         if is_disk_full(&source) {
             Self::DiskFull { attempt, path: path.to_owned() }

@@ -1,4 +1,4 @@
-//! The files that are open for reading, few at a time.
+//! A bounded LRU cache of the segment and index files that are open for reading.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use chronik_disk::{DiskFile, FileLayer};
 use parking_lot::Mutex;
 
-/// Which file of a log.
+/// The kind of a segment's file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum FileKind {
     Log,
@@ -17,7 +17,7 @@ pub(crate) enum FileKind {
     TxnIndex,
 }
 
-/// Names an open file: the log by its number in this process, the segment by its base offset.
+/// Identifies a cached file by its log's file generation, its segment's base offset and its kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct FileKey {
     pub(crate) log: u64,
@@ -25,9 +25,10 @@ pub(crate) struct FileKey {
     pub(crate) kind: FileKind,
 }
 
-/// Open files by name. If `capacity` files are open, the least recently used quarter is closed, except for files in use.
+/// The cache. Once `capacity` files are open, it closes the least recently used quarter, except for files in use.
 ///
-/// Unsent responses may [pin](Self::pin) half of the capacity, so slow consumers never keep another reader from opening a file.
+/// Unsent responses may [pin](Self::pin) only half of the capacity, so slow consumers never keep another reader from
+/// opening a file.
 pub(crate) struct FileCache {
     capacity: usize,
     /// Includes pinned files that were removed from the cache, such as deleted segments.
@@ -74,7 +75,7 @@ impl FileCache {
         Self { capacity: capacity.max(4), pinned_count: Arc::default(), inner: Mutex::default() }
     }
 
-    /// The open file, or what `open` opens.
+    /// Returns the cached file, or calls `open` and caches the result.
     pub(crate) fn get(
         &self,
         key: FileKey,
@@ -92,7 +93,7 @@ impl FileCache {
                 inner.evict(self.capacity.saturating_sub((self.capacity / 4).max(1)));
             }
         }
-        // Opened outside the lock, so two threads may both open it; the later one is kept and both are good.
+        // The lock is not held, so two threads may open the same file. Both handles work, and the later one is cached.
         let file = open()?;
         let mut inner = self.inner.lock();
         let last_use = inner.uses;
@@ -117,7 +118,7 @@ impl FileCache {
         Some(pinned)
     }
 
-    /// Forgets the files of one segment.
+    /// Removes the files of one segment from the cache.
     pub(crate) fn forget_segment(&self, log: u64, base_offset: i64) {
         let mut inner = self.inner.lock();
         for kind in [FileKind::Log, FileKind::Index, FileKind::TimeIndex, FileKind::TxnIndex] {
@@ -125,7 +126,7 @@ impl FileCache {
         }
     }
 
-    /// Forgets all files of a log.
+    /// Removes all files of a log from the cache.
     pub(crate) fn forget_log(&self, log: u64) {
         let first = FileKey { log, base_offset: i64::MIN, kind: FileKind::Log };
         let mut inner = self.inner.lock();
@@ -138,7 +139,7 @@ impl FileCache {
 }
 
 impl Inner {
-    /// Leaves `kept` files, and those beyond that which readers hold: of the others the ones that were used last stay.
+    /// Evicts the least recently used files until `kept` remain. Files that readers hold are never evicted.
     fn evict(&mut self, kept: usize) {
         let is_held = |slot: &Slot| 1 < Arc::strong_count(&slot.file);
         let mut uses: Vec<u64> =

@@ -1,8 +1,8 @@
-//! Making logs durable, many at a time.
+//! Syncs logs to disk in batches, and writes index files and producer snapshots.
 //!
-//! A sync never holds a log's lock while the disk works: it notes what is to be synced, lets appends go on, and
-//! moves the recovery point to where the log ended when it began. What a failed sync leaves behind is not known, so
-//! it takes the directory offline and is never tried again (LOG-3).
+//! A sync does not hold the writer lock during disk I/O. It plans which files to sync, lets appends continue, and then
+//! advances the recovery point to the log end offset at the time of the plan. The state after a failed sync is unknown,
+//! so a failure takes the directory offline and is never retried (LOG-3).
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -22,10 +22,10 @@ use crate::stats::add;
 use crate::txn_index::AbortedTransaction;
 use crate::{LogError, names};
 
-/// Runs once what it waits for is durable, or never will be.
+/// Called when a requested sync has succeeded or failed.
 pub type FlushDone = Box<dyn FnOnce(Result<Offset, LogError>) + Send>;
 
-/// Runs once a log can be appended to without a sync, or never will be.
+/// Called when a log's topic id is durable, so that appends need no sync, or when syncing it has failed.
 pub type IdentifyDone = Box<dyn FnOnce(Result<(), LogError>) + Send>;
 
 struct Request {
@@ -34,31 +34,30 @@ struct Request {
     done: Option<FlushDone>,
 }
 
-/// Logs that wait to be synced.
+/// The queue of logs to sync.
 ///
-/// Any thread may [`request`](Self::request); one thread drives [`sync_batch`](Self::sync_batch). The queue is
-/// bounded by what is in flight: a request with a `done` belongs to a client's request, one without to a log.
+/// Any thread may call [`request`](Self::request); one flush thread calls [`sync_batch`](Self::sync_batch). The work in
+/// flight bounds the queue: an entry with a callback belongs to a client request, and an entry without one to a log.
 #[derive(Default)]
 pub struct FlushQueue {
     requests: Mutex<Vec<Request>>,
-    /// Logs whose first batch waits.
+    /// Logs whose first batch is waiting for the topic id to be synced.
     nameless: Mutex<Vec<(Arc<Log>, IdentifyDone)>>,
     waker: OnceLock<Waker>,
 }
 
-/// What one pass synced.
+/// The result of one round of syncs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SyncedBatch {
     /// Logs that were synced.
     pub log_count: usize,
-    /// Logs that could not be; their directories are offline.
+    /// Logs whose sync failed. Their directories are offline.
     pub failed_count: usize,
 }
 
 impl FlushQueue {
-    /// Asks that `log` be durable up to (not including) `up_to`; `done` runs on the syncing thread, with the
-    /// offset below which the log is durable. The syncing thread is woken when the queue was empty before; the answer
-    /// says whether it was.
+    /// Queues a sync of `log` up to `up_to`, exclusive. `done` runs on the flush thread and receives the new recovery
+    /// point. If the queue was empty, wakes the flush thread and returns true.
     pub fn request(&self, log: &Arc<Log>, up_to: Offset, done: Option<FlushDone>) -> bool {
         let mut requests = self.requests.lock();
         let was_empty = requests.is_empty();
@@ -70,8 +69,8 @@ impl FlushQueue {
         was_empty
     }
 
-    /// Asks that it be made durable whose log this is, before its first batch; `done` runs on the syncing thread. Where
-    /// nobody has [set a waker](Self::set_waker) there is no such thread, and all of it is done at once on this one.
+    /// Queues a sync of the log's topic id, which must precede its first batch. `done` runs on the flush thread. If no
+    /// [waker is set](Self::set_waker), there is no flush thread, so the sync and `done` run on the calling thread.
     pub fn identify(&self, log: &Arc<Log>, done: IdentifyDone) {
         let Some(wake) = self.waker.get() else { return done(log.identify()) };
         let was_empty = {
@@ -84,18 +83,18 @@ impl FlushQueue {
         }
     }
 
-    /// Sets what wakes the syncing thread; only the first one counts.
+    /// Sets the callback that wakes the flush thread. Only the first call has an effect.
     pub fn set_waker(&self, wake: Box<dyn Fn() + Send + Sync>) {
-        // A second waker would mean a second syncing thread, which there is not.
+        // There is only one flush thread.
         drop(self.waker.set(wake));
     }
 
-    /// Whether nothing waits.
+    /// Whether the queue is empty.
     pub fn is_empty(&self) -> bool {
         self.requests.lock().is_empty() && self.nameless.lock().is_empty()
     }
 
-    /// Makes it durable whose they are, of all logs that wait for that, then runs what waited.
+    /// Syncs all queued topic ids and then runs their callbacks.
     pub fn identify_queued(&self) {
         let nameless = std::mem::take(&mut *self.nameless.lock());
         let logs: Vec<Arc<Log>> = nameless.iter().map(|(log, _)| Arc::clone(log)).collect();
@@ -105,11 +104,11 @@ impl FlushQueue {
         }
     }
 
-    /// Takes all that is queued and syncs each file of it once, then runs what waited.
+    /// Drains the queue, syncs each file once, and runs the callbacks.
     pub fn sync_batch(&self) -> SyncedBatch {
         self.identify_queued();
         let requests = std::mem::take(&mut *self.requests.lock());
-        // In the order in which they have asked: what a simulation does must not depend on where its logs lie in memory.
+        // Keep the request order, so that simulations do not depend on the memory addresses of the logs.
         let mut positions: BTreeMap<*const Log, usize> = BTreeMap::new();
         let mut by_log: Vec<Vec<Request>> = Vec::new();
         for request in requests {
@@ -121,7 +120,8 @@ impl FlushQueue {
         }
         let mut synced = SyncedBatch::default();
         for requests in by_log {
-            // The first record of a new topic waits for one sync at most, however many logs are copied.
+            // This way the first record of a new topic waits for at most one other log, however many are in their
+            // initial sync.
             self.identify_queued();
             let Some(first) = requests.first() else { continue };
             let up_to = requests.iter().map(|request| request.up_to).max().unwrap_or(first.up_to);
@@ -138,14 +138,14 @@ impl FlushQueue {
     }
 }
 
-/// What a sync has to do, noted under the writer's lock.
+/// The files that a sync must cover, collected under the writer lock.
 struct SyncPlan {
     files: Vec<(PathBuf, Option<Arc<dyn DiskFile>>)>,
     dir: bool,
     end_offset: Offset,
 }
 
-/// Makes all of these logs of a directory durable with one sync.
+/// Makes several logs of one directory durable with a single file system sync.
 pub(crate) fn sync_together(dir: &LogDir, logs: &[&Arc<Log>]) -> Result<(), LogError> {
     let _syncing: Vec<_> = logs.iter().map(|log| log.syncing.lock()).collect();
     let plans: Vec<SyncPlan> = logs.iter().map(|log| log.plan_sync()).collect();
@@ -158,7 +158,7 @@ pub(crate) fn sync_together(dir: &LogDir, logs: &[&Arc<Log>]) -> Result<(), LogE
 }
 
 impl Log {
-    /// Makes the log durable up to `up_to` at least, and gives the offset below which it is.
+    /// Syncs the log at least up to `up_to`, and returns the new recovery point.
     pub fn sync_up_to(&self, up_to: Offset) -> Result<Offset, LogError> {
         let _syncing = self.syncing.lock();
         self.check_usable()?;
@@ -171,9 +171,9 @@ impl Log {
                 Some(file) => file.sync_data(),
                 None => match self.dir.open(path, OpenMode::ReadWrite) {
                     Ok(file) => file.sync_data(),
-                    // An index or snapshot that was never written, or a segment deleted meanwhile.
+                    // An index or snapshot that was never written, or a segment that was deleted concurrently.
                     Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
-                    // The file system is open all the time, where it can be synced as a whole.
+                    // Fall back to syncing the file system, whose descriptor is always open if that is supported.
                     Err(error) if is_out_of_files(&error) => {
                         self.dir.sync_all()?;
                         self.recovery_point.fetch_max(plan.end_offset.get(), Ordering::AcqRel);
@@ -190,7 +190,7 @@ impl Log {
             for path in [self.path(), self.dir.path.clone()] {
                 self.dir.disk.sync_dir(&path).or_else(|source| {
                     if source.kind() == std::io::ErrorKind::NotFound {
-                        // It has been deleted meanwhile: a deletion does not wait for syncs, and closes the log first.
+                        // The log may have been deleted: a deletion closes the log first and does not wait for syncs.
                         self.check_usable()?;
                     }
                     Err(self.dir.sync_failed(&path, source))
@@ -202,9 +202,10 @@ impl Log {
         Ok(plan.end_offset)
     }
 
-    /// Makes all of the log durable.
+    /// Syncs the whole log.
     pub fn sync(&self) -> Result<Offset, LogError> {
-        // What is deleted counts as durable, and nobody has synced its bytes. An orderly end vouches for them all the same.
+        // Deleted records are below the recovery point even if they were never synced. A clean shutdown marks their
+        // bytes as trusted too, so sync them.
         let end = self.log_end_offset();
         let is_owed = end <= self.recovery_point() && !self.writer.lock().unsynced.is_empty();
         self.sync_up_to(if is_owed { Offset(i64::MAX) } else { end })
@@ -217,7 +218,8 @@ impl Log {
         for base_offset in std::mem::take(&mut writer.unsynced) {
             let path = |extension| self.file_path(base_offset, extension);
             if writer.snapshots.contains(&base_offset) {
-                // Once the segments before it are deleted, nothing else tells of producers, and of transactions that go on here.
+                // Once earlier segments are deleted, the snapshot is the only record of their producers and open
+                // transactions.
                 files.push((path(names::SNAPSHOT), None));
             }
             if Some(base_offset) == active {
@@ -226,7 +228,7 @@ impl Log {
                     writer.active_file.as_ref().map(|active| Arc::clone(&active.file)),
                 ));
             } else {
-                // A closed segment is believed after a reboot with its indexes, so these must be durable too.
+                // After a reboot, recovery trusts a closed segment together with its indexes, so sync those too.
                 files.push((path(names::LOG), None));
                 files.push((path(names::INDEX), None));
                 files.push((path(names::TIME_INDEX), None));
@@ -235,7 +237,7 @@ impl Log {
         }
         if writer.dir_unsynced {
             files.push((self.path().join(names::LEADER_EPOCH_CHECKPOINT), None));
-            // Without its topic id a log would be nobody's after a power loss.
+            // Without its topic id, the log would have no owner after a power loss.
             files.push((self.path().join(names::PARTITION_METADATA), None));
             if let Some(&snapshot) = writer.snapshots.last() {
                 files.push((self.file_path(snapshot, names::SNAPSHOT), None));
@@ -246,9 +248,8 @@ impl Log {
         SyncPlan { files, dir: std::mem::take(&mut writer.dir_unsynced), end_offset: self.log_end_offset() }
     }
 
-    /// Writes the index entries of a segment that are not in its files yet, making the files where there are none. One of aborted
-    /// transactions is made with its first entry.
-    /// The caller holds the writer's lock.
+    /// Writes a segment's pending index entries, creating the files if needed. The transaction index is created only
+    /// with its first entry. The caller holds the writer lock.
     pub(crate) fn write_indexes(&self, base_offset: i64) -> Result<(), LogError> {
         let (offsets, times, aborts) = {
             let view = self.view.lock();
@@ -294,13 +295,13 @@ impl Log {
         write().map_err(|source| self.dir.write_failed("write", &path, source))
     }
 
-    /// Writes a snapshot of the producers' state as of `offset`, the log's end.
+    /// Writes a producer snapshot at `offset`, which must be the log end offset.
     pub(crate) fn take_snapshot(&self, writer: &mut crate::log::Writer, offset: i64) -> Result<(), LogError> {
         if !writer.snapshots.contains(&offset) {
             let path = self.file_path(offset, names::SNAPSHOT);
             replace_unsynced(&self.dir, &path, &writer.producers.to_snapshot())?;
             writer.dir_unsynced = true;
-            // As in Kafka, each segment keeps the snapshot that it begins with; others make way for a newer one.
+            // As in Kafka, keep the snapshot at each segment's base offset. The new snapshot replaces all others.
             let bases: Vec<i64> = self.view.lock().segments.iter().map(|s| s.base_offset).collect();
             self.remove_snapshots(writer, |snapshot| bases.binary_search(&snapshot).is_err())?;
             writer.snapshots.insert(offset);

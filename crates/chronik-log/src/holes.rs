@@ -1,4 +1,5 @@
-//! The file that says where a log lacks records that it once had: an offset on each line, the lowest first.
+//! The format of a partition's `hole` file, which lists the offsets at which the log has lost records: one per line, in
+//! ascending order. See [`Log::hole`](crate::Log::hole).
 
 use std::fmt::Write as _;
 
@@ -6,12 +7,13 @@ use std::fmt::Write as _;
 pub(crate) fn format(holes: &[i64]) -> String {
     let mut text = String::new();
     for hole in holes {
-        writeln!(text, "{hole}").expect("a String takes everything");
+        writeln!(text, "writing to a String cannot fail").expect("a String takes everything");
     }
     text
 }
 
-/// Reads what [`format`] writes; `None` for anything else. Every line has its end: without that a number may have lost digits.
+/// Parses the output of [`format()`], and returns `None` for anything else. The final newline is required, because
+/// without it the last number may be truncated.
 pub(crate) fn parse(contents: &[u8]) -> Option<Vec<i64>> {
     let text = std::str::from_utf8(contents).ok()?.strip_suffix('\n')?;
     text.split('\n').map(|line| line.parse().ok().filter(|&hole: &i64| hole >= 0)).collect()
@@ -22,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_goes_there_and_back() {
+    fn the_file_round_trips() {
         for holes in [vec![0], vec![7, 150, 2_000]] {
             assert_eq!(parse(format(&holes).as_bytes()), Some(holes));
         }

@@ -1,12 +1,13 @@
-//! Whose log it is, on the disk.
+//! Makes a log's topic id durable before the log is used.
 //!
-//! A log's topic id is durable before its first batch, as in Kafka (KIP-516), and before anything that the journal says of
-//! it: a log that has lost its id with the power would be taken for the next topic's of the same name, records and all, and
-//! what the journal says for another's. So is the end of an earlier log of its name, or the power might bring that one back.
+//! As in Kafka (KIP-516), the topic id must be durable before the log's first batch, and also before its first journal
+//! entry. If a power loss dropped the id, the next topic with the same name would adopt the log and its records, and
+//! the journal entries would be attributed to a different log. The deletion of an earlier log with the same name must
+//! be durable too, or a power loss could bring that log back.
 //!
-//! Both take syncs, which may last for seconds. Threads that serve clients leave them to the syncing thread
-//! ([`FlushQueue::identify`](crate::FlushQueue::identify)) before they append or delete anything. Whoever does not is made to
-//! wait for them.
+//! Both need syncs, which can take seconds. Threads that serve clients therefore delegate them to the flush thread
+//! ([`FlushQueue::identify`](crate::FlushQueue::identify)) before they append or delete records. Any other caller
+//! blocks on the syncs.
 
 use std::io;
 use std::sync::Arc;
@@ -18,26 +19,26 @@ use crate::dir::LogDir;
 use crate::log::Log;
 use crate::{LogError, names};
 
-/// From how many logs on the file system is synced instead of each log's files. That waits for everything that others have written
-/// there, perhaps gigabytes; one by one so many logs take some 3 s.
+/// With at least this many logs, the file system is synced instead of each log's files. That also waits for other
+/// programs' data, possibly gigabytes, but syncing 500 logs individually takes about 3 s.
 const IDENTIFIED_TOGETHER_MIN: usize = 500;
 
-/// What is to be synced before a log's first batch.
+/// The syncs that are still required before a log's first batch.
 #[derive(Default)]
 pub(crate) struct OwedIdentity {
-    /// How often `partition.metadata` was written without a sync that has covered it.
+    /// The number of writes to `partition.metadata` that no sync has covered yet.
     write_count: AtomicU64,
     /// The directories where an earlier log of the same name may have been deleted.
     deleted_in: Arc<[Arc<LogDir>]>,
 }
 
 impl OwedIdentity {
-    /// Of a log that was made just now.
+    /// The state of a newly created log.
     pub(crate) fn of_new(log_dirs: Arc<[Arc<LogDir>]>) -> Self {
         Self { write_count: AtomicU64::new(1), deleted_in: log_dirs }
     }
 
-    /// Of a log that was there when the process began.
+    /// The state of a log that was recovered at startup.
     pub(crate) fn of_recovered(is_owed: bool) -> Self {
         Self { write_count: AtomicU64::new(u64::from(is_owed)), deleted_in: Arc::default() }
     }
@@ -47,27 +48,28 @@ impl OwedIdentity {
         online.try_for_each(|dir| dir.sync_renames())
     }
 
-    /// Notes that the first `write_count` writes are durable, and says whether there were no others meanwhile. Where there
-    /// were, all of it is owed still, and the next sync covers it.
+    /// Marks the first `write_count` writes as durable. If there was another write in the meantime, returns false and
+    /// leaves everything pending for the next sync.
     fn settle(&self, write_count: u64) -> bool {
         self.write_count.compare_exchange(write_count, 0, Ordering::AcqRel, Ordering::Acquire).is_ok()
     }
 }
 
 impl Log {
-    /// Whether it can be appended to without a sync of its topic id.
+    /// Whether the topic id is durable, so that an append does not have to sync it.
     pub fn is_identified(&self) -> bool {
         self.owed_identity.write_count.load(Ordering::Acquire) == 0
     }
 
-    /// Notes that `partition.metadata` was written again.
+    /// Records that `partition.metadata` was rewritten.
     pub(crate) fn owe_identity(&self) {
         self.owed_identity.write_count.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Makes durable whose log this is, unless that was done. Takes no lock of the log, so that others can use it meanwhile.
+    /// Makes the topic id durable if it is not yet. Takes none of the log's locks, so other threads can keep using the
+    /// log.
     pub(crate) fn identify(&self) -> Result<(), LogError> {
-        // An id is given once to a log that had none, so that this does not go on for ever.
+        // This terminates, because a log without an id is assigned one only once.
         while !self.is_identified() {
             let write_count = self.owed_identity.write_count.load(Ordering::Acquire);
             self.owed_identity.sync_deletions()?;
@@ -89,8 +91,8 @@ impl Log {
     }
 }
 
-/// Does for many logs together what [`Log::identify`] does for one, where that is faster. Logs for which it is not, or whose
-/// directory has failed, are left as they are.
+/// Like [`Log::ensure_topic_id_durable`], for many logs with one sync per directory. Skips the logs of a directory if
+/// that would not be faster, or if the sync fails.
 pub(crate) fn identify_all(logs: &[Arc<Log>]) {
     let mut rest: Vec<&Arc<Log>> = logs.iter().filter(|log| !log.is_identified()).collect();
     while let Some(first) = rest.first() {

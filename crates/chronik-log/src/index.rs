@@ -1,11 +1,13 @@
-//! The two sparse indexes of a segment, in Kafka's format; the one of aborted transactions is in `txn_index.rs`.
+//! A segment's sparse offset and time indexes, in Kafka's format. The transaction index is in `txn_index.rs`.
 //!
-//! `.index` holds 8 bytes an entry: the last offset of a batch, relative to the segment's base offset, and the
-//! position of that batch. `.timeindex` holds 12: the largest timestamp so far, and the last offset of the batch
-//! that brought it. Entries are made about every `index.interval.bytes`.
+//! - A `.index` entry has 8 bytes: the last offset of a batch, relative to the segment's base offset, and the batch's
+//!   position.
+//! - A `.timeindex` entry has 12 bytes: the largest timestamp so far, and the last offset of the batch that contains
+//!   it.
 //!
-//! New entries stay in memory and are written with the next checkpoint or when the segment is closed; those on disk
-//! are searched there. So a segment that no one appends to costs no memory for its indexes, however large it is.
+//! An entry is added about every `index.interval.bytes`. New entries stay in memory until the next checkpoint or until
+//! the segment is rolled. Written entries are searched on disk, so the indexes of an inactive segment use no memory,
+//! however large it is.
 
 use std::io;
 
@@ -18,7 +20,7 @@ const ENTRY_BYTES_MAX: usize = 34;
 
 /// An entry of an index.
 pub(crate) trait IndexEntry: Copy {
-    /// Its size in the file.
+    /// The encoded size of an entry.
     const BYTES: usize;
     fn encode(self, out: &mut Vec<u8>);
     fn decode(bytes: &[u8]) -> Option<Self>;
@@ -27,7 +29,7 @@ pub(crate) trait IndexEntry: Copy {
 /// An entry of `.index`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OffsetEntry {
-    /// The last offset of the batch, less the segment's base offset.
+    /// The last offset of the batch, relative to the segment's base offset.
     pub(crate) relative_offset: u32,
     /// Where the batch starts in the segment's file.
     pub(crate) position: u32,
@@ -52,7 +54,7 @@ impl IndexEntry for OffsetEntry {
 pub(crate) struct TimeEntry {
     /// The largest timestamp up to and including the batch.
     pub(crate) timestamp: i64,
-    /// The last offset of the batch that has it, less the segment's base offset.
+    /// The last offset of the batch with that timestamp, relative to the segment's base offset.
     pub(crate) relative_offset: u32,
 }
 
@@ -70,12 +72,12 @@ impl IndexEntry for TimeEntry {
     }
 }
 
-/// An index: what is on disk, and what is still to be written.
+/// An index, consisting of the entries in its file and the unwritten entries in memory.
 #[derive(Clone, Debug)]
 pub(crate) struct Index<E> {
     /// Entries in the file.
     on_disk_count: u32,
-    /// The entries after those.
+    /// The unwritten entries, which follow those in the file.
     tail: Vec<E>,
     /// The last entry in the file.
     last_on_disk: Option<E>,
@@ -87,14 +89,14 @@ impl<E> Default for Index<E> {
     }
 }
 
-/// Where to go on with a search.
+/// The result of searching the in-memory part of an index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Found<E> {
-    /// Nothing is at or below what is looked for.
+    /// No entry is at or below the target.
     Nothing,
-    /// This entry is the last at or below it.
+    /// The last entry at or below the target.
     Entry(E),
-    /// It is among the first so many entries of the file.
+    /// The search must continue in this many entries of the file.
     OnDisk(u32),
 }
 
@@ -129,7 +131,7 @@ impl<E: IndexEntry> Index<E> {
         &self.tail
     }
 
-    /// Notes that the first `count` unwritten entries are in the file now.
+    /// Records that the first `count` unwritten entries are now in the file.
     pub(crate) fn mark_written(&mut self, count: usize) {
         if let Some(last) = self.tail.drain(..count.min(self.tail.len())).last() {
             self.last_on_disk = Some(last);
@@ -147,8 +149,8 @@ impl<E: IndexEntry> Index<E> {
         if self.on_disk_count == 0 { Found::Nothing } else { Found::OnDisk(self.on_disk_count) }
     }
 
-    /// Drops the entries for which `keep` does not hold, which are all at the end. Those in the file that go are
-    /// told by the new count; the caller cuts the file.
+    /// Drops the entries for which `keep` is false, which must be a suffix of the index. Truncates `file` if some of
+    /// them are on disk.
     pub(crate) fn truncate(
         &mut self,
         file: Option<&dyn DiskFile>,
@@ -172,7 +174,7 @@ impl<E: IndexEntry> Index<E> {
     }
 }
 
-/// Reads the entry at `at`, or `None` where the file is too short.
+/// Reads the entry at index `at`. Returns `None` if the file is too short.
 pub(crate) fn read_entry<E: IndexEntry>(file: &dyn DiskFile, at: u32) -> io::Result<Option<E>> {
     let mut bytes = [0; ENTRY_BYTES_MAX];
     let bytes = bytes.get_mut(..E::BYTES).unwrap_or_default();
@@ -180,7 +182,8 @@ pub(crate) fn read_entry<E: IndexEntry>(file: &dyn DiskFile, at: u32) -> io::Res
     Ok(if read == E::BYTES { E::decode(bytes) } else { None })
 }
 
-/// How many of the first `count` entries of a file satisfy `keep`. A file that is too short counts as ending early.
+/// Counts the leading entries that satisfy `keep` among the first `count` of a file. Entries beyond the end of the file
+/// do not satisfy it.
 pub(crate) fn partition_point_on_disk<E: IndexEntry>(
     file: &dyn DiskFile,
     count: u32,
@@ -209,7 +212,7 @@ pub(crate) fn find_on_disk<E: IndexEntry>(
     }
 }
 
-/// The bytes of entries as they stand in the file.
+/// Encodes entries in the file format.
 pub(crate) fn encode_all<E: IndexEntry>(entries: &[E]) -> Vec<u8> {
     let mut out = Vec::with_capacity(entries.len() * E::BYTES);
     for entry in entries {

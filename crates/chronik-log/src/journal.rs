@@ -1,20 +1,22 @@
-//! Which partitions changed since the last checkpoint.
+//! The journal of a log directory, which records the partitions that changed since the last checkpoint.
 //!
-//! A partition is noted before its first append after a checkpoint, and before each cut. After the process died,
-//! recovery takes a partition that is not noted as the checkpoint has it, checks what an appended-to one has beyond
-//! the checkpoint, and checks a cut one from its last synced point.
+//! A partition gets an entry before its first append after a checkpoint, and before each truncation. After a process
+//! crash, recovery uses the entries to limit its work:
 //!
-//! The file is named by the generation of the checkpoint that comes after it. It is not synced: it guards against
-//! the death of the process, after which the page cache is still there. After a reboot it is not believed.
+//! - Without an entry, it takes the partition from the checkpoint.
+//! - After an append, it validates the data beyond the checkpoint.
+//! - After a truncation, it validates from the recovery point.
 //!
-//! Notes of cuts and cleans are the exception: they are synced, as they make what was synced before untrue. So is the note
-//! of a new start before segments go: without it their absence would look like a loss.
+//! The file name contains the checkpoint generation. Most entries are not synced: they protect against a process crash,
+//! which the page cache survives, and are not trusted after a reboot. Entries for truncation and compaction are synced,
+//! because they invalidate data that was synced earlier. A new log start offset is synced before segments are deleted,
+//! because their absence would otherwise look like data loss.
 //!
-//! A note says whose log it is about, by the topic's id, as a power loss may take the note of a deletion and leave those before
-//! it: they are not about the log of the next topic of the name.
+//! Each entry has the topic id. A power loss may drop a deletion entry and keep earlier ones, which must not be applied
+//! to the next topic with the same name.
 //!
-//! Layout: notes one after the other, each the kind (1 byte), an offset (8 bytes), the topic's id (16 bytes), the name of the
-//! partition's directory after its length (2 bytes), and the CRC-32C of all that.
+//! Entry layout: kind (1 byte), offset (8 bytes), topic id (16 bytes), length (2 bytes) and name of the partition
+//! directory, and a CRC-32C of all that.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -27,30 +29,30 @@ use crate::bytes_io::{ByteReader, put_i64, put_str, put_u32, put_u128};
 
 const PREFIX: &str = "chronik-journal-";
 
-/// How much room is kept behind the end, where the disk has it: a log that is to be cut on a full disk has to be noted first, and
-/// a follower that is not cut never learns what may be deleted. A note takes some 60 bytes.
+/// The disk space to reserve beyond the end of the journal, if available. A truncation must be journaled even on a full
+/// disk, and a follower that cannot truncate never learns which records it may delete. An entry takes about 60 bytes.
 const ROOM_BYTES: u64 = 1 << 20;
 const ROOM_STEP_BYTES: u64 = 128 << 10;
 
-/// What is about to happen to a partition.
+/// The change that is about to be made to a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub(crate) enum NoteKind {
     /// Batches are appended.
     Append = 1,
-    /// Batches are cut off the end.
+    /// The log is truncated to the entry's offset.
     Cut = 2,
-    /// The log is emptied and starts at the note's offset.
+    /// The log is emptied and restarts at the entry's offset.
     Restart = 3,
-    /// The start moves to the note's offset.
+    /// The log start offset advances to the entry's offset.
     LogStart = 4,
     /// The partition is deleted.
     Delete = 5,
-    /// Segments below the note's offset, all of it synced, are replaced by cleaned ones. The cleaned segment that is
-    /// being put in place when everything stops replaces the segments up to the offset of the last such note.
+    /// Cleaned segments replace the segments below the entry's offset, all of which are synced. If a crash interrupts
+    /// the swap, the last such entry gives the end of the replaced range.
     Clean = 6,
-    /// What the last [`Clean`](Self::Clean) has announced is done: the segment that replaces the others begins at the note's
-    /// offset. Until then nobody can tell which segments there should be.
+    /// The swap that the last [`Clean`](Self::Clean) entry announced is complete, and the new segment starts at this
+    /// entry's offset. Between the two entries, recovery cannot know which segments to expect.
     Cleaned = 7,
 }
 
@@ -58,7 +60,7 @@ impl NoteKind {
     const ALL: [Self; 7] =
         [Self::Append, Self::Cut, Self::Restart, Self::LogStart, Self::Delete, Self::Clean, Self::Cleaned];
 
-    /// Whether the note must always survive a power loss.
+    /// Whether the entry must always survive a power loss.
     pub(crate) const fn is_synced(self) -> bool {
         match self {
             Self::Cut | Self::Restart | Self::Clean | Self::Cleaned => true,
@@ -67,18 +69,18 @@ impl NoteKind {
     }
 }
 
-/// What a journal says.
+/// One entry of a journal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Note {
     pub(crate) kind: NoteKind,
     pub(crate) offset: i64,
-    /// Of deletions, and of logs that were nobody's, it is zero.
+    /// Zero for deletions and for logs without a topic id.
     pub(crate) topic_id: TopicId,
     /// The name of the partition's directory.
     pub(crate) partition: String,
 }
 
-/// The journal that notes are added to.
+/// The journal that is currently being written.
 pub(crate) struct Journal {
     dir: PathBuf,
     generation: u64,
@@ -100,7 +102,7 @@ impl Journal {
         path(&self.dir, self.generation)
     }
 
-    /// Makes the file where there is none yet, and has the disk keep room for it.
+    /// Creates the file if needed, and reserves disk space for it.
     pub(crate) fn open(&mut self, disk: &dyn Disk) -> io::Result<Arc<dyn DiskFile>> {
         let is_new = self.file.is_none();
         let file = if let Some(file) = &self.file {
@@ -121,12 +123,12 @@ impl Journal {
         Ok(file)
     }
 
-    /// Leaves the room that is kept to others.
+    /// Releases the reserved disk space.
     pub(crate) fn give_room_back(&mut self) -> io::Result<()> {
         self.file.as_ref().map_or(Ok(()), |file| self.room.lend(&**file, self.len_bytes, u64::MAX))
     }
 
-    /// Adds a note, and gives the file, which the caller syncs where the note must survive a power loss.
+    /// Appends an entry and returns the file. The caller syncs the file if the entry must survive a power loss.
     pub(crate) fn note(
         &mut self,
         disk: &dyn Disk,
@@ -147,8 +149,8 @@ impl Journal {
         Ok(file)
     }
 
-    /// Has journals that nothing is added to any more give back what they keep: those of checkpoints that found no room, and of
-    /// earlier processes.
+    /// Releases the space reserved by older journals: those of earlier processes, and those left by checkpoints that
+    /// failed on a full disk.
     pub(crate) fn take_room_of_older(&self, disk: &dyn Disk) {
         let older =
             disk.read_dir(&self.dir).unwrap_or_default().into_iter().filter(|entry| {
@@ -174,13 +176,13 @@ pub(crate) fn path(dir: &Path, generation: u64) -> PathBuf {
     dir.join(format!("{PREFIX}{generation}"))
 }
 
-/// The generation of a journal by its file's name.
+/// Parses the generation from a journal's file name.
 pub(crate) fn parse_name(name: &str) -> Option<u64> {
     name.strip_prefix(PREFIX)?.parse().ok()
 }
 
-/// The notes in a journal, in their order. The second value is false when the file ends in something that is no note;
-/// a partition missing for that reason is found by the size of its files.
+/// Decodes a journal's entries in order. The flag is false if the file ends in a corrupt entry. Recovery then detects
+/// the affected partition from its file sizes.
 pub(crate) fn read(contents: &[u8]) -> (Vec<Note>, bool) {
     let mut notes = Vec::new();
     let mut rest = contents;

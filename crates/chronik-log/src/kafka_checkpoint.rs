@@ -1,7 +1,7 @@
-//! Kafka's own checkpoint files: one offset for each partition, as text.
+//! The text format of Kafka's checkpoint files, which hold one offset per partition.
 //!
-//! Chronik reads them in a directory that Kafka wrote, and leaves them behind at a clean shutdown for tools and for the
-//! way back. In between its own checkpoint takes their place.
+//! Chronik reads them in a directory that Kafka wrote. It writes them on a clean shutdown, for tools and for migrating
+//! back to Kafka. While it runs, it uses its own checkpoint instead.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -13,12 +13,13 @@ pub(crate) fn format(offsets: &BTreeMap<TopicPartition, i64>) -> String {
     let mut text = format!("0\n{}\n", offsets.len());
     for (partition, offset) in offsets {
         writeln!(text, "{} {} {offset}", partition.topic, partition.partition)
-            .expect("a String takes everything");
+            .expect("writing to a String cannot fail");
     }
     text
 }
 
-/// Reads such a file; `None` when it is damaged. Every line has its end: without that a number may have lost digits.
+/// Parses a checkpoint file, and returns `None` if it is corrupt. The final newline is required, because without it the
+/// last number may be truncated.
 pub(crate) fn parse(contents: &[u8]) -> Option<BTreeMap<TopicPartition, i64>> {
     let mut lines = std::str::from_utf8(contents).ok()?.strip_suffix('\n')?.lines();
     if lines.next()? != "0" {
@@ -39,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_goes_there_and_back() {
+    fn the_file_round_trips() {
         let offsets =
             BTreeMap::from([(TopicPartition::new("a", 0), 7), (TopicPartition::new("b.c-d", 12), 0)]);
         assert_eq!(format(&offsets), "0\n2\na 0 7\nb.c-d 12 0\n");

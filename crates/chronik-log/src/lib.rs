@@ -1,10 +1,18 @@
-//! One partition's log, and all the logs of a broker.
+//! Partition storage: [`Log`] is the log of one partition, and [`LogManager`] owns all logs of a broker.
 //!
-//! Files are Kafka's, byte for byte: segments of v2 batches, their indexes, producer snapshots, leader-epoch
-//! checkpoints. Beside them each log directory holds one checkpoint and a journal of Chronik's own, so that a
-//! restart looks only at what was appended last.
+//! The files use Kafka's formats, byte for byte: segments of v2 batches, their indexes, producer snapshots and leader
+//! epoch checkpoints. In addition, each log directory has a Chronik-specific checkpoint and journal, so that a restart
+//! needs to scan only recently appended data.
 //!
-//! This crate never knows who leads a partition, and never looks at a clock.
+//! | Topic | Modules |
+//! |---|---|
+//! | Writing | `validate`, `appender`, `producer_state`, `flush` |
+//! | Reading | `reader`, `lookup`, `tail_ring`, `txn_index` |
+//! | Removing data | `truncate`, `retention`, `cleaner` |
+//! | Restarting | `checkpoint`, `journal`, `startup`, `recovery` |
+//! | Corruption | `scrub`, `repair` |
+//!
+//! This crate does not know which broker leads a partition, and it never reads a clock.
 
 mod active_files;
 mod append;

@@ -1,26 +1,26 @@
-//! What a follower asks of one leader, over all partitions that it follows there.
+//! Builds the fetch requests that a follower sends to one leader, for all partitions that it follows there.
 //!
-//! One request is under way at a time, and the leader holds it until there is something to say. Where the leader
-//! grants a session, a request names only the partitions whose position has changed since the last one (KIP-227),
-//! so that idle partitions cost nothing on the wire.
+//! One request is in flight at a time, and the leader holds it until it has something to return. If the leader grants a
+//! fetch session (KIP-227), a request lists only the partitions whose position has changed, so idle partitions cost
+//! nothing on the wire.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_types::{LeaderEpoch, MonotonicMs, Offset};
 
-/// The epoch that opens a session, or goes without one when it is final.
+/// The session epoch of a full fetch request, which asks for a new session.
 const INITIAL_EPOCH: i32 = 0;
 
-/// Where a follower is with one partition.
+/// A follower's position in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchPosition {
-    /// The end of its log.
+    /// The follower's log end offset.
     pub fetch_offset: Offset,
-    /// The start of its log.
+    /// The follower's log start offset.
     pub log_start_offset: Offset,
-    /// The leader epoch in which it follows.
+    /// The leader epoch that the follower knows.
     pub current_leader_epoch: LeaderEpoch,
-    /// The epoch of its last record, −1 where it has none.
+    /// The epoch of the follower's last record, or −1 if it has none.
     pub last_fetched_epoch: LeaderEpoch,
 }
 
@@ -31,32 +31,32 @@ pub struct FetchPlan<K> {
     pub session_id: i32,
     /// 0 for a new session.
     pub session_epoch: i32,
-    /// Partitions that are new to the session or have moved.
+    /// Partitions that are new to the session or whose position has changed.
     pub fetch: Vec<(K, FetchPosition)>,
-    /// Partitions that the session is to forget.
+    /// Partitions to remove from the session.
     pub forget: Vec<K>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Slot {
     position: FetchPosition,
-    /// The position that the leader's session has.
+    /// The position last sent to the leader's session.
     told: Option<FetchPosition>,
-    /// Left alone until then.
+    /// The end of the partition's backoff.
     resume_at: Option<MonotonicMs>,
 }
 
-/// What is fetched from one leader. `K` names a partition.
+/// The fetch state for one leader. `K` identifies a partition.
 #[derive(Clone, Debug)]
 pub struct Fetcher<K> {
     partitions: BTreeMap<K, Slot>,
-    /// Partitions that the leader's session has and should not.
+    /// Partitions to remove from the leader's session with the next request.
     to_forget: BTreeSet<K>,
     session_id: i32,
     session_epoch: i32,
     is_in_flight: bool,
-    /// The one that moved last. Answers follow the order of the request, and the last that got records was the last
-    /// that had a turn: a request that names all begins with the next, so that each gets its turn without a session too.
+    /// The partition that advanced last. The leader fills a response in request order, so a full request starts after
+    /// this partition. That keeps fetching fair even without a session.
     last_moved: Option<K>,
 }
 
@@ -74,12 +74,12 @@ impl<K> Default for Fetcher<K> {
 }
 
 impl<K: Ord + Clone> Fetcher<K> {
-    /// A fetcher of nothing.
+    /// Creates a fetcher without partitions.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Begins to follow a partition from a position, or goes on from another one.
+    /// Starts following a partition, or resets its position.
     pub fn follow(&mut self, key: K, position: FetchPosition) {
         self.to_forget.remove(&key);
         let told = self.partitions.get(&key).and_then(|slot| slot.told);
@@ -93,24 +93,24 @@ impl<K: Ord + Clone> Fetcher<K> {
         }
     }
 
-    /// Leaves a partition alone until then.
+    /// Pauses fetching a partition until `until`.
     pub fn delay(&mut self, key: &K, until: MonotonicMs) {
         if let Some(slot) = self.partitions.get_mut(key) {
             slot.resume_at = Some(until);
         }
     }
 
-    /// Where a followed partition is.
+    /// The position of a followed partition.
     pub fn position(&self, key: &K) -> Option<FetchPosition> {
         self.partitions.get(key).map(|slot| slot.position)
     }
 
-    /// The position that the leader was told last, which is what its answer is about.
+    /// The position last sent to the leader, to which its response refers.
     pub fn told(&self, key: &K) -> Option<FetchPosition> {
         self.partitions.get(key).and_then(|slot| slot.told)
     }
 
-    /// A followed partition has moved. Where it is followed in another epoch by now, the move is of no account.
+    /// Updates a partition's position. Ignored if the partition is now followed in another leader epoch.
     pub fn moved(&mut self, key: &K, position: FetchPosition) {
         if let Some(slot) = self.partitions.get_mut(key)
             && slot.position.current_leader_epoch == position.current_leader_epoch
@@ -122,7 +122,7 @@ impl<K: Ord + Clone> Fetcher<K> {
         }
     }
 
-    /// Those that the leader has been asked for, and that go on from where it was asked.
+    /// The partitions whose current position has been sent to the leader.
     pub fn asked(&self) -> impl Iterator<Item = K> + '_ {
         self.partitions
             .iter()
@@ -130,7 +130,7 @@ impl<K: Ord + Clone> Fetcher<K> {
             .map(|(key, _)| key.clone())
     }
 
-    /// Whether nothing is followed.
+    /// Whether no partition is followed.
     pub fn is_empty(&self) -> bool {
         self.partitions.is_empty()
     }
@@ -140,18 +140,18 @@ impl<K: Ord + Clone> Fetcher<K> {
         self.partitions.len()
     }
 
-    /// Whether a request is under way.
+    /// Whether a request is in flight.
     pub fn is_in_flight(&self) -> bool {
         self.is_in_flight
     }
 
-    /// When the first of the partitions that are left alone is due.
+    /// The earliest time at which a paused partition resumes.
     pub fn next_resume(&self) -> Option<MonotonicMs> {
         self.partitions.values().filter_map(|slot| slot.resume_at).min()
     }
 
-    /// The next request, where there is something to ask for and none is under way. The caller sends it, and calls
-    /// [`answered`](Self::answered) or [`failed`](Self::failed).
+    /// Returns the next request, unless one is in flight or there is nothing to fetch. The caller sends it and then
+    /// calls [`answered`](Self::answered) or [`failed`](Self::failed).
     pub fn next_request(&mut self, now: MonotonicMs) -> Option<FetchPlan<K>> {
         if self.is_in_flight {
             return None;
@@ -190,7 +190,7 @@ impl<K: Ord + Clone> Fetcher<K> {
         Some(plan)
     }
 
-    /// The leader has answered, and granted this session (0: none).
+    /// Handles a response that carries `session_id`, which is 0 if the leader granted no session.
     pub fn answered(&mut self, session_id: i32) {
         self.is_in_flight = false;
         if session_id == 0 {
@@ -205,7 +205,7 @@ impl<K: Ord + Clone> Fetcher<K> {
         self.session_id = session_id;
     }
 
-    /// There was no answer, or the leader does not know the session: the next request opens a new one.
+    /// Handles a failed request or an unknown session. The next request opens a new session.
     pub fn failed(&mut self) {
         self.is_in_flight = false;
         self.begin_anew();
@@ -221,7 +221,7 @@ impl<K: Ord + Clone> Fetcher<K> {
     }
 }
 
-/// Epochs of a session run from 1 to the largest number, and then from 1 again.
+/// Session epochs start at 1 and wrap around to 1.
 fn next_epoch(epoch: i32) -> i32 {
     epoch.checked_add(1).unwrap_or(1)
 }
@@ -240,13 +240,13 @@ mod tests {
     }
 
     fn ask(fetcher: &mut Fetcher<u8>, now_ms: u64) -> (i32, i32, Vec<(u8, i64)>, Vec<u8>) {
-        let plan = fetcher.next_request(MonotonicMs(now_ms)).expect("something to ask for");
+        let plan = fetcher.next_request(MonotonicMs(now_ms)).expect("a request is due");
         let fetch = plan.fetch.iter().map(|(key, position)| (*key, position.fetch_offset.get())).collect();
         (plan.session_id, plan.session_epoch, fetch, plan.forget)
     }
 
     #[test]
-    fn kip_227_a_session_is_told_what_has_changed_and_nothing_else() {
+    fn kip_227_incremental_requests_list_only_changed_partitions() {
         let mut fetcher = Fetcher::new();
         assert_eq!(fetcher.next_request(MonotonicMs(0)), None);
         for key in [1, 2, 3] {
@@ -268,11 +268,11 @@ mod tests {
         fetcher.failed();
         assert_eq!(ask(&mut fetcher, 10), (0, 0, vec![(1, 2), (2, 5), (3, 0)], vec![]));
         fetcher.answered(0);
-        assert_eq!(ask(&mut fetcher, 10).1, 0, "without a session every request is whole");
+        assert_eq!(ask(&mut fetcher, 10).1, 0, "without a session every request is a full fetch");
     }
 
     #[test]
-    fn a_partition_that_comes_back_before_it_was_forgotten_is_told_again() {
+    fn a_partition_followed_again_before_its_removal_is_sent_again() {
         let mut fetcher = Fetcher::new();
         fetcher.follow(1, at(3));
         fetcher.follow(2, at(3));
@@ -284,17 +284,17 @@ mod tests {
         fetcher.answered(7);
         fetcher.delay(&1, MonotonicMs(5));
         fetcher.delay(&2, MonotonicMs(6));
-        assert_eq!(fetcher.next_request(MonotonicMs(4)), None, "all are left alone");
+        assert_eq!(fetcher.next_request(MonotonicMs(4)), None, "all partitions are paused");
         assert_eq!(ask(&mut fetcher, 5), (7, 2, vec![], vec![2]));
     }
 
     #[test]
-    fn requests_that_name_all_begin_behind_the_one_that_was_served_last() {
+    fn full_requests_start_after_the_partition_served_last() {
         let mut fetcher = Fetcher::new();
         for key in [1, 2, 3, 4] {
             fetcher.follow(key, at(0));
         }
-        // An answer has room for the first two of a request.
+        // Each response has space for only the first two partitions of the request.
         let mut serve = || {
             let (_, _, fetch, _) = ask(&mut fetcher, 0);
             for (key, offset) in &fetch[..2] {

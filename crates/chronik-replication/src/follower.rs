@@ -1,19 +1,19 @@
-//! What a follower does with an answer of the leader.
+//! Decides how a follower handles one partition of a fetch response: append, truncate, restart the log or back off.
 
 use chronik_types::{ErrorCode, LeaderEpoch, Offset};
 
-/// How long a follower leaves a partition alone after an answer that it can do nothing about. The leader it knows
-/// has stepped down; the metadata log will tell (Kafka's `replica.fetch.backoff.ms`).
+/// The backoff after an error that the follower cannot resolve (Kafka's `replica.fetch.backoff.ms`). Typically the
+/// leader has stepped down, and a metadata update will name the new one.
 pub const BACKOFF_MS: u64 = 100;
 
-/// How long it waits for a leader that does not know its epoch: the metadata log tells all nodes of a new leader at about
-/// the same time, mostly within a millisecond, and producers wait until its followers have come.
+/// The backoff if the leader does not know the follower's leader epoch yet. It is short because all nodes learn of a
+/// new leader at about the same time, usually within a millisecond, and producers wait until the followers fetch.
 pub const NEWS_BACKOFF_MS: u64 = 2;
 
-/// How long it leaves one alone whose log could not be read or written, here or there.
+/// The backoff after a storage error on the leader or the follower.
 pub const STORAGE_BACKOFF_MS: u64 = 1_000;
 
-/// The last offset of an epoch: where the next epoch starts, or where the log ends.
+/// The end of a leader epoch: the start offset of the next epoch, or the log end offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEnd {
     /// The epoch.
@@ -22,64 +22,66 @@ pub struct EpochEnd {
     pub end_offset: Offset,
 }
 
-/// The follower's own log, as far as the decision needs it.
+/// The view of the follower's log that [`next_step`] needs.
 pub trait OwnLog {
-    /// Where it ends.
+    /// The log end offset.
     fn log_end_offset(&self) -> Offset;
-    /// Where it starts.
+    /// The log start offset.
     fn log_start_offset(&self) -> Offset;
-    /// The largest epoch in it that is not above `leader_epoch`, and where that ends; `None` where there is none.
+    /// The largest epoch in the log that is at most `leader_epoch`, with its end offset. `None` if there is no such
+    /// epoch.
     fn epoch_end(&self, leader_epoch: LeaderEpoch) -> Option<EpochEnd>;
-    /// The epoch of its last record.
+    /// The epoch of the last record.
     fn last_record_epoch(&self) -> Option<LeaderEpoch>;
 }
 
-/// One partition of the leader's answer, its records aside.
+/// One partition of the leader's fetch response, without the records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// Whether there is an error.
+    /// The partition's error code.
     pub error: ErrorCode,
-    /// The leader's log start; −1 where it does not say.
+    /// The leader's log start offset, or −1 if it is not given.
     pub log_start_offset: Offset,
-    /// Where the two logs part (KIP-595, Fetch version 12): the largest epoch of the leader's log that is not above
-    /// the one that the follower fetched last, and its end there.
+    /// The diverging epoch (KIP-595, Fetch version 12): the largest epoch in the leader's log that is at most the
+    /// follower's last fetched epoch, with its end offset on the leader.
     pub diverging: Option<EpochEnd>,
 }
 
-/// What to do.
+/// The follower's next action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Append the records verbatim, take over the high watermark (as far as the log goes) and the log start.
+    /// Append the records verbatim. Adopt the leader's log start offset and its high watermark, capped at the log end
+    /// offset.
     Append,
-    /// Cut the log to this offset and ask again.
+    /// Truncate the log to this offset and fetch again.
     TruncateTo(Offset),
-    /// Nothing of the log is of use: begin anew, empty, at this offset.
+    /// Discard the whole log and restart it at this offset.
     StartAt(Offset),
-    /// Ask again after this time.
+    /// Fetch again after a delay.
     Wait {
         /// Milliseconds.
         delay_ms: u64,
     },
 }
 
-/// Decides what to do with an answer to a fetch from `fetched_from`. Answers to fetches from anywhere but the log's
-/// end are late, and nothing is done about them.
+/// Decides how to handle the response to a fetch from `fetched_from`. If that is no longer the log end offset, the
+/// response is stale and is ignored.
 pub fn next_step(log: &dyn OwnLog, fetched_from: Offset, answer: &Answer) -> Step {
     let end = log.log_end_offset();
     if fetched_from != end {
         return Step::Wait { delay_ms: 0 };
     }
     if answer.error == ErrorCode::OffsetOutOfRange {
-        // With epochs compared first, the leader's log starts beyond the end of this one, or this one is empty and
-        // starts beyond the leader's end.
+        // The leader compares epochs first. So either its log starts beyond the end of this one, or this one is empty
+        // and starts beyond the leader's end.
         if answer.log_start_offset < Offset::ZERO || answer.log_start_offset == end {
             return Step::Wait { delay_ms: BACKOFF_MS };
         }
         if end < answer.log_start_offset || log.log_start_offset() == end {
             return Step::StartAt(answer.log_start_offset);
         }
-        // Or the leader does not know the epoch that was fetched last, as no leader has been in it. What is before it
-        // may be all right.
+        // Otherwise the leader does not know the last fetched epoch, because no leader ever had it. Records of earlier
+        // epochs may still be valid.
         let before = log.last_record_epoch().and_then(|epoch| epoch.get().checked_sub(1)).map(LeaderEpoch);
         return match before.and_then(|epoch| log.epoch_end(epoch)) {
             Some(before) if log.log_start_offset() < before.end_offset => Step::TruncateTo(before.end_offset),
@@ -96,18 +98,18 @@ pub fn next_step(log: &dyn OwnLog, fetched_from: Offset, answer: &Answer) -> Ste
         return Step::Wait { delay_ms: BACKOFF_MS };
     }
     let Some(theirs) = answer.diverging else { return Step::Append };
-    // KIP-279: go to the largest epoch that both know, and to the smaller of its ends; ask again from there, until
-    // the logs agree. An epoch may have been skipped here, so that one round is not always enough.
+    // KIP-279: find the largest epoch that both logs have, and truncate to the smaller of its end offsets. Repeat until
+    // the logs agree. This log may have skipped an epoch, so one round is not always enough.
     let target = match log.epoch_end(theirs.leader_epoch) {
         Some(ours) => ours.end_offset.min(theirs.end_offset),
-        // All that is here is newer than that: it was written under leaders that this one never followed.
+        // All local records have later epochs, from leaders that the current leader never followed.
         None => theirs.end_offset.min(log.log_start_offset()),
     };
-    // Cutting where the log ends is no mistake: an epoch in which nothing was written may begin there, and has to go.
+    // Truncating to the log end offset is not a no-op: it removes an empty epoch that starts there.
     if target < log.log_start_offset() { Step::StartAt(theirs.end_offset) } else { Step::TruncateTo(target) }
 }
 
-/// The follower's high watermark: what the leader says, as far as the own log goes. It is never a reason to cut.
+/// The follower's high watermark: the leader's, capped at the local log end offset. A follower never truncates to it.
 pub fn high_watermark(leaders: Offset, log_end_offset: Offset) -> Offset {
     leaders.min(log_end_offset)
 }

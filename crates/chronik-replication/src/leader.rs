@@ -1,36 +1,39 @@
-//! What the leader of a partition knows of its followers, and what follows from it.
+//! The leader's side of replication: follower progress, the high watermark and ISR changes.
 //!
-//! An offset that a follower fetches from acknowledges everything below it. The high watermark is the smallest log
-//! end of the *maximal* ISR: those in the ISR, those whose entry has been proposed, and those that are caught up and
-//! about to enter (KIP-497, KIP-966). It stands still while fewer replicas are in sync than `min.insync.replicas`
-//! asks for, whatever the producers' acks, so that what was ever readable survives the loss of all but one of that
-//! many.
+//! A follower's fetch offset acknowledges all records below it. The high watermark is the smallest log end offset in
+//! the *maximal* ISR: the ISR, the replicas whose addition has been proposed, and the replicas that have caught up and
+//! are about to join (KIP-497, KIP-966).
+//!
+//! The high watermark does not advance while the ISR is smaller than `min.insync.replicas`, regardless of the
+//! producers' `acks`. So every record that consumers could read survives the loss of `min.insync.replicas` − 1
+//! replicas.
 
 use std::collections::BTreeMap;
 
 use chronik_types::{BrokerEpoch, LeaderEpoch, MonotonicMs, NodeId, Offset, PartitionEpoch};
 
-/// The state of a partition in the metadata image, as its leader takes it up.
+/// The state of a partition in the metadata image, as input for its leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaderTerm {
-    /// The nodes that hold the partition, this one among them.
+    /// The assigned replicas, including this node.
     pub replicas: Vec<NodeId>,
-    /// Those in sync, this one among them.
+    /// The in-sync replicas, including this node.
     pub isr: Vec<NodeId>,
     /// The eligible leader replicas (KIP-966).
     pub elr: Vec<NodeId>,
-    /// Those that are being given the partition and have not caught up yet. Nothing waits for them, and no minimum counts them.
+    /// New replicas that have not caught up yet. The leader does not wait for them or count them toward the minimum
+    /// ISR.
     pub copying: Vec<NodeId>,
-    /// Whether this node, or a leader before it, was elected although it may lack records, and none has told yet that it
-    /// has made do with what it has (KIP-704).
+    /// Whether this node or an earlier leader was elected uncleanly, and no leader has reported since that it has
+    /// recovered (KIP-704).
     pub is_recovering: bool,
     /// The epoch in which this node leads.
     pub leader_epoch: LeaderEpoch,
-    /// Counts the changes of the partition; proposals compare it.
+    /// The version of the partition's state. A proposal takes effect only if it matches.
     pub partition_epoch: PartitionEpoch,
 }
 
-/// The settings of a partition that matter here.
+/// The settings that affect a partition's leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaderSettings {
     /// The topic's `min.insync.replicas`.
@@ -39,9 +42,9 @@ pub struct LeaderSettings {
     pub lag_ms_max: u64,
 }
 
-/// Who may be in the ISR at the moment, as the metadata image has it.
+/// Provides the brokers that may currently be in the ISR, according to the metadata image.
 pub trait Membership {
-    /// The epoch of a broker that is registered, in service and not about to stop; `None` for every other (KIP-841).
+    /// The epoch of a broker that is registered, unfenced and not shutting down. `None` for any other broker (KIP-841).
     fn live_epoch(&self, node: NodeId) -> Option<BrokerEpoch>;
 }
 
@@ -51,71 +54,72 @@ impl<F: Fn(NodeId) -> Option<BrokerEpoch>> Membership for F {
     }
 }
 
-/// The broker epoch with which a follower fetches while its disk is full, to stay out of the ISR (ADR 33). No registration has it, so a
-/// leader that does not know it takes the fetch for an earlier incarnation's and does not admit the follower either.
+/// The broker epoch with which a follower fetches while its disk is full, to stay out of the ISR (ADR 33). No
+/// registration has this epoch. So a leader that does not know the convention treats the fetch as coming from an
+/// earlier incarnation, and does not admit the follower either.
 pub const INELIGIBLE_EPOCH: BrokerEpoch = BrokerEpoch(0);
 
-/// A fetch of a follower, as far as it tells how far the follower has come.
+/// The fields of a follower's fetch request that show its progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FollowerFetch {
     /// The follower.
     pub node: NodeId,
-    /// Its registration, where the request says it (from Fetch version 15 on, KIP-903).
+    /// The follower's broker epoch, which requests carry since Fetch version 15 (KIP-903).
     pub broker_epoch: Option<BrokerEpoch>,
-    /// Where it goes on; it holds everything below.
+    /// The fetch offset. The follower has all records below it.
     pub fetch_offset: Offset,
-    /// Where its log starts.
+    /// The follower's log start offset.
     pub log_start_offset: Offset,
 }
 
-/// Why the ISR is to change.
+/// The reason for an ISR change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IsrCause {
     /// A replica has caught up.
     CaughtUp(NodeId),
-    /// Enough are in sync again, or fewer are asked for, so that nobody else need be eligible to lead.
+    /// The ISR meets the minimum again, or the minimum was lowered, so the ELR can be cleared.
     EnoughInSync,
-    /// These replicas have not been at the log's end for longer than `replica.lag.time.max.ms`.
+    /// These replicas have not caught up for longer than `replica.lag.time.max.ms`.
     Lagging(Vec<NodeId>),
-    /// The leader goes on with what it has, after an election that may have lost records.
+    /// The leader has recovered from an unclean election and continues with its own log.
     Recovered,
 }
 
-/// A change of the ISR, to be proposed to the metadata log. One is under way at a time (KIP-497).
+/// An ISR change to propose to the metadata log. At most one is in flight (KIP-497).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IsrProposal {
-    /// The ISR to be, in the order of the replicas; the leader is in it.
+    /// The new ISR, in assignment order. It includes the leader.
     pub isr: Vec<NodeId>,
-    /// The eligible leader replicas to be: while the ISR is below the minimum, those who have left it.
+    /// The new eligible leader replicas: the former members of the ISR, while the ISR is below the minimum.
     pub elr: Vec<NodeId>,
-    /// For each of them the registration under which it has fetched, where it has: the controller takes nobody who
-    /// has been born again since (KIP-903).
+    /// For each member of `isr`, the broker epoch of its last fetch, if known. The controller rejects a replica that
+    /// has restarted since (KIP-903).
     pub broker_epochs: Vec<Option<BrokerEpoch>>,
-    /// The leader epoch in which it was decided.
+    /// The leader epoch in which the proposal was made.
     pub leader_epoch: LeaderEpoch,
-    /// The partition epoch that it must meet.
+    /// The partition epoch that the proposal expects.
     pub partition_epoch: PartitionEpoch,
-    /// Why. [`IsrCause::Recovered`] ends the partition's recovery.
+    /// The reason. [`IsrCause::Recovered`] ends the partition's recovery.
     pub cause: IsrCause,
 }
 
-/// What came out of an event.
+/// The actions that the caller must take after an event.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Effects {
-    /// The high watermark has moved to here.
+    /// The new high watermark, if it has advanced.
     pub high_watermark: Option<Offset>,
-    /// This is to be proposed now.
+    /// An ISR change to propose now.
     pub propose: Option<IsrProposal>,
 }
 
-/// What the leader knows of one replica, for operators.
+/// The leader's view of one replica, for monitoring.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaState {
-    /// Its log's end, where it has told it in this leader epoch.
+    /// The replica's log end offset, if it has fetched in this leader epoch.
     pub log_end_offset: Option<Offset>,
-    /// Its log's start, where it has told it.
+    /// The replica's log start offset, if it has reported one.
     pub log_start_offset: Option<Offset>,
-    /// When it was last at the leader's log end, as far as the leader can tell.
+    /// The last time at which the replica is known to have been caught up.
     pub caught_up_at: Option<MonotonicMs>,
 }
 
@@ -123,21 +127,21 @@ pub struct ReplicaState {
 struct Progress {
     log_end_offset: Option<Offset>,
     log_start_offset: Option<Offset>,
-    /// What its last fetch said.
+    /// The broker epoch in the last fetch.
     broker_epoch: Option<BrokerEpoch>,
-    /// Whether its last fetch had [`INELIGIBLE_EPOCH`].
+    /// Whether the last fetch had [`INELIGIBLE_EPOCH`].
     has_withdrawn: bool,
-    /// Its registration while it is in service.
+    /// The broker's epoch in the metadata image, while it is active.
     live_epoch: Option<BrokerEpoch>,
     caught_up_at: Option<MonotonicMs>,
-    /// The last fetch, and the leader's log end at that time: a follower that then fetches from there was caught up
-    /// at that time, however much has arrived since.
+    /// The time of the last fetch. If the next fetch starts at `leader_end_at_last_fetch`, the follower was caught up
+    /// at this time, however much has been appended since.
     fetched_at: MonotonicMs,
     leader_end_then: Offset,
 }
 
 impl Progress {
-    /// What is known of a replica that has said nothing yet.
+    /// The state of a replica that has not fetched yet.
     fn of(now: MonotonicMs, is_in_sync: bool) -> Self {
         Self {
             log_end_offset: None,
@@ -151,15 +155,15 @@ impl Progress {
         }
     }
 
-    /// Whether the registration under which it fetches is the one that is in service. A replica that was fenced, is
-    /// about to stop, or fetches for an earlier life of its broker must not enter the ISR (KIP-841, KIP-903).
+    /// Whether the replica fetches with the epoch of its broker's active registration. A replica must not join the ISR
+    /// if it is fenced, is shutting down, or fetches for an earlier incarnation of its broker (KIP-841, KIP-903).
     fn is_eligible(&self) -> bool {
         !self.has_withdrawn
             && self.live_epoch.is_some_and(|live| self.broker_epoch.is_none_or(|told| told == live))
     }
 
-    /// Whether a fetch comes from an earlier life of the broker than the last one that is known here. Later lives have
-    /// larger epochs.
+    /// Whether a fetch comes from an earlier incarnation of the broker than the latest known one. Later incarnations
+    /// have larger epochs.
     fn is_before(&self, broker_epoch: Option<BrokerEpoch>) -> bool {
         broker_epoch.is_some_and(|told| told < self.broker_epoch.max(self.live_epoch).unwrap_or(told))
     }
@@ -171,9 +175,9 @@ pub struct Leader {
     node: NodeId,
     epoch: LeaderEpoch,
     partition_epoch: PartitionEpoch,
-    /// The log's end when this epoch began. Replicas below it have not seen what earlier leaders committed.
+    /// The log end offset when this epoch began. A replica below it may lack records that earlier leaders committed.
     epoch_start_offset: Offset,
-    /// All replicas, in the order of the assignment; ISRs are kept in it.
+    /// All replicas, in assignment order. The ISR and ELR use the same order.
     replicas: Vec<NodeId>,
     isr: Vec<NodeId>,
     elr: Vec<NodeId>,
@@ -187,8 +191,8 @@ pub struct Leader {
 }
 
 impl Leader {
-    /// Takes the lead over a log that ends at `log_end_offset`. Members of the ISR get all of the time that they may
-    /// lag to show up.
+    /// Becomes the leader of a log that ends at `log_end_offset`. Members of the ISR get the full
+    /// `replica.lag.time.max.ms` to send their first fetch.
     pub fn new(
         now: MonotonicMs,
         node: NodeId,
@@ -229,24 +233,24 @@ impl Leader {
         self.epoch
     }
 
-    /// Everything below is committed.
+    /// The offset below which all records are committed.
     pub fn high_watermark(&self) -> Offset {
         self.high_watermark
     }
 
-    /// The ISR as the metadata log has it, in the order of the replicas.
+    /// The ISR as committed in the metadata log, in assignment order.
     pub fn isr(&self) -> &[NodeId] {
         &self.isr
     }
 
-    /// Whether the high watermark has reached this leader's first offset. Before that the newest committed offset
-    /// is not known here, and asking for it is answered with `OFFSET_NOT_AVAILABLE` (KIP-207).
+    /// Whether the high watermark has reached the start offset of this leader epoch. Until then the latest committed
+    /// offset is unknown, and requests for it fail with `OFFSET_NOT_AVAILABLE` (KIP-207).
     pub fn is_settled(&self) -> bool {
         self.high_watermark >= self.epoch_start_offset
     }
 
-    /// How many replicas must be in sync for anything to be committed. A partition with fewer replicas than the
-    /// topic asks for needs all of them that are not being copied.
+    /// The effective minimum ISR: `min.insync.replicas`, capped at the number of replicas that are not in their initial
+    /// sync.
     pub fn min_insync(&self) -> usize {
         self.settings.min_insync.min(self.replicas.len().saturating_sub(self.copying.len())).max(1)
     }
@@ -261,12 +265,13 @@ impl Leader {
         !self.followers.is_empty()
     }
 
-    /// Whether a node is being given the partition and has not caught up yet.
+    /// Whether `node` is a new replica that has not caught up yet.
     pub fn is_copied_to(&self, node: NodeId) -> bool {
         self.copying.contains(&node)
     }
 
-    /// How many records those lack in all to whom the partition is copied; `None` where it is copied to nobody.
+    /// The total number of records that the replicas in their initial sync still lack. `None` if there are no such
+    /// replicas.
     pub fn records_to_copy(&self, log_start_offset: Offset) -> Option<u64> {
         let missing = |node: &NodeId| {
             let end = self.followers.get(node).and_then(|progress| progress.log_end_offset);
@@ -276,12 +281,12 @@ impl Leader {
         (!self.copying.is_empty()).then(|| self.copying.iter().map(missing).fold(0, u64::saturating_add))
     }
 
-    /// Whether a proposal is under way.
+    /// Whether a proposal is in flight.
     pub fn is_changing(&self) -> bool {
         self.pending.is_some()
     }
 
-    /// What is known of a follower.
+    /// The state of a follower.
     pub fn replica(&self, node: NodeId) -> Option<ReplicaState> {
         self.followers.get(&node).map(|progress| ReplicaState {
             log_end_offset: progress.log_end_offset,
@@ -290,8 +295,8 @@ impl Leader {
         })
     }
 
-    /// How many records the replica lacks that is furthest behind. One that has said nothing in this epoch has what is
-    /// committed if it is in sync, and nothing otherwise, as far as is known.
+    /// The largest lag of any replica, in records. A replica that has not fetched in this epoch is assumed to be at the
+    /// high watermark if it is in the ISR, and empty otherwise.
     pub fn replica_lag_max(&self) -> u64 {
         let end_of = |node: &NodeId, progress: &Progress| {
             let least = if self.isr.contains(node) { self.high_watermark } else { Offset::ZERO };
@@ -307,8 +312,9 @@ impl Leader {
         u64::try_from(self.log_end_offset.get().saturating_sub(furthest.get())).unwrap_or(0)
     }
 
-    /// The smallest log start of all live replicas: what DeleteRecords has reached (KIP-107). Replicas that have
-    /// said nothing yet hold it back to 0, but for those that are being copied: these begin where the leader's log does.
+    /// The smallest log start offset of all live replicas, which shows the progress of `DeleteRecords` (KIP-107). A
+    /// replica that has not fetched yet counts as 0. Replicas in their initial sync are ignored, because they start at
+    /// the leader's log start offset.
     pub fn low_watermark(&self, own_log_start_offset: Offset) -> Offset {
         self.followers
             .iter()
@@ -317,20 +323,20 @@ impl Leader {
             .fold(own_log_start_offset, Offset::min)
     }
 
-    /// The settings have changed.
+    /// Applies new settings.
     pub fn configure(&mut self, now: MonotonicMs, settings: LeaderSettings) -> Effects {
         self.settings = settings;
         let propose = self.settle();
         Effects { propose, ..self.advanced(now) }
     }
 
-    /// Brokers have entered or left service.
+    /// Handles brokers that became active or inactive.
     pub fn membership_changed(&mut self, now: MonotonicMs, membership: &dyn Membership) -> Effects {
         for (node, progress) in &mut self.followers {
             let live_epoch = membership.live_epoch(*node);
             if live_epoch.is_some() && live_epoch != progress.live_epoch && !self.isr.contains(node) {
-                // What has been committed while it was away it may lack, however short that was: nobody waits for it until
-                // it has caught up again.
+                // However briefly the broker was offline, it may lack records that were committed in that time. Do not
+                // wait for it until it has caught up again.
                 progress.caught_up_at = None;
                 progress.leader_end_then = Offset(i64::MAX);
             }
@@ -339,14 +345,14 @@ impl Leader {
         self.advanced(now)
     }
 
-    /// The leader's own log now ends here: batches were appended (and synced, where the topic asks for that).
+    /// Handles an append to the leader's log. If the topic requires a sync, call this after the sync.
     pub fn appended(&mut self, now: MonotonicMs, log_end_offset: Offset) -> Effects {
         self.log_end_offset = self.log_end_offset.max(log_end_offset);
         self.advanced(now)
     }
 
-    /// A follower has asked for records. A node that is no replica changes nothing, and neither does a fetch that was on
-    /// its way for longer than the process that sent it lived: what that one held may be gone (KIP-903).
+    /// Handles a follower's fetch. Ignores a fetch from a node that is not a replica. Also ignores a delayed fetch from
+    /// an earlier incarnation of a broker, whose records may have been lost (KIP-903).
     pub fn fetched(&mut self, now: MonotonicMs, fetch: FollowerFetch) -> Effects {
         let leader_end = self.log_end_offset;
         let Some(progress) = self.followers.get_mut(&fetch.node) else { return Effects::default() };
@@ -376,8 +382,8 @@ impl Leader {
         Effects { propose, ..self.advanced(now) }
     }
 
-    /// Looks for members of the ISR that have fallen behind. To be called at least every half of
-    /// `replica.lag.time.max.ms`. It also repeats a proposal whose outcome is unknown.
+    /// Proposes to remove lagging replicas from the ISR, or repeats a proposal that is still needed. Call this at least
+    /// twice per `replica.lag.time.max.ms`.
     pub fn check(&mut self, now: MonotonicMs) -> Effects {
         let mut effects = self.advanced(now);
         if self.pending.is_none() {
@@ -386,8 +392,8 @@ impl Leader {
         effects
     }
 
-    /// The metadata image has this partition, in the leader epoch in which this node leads, in another state. One that is
-    /// not newer changes nothing.
+    /// Applies a new partition state from the metadata image, within the same leader epoch. Ignores a state that is not
+    /// newer.
     pub fn changed(&mut self, now: MonotonicMs, term: &LeaderTerm) -> Effects {
         if term.partition_epoch <= self.partition_epoch {
             return Effects::default();
@@ -397,15 +403,15 @@ impl Leader {
         self.isr = in_order(&self.replicas, &term.isr);
         self.elr = in_order(&self.replicas, &term.elr);
         self.is_recovering = term.is_recovering;
-        // Whatever was proposed compared an epoch that has passed: it was this change, or can never take effect.
+        // A pending proposal expected an older partition epoch. So it either was this change or can never take effect.
         self.pending = None;
-        // The controller may know of a larger minimum.
+        // The controller may have filled the ELR based on a larger minimum ISR.
         let propose = self.settle();
         Effects { propose, ..self.advanced(now) }
     }
 
-    /// The partition is to be held by others, or by the same in another order. Of those who are new nothing is known yet, and
-    /// what is known of the others stays.
+    /// Applies a change to the set or order of replicas. Keeps the progress of the remaining replicas; that of new ones
+    /// is unknown.
     fn take_replicas(&mut self, now: MonotonicMs, term: &LeaderTerm) {
         self.copying.clone_from(&term.copying);
         if self.replicas == term.replicas {
@@ -418,8 +424,8 @@ impl Leader {
         }
     }
 
-    /// What was proposed was refused, and will never take effect. The caller says so once, and after [`Self::changed`] has had
-    /// the entries before the refusal: an earlier attempt of the same proposal may be among them.
+    /// Handles the rejection of a proposal, which can then never take effect. Call this once, and only after passing
+    /// all earlier metadata changes to [`Self::changed`]: one of them may be an earlier attempt of the same proposal.
     pub fn refused(&mut self, now: MonotonicMs, partition_epoch: PartitionEpoch) -> Effects {
         if self.pending.as_ref().is_some_and(|pending| pending.partition_epoch == partition_epoch) {
             self.pending = None;
@@ -428,8 +434,8 @@ impl Leader {
         Effects::default()
     }
 
-    /// What became of the proposal is not known: it may yet take effect, so that both ISRs count. It is to be
-    /// proposed again; the comparison of epochs makes that harmless.
+    /// Returns the pending proposal for a retry after an unknown outcome. It may still take effect, so both the old and
+    /// the new ISR count. The partition epoch check makes the retry harmless.
     pub fn again(&self, partition_epoch: PartitionEpoch) -> Option<IsrProposal> {
         self.pending.clone().filter(|pending| pending.partition_epoch == partition_epoch)
     }
@@ -443,7 +449,7 @@ impl Leader {
         Some(self.propose(in_order(&self.replicas, &isr), IsrCause::CaughtUp(node)))
     }
 
-    /// A replica may enter once it holds all that is committed, under this leader and those before.
+    /// A replica may join the ISR once it has all records committed by this leader and earlier ones.
     fn may_enter(&self, node: NodeId) -> bool {
         self.followers.get(&node).is_some_and(|progress| {
             progress.is_eligible()
@@ -469,8 +475,8 @@ impl Leader {
             && progress.caught_up_at.is_none_or(|at| now.since_ms(at) > self.settings.lag_ms_max)
     }
 
-    /// Ends a recovery; until that is so in the metadata log nobody enters the ISR. Clears the ELR once enough are in sync;
-    /// before that is so in the metadata log nothing more is committed.
+    /// Proposes to end the recovery, or to clear the ELR once the ISR meets the minimum. No replica joins the ISR until
+    /// the metadata log has the former, and the high watermark does not advance until it has the latter.
     fn settle(&mut self) -> Option<IsrProposal> {
         if self.is_recovering && self.pending.is_none() {
             return Some(self.propose(self.isr.clone(), IsrCause::Recovered));
@@ -479,7 +485,7 @@ impl Leader {
         is_due.then(|| self.propose(self.isr.clone(), IsrCause::EnoughInSync))
     }
 
-    /// Who is eligible to lead beside this ISR (KIP-966).
+    /// The eligible leader replicas that go with a new ISR (KIP-966).
     fn elr_after(&self, isr: &[NodeId]) -> Vec<NodeId> {
         if self.min_insync() <= isr.len() {
             return Vec::new();
@@ -505,10 +511,9 @@ impl Leader {
         proposal
     }
 
-    /// Moves the high watermark as far as it may go.
+    /// Advances the high watermark as far as possible.
     fn advanced(&mut self, now: MonotonicMs) -> Effects {
-        // KIP-966: those who are eligible to lead without being in sync have what was committed when they left, and no
-        // more.
+        // KIP-966: members of the ELR have only the records that were committed when they left the ISR.
         if !self.has_enough_in_sync() || !self.elr.is_empty() {
             return Effects::default();
         }
@@ -519,7 +524,8 @@ impl Leader {
             .filter(|(node, progress)| {
                 let is_member = self.isr.contains(node)
                     || self.pending.as_ref().is_some_and(|pending| pending.isr.contains(node));
-                // One that is about to enter is waited for, or it could never catch up with a busy leader.
+                // Wait for a replica that is about to join the ISR. Otherwise it could never catch up with a busy
+                // leader.
                 let is_close = progress.is_eligible()
                     && (progress.log_end_offset == Some(self.log_end_offset)
                         || progress.caught_up_at.is_some_and(|at| now.since_ms(at) <= lag_ms_max));
@@ -527,7 +533,7 @@ impl Leader {
             })
             .map(|(_, progress)| progress.log_end_offset.unwrap_or(Offset::ZERO))
             .fold(self.log_end_offset, Offset::min);
-        // REPL-1: it never goes back within a leader epoch.
+        // REPL-1: the high watermark never decreases within a leader epoch.
         if committed <= self.high_watermark {
             return Effects::default();
         }

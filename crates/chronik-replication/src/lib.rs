@@ -1,12 +1,13 @@
-//! Kafka's replication protocol for one partition, without the IO.
+//! Kafka's replication protocol as state machines without I/O.
 //!
-//! Followers pull. The leader knows how far each has come ([`Leader`]), decides what is committed and who is in
-//! sync, and proposes changes of the ISR through the metadata log. A follower learns from each answer what to do
-//! with its own log ([`follower::next_step`]), and where it diverges from the leader's it cuts by leader epochs
-//! (KIP-101, KIP-279, KIP-320). What a follower asks of one leader, over all partitions that they share, is
-//! [`Fetcher`] (sessions as in KIP-227).
+//! - [`Leader`] tracks the progress of a partition's followers, advances the high watermark, and proposes ISR changes
+//!   through the metadata log.
+//! - [`follower::next_step`] decides how a follower handles a fetch response. If its log diverges from the leader's,
+//!   the follower truncates by leader epoch (KIP-101, KIP-279, KIP-320).
+//! - [`Fetcher`] builds a follower's fetch requests to one leader, for all partitions that it follows there, using
+//!   fetch sessions (KIP-227).
 //!
-//! Nothing here reads or writes a log, a socket or a clock.
+//! This crate never accesses a log, a socket or a clock.
 
 mod fetcher;
 pub mod follower;

@@ -15,7 +15,7 @@ macro_rules! error_codes {
             /// Every code, in the order of Kafka's own table.
             pub const ALL: &'static [Self] = &[$(Self::$variant,)*];
 
-            /// The code that `code` stands for, or `None` where Kafka 4.3.1 has none.
+            /// Looks up a wire value. Returns `None` if Kafka 4.3.1 does not define it.
             pub const fn from_code(code: i16) -> Option<Self> {
                 match code {
                     $($code => Some(Self::$variant),)*
@@ -30,7 +30,7 @@ macro_rules! error_codes {
                 }
             }
 
-            /// Whether Kafka's clients try again after this error.
+            /// Whether Kafka's clients retry after this error.
             pub const fn is_retriable(self) -> bool {
                 match self {
                     $(Self::$variant => $retriable,)*
@@ -203,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn codes_go_there_and_back() {
+    fn codes_round_trip() {
         for &code in ErrorCode::ALL {
             assert_eq!(ErrorCode::from_code(code.code()), Some(code));
         }

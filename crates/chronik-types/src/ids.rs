@@ -1,4 +1,4 @@
-//! Newtypes for the numbers that identify and order things.
+//! Newtypes for ids, offsets and epochs.
 
 use std::fmt;
 
@@ -9,7 +9,7 @@ macro_rules! number {
         pub struct $name(pub $inner);
 
         impl $name {
-            /// The bare integer, as it stands on the wire and on disk.
+            /// The raw integer used on the wire and on disk.
             #[inline]
             pub const fn get(self) -> $inner {
                 self.0
@@ -39,15 +39,15 @@ number! {
     PartitionIndex(i32)
 }
 number! {
-    /// A record's place in a partition, from 0.
+    /// The position of a record in a partition, from 0.
     Offset(i64)
 }
 number! {
-    /// Counts the leaders of one partition; stamped into every batch (KIP-101).
+    /// The leader epoch of a partition. It increases with each leader change and is stored in every batch (KIP-101).
     LeaderEpoch(i32)
 }
 number! {
-    /// Counts the changes of one partition's state in the metadata log (KIP-497).
+    /// The version of a partition's state in the metadata log. It increases with each change (KIP-497).
     PartitionEpoch(i32)
 }
 number! {
@@ -67,7 +67,7 @@ number! {
     Term(u64)
 }
 number! {
-    /// A place in the Raft log (Raft, section 5.3).
+    /// The position of an entry in the Raft log (Raft, section 5.3).
     LogIndex(u64)
 }
 
@@ -75,7 +75,7 @@ impl Offset {
     /// The first offset of every log.
     pub const ZERO: Self = Self(0);
 
-    /// The offset `count` places on, or `None` where that is no longer an offset.
+    /// Adds `count` to the offset. Returns `None` on overflow.
     #[inline]
     pub const fn checked_add(self, count: i64) -> Option<Self> {
         match self.0.checked_add(count) {
@@ -84,7 +84,7 @@ impl Offset {
         }
     }
 
-    /// The offset after this one; saturates at the last that exists.
+    /// The next offset, saturating at the maximum.
     #[inline]
     #[must_use]
     pub const fn next(self) -> Self {
@@ -93,16 +93,16 @@ impl Offset {
 }
 
 impl LeaderEpoch {
-    /// "No epoch known", as Kafka writes it.
+    /// Kafka's sentinel for an unknown epoch.
     pub const NONE: Self = Self(-1);
 }
 
 impl ProducerId {
-    /// A batch without a producer id, as Kafka writes it.
+    /// Kafka's sentinel for a batch without a producer id.
     pub const NONE: Self = Self(-1);
 }
 
 impl ProducerEpoch {
-    /// A batch without a producer epoch, as Kafka writes it.
+    /// Kafka's sentinel for a batch without a producer epoch.
     pub const NONE: Self = Self(-1);
 }

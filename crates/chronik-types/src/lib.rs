@@ -1,8 +1,7 @@
-//! Ids, offsets, epochs and error codes: the words that every other crate uses.
+//! Ids, offsets, epochs, timestamps, limits and error codes that all other crates share.
 //!
-//! Values only. Nothing here parses bytes, reads a clock or touches a disk.
-//! Each quantity that Kafka sends as a bare integer has a type of its own, so
-//! that a leader epoch cannot be passed where a partition epoch is meant.
+//! This crate contains only value types: it does not parse requests, read a clock or access a disk. Each quantity that
+//! Kafka sends as a plain integer has its own type, so that a leader epoch cannot be passed as a partition epoch.
 
 mod error_code;
 mod ids;

@@ -1,4 +1,4 @@
-//! Limits on the memory that clients can make a node use, and how much of each is in use (ADR 35).
+//! Limits on the memory that clients can make a node use, and the current usage of each limit (ADR 35).
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::{ErrorCode, MonotonicMs};
 
-/// Refusals are logged at most once in this time for each limit, in milliseconds.
+/// The minimum time between two logged rejections for one limit, in milliseconds.
 const LOG_INTERVAL_MS: u64 = 10_000;
 /// A group or transactional id counts once more for each multiple of this length, so that a limit on ids also bounds their memory.
 const ID_BYTES_PER_COUNT: u64 = 512;
 
-/// What a [`Limit`] bounds.
+/// The resource that a [`Limit`] bounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LimitKind {
     /// The estimated memory for processing one request, in bytes.
@@ -88,17 +88,17 @@ impl Limit {
         })
     }
 
-    /// How much a group or transactional id counts: 1, unless it is very long.
+    /// The weight of a group or transactional id: 1, unless the id is very long.
     pub fn count_of_id(id: &str) -> u64 {
         1 + id.len() as u64 / ID_BYTES_PER_COUNT
     }
 
-    /// What it bounds.
+    /// The resource that this limit bounds.
     pub fn kind(&self) -> LimitKind {
         self.kind
     }
 
-    /// The value of its setting.
+    /// The configured maximum.
     pub fn max(&self) -> u64 {
         self.max.load(Ordering::Relaxed)
     }
@@ -120,17 +120,17 @@ impl Limit {
         }
     }
 
-    /// Whether `amount` more stays within the limit.
+    /// Whether usage can grow by `amount` without exceeding the limit.
     pub fn allows(&self, amount: u64) -> bool {
         self.used().saturating_add(amount) <= self.max()
     }
 
-    /// How many refusals there have been.
+    /// The number of rejections so far.
     pub fn refused_count(&self) -> u64 {
         self.refused_count.load(Ordering::Relaxed)
     }
 
-    /// Counts a refusal, and calls `log` unless that was done recently.
+    /// Counts a rejection, and calls `log` unless one was logged recently.
     pub fn refuse(&self, now: MonotonicMs, log: impl FnOnce(LimitReached)) -> LimitReached {
         self.refused_count.fetch_add(1, Ordering::Relaxed);
         let reached = LimitReached { kind: self.kind, max: self.max() };
@@ -142,7 +142,7 @@ impl Limit {
     }
 }
 
-/// A refusal by a [`Limit`]. Its text names the setting and the remedy.
+/// The error for a request that a [`Limit`] rejected. The message names the setting and the remedy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LimitReached {
     kind: LimitKind,
@@ -170,7 +170,7 @@ impl fmt::Display for LimitReached {
 
 impl std::error::Error for LimitReached {}
 
-/// One owner's part of a limit's usage, which is returned when it is dropped. The default counts toward no limit.
+/// One owner's share of a limit's usage, released on drop. The default value counts toward no limit.
 #[derive(Debug, Default)]
 pub struct Usage {
     limit: Option<Arc<Limit>>,
@@ -201,7 +201,7 @@ impl Usage {
     }
 }
 
-/// A copy of state takes memory too, and so counts again.
+/// Cloned state takes memory too, so the clone counts toward the limit as well.
 impl Clone for Usage {
     fn clone(&self) -> Self {
         let mut copy = Self { limit: self.limit.clone(), amount: 0 };
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn every_refusal_is_counted_and_one_per_interval_is_logged() {
+    fn every_rejection_is_counted_and_one_per_interval_is_logged() {
         let limit = Limit::new(LimitKind::Groups);
         let mut logged = Vec::new();
         for ms in [0, 1, LOG_INTERVAL_MS - 1, LOG_INTERVAL_MS] {

@@ -1,16 +1,16 @@
-//! Time as an argument. The core never reads a clock: whoever calls it says what time it is.
+//! Time values. Core code never reads a clock: the caller passes the current time as an argument.
 
 use std::fmt;
 
-/// Wall-clock milliseconds since 1970-01-01 UTC; what records carry. −1 means "none".
+/// Wall-clock milliseconds since 1970-01-01 UTC, as used in record timestamps. −1 means no timestamp.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TimestampMs(pub i64);
 
 impl TimestampMs {
-    /// "No timestamp", as Kafka writes it.
+    /// Kafka's sentinel for a missing timestamp.
     pub const NONE: Self = Self(-1);
 
-    /// The bare integer, as it stands on the wire and on disk.
+    /// The raw integer used on the wire and on disk.
     #[inline]
     pub const fn get(self) -> i64 {
         self.0
@@ -23,26 +23,26 @@ impl fmt::Display for TimestampMs {
     }
 }
 
-/// Milliseconds on a clock that never goes back; its zero is arbitrary. Timeouts count on it.
+/// Milliseconds on a monotonic clock with an arbitrary origin. Used for timeouts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MonotonicMs(pub u64);
 
 impl MonotonicMs {
-    /// The moment `delay_ms` after this one.
+    /// The time `delay_ms` later.
     #[inline]
     #[must_use]
     pub const fn plus_ms(self, delay_ms: u64) -> Self {
         Self(self.0.saturating_add(delay_ms))
     }
 
-    /// Milliseconds from `earlier` to this moment, 0 where `earlier` is later.
+    /// Milliseconds elapsed since `earlier`, or 0 if `earlier` is in the future.
     #[inline]
     pub const fn since_ms(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
 }
 
-/// One reading of both clocks, taken by the caller and handed inwards.
+/// One reading of both clocks, which the caller passes to core code.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Now {
     /// For timeouts and deadlines.

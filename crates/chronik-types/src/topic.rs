@@ -1,4 +1,4 @@
-//! Topics and their partitions by name and by id.
+//! Topic ids, topic name validation, partition names and disk ids.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,25 +8,25 @@ use crate::PartitionIndex;
 /// The longest legal topic name: a log directory adds a dash and a number and must stay within 255 bytes.
 pub const TOPIC_NAME_BYTES_MAX: usize = 249;
 
-/// A topic's identity, which a topic created again under the same name does not inherit (KIP-516).
+/// The unique id of a topic. A topic that is recreated with the same name gets a new id (KIP-516).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicId(pub u128);
 
 impl TopicId {
-    /// "No id", as Kafka writes it.
+    /// Kafka's sentinel for a missing id.
     pub const ZERO: Self = Self(0);
 
-    /// The sixteen bytes in network order, as they stand on the wire.
+    /// Returns the wire format: 16 bytes in network order.
     pub const fn to_bytes(self) -> [u8; 16] {
         self.0.to_be_bytes()
     }
 
-    /// The id that these sixteen wire bytes stand for.
+    /// Reads the wire format.
     pub const fn from_bytes(bytes: [u8; 16]) -> Self {
         Self(u128::from_be_bytes(bytes))
     }
 
-    /// Reads what `Display` writes: 22 characters of URL-safe base64 without padding.
+    /// Parses the `Display` format: 22 characters of URL-safe base64 without padding.
     pub fn parse(text: &str) -> Option<Self> {
         if text.len() != 22 {
             return None;
@@ -61,16 +61,16 @@ impl fmt::Display for TopicId {
     }
 }
 
-/// The data directory of a node's metadata log, drawn when it is made (KIP-853's directory id): a node that comes back with
-/// another disk is told from the one before by it.
+/// The id of the data directory that holds a node's metadata log (the directory id of KIP-853). It is chosen at random
+/// when the directory is created, so the cluster can detect a node that restarts with a different disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DiskId(pub u128);
 
 impl DiskId {
-    /// Of a node that has not said which disk it has.
+    /// The id of a node that has not reported its disk.
     pub const UNKNOWN: Self = Self(0);
 
-    /// Reads what `Display` writes: 22 characters, as of a topic's id.
+    /// Parses the `Display` format: 22 characters, like a topic id.
     pub fn parse(text: &str) -> Option<Self> {
         TopicId::parse(text).map(|id| Self(id.0))
     }
@@ -104,7 +104,7 @@ impl fmt::Display for TopicPartition {
     }
 }
 
-/// Why a topic name is refused; the text is what the client is shown.
+/// The reason why a topic name is invalid. The message is returned to the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TopicNameError {
     /// The name has no characters.
@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn topic_ids_read_as_kafka_prints_them() {
+    fn topic_ids_use_kafkas_text_format() {
         // Values printed by org.apache.kafka.common.Uuid 4.3.1.
         assert_eq!(TopicId(0).to_string(), "AAAAAAAAAAAAAAAAAAAAAA");
         assert_eq!(TopicId(1).to_string(), "AAAAAAAAAAAAAAAAAAAAAQ");

@@ -89,13 +89,13 @@ impl World {
         state
     }
 
-    /// How long it takes until the disk is in this state, in milliseconds; `None` if that is over two minutes.
+    /// Returns the milliseconds until the disk reaches `state`, or `None` after two minutes.
     fn time_until(&mut self, state: DiskState) -> Option<u64> {
         let began_ms = self.now_ms;
         (0..120_000 / DISK_CHECK_MS).any(|_| self.check() == state).then(|| self.now_ms - began_ms)
     }
 
-    /// Another program leaves so much free.
+    /// Simulates another program that fills the disk until `free_bytes` are left.
     fn leave_free(&self, free_bytes: u64) {
         let filler = self.sim.open(Path::new("/filler"), OpenMode::Create).unwrap();
         filler.truncate(0).unwrap();

@@ -1,4 +1,5 @@
-//! What is on the simulated disk: what programs see now, and what a power loss would leave of it.
+//! The files and directories of the simulated disk. Each has a visible state, which reads return, and a durable state,
+//! which survives a power loss.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -10,11 +11,11 @@ use crate::DirEntry;
 /// The largest file of the simulated disk: far above any test's need, far below the machine's memory.
 const FILE_BYTES_MAX: usize = 1 << 30;
 
-/// Names a file or directory for as long as it exists, whatever it is called.
+/// Identifies a file or directory across renames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct InodeId(u64);
 
-/// The directory that has no name.
+/// The root directory.
 const ROOT: InodeId = InodeId(0);
 
 /// The entries of a directory.
@@ -23,14 +24,14 @@ pub(super) type Names = BTreeMap<String, InodeId>;
 #[derive(Clone, Debug)]
 pub(super) enum Inode {
     File(File),
-    /// As programs see it now.
+    /// The visible entries.
     Dir(Names),
 }
 
-/// A change of names that is not durable yet.
+/// A directory change that is not durable yet.
 #[derive(Clone, Debug)]
 struct NameChange {
-    /// Entries to set (`Some`) or to remove (`None`), by directory: all of them at once or none.
+    /// The entries to set (`Some`) or remove (`None`), with their directories. They are applied atomically.
     entries: Vec<(InodeId, String, Option<InodeId>)>,
 }
 
@@ -44,9 +45,9 @@ impl NameChange {
 #[derive(Clone, Debug)]
 pub(super) struct Tree {
     inodes: BTreeMap<InodeId, Inode>,
-    /// The entries of each directory that a power loss leaves for certain.
+    /// The entries of each directory that are guaranteed to survive a power loss.
     durable_names: BTreeMap<InodeId, Names>,
-    /// Changes of names since then, oldest first.
+    /// Later directory changes, oldest first.
     pending: Vec<NameChange>,
     next_id: u64,
 }
@@ -142,7 +143,7 @@ impl Tree {
     pub(super) fn remove_dir_all(&mut self, path: &Path) -> io::Result<()> {
         let id = self.lookup(path)?;
         let (dir, name) = self.parent(path)?;
-        // Inside out and one by one, so that a power loss can leave half of it.
+        // Remove entries one by one, innermost first, so that a power loss can interrupt the removal.
         let mut directories = vec![id];
         let mut position = 0;
         while let Some(&current) = directories.get(position) {
@@ -162,8 +163,8 @@ impl Tree {
         self.change(vec![(dir, name, None)])
     }
 
-    /// Makes the changes of names that touch the directory durable, with those before them that share a
-    /// directory with them, as a journalling file system would.
+    /// Makes the pending changes to a directory durable. As in a journaling file system, this includes earlier changes
+    /// that share a directory with them.
     pub(super) fn sync_dir(&mut self, path: &Path) -> io::Result<()> {
         let dir = self.lookup(path)?;
         self.names_of(dir)?;
@@ -186,7 +187,7 @@ impl Tree {
         Ok(())
     }
 
-    /// Makes every name and every byte durable.
+    /// Makes all directory changes and data durable.
     pub(super) fn sync_all(&mut self) {
         for change in std::mem::take(&mut self.pending) {
             self.make_durable(change);
@@ -194,7 +195,7 @@ impl Tree {
         self.files_mut().for_each(File::sync);
     }
 
-    /// After a failed sync of everything; see [`File::forget_dirty`].
+    /// Simulates a failed `syncfs`; see [`File::clear_dirty`].
     pub(super) fn forget_dirty(&mut self) {
         self.files_mut().for_each(File::forget_dirty);
     }
@@ -206,9 +207,9 @@ impl Tree {
         })
     }
 
-    /// Leaves what the disk holds for certain and a drawn part of the rest.
+    /// Keeps the durable state and a random part of the unsynced state.
     pub(super) fn lose_power(&mut self, random: &mut SplitMix64) {
-        // Within one directory names become durable in order: what follows a lost change is lost too.
+        // Changes to one directory become durable in order: once one is lost, all later ones are lost too.
         let mut lost_dirs = BTreeSet::new();
         let halt_one_in = 2 + random.next() % 6;
         for change in std::mem::take(&mut self.pending) {
@@ -226,7 +227,7 @@ impl Tree {
         }
     }
 
-    /// What is durable for certain, and nothing else.
+    /// Returns a copy with only the durable state.
     pub(super) fn durable(&self) -> Self {
         let mut durable = self.clone();
         durable.pending.clear();
@@ -243,7 +244,7 @@ impl Tree {
         durable
     }
 
-    /// Frees what no name leads to, now or after a power loss.
+    /// Frees the inodes that are unreachable both now and after a power loss.
     pub(super) fn forget_unreachable(&mut self) {
         let mut reachable = BTreeSet::from([ROOT]);
         let mut todo = vec![ROOT];
@@ -278,7 +279,7 @@ impl Tree {
         used_bytes
     }
 
-    /// Gives back all room that is kept for files.
+    /// Releases all reserved space.
     pub(super) fn forget_reserved(&mut self) {
         for inode in self.inodes.values_mut() {
             if let Inode::File(file) = inode {
@@ -287,7 +288,7 @@ impl Tree {
         }
     }
 
-    /// Takes all rot back.
+    /// Undoes all reversible corruption.
     pub(super) fn restore(&mut self) {
         for inode in self.inodes.values_mut() {
             if let Inode::File(file) = inode {
@@ -296,7 +297,7 @@ impl Tree {
         }
     }
 
-    /// Whether any file that there is, or that a power loss brings back, has rot.
+    /// Whether any file has reversible corruption, including deleted files that a power loss could bring back.
     pub(super) fn is_rotten(&self) -> bool {
         self.inodes.values().any(|inode| matches!(inode, Inode::File(file) if !file.rot.is_empty()))
     }
@@ -330,7 +331,7 @@ impl Tree {
         Ok((current, last))
     }
 
-    /// Changes what programs see and notes what is not durable yet.
+    /// Applies a change to the visible state and queues it as not yet durable.
     fn change(&mut self, entries: Vec<(InodeId, String, Option<InodeId>)>) -> io::Result<()> {
         for (dir, name, target) in &entries {
             let Inode::Dir(names) = self.inode_mut(*dir)? else {
@@ -359,17 +360,17 @@ impl Tree {
 /// A file's bytes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct File {
-    /// What programs read.
+    /// The visible contents.
     contents: Vec<u8>,
-    /// What a power loss leaves for certain.
+    /// The contents that are guaranteed to survive a power loss.
     durable: Vec<u8>,
     /// The sectors that the next sync will make durable.
     dirty: BTreeSet<usize>,
-    /// The bits of bytes that are read inverted until the bytes are written again.
+    /// Bit masks by position. Reads return these bits flipped until the byte is rewritten.
     rot: BTreeMap<usize, u8>,
-    /// The length up to which there is room for it whatever else is written, where that is more than it has.
+    /// The length up to which space is reserved. It matters only if it exceeds the file's length.
     reserved_bytes: u64,
-    /// The same after a power loss, for certain.
+    /// The reservation that is guaranteed to survive a power loss.
     durable_reserved_bytes: u64,
 }
 
@@ -378,17 +379,17 @@ impl File {
         &self.contents
     }
 
-    /// How much of the disk nobody else can have.
+    /// The disk space that the file occupies, including its reservation.
     pub(super) fn held_bytes(&self) -> u64 {
         self.reserved_bytes.max(self.contents.len() as u64)
     }
 
-    /// Keeps room for it to grow to this length.
+    /// Reserves space for the file to grow to `len_bytes`.
     pub(super) fn reserve(&mut self, len_bytes: u64) {
         self.reserved_bytes = self.reserved_bytes.max(len_bytes);
     }
 
-    /// Fills the buffer with what a program reads at `start`, and says how many bytes there are.
+    /// Reads the visible contents at `start` into `buffer`, and returns the number of bytes read.
     pub(super) fn read(&self, buffer: &mut [u8], start: usize) -> usize {
         let available = self.contents.get(start..).unwrap_or_default();
         let count = available.len().min(buffer.len());
@@ -417,7 +418,7 @@ impl File {
             target.copy_from_slice(bytes);
         }
         self.rot.retain(|position, _| !(start..end).contains(position));
-        // A gap before the write is part of what changed.
+        // A gap between the old end and the write is dirty too.
         self.mark_dirty(start.min(old_len), end);
         Ok(())
     }
@@ -444,7 +445,7 @@ impl File {
         }
     }
 
-    /// After a failed sync: programs still read the bytes, and no sync will ever write them.
+    /// Simulates a failed sync: reads still return the data, but no later sync writes it.
     pub(super) fn forget_dirty(&mut self) {
         self.dirty.clear();
     }
@@ -497,7 +498,7 @@ impl File {
     }
 }
 
-/// Copies what of the sector lies in both.
+/// Copies the part of a sector that is within both slices.
 fn copy_sector(target: &mut [u8], source: &[u8], sector: usize) {
     let start = sector.saturating_mul(SECTOR_BYTES);
     let end = start.saturating_add(SECTOR_BYTES).min(target.len()).min(source.len());
@@ -506,7 +507,7 @@ fn copy_sector(target: &mut [u8], source: &[u8], sector: usize) {
     }
 }
 
-/// The names along a path; absolute and relative paths mean the same here.
+/// Splits a path into its components. Absolute and relative paths are equivalent here.
 fn names(path: &Path) -> io::Result<Vec<String>> {
     let mut found = Vec::new();
     for component in path.components() {

@@ -1,4 +1,4 @@
-//! Whether a log is worth cleaning, and how far.
+//! Decides whether a log needs cleaning, which range to clean, and which segments to merge.
 
 use chronik_types::Now;
 
@@ -6,26 +6,26 @@ use crate::log::Log;
 use crate::segment::Segment;
 use crate::{LogConfig, LogError};
 
-/// What there is to clean in a log.
+/// The range of a log that can be cleaned now.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Dirt {
-    /// What lies below was cleaned before.
+    /// The offset below which the log is already clean.
     pub(super) first_dirty_offset: i64,
     /// The base offset of the first segment that may not be cleaned yet.
     pub(super) upper_bound: i64,
-    /// Bytes of the segments that can be cleaned, less those that are clean.
+    /// The size of the cleanable segments that have dirty records.
     pub(super) dirty_bytes: u64,
-    /// The share of these in what would be read, from 0 to 1.
+    /// The ratio of dirty bytes to all bytes that a pass would read, from 0 to 1.
     pub(super) ratio: f64,
-    /// Whether `max.compaction.lag.ms` asks for it whatever the ratio is.
+    /// Whether `max.compaction.lag.ms` requires cleaning regardless of the ratio.
     pub(super) is_overdue: bool,
-    /// Whether the last pass stopped within a segment because its key map was full. That segment counts as both clean and dirty,
-    /// so the ratio might never ask for the rest of it.
+    /// Whether the last pass stopped within a segment because its key map was full. That segment counts as both clean
+    /// and dirty, so the ratio alone might never trigger cleaning the rest of it.
     pub(super) is_unfinished: bool,
 }
 
 impl Dirt {
-    /// Whether the log is to be cleaned.
+    /// Whether the log needs cleaning.
     pub(super) fn is_due(&self, config: &LogConfig) -> bool {
         (self.is_overdue && self.dirty_bytes > 0)
             || self.is_unfinished
@@ -34,7 +34,7 @@ impl Dirt {
 }
 
 impl Log {
-    /// Looks at what there is to clean. `None` where there is no segment that could be.
+    /// Computes the cleanable range. Returns `None` if no segment can be cleaned.
     pub(super) fn dirt(&self, config: &LogConfig, now: Now) -> Option<Dirt> {
         let first_dirty_offset = self.first_dirty_offset(config);
         let stable = self.first_unstable_offset().map_or(i64::MAX, chronik_types::Offset::get);
@@ -49,7 +49,7 @@ impl Log {
         };
         let uncleanable = closed.iter().find(|segment| stable < segment.next_offset || is_young(segment));
         let upper_bound = uncleanable.map_or(active.base_offset, |segment| segment.base_offset);
-        // A segment that was begun behind a gap may lie ahead of the end.
+        // A segment that was started after a gap may have a base offset beyond the log end offset.
         let upper_bound = upper_bound.min(self.log_end_offset().get());
         let cleanable = || closed.iter().take_while(|segment| segment.base_offset < upper_bound);
         let is_dirty = |segment: &&Segment| first_dirty_offset < segment.next_offset;
@@ -79,7 +79,7 @@ impl Log {
         })
     }
 
-    /// Where the log was cleaned up to, unless that is no longer one of its offsets.
+    /// The offset up to which the log is clean, or the log start offset if that is unknown or out of range.
     fn first_dirty_offset(&self, config: &LogConfig) -> i64 {
         let (start, end) = (self.log_start_offset().get(), self.log_end_offset().get());
         let Some(cleaned_up_to) = self.cleaned_up_to() else { return start };
@@ -98,8 +98,8 @@ impl Log {
         start
     }
 
-    /// Closes the segment that is appended to when `max.compaction.lag.ms` wants its records cleaned and nothing is
-    /// appended that would close it.
+    /// Rolls the active segment if its records are overdue under `max.compaction.lag.ms`. An idle log would never roll
+    /// it otherwise.
     pub(super) fn roll_overdue(&self, config: &LogConfig, now: Now) -> Result<(), LogError> {
         let Some(lag_ms) = config.max_compaction_lag_ms else { return Ok(()) };
         let overdue = || {
@@ -119,17 +119,16 @@ impl Log {
     }
 }
 
-#[expect(clippy::cast_precision_loss, reason = "a ratio is no more exact than this")]
+#[expect(clippy::cast_precision_loss, reason = "the ratio does not need full precision")]
 fn ratio(part: u64, whole: u64) -> f64 {
     part as f64 / whole as f64
 }
 
-/// The most segments that are merged into one at a time. The next clean merges on; meanwhile putting the result in place
-/// takes little time.
+/// The maximum number of segments merged into one in a pass. This keeps the swap short; later passes merge further.
 const GROUP_SEGMENTS_MAX: usize = 64;
 
-/// Groups segments, which follow each other, so that each group fits one segment: by bytes, by index, and by the range
-/// of offsets. `upper_bound` is where the last one ends at most. Gives where the groups end.
+/// Splits consecutive segments into groups that each fit into one segment by size, index size and offset range.
+/// `upper_bound` bounds the offsets of the last segment. Returns the exclusive end index of each group.
 pub(super) fn group(segments: &[Segment], config: &LogConfig, upper_bound: i64) -> Vec<usize> {
     let mut ends = Vec::new();
     let mut start = 0;
@@ -171,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn neighbours_are_merged_as_far_as_they_fit() {
+    fn adjacent_segments_are_merged_while_they_fit() {
         let config = LogConfig { segment_bytes: 100, ..LogConfig::default() };
         let check = |segments: &[(i64, u64)], upper_bound, expected: &[usize]| {
             let segments: Vec<Segment> = segments.iter().map(|&(base, size)| segment(base, size)).collect();

@@ -1,16 +1,18 @@
-//! What becomes of one batch.
+//! Decides whether compaction keeps, rewrites or removes a batch.
 //!
-//! | the batch | becomes |
+//! | Condition | Result |
 //! |---|---|
-//! | all of its records stay, and no delete horizon is to be set | the same bytes |
-//! | some of its records stay | a batch with the same base and last offset, producer, epochs, codec and timestamps |
-//! | none stays, and it is one of its producer's last five, or the last of the part that is cleaned | a batch without records |
-//! | none stays | nothing |
+//! | All records are retained, and no delete horizon must be set | the same bytes |
+//! | Some records are retained | a batch with the same base and last offset, producer, epochs, codec and timestamps |
+//! | No record is retained, and the batch is one of its producer's last five or the last of the cleaned range | an empty batch |
+//! | No record is retained | removed |
 //!
-//! A record stays when it lies beyond what the key map covers, or when it is the last of its key and is no tombstone
-//! whose time has come. The first clean that meets a tombstone which stays, or a marker of a transaction of which
-//! nothing is left, writes into its batch when it may go (KIP-534). After that time it still stays until every replica
-//! has compacted past it (`replicas.rs`).
+//! A record is retained if it is beyond the range of the key map, or if it is the latest for its key and is not an
+//! expired tombstone.
+//!
+//! The first pass that retains a tombstone, or the marker of a transaction without remaining records, stores a delete
+//! horizon in its batch (KIP-534). After the horizon, the record is still retained until every replica has compacted
+//! past it (`replicas.rs`).
 
 use std::collections::BTreeMap;
 
@@ -23,7 +25,7 @@ use chronik_types::TimestampMs;
 use super::key_map::KeyMap;
 use crate::producer_state::LastBatches;
 
-/// The most bytes that a batch is inflated to. A larger one is no batch that a broker has taken.
+/// The maximum decompressed size of a batch. No broker accepts a larger one.
 pub(super) const INFLATED_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// Why a batch could not be cleaned.
@@ -35,23 +37,24 @@ pub(super) enum FilterError {
     Build(#[from] BuildError),
 }
 
-/// What becomes of a batch.
+/// The outcome of filtering a batch.
 #[derive(Debug)]
 pub(super) enum Filtered {
-    /// It stays as it is.
+    /// The batch is kept unchanged.
     Verbatim,
-    /// This takes its place.
+    /// The batch is replaced by this one.
     Rewritten(BytesMut),
-    /// It goes.
+    /// The batch is removed.
     Gone,
 }
 
-/// What a batch is held against.
+/// The state of a pass that batches are filtered against.
 pub(super) struct Filter<'a> {
     pub(super) map: &'a KeyMap,
     /// The last offset that the map covers.
     pub(super) latest_offset: i64,
-    /// The first offset that is not cleaned. The batch that ends there stays, so that the end is not lost.
+    /// The first offset beyond the cleaned range. The batch that ends there is kept, to preserve the range's end
+    /// offset.
     pub(super) upper_bound: i64,
     /// When the pass began.
     pub(super) now_ms: i64,
@@ -64,8 +67,8 @@ pub(super) struct Filter<'a> {
 }
 
 impl Filter<'_> {
-    /// Decides about a batch whose CRC was checked. `is_discardable` says of data that its transaction was aborted, and
-    /// of a marker that nothing of its transaction is left.
+    /// Filters a batch whose CRC has been verified. For a data batch, `is_discardable` means that its transaction was
+    /// aborted. For a marker, it means that no records of its transaction remain.
     pub(super) fn apply(
         &mut self,
         header: &BatchHeader,
@@ -94,7 +97,8 @@ impl Filter<'_> {
         if !kept.contains(&true) {
             return Ok(self.without_records(header));
         }
-        // Beyond the key map, older values of a tombstone's key are still in the log, so its time has not started.
+        // Beyond the key map, older values of a tombstone's key are still in the log, so its retention must not start
+        // yet.
         let expires = last_offset.get() <= self.latest_offset && (has_tombstones || is_discardable);
         if expires && is_expired {
             self.first_retained.get_or_insert(last_offset.get());
@@ -124,7 +128,7 @@ impl Filter<'_> {
         if self.latest_offset < offset {
             return true;
         }
-        // Without a key it cannot be told which record it replaces. Nobody can write one here any more.
+        // Compaction drops records without a key. New ones are rejected on append.
         let Some(key) = record.key else { return false };
         let is_last = self.map.get(self.map.hash(key)).is_none_or(|last| last <= offset);
         is_last && (record.value.is_some() || !horizon_is_due)
@@ -137,8 +141,8 @@ impl Filter<'_> {
         if header.record_count == 0 { Filtered::Verbatim } else { Filtered::Rewritten(empty_batch(header)) }
     }
 
-    /// Whether a batch stays even without records: it is all that tells its producer's epoch and sequences, or how far
-    /// the log was cleaned.
+    /// Whether a batch must be kept even if it is empty, because it is the only record of its producer's epoch and
+    /// sequence numbers, or of the end of the cleaned range.
     fn keeps_empty(&self, header: &BatchHeader) -> bool {
         let last_offset = header.last_offset().map_or(i64::MAX, chronik_types::Offset::get);
         if last_offset.saturating_add(1) == self.upper_bound {

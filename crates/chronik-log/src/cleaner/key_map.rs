@@ -1,25 +1,26 @@
-//! The last offset of each key, in memory of a fixed size.
+//! A fixed-size hash table from each key to its latest offset (Kafka's offset map).
 //!
-//! Keys are kept as 16-byte hashes, as in Kafka, so that an entry has the same size whatever the key is. The hash is a
-//! keyed one (SipHash-1-3 of 128 bits): whoever does not know its secret cannot make two keys that are taken for one,
-//! which would lose the older of the two. The table is never larger than it was made, and never fuller than its load
-//! factor allows; a key that finds no room ends the part of the log that one pass cleans.
+//! As in Kafka, keys are stored as 16-byte hashes, so all entries have the same size. A hash collision would lose the
+//! older of two records. The hash is therefore keyed (128-bit SipHash-1-3), and a producer cannot construct a collision
+//! without the secret.
+//!
+//! The table never grows or exceeds its load factor. The first key that does not fit ends the range that a pass cleans.
 
 use std::hash::Hasher;
 
 use siphasher::sip128::{Hasher128, SipHasher13};
 
-/// A key as the map knows it.
+/// The hash that represents a key in the map.
 pub(super) type KeyHash = [u64; 2];
 
-/// An entry: the hash and the offset, as Kafka counts them.
+/// The size of an entry: the hash and the offset, as in Kafka.
 pub(super) const ENTRY_BYTES: usize = 24;
 const WORDS: usize = ENTRY_BYTES / 8;
 
 /// The last offset of each key.
 #[derive(Debug)]
 pub(super) struct KeyMap {
-    /// Three words for each slot: the hash, and the offset plus one. Zero there says that the slot is empty.
+    /// Three words per slot: two for the hash, and the offset plus one. Zero in the third word marks an empty slot.
     words: Vec<u64>,
     slot_count: usize,
     len: usize,
@@ -28,11 +29,11 @@ pub(super) struct KeyMap {
 }
 
 impl KeyMap {
-    /// A map that takes `len_max` keys or as many as fit `bytes_max` at `load_factor`, whichever is less, and at least
-    /// one.
+    /// Creates a map for `len_max` keys, or for as many as fit into `bytes_max` at `load_factor` if that is fewer. It
+    /// holds at least one key.
     pub(super) fn new(bytes_max: usize, load_factor: f64, len_max: u64, secret: [u64; 2]) -> Self {
         let slots_max = (bytes_max / ENTRY_BYTES).max(2);
-        // At least one slot stays empty, so that each search comes to an end.
+        // At least one slot stays empty, so that every probe terminates.
         let len_max = usize::try_from(len_max).unwrap_or(usize::MAX);
         let len_max = len_max.min(portion(slots_max, load_factor).min(slots_max - 1)).max(1);
         let slot_count = stretched(len_max, load_factor).clamp(len_max + 1, slots_max.max(len_max + 1));
@@ -47,12 +48,12 @@ impl KeyMap {
         [hash.h1, hash.h2]
     }
 
-    /// Bytes that the map holds.
+    /// The memory that the map uses, in bytes.
     pub(super) fn size_bytes(&self) -> usize {
         self.words.len() * 8
     }
 
-    /// Notes that `offset` has the key, unless a later one is known. False where the key is new and there is no room.
+    /// Records the key's offset, unless a later one is known. Returns false if the key is new and the map is full.
     pub(super) fn put(&mut self, hash: KeyHash, offset: i64) -> bool {
         let stored = u64::try_from(offset).unwrap_or(0).saturating_add(1);
         let at = self.find(hash);
@@ -78,7 +79,7 @@ impl KeyMap {
         i64::try_from(stored.checked_sub(1)?).ok()
     }
 
-    /// Where the key's slot begins, or the empty one where it would be.
+    /// The index in `words` of the key's slot, or of the empty slot where it belongs.
     fn find(&self, hash: KeyHash) -> usize {
         let slots = self.slot_count as u64;
         let mut slot = usize::try_from(hash[0] % slots).unwrap_or(0);
@@ -98,18 +99,18 @@ impl KeyMap {
     clippy::cast_precision_loss,
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "a share of a count is rounded down anyway"
+    reason = "the result is rounded down anyway"
 )]
 fn portion(count: usize, share: f64) -> usize {
     (count as f64 * share.clamp(0.0, 1.0)) as usize
 }
 
-/// How many slots `len` keys want at a load factor.
+/// The number of slots that `len` keys need at a load factor.
 #[expect(
     clippy::cast_precision_loss,
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "a share of a count is rounded anyway"
+    reason = "the result is rounded anyway"
 )]
 fn stretched(len: usize, load_factor: f64) -> usize {
     (len as f64 / load_factor.clamp(0.01, 1.0)).ceil() as usize
@@ -150,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_map_takes_known_keys_only() {
+    fn a_full_map_accepts_only_known_keys() {
         let mut keys = map(24 * 10, u64::MAX);
         let hashes: Vec<KeyHash> = (0..20_u8).map(|key| keys.hash(&[key])).collect();
         let taken: Vec<bool> = hashes.iter().map(|&hash| keys.put(hash, 5)).collect();
@@ -160,10 +161,10 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_bounded_and_by_need() {
+    fn memory_is_bounded_by_the_limit_and_the_key_count() {
         assert!(map(1 << 20, u64::MAX).size_bytes() <= 1 << 20);
         assert!(map(1 << 30, 100).size_bytes() < 24 * 120);
-        // Even the smallest makes progress.
+        // Even the smallest map holds one key, so that a pass makes progress.
         assert!(map(0, 0).put([0, 0], 0));
         for bytes in 0..500 {
             for len in [1, 2, 7, 100] {
@@ -174,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn another_secret_gives_another_hash() {
+    fn a_different_secret_gives_a_different_hash() {
         let other = KeyMap::new(1000, 0.9, 10, [1, 3]);
         assert_ne!(map(1000, 10).hash(b"key"), other.hash(b"key"));
     }

@@ -1,12 +1,19 @@
-//! Log compaction: of each key the last record is kept, at its offset.
+//! Log compaction, which retains the latest record for each key at its original offset.
 //!
-//! A [`Cleaner`] belongs to a [`LogManager`]; each [`CleanerWorker`] of it cleans one log at a time, the dirtiest first.
-//! [`CleanerWorker::step`] does a small piece of work and says when it wants to go on: nothing here sleeps, and no lock
-//! that an append or a read could want is held while the disk works.
+//! A [`Cleaner`] compacts the logs of a [`LogManager`]. Each of its [`CleanerWorker`]s cleans one log at a time,
+//! dirtiest first. [`CleanerWorker::step`] does a small amount of work and returns the time of the next step. The
+//! cleaner never sleeps, and during disk I/O it holds no lock that appends or reads need.
 //!
-//! Split by role: `choose` says which log and how far, `key_map` knows the last offset of each key, `transactions` what
-//! was aborted, `replicas` what other replicas still need, `filter` decides about a batch, `output` writes,
-//! `swap` puts in place, `pass` leads from one to the next.
+//! | Module | Role |
+//! |---|---|
+//! | `choose` | selects the range to clean |
+//! | `pass` | drives one cleaning of one log |
+//! | `key_map` | maps each key to its latest offset |
+//! | `transactions` | identifies aborted records and obsolete markers |
+//! | `replicas` | protects tombstones and markers that other replicas still need |
+//! | `filter` | keeps, rewrites or removes a batch |
+//! | `output` | writes the cleaned segment |
+//! | `swap` | replaces the old segments with the cleaned one |
 
 mod choose;
 mod filter;
@@ -35,28 +42,27 @@ use replicas::{QUERY_WAIT_MS, RemovalBound, Retained};
 /// How often a pass that waits for other replicas checks for their responses, in milliseconds.
 const POLL_MS: u64 = 2;
 
-/// The shortest and the longest pause before an uncleanable log is tried again, in milliseconds. It doubles with each failure.
+/// The minimum and maximum backoff before an uncleanable log is retried, in milliseconds. It doubles with each failure.
 const RETRY_MS_MIN: u64 = 5_000;
 const RETRY_MS_MAX: u64 = 600_000;
 
-/// The broker's settings for compaction. They may change at any time; a clean that is under way goes on with the memory
-/// that it has.
+/// The broker's compaction settings. They can change at any time; a running pass keeps the memory that it has.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CleanerOptions {
     /// `log.cleaner.threads`: how many workers share the memory.
     pub thread_count: usize,
-    /// `log.cleaner.dedupe.buffer.size`: the most memory of all key maps together, in bytes. A clean takes what its log
-    /// needs and no more than its worker's share.
+    /// `log.cleaner.dedupe.buffer.size`: the maximum total size of all key maps, in bytes. A pass allocates only as
+    /// much as its log needs, up to its worker's share.
     pub dedupe_buffer_bytes: usize,
     /// `log.cleaner.io.buffer.load.factor`: how full a key map may become, from 0 to 1.
     pub dedupe_buffer_load_factor: f64,
     /// `log.cleaner.io.buffer.size`: how much all workers together read in one step, in bytes.
     pub io_buffer_bytes: usize,
-    /// `log.cleaner.io.max.bytes.per.second`: the most that all workers together read and write.
+    /// `log.cleaner.io.max.bytes.per.second`: the maximum combined read and write rate of all workers.
     pub io_max_bytes_per_second: f64,
-    /// `log.cleaner.backoff.ms`: how long to wait when nothing is to be cleaned.
+    /// `log.cleaner.backoff.ms`: how long to wait if no log needs cleaning.
     pub backoff_ms: u64,
-    /// What keys are hashed with; drawn at random when the process starts.
+    /// The key of the hash function, chosen at random when the process starts.
     pub hash_secret: [u64; 2],
 }
 
@@ -75,12 +81,12 @@ impl Default for CleanerOptions {
 }
 
 impl CleanerOptions {
-    /// What one worker's key map may take.
+    /// The maximum size of one worker's key map.
     fn map_bytes(&self) -> usize {
         self.dedupe_buffer_bytes / self.thread_count.max(1)
     }
 
-    /// What one worker reads in a step.
+    /// The number of bytes that one worker reads per step.
     fn step_bytes(&self) -> u64 {
         (self.io_buffer_bytes / self.thread_count.max(1)) as u64
     }
@@ -101,7 +107,7 @@ struct State {
     /// Logs whose last pass failed, until one succeeds or they are deleted.
     uncleanable: BTreeMap<TopicPartition, Failures>,
     retained: BTreeMap<TopicPartition, Retained>,
-    /// Logs of which nothing could be cleaned for the moment, and until when they are left alone.
+    /// Logs whose cleaning is postponed, with the time of the next attempt.
     deferred: BTreeMap<TopicPartition, MonotonicMs>,
 }
 
@@ -111,7 +117,7 @@ struct Failures {
 }
 
 impl Cleaner {
-    /// A cleaner of logs that have no other replicas. It does nothing until a worker of it is driven.
+    /// Creates a cleaner for logs without other replicas. It does nothing until one of its workers is stepped.
     pub fn new(manager: Arc<LogManager>, options: CleanerOptions) -> Arc<Self> {
         Self::build(manager, options, None)
     }
@@ -139,25 +145,25 @@ impl Cleaner {
         })
     }
 
-    /// A worker, for a thread of its own.
+    /// Creates a worker, to be run on its own thread.
     pub fn worker(self: &Arc<Self>) -> CleanerWorker {
         CleanerWorker { cleaner: Arc::clone(self), pass: None }
     }
 
-    /// The settings in force.
+    /// The current settings.
     pub fn options(&self) -> Arc<CleanerOptions> {
         Arc::clone(&self.options.read())
     }
 
-    /// Replaces the settings, and says whether they differ: then the workers are to be woken, for what they wait for may
-    /// be over.
+    /// Replaces the settings and returns whether they changed. If so, the caller must wake the workers, because their
+    /// backoff or throttling may no longer apply.
     pub fn update_options(&self, options: CleanerOptions) -> bool {
         let mut current = self.options.write();
         if **current == options {
             return false;
         }
         *current = Arc::new(options);
-        // What was owed under the old rate is forgotten.
+        // Drop the delay that accumulated under the old rate.
         *self.throttle.lock() = Throttle::default();
         true
     }
@@ -186,8 +192,8 @@ impl Cleaner {
         is_pending
     }
 
-    /// The removal bound for a pass that begins. One that has made the pass due is reused: a replica that always responds too late
-    /// for a pass would otherwise cause one useless pass after the other.
+    /// The removal bound for a new pass. Reuses the bound that triggered the pass, if any. Otherwise a replica that
+    /// always responds too late would cause an endless series of useless passes.
     fn removal_bound(&self, log: &Log, now: MonotonicMs) -> RemovalBound {
         let known = self.state.lock().retained.get_mut(log.topic_partition()).and_then(|retained| {
             let offset = retained.offset;
@@ -196,7 +202,7 @@ impl Cleaner {
         known.unwrap_or_else(|| RemovalBound::request(self.replicas.as_ref(), log, now))
     }
 
-    /// Takes the dirtiest log that is to be cleaned.
+    /// Selects the dirtiest log that needs cleaning, and marks it as in progress.
     fn choose(&self, now: Now) -> Option<(Arc<Log>, Dirt)> {
         let logs = self.manager.logs();
         let mut state = self.state.lock();
@@ -240,7 +246,7 @@ impl Cleaner {
         dirtiest
     }
 
-    /// Lets go of a log after a pass.
+    /// Releases a log after a pass, and schedules a retry if the pass failed.
     fn release(&self, log: &Log, now: Now, outcome: Result<(), &CleanError>) {
         let partition = log.topic_partition();
         let mut state = self.state.lock();
@@ -254,7 +260,7 @@ impl Cleaner {
         let until = now.monotonic.plus_ms(self.options().backoff_ms);
         match error {
             CleanError::Changed => {}
-            // The disk is full, or its directory is offline and was reported; neither is the log's fault.
+            // A full disk or an offline directory (which is already reported) does not make the log uncleanable.
             CleanError::Log(LogError::DiskFull { .. } | LogError::Offline { .. } | LogError::Closed) => {
                 tracing::warn!(%partition, %error, "cannot clean the log; will retry");
                 state.deferred.insert(partition.clone(), until);
@@ -279,7 +285,7 @@ impl Cleaner {
         }
     }
 
-    /// Notes the first expired tombstone or marker that a completed pass has kept for another replica.
+    /// Records the first expired tombstone or marker that a completed pass retained for another replica.
     fn note_retained(&self, log: &Log, first_retained: Option<i64>) {
         let partition = log.topic_partition();
         let mut state = self.state.lock();
@@ -304,7 +310,7 @@ pub struct CleanerWorker {
 }
 
 impl CleanerWorker {
-    /// Does a small piece of work, and says when it wants to be called again.
+    /// Does a small amount of work and returns the time of the next step.
     pub fn step(&mut self, now: Now) -> MonotonicMs {
         let options = self.cleaner.options();
         let Some(mut pass) = self.pass.take() else {
@@ -333,7 +339,7 @@ impl CleanerWorker {
             Err(error) => {
                 pass.discard_output();
                 if matches!(error, CleanError::Batch { .. }) {
-                    // The scrubber has it repaired.
+                    // Ask the scrubber to get the batch repaired.
                     pass.log.suspect(Offset(pass.next_offset));
                 }
                 self.cleaner.release(&pass.log, now, Err(&error));
@@ -342,17 +348,17 @@ impl CleanerWorker {
         }
     }
 
-    /// Whether a clean is under way.
+    /// Whether a pass is in progress.
     pub fn is_busy(&self) -> bool {
         self.pass.is_some()
     }
 
-    /// Bytes of the key map of the clean that is under way.
+    /// The size of the current pass's key map, in bytes.
     pub fn map_bytes(&self) -> usize {
         self.pass.as_ref().map_or(0, Pass::map_bytes)
     }
 
-    /// Gives up the clean that is under way; a later one begins it anew.
+    /// Aborts the current pass. A later pass starts over.
     pub fn abandon(&mut self, now: Now) {
         if let Some(pass) = self.pass.take() {
             pass.discard_output();
@@ -374,7 +380,7 @@ impl CleanerWorker {
         true
     }
 
-    /// All is in place: notes how far the log is clean.
+    /// Completes a pass by persisting the offset up to which the log is clean.
     fn finish(&self, pass: &Pass, now: Now) {
         let log = &pass.log;
         log.finish_clean(pass.cut_count, pass.end_offset());

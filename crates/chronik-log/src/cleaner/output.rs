@@ -1,4 +1,4 @@
-//! The segment that a clean writes, under a name that a restart throws away.
+//! Writes a cleaned segment to `.cleaned` files, which a restart discards.
 
 use std::sync::Arc;
 
@@ -10,15 +10,15 @@ use crate::log::Log;
 use crate::segment::{BatchFacts, SEGMENT_BYTES_MAX, Segment};
 use crate::{LogError, names};
 
-/// How much is collected before it is written.
+/// The size of the write buffer.
 const WRITE_BYTES: usize = 1024 * 1024;
-/// How much is written before it is synced, so that no sync takes long.
+/// The file is synced after this many bytes, so that no single sync takes long.
 const SYNC_BYTES: u64 = 32 * 1024 * 1024;
 
-/// The files that a cleaned segment has. Only one with aborted transactions has an index of them.
+/// The files of a cleaned segment. The transaction index exists only if the segment has aborted transactions.
 pub(super) const EXTENSIONS: [&str; 4] = [names::TXN_INDEX, names::INDEX, names::TIME_INDEX, names::LOG];
 
-/// A cleaned segment while it is written.
+/// A cleaned segment that is being written.
 pub(super) struct Output {
     file: Arc<dyn DiskFile>,
     pub(super) segment: Segment,
@@ -27,14 +27,14 @@ pub(super) struct Output {
     written_bytes: u64,
     synced_bytes: u64,
     index_interval_bytes: u64,
-    /// Whether any batch is not the one that was read.
+    /// Whether any batch was rewritten or removed.
     pub(super) changed: bool,
 }
 
 impl Output {
-    /// Begins the segment that takes the place of `first` and of those after it.
+    /// Creates the segment that will replace `first` and the rest of its group.
     pub(super) fn create(log: &Log, first: &Segment, index_interval_bytes: u64) -> Result<Self, LogError> {
-        // The directory's name may be another log's once this one is closed.
+        // Keep the log from being closed: after that, its directory name may belong to another log.
         let _reshaping = log.reshaping.lock();
         log.check_usable()?;
         let path = cleaned_path(log, first.base_offset, names::LOG);
@@ -55,8 +55,8 @@ impl Output {
         })
     }
 
-    /// Adds a batch. Gives the bytes that were written to the disk meanwhile; false stands for a segment that has grown
-    /// beyond what positions can tell.
+    /// Adds a batch and returns the number of bytes that this call wrote to disk. Returns `None` if the segment would
+    /// exceed the maximum size.
     pub(super) fn push(
         &mut self,
         log: &Log,
@@ -102,8 +102,8 @@ impl Output {
         Ok(())
     }
 
-    /// Writes what is left and the indexes, syncs it all and gives the segment. `last` is the last of those that it
-    /// replaces. Gives the bytes too that were written.
+    /// Writes the buffered data and the indexes, and syncs them. `last` is the last segment being replaced. Returns the
+    /// new segment and the number of bytes written.
     pub(super) fn finish(mut self, log: &Log, last: &Segment) -> Result<(Segment, u64), LogError> {
         let mut bytes = self.flush(log)?;
         self.sync(log)?;
@@ -146,7 +146,7 @@ pub(super) fn cleaned_path(log: &Log, base_offset: i64, extension: &str) -> std:
     names::with_suffix(&log.file_path(base_offset, extension), names::CLEANED)
 }
 
-/// Removes the files of a cleaned segment that is not wanted any more.
+/// Removes the files of an abandoned cleaned segment.
 pub(super) fn discard(log: &Log, base_offset: i64) {
     let _reshaping = log.reshaping.lock();
     if log.check_usable().is_err() {

@@ -1,8 +1,9 @@
-//! One clean of one log, in small steps.
+//! One compaction pass over one log, run in small steps.
 //!
-//! First the dirty part is read for the last offset of each key. Then everything below the end of that is written
-//! anew, a group of segments at a time, in order: an older value of a key is gone from the disk before the tombstone
-//! that made it go.
+//! 1. Read the dirty range to find the latest offset of each key.
+//! 2. Wait briefly for the other replicas to report the removal bound.
+//! 3. Rewrite the log up to the end of that range, one group of segments at a time. Groups are rewritten in offset
+//!    order, so a key's older values leave the disk before the tombstone that deleted them.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -29,7 +30,7 @@ use crate::{LogConfig, LogError, names};
 /// Why a pass ended early.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CleanError {
-    /// The log was cut, deleted or is not compacted any more.
+    /// The log was truncated or deleted, or is no longer compacted.
     #[error("the log changed during compaction")]
     Changed,
     #[error("cannot clean the batch at byte {position} of {path}: {source}")]
@@ -44,14 +45,14 @@ pub(super) enum CleanError {
     Log(#[from] LogError),
 }
 
-/// What a step has done.
+/// The result of one step.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Progress {
     /// Bytes read and written.
     pub(super) io_bytes: u64,
-    /// Whether the pass is at its end.
+    /// Whether the pass is complete.
     pub(super) is_done: bool,
-    /// Whether it waits for the responses of other replicas.
+    /// Whether the pass is waiting for other replicas to respond.
     pub(super) is_waiting: bool,
 }
 
@@ -63,26 +64,26 @@ struct Reader {
 }
 
 enum Phase {
-    /// Reading the dirty part.
+    /// Reading the dirty range into the key map.
     Index,
     /// Waiting for the removal bound.
     Wait,
-    /// Writing.
+    /// Writing the cleaned segments.
     Rewrite {
-        /// What is left to do, the next one last; indexes of `segments`.
+        /// The remaining groups as index ranges of `segments`, in reverse order.
         groups: Vec<Range<usize>>,
         current: Option<Box<Rewriting>>,
     },
 }
 
-/// A group of segments that is written anew.
+/// A group of segments that is being rewritten.
 struct Rewriting {
     range: Range<usize>,
     output: Output,
     last_batches: BTreeMap<i64, LastBatches>,
 }
 
-/// One clean of one log.
+/// One compaction pass over one log.
 pub(super) struct Pass {
     pub(super) log: Arc<Log>,
     config: Arc<LogConfig>,
@@ -104,7 +105,7 @@ pub(super) struct Pass {
     /// The last offset that the map covers.
     latest_offset: i64,
     removal_bound: RemovalBound,
-    /// The first expired tombstone or marker that stays for another replica.
+    /// The first expired tombstone or marker that is retained for another replica.
     pub(super) first_retained: Option<i64>,
     phase: Phase,
     pub(super) read_bytes: u64,
@@ -113,9 +114,9 @@ pub(super) struct Pass {
 }
 
 impl Pass {
-    /// Begins a clean. Everything that it will look at is made durable first: a record must not go because of a later
-    /// one that a power loss could still take. That includes the markers of its transactions, which may lie anywhere below the high
-    /// watermark.
+    /// Starts a pass. First syncs all data that the pass depends on, because a record must not be removed in favour of
+    /// a later one that a power loss could still lose. This includes transaction markers, which may be anywhere below
+    /// the high watermark.
     pub(super) fn begin(
         log: Arc<Log>,
         config: Arc<LogConfig>,
@@ -131,7 +132,7 @@ impl Pass {
             (view.cut_count, below.cloned().collect())
         };
         let at = segments.partition_point(|segment| segment.next_offset <= dirt.first_dirty_offset);
-        // No key is met more often than there are offsets.
+        // The number of offsets bounds the number of keys.
         let offset_count: u64 = segments
             .iter()
             .skip(at)
@@ -180,7 +181,7 @@ impl Pass {
         self.map.size_bytes()
     }
 
-    /// Goes on for about `step_bytes`.
+    /// Continues the pass for about `step_bytes` of input.
     pub(super) fn step(&mut self, now: Now, step_bytes: u64) -> Result<Progress, CleanError> {
         self.check_unchanged()?;
         self.skip_deleted_segments();
@@ -197,7 +198,7 @@ impl Pass {
             Phase::Rewrite { .. } => self.rewrite(now, step_bytes),
         };
         let is_done = result.or_else(|error| {
-            // What was read may be of a segment that is being cut or removed.
+            // The error may come from a segment that was truncated or deleted concurrently.
             self.check_unchanged()?;
             if self.skip_deleted_segments() { Ok(false) } else { Err(error) }
         })?;
@@ -242,7 +243,7 @@ impl Pass {
         if unchanged { Ok(()) } else { Err(CleanError::Changed) }
     }
 
-    /// Reads on in the dirty part.
+    /// Continues reading the dirty range into the key map.
     fn index(&mut self, step_bytes: u64) -> Result<(), CleanError> {
         let Some(segment) = self.segments.get(self.at) else {
             self.phase = Phase::Wait;
@@ -319,7 +320,7 @@ impl Pass {
         self.segments.get(at).map_or(self.dirt.upper_bound, |segment| segment.base_offset)
     }
 
-    /// Writes on. True when everything is written and in place.
+    /// Continues the rewrite. Returns true once all groups are written and swapped in.
     fn rewrite(&mut self, now: Now, step_bytes: u64) -> Result<bool, CleanError> {
         let Phase::Rewrite { groups, current } = &mut self.phase else { return Ok(true) };
         let Some(mut rewriting) = current.take() else {
@@ -382,7 +383,7 @@ impl Pass {
                 reader.aborted.contains(header)
             };
             if !is_discardable && let Some(abort) = reader.aborted.ended_by(header) {
-                // Its marker stays as long as anything of the transaction does.
+                // The marker is retained while any record of its transaction is, and so is its index entry.
                 rewriting.output.segment.txn_index.push(abort);
             }
             let written = match filter.apply(header, batch, is_discardable).map_err(failed)? {
@@ -414,13 +415,13 @@ impl Pass {
         Ok(())
     }
 
-    /// Ends a group.
+    /// Finishes a group and swaps its cleaned segment in.
     fn put_in_place(&mut self, now: Now, rewriting: Rewriting) -> Result<(), CleanError> {
         let Rewriting { range, output, .. } = rewriting;
         let base_offset = output.segment.base_offset;
         let replaced = self.segments.get(range.clone()).unwrap_or_default();
         let (true, Some(last)) = (output.changed || replaced.len() > 1, replaced.last()) else {
-            // What is there is what was written.
+            // The output is identical to the existing segment.
             discard(&self.log, base_offset);
             return Ok(());
         };

@@ -1,11 +1,11 @@
-//! When the replicas of a partition allow a tombstone or a transaction marker to be removed.
+//! Determines when all replicas of a partition allow a tombstone or transaction marker to be removed.
 //!
-//! A replica that has k=A and never receives the tombstone keeps the key. One that never receives a marker applies the producer's
-//! next marker to the wrong transaction, or leaves the transaction open. So `delete.retention.ms` is not enough: both stay until
-//! every replica has compacted past them. Then each replica has them on its disk, and none has an older value left to give to a
-//! new replica (ADR 34).
+//! A replica that has k=A and never receives the tombstone keeps the key. A replica that never receives a marker
+//! applies the producer's next marker to the wrong transaction, or leaves the transaction open. So
+//! `delete.retention.ms` is not enough: both are retained until every replica has compacted past them. By then each
+//! replica has them on disk, and none has an older value that it could send to a new replica (ADR 34).
 //!
-//! The result is valid for one pass only, because replicas are added and rebuilt. Nothing is stored.
+//! The result is valid for one pass only, because replicas are added and rebuilt. It is never persisted.
 
 use std::sync::{Arc, OnceLock};
 
@@ -23,7 +23,8 @@ pub type CompactedOffsetDone = Box<dyn FnOnce(Offset) + Send + Sync>;
 
 /// The other replicas of this broker's partitions.
 pub trait OtherReplicas: Send + Sync {
-    /// Requests how far they have compacted a log, with requests that are sent after this call. Never blocks.
+    /// Asks the other replicas how far they have compacted a log. Only requests sent after this call may be used. Never
+    /// blocks.
     fn query_compacted_offset(self: Arc<Self>, log: &Log, done: CompactedOffsetDone);
 }
 
@@ -72,10 +73,11 @@ impl RemovalBound {
     }
 }
 
-/// A log with expired tombstones or markers that wait for a replica. It is cleaned again as soon as they may go, dirty or not.
+/// A log that retains expired tombstones or markers for another replica. It is cleaned again as soon as they can be
+/// removed, even if it is not dirty.
 pub(super) struct Retained {
     pub(super) topic_id: TopicId,
-    /// The first of them.
+    /// The offset of the first retained record.
     pub(super) offset: i64,
     /// The latest query since the pass that retained them.
     pub(super) bound: Option<RemovalBound>,

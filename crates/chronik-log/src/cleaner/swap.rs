@@ -1,18 +1,18 @@
-//! Putting a cleaned segment in the place of those that it replaces, so that a crash at any step leaves either the old
-//! segments or the new one.
+//! Replaces a group of segments with their cleaned segment. A crash at any step leaves either the old segments or the
+//! new one.
 //!
-//! | step | a restart that finds it so |
+//! | Step | Recovery after a crash at this step |
 //! |---|---|
-//! | `.cleaned` files are written and synced | removes them |
-//! | the journal says that segments up to an offset are replaced | as before |
-//! | the indexes, then the data are called `.swap` | as before until the data is; then it puts the new segment in place |
-//! | readers see the new segment, under that name | … |
-//! | the old files lose their names | … |
-//! | the indexes, then the data get their final names | takes the new segment |
-//! | the journal says which segment has replaced others | knows that it should be there |
+//! | 1. Write and sync the `.cleaned` files | removes them |
+//! | 2. Journal the end offset of the replaced segments | removes them |
+//! | 3. Rename the indexes, then the data file, to `.swap` | removes them, or completes the swap if the data file was renamed |
+//! | 4. Switch readers to the `.swap` files | completes the swap |
+//! | 5. Rename the old files for deletion | completes the swap |
+//! | 6. Give the indexes, then the data file, their final names | uses the new segment |
+//! | 7. Journal the base offset of the new segment | expects the new segment to exist |
 //!
-//! The directory is synced after each change of names on which a later one relies. No other lock than `reshaping` is
-//! held while the disk works, so nobody who appends or reads waits for it.
+//! The directory is synced after each rename that a later one depends on. Only `segments_lock` is held during disk I/O,
+//! so appends and reads do not wait.
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -27,9 +27,9 @@ use crate::segment::Segment;
 use crate::{LogError, names};
 
 impl Log {
-    /// Replaces `replaced` by `cleaned`, whose files are there under `.cleaned` names. `end_offset` is the base offset of
-    /// the first segment that stays; everything below it is synced. False where the log has changed since `cut_count`,
-    /// or the segments are not the log's any more; nothing is done then.
+    /// Replaces `replaced` with `cleaned`, whose `.cleaned` files already exist. `end_offset` is the base offset of the
+    /// next segment, and all data below it must be synced. Returns false and does nothing if the log was truncated
+    /// since `truncation_count` was read, or no longer has these segments.
     pub(super) fn replace_segments(
         &self,
         now: Now,
@@ -47,7 +47,7 @@ impl Log {
         self.identify()?;
         self.dir.note(&self.partition, self.topic_id(), NoteKind::Clean, end_offset)?;
         self.name_swap(base_offset)?;
-        // From here on the new segment is the log's, whatever happens.
+        // The swap is now committed: after a crash, recovery completes it.
         {
             let mut view = self.view.lock();
             let Some(at) = find(&view, cut_count, replaced) else { return Err(LogError::Closed) };
@@ -55,7 +55,7 @@ impl Log {
             let after = cleaned.size_bytes;
             view.segments.splice(at..at + replaced.len(), [cleaned]);
             view.swapping = Some(base_offset);
-            // Readers would go on to see from memory what is no longer there, for as long as nothing displaces it.
+            // Otherwise readers would keep seeing removed records in the tail ring until new batches displace them.
             if let Some(ring) = &mut view.ring {
                 ring.forget_below(end_offset);
             }
@@ -77,36 +77,39 @@ impl Log {
         }
         drop(writer);
         match self.dir.note(&self.partition, self.topic_id(), NoteKind::Cleaned, base_offset) {
-            // Less is missed until the next checkpoint.
+            // Without this entry, recovery merely cannot detect a lost segment until the next checkpoint.
             Ok(_) | Err(LogError::DiskFull { .. }) => Ok(true),
             Err(error) => Err(error),
         }
     }
 
-    /// Renames the cleaned files so that a restart puts them in place. The data's name is what counts, so it comes last.
+    /// Renames the `.cleaned` files to `.swap`, so that recovery completes the swap. The data file comes last, because
+    /// its rename is the commit point.
     fn name_swap(&self, base_offset: i64) -> Result<(), LogError> {
         for extension in EXTENSIONS {
             let from = cleaned_path(self, base_offset, extension);
             let to = names::with_suffix(&self.file_path(base_offset, extension), names::SWAP);
-            // A full disk leaves the old segments; the names are taken back with the rest of the clean.
+            // On a full disk the old segments stay, and the caller discards the renamed files.
             let renamed = rename_if_there(self, extension, &from, &to);
             renamed.map_err(|source| self.dir.write_failed("rename", &from, source))?;
         }
         self.sync_names()
     }
 
-    /// Renames the old files. Who reads in one goes on; it is removed after the delay.
+    /// Renames the old files and schedules their removal. Readers that have one open can continue.
     fn take_names(&self, now: Now, replaced: &[Segment]) -> Result<(), LogError> {
         let due = now.monotonic.plus_ms(self.config().file_delete_delay_ms);
         let first = replaced.first().map(|segment| segment.base_offset);
         for segment in replaced {
             let base_offset = segment.base_offset;
-            // The snapshot belongs to the offset at which a segment begins, and the new one begins where the first did.
+            // A snapshot belongs to a segment's base offset. The new segment has the first one's base offset, so keep
+            // that snapshot.
             let snapshot = (Some(base_offset) != first).then_some(names::SNAPSHOT);
             let extensions = [names::TXN_INDEX, names::TIME_INDEX, names::INDEX, names::LOG];
             for extension in snapshot.into_iter().chain(extensions) {
                 let path = self.file_path(base_offset, extension);
-                // A segment of that name is there still. If that is lost, nothing is to say that it was deleted.
+                // The new segment reuses the first one's name. If it is later lost, no `.deleted` file may suggest that
+                // it was deleted on purpose.
                 let suffix = if Some(base_offset) == first { names::REPLACED } else { names::DELETED };
                 let retired = names::with_suffix(&path, suffix);
                 match self.dir.disk.rename(&path, &retired) {
@@ -119,7 +122,8 @@ impl Log {
         Ok(())
     }
 
-    /// Gives the new segment its final names, the data's last: as long as it has not got it, a restart does all of it.
+    /// Gives the new segment its final names. The data file comes last: until it is renamed, recovery redoes the whole
+    /// swap.
     fn name_finally(&self, base_offset: i64) -> Result<(), LogError> {
         for extension in EXTENSIONS {
             let to = self.file_path(base_offset, extension);
@@ -131,7 +135,7 @@ impl Log {
     }
 }
 
-/// Renames a file of a segment. Only the index of aborted transactions may not be there.
+/// Renames a segment file. Only the transaction index may be missing.
 fn rename_if_there(log: &Log, extension: &str, from: &Path, to: &Path) -> io::Result<()> {
     match log.dir.disk.rename(from, to) {
         Err(error) if error.kind() == ErrorKind::NotFound && extension == names::TXN_INDEX => Ok(()),
@@ -139,7 +143,7 @@ fn rename_if_there(log: &Log, extension: &str, from: &Path, to: &Path) -> io::Re
     }
 }
 
-/// Where the segments are in the view, if they are what they were.
+/// The index of `replaced` in the view, or `None` if those segments have changed.
 fn find(view: &View, cut_count: u64, replaced: &[Segment]) -> Option<usize> {
     let first = replaced.first()?;
     if view.cut_count != cut_count {
@@ -151,6 +155,6 @@ fn find(view: &View, cut_count: u64, replaced: &[Segment]) -> Option<usize> {
         (now.base_offset, now.next_offset, now.size_bytes)
             == (then.base_offset, then.next_offset, then.size_bytes)
     });
-    // The last segment is appended to and never cleaned.
+    // The active segment is never cleaned.
     (same && at + replaced.len() < view.segments.len()).then_some(at)
 }

@@ -1,8 +1,8 @@
-//! Transactions, as far as compaction must know how they ended.
+//! Tracks the outcome of transactions during compaction.
 //!
-//! A record of an aborted transaction must not replace an older one. A pass only covers offsets below the last stable offset, so
-//! every transaction in it has ended, and the transaction index lists those that were aborted. All other records go straight into
-//! the key map, however large their transaction is and wherever its marker lies.
+//! A record of an aborted transaction must not replace an older record. A pass covers only offsets below the last
+//! stable offset, so all its transactions have ended, and the transaction index lists the aborted ones. All other
+//! records go straight into the key map, regardless of the size of their transaction or the position of its marker.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,12 +11,12 @@ use chronik_protocol::records::{BatchError, BatchHeader, ControlType, RecordIter
 use super::filter::INFLATED_BYTES_MAX;
 use crate::txn_index::AbortedTransaction;
 
-/// How a transaction ended, or that a control batch says nothing about it.
+/// The type of a control batch, or `None` if the batch is empty.
 pub(super) fn control_type(batch: &[u8]) -> Result<Option<ControlType>, BatchError> {
     let mut records = RecordIter::new(batch, INFLATED_BYTES_MAX)?;
     match records.next_record()? {
         Some(record) => ControlType::from_key(record.key.unwrap_or_default()).map(Some),
-        // What compaction leaves of a marker.
+        // Compaction has removed the marker and left an empty batch.
         None => Ok(None),
     }
 }
@@ -31,7 +31,7 @@ impl AbortedTransactions {
         Self(entries.into_iter().map(keyed).collect())
     }
 
-    /// Whether a data batch belongs to one of them.
+    /// Whether a data batch belongs to an aborted transaction.
     pub(super) fn contains(&self, header: &BatchHeader) -> bool {
         let producer_id = header.producer_id.get();
         let mut later = self.0.range((producer_id, header.base_offset.get())..=(producer_id, i64::MAX));
@@ -39,7 +39,7 @@ impl AbortedTransactions {
             && later.next().is_some_and(|(_, entry)| entry.first_offset <= header.base_offset)
     }
 
-    /// The one that a marker ends.
+    /// The aborted transaction that a marker ends, if any.
     pub(super) fn ended_by(&self, marker: &BatchHeader) -> Option<AbortedTransaction> {
         self.0.get(&(marker.producer_id.get(), marker.base_offset.get())).copied()
     }
@@ -54,14 +54,14 @@ pub(super) struct ExpectedMarkers {
 }
 
 impl ExpectedMarkers {
-    /// Notes a data batch.
+    /// Records a data batch.
     pub(super) fn data(&mut self, header: &BatchHeader, is_aborted: bool) {
         if header.attributes.is_transactional() && header.record_count > 0 {
             self.is_aborted.insert(header.producer_id.get(), is_aborted);
         }
     }
 
-    /// Notes a control batch. False if it contradicts the index.
+    /// Records a control batch. Returns false if it contradicts the index.
     pub(super) fn control(&mut self, header: &BatchHeader, control_type: Option<ControlType>) -> bool {
         let is_aborted = self.is_aborted.remove(&header.producer_id.get());
         match control_type {
@@ -72,21 +72,21 @@ impl ExpectedMarkers {
     }
 }
 
-/// The transactions of which data was met while a log is rewritten from its beginning.
+/// The transactions whose data has been seen while rewriting a log from its start.
 #[derive(Debug, Default)]
 pub(super) struct MetTransactions {
     producers: BTreeSet<i64>,
 }
 
 impl MetTransactions {
-    /// Notes a data batch, kept or not.
+    /// Records a data batch, whether or not it is retained.
     pub(super) fn data(&mut self, header: &BatchHeader) {
         if header.attributes.is_transactional() {
             self.producers.insert(header.producer_id.get());
         }
     }
 
-    /// Notes a control batch, and says whether it may go: nothing of its transaction is left before it.
+    /// Records a control batch. Returns whether it is discardable, because no data of its transaction precedes it.
     pub(super) fn control(&mut self, header: &BatchHeader, control_type: Option<ControlType>) -> bool {
         match control_type {
             Some(ControlType::Abort | ControlType::Commit) => {

@@ -44,7 +44,7 @@ fn failed(error: ErrorCode, log_start_offset: i64) -> Answer {
 }
 
 #[test]
-fn kip_101_the_log_is_cut_where_the_epochs_part_and_not_at_the_high_watermark() {
+fn kip_101_the_log_is_truncated_at_the_diverging_epoch_not_at_the_high_watermark() {
     let log = model(&[(1, 0), (2, 10)], 20);
     let step = |answer| next_step(&log, Offset(20), &answer);
     assert_eq!(step(diverging(2, 15)), Step::TruncateTo(Offset(15)));
@@ -55,7 +55,8 @@ fn kip_101_the_log_is_cut_where_the_epochs_part_and_not_at_the_high_watermark() 
 
 #[test]
 fn kip_279_an_epoch_that_the_follower_lacks_takes_one_more_round() {
-    // The leader's largest epoch not above ours is 3, which we never saw: go to where our epoch 2 ends.
+    // The leader's largest epoch not above the follower's is 3, which the follower lacks. It truncates to the end of
+    // its epoch 2.
     let log = model(&[(2, 0), (5, 30)], 40);
     assert_eq!(next_step(&log, Offset(40), &diverging(3, 60)), Step::TruncateTo(Offset(30)));
     let log = model(&[(2, 0)], 30);
@@ -63,14 +64,14 @@ fn kip_279_an_epoch_that_the_follower_lacks_takes_one_more_round() {
 }
 
 #[test]
-fn a_log_that_shares_nothing_with_the_leaders_begins_anew() {
+fn a_log_that_shares_nothing_with_the_leader_is_restarted() {
     let log = model(&[(5, 10)], 20);
     assert_eq!(next_step(&log, Offset(20), &diverging(3, 8)), Step::StartAt(Offset(8)));
     assert_eq!(next_step(&log, Offset(20), &diverging(3, 15)), Step::TruncateTo(Offset(10)));
 }
 
 #[test]
-fn a_follower_outside_the_leaders_log_starts_where_that_starts() {
+fn a_follower_outside_the_leaders_range_restarts_at_its_log_start() {
     let log = model(&[(1, 0)], 5);
     let step = |start| next_step(&log, Offset(5), &failed(ErrorCode::OffsetOutOfRange, start));
     assert_eq!(step(100), Step::StartAt(Offset(100)));
@@ -78,9 +79,9 @@ fn a_follower_outside_the_leaders_log_starts_where_that_starts() {
     assert_eq!(step(5), Step::Wait { delay_ms: BACKOFF_MS });
 }
 
-/// An epoch that was read wrongly, say.
+/// Such an epoch can come from a corrupt read.
 #[test]
-fn an_epoch_that_the_leader_has_never_heard_of_goes_and_nothing_else() {
+fn only_the_epoch_unknown_to_the_leader_is_truncated() {
     let answer = failed(ErrorCode::OffsetOutOfRange, 0);
     let log = model(&[(1, 0), (3, 4), (1 << 20, 5)], 7);
     assert_eq!(next_step(&log, Offset(7), &answer), Step::TruncateTo(Offset(5)));
@@ -91,7 +92,7 @@ fn an_epoch_that_the_leader_has_never_heard_of_goes_and_nothing_else() {
 }
 
 #[test]
-fn late_answers_and_errors_change_nothing() {
+fn stale_responses_and_errors_change_nothing() {
     let log = model(&[(1, 0)], 5);
     assert_eq!(next_step(&log, Offset(4), &diverging(1, 2)), Step::Wait { delay_ms: 0 });
     for error in [ErrorCode::NotLeaderOrFollower, ErrorCode::FencedLeaderEpoch, ErrorCode::UnknownTopicId] {
@@ -104,8 +105,8 @@ fn late_answers_and_errors_change_nothing() {
 }
 
 #[test]
-fn an_epoch_in_which_nothing_was_written_is_cut_away() {
-    // It led in epoch 3 and wrote nothing; the leader knows epoch 1 only, and its log goes further.
+fn an_empty_epoch_is_truncated() {
+    // The follower led in epoch 3 and wrote nothing. The leader knows only epoch 1, and its log is longer.
     let log = model(&[(1, 0), (3, 5)], 5);
     assert_eq!(next_step(&log, Offset(5), &diverging(1, 9)), Step::TruncateTo(Offset(5)));
 }

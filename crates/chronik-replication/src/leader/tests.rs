@@ -6,8 +6,8 @@ fn nodes(ids: &[i32]) -> Vec<NodeId> {
     ids.iter().copied().map(NodeId).collect()
 }
 
-#[expect(clippy::unnecessary_wraps, reason = "it stands for a lookup")]
-/// All three are registered, each in the epoch of its id times ten.
+#[expect(clippy::unnecessary_wraps, reason = "the signature must match a membership lookup")]
+/// All brokers are active, each with ten times its id as its epoch.
 fn all(node: NodeId) -> Option<BrokerEpoch> {
     Some(BrokerEpoch(i64::from(node.get()) * 10))
 }
@@ -51,7 +51,7 @@ fn fetch(leader: &mut Leader, now_ms: u64, node: i32, offset: i64) -> Effects {
     leader.fetched(at(now_ms), fetch)
 }
 
-/// The metadata log has another ISR and ELR.
+/// Applies a new ISR and ELR from the metadata log.
 fn change(leader: &mut Leader, now: MonotonicMs, isr: &[i32], elr: &[i32], partition_epoch: i32) -> Effects {
     let term = LeaderTerm {
         replicas: nodes(&[1, 2, 3]),
@@ -73,7 +73,7 @@ fn moved(to: i64) -> Effects {
 fn the_high_watermark_is_the_smallest_end_of_the_isr() {
     let mut leader = leader(&[1, 2, 3], 0, 0, 2);
     assert_eq!(leader.appended(at(1), Offset(10)), Effects::default());
-    assert_eq!(fetch(&mut leader, 2, 2, 10), Effects::default(), "replica 3 has said nothing yet");
+    assert_eq!(fetch(&mut leader, 2, 2, 10), Effects::default(), "replica 3 has not fetched yet");
     assert_eq!(fetch(&mut leader, 3, 3, 6), moved(6));
     assert_eq!(fetch(&mut leader, 4, 3, 10), moved(10));
     assert_eq!(fetch(&mut leader, 5, 3, 2), Effects::default(), "REPL-1");
@@ -92,7 +92,7 @@ fn kip_966_nothing_is_committed_while_too_few_are_in_sync() {
 }
 
 #[test]
-fn kip_497_a_replica_about_to_enter_counts_before_it_is_in() {
+fn kip_497_a_proposed_isr_member_counts_before_the_change_is_committed() {
     let mut leader = leader(&[1, 2], 10, 10, 1);
     fetch(&mut leader, 1, 2, 10);
     let proposal = fetch(&mut leader, 1, 3, 10).propose.expect("caught up");
@@ -107,7 +107,7 @@ fn kip_497_a_replica_about_to_enter_counts_before_it_is_in() {
 }
 
 #[test]
-fn kip_497_a_replica_on_its_way_out_counts_until_it_is_out() {
+fn kip_497_a_lagging_replica_counts_until_its_removal_is_committed() {
     let mut leader = leader(&[1, 2, 3], 10, 10, 1);
     leader.appended(at(1), Offset(20));
     fetch(&mut leader, LAG_MS + 1, 2, 20);
@@ -119,7 +119,7 @@ fn kip_497_a_replica_on_its_way_out_counts_until_it_is_out() {
 }
 
 #[test]
-fn a_replica_at_the_end_of_a_quiet_log_stays_in_sync() {
+fn a_replica_at_the_end_of_an_idle_log_stays_in_sync() {
     let mut leader = leader(&[1, 2, 3], 10, 10, 1);
     fetch(&mut leader, 1, 2, 10);
     fetch(&mut leader, 1, 3, 10);
@@ -132,7 +132,7 @@ fn a_replica_that_keeps_up_with_a_busy_log_stays_in_sync() {
     for round in 1..100 {
         let now_ms = u64::try_from(round).expect("small") * LAG_MS / 4;
         leader.appended(at(now_ms), Offset(round * 10));
-        // It is always one round behind.
+        // The follower is always one round behind.
         fetch(&mut leader, now_ms, 2, (round - 1) * 10);
         assert_eq!(leader.check(at(now_ms)).propose, None, "round {round}");
     }
@@ -142,19 +142,19 @@ fn a_replica_that_keeps_up_with_a_busy_log_stays_in_sync() {
 }
 
 #[test]
-fn kip_841_and_903_a_replica_that_is_fenced_or_reborn_does_not_enter() {
+fn kip_841_and_903_a_fenced_or_restarted_replica_does_not_join_the_isr() {
     let mut leader = leader(&[1, 2], 10, 10, 1);
     leader.membership_changed(at(1), &without(3));
     assert_eq!(fetch(&mut leader, 1, 3, 10).propose, None, "it is fenced");
     leader.membership_changed(at(2), &|_: NodeId| Some(BrokerEpoch(99)));
-    assert_eq!(fetch(&mut leader, 2, 3, 10).propose, None, "it fetches for an earlier life");
+    assert_eq!(fetch(&mut leader, 2, 3, 10).propose, None, "the fetch is from an earlier incarnation");
     leader.membership_changed(at(3), &all);
     assert!(fetch(&mut leader, 3, 3, 10).propose.is_some());
 }
 
-/// Replication points 1 and 5: a fetch that was delayed on its way must not speak for a log that came after it.
+/// A delayed fetch must not acknowledge records for the broker's next incarnation, which may have lost them.
 #[test]
-fn kip_903_a_fetch_of_an_earlier_life_acknowledges_nothing() {
+fn kip_903_a_fetch_from_an_earlier_incarnation_acknowledges_nothing() {
     let reborn =
         |node: NodeId| all(node).map(|epoch| if node == NodeId(2) { BrokerEpoch(25) } else { epoch });
     let mut leader = leader(&[1, 2, 3], 10, 10, 1);
@@ -166,7 +166,7 @@ fn kip_903_a_fetch_of_an_earlier_life_acknowledges_nothing() {
         fetch_offset: Offset(10),
         log_start_offset: Offset(0),
     };
-    // The image may tell of the new life before its first fetch does, or after it.
+    // The metadata image may show the new incarnation before or after its first fetch.
     for is_told_first in [true, false] {
         let mut leader = leader.clone();
         if is_told_first {
@@ -180,12 +180,12 @@ fn kip_903_a_fetch_of_an_earlier_life_acknowledges_nothing() {
         assert_eq!(leader.fetched(at(4), caught_up), moved(20));
     }
     leader.membership_changed(at(2), &reborn);
-    assert_eq!(fetch(&mut leader, 3, 2, 20), Effects::default(), "before the new life has said anything");
+    assert_eq!(fetch(&mut leader, 3, 2, 20), Effects::default(), "before the new incarnation has fetched");
     assert_eq!(leader.high_watermark(), Offset(10));
 }
 
 #[test]
-fn kip_207_a_new_leader_is_settled_once_its_own_start_is_committed() {
+fn kip_207_a_new_leader_reports_when_its_epoch_start_is_committed() {
     let mut leader = leader(&[1, 2], 10, 4, 1);
     assert!(!leader.is_settled());
     assert_eq!(fetch(&mut leader, 1, 2, 10), moved(10));
@@ -193,15 +193,15 @@ fn kip_207_a_new_leader_is_settled_once_its_own_start_is_committed() {
 }
 
 #[test]
-fn a_replica_below_the_start_of_the_epoch_does_not_enter() {
+fn a_replica_below_the_epoch_start_does_not_join_the_isr() {
     let mut leader = leader(&[1], 10, 4, 1);
-    // Alone in the ISR, the leader commits what it has as soon as it looks.
+    // As the only ISR member, the leader commits its whole log at the next event.
     assert_eq!(fetch(&mut leader, 1, 3, 6), moved(10));
     assert_eq!(fetch(&mut leader, 2, 3, 9).propose, None);
     assert!(fetch(&mut leader, 3, 3, 10).propose.is_some());
 }
 
-/// Replicas 1 and 2 are in sync. Replica 3 has caught up too, and has been kept out for the moment.
+/// Replicas 1 and 2 are in sync. Replica 3 has caught up, but the proposal to add it was rejected.
 fn leader_with_close_third() -> Leader {
     let mut leader = leader(&[1, 2], 10, 10, 1);
     fetch(&mut leader, 1, 2, 10);
@@ -211,15 +211,15 @@ fn leader_with_close_third() -> Leader {
 }
 
 #[test]
-fn a_replica_that_is_close_is_waited_for_while_it_lives() {
+fn a_caught_up_replica_outside_the_isr_is_awaited_while_it_is_active() {
     let mut leader = leader_with_close_third();
     leader.appended(at(2), Offset(12));
     assert_eq!(fetch(&mut leader, 3, 2, 12), Effects::default());
-    assert_eq!(leader.membership_changed(at(4), &without(3)), moved(12), "the dead hold nobody up");
+    assert_eq!(leader.membership_changed(at(4), &without(3)), moved(12), "an offline replica is not awaited");
 }
 
 #[test]
-fn a_replica_that_comes_back_is_waited_for_once_it_has_caught_up() {
+fn a_returning_replica_is_awaited_only_once_it_has_caught_up() {
     let mut leader = leader_with_close_third();
     leader.membership_changed(at(2), &without(3));
     leader.appended(at(2), Offset(20));
@@ -227,11 +227,11 @@ fn a_replica_that_comes_back_is_waited_for_once_it_has_caught_up() {
     leader.membership_changed(at(4), &all);
     leader.appended(at(5), Offset(30));
     fetch(&mut leader, 6, 3, 12);
-    assert_eq!(fetch(&mut leader, 7, 2, 30), moved(30), "it is far behind, if not for long");
+    assert_eq!(fetch(&mut leader, 7, 2, 30), moved(30), "replica 3 is far behind, although it was caught up recently");
 }
 
 #[test]
-fn a_partition_with_few_replicas_needs_all_of_them_at_most() {
+fn the_minimum_isr_is_capped_at_the_replica_count() {
     let term = LeaderTerm {
         replicas: nodes(&[1]),
         isr: nodes(&[1]),
@@ -255,12 +255,12 @@ fn a_partition_with_few_replicas_needs_all_of_them_at_most() {
 }
 
 #[test]
-fn late_news_of_the_partition_changes_nothing() {
+fn stale_partition_updates_change_nothing() {
     let mut leader = leader(&[1, 2, 3], 10, 10, 1);
     assert_eq!(change(&mut leader, at(1), &[1], &[], 7), Effects::default());
     assert_eq!(leader.isr(), nodes(&[1, 2, 3]));
     assert_eq!(leader.refused(at(1), PartitionEpoch(3)), Effects::default());
-    assert_eq!(fetch(&mut leader, 1, 9, 10), Effects::default(), "no replica");
+    assert_eq!(fetch(&mut leader, 1, 9, 10), Effects::default(), "node 9 is not a replica");
 }
 
 #[test]
@@ -297,7 +297,7 @@ fn kip_107_the_low_watermark_is_that_of_the_live_replicas() {
 }
 
 #[test]
-fn kip_966_below_the_minimum_those_who_leave_stay_eligible_and_nothing_is_committed() {
+fn kip_966_below_the_minimum_removed_replicas_join_the_elr_and_nothing_is_committed() {
     let mut leader = leader(&[1, 2], 10, 10, 2);
     leader.appended(at(1), Offset(12));
     let proposal = leader.check(at(LAG_MS + 1)).propose.expect("replica 2 lags");
@@ -306,15 +306,15 @@ fn kip_966_below_the_minimum_those_who_leave_stay_eligible_and_nothing_is_commit
     assert_eq!(change(&mut leader, now, &[1], &[2], 8), Effects::default());
     let settings = LeaderSettings { min_insync: 1, lag_ms_max: LAG_MS };
     let effects = leader.configure(now, settings);
-    let proposal = effects.propose.expect("one is enough now, and nobody else need be eligible");
+    let proposal = effects.propose.expect("one replica meets the new minimum, so the ELR is cleared");
     assert_eq!((effects.high_watermark, proposal.cause), (None, IsrCause::EnoughInSync));
     assert_eq!((proposal.isr, proposal.elr), (nodes(&[1]), nodes(&[])));
-    assert_eq!(leader.appended(now, Offset(13)), Effects::default(), "not before the metadata log says so");
+    assert_eq!(leader.appended(now, Offset(13)), Effects::default(), "the metadata log has not cleared the ELR yet");
     assert_eq!(change(&mut leader, now, &[1], &[], 9), moved(13));
 }
 
 #[test]
-fn kip_966_enough_in_sync_again_leave_nobody_else_eligible() {
+fn kip_966_the_elr_is_cleared_when_the_isr_reaches_the_minimum() {
     let mut leader = leader(&[1], 10, 10, 2);
     assert_eq!(change(&mut leader, at(1), &[1], &[2], 8), Effects::default());
     let proposal = fetch(&mut leader, 2, 3, 10).propose.expect("replica 3 has caught up");
@@ -322,12 +322,12 @@ fn kip_966_enough_in_sync_again_leave_nobody_else_eligible() {
 }
 
 #[test]
-fn kip_966_a_leader_with_enough_in_sync_does_not_wait_for_the_next_look() {
+fn kip_966_an_unneeded_elr_is_cleared_without_waiting_for_the_next_check() {
     let mut leader = leader(&[1, 2], 10, 10, 1);
     leader.appended(at(1), Offset(12));
     let effects = change(&mut leader, at(LAG_MS + 2), &[1], &[2], 8);
     assert_eq!(effects.high_watermark, None);
-    let proposal = effects.propose.expect("the controller knew of a larger minimum");
+    let proposal = effects.propose.expect("the controller used a larger minimum");
     assert_eq!(
         (proposal.isr, proposal.elr, proposal.cause),
         (nodes(&[1]), nodes(&[]), IsrCause::EnoughInSync)
@@ -335,9 +335,9 @@ fn kip_966_a_leader_with_enough_in_sync_does_not_wait_for_the_next_look() {
     assert_eq!(change(&mut leader, at(LAG_MS + 3), &[1], &[], 9), moved(12));
 }
 
-/// Replication point 10.
+/// After an unclean election the partition is in recovery until its leader reports otherwise.
 #[test]
-fn kip_704_nobody_enters_the_isr_of_a_leader_that_may_lack_records_before_it_has_said_so() {
+fn kip_704_no_replica_joins_the_isr_until_the_leader_has_recovered() {
     let mut term = LeaderTerm {
         replicas: nodes(&[1, 2, 3]),
         isr: nodes(&[1]),
@@ -349,22 +349,22 @@ fn kip_704_nobody_enters_the_isr_of_a_leader_that_may_lack_records_before_it_has
     };
     let settings = LeaderSettings { min_insync: 1, lag_ms_max: LAG_MS };
     let mut leader = Leader::new(at(0), NodeId(1), &term, &all, Offset(10), Offset(4), settings);
-    let said = leader.configure(at(0), settings).propose.expect("it makes do with what it has");
+    let said = leader.configure(at(0), settings).propose.expect("the leader reports its recovery");
     assert_eq!((said.isr, said.cause), (nodes(&[1]), IsrCause::Recovered));
     assert_eq!(fetch(&mut leader, 1, 2, 10).propose, None, "one change at a time");
     leader.refused(at(2), PartitionEpoch(7));
-    assert_eq!(fetch(&mut leader, 3, 2, 10).propose, None, "the metadata log does not know yet");
-    assert_eq!(leader.check(at(4)).propose.map(|said| said.cause), Some(IsrCause::Recovered), "said again");
+    assert_eq!(fetch(&mut leader, 3, 2, 10).propose, None, "the metadata log does not have the recovery yet");
+    assert_eq!(leader.check(at(4)).propose.map(|said| said.cause), Some(IsrCause::Recovered), "proposed again");
     term.is_recovering = false;
     term.partition_epoch = PartitionEpoch(8);
     leader.changed(at(5), &term);
-    let proposal = fetch(&mut leader, 6, 2, 10).propose.expect("replica 2 may enter");
+    let proposal = fetch(&mut leader, 6, 2, 10).propose.expect("replica 2 may join");
     assert_eq!((proposal.isr, proposal.cause), (nodes(&[1, 2]), IsrCause::CaughtUp(NodeId(2))));
 }
 
-/// Node 1 leads `[1, 2]`, which is to be `[4, 2]`: node 4 is given the partition.
+/// Node 1 leads a partition that is reassigned from `[1, 2]` to `[4, 2]`, so node 4 does an initial sync.
 #[test]
-fn a_replica_that_is_being_copied_holds_nothing_up_until_it_has_caught_up() {
+fn a_replica_in_its_initial_sync_is_not_awaited_until_it_has_caught_up() {
     let mut term = LeaderTerm {
         replicas: nodes(&[1, 2]),
         isr: nodes(&[1, 2]),
@@ -382,9 +382,9 @@ fn a_replica_that_is_being_copied_holds_nothing_up_until_it_has_caught_up() {
     term.partition_epoch = PartitionEpoch(8);
     leader.changed(at(2), &term);
     leader.membership_changed(at(2), &all);
-    assert_eq!(leader.min_insync(), 2, "all that hold it, and no more");
+    assert_eq!(leader.min_insync(), 2, "node 4 does not count yet");
     leader.appended(at(3), Offset(20));
-    assert_eq!(fetch(&mut leader, 4, 2, 20), moved(20), "nobody waits for node 4");
+    assert_eq!(fetch(&mut leader, 4, 2, 20), moved(20), "node 4 is not awaited");
     assert_eq!((leader.replica_lag_max(), leader.low_watermark(Offset(0))), (0, Offset(0)));
     assert_eq!(fetch(&mut leader, 5, 4, 12), Effects::default());
     let proposal = fetch(&mut leader, 6, 4, 20).propose.expect("node 4 has caught up");
@@ -393,14 +393,14 @@ fn a_replica_that_is_being_copied_holds_nothing_up_until_it_has_caught_up() {
     term.copying = Vec::new();
     term.partition_epoch = PartitionEpoch(9);
     leader.changed(at(7), &term);
-    assert_eq!(leader.min_insync(), 3, "it counts like any other");
-    // The move is over, and node 2 has gone with it.
+    assert_eq!(leader.min_insync(), 3, "node 4 counts now");
+    // The reassignment completes and removes node 2.
     term.replicas = nodes(&[4, 1]);
     term.isr = nodes(&[4, 1]);
     term.partition_epoch = PartitionEpoch(10);
     leader.changed(at(8), &term);
     leader.appended(at(9), Offset(30));
-    assert_eq!(fetch(&mut leader, 10, 2, 30), Effects::default(), "node 2 is no replica");
+    assert_eq!(fetch(&mut leader, 10, 2, 30), Effects::default(), "node 2 is not a replica");
     assert_eq!(fetch(&mut leader, 11, 4, 30), moved(30));
     assert!(leader.replica(NodeId(2)).is_none() && leader.replica(NodeId(4)).is_some());
 }
