@@ -397,7 +397,8 @@ mod tests {
         };
         // A tmpfs keeps files only in memory.
         let has_disk = syncs_as_a_whole(&File::open(dir.path()).unwrap());
-        for (name, advise) in [("evict_from_cache", &forget_first as &dyn Fn()), ("read_ahead", &read_second)] {
+        for (name, advise) in [("evict_from_cache", &forget_first as &dyn Fn()), ("read_ahead", &read_second)]
+        {
             let is_as_advised = |found: [Option<bool>; 2]| {
                 !has_disk || matches!(found, [Some(true), Some(false)] | [None, None])
             };

@@ -103,7 +103,8 @@ impl EpochCache {
     pub(crate) fn to_file(&self) -> String {
         let mut text = format!("0\n{}\n", self.entries.len());
         for entry in &self.entries {
-            writeln!(text, "writing to a String cannot fail", entry.epoch, entry.start_offset).expect("a String takes everything");
+            writeln!(text, "{} {}", entry.epoch, entry.start_offset)
+                .expect("writing to a String cannot fail");
         }
         text
     }

@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 pub(crate) fn format(holes: &[i64]) -> String {
     let mut text = String::new();
     for hole in holes {
-        writeln!(text, "writing to a String cannot fail").expect("a String takes everything");
+        writeln!(text, "{hole}").expect("writing to a String cannot fail");
     }
     text
 }

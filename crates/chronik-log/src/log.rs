@@ -1,12 +1,15 @@
-//! One partition's log.
+//! The log of one partition: its offsets, segments, leader epochs and locks. Other modules add appending, reading,
+//! truncation and compaction to [`Log`].
 //!
-//! A [`Log`] is shared behind an `Arc` and synchronizes itself, with two locks. Everything that changes it (append,
-//! truncate, delete records, roll) takes the writer's lock and runs one after the other. What readers need is in the
-//! view, whose lock is held for a few memory operations only: reads, lookups and getters never wait for a write, and
-//! may run at any time, from any number of threads. The order is writer before view; no thread takes a writer's lock
-//! while it holds a view's. Two more locks come before these, `reshaping` first, then `syncing`.
+//! A [`Log`] is shared through an `Arc` and does its own locking. The locks are taken in this order:
 //!
-//! A log that was never written has a directory with `partition.metadata` in it, no other file, and no segment.
+//! 1. `segments_lock`, for replacing or removing segments.
+//! 2. `sync_lock`, for syncs and truncations.
+//! 3. `writer`, which serializes all changes: append, truncate, delete records and roll.
+//! 4. `view`, which holds the state for readers. It is held only for a few memory operations, so reads, lookups and
+//!    getters never wait for a write and can run concurrently on any thread.
+//!
+//! A log that was never written has no segments, and its directory contains only `partition.metadata`.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -35,9 +38,9 @@ use crate::{
     Admission, AppendError, AppendOrigin, LogConfig, LogError, ProducerSummary, ReadRequest, holes, names,
 };
 
-/// Stands for "no open transaction" where the first unstable offset is kept.
+/// The value of `first_unstable_offset` if there is no unstable transaction.
 const STABLE: i64 = i64::MAX;
-/// Stands for "never" where the offset is kept up to which the log was cleaned.
+/// The value of `cleaned_up_to` if the log was never cleaned.
 const NEVER_CLEANED: i64 = -1;
 
 /// One partition's log.
@@ -50,70 +53,71 @@ pub struct Log {
     pub(crate) log_start_offset: AtomicI64,
     pub(crate) log_end_offset: AtomicI64,
     pub(crate) high_watermark: AtomicI64,
-    /// Everything below is durable.
+    /// The offset below which all data is durable.
     pub(crate) recovery_point: AtomicI64,
-    /// Where the first transaction begins that is undecided, or [`STABLE`]. Written with `undecided` held.
+    /// The first offset of the earliest unstable transaction, or [`STABLE`]. Written only while `unstable` is locked.
     first_unstable_offset: AtomicI64,
     undecided: Mutex<Undecided>,
     pub(crate) size_bytes: AtomicU64,
     closed: AtomicBool,
     /// See [`Log::is_unclaimed`].
     unclaimed: AtomicBool,
-    /// The offset up to which the log was cleaned, [`NEVER_CLEANED`] where it was not.
+    /// The offset up to which the log was cleaned, or [`NEVER_CLEANED`].
     cleaned_up_to: AtomicI64,
     pub(crate) owed_identity: OwedIdentity,
-    /// Whether the first segment had a timestamp ahead of the clock when retention looked last.
+    /// Whether the first segment had a future timestamp at the last retention check.
     pub(crate) is_ahead_of_clock: AtomicBool,
     /// See [`Log::hole`]; sorted. Locked after all others.
     holes: Mutex<Vec<i64>>,
-    /// Held by whoever replaces or removes segments (cuts, retention, cleaning, the end of the log), and while the
-    /// checkpoint notes which there are. Taken before all other locks.
+    /// Held while segments are replaced or removed (by truncation, retention, compaction or closing the log), and while
+    /// a checkpoint lists them. Taken before all other locks.
     pub(crate) reshaping: Mutex<()>,
-    /// Held while the log is synced, and while it is cut: what a sync has noted must not be cut meanwhile. Taken before
-    /// the writer's lock.
+    /// Held during a sync and during a truncation, so that the range being synced is not truncated. Taken before
+    /// `writer`.
     pub(crate) syncing: Mutex<()>,
     pub(crate) writer: Mutex<Writer>,
     pub(crate) view: Mutex<View>,
 }
 
-/// What only those who change the log look at.
+/// The state that only writers access.
 #[derive(Default)]
 pub(crate) struct Writer {
-    /// The file of the last segment, once it was appended to and while it is kept open.
+    /// The active segment's file, while it is kept open.
     pub(crate) active_file: Option<ActiveFile>,
     pub(crate) producers: ProducerState,
     /// Offsets of the producer snapshots on disk.
     pub(crate) snapshots: BTreeSet<i64>,
-    /// The journal generation under which this log noted itself.
+    /// The generation of the last journal in which this log has an entry.
     pub(crate) noted_generation: Option<u64>,
-    /// Segments, by base offset, that hold bytes which are not synced. Empty for a log that is.
+    /// The base offsets of the segments with unsynced data.
     pub(crate) unsynced: BTreeSet<i64>,
-    /// Whether files were made or renamed since the directory was synced.
+    /// Whether files were created or renamed since the directory was last synced.
     pub(crate) dir_unsynced: bool,
-    /// Whether the file of the leader epochs lacks what readers see of them. It is written before the next append.
+    /// Whether the leader epoch file is out of date. It is rewritten before the next append.
     pub(crate) epochs_unwritten: bool,
-    /// Whether the file lacks an epoch that has no records yet. Only an append needs it there: recovery drops such an epoch.
+    /// Whether the leader epoch file lacks an epoch that has no records yet. Only an append needs it there, because
+    /// recovery drops empty epochs.
     pub(crate) is_new_epoch_unwritten: bool,
-    /// Records appended since the last sync was asked for.
+    /// The number of records appended since a sync was last requested.
     pub(crate) unsynced_record_count: u64,
-    /// When the oldest append that is not synced was made.
+    /// The time of the oldest unsynced append.
     pub(crate) unsynced_since: Option<MonotonicMs>,
     pub(crate) last_append: MonotonicMs,
     /// See [`Log::note_election`].
     pub(crate) elected: Option<MonotonicMs>,
 }
 
-/// What readers see.
+/// The state that readers access.
 #[derive(Default)]
 pub(crate) struct View {
-    /// Tells the open files of this log from those of any other, and from those that it had before it threw away
-    /// segments whose names it may use again.
+    /// Identifies this log's files in the file cache. It is unique across logs, and changes whenever the log discards
+    /// segments whose file names may be reused.
     pub(crate) file_number: u64,
-    /// How often the log was cut at its end.
+    /// The number of truncations so far.
     pub(crate) cut_count: u64,
-    /// The base offset of the cleaned segment whose files still have the names under which they were put in place.
+    /// The base offset of the cleaned segment whose files still have their `.swap` names, if any.
     pub(crate) swapping: Option<i64>,
-    /// By base offset; the last one is appended to.
+    /// Sorted by base offset. The last one is the active segment.
     pub(crate) segments: Vec<Segment>,
     pub(crate) ring: Option<Box<TailRing>>,
     pub(crate) epochs: EpochCache,
@@ -122,13 +126,13 @@ pub(crate) struct View {
 /// The end of a leader epoch in a log (KIP-101).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEndOffset {
-    /// The largest epoch at or below the one asked for that the log holds.
+    /// The largest epoch in the log that is at most the requested one.
     pub leader_epoch: LeaderEpoch,
     /// Where the next epoch starts, or the log's end.
     pub end_offset: Offset,
 }
 
-/// What a log is put together from, by recovery or for a new partition.
+/// The initial state of a log, either from recovery or empty for a new partition.
 #[derive(Default)]
 pub(crate) struct LogParts {
     pub(crate) segments: Vec<Segment>,
@@ -139,7 +143,7 @@ pub(crate) struct LogParts {
     pub(crate) log_end_offset: i64,
     pub(crate) high_watermark: i64,
     pub(crate) recovery_point: i64,
-    /// `None` where the log was never cleaned.
+    /// `None` if the log was never cleaned.
     pub(crate) cleaned_up_to: Option<i64>,
     pub(crate) owed_identity: OwedIdentity,
     /// See [`Writer::epochs_unwritten`].
@@ -158,7 +162,8 @@ impl Log {
     ) -> Self {
         let file_number = dir.shared.next_file_number();
         let size_bytes = parts.segments.iter().map(|segment| segment.size_bytes).sum();
-        // What lies above the recovery point was not synced by anyone yet. What was deleted need not have been: it is below.
+        // Data above the recovery point is unsynced. Deleted records are below the recovery point, but may be unsynced
+        // too.
         let unsynced = parts
             .segments
             .iter()
@@ -192,7 +197,8 @@ impl Log {
             writer: Mutex::new(Writer {
                 producers: parts.producers,
                 snapshots: parts.snapshots,
-                // What the last process made or renamed it may not have synced, and no checkpoint tells.
+                // The previous process may have created or renamed files without a sync, and the checkpoint does not
+                // record that.
                 dir_unsynced: true,
                 epochs_unwritten: parts.epochs_unwritten,
                 unsynced,
@@ -221,18 +227,18 @@ impl Log {
         *self.topic_id.lock()
     }
 
-    /// Gives a topic id to a log whose own was lost.
+    /// Assigns a topic id to a log that has lost its own.
     pub(crate) fn adopt_topic_id(&self, topic_id: TopicId) {
         *self.topic_id.lock() = topic_id;
     }
 
-    /// Whether the metadata knows nothing of the log's topic. Then nothing of it is deleted or cleaned, as nobody can say by which
-    /// settings, and no other topic gets its records.
+    /// Whether the log's topic is missing from the metadata. Its settings are then unknown, so retention and compaction
+    /// skip the log, and no other topic may adopt its records.
     pub fn is_unclaimed(&self) -> bool {
         self.unclaimed.load(Ordering::Acquire)
     }
 
-    /// Leaves the log alone from now on; true if it was not before.
+    /// Marks the log as [unclaimed](Self::is_unclaimed). Returns true if it was not already.
     pub fn leave_alone(&self) -> bool {
         !self.unclaimed.swap(true, Ordering::AcqRel)
     }
@@ -251,12 +257,13 @@ impl Log {
         Offset(self.log_end_offset.load(Ordering::Acquire))
     }
 
-    /// The high watermark that was last set; recovered from the checkpoint, never above the log's end.
+    /// The high watermark as last set, or as recovered from the checkpoint. It never exceeds the log end offset.
     pub fn high_watermark(&self) -> Offset {
         Offset(self.high_watermark.load(Ordering::Acquire))
     }
 
-    /// Remembers the high watermark, which may also be lower than before; callers take turns. Retention and `delete_records` stop at it. Kept within the log's bounds.
+    /// Sets the high watermark, clamped to the log's range. It may decrease. Callers must not call this concurrently.
+    /// Retention and `delete_records` stop at the high watermark.
     pub fn set_high_watermark(&self, high_watermark: Offset) {
         let (start, end) = (self.log_start_offset().get(), self.log_end_offset().get());
         self.high_watermark.store(high_watermark.get().min(end).max(start), Ordering::Release);
@@ -266,32 +273,35 @@ impl Log {
         }
     }
 
-    /// Everything below this offset is durable.
+    /// The offset below which all data is durable.
     pub fn recovery_point(&self) -> Offset {
         Offset(self.recovery_point.load(Ordering::Acquire))
     }
 
-    /// Where the first transaction begins that is undecided, if there is one: it has no marker, or its marker is not committed.
+    /// The first offset of the earliest transaction that is open or whose marker is not committed yet, if any.
     pub fn first_unstable_offset(&self) -> Option<Offset> {
         let offset = self.first_unstable_offset.load(Ordering::Acquire);
         (offset != STABLE).then_some(Offset(offset))
     }
 
-    /// Up to where everything is decided at this high watermark: committed, and in no transaction that is undecided.
+    /// The last stable offset for the given high watermark. All records below it are committed and belong to no
+    /// unstable transaction.
     pub fn last_stable_offset(&self, high_watermark: Offset) -> Offset {
-        // Whoever knows of the high watermark sees the transactions that began below it.
+        // Transactions are published first, so a caller that has seen this high watermark sees all that start below it.
         let first = self.first_unstable_offset().map_or(high_watermark, |first| first.min(high_watermark));
         first.max(self.log_start_offset())
     }
 
-    /// Whether a producer has a transaction open in this epoch. Waits for no append.
+    /// Whether a producer has an open transaction in this epoch. Does not wait for appends.
     pub fn has_open_transaction(&self, producer_id: ProducerId, epoch: ProducerEpoch) -> bool {
         self.undecided.lock().is_open(producer_id.get(), epoch.get())
     }
 
-    /// Whether the coordinator has to be asked before this batch of a producer is appended, since it would open a transaction. Gives
-    /// what it is to be appended with then. A batch that is refused for another reason, or that is in the log already, needs nothing.
-    /// One without a sequence number is of a coordinator that writes for the producer.
+    /// Returns a guard if the batch would open a transaction, and so must be verified with the transaction coordinator
+    /// first. Pass the guard to the append.
+    ///
+    /// Returns `None` for a duplicate, and for a batch that will be rejected for another reason. A batch without a
+    /// sequence number comes from a coordinator that writes on the producer's behalf.
     pub fn needs_admission(&self, header: &BatchHeader, leader_epoch: LeaderEpoch) -> Option<Admission> {
         let writer = self.writer.lock();
         let next_offset = self.log_end_offset().get();
@@ -304,19 +314,20 @@ impl Log {
 
     /// The producers that have a transaction open.
     pub fn open_transactions(&self) -> Vec<ProducerSummary> {
-        // Mostly nobody has.
+        // Avoid the writer lock in the common case.
         if self.first_unstable_offset().is_none() {
             return Vec::new();
         }
         self.writer.lock().producers.open_summaries()
     }
 
-    /// Has doubts about a transaction that begins at this offset: the producer goes on with it once its coordinator has been asked
-    /// again, which ends the doubts. False where it is not open any more.
+    /// Marks the transaction that starts at `first_offset` as possibly hanging. Returns false if it is no longer open.
+    /// The producer's next batch must be verified with its coordinator again, which clears the mark.
     ///
-    /// Say that an unclean election has lost a marker. Nobody would end the transaction, and readers of decided records would wait for
-    /// ever. Its leader has doubts, asks all coordinators, and aborts it as [`AppendOrigin::EndOfDoubted`] if none knows of it. Should
-    /// the producer have gone on meanwhile, in its next transaction, there are no doubts any more, and nothing is aborted.
+    /// For example, if an unclean election loses a marker, the transaction never ends and blocks `read_committed`
+    /// consumers forever. The leader marks it, queries all coordinators, and aborts it with
+    /// [`AppendOrigin::EndOfDoubted`] if none knows it. If the producer has started its next transaction in the
+    /// meantime, the mark is gone and nothing is aborted.
     pub fn doubt_transaction(&self, producer_id: ProducerId, first_offset: Offset) -> bool {
         let mut writer = self.writer.lock();
         let is_open = writer.producers.doubt(producer_id, first_offset);
@@ -326,7 +337,7 @@ impl Log {
         is_open
     }
 
-    /// Takes in what these producers' batches, which have just been appended, have begun and `ended`.
+    /// Publishes the transactions that the just appended batches of `producers` have opened or `ended`.
     pub(crate) fn publish_transactions(
         &self,
         state: &mut ProducerState,
@@ -339,7 +350,7 @@ impl Log {
         state.release_ended(self.high_watermark.load(Ordering::Acquire));
     }
 
-    /// Takes in the transactions of a log that is not what it was.
+    /// Rebuilds the published transactions after recovery or a truncation.
     pub(crate) fn renew_transactions(&self, producers: &ProducerState) {
         let mut undecided = self.undecided.lock();
         *undecided = Undecided::new(producers);
@@ -351,7 +362,7 @@ impl Log {
         self.first_unstable_offset.store(first_offset.unwrap_or(STABLE), Ordering::Release);
     }
 
-    /// The settings in force.
+    /// The current settings.
     pub fn config(&self) -> Arc<LogConfig> {
         Arc::clone(&self.config.read())
     }
@@ -361,7 +372,7 @@ impl Log {
         *self.config.write() = config;
     }
 
-    /// The offset up to which compaction has cleaned the log; `None` where it never has.
+    /// The offset up to which compaction has cleaned the log, or `None` if it never has.
     pub fn cleaned_up_to(&self) -> Option<Offset> {
         let offset = self.cleaned_up_to.load(Ordering::Acquire);
         (offset != NEVER_CLEANED).then_some(Offset(offset))
@@ -372,41 +383,39 @@ impl Log {
         self.dir.mark_cleaner_offsets_changed();
     }
 
-    /// The first place where records are missing that were there once, although the log goes on behind them: a recovery has
-    /// found a segment damaged or gone. Whoever follows another that has them cuts the log there and fetches the rest anew;
-    /// for who leads, what is left is better than nothing.
+    /// The first hole: an offset at which recovery found a segment corrupt or missing, although the log continues after
+    /// it. A follower truncates to the hole and fetches the rest again. A leader serves the data that it has left.
     ///
-    /// One before the log's start is where the log began once. What is missing there may have been deleted, which the
-    /// leader's start tells.
+    /// A hole below the log start offset marks a former log start offset. The missing records may have been deleted on
+    /// purpose, which the leader's log start offset reveals.
     pub fn hole(&self) -> Option<Offset> {
         self.holes.lock().first().copied().map(Offset)
     }
 
-    /// The first such place that is not before the log's start. What is missing there is missing, whatever the leader begins
-    /// with.
+    /// The first hole at or after the log start offset. Such a hole is real data loss, regardless of the leader's log
+    /// start offset.
     pub fn hole_within(&self) -> Option<Offset> {
         let start = self.log_start_offset().get();
         self.holes.lock().iter().copied().find(|&hole| start <= hole).map(Offset)
     }
 
-    /// Notes that the log was cut at `offset`, and with it what lies behind the holes from there on. The caller holds
-    /// `reshaping`.
+    /// Removes the holes at or after `offset`, to which the log was truncated. The caller holds `segments_lock`.
     pub(crate) fn close_hole(&self, offset: i64) -> Result<(), LogError> {
         self.keep_holes(|hole| hole < offset)
     }
 
-    /// Takes what there is for all that there should be.
+    /// Removes all holes, accepting the log's contents as complete.
     pub fn forget_hole(&self) -> Result<(), LogError> {
         self.forget_holes(|_| false)
     }
 
-    /// Takes the log's start for its beginning: nothing is missing before it.
+    /// Removes the holes below the log start offset, accepting that those records were deleted.
     pub fn forget_late_beginning(&self) -> Result<(), LogError> {
         self.forget_holes(|hole| self.log_start_offset().get() <= hole)
     }
 
     fn forget_holes(&self, is_kept: impl Fn(i64) -> bool) -> Result<(), LogError> {
-        // Holes come with a log: where there is none now there never will be, and whoever takes the lead does not wait for a
+        // Only recovery creates holes, so this check needs no lock. It keeps a new leader from waiting for the
         // cleaner's syncs.
         if self.hole().is_none() {
             return Ok(());
@@ -416,7 +425,8 @@ impl Log {
         self.keep_holes(is_kept)
     }
 
-    /// The caller holds `reshaping` and has seen that the log is in use: the directory's name may be another log's else.
+    /// The caller holds `segments_lock` and has checked that the log is open. Otherwise the directory name may belong
+    /// to another log.
     fn keep_holes(&self, is_kept: impl Fn(i64) -> bool) -> Result<(), LogError> {
         let mut holes = self.holes.lock();
         let kept: Vec<i64> = holes.iter().copied().filter(|&hole| is_kept(hole)).collect();
@@ -435,7 +445,7 @@ impl Log {
         Ok(())
     }
 
-    /// Notes that the log is clean below `offset`, unless it was cut since `cut_count`.
+    /// Records that the log is clean below `offset`, unless it was truncated since `truncation_count` was read.
     pub(crate) fn finish_clean(&self, cut_count: u64, offset: i64) {
         let _reshaping = self.reshaping.lock();
         if self.view.lock().cut_count == cut_count {
@@ -443,7 +453,7 @@ impl Log {
         }
     }
 
-    /// Notes that the log was cut: what is appended from `offset` on is not clean. The caller holds `reshaping`.
+    /// Records a truncation, after which the log is dirty from `offset` on. The caller holds `segments_lock`.
     pub(crate) fn note_cut(&self, view: &mut View, offset: i64) {
         view.cut_count += 1;
         if self.cleaned_up_to.load(Ordering::Acquire) > offset {
@@ -476,8 +486,8 @@ impl Log {
         self.view.lock().epochs.latest().map(|entry| LeaderEpoch(entry.epoch))
     }
 
-    /// The epoch of the last record, where the log has one. Unlike [`latest_epoch`](Self::latest_epoch) it is never one
-    /// that has begun and in which nothing was appended.
+    /// The epoch of the last record, if any. Unlike [`latest_epoch`](Self::latest_epoch), this is never an epoch
+    /// without records.
     pub fn last_record_epoch(&self) -> Option<LeaderEpoch> {
         self.epoch_before(self.log_end_offset())
     }
@@ -487,7 +497,7 @@ impl Log {
         self.view.lock().epochs.epoch_for_offset(end_offset.get().saturating_sub(1)).map(LeaderEpoch)
     }
 
-    /// Where `leader_epoch` ends, or `None` where the log does not know.
+    /// The end of `leader_epoch`, or `None` if the log does not know the epoch.
     pub fn end_offset_for_epoch(&self, leader_epoch: LeaderEpoch) -> Option<EpochEndOffset> {
         let view = self.view.lock();
         let log_end_offset = self.log_end_offset().get();
@@ -495,8 +505,9 @@ impl Log {
         Some(EpochEndOffset { leader_epoch: LeaderEpoch(epoch), end_offset: Offset(end_offset) })
     }
 
-    /// The same for consumers, who have read what was there: what compaction has left out behind an epoch's last record may
-    /// have been of it, and nobody misses anything there.
+    /// Like [`end_offset_for_epoch`](Self::end_offset_for_epoch), but includes a compaction gap that follows the
+    /// epoch's last record. A consumer may have read records of that epoch in the gap, and must not mistake their
+    /// removal for a truncation.
     pub fn end_offset_for_readers(&self, leader_epoch: LeaderEpoch) -> Option<EpochEndOffset> {
         let end = self.end_offset_for_epoch(leader_epoch)?;
         let next = self.read(ReadRequest {
@@ -509,9 +520,11 @@ impl Log {
         Some(EpochEndOffset { end_offset, ..end })
     }
 
-    /// Notes that `leader_epoch` begins at the log's end, before its leader appends anything. An epoch below the
-    /// newest that the log holds changes nothing. It does no IO: the file of the epochs is written before the first append, so
-    /// that an election of thousands of leaders, or one on a full disk, takes effect at once.
+    /// Starts `leader_epoch` at the log end offset, before its leader appends anything. Ignores an epoch older than the
+    /// log's latest.
+    ///
+    /// This does no I/O: the leader epoch file is written before the first append. So an election takes effect
+    /// immediately, even for thousands of partitions or on a full disk.
     pub fn begin_epoch(&self, leader_epoch: LeaderEpoch) -> Result<(), LogError> {
         let mut writer = self.writer.lock();
         self.check_usable()?;
@@ -523,18 +536,18 @@ impl Log {
         Ok(())
     }
 
-    /// Whether the log remembers anything of a producer in this epoch or a later one.
+    /// Whether the log has state for a producer in this epoch or a later one.
     pub fn knows_producer(&self, producer_id: ProducerId, epoch: ProducerEpoch) -> bool {
         self.writer.lock().producers.knows_epoch(producer_id, epoch)
     }
 
-    /// Notes that this log's leader was elected now, and that another led before it: producers may have sent batches there
-    /// of which nobody has heard yet (ADR 14).
+    /// Records that this replica has just taken over from another leader. Producers may still have batches in flight to
+    /// that leader (ADR 14).
     pub fn note_election(&self, now: Now) {
         self.writer.lock().elected = Some(now.monotonic);
     }
 
-    /// Fails once the log is closed or its directory offline.
+    /// Fails if the log is closed or its directory is offline.
     pub fn check_usable(&self) -> Result<(), LogError> {
         if self.closed.load(Ordering::Acquire) {
             return Err(LogError::Closed);
@@ -542,9 +555,9 @@ impl Log {
         self.dir.check_online()
     }
 
-    /// Closes the log for good: later calls fail, and its open files are let go.
+    /// Closes the log permanently and releases its open files. Later calls fail.
     pub(crate) fn close(&self) {
-        // Whoever is putting segments in place finishes first: afterwards the directory's name may be another log's.
+        // Wait for a segment swap to finish: after the close, the directory name may belong to another log.
         let _reshaping = self.reshaping.lock();
         let mut writer = self.writer.lock();
         self.closed.store(true, Ordering::Release);
@@ -554,7 +567,7 @@ impl Log {
         self.renew_file_number(&mut view);
     }
 
-    /// Makes sure that no file opened so far is taken for one made from now on.
+    /// Invalidates the log's cached files, so that none is mistaken for a new file with the same name.
     pub(crate) fn renew_file_number(&self, view: &mut View) {
         self.dir.shared.files.forget_log(view.file_number);
         view.file_number = self.dir.shared.next_file_number();
@@ -565,18 +578,18 @@ impl Log {
         self.dir.partition_path(&self.partition)
     }
 
-    /// Makes the names in the partition's directory durable, and that others are gone.
+    /// Syncs the partition's directory, which makes file creations, renames and removals durable.
     pub(crate) fn sync_names(&self) -> Result<(), LogError> {
         let path = self.path();
         self.dir.disk.sync_dir(&path).map_err(|source| self.dir.sync_failed(&path, source))
     }
 
-    /// The path of one of its numbered files.
+    /// The path of a segment, index or snapshot file.
     pub(crate) fn file_path(&self, offset: i64, extension: &str) -> PathBuf {
         self.dir.file_path(&self.partition, offset, extension)
     }
 
-    /// A segment's file for reading, opened at most once as long as it is in use. `file_number` is the view's.
+    /// Opens a segment's file for reading, through the file cache. `file_generation` comes from the view.
     pub(crate) fn open_file(
         &self,
         file_number: u64,
@@ -597,7 +610,7 @@ impl Log {
             };
             if is_swapping {
                 match self.dir.open(&names::with_suffix(&path, names::SWAP), OpenMode::Read) {
-                    // It has its final name by now.
+                    // The swap has finished, and the file has its final name.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                     opened => return opened,
                 }
@@ -606,7 +619,8 @@ impl Log {
         })
     }
 
-    /// Notes in the journal that batches are about to be appended, unless that was done since the last checkpoint.
+    /// Prepares for an append: makes the topic id durable, writes pending leader epochs, and journals the append unless
+    /// that was done since the last checkpoint.
     pub(crate) fn note_append(&self, writer: &mut Writer) -> Result<(), LogError> {
         self.identify()?;
         writer.epochs_unwritten |= writer.is_new_epoch_unwritten;
@@ -617,19 +631,19 @@ impl Log {
         Ok(())
     }
 
-    /// Notes in the journal what is about to happen to the log, and gives the journal's generation.
+    /// Journals a change that is about to be made to the log, and returns the journal's generation.
     pub(crate) fn note(&self, kind: NoteKind, offset: i64) -> Result<u64, LogError> {
         self.identify()?;
         self.dir.note(&self.partition, self.topic_id(), kind, offset)
     }
 
-    /// Notes in the journal where the log is about to begin, or that it owes that where the disk is full.
+    /// Journals the new log start offset, or defers the entry if the disk is full.
     pub(crate) fn note_start(&self, offset: i64) -> Result<(), LogError> {
         self.identify()?;
         self.dir.note_or_owe(&self.partition, self.topic_id(), NoteKind::LogStart, offset)
     }
 
-    /// Notes that an epoch starts, in the file first: the epoch must be there before data of it is.
+    /// Starts an epoch. Writes the leader epoch file first, because the epoch must be there before its records are.
     pub(crate) fn assign_epoch(
         &self,
         writer: &mut Writer,
@@ -647,8 +661,8 @@ impl Log {
         self.store_epochs(writer, epochs)
     }
 
-    /// Notes that the leader's next batch is of `epoch`, which begins at `start_offset`. An epoch that was begun at the log's
-    /// end when this replica led, and of which it has no records, is not the leader's history and gives way.
+    /// Starts `epoch` at `start_offset` for the leader's next batch. Drops any empty epoch that this replica started at
+    /// its log end offset while it led, because that is not part of the leader's history.
     pub(crate) fn take_over_epoch(
         &self,
         writer: &mut Writer,
@@ -664,7 +678,7 @@ impl Log {
         }
     }
 
-    /// Writes the epochs' file and lets readers see them.
+    /// Writes the leader epoch file and publishes the epochs to readers.
     pub(crate) fn store_epochs(&self, writer: &mut Writer, epochs: EpochCache) -> Result<(), LogError> {
         let path = self.path().join(names::LEADER_EPOCH_CHECKPOINT);
         replace_unsynced(&self.dir, &path, epochs.to_file().as_bytes())?;
@@ -676,10 +690,11 @@ impl Log {
         Ok(())
     }
 
-    /// As [`store_epochs`](Self::store_epochs), of epochs that are no more, or that have no records yet: what keeps their file
-    /// from being written for the moment must not keep them as they were in a log that has changed already. The file is
-    /// written before the next append; until then a recovery knows of cuts from the journal, and takes no epoch without
-    /// records.
+    /// Like [`store_epochs`](Self::store_epochs), for changes that only remove epochs or add empty ones. The log has
+    /// already changed, so the epochs are published even if the write fails with a transient error.
+    ///
+    /// The file is then written before the next append. Until then, recovery learns of truncations from the journal and
+    /// drops empty epochs.
     pub(crate) fn store_or_owe_epochs(
         &self,
         writer: &mut Writer,
@@ -696,7 +711,7 @@ impl Log {
         }
     }
 
-    /// Writes the file of the epochs where it is behind.
+    /// Writes the leader epoch file if it is out of date.
     pub(crate) fn write_owed_epochs(&self, writer: &mut Writer) -> Result<(), LogError> {
         if writer.epochs_unwritten {
             let epochs = self.view.lock().epochs.clone();
@@ -706,7 +721,7 @@ impl Log {
     }
 }
 
-/// Replaces a small file so that whoever dies meanwhile leaves the old or the new one; the next sync of the log makes
+/// Replaces a small file so that a process crash leaves either the old or the new contents. The log's next sync makes
 /// it durable.
 pub(crate) fn replace_unsynced(dir: &LogDir, path: &Path, contents: &[u8]) -> Result<(), LogError> {
     let temporary = names::with_suffix(path, names::TMP);

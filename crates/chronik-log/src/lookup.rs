@@ -1,4 +1,4 @@
-//! Finding offsets by time, and the log's ends.
+//! Offset lookups for `ListOffsets`: by timestamp, by maximum timestamp, and the earliest and latest offsets.
 
 use std::io;
 
@@ -12,23 +12,23 @@ use crate::log::Log;
 use crate::reader::ATTEMPTS_MAX;
 use crate::scan::{BatchWalker, FoundBatch, ScanError};
 
-/// A moment in the log.
+/// The result of an offset lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimestampAndOffset {
-    /// The record's timestamp, −1 where only an offset was asked for.
+    /// The record's timestamp, or −1 for the earliest and latest offsets.
     pub timestamp: TimestampMs,
     /// The record's offset.
     pub offset: Offset,
-    /// The leader epoch under which it was appended, −1 where unknown.
+    /// The leader epoch of the record, or −1 if unknown.
     pub leader_epoch: LeaderEpoch,
 }
 
-/// Where to look in a log; the codes are those of `ListOffsets`.
+/// The offset to look up. The numbers are the special timestamps of `ListOffsets`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetQuery {
-    /// −2, and −4 as nothing is tiered: the log's first offset.
+    /// −2, and also −4 because there is no tiered storage: the log start offset.
     Earliest,
-    /// −1: the log's end. (The broker gives the high watermark or last stable offset to consumers.)
+    /// −1: the log end offset. For consumers, the broker returns the high watermark or last stable offset instead.
     Latest,
     /// −3: the record with the largest timestamp (KIP-734).
     MaxTimestamp,
@@ -38,14 +38,14 @@ pub enum OffsetQuery {
     Timestamp(TimestampMs),
 }
 
-/// Which record of a batch is wanted.
+/// The minimum timestamp and offset of the record to find.
 #[derive(Clone, Copy)]
 struct Wanted {
     timestamp: i64,
     min_offset: i64,
 }
 
-/// A segment to look in, and what its time index says in memory.
+/// A segment to search, with the result from the in-memory part of its time index.
 #[derive(Clone, Copy)]
 struct Candidate {
     file_number: u64,
@@ -72,7 +72,7 @@ impl Log {
         }
     }
 
-    /// What a lookup finds while no segment is replaced under it.
+    /// Runs a lookup, and retries it if a segment was replaced concurrently.
     fn settled<T>(&self, lookup: impl Fn(&Self) -> Result<T, LogError>) -> Result<T, LogError> {
         let mut attempts_left = ATTEMPTS_MAX;
         loop {
@@ -97,7 +97,7 @@ impl Log {
         let found = {
             let view = self.view.lock();
             let with_time = view.segments.iter().filter(|segment| segment.max_timestamp >= 0);
-            // Of several segments with the same largest timestamp the first one counts.
+            // If several segments share the largest timestamp, use the first.
             let segment = with_time.rev().max_by_key(|segment| segment.max_timestamp);
             segment.map(|segment| {
                 let candidate = Candidate {
@@ -134,7 +134,7 @@ impl Log {
                 })
                 .collect()
         };
-        // The first one has the record, unless that was before the log's start.
+        // The first candidate has the record, unless its matches are all below the log start offset.
         for candidate in candidates {
             let wanted = Wanted { timestamp, min_offset };
             let failed = |error| self.read_failed(candidate.base_offset, error);
@@ -146,7 +146,8 @@ impl Log {
         Ok(None)
     }
 
-    /// The last offset for which the time index says that nothing before its batch is as new as `timestamp`.
+    /// Uses the time index to find the offset at which to start searching for `timestamp`. All earlier batches are
+    /// older.
     fn indexed_offset(&self, candidate: Candidate, timestamp: i64) -> Result<i64, ScanError> {
         let entry = match candidate.time {
             Found::Nothing => None,
@@ -163,7 +164,7 @@ impl Log {
         };
         let Some(entry) = entry else { return Ok(candidate.base_offset) };
         let offset = candidate.base_offset.saturating_add(i64::from(entry.relative_offset));
-        // An entry names a batch by its last offset, and that batch has its timestamp. One that does not is damaged.
+        // A valid entry has the last offset and the largest timestamp of one batch. Any other entry is corrupt.
         let named = self.batch_at(candidate, offset)?;
         let matches = named.is_some_and(|batch| {
             batch.last_offset() == offset && batch.header.max_timestamp.get() == entry.timestamp
@@ -190,7 +191,7 @@ impl Log {
         Ok(None)
     }
 
-    /// The first record that is wanted, from the batch that holds `near_offset` on.
+    /// Finds the first matching record, starting at the batch that contains `near_offset`.
     fn search(
         &self,
         candidate: Candidate,
@@ -212,8 +213,8 @@ impl Log {
             batch.truncate(read);
             let check = found.header.check_crc(&batch);
             check.map_err(|error| ScanError::Batch { position: found.position, error })?;
-            // No batch is stored any more that cannot be read, but an older log may hold one. It must not keep what lies
-            // behind it from being found: it stands as one record with the header's last timestamp.
+            // Unreadable batches are rejected on append, but an older log may contain one. So that it does not hide
+            // later records, treat it as one record with the header's maximum timestamp.
             let (timestamp, min_offset) = (TimestampMs(wanted.timestamp), Offset(wanted.min_offset));
             let record = find_record(&batch, timestamp, min_offset, RECORDS_INFLATED_BYTES_MAX)
                 .unwrap_or_else(|_| {

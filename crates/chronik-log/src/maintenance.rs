@@ -1,4 +1,5 @@
-//! What is done for the logs from time to time, and at the end.
+//! Periodic work for all logs (retention, producer expiry, checkpoints, timed flushes and file removal), and the clean
+//! shutdown.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -16,14 +17,14 @@ use crate::retention::delete_old_segments;
 use crate::stats::add;
 use crate::{LogError, ManagerOptions, journal, kafka_checkpoint, names};
 
-/// How long between two looks at what has no date of its own (`flush.ms`, removals), at most.
+/// The maximum interval between maintenance runs, which bounds the delay of new `flush.ms` and removal deadlines.
 const PASS_MS_MAX: u64 = 1_000;
 
-/// How many files and directories the sync of a log takes at the least: its data, its leader epochs, its topic id, and the
-/// directory that they are in.
+/// The minimum number of files that syncing a log involves: its segment, its leader epochs, its topic id and its
+/// directory.
 const SYNCED_FILES_MIN: usize = 4;
 
-/// When what is due next.
+/// The times at which the periodic tasks are next due.
 pub(crate) struct Due {
     checkpoint: MonotonicMs,
     synced_checkpoint: MonotonicMs,
@@ -56,7 +57,7 @@ pub(crate) fn run(manager: &LogManager, now: Now) -> MonotonicMs {
         }
         let starts_moved = home.dir.take_start_moved();
         if retention_is_due || starts_moved {
-            // What a client has deleted of one log says nothing of the others.
+            // `DeleteRecords` on one log must not trigger time or size retention on the others.
             delete_old_segments(&home.dir, &logs, retention_is_due, now);
         }
         if retention_is_due {
@@ -65,7 +66,7 @@ pub(crate) fn run(manager: &LogManager, now: Now) -> MonotonicMs {
             }
         }
         home.dir.removals.remove_due(&*manager.disk, now.monotonic);
-        // Before anything else takes the room that this has made.
+        // Write deferred entries before anything else takes the freed space.
         pay_notes(manager, home);
         if due.checkpoint <= now.monotonic || home.dir.checkpoint_is_due() {
             let synced = due.synced_checkpoint <= now.monotonic;
@@ -110,7 +111,7 @@ fn pay_notes(manager: &LogManager, home: &ManagedDir) {
     });
 }
 
-/// Whether a log is to be synced without anyone having asked.
+/// Whether a log needs a sync that no caller has requested.
 enum SyncWish {
     None,
     Now,
@@ -118,8 +119,8 @@ enum SyncWish {
 }
 
 impl Log {
-    /// `flush.ms` asks for old data to be synced; a segment that was closed is synced in any case, so that a restart
-    /// after a power loss need not read it.
+    /// Decides when to sync the log. `flush.ms` limits the age of unsynced data. A rolled segment is always synced, so
+    /// that recovery after a power loss need not scan it.
     fn wants_sync(&self, now: Now) -> SyncWish {
         let flush_ms = self.config().flush_ms;
         let writer = self.writer.lock();
@@ -131,8 +132,8 @@ impl Log {
         if at <= now.monotonic { SyncWish::Now } else { SyncWish::At(at) }
     }
 
-    /// Has the journal say where the log begins, if it owes that. Once it is closed it does not: what is noted then is of the
-    /// next log of its name.
+    /// Writes the log's deferred log start entry, if any. A closed log skips it, because the entry would apply to the
+    /// next log with the same name.
     fn pay_start(&self) -> Result<(), LogError> {
         let _writer = self.writer.lock();
         match self.check_usable() {
@@ -151,7 +152,7 @@ impl Log {
         }
     }
 
-    /// Gives back the memory and the open file of a log that nothing is appended to.
+    /// Frees the tail ring and closes the active file if the log is idle.
     fn release_idle(&self, now: Now, idle_ms: u64) {
         let mut writer = self.writer.lock();
         let holds_something = writer.active_file.is_some() || self.view.lock().ring.is_some();
@@ -161,14 +162,14 @@ impl Log {
         }
     }
 
-    /// Adds this log to a checkpoint, with its index entries on disk so that a restart finds them.
+    /// Adds this log to a checkpoint, after writing its pending index entries so that a restart finds them.
     fn add_to_checkpoint(&self, checkpoint: &mut CheckpointWriter) -> Result<(), LogError> {
         let _reshaping = self.reshaping.lock();
         let mut writer = self.writer.lock();
         if self.check_usable().is_err() {
             return Ok(());
         }
-        // Beside a checkpoint nobody notices that the file is behind.
+        // Recovery from a checkpoint would not notice that the leader epoch file is out of date.
         self.write_owed_epochs(&mut writer)?;
         let unwritten = {
             let view = self.view.lock();
@@ -180,7 +181,7 @@ impl Log {
         if let Some(base_offset) = unwritten
             && let Err(error) = self.write_indexes(base_offset)
         {
-            // The entries stay in memory and are written later; without them a restart only seeks longer.
+            // The entries stay in memory and are written later. Without them, reads after a restart only scan further.
             tracing::warn!(partition = %self.partition, %error, "cannot write the indexes");
         }
         let view = self.view.lock();
@@ -200,7 +201,7 @@ impl Log {
         Ok(())
     }
 
-    /// Brings everything to the disk that a start would have to make anew otherwise.
+    /// Persists all state that the next startup would otherwise have to rebuild.
     fn prepare_shutdown(&self) -> Result<(), LogError> {
         self.sync()?;
         let Some(base_offset) = self.write_rest()? else { return Ok(()) };
@@ -218,11 +219,12 @@ impl Log {
         Ok(())
     }
 
-    /// Writes what a log that ends has in memory only. Gives the segment whose indexes are to be synced, if there is one.
+    /// Writes the state that exists only in memory, before a shutdown. Returns the base offset of the segment whose
+    /// indexes need a sync, if any.
     fn write_rest(&self) -> Result<Option<i64>, LogError> {
         let mut writer = self.writer.lock();
         self.check_usable()?;
-        // Kafka's next start reads it.
+        // Kafka reads this file if it is started on the directory.
         self.write_owed_epochs(&mut writer)?;
         let log_end_offset = self.log_end_offset().get();
         if !writer.producers.is_empty() && !writer.snapshots.contains(&log_end_offset) {
@@ -242,8 +244,8 @@ impl Log {
     }
 }
 
-/// Does for all logs of a directory together what would take a long time for one after the other, where so many have something
-/// to sync. It fails where the directory has; what else keeps a log from being written shows when it is prepared by itself.
+/// Prepares all logs of a directory for shutdown with one file system sync, if enough of them are unsynced to make that
+/// faster. Fails only if the directory fails. Other errors surface when each log is prepared individually.
 fn prepare_together(manager: &LogManager, home: &ManagedDir, logs: &[Arc<Log>]) -> Result<(), LogError> {
     let dir = &home.dir;
     let is_unsynced = |log: &&Arc<Log>| Arc::ptr_eq(&log.dir, dir) && !log.writer.lock().unsynced.is_empty();
@@ -253,15 +255,15 @@ fn prepare_together(manager: &LogManager, home: &ManagedDir, logs: &[Arc<Log>]) 
         return Ok(());
     }
     let written: Vec<&Arc<Log>> = unsynced.into_iter().filter(|log| log.write_rest().is_ok()).collect();
-    // Should the sync take longer than this process has, the next one finds nothing to recover.
+    // Write a checkpoint first, so that if the process is killed during the sync, the next one has nothing to scan.
     if let Err(error) = write_checkpoint(manager, home, false, None) {
         tracing::debug!(dir = %dir.path.display(), %error, "cannot write a checkpoint before the final sync");
     }
     sync_together(dir, &written)
 }
 
-/// Writes a directory's checkpoint where anything changed, and says whether it did. `ended` are the logs that are ready for the
-/// end of the process, where it ends.
+/// Writes a directory's checkpoint if anything changed, and returns whether it did. On a clean shutdown,
+/// `shutdown_logs` holds the prepared logs.
 fn write_checkpoint(
     manager: &LogManager,
     home: &ManagedDir,
@@ -283,8 +285,8 @@ fn write_checkpoint(
         dir.mark_changed();
         return Err(error);
     }
-    // From here on logs note themselves in the next journal. What they did before is in the checkpoint, as all of them are
-    // looked at only now, those that were made a moment ago too; what they do meanwhile may be in both, which does no harm.
+    // From here on, logs write to the next journal. The checkpoint covers all earlier changes, because the logs,
+    // including new ones, are listed only after this point. Concurrent changes may appear in both, which is harmless.
     let old_generation = dir.generation();
     let generation = old_generation + 1;
     dir.start_journal(generation);
@@ -292,13 +294,13 @@ fn write_checkpoint(
         dir.mark_changed();
         return Err(error);
     }
-    // What the old journal said of cuts and of cleaned segments must outlast a power loss.
+    // The old journal's truncations and compactions must survive a power loss.
     let had_synced_notes = dir.take_synced_notes();
     let synced = synced || had_synced_notes;
     home.old_journals.lock().push(old_generation);
     let logs = ended.map_or_else(|| manager.logs(), <[_]>::to_vec);
     if clean {
-        // Nobody notes anything any more.
+        // No more entries will be written.
         dir.give_journal_room_back();
     }
     let stored = store_checkpoint(manager, home, &logs, generation, synced, clean);
@@ -320,8 +322,8 @@ fn write_checkpoint(
     Ok(true)
 }
 
-/// Fails where the disk is still as full as when a checkpoint found no room. Each attempt begins a journal, and they stay until one
-/// succeeds.
+/// Fails if the disk is still too full for a checkpoint. This avoids useless attempts, each of which starts a journal
+/// that stays until a checkpoint succeeds.
 fn require_room(manager: &LogManager, home: &ManagedDir) -> Result<(), LogError> {
     for log in manager.logs().iter().filter(|log| Arc::ptr_eq(&log.dir, &home.dir)) {
         let mut writer = log.writer.lock();
@@ -344,8 +346,8 @@ fn store_checkpoint(
 ) -> Result<(), LogError> {
     let dir = &home.dir;
     let failed = manager.carry_failed(dir)?;
-    // The next process has to know of what could not be recovered that the machine has stopped, and that nobody has ended it
-    // in good order; what that costs the other logs is time.
+    // For logs that failed to recover, the next process must still see the reboot and the unclean shutdown. This costs
+    // the other logs only recovery time.
     let has_rebooted = failed.iter().any(|known| known.rebooted);
     let boot_id = if has_rebooted { "" } else { &manager.shared.options.boot_id };
     let mut checkpoint = CheckpointWriter::new(generation, boot_id, clean && failed.is_empty());
@@ -355,12 +357,12 @@ fn store_checkpoint(
     for log in logs.iter().filter(|log| Arc::ptr_eq(&log.dir, dir)) {
         log.add_to_checkpoint(&mut checkpoint)?;
     }
-    // A log that was made since then has its name of a deleted one perhaps.
+    // A log created in the meantime may have the name of a deleted one.
     dir.sync_renames()?;
-    // Once the directory is offline, the logs are left out.
+    // If the directory went offline, its logs were skipped and the checkpoint is incomplete.
     dir.check_online()?;
     let contents = checkpoint.finish();
-    // Before the journal goes, which knows of cuts.
+    // Write this before the journal, which records truncations, is deleted.
     manager.write_cleaner_offsets(dir)?;
     home.checkpoint_bytes.store(contents.len() as u64, Ordering::Release);
     let stored = checkpoint::store(&*manager.disk, &dir.path, &contents, synced);
@@ -370,7 +372,7 @@ fn store_checkpoint(
 pub(crate) fn shut_down(manager: &LogManager, now: Now) -> Result<(), LogError> {
     let mut first_error = None;
     let logs = manager.logs();
-    // Whoever waits is answered now; a failure shows below again.
+    // Complete the queued syncs first. Any failure surfaces again below.
     manager.flush_queue().sync_batch();
     for home in &manager.dirs {
         let dir = &home.dir;
@@ -383,7 +385,8 @@ pub(crate) fn shut_down(manager: &LogManager, now: Now) -> Result<(), LogError> 
         pay_notes(manager, home);
         let result = result.and_then(|()| {
             manager.why_checkpoint_stays(dir).map_or(Ok(()), Err)?;
-            // A start that finds other files of Kafka's beside a clean checkpoint takes them for Kafka's own.
+            // Write these first: if they disagree with a clean checkpoint, the next startup assumes that Kafka wrote
+            // them.
             write_kafka_files(manager, home, &logs)?;
             write_checkpoint(manager, home, true, Some(&logs)).map(|_| ())
         });
@@ -399,7 +402,7 @@ pub(crate) fn shut_down(manager: &LogManager, now: Now) -> Result<(), LogError> 
     first_error.map_or(Ok(()), Err)
 }
 
-/// Leaves what Kafka looks for in a log directory.
+/// Writes the checkpoint files and the clean-shutdown marker that Kafka expects in a log directory.
 fn write_kafka_files(manager: &LogManager, home: &ManagedDir, logs: &[Arc<Log>]) -> Result<(), LogError> {
     let dir = &home.dir;
     let offsets = |offset: fn(&Log) -> i64| -> BTreeMap<TopicPartition, i64> {

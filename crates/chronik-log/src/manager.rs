@@ -1,4 +1,5 @@
-//! All logs of this broker.
+//! [`LogManager`] owns all logs of a broker. It creates and deletes them, assigns them to log directories, and retries
+//! the recovery of logs that failed at startup.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -21,25 +22,25 @@ use crate::{
     FlushQueue, Log, LogConfig, LogError, ManagerOptions, kafka_checkpoint, names, partition_metadata,
 };
 
-/// Says what a topic's settings are, at start and when a log is created.
+/// Provides a topic's settings, at startup and when a log is created.
 pub type ConfigSource = dyn Fn(&str) -> Arc<LogConfig> + Send + Sync;
 
 /// All logs of this broker.
 ///
-/// Every method may be called from any thread. [`maintain`](Self::maintain) is for one thread at a time, the one
-/// that the server keeps for it.
+/// All methods are thread-safe. Only one thread at a time, the server's maintenance thread, should call
+/// [`maintain`](Self::maintain).
 pub struct LogManager {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) shared: Arc<Shared>,
     pub(crate) dirs: Vec<ManagedDir>,
-    /// The same, for the logs that are made.
+    /// The directories of `dirs`, in a form that new logs can share.
     log_dirs: Arc<[Arc<LogDir>]>,
     logs: RwLock<BTreeMap<TopicPartition, Arc<Log>>>,
     failed: RwLock<BTreeMap<TopicPartition, FailedLog>>,
-    /// Directories that are called like partitions and hold nothing of one.
+    /// Directories that are named like partitions but contain no partition files.
     others: BTreeSet<TopicPartition>,
-    /// Held while a log is made, deleted or retired, and while a recovery begins or ends, but never during one: whoever
-    /// deletes a log is perhaps the thread of the metadata log.
+    /// Held while a log is created, deleted or marked as stray, and while a recovery starts or ends. It is never held
+    /// during a recovery, because the metadata thread may need it to delete a log.
     creating: Mutex<()>,
     flush_queue: Arc<FlushQueue>,
     renamed_count: AtomicU64,
@@ -48,16 +49,16 @@ pub struct LogManager {
     pub(crate) maintenance: Mutex<crate::maintenance::Due>,
 }
 
-/// A log directory with what only the manager needs of it.
+/// A log directory, with the state that only the manager uses.
 pub(crate) struct ManagedDir {
     pub(crate) dir: Arc<LogDir>,
-    /// Given back at shutdown.
+    /// Released at shutdown.
     pub(crate) lock: Mutex<Option<Box<dyn DiskLock>>>,
-    /// Journals that the next checkpoint makes superfluous.
+    /// The generations of the journals to delete after the next checkpoint.
     pub(crate) old_journals: Mutex<Vec<u64>>,
-    /// Whether the disk had no room for the last checkpoint.
+    /// Whether the last checkpoint failed because the disk was full.
     pub(crate) had_no_room: AtomicBool,
-    /// How long the last one was, or would have been.
+    /// The size of the last checkpoint, whether or not it was written.
     pub(crate) checkpoint_bytes: AtomicU64,
 }
 
@@ -80,17 +81,17 @@ pub struct LogDirDescription {
     pub path: PathBuf,
     /// Why it is offline, if it is.
     pub offline_reason: Option<Arc<str>>,
-    /// Bytes that can still be written to its file system, −1 where unknown.
+    /// The usable bytes on the directory's file system, or −1 if unknown.
     pub usable_bytes: i64,
-    /// The size of its file system, −1 where unknown.
+    /// The size of the file system, or −1 if unknown.
     pub total_bytes: i64,
     /// Its partitions with the bytes that each holds, sorted.
     pub partitions: Vec<(TopicPartition, u64)>,
 }
 
 impl LogManager {
-    /// Locks the directories (made where they are missing), reads their checkpoints and lists their partitions.
-    /// `config_for` says each topic's settings.
+    /// Locks the directories, creating them if needed, reads their checkpoints and lists their partitions. `config_for`
+    /// provides each topic's settings.
     pub fn open(
         disk: Arc<dyn Disk>,
         log_dirs: Vec<PathBuf>,
@@ -126,19 +127,19 @@ impl LogManager {
         }
     }
 
-    /// Lets nothing go by age or size, and cleans nothing, until [`allow_deletions`](Self::allow_deletions): the settings by
-    /// which it would go may be older than those in force.
+    /// Suspends time and size retention and compaction until [`allow_deletions`](Self::allow_deletions). Use this while
+    /// the logs' settings may be stale.
     pub fn hold_deletions(&self) {
         self.holds_deletions.store(true, Ordering::Release);
     }
 
-    /// The settings of all logs are those in force, and followed from now on.
+    /// Resumes retention and compaction. Call this once the settings of all logs are current.
     pub fn allow_deletions(&self) {
         self.holds_deletions.store(false, Ordering::Release);
         self.shared.wake_maintenance();
     }
 
-    /// Whether nothing may go.
+    /// Whether retention and compaction are suspended.
     pub fn holds_deletions(&self) -> bool {
         self.holds_deletions.load(Ordering::Acquire)
     }
@@ -148,9 +149,10 @@ impl LogManager {
         self.logs.read().get(partition).cloned()
     }
 
-    /// The partition's log, made where there is none. Fails with `InconsistentTopicId` where the directory belongs
-    /// to another topic of that name: retire it first. A log that could not be recovered gives the reason until
-    /// [`maintain`](Self::maintain) has recovered it.
+    /// Returns the partition's log, creating it if needed.
+    ///
+    /// Fails with `InconsistentTopicId` if the directory belongs to another topic with the same name; retire that log
+    /// first. If the log failed to recover, returns that error until [`maintain`](Self::maintain) has recovered it.
     pub fn get_or_create(
         &self,
         partition: &TopicPartition,
@@ -183,12 +185,13 @@ impl LogManager {
         let log = Log::new(Arc::clone(&dir), partition.clone(), topic_id, config, parts);
         let log = Arc::new(log);
         self.logs.write().insert(partition.clone(), Arc::clone(&log));
-        // A checkpoint that knows a log is believed to outlast a power loss with the log's id.
+        // Recovery assumes that a log in the checkpoint has a durable topic id, so that checkpoint must be synced.
         dir.mark_synced_notes();
         Ok(log)
     }
 
-    /// A log that is there, if it is this topic's.
+    /// Returns an existing log if it belongs to this topic. A log without a topic id is adopted, unless it is
+    /// unclaimed.
     fn claim(log: Arc<Log>, topic_id: TopicId, config: Arc<LogConfig>) -> Result<Arc<Log>, LogError> {
         let found = log.topic_id();
         if found == TopicId::ZERO && !log.is_unclaimed() {
@@ -205,7 +208,7 @@ impl LogManager {
         Ok(log)
     }
 
-    /// The directory that takes the next partition: of those that work, the one with the fewest.
+    /// Chooses the directory for a new partition: the online one with the fewest partitions.
     fn choose_dir(&self) -> Result<Arc<LogDir>, LogError> {
         if let [only] = self.dirs.as_slice() {
             only.dir.check_online()?;
@@ -225,8 +228,8 @@ impl LogManager {
         }
     }
 
-    /// Closes the partition's log and renames its directory; maintenance removes it later. False where there is
-    /// none. A log that is being recovered is never served from now on, and goes when that has ended.
+    /// Closes the partition's log and renames its directory, which maintenance removes later. Returns false if there is
+    /// no such log. A log that is being recovered is never served, and is deleted when the recovery ends.
     pub fn delete(&self, now: Now, partition: &TopicPartition) -> Result<bool, LogError> {
         let _creating = self.creating.lock();
         if let Some(failed) = self.failed.write().get_mut(partition).filter(|log| log.is_being_recovered()) {
@@ -246,8 +249,8 @@ impl LogManager {
         Ok(true)
     }
 
-    /// Closes a log that the metadata does not know and renames its directory to `…-stray`, where it stays until an
-    /// operator looks at it. False where there is none.
+    /// Closes a log that is missing from the metadata and renames its directory to `…-stray`, which is kept for an
+    /// operator to inspect. Returns false if there is no such log.
     pub fn retire_stray(&self, now: Now, partition: &TopicPartition) -> Result<bool, LogError> {
         let _creating = self.creating.lock();
         if let Some(failed) = self.failed.read().get(partition).filter(|log| log.is_being_recovered()) {
@@ -258,7 +261,7 @@ impl LogManager {
         Ok(true)
     }
 
-    /// The caller holds `creating`, and nobody recovers the log.
+    /// The caller holds `creating`, and the log is not being recovered.
     fn rename_away(
         &self,
         now: Now,
@@ -276,7 +279,7 @@ impl LogManager {
                 None => return Ok(None),
             },
         };
-        // And again when it is renamed: a checkpoint that is made in between has the note behind it or before it.
+        // Mark repeatedly: a concurrent checkpoint may clear the mark before or after the journal entry.
         dir.mark_renamed();
         dir.note_or_owe(partition, TopicId::ZERO, NoteKind::Delete, 0)?;
         let count = self.renamed_count.fetch_add(1, Ordering::Relaxed);
@@ -285,11 +288,11 @@ impl LogManager {
         let to = dir.path.join(names::renamed_dir(partition, unique, suffix));
         dir.mark_renamed();
         dir.disk.rename(&from, &to).map_err(|source| dir.write_failed("rename", &from, source))?;
-        // Somebody may have synced the names just before.
+        // Another thread may have synced the directory just before the rename.
         dir.mark_renamed();
         self.logs.write().remove(partition);
         self.failed.write().remove(partition);
-        // A topic of the same name that comes later was never cleaned.
+        // A later topic with the same name must not inherit the cleaner offset.
         dir.mark_cleaner_offsets_changed();
         Ok(Some((dir, to)))
     }
@@ -308,21 +311,21 @@ impl LogManager {
         self.logs.read().values().cloned().collect()
     }
 
-    /// The first log behind this partition's, in their order.
+    /// The first log after `partition` in sort order, or the first of all for `None`.
     pub(crate) fn log_after(&self, partition: Option<&TopicPartition>) -> Option<Arc<Log>> {
         let logs = self.logs.read();
         let from = partition.map_or(Bound::Unbounded, Bound::Excluded);
         logs.range::<TopicPartition, _>((from, Bound::Unbounded)).next().map(|(_, log)| Arc::clone(log))
     }
 
-    /// Sets what is called, from any thread, when a [`Scrubber`](crate::Scrubber) has something to look at out of turn. Only
-    /// the first call counts.
+    /// Sets the callback that wakes the [`Scrubber`](crate::Scrubber) when corruption is reported. It may be called
+    /// from any thread. Only the first call has an effect.
     pub fn set_scrub_waker(&self, waker: Box<dyn Fn() + Send + Sync>) {
         let is_first = self.shared.scrub_waker.set(waker).is_ok();
-        debug_assert!(is_first, "the logs have one scrubber");
+        debug_assert!(is_first, "the scrub waker is set only once");
     }
 
-    /// What a scrubber is to look at out of turn.
+    /// Takes the next corruption report for the scrubber.
     pub(crate) fn take_suspect(&self) -> Option<(Arc<Log>, i64)> {
         loop {
             let (partition, offset) = self.shared.take_suspect()?;
@@ -342,13 +345,13 @@ impl LogManager {
         self.failed.read().contains_key(partition)
     }
 
-    /// Whether there are partitions that nothing but a full disk keeps from being recovered, so that nobody can say yet
-    /// whether they have lost anything. [`LogManager::maintain`] recovers them once there is room.
+    /// Whether any partition failed to recover only because the disk is full. It is not known yet whether such a
+    /// partition has lost records. [`LogManager::maintain`] recovers it once there is space.
     pub fn waits_for_room(&self) -> bool {
         self.failed.read().values().any(FailedLog::waits_for_room)
     }
 
-    /// Why a directory's checkpoint has to stay as it is, if it has.
+    /// Returns the recovery error that keeps a directory's checkpoint from being replaced, if any.
     pub(crate) fn why_checkpoint_stays(&self, dir: &Arc<LogDir>) -> Option<LogError> {
         let failed = self.failed.read();
         let waiting =
@@ -356,8 +359,8 @@ impl LogManager {
         waiting.map(|failed| failed.error.clone())
     }
 
-    /// What is known of the logs in a directory that could not be recovered, for its checkpoint. What the journals say of
-    /// them is in the new one afterwards, and nothing else in between: a deletion is noted before or behind all of it.
+    /// Returns the prior state of a directory's failed logs for its next checkpoint, and copies their entries to the
+    /// new journal. The copy is atomic with respect to deletions, whose entry comes before or after all copied entries.
     pub(crate) fn carry_failed(&self, dir: &Arc<LogDir>) -> Result<Vec<Known>, LogError> {
         let mut carried = Vec::new();
         {
@@ -368,19 +371,20 @@ impl LogManager {
                 carried.push(failed.known().clone());
             }
         }
-        // Some of them may have been durable. Nobody waits for that.
+        // Some of the entries may have been durable, so sync their copies. No lock is held, so this blocks no other
+        // thread.
         if carried.iter().any(|known| known.notes.iter().any(|note| note.kind != NoteKind::Append)) {
             dir.sync_journal_now()?;
         }
         Ok(carried)
     }
 
-    /// Recovers what a full disk has kept from it, if there is room now.
+    /// Retries the recovery of logs that failed on a full disk, if there is space now.
     pub(crate) fn recover_waiting(&self, now: Now) {
         if self.failed.read().is_empty() {
             return;
         }
-        // The system is asked under no lock: whoever fetches looks for the failed logs too.
+        // Query the free space without holding a lock, because fetches read `failed` too.
         let with_room: Vec<&Arc<LogDir>> =
             self.dirs.iter().map(|home| &home.dir).filter(|dir| crate::startup::has_room(dir)).collect();
         let due = |(partition, failed): (&TopicPartition, &mut FailedLog)| {
@@ -393,7 +397,7 @@ impl LogManager {
         }
     }
 
-    /// Recovers a log, or does away with one that was deleted while it was recovered.
+    /// Retries the recovery of a log, or removes it if it was deleted during a recovery.
     fn recover_again(&self, now: Now, partition: &TopicPartition) {
         let attempt = {
             let _creating = self.creating.lock();
@@ -401,7 +405,7 @@ impl LogManager {
             let Some(failed) = failed.get_mut(partition) else { return };
             failed.begin_attempt()
         };
-        // Nobody waits for this; it may take minutes.
+        // No lock is held, because this can take minutes.
         let recovered = attempt.map(|attempt| attempt.recover(partition));
         let _creating = self.creating.lock();
         if self.failed.read().get(partition).is_some_and(FailedLog::is_deleted) {
@@ -421,7 +425,7 @@ impl LogManager {
                 let log = Arc::new(log);
                 self.logs.write().insert(partition.clone(), Arc::clone(&log));
                 self.failed.write().remove(partition);
-                // What was carried over of it may have been durable, and goes with the next checkpoint's journal.
+                // The next checkpoint deletes the journal with this log's copied entries, which may have been durable.
                 log.dir.mark_synced_notes();
             }
             Some(Err(error)) => {
@@ -437,23 +441,23 @@ impl LogManager {
         }
     }
 
-    /// Whether the start, or the recovery of what had waited for room, has found what [`StartingLogManager::set_loss_listener`] tells.
+    /// Whether startup or a delayed recovery has detected data loss; see [`StartingLogManager::set_loss_listener`].
     pub fn has_lost_records(&self) -> bool {
         self.shared.has_lost_records()
     }
 
-    /// Sets who is told, from the thread that finds out and perhaps with a log's locks held, when a directory has gone
-    /// offline; at once where one has already. What was not synced there is lost perhaps, and nobody will ever know. Only
-    /// the first one counts.
+    /// Sets the callback for a directory going offline, after which its unsynced data may be lost undetectably. The
+    /// callback runs on the thread that hit the failure, possibly with a log's locks held, or immediately if a
+    /// directory is already offline. Only the first call has an effect.
     pub fn set_offline_listener(&self, listener: Box<dyn Fn() + Send + Sync>) {
         let is_first = self.shared.offline_listener.set(listener).is_ok();
-        debug_assert!(is_first, "a process listens once");
+        debug_assert!(is_first, "the offline listener is set only once");
         if !self.offline_dirs().is_empty() {
             self.shared.tell_offline();
         }
     }
 
-    /// The directories with what they hold.
+    /// Describes each directory and its partitions.
     pub fn describe_dirs(&self) -> Vec<LogDirDescription> {
         let logs = self.logs();
         let describe = |home: &ManagedDir| {
@@ -475,7 +479,7 @@ impl LogManager {
         self.dirs.iter().map(describe).collect()
     }
 
-    /// The room of the first directory that works, where it is known.
+    /// The disk space of the first online directory, if known.
     pub fn space(&self) -> Option<DiskSpace> {
         let home = self.dirs.iter().find(|home| home.dir.offline_reason().is_none())?;
         self.disk.space(&home.dir.path).ok()
@@ -487,12 +491,12 @@ impl LogManager {
         self.dirs.iter().filter_map(offline).collect()
     }
 
-    /// The queue that the server's syncing thread drives.
+    /// The queue that the server's flush thread processes.
     pub fn flush_queue(&self) -> &Arc<FlushQueue> {
         &self.flush_queue
     }
 
-    /// What the logs have done so far, for the metrics.
+    /// A snapshot of the counters, for metrics.
     pub fn stats(&self) -> LogStats {
         self.shared.counters.snapshot()
     }
@@ -502,20 +506,20 @@ impl LogManager {
         self.shared.tail_memory.used_bytes()
     }
 
-    /// Sets what is called when maintenance is wanted before its time, such as when many bytes were appended since
-    /// the last checkpoint. It must be quick: appends call it. Only the first one counts.
+    /// Sets the callback that requests an early maintenance run, for example after many bytes were appended since the
+    /// last checkpoint. It must be fast, because appends call it. Only the first call has an effect.
     pub fn set_maintenance_waker(&self, wake: Box<dyn Fn() + Send + Sync>) {
-        // A second waker would mean a second maintenance thread, which there is not.
+        // There is only one maintenance thread.
         drop(self.shared.waker.set(wake));
     }
 
-    /// Does what is due: checkpoints, retention, `flush.ms`, removal of deleted files, expiry of producers and of idle
-    /// memory. Gives when it wants to be called again.
+    /// Runs the tasks that are due: checkpoints, retention, `flush.ms`, removal of deleted files, producer expiry and
+    /// freeing idle memory. Returns the time of the next run.
     pub fn maintain(&self, now: Now) -> MonotonicMs {
         crate::maintenance::run(self, now)
     }
 
-    /// Writes the file that says how far the logs of a directory were cleaned, if that has changed.
+    /// Writes a directory's `cleaner-offset-checkpoint` if it is out of date.
     pub(crate) fn write_cleaner_offsets(&self, dir: &Arc<LogDir>) -> Result<(), LogError> {
         let _writing = dir.cleaner_offsets.lock();
         if !dir.take_cleaner_offsets_changed() {
@@ -540,8 +544,8 @@ impl LogManager {
         })
     }
 
-    /// Syncs all logs, writes the last checkpoint and the mark of a clean shutdown, and gives the directories back. The
-    /// first failure is told; what can be written is written nevertheless.
+    /// Syncs all logs, writes the final checkpoint and the clean-shutdown marker, and unlocks the directories. After a
+    /// failure it continues with the remaining work, and returns the first error.
     pub fn shutdown(&self, now: Now) -> Result<(), LogError> {
         crate::maintenance::shut_down(self, now)
     }

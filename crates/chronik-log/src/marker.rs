@@ -1,11 +1,11 @@
-//! The markers that end transactions.
+//! Parses the commit and abort markers that end transactions.
 
 use chronik_protocol::records::{BatchHeader, EndTxnMarker, RecordIter};
 
-/// Control batches hold one small record; more than this is no marker.
+/// The maximum size of a marker. A control batch has one small record.
 const MARKER_BYTES_MAX: usize = 4096;
 
-/// The marker in a control batch. `None` for a batch of data, and for a control batch without a marker.
+/// Returns the marker in a control batch. Returns `None` for a data batch or a control batch without a marker.
 pub(crate) fn marker_of(header: &BatchHeader, batch: &[u8]) -> Option<EndTxnMarker> {
     if !header.attributes.is_control() {
         return None;

@@ -1,4 +1,4 @@
-//! The names of files and directories, which are Kafka's.
+//! The names of the files and directories in a log directory, which follow Kafka's layout.
 
 use std::path::{Path, PathBuf};
 
@@ -13,39 +13,39 @@ pub(crate) const INDEX: &str = "index";
 pub(crate) const TIME_INDEX: &str = "timeindex";
 /// Aborted transactions.
 pub(crate) const TXN_INDEX: &str = "txnindex";
-/// Producer snapshot; its number is the offset that it was taken at.
+/// Producer snapshot, named after the offset at which it was taken.
 pub(crate) const SNAPSHOT: &str = "snapshot";
-/// Added to a file that is no longer part of the log and waits for its removal.
+/// The suffix of a file that is no longer part of the log and awaits removal.
 pub(crate) const DELETED: &str = ".deleted";
-/// Added to a file of a segment that compaction is writing.
+/// The suffix of a segment file that compaction is writing.
 pub(crate) const CLEANED: &str = ".cleaned";
-/// Added to a file of a compacted segment that is about to replace others.
+/// The suffix of a cleaned segment file that is about to replace others.
 pub(crate) const SWAP: &str = ".swap";
-/// Added to a file that is written before it takes another's place.
+/// The suffix of a temporary file that will replace another file.
 pub(crate) const TMP: &str = ".tmp";
-/// Added to a file of the segment that a compacted one has replaced under the same name. It waits for its removal, and goes with
-/// every restart.
+/// The suffix of a file that a cleaned segment has replaced under the same name. It awaits removal, and every restart
+/// removes it.
 pub(crate) const REPLACED: &str = ".replaced.tmp";
-/// Where a partition's leader epochs start.
+/// The start offsets of a partition's leader epochs.
 pub(crate) const LEADER_EPOCH_CHECKPOINT: &str = "leader-epoch-checkpoint";
 /// A partition's topic id.
 pub(crate) const PARTITION_METADATA: &str = "partition.metadata";
-/// Where a log is missing records although it goes on behind them.
+/// The offsets at which a log has lost records before its end.
 pub(crate) const HOLE: &str = "hole";
-/// Ends the name of a directory that waits for its removal.
+/// The suffix of a directory that awaits removal.
 pub(crate) const DELETE_DIR: &str = "-delete";
-/// Ends the name of a directory that no topic claims.
+/// The suffix of a directory that belongs to no topic.
 pub(crate) const STRAY_DIR: &str = "-stray";
 
 /// In a log directory: the lock against a second process.
 pub(crate) const LOCK: &str = ".lock";
-/// In a log directory: says whose it is, if it is Kafka's. Chronik never writes one.
+/// In a log directory: Kafka's cluster and node ids. Chronik never writes this file.
 pub const KAFKAS_PROPERTIES: &str = "meta.properties";
 /// In a log directory: left by a clean shutdown.
 pub(crate) const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
-/// In a log directory: left by a process that could not sync something in it.
+/// In a log directory: left by a process after a failed sync.
 pub(crate) const SYNC_FAILED: &str = ".chronik_sync_failed";
-/// In a log directory: where each log was synced up to.
+/// In a log directory: each log's recovery point.
 pub(crate) const RECOVERY_POINT_CHECKPOINT: &str = "recovery-point-offset-checkpoint";
 /// In a log directory: each log's high watermark.
 pub(crate) const HIGH_WATERMARK_CHECKPOINT: &str = "replication-offset-checkpoint";
@@ -54,13 +54,13 @@ pub(crate) const LOG_START_CHECKPOINT: &str = "log-start-offset-checkpoint";
 /// In a log directory: the offset up to which each compacted log was cleaned.
 pub(crate) const CLEANER_CHECKPOINT: &str = "cleaner-offset-checkpoint";
 
-/// Whether a file of this name in a log directory is one that Chronik makes there and nothing else does.
+/// Whether `name` is a file that only Chronik creates in a log directory.
 pub fn is_chroniks_own(name: &str) -> bool {
     let name = name.strip_suffix(TMP).unwrap_or(name);
     name == SYNC_FAILED || checkpoint::is_name(name) || journal::parse_name(name).is_some()
 }
 
-/// Whether a file of this name in a log directory is one of the checkpoints that Kafka keeps there. Chronik leaves them behind too.
+/// Whether `name` is one of Kafka's checkpoint files in a log directory. Chronik writes these too.
 pub fn is_kafkas_checkpoint(name: &str) -> bool {
     [RECOVERY_POINT_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, LOG_START_CHECKPOINT, CLEANER_CHECKPOINT]
         .contains(&name)
@@ -71,14 +71,14 @@ pub(crate) fn file(offset: i64, extension: &str) -> String {
     format!("{offset:020}.{extension}")
 }
 
-/// A path with a suffix behind its extension.
+/// Appends a suffix to a path, after its extension.
 pub(crate) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(suffix);
     PathBuf::from(name)
 }
 
-/// The offset and the extension that a file's name stands for, or `None` for any other file.
+/// Parses the offset and extension from a segment or snapshot file name. Returns `None` for any other file.
 pub(crate) fn parse_file(name: &str) -> Option<(i64, &str)> {
     let (digits, extension) = name.split_once('.')?;
     if digits.len() != 20 || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -87,7 +87,7 @@ pub(crate) fn parse_file(name: &str) -> Option<(i64, &str)> {
     Some((digits.parse().ok()?, extension))
 }
 
-/// The partition that a directory's name stands for, or `None` for any other directory.
+/// Parses the name of a partition directory. Returns `None` for any other directory.
 pub(crate) fn parse_partition_dir(name: &str) -> Option<TopicPartition> {
     let (topic, partition) = name.rsplit_once('-')?;
     if partition.len() > 1 && partition.starts_with('0') || !partition.bytes().all(|b| b.is_ascii_digit()) {
@@ -97,18 +97,18 @@ pub(crate) fn parse_partition_dir(name: &str) -> Option<TopicPartition> {
     Some(TopicPartition::new(topic, partition.parse().ok()?))
 }
 
-/// Whether a file of this name belongs into a partition's directory, for good or for a while.
+/// Whether `name` is a file that belongs in a partition directory, including temporary files.
 pub(crate) fn is_of_partition(name: &str) -> bool {
     let named = [PARTITION_METADATA, LEADER_EPOCH_CHECKPOINT, HOLE];
     parse_file(name).is_some() || named.contains(&name.strip_suffix(TMP).unwrap_or(name))
 }
 
-/// A partition's directory once it has lost its partition: `<topic>-<n>.<unique><suffix>`, cut to what a file
-/// system takes, as Kafka names it. `unique` is 32 hexadecimal digits.
+/// The name of a deleted or stray partition directory, as in Kafka: `<topic>-<n>.<unique><suffix>`, shortened to fit
+/// the file name limit. `unique` is written as 32 hexadecimal digits.
 pub(crate) fn renamed_dir(partition: &TopicPartition, unique: u128, suffix: &str) -> String {
     let tail = format!(".{unique:032x}{suffix}");
     let mut name = partition.to_string();
-    // A topic name and its number fit 255 bytes by themselves; with the tail they may not.
+    // The topic name and partition number fit into 255 bytes, but may not with the suffix.
     name.truncate((TOPIC_NAME_BYTES_MAX + 6).saturating_sub(tail.len()));
     name + &tail
 }
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn file_names_go_there_and_back() {
+    fn file_names_round_trip() {
         assert_eq!(file(0, LOG), "00000000000000000000.log");
         assert_eq!(parse_file("00000000000000000042.timeindex"), Some((42, "timeindex")));
         assert_eq!(parse_file("00000000000000000042.log.deleted"), Some((42, "log.deleted")));
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_chronik_writes_is_told_from_what_kafka_does() {
+    fn chronik_files_are_distinguished_from_kafka_files() {
         for own in ["chronik-journal-7", "chronik-checkpoint", "chronik-checkpoint.recent.tmp", SYNC_FAILED] {
             assert!(is_chroniks_own(own) && !is_kafkas_checkpoint(own), "{own}");
         }
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn directory_names_go_there_and_back() {
+    fn directory_names_round_trip() {
         assert_eq!(parse_partition_dir("a-b-3"), Some(TopicPartition::new("a-b", 3)));
         for other in ["a", "a-", "a-x", "a-01", "-3", "a-0.00ff-delete", "a-99999999999", ".-1"] {
             assert_eq!(parse_partition_dir(other), None, "{other}");
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn files_of_a_partition_are_told_from_others() {
+    fn partition_files_are_distinguished_from_other_files() {
         for own in ["00000000000000000042.log.deleted", PARTITION_METADATA, "leader-epoch-checkpoint.tmp"] {
             assert!(is_of_partition(own), "{own}");
         }
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn renamed_directories_fit_a_file_system() {
+    fn renamed_directories_fit_the_file_name_limit() {
         let long = TopicPartition::new("x".repeat(249), 99_999);
         for suffix in [DELETE_DIR, STRAY_DIR] {
             let name = renamed_dir(&long, u128::MAX, suffix);

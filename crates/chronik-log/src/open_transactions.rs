@@ -1,7 +1,8 @@
-//! The transactions that keep readers back who want decided records only.
+//! Tracks the transactions that hold back the last stable offset, and with it `read_committed` consumers.
 //!
-//! Two kinds do: those without a marker, and those whose marker is not committed yet, as it may still be lost. Say that a
-//! transaction begins at offset 100 and its marker lies at 150: such readers stop at 100 until the high watermark is 151.
+//! A transaction is unstable while it has no marker, and also while its marker is not committed, because the marker
+//! could still be lost. For example, if a transaction starts at offset 100 and its marker is at 150, the last stable
+//! offset stays at 100 until the high watermark reaches 151.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,12 +15,12 @@ use crate::txn_index::AbortedTransaction;
 pub(crate) struct EndedTransaction {
     pub(crate) first_offset: i64,
     pub(crate) marker_offset: i64,
-    /// What the index is to have of it; nothing where it was committed.
+    /// The entry for the transaction index, or `None` if the transaction was committed.
     pub(crate) aborted: Option<AbortedTransaction>,
 }
 
-/// The transactions that have ended, by their first offsets, with the offsets of their markers. Those whose markers are known to be
-/// committed may stay for as long as an earlier one is not: they keep nobody back.
+/// Maps the first offset of each ended transaction to the offset of its marker. An entry with a committed marker may
+/// stay while an earlier entry is unstable, which does not affect the last stable offset.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct EndedTransactions(BTreeMap<i64, i64>);
 
@@ -36,12 +37,12 @@ impl EndedTransactions {
         self.0.is_empty()
     }
 
-    /// Where the first one begins.
+    /// The first offset of the earliest transaction.
     fn first_offset(&self) -> Option<i64> {
         self.0.first_key_value().map(|(first_offset, _)| *first_offset)
     }
 
-    /// Forgets those that keep nobody back any more.
+    /// Removes the leading transactions whose markers are below the high watermark.
     pub(crate) fn release(&mut self, high_watermark: i64) {
         while let Some(first) = self.0.first_entry().filter(|first| *first.get() < high_watermark) {
             first.remove();
@@ -56,7 +57,7 @@ impl EndedTransactions {
         }
     }
 
-    /// Reads what [`encode`](Self::encode) wrote.
+    /// Decodes the output of [`encode`](Self::encode).
     pub(crate) fn decode(reader: &mut ByteReader<'_>) -> Option<Self> {
         let mut ended = BTreeMap::new();
         for _ in 0..reader.read_u32()? {
@@ -66,12 +67,12 @@ impl EndedTransactions {
     }
 }
 
-/// The transactions without a marker, by their first offsets.
+/// The transactions without a marker, as pairs of first offset and producer id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct OpenTransactions(BTreeSet<(i64, i64)>);
 
 impl OpenTransactions {
-    /// Takes in that a producer's open transaction begins elsewhere than it did, or that it has none any more.
+    /// Updates the first offset of a producer's open transaction. `None` means that it has none.
     pub(crate) fn change(&mut self, producer_id: i64, before: Option<i64>, after: Option<i64>) {
         if before == after {
             return;
@@ -84,28 +85,28 @@ impl OpenTransactions {
         }
     }
 
-    /// Where the first one begins.
+    /// The first offset of the earliest transaction.
     pub(crate) fn first_offset(&self) -> Option<i64> {
         self.0.first().map(|(first_offset, _)| *first_offset)
     }
 
-    /// Whose they are.
+    /// The producers with an open transaction.
     pub(crate) fn producers(&self) -> impl Iterator<Item = i64> {
         self.0.iter().map(|(_, producer_id)| *producer_id)
     }
 }
 
-/// What keeps such readers back, as those see it who read and who move the high watermark: they do not wait for an append.
+/// A copy of the transaction state with its own lock, so that reads and high watermark updates do not wait for appends.
 #[derive(Debug, Default)]
 pub(crate) struct Undecided {
     first_open: Option<i64>,
     ended: EndedTransactions,
-    /// The producers that have a transaction open, with the epochs in which they have.
+    /// The epoch of each producer with an open transaction.
     producers: BTreeMap<i64, i16>,
 }
 
 impl Undecided {
-    /// As the log has them now.
+    /// Copies the current transaction state.
     pub(crate) fn new(producers: &ProducerState) -> Self {
         Self {
             first_open: producers.first_open_offset(),
@@ -114,7 +115,7 @@ impl Undecided {
         }
     }
 
-    /// Takes in what these producers have appended, and which transactions were ended with it.
+    /// Applies the batches that `producers` have just appended, and the transactions that those ended.
     pub(crate) fn appended(&mut self, state: &ProducerState, producers: &[i64], ended: &[EndedTransaction]) {
         self.first_open = state.first_open_offset();
         for &producer_id in producers {
@@ -133,7 +134,7 @@ impl Undecided {
         self.producers.get(&producer_id) == Some(&epoch)
     }
 
-    /// Where the first one begins that is undecided at this high watermark.
+    /// The first offset of the earliest transaction that is unstable at this high watermark.
     pub(crate) fn first_offset(&mut self, high_watermark: i64) -> Option<i64> {
         self.ended.release(high_watermark);
         self.first_open.into_iter().chain(self.ended.first_offset()).min()

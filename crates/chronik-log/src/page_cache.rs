@@ -1,20 +1,24 @@
-//! What the system is asked to keep in memory of a log that is copied to another machine. That is read and written once from its
-//! beginning, which would push out what others read again and again.
+//! Page cache hints for the initial sync of a replica. The sync reads and writes the whole log once, which would
+//! otherwise evict data that consumers read repeatedly.
 
 use crate::file_cache::FileKind;
 use crate::{FileRegion, Log};
 
-/// So much before a region is forgotten. What was sent last may still be on its way out of the very same memory.
+/// The number of bytes to evict before the region being read. Recently sent pages may still be in use by the socket, so
+/// one attempt may not evict them.
 const FORGOTTEN_BYTES: u64 = 16 << 20;
-/// The leader reads ahead so much of a segment, or twice a larger fetch: a network thread looks there for the batches of the follower's next fetches.
+/// The leader reads ahead this much, or twice the fetch size if that is larger. A network thread reads this range for
+/// the follower's next fetches.
 const READ_AHEAD_BYTES: u64 = 6 << 20;
-/// The system is asked once for so much that is read: each time it goes through all of that, and interrupts the other cores.
+/// Advise the kernel only once per this many bytes read. Each call walks its whole range and interrupts the other
+/// cores.
 const ASK_EVERY_BYTES: u64 = 2 << 20;
-/// The largest page of the system's cache.
+/// The largest page size in the page cache.
 const PAGE_BYTES_MAX: u64 = 2 << 20;
 
 impl FileRegion {
-    /// The file is read once from its beginning, and this region now: has the system read what follows, and forget what lies before.
+    /// Advises the kernel that the file is being read once, sequentially: reads ahead of this region and evicts the
+    /// data before it.
     pub fn copy_through(&self) {
         if 0 < self.position && self.position % ASK_EVERY_BYTES + self.len_bytes < ASK_EVERY_BYTES {
             return;
@@ -27,8 +31,8 @@ impl FileRegion {
 }
 
 impl Log {
-    /// Lets the kernel forget the `len_bytes` before the last `kept_bytes` of the log. The last page always stays until the next call:
-    /// an append would wait for the disk to read it again.
+    /// Evicts from the page cache the `len_bytes` that precede the last `kept_bytes` of the log. The last page always
+    /// stays until the next call, because an append would otherwise have to read it from disk.
     pub fn forget_end(&self, len_bytes: u64, kept_bytes: u64) {
         // The active segment's last byte stays outside the range, so the page cache keeps that segment's last page.
         let mut kept_bytes = kept_bytes.max(1);
@@ -49,7 +53,7 @@ impl Log {
             view.file_number
         };
         for (base_offset, position, len_bytes) in parts {
-            // Where it cannot be opened nothing of it is in memory for long.
+            // Ignore a file that cannot be opened: its pages will not stay cached for long.
             if let Ok(file) = self.open_file(file_number, base_offset, FileKind::Log) {
                 file.forget(position, len_bytes);
             }

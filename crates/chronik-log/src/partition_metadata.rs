@@ -7,7 +7,7 @@ pub(crate) fn format(topic_id: TopicId) -> String {
     format!("version: 0\ntopic_id: {topic_id}\n")
 }
 
-/// Reads the file; `None` for anything that is not a topic id of version 0.
+/// Parses the file. Returns `None` unless it has version 0 and a valid topic id.
 pub(crate) fn parse(contents: &[u8]) -> Option<TopicId> {
     let mut lines = std::str::from_utf8(contents).ok()?.lines();
     if lines.next()?.trim_end() != "version: 0" {
@@ -22,7 +22,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_goes_there_and_back() {
+    fn the_file_round_trips() {
         let id = TopicId(0x0123_4567_89ab_cdef_fedc_ba98_7654_3210);
         assert_eq!(parse(format(id).as_bytes()), Some(id));
         for bad in

@@ -1,16 +1,16 @@
-//! What a log remembers of its idempotent producers (KIP-98), and Kafka's `.snapshot` files.
+//! The state of a log's idempotent and transactional producers (KIP-98), and Kafka's `.snapshot` files.
 //!
-//! A producer numbers its records. The log keeps the last five batches of each producer: a batch that it finds
-//! among them is a retry and is answered from memory; any other must follow the last one. Rules as in Kafka 4.3.1, but
-//! for the third, which Kafka answers as out of order (ADR 12):
+//! Producers give their records sequence numbers, and the log remembers the last five batches of each producer. A batch
+//! that matches one of them is a retry and gets the original's result. Any other batch must follow the last one. The
+//! rules are those of Kafka 4.3.1, except for the third, where Kafka returns an out-of-order error (ADR 12):
 //!
-//! | batch | known state | outcome |
+//! | Batch | Producer state | Outcome |
 //! |---|---|---|
-//! | epoch below the known one | any | `INVALID_PRODUCER_EPOCH` |
-//! | same epoch and same sequence range as one of the last five | any | duplicate, but for the next transaction's (ADR 12) |
-//! | same epoch, older than those five, and all of it known to be in the log | any | duplicate, with no offset, unless its transaction has ended |
-//! | epoch above the known one | any | sequence must be 0 |
-//! | any | none | any sequence is taken |
+//! | older epoch | any | `INVALID_PRODUCER_EPOCH` |
+//! | same epoch and sequence range as one of the last five | any | duplicate, unless it belongs to the next transaction (ADR 12) |
+//! | same epoch, older than those five, and known to be in the log | any | duplicate without an offset, unless its transaction has ended |
+//! | newer epoch | any | sequence must be 0 |
+//! | any | none | any sequence is accepted |
 //! | same epoch | last sequence `s` | sequence must be `s + 1`, or 0 after 2147483647 |
 
 pub(crate) mod limits;
@@ -27,7 +27,7 @@ use crate::bytes_io::{ByteReader, put_i16, put_i32, put_i64, put_u32};
 use crate::open_transactions::{EndedTransaction, EndedTransactions, OpenTransactions};
 use crate::txn_index::AbortedTransaction;
 
-/// How many batches of a producer are remembered: as many as a client may have in flight.
+/// The number of batches remembered per producer, which is the maximum that a client may have in flight.
 pub(crate) const BATCHES_MAX: usize = 5;
 
 /// One producer as `DescribeProducers` shows it.
@@ -37,11 +37,11 @@ pub struct ProducerSummary {
     pub producer_id: ProducerId,
     /// Its epoch.
     pub producer_epoch: ProducerEpoch,
-    /// The last sequence number appended, −1 where there is none.
+    /// The last appended sequence number, or −1 if there is none.
     pub last_sequence: i32,
     /// The timestamp of its last batch.
     pub last_timestamp: TimestampMs,
-    /// The epoch of the coordinator that wrote its last marker, −1 where there is none.
+    /// The epoch of the coordinator that wrote the last marker, or −1 if there is none.
     pub coordinator_epoch: i32,
     /// Where its open transaction starts, if it has one.
     pub current_txn_start_offset: Option<Offset>,
@@ -52,7 +52,7 @@ pub struct ProducerSummary {
 pub(crate) struct BatchMetadata {
     pub(crate) last_sequence: i32,
     pub(crate) last_offset: i64,
-    /// Last offset less first offset, which is also last sequence less first sequence.
+    /// The last offset minus the first offset, which equals the last sequence minus the first sequence.
     pub(crate) offset_delta: i32,
     pub(crate) timestamp: i64,
 }
@@ -72,7 +72,7 @@ impl BatchMetadata {
     }
 }
 
-/// What is known of one producer.
+/// The state of one producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ProducerEntry {
     pub(crate) producer_epoch: i16,
@@ -81,21 +81,21 @@ pub(crate) struct ProducerEntry {
     pub(crate) current_txn_first_offset: Option<i64>,
     batches: [BatchMetadata; BATCHES_MAX],
     batch_count: u8,
-    /// Every sequence number of this epoch from here to the last is known to be in the log.
+    /// All sequence numbers of this epoch from this one to the last are known to be in the log.
     known_from: i32,
-    /// How many markers have come while this process has the log; see [`Admission`].
+    /// The number of markers seen since this process opened the log; see [`Admission`].
     marker_count: u32,
-    /// Where its last marker lies, or an offset that it lies below or at; `None` where this process has not seen it yet.
+    /// The offset of the last marker, or an upper bound for it. `None` if this process has not seen a marker yet.
     marker_offset: Option<i64>,
-    /// Whether its open transaction may be one that no coordinator knows; see [`crate::Log::doubt_transaction`].
+    /// Whether the open transaction may be unknown to all coordinators; see [`crate::Log::doubt_transaction`].
     is_doubted: bool,
-    /// The [number](TransactionNumber::number) of the last transaction that was ended by the coordinator of this epoch, as far as this
-    /// process knows.
+    /// The [number](TransactionNumber::number) of the last transaction that this process has seen ended in the current
+    /// coordinator epoch.
     ended_number: u64,
 }
 
 impl ProducerEntry {
-    /// A producer of which nothing is known.
+    /// The state of an unknown producer.
     const UNKNOWN: Self = Self {
         producer_epoch: -1,
         coordinator_epoch: -1,
@@ -137,11 +137,11 @@ impl ProducerEntry {
         }
     }
 
-    /// Whether a batch that has the numbers of a known one is another one all the same: of the next transaction, where that of the known
-    /// one has ended.
+    /// Whether a batch with the same sequence numbers as `known` is not a retry, but belongs to the next transaction.
     ///
-    /// A leader dies after it has stored 100 to 109 and before it has said so, and the application aborts. librdkafka takes these numbers
-    /// for unused, and gives them to the first records of the next transaction. What is sent again has the timestamps that it had.
+    /// For example, a leader stores sequences 100 to 109 and crashes before it responds, and the application aborts.
+    /// librdkafka considers these numbers unused and reuses them in the next transaction. A real retry can be
+    /// recognized because it has the original timestamps.
     fn is_of_ended_transaction(&self, known: &BatchMetadata, header: &BatchHeader) -> bool {
         let is_stamped = header.attributes.timestamp_type() == TimestampType::LogAppendTime;
         header.attributes.is_transactional()
@@ -151,20 +151,21 @@ impl ProducerEntry {
             && known.timestamp != header.max_timestamp.get()
     }
 
-    /// Whether the open transaction has batches before this one. No producer waits for those of an ended transaction, and one that uses
-    /// their numbers again must not hear of a success.
+    /// Whether the open transaction has batches before `batch`. Producers do not retry batches of an ended transaction,
+    /// and a producer that reuses their sequence numbers must not be told that it succeeded.
     fn has_open_transaction_before(&self, batch: &BatchMetadata) -> bool {
         self.current_txn_first_offset.is_some_and(|first| first < batch.first_offset())
     }
 
-    /// Whether these sequence numbers are in the log, in batches before those that are remembered.
+    /// Whether these sequence numbers are in the log, in batches older than the remembered ones.
     fn holds_older(&self, first_sequence: i32, last_sequence: i32) -> bool {
         let oldest = self.batches().first().map_or(-1, BatchMetadata::first_sequence);
         0 <= self.known_from
             && self.known_from <= first_sequence
             && first_sequence <= last_sequence
             && last_sequence < oldest
-            // Where numbers wrap among those that are remembered, or are about to, a lower one is not an older one.
+            // If the numbers wrap within the remembered batches, or are about to, a lower number is not necessarily
+            // older.
             && oldest <= self.last_sequence()
             && !is_ahead(first_sequence, oldest)
     }
@@ -172,7 +173,7 @@ impl ProducerEntry {
     fn push(&mut self, batch: BatchMetadata) {
         let (first_sequence, last_sequence) = (batch.first_sequence(), batch.last_sequence);
         if last_sequence < first_sequence {
-            // Numbers begin anew at 0, and those before them mean nothing any more.
+            // The numbers wrapped to 0, so the earlier range no longer applies.
             self.known_from = 0;
         } else if self.batch_count == 0
             || i64::from(first_sequence) != i64::from(self.last_sequence()).saturating_add(1)
@@ -189,8 +190,8 @@ impl ProducerEntry {
         }
     }
 
-    /// Adds the batches of `older`, an earlier state of this producer, that lie before those known here and below
-    /// `end_offset`, if nothing is missing between them.
+    /// Prepends batches from `older`, an earlier state of this producer. Takes only those below `end_offset` and before
+    /// the first known batch, and only if they leave no sequence gap.
     fn remember(&mut self, older: &Self, end_offset: i64) {
         let Some(first) = self.batches().first().copied() else { return };
         let below = first.first_offset().min(end_offset);
@@ -206,8 +207,8 @@ impl ProducerEntry {
         for batch in before.iter().chain(self.batches()) {
             merged.push(*batch);
         }
-        // Where numbers are missing among those that are known here, it stays behind them. What is known of numbers that have
-        // begun anew since says nothing of those before.
+        // If the batches known here have a sequence gap, `known_from` stays after it. If the numbers have wrapped
+        // since, the `known_from` of `older` says nothing about the numbers before the wrap.
         let has_wrapped = before.last().is_some_and(|last| older.last_sequence() < last.last_sequence);
         if self.known_from != first.first_sequence() {
             merged.known_from = self.known_from;
@@ -217,7 +218,7 @@ impl ProducerEntry {
         *self = merged;
     }
 
-    /// Takes over a data batch without checking it.
+    /// Applies a data batch without validating it.
     fn add_batch(&mut self, header: &BatchHeader, base_offset: i64) {
         self.set_epoch(header.producer_epoch.get());
         self.push(BatchMetadata {
@@ -233,7 +234,7 @@ impl ProducerEntry {
         }
     }
 
-    /// Takes over the marker that ends a transaction.
+    /// Applies the marker that ends a transaction.
     fn end_transaction(
         &mut self,
         header: &BatchHeader,
@@ -258,56 +259,56 @@ impl ProducerEntry {
     }
 }
 
-/// What a batch would do to the state.
+/// The effect that appending a batch would have on the producer state.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Prepared {
     /// The batch has no producer.
     Stateless,
-    /// The batch was appended before.
+    /// The batch is a retry of a remembered batch.
     Duplicate(BatchMetadata),
-    /// The batch was appended before, somewhere before this offset.
+    /// The batch is a retry of a batch that is older than the remembered ones.
     OldDuplicate {
-        /// Where the oldest batch that is remembered starts.
+        /// The first offset of the oldest remembered batch.
         before: i64,
     },
     /// The producer's state once the batch is appended.
     Update(Box<ProducerEntry>),
-    /// A marker of a transaction that has ended before, or of which the log has nothing.
+    /// A marker for a transaction that has already ended, or that has no records in this log.
     Ended {
-        /// Whether the marker is here for the second time, and may be about an earlier transaction than the last one.
+        /// Whether the marker is a duplicate, which may belong to an earlier transaction than the last.
         is_repeated: bool,
     },
 }
 
-/// What is to be undone when a write fails.
+/// The state to restore if a write fails.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Undo {
     producer_id: i64,
     previous: Option<ProducerEntry>,
 }
 
-/// What a batch has changed.
+/// The result of applying a batch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Applied {
     pub(crate) undo: Undo,
-    /// The transaction that it has ended.
+    /// The transaction that the batch ended, if any.
     pub(crate) ended: Option<EndedTransaction>,
 }
 
-/// What of a producer must stay in the log for its state to be found there again, by a replica that copies it too.
+/// Identifies the batches that compaction must keep, so that recovery and new replicas can rebuild a producer's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LastBatches {
-    /// The last offset of the first of its data batches that is remembered; `None` where its last trace is a marker.
+    /// The last offset of the oldest remembered data batch, or `None` if the producer has only a marker.
     pub(crate) first_data_offset: Option<i64>,
     pub(crate) producer_epoch: i16,
 }
 
-/// What is known before a batch that is further on than its producer was.
+/// The producer state before a batch that leaves a sequence gap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Gap {
     /// The producer's last sequence number.
     After(i32),
-    /// Nothing: its batches may have been deleted, or none has come yet.
+    /// The producer is unknown: its batches were deleted or have not arrived yet.
     Unknown,
 }
 
@@ -343,7 +344,7 @@ impl ProducerState {
         *self = Self::default();
     }
 
-    /// The same, with nothing known of transactions that have ended.
+    /// Builds the state from producer entries, without any ended transactions.
     fn of(entries: BTreeMap<i64, ProducerEntry>) -> Self {
         let mut open = OpenTransactions::default();
         for (&producer_id, entry) in &entries {
@@ -354,7 +355,7 @@ impl ProducerState {
         Self { entries, open, ended: EndedTransactions::default(), usage }
     }
 
-    /// Replaces what is known of a producer, and gives what was known before.
+    /// Replaces a producer's entry and returns the previous one.
     fn replace(&mut self, producer_id: i64, entry: Option<ProducerEntry>) -> Option<ProducerEntry> {
         let first_offset = |entry: &ProducerEntry| entry.current_txn_first_offset;
         let after = entry.as_ref().and_then(first_offset);
@@ -367,17 +368,17 @@ impl ProducerState {
         previous
     }
 
-    /// Whether anything is remembered of a producer in this epoch or a later one.
+    /// Whether there is state for a producer in this epoch or a later one.
     pub(crate) fn knows_epoch(&self, producer_id: ProducerId, epoch: ProducerEpoch) -> bool {
         self.entries.get(&producer_id.get()).is_some_and(|entry| epoch.get() <= entry.producer_epoch)
     }
 
-    /// Where the first transaction begins that has no marker.
+    /// The first offset of the earliest open transaction.
     pub(crate) fn first_open_offset(&self) -> Option<i64> {
         self.open.first_offset()
     }
 
-    /// The producers that have a transaction open, with the epochs in which they have.
+    /// The id and epoch of each producer with an open transaction.
     pub(crate) fn open(&self) -> impl Iterator<Item = (i64, i16)> {
         self.open.producers().filter_map(|producer_id| Some((producer_id, self.open_in(producer_id)?)))
     }
@@ -391,12 +392,13 @@ impl ProducerState {
         self.ended = ended;
     }
 
-    /// Forgets transactions that were ended below the high watermark.
+    /// Removes the transactions whose markers are below the high watermark.
     pub(crate) fn release_ended(&mut self, high_watermark: i64) {
         self.ended.release(high_watermark);
     }
 
-    /// Checks a batch that is to be appended at `base_offset` by the leader of an epoch. `marker` is the one in a control batch.
+    /// Validates a batch that the leader of `leader_epoch` is about to append at `base_offset`. `marker` is set for a
+    /// control batch.
     pub(crate) fn prepare(
         &self,
         header: &BatchHeader,
@@ -440,7 +442,7 @@ impl ProducerState {
         if let Some(EndTxnMarker { coordinator_epoch, .. }) = marker {
             let ended = origin.ends();
             let is_open = current.current_txn_first_offset.is_some();
-            // An epoch that is exhausted cannot be raised.
+            // The maximum epoch cannot be bumped.
             if ended.is_some_and(|ended| ended.raises_epoch)
                 && epoch == current.producer_epoch
                 && is_open
@@ -492,13 +494,14 @@ impl ProducerState {
         Ok(Prepared::Update(Box::new(updated)))
     }
 
-    /// What a batch of this producer needs to open a transaction, which the next marker voids.
+    /// Creates the guard that a batch needs to open a transaction. The producer's next marker invalidates it.
     pub(crate) fn admission(&self, producer_id: ProducerId, leader_epoch: LeaderEpoch) -> Admission {
         let marker_count = self.entries.get(&producer_id.get()).map_or(0, |entry| entry.marker_count);
         Admission { leader_epoch, marker_count, begins_at_zero: false }
     }
 
-    /// A transaction has ended of which the log has nothing: its batches are not to open it any more.
+    /// Invalidates a producer's guards, because a transaction without records in this log has ended. Its late batches
+    /// must not open it.
     pub(crate) fn void_admissions(&mut self, producer_id: ProducerId, number: u64) {
         if let Some(entry) = self.entries.get_mut(&producer_id.get()) {
             entry.marker_count = entry.marker_count.wrapping_add(1);
@@ -506,20 +509,20 @@ impl ProducerState {
         }
     }
 
-    /// Up to where the log must be committed for a producer's last marker to be. Where nobody knows where that lies it is the log's last
-    /// offset, and the same from then on: whoever asks again must not wait for what others have written since.
+    /// The offset that must be committed for a producer's last marker to be committed. If the marker's offset is
+    /// unknown, uses `last_offset` and remembers it, so that a retry does not wait for later appends.
     pub(crate) fn marker_offset(&mut self, producer_id: ProducerId, last_offset: i64) -> i64 {
         let entry = self.entries.get_mut(&producer_id.get());
         entry.map_or(last_offset, |entry| *entry.marker_offset.get_or_insert(last_offset))
     }
 
-    /// The epoch in which a producer has a transaction open, of which nobody has doubts.
+    /// The epoch of a producer's open transaction, unless it is marked as possibly hanging.
     pub(crate) fn open_in(&self, producer_id: i64) -> Option<i16> {
         let entry = self.entries.get(&producer_id).filter(|entry| !entry.is_doubted)?;
         entry.current_txn_first_offset.map(|_| entry.producer_epoch)
     }
 
-    /// Has doubts about a transaction, if it is open still.
+    /// Marks a transaction as possibly hanging. Returns false if it is no longer open.
     pub(crate) fn doubt(&mut self, producer_id: ProducerId, first_offset: Offset) -> bool {
         let entry = self.entries.get_mut(&producer_id.get());
         let entry = entry.filter(|entry| entry.current_txn_first_offset == Some(first_offset.get()));
@@ -529,8 +532,7 @@ impl ProducerState {
         })
     }
 
-    /// Whether earlier batches of a client's producer are missing before this one, and the last sequence number that is
-    /// there.
+    /// Returns the gap if earlier batches of the producer are missing before this one.
     pub(crate) fn gap_before(&self, header: &BatchHeader) -> Option<Gap> {
         let sequence = header.base_sequence;
         if header.producer_id.get() < 0 || sequence < 0 {
@@ -548,7 +550,7 @@ impl ProducerState {
         has_gap.then_some(Gap::After(last_sequence))
     }
 
-    /// Puts a producer's new state in place, as a batch at `base_offset` makes it.
+    /// Stores the producer state that results from a batch at `base_offset`.
     pub(crate) fn apply(
         &mut self,
         producer_id: ProducerId,
@@ -572,7 +574,7 @@ impl ProducerState {
         Applied { undo: Undo { producer_id: producer_id.get(), previous }, ended }
     }
 
-    /// Takes back [`apply`](Self::apply); several are taken back last first.
+    /// Reverts [`apply`](Self::apply). Revert several changes in reverse order.
     pub(crate) fn undo(&mut self, undo: Undo) {
         self.replace(undo.producer_id, undo.previous);
         if let Some(open_again) = undo.previous.and_then(|entry| entry.current_txn_first_offset) {
@@ -580,8 +582,8 @@ impl ProducerState {
         }
     }
 
-    /// Adds what an earlier state knows of batches below `end_offset`, up to which the log is what it was then. A snapshot
-    /// of Kafka's holds the last batch of each producer only, and those before it may be sent again.
+    /// Adds the batches below `end_offset` from an earlier state. The log must be unchanged below that offset. This is
+    /// needed because Kafka's snapshots have only each producer's last batch, although earlier ones may be retried too.
     pub(crate) fn remember(&mut self, older: &Self, end_offset: i64) {
         for (producer_id, entry) in &mut self.entries {
             if let Some(older) = older.entries.get(producer_id) {
@@ -590,7 +592,7 @@ impl ProducerState {
         }
     }
 
-    /// Takes over a batch that is in the log already, from the leader or in recovery: nothing is refused.
+    /// Applies a batch from the leader or from recovery, without validation.
     pub(crate) fn replay(&mut self, header: &BatchHeader, marker: Option<EndTxnMarker>) -> Option<Applied> {
         let producer_id = header.producer_id.get();
         if producer_id < 0 {
@@ -601,14 +603,15 @@ impl ProducerState {
             Some(marker) => {
                 entry.end_transaction(header, header.base_offset.get(), marker.coordinator_epoch, 0);
             }
-            // A control batch without a marker is what compaction leaves of one.
+            // A control batch without a marker is the empty batch that compaction leaves of one.
             None if header.attributes.is_control() => return None,
             None => entry.add_batch(header, header.base_offset.get()),
         }
         Some(self.apply(header.producer_id, entry, header.base_offset.get(), marker))
     }
 
-    /// Forgets the producers that were silent for `expiration_ms` and have no transaction open.
+    /// Removes the producers that have been idle for `expiration_ms` and have no open transaction. Returns their
+    /// number.
     pub(crate) fn expire(&mut self, now: TimestampMs, expiration_ms: u64) -> usize {
         let before = self.entries.len();
         self.entries.retain(|_, entry| !entry.is_expired(now, expiration_ms));
@@ -616,8 +619,8 @@ impl ProducerState {
         before - self.entries.len()
     }
 
-    /// The last batches of each producer, which compaction keeps. Kafka keeps one; whoever has copied no more than that refuses
-    /// those before it, which a producer without an answer sends again.
+    /// The last batches of each producer, which compaction keeps. Kafka keeps only one, but a replica that copied only
+    /// that batch would reject retries of the earlier ones.
     pub(crate) fn last_batches(&self) -> BTreeMap<i64, LastBatches> {
         let last = |entry: &ProducerEntry| LastBatches {
             first_data_offset: entry.batches().first().map(|batch| batch.last_offset),
@@ -630,15 +633,17 @@ impl ProducerState {
         self.entries.iter().map(|(&producer_id, entry)| entry.summary(producer_id)).collect()
     }
 
-    /// Those that have a transaction open.
+    /// The producers with an open transaction.
     pub(crate) fn open_summaries(&self) -> Vec<ProducerSummary> {
         let entries = self.open.producers().filter_map(|id| Some((id, self.entries.get(&id)?)));
         entries.map(|(producer_id, entry)| entry.summary(producer_id)).collect()
     }
 
-    /// Kafka's snapshot file, version 1: the version, a CRC-32C over what follows it, the producers with the last
-    /// batch of each. Behind them stands [all that is known](Self::encode), as a producer may send the batches before the last
-    /// one again; Kafka holds it against the checksum and reads no further than its own part.
+    /// Encodes Kafka's snapshot file, version 1: the version, a CRC-32C of the rest, and each producer with its last
+    /// batch.
+    ///
+    /// The [full state](Self::encode) follows as an extension, because a producer may also retry earlier batches. Kafka
+    /// includes the extension in the checksum and otherwise ignores it.
     pub(crate) fn to_snapshot(&self) -> Vec<u8> {
         let mut body = Vec::with_capacity(4 + self.entries.len() * SNAPSHOT_ENTRY_BYTES);
         put_u32(&mut body, u32::try_from(self.entries.len()).unwrap_or(u32::MAX));
@@ -663,7 +668,7 @@ impl ProducerState {
         file
     }
 
-    /// Reads a snapshot file; `None` when it is not whole or does not check.
+    /// Decodes a snapshot file. Returns `None` if it is incomplete or corrupt.
     pub(crate) fn from_snapshot(file: &[u8]) -> Option<Self> {
         let mut reader = ByteReader::new(file);
         if reader.read_i16()? != SNAPSHOT_VERSION {
@@ -694,7 +699,7 @@ impl ProducerState {
             Some(rest) => {
                 let mut reader = ByteReader::new(rest);
                 let mut state = Self::decode(&mut reader, Encoding::Whole)?;
-                // Earlier versions knew of none.
+                // Earlier versions did not write ended transactions.
                 state.ended = EndedTransactions::decode(&mut reader).unwrap_or_default();
                 Some(state)
             }
@@ -702,7 +707,8 @@ impl ProducerState {
         }
     }
 
-    /// All that is known of producers: unlike Kafka's part of a snapshot, all five batches, and what is known of those before them.
+    /// Encodes the full state. Unlike Kafka's part of a snapshot, it includes all five batches and the range of older
+    /// sequence numbers.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         put_u32(out, u32::try_from(self.entries.len()).unwrap_or(u32::MAX));
         for (&producer_id, entry) in &self.entries {
@@ -722,7 +728,7 @@ impl ProducerState {
         }
     }
 
-    /// Reads what [`encode`](Self::encode) wrote.
+    /// Decodes the output of [`encode`](Self::encode).
     pub(crate) fn decode(reader: &mut ByteReader<'_>, encoding: Encoding) -> Option<Self> {
         let count = reader.read_u32()?;
         let mut entries = BTreeMap::new();
@@ -757,19 +763,19 @@ impl ProducerState {
 
 const SNAPSHOT_VERSION: i16 = 1;
 const SNAPSHOT_ENTRY_BYTES: usize = 46;
-/// What follows Kafka's part of a snapshot begins with this.
+/// The magic that starts Chronik's extension of a snapshot.
 const SNAPSHOT_REST: &[u8] = b"CHRNKPS1";
 
-/// What [`ProducerState::encode`] wrote, now or earlier.
+/// The format versions of [`ProducerState::encode`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Encoding {
-    /// The last five batches of each producer, and nothing of those before them.
+    /// The earlier format: only the last five batches of each producer.
     BatchesOnly,
-    /// All that is known.
+    /// The current format, which adds the range of older sequence numbers.
     Whole,
 }
 
-/// Whether one sequence number comes after another: numbers wrap, and of two the nearer way round counts.
+/// Whether `sequence` comes after `of`. Sequence numbers wrap, so the shorter distance decides.
 fn is_ahead(sequence: i32, of: i32) -> bool {
     let distance = (i64::from(sequence) - i64::from(of)) & i64::from(i32::MAX);
     (1..SEQUENCES_AHEAD_MAX).contains(&distance)
@@ -778,7 +784,7 @@ fn is_ahead(sequence: i32, of: i32) -> bool {
 /// Half of all sequence numbers.
 const SEQUENCES_AHEAD_MAX: i64 = 1 << 30;
 
-/// Whether a client's data batch follows what its producer appended last.
+/// Checks that a client's data batch has the producer's next sequence number.
 fn check_follows(
     current: &ProducerEntry,
     header: &BatchHeader,
@@ -787,8 +793,8 @@ fn check_follows(
     let sequence = header.base_sequence;
     let last_sequence = current.last_sequence();
     let follows = if current.producer_epoch == -1 {
-        // Nothing is known: the producer's records may have been deleted. Any sequence is taken, but of those who begin anew with
-        // each transaction.
+        // The producer is unknown, possibly because its records were deleted. Accept any sequence, unless the producer
+        // restarts at 0 with each transaction.
         sequence == 0 || !matches!(origin, AppendOrigin::Admitted(Admission { begins_at_zero: true, .. }))
     } else if header.producer_epoch.get() != current.producer_epoch {
         sequence == 0
@@ -808,7 +814,7 @@ mod tests {
 
     use super::*;
 
-    /// A batch of these numbers, as it is in a log.
+    /// The header of a batch with these sequence numbers.
     fn numbers(first: i32, last: i32) -> BatchHeader {
         let options = BatchOptions {
             producer_id: ProducerId(1),
@@ -817,15 +823,15 @@ mod tests {
             ..BatchOptions::default()
         };
         let mut builder = BatchBuilder::new(options);
-        builder.append(TimestampMs(1), None, Some(b"v"), &[]).expect("there is room");
+        builder.append(TimestampMs(1), None, Some(b"v"), &[]).expect("the record fits");
         let batch = builder.finish().expect("there is a record");
         let header = BatchHeader::parse(&batch).expect("it was just built");
         BatchHeader { last_offset_delta: last - first, ..header }
     }
 
-    /// ADR 12: after all numbers were used once, 0 is the next one and not the oldest.
+    /// ADR 12: once all sequence numbers have been used, 0 is the next one and not the oldest.
     #[test]
-    fn what_comes_after_the_last_number_is_no_old_duplicate() {
+    fn a_sequence_after_the_wrap_is_not_an_old_duplicate() {
         let max = i32::MAX;
         let mut state = ProducerState::default();
         state.replay(&numbers(0, max - 50), None);
@@ -860,7 +866,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_transaction_may_have_the_numbers_of_one_that_was_aborted() {
+    fn the_next_transaction_may_reuse_the_sequences_of_an_aborted_one() {
         let batch = |offset: i64, timestamp: i64| {
             let options = BatchOptions {
                 producer_id: ProducerId(1),
@@ -870,7 +876,7 @@ mod tests {
                 ..BatchOptions::default()
             };
             let mut builder = BatchBuilder::new(options);
-            builder.append(TimestampMs(timestamp), None, Some(b"v"), &[]).expect("there is room");
+            builder.append(TimestampMs(timestamp), None, Some(b"v"), &[]).expect("the record fits");
             let batch = builder.finish().expect("there is a record");
             let header = BatchHeader::parse(&batch).expect("it was just built");
             BatchHeader { base_offset: Offset(offset), ..header }
@@ -886,11 +892,11 @@ mod tests {
         assert!(is_duplicate(prepare(&state, &batch(1, 200))), "within its transaction");
         let marker = EndTxnMarker { control_type: ControlType::Abort, coordinator_epoch: 0 };
         state.replay(&batch(1, 150), Some(marker));
-        assert!(is_duplicate(prepare(&state, &batch(2, 100))), "the same one, late");
+        assert!(is_duplicate(prepare(&state, &batch(2, 100))), "a late retry of the aborted batch");
         let next = batch(2, 200);
         assert!(matches!(prepare(&state, &next), Ok(Prepared::Update(_))), "{:?}", prepare(&state, &next));
         state.replay(&next, None);
-        assert!(is_duplicate(prepare(&state, &batch(3, 200))), "and that one is known now");
+        assert!(is_duplicate(prepare(&state, &batch(3, 200))), "a retry of the new batch");
     }
 
     const ABORT: EndTxnMarker = EndTxnMarker { control_type: ControlType::Abort, coordinator_epoch: 0 };
@@ -901,9 +907,9 @@ mod tests {
         BatchHeader { attributes, base_offset: Offset(offset), ..numbers(sequence, sequence) }
     }
 
-    /// A producer that uses such numbers again would be told of a success for records that are not stored.
+    /// Otherwise a producer that reuses such sequence numbers would get a success for records that are not stored.
     #[test]
-    fn forgotten_batches_of_an_ended_transaction_make_no_duplicates() {
+    fn old_batches_of_an_ended_transaction_are_not_duplicates() {
         let mut state = ProducerState::default();
         for sequence in 0..7 {
             state.replay(&transactional(sequence, sequence.into()), None);
@@ -931,9 +937,9 @@ mod tests {
         assert_eq!([5_999, 6_000].map(|now| state.expire(TimestampMs(now), 1_000)), [0, 1]);
     }
 
-    /// Checkpoints of earlier versions have four bytes less for each producer.
+    /// Checkpoints of earlier versions have four fewer bytes per producer.
     #[test]
-    fn what_earlier_versions_wrote_is_known_from_its_batches_on() {
+    fn the_earlier_encoding_detects_duplicates_of_its_five_batches_only() {
         let mut state = ProducerState::default();
         for first in 0..7 {
             state.replay(&numbers(first, first), None);
@@ -952,21 +958,21 @@ mod tests {
         assert!(matches!(outcome(7), Ok(Prepared::Update(_))), "{:?}", outcome(7));
     }
 
-    /// A cut takes back the batch with which numbers began anew at 0.
+    /// The truncation removes the batch with which the sequence numbers wrapped to 0.
     #[test]
-    fn a_cut_before_the_wrap_does_not_vouch_for_what_never_came() {
+    fn truncating_before_the_wrap_does_not_turn_unseen_batches_into_duplicates() {
         let max = i32::MAX;
         let at = |first: i32, last: i32, offset: i64| BatchHeader {
             base_offset: Offset(offset),
             ..numbers(first, last)
         };
         let mut state = ProducerState::default();
-        // The first batch that came here; those before it never did.
+        // This is the first batch that the log receives. Earlier ones never arrive.
         state.replay(&at(max - 29, max - 20, 0), None);
         state.replay(&at(max - 19, max - 10, 10), None);
         state.replay(&at(max - 9, max, 20), None);
         state.replay(&at(0, 9, 30), None);
-        // The log is cut at 30. A snapshot of Kafka's at 20 has the last batch only.
+        // The log is truncated to 30. Kafka's snapshot at 20 has only the last batch.
         let mut cut = ProducerState::default();
         cut.replay(&at(max - 19, max - 10, 10), None);
         cut.replay(&at(max - 9, max, 20), None);

@@ -1,7 +1,8 @@
-//! Reading batches.
+//! Reads batches from a log.
 //!
-//! A read looks into the tail ring first. What is not there is told as a region of a segment file, found by the index
-//! and a walk over the few headers behind its entry; the records themselves are not touched.
+//! A read first tries the tail ring, which caches recent batches. Otherwise it returns a region of a segment file,
+//! which it locates through the offset index and the few batch headers after the index entry. It never reads the
+//! records themselves.
 
 mod response_file;
 
@@ -21,16 +22,16 @@ use crate::segment::Segment;
 use crate::stats::add;
 use crate::{LogError, names};
 
-/// What to read.
+/// The parameters of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadRequest {
     /// The batch that holds this offset comes first.
     pub start_offset: Offset,
-    /// The most bytes wanted.
+    /// The maximum number of bytes to return.
     pub max_bytes: usize,
-    /// Whether the first batch is given even when it is larger than `max_bytes` (KIP-74).
+    /// Whether to return the first batch even if it is larger than `max_bytes` (KIP-74).
     pub at_least_one_batch: bool,
-    /// No batch that reaches this offset is given: the high watermark, the last stable offset, or the log's end.
+    /// Only batches that end below this offset are returned: the high watermark, last stable offset or log end offset.
     pub upper_bound_offset: Offset,
 }
 
@@ -43,7 +44,7 @@ pub enum ReadSource {
     File,
 }
 
-/// Record data, where it lies. Always whole batches.
+/// The data of a read, which always consists of complete batches.
 #[derive(Clone, Debug, Default)]
 pub enum ReadData {
     /// Nothing.
@@ -55,10 +56,10 @@ pub enum ReadData {
     File(FileRegion),
 }
 
-/// A region of a segment file. The file stays readable while this is held, even when the segment is deleted.
+/// A region of a segment file. The file stays readable while the region is held, even if the segment is deleted.
 ///
-/// Below the high watermark its bytes never change. Above it they may, when the log is cut and written anew; whoever
-/// reads there (a replica) checks each batch's CRC.
+/// Bytes below the high watermark never change. Above it, they can change if the log is truncated and appended to. Only
+/// followers read there, and they verify each batch's CRC.
 #[derive(Clone)]
 pub struct FileRegion {
     /// The file.
@@ -67,7 +68,7 @@ pub struct FileRegion {
     pub position: u64,
     /// How long it is, in bytes.
     pub len_bytes: u64,
-    /// Names the file in the file cache, if it came from there.
+    /// The file's key in the file cache, if it came from there.
     key: Option<FileKey>,
 }
 
@@ -84,52 +85,51 @@ impl fmt::Debug for FileRegion {
     }
 }
 
-/// What a read gave.
+/// The result of a read.
 #[derive(Clone, Debug)]
 pub struct ReadResult {
     /// The batches.
     pub data: ReadData,
     /// Their length in bytes.
     pub len_bytes: u64,
-    /// Base offset of the first batch: at or below the offset asked for, or above it where the log has a gap. The
-    /// offset asked for when there is no data.
+    /// The base offset of the first batch. It is at or below the requested offset, or above it if the log has a gap
+    /// there. Without data, this is the requested offset.
     pub first_offset: Offset,
-    /// The offset to read next: after the last batch given, or the offset asked for.
+    /// The offset to read next: the one after the last returned batch, or the requested offset if there is no data.
     pub next_offset: Offset,
-    /// Whether there is no data though there is a batch: it reaches to the upper bound or beyond, or is too large.
+    /// Whether a batch exists but was not returned, because it reaches the upper bound or is too large.
     pub is_held_back: bool,
-    /// The log's first offset at that moment.
+    /// The log start offset at the time of the read.
     pub log_start_offset: Offset,
-    /// The log's end at that moment.
+    /// The log end offset at the time of the read.
     pub log_end_offset: Offset,
 }
 
-/// How often a read starts anew when the segment that it chose is gone before it could open it, or replaced while it
-/// looked.
+/// The maximum number of retries if the chosen segment is deleted or replaced during a read.
 pub(crate) const ATTEMPTS_MAX: usize = 8;
 
-/// A segment as a read that has chosen it goes on with it, without the view's lock.
+/// A snapshot of the chosen segment, so that the read can continue without the view lock.
 struct Target {
     base_offset: i64,
     next_offset: i64,
     size_bytes: u64,
-    /// Tells the segment's open files from those of others that had the same name.
+    /// Distinguishes the segment's files from earlier ones with the same name.
     file_number: u64,
-    /// The index entry at or before the offset asked for.
+    /// The index entry at or before the requested offset.
     start: Found<OffsetEntry>,
     /// The index entry at or before the upper bound, if the segment reaches beyond the bound.
     end: Option<Found<OffsetEntry>>,
 }
 
-/// What the view says about a read.
+/// The part of a read that is decided under the view lock.
 enum Plan {
     Done(ReadResult),
     File(Target),
 }
 
 impl Log {
-    /// Reads batches from an offset on. Fails when the offset lies outside the log; an offset at or above the
-    /// upper bound gives no data.
+    /// Reads batches starting at an offset. Fails if the offset is outside the log. Returns no data if it is at or
+    /// above the upper bound.
     pub fn read(&self, request: ReadRequest) -> Result<ReadResult, LogError> {
         self.read_from(request, ReadSource::Any)
     }
@@ -145,13 +145,13 @@ impl Log {
             };
             let found = self.read_file(&request, &target);
             if self.view.lock().file_number != target.file_number && attempts_left > 0 {
-                // The segment was replaced meanwhile, so what was found may be of another file than was planned for.
+                // The segment was replaced concurrently, so the result may come from a different file than planned.
                 attempts_left -= 1;
                 continue;
             }
             match found {
                 Ok(Some(result)) => return Ok(result),
-                // The rest of the segment is a gap: its last batches are missing. What follows is in the next one.
+                // The segment ends in a gap before the offset, so continue in the next one.
                 Ok(None) => {
                     let request = ReadRequest { start_offset: Offset(target.next_offset), ..request };
                     return self.read_from(request, source);
@@ -169,8 +169,8 @@ impl Log {
         }
     }
 
-    /// A reader has doubts about what it was given from this offset on, or could not read it: a
-    /// [`Scrubber`](crate::Scrubber) looks at it soon.
+    /// Reports that the batches from `offset` on may be corrupt or could not be read. The [`Scrubber`](crate::Scrubber)
+    /// verifies them soon.
     pub fn suspect(&self, offset: Offset) {
         self.dir.shared.suspect(&self.partition, offset.get());
     }
@@ -225,7 +225,7 @@ impl Log {
         })
     }
 
-    /// Finds the region of the batches asked for. `None` where the segment ends before the offset.
+    /// Finds the file region of the requested batches. Returns `None` if the segment ends before the offset.
     fn read_file(&self, request: &ReadRequest, target: &Target) -> Result<Option<ReadResult>, ScanError> {
         let base_offset = target.base_offset;
         let file = self.open_file(target.file_number, base_offset, FileKind::Log)?;
@@ -233,7 +233,7 @@ impl Log {
         let upper_bound = request.upper_bound_offset.get();
         let from = self.resolve(target, target.start, below_offset(target, start_offset))?;
         let mut walker = BatchWalker::headers(&*file, from, target.size_bytes);
-        // Behind the batch before.
+        // The offset after the previous batch.
         let mut behind = base_offset;
         let first = loop {
             match walker.next_header()? {
@@ -241,7 +241,7 @@ impl Log {
                 Some(found) if found.last_offset() < start_offset => {
                     let claims_too_little = found.header.base_offset.get() < behind;
                     if claims_too_little && !is_followed_by(&found, start_offset, &*file, target) {
-                        // Its header has rotted, and it is what was asked for.
+                        // This is the requested batch, but its header is corrupt.
                         self.suspect(request.start_offset);
                         break found;
                     }
@@ -265,18 +265,19 @@ impl Log {
         if upper_bound <= first.last_offset() || (first_is_too_large && !request.at_least_one_batch) {
             result.is_held_back = true;
             if result.log_end_offset.get() <= first.last_offset() {
-                // No batch reaches beyond the log's end: what its header says has rotted, and nobody would ever be given it.
+                // No valid batch extends beyond the log end offset. The header is corrupt, and no read would ever
+                // return this batch.
                 self.suspect(request.start_offset);
             }
             return Ok(Some(result));
         }
         let limit = first.position.saturating_add(max_bytes);
         let mut end_position = first.end_position();
-        // Whoever reads gets on, whatever a header says that has rotted.
+        // Make sure that the reader advances even if the header is corrupt.
         let mut next_offset = first.last_offset().max(start_offset).saturating_add(1);
         if end_position < limit {
             if target.end.is_none() && target.size_bytes <= limit {
-                // All the rest of the segment: no need to look at it.
+                // The rest of the segment fits, so its headers need not be read.
                 end_position = target.size_bytes;
                 next_offset = target.next_offset;
             } else {
@@ -284,7 +285,7 @@ impl Log {
                 let mut walker = BatchWalker::headers(&*file, skip_to.max(end_position), target.size_bytes);
                 while let Some(found) = walker.next_header()? {
                     if limit < found.end_position() || upper_bound <= found.last_offset() {
-                        // Where the index skipped batches, they all lie before this one.
+                        // Any batches that the index lookup skipped precede this one.
                         end_position = end_position.max(found.position);
                         next_offset = next_offset.max(found.header.base_offset.get());
                         break;
@@ -304,9 +305,9 @@ impl Log {
         Ok(Some(result))
     }
 
-    /// Whether a batch ends before an offset, and its header, which has rotted, says otherwise: the next one begins there or
-    /// before. It is asked of those that reach beyond the log's end, and of those before its start, which no other replica gives
-    /// to repair them.
+    /// Whether a corrupt header claims that its batch reaches `start_offset`, although the next batch starts at or
+    /// before that offset. This is checked only for batches that extend beyond the log end offset, and for those below
+    /// the log start offset, which no other replica can repair.
     fn claims_too_much(
         &self,
         found: &FoundBatch,
@@ -319,8 +320,8 @@ impl Log {
         is_doubtful && is_followed_by(found, start_offset, file, target)
     }
 
-    /// Where the batch starts that an index entry names; looks into the index file where the entry is there. The
-    /// beginning of the segment where there is none, or where it does not name a batch.
+    /// Resolves an index lookup to a batch position, searching the index file if needed. Returns 0 if there is no
+    /// entry, or if the entry does not point at the right batch.
     fn resolve(
         &self,
         target: &Target,
@@ -341,7 +342,7 @@ impl Log {
             Ok(Some(batch)) if batch.last_offset() == offset => Ok(position),
             Err(ScanError::Io(error)) => Err(error.into()),
             Ok(_) | Err(ScanError::Batch { .. }) if self.view.lock().file_number != target.file_number => {
-                // The segment was replaced, and whoever asked starts anew.
+                // The segment was replaced, so the caller retries.
                 Ok(0)
             }
             Ok(_) | Err(ScanError::Batch { .. }) => {
@@ -352,7 +353,7 @@ impl Log {
         }
     }
 
-    /// A position at or before the batch that holds `offset`, where a batch starts.
+    /// The position of a batch at or before the one that contains `offset`.
     pub(crate) fn position_before(
         &self,
         file_number: u64,
@@ -369,8 +370,8 @@ impl Log {
         self.resolve(&target, start, below_offset(&target, offset))
     }
 
-    /// A position that is known to be the start of a batch, at or before both `limit` and the upper bound: the walk
-    /// for the region's end starts there.
+    /// The position of an indexed batch at or before both `limit` and the upper bound. The scan for the end of the
+    /// region starts there.
     fn last_known_before(&self, target: &Target, limit: u64, upper_bound: i64) -> Result<u64, ScanError> {
         let by_bound = match target.end {
             None => u64::MAX,
@@ -393,20 +394,20 @@ impl Log {
     ) -> io::Result<Option<OffsetEntry>> {
         match self.open_file(target.file_number, target.base_offset, FileKind::Index) {
             Ok(index) => find_on_disk(&*index, count, at_or_below),
-            // Without its index a segment is read from its beginning; the next start makes the index anew.
+            // Without an index, scan the segment from the start. The next startup rebuilds the index.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
         }
     }
 }
 
-/// Whether the batch behind `found` begins at an offset, or before.
+/// Whether the batch after `found` starts at or before `offset`.
 fn is_followed_by(found: &FoundBatch, offset: i64, file: &dyn DiskFile, target: &Target) -> bool {
     let next = BatchWalker::headers(file, found.end_position(), target.size_bytes).next_header();
     matches!(next, Ok(Some(next)) if next.header.base_offset.get() <= offset)
 }
 
-/// The segment of that name, unless it is another one by now.
+/// The segment with this base offset, unless the file generation has changed.
 fn find_segment(view: &View, file_number: u64, base_offset: i64) -> Option<&Segment> {
     if view.file_number != file_number {
         return None;
@@ -415,19 +416,19 @@ fn find_segment(view: &View, file_number: u64, base_offset: i64) -> Option<&Segm
     view.segments.get(at)
 }
 
-/// Whether an index entry names a batch that ends at or before `offset`.
+/// Returns a predicate for index entries whose batch ends at or before `offset`.
 fn below_offset(target: &Target, offset: i64) -> impl Fn(&OffsetEntry) -> bool + use<> {
     let relative = offset.saturating_sub(target.base_offset);
     move |entry| i64::from(entry.relative_offset) <= relative
 }
 
-/// The segment that holds an offset, or the next one with data where the log has a gap.
+/// The segment that contains `offset`, or the next non-empty one if the log has a gap there.
 pub(crate) fn choose_segment(segments: &[Segment], offset: i64) -> Option<&Segment> {
     let after = segments.partition_point(|segment| segment.next_offset <= offset);
     segments.get(after..)?.iter().find(|segment| segment.size_bytes > 0)
 }
 
-/// Reads from the tail ring. False where it does not reach back to the offset.
+/// Reads from the tail ring. Returns false if the ring does not reach back to the offset.
 fn read_ring(view: &View, request: &ReadRequest, upper_bound: Offset, result: &mut ReadResult) -> bool {
     let Some(batches) = view.ring.as_ref().and_then(|ring| ring.batches_from(request.start_offset.get()))
     else {

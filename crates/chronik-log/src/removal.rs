@@ -1,7 +1,7 @@
-//! Files and directories that are out of the log already and wait for their removal.
+//! The queue of files and directories that are no longer part of a log and await removal.
 //!
-//! They keep their bytes under another name for `file.delete.delay.ms`, so that a reader that is about to open one
-//! finds it gone at worst and never half gone. What is still there at a restart is removed then.
+//! They are renamed first and removed after `file.delete.delay.ms`, so a reader that is about to open one finds it
+//! either intact or missing, never partly removed. A restart removes any that remain.
 
 use std::io;
 use std::path::PathBuf;
@@ -17,7 +17,7 @@ struct Removal {
     is_dir: bool,
 }
 
-/// What waits for its removal.
+/// The paths that await removal.
 #[derive(Debug, Default)]
 pub(crate) struct RemovalQueue {
     entries: Mutex<Vec<Removal>>,
@@ -32,7 +32,7 @@ impl RemovalQueue {
         self.entries.lock().push(Removal { due, path, is_dir: true });
     }
 
-    /// Removes what is due. What cannot be removed is reported once and left for the next start.
+    /// Removes the paths that are due. A failure is logged once, and the path is left for the next startup.
     pub(crate) fn remove_due(&self, disk: &dyn Disk, now: MonotonicMs) {
         let due: Vec<Removal> = {
             let mut entries = self.entries.lock();

@@ -1,8 +1,8 @@
-//! Writing over a damaged batch what another replica has.
+//! Repairs a corrupt batch by overwriting it with another replica's copy.
 //!
-//! Below the high watermark all replicas were given the same bytes. So nothing else in a log changes: no offset, no index, no
-//! length. But replicas are compacted each in its own time, and one may still have what another has long thrown out. Its
-//! batches may be as long as those that stayed, so that a length tells nothing of which one has rotted.
+//! Below the high watermark all replicas received the same bytes, so a repair changes no offset, index or file length.
+//! But replicas are compacted independently, and one may still have batches that another has removed. Such a batch can
+//! have the same length as the corrupt one, so the length alone does not identify the right replacement.
 
 use chronik_disk::{DiskFile, OpenMode};
 use chronik_protocol::records::{Batch, BatchHeader, BatchIter, CRC_COVERS_FROM, LOG_OVERHEAD_BYTES};
@@ -13,23 +13,23 @@ use crate::scrub::{Damage, Stretch};
 use crate::stats::add;
 use crate::{Log, LogError, names};
 
-/// What became of a repair.
+/// The outcome of a repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Repair {
-    /// The damaged place is what it was, and on the disk.
+    /// The original bytes are restored and synced.
     Done {
         /// How many bytes were written.
         len_bytes: u64,
     },
-    /// What the other replica has does not fit into the place: it was compacted differently, or the log has changed.
+    /// The other replica's batches do not match, because it was compacted differently or this log has changed.
     Unfit,
 }
 
 impl Log {
-    /// Puts another replica's batches, from [`Damage::offset`] on, in the place of a damaged one, and of those behind it that
-    /// are damaged too. Nothing is written unless it is sure that this was there.
+    /// Overwrites a corrupt batch, and any corrupt batches directly after it, with another replica's batches from
+    /// [`Damage::offset`] on. Writes nothing unless the replacement is certain to be the original data.
     pub fn repair(&self, damage: &Damage, theirs: &[u8]) -> Result<Repair, LogError> {
-        // Nobody cuts or replaces segments meanwhile.
+        // Keep segments from being truncated or replaced during the repair.
         let _reshaping = self.reshaping.lock();
         self.check_usable()?;
         let place = damage.place;
@@ -54,7 +54,7 @@ impl Log {
         Ok(Repair::Done { len_bytes: batches.len() as u64 })
     }
 
-    /// What of `theirs` belongs into the damaged place, and where that begins; `None` where it is not sure.
+    /// Returns the position to overwrite and the bytes of `theirs` that belong there, or `None` if no match is certain.
     fn fitting<'a>(
         &self,
         stretch: &Stretch,
@@ -77,8 +77,8 @@ impl Log {
     }
 }
 
-/// How many bytes the batches take that close the gap between the batch before the damaged place and the next sound one, or the
-/// segment's end. Where every offset is accounted for, there was nothing else.
+/// Returns the length of the batches that exactly fill the range from the last valid batch to the next valid one, or to
+/// the end of the segment. If their offsets have no gaps, they must be the original data.
 fn run_without_gaps(
     stretch: &Stretch,
     damage: &Damage,
@@ -110,7 +110,8 @@ fn run_without_gaps(
     None
 }
 
-/// The batch that has rotted, by what is left of that, and its position: where compaction has left gaps, a place does not tell.
+/// Identifies the corrupt batch by its remaining bytes, and returns its position and replacement. This is needed if
+/// compaction has left gaps, because the position then does not determine the offset.
 fn what_was_there<'a>(
     stretch: &Stretch,
     damage: &Damage,
@@ -118,7 +119,7 @@ fn what_was_there<'a>(
     theirs: &[Batch<'a>],
 ) -> Option<(u64, &'a [u8])> {
     let mut position = damage.place.position;
-    // The one behind a gap passes for damaged with the next one.
+    // The scrubber blames a batch that follows a gap if the next one is corrupt, so try both.
     for _ in 0..2 {
         let longest = theirs.iter().map(|batch| batch.bytes.len()).max()?;
         let mut ours = vec![0; longest];
@@ -134,7 +135,7 @@ fn what_was_there<'a>(
     None
 }
 
-/// Whether the damaged batch that `ours` begins with was this one of `theirs`.
+/// Whether `ours` starts with a corrupt copy of `batch`, which is one of `theirs`.
 fn is_what_is_left(
     stretch: &Stretch,
     damage: &Damage,
@@ -148,11 +149,12 @@ fn is_what_is_left(
     if differing_bits == 0 && BatchHeader::parse(ours).is_ok_and(|header| header.check_crc(ours).is_err()) {
         return true;
     }
-    // An offset or a length that has rotted is one bit away from what it was.
+    // A corrupt offset or length is assumed to differ from the original in one bit.
     if 1 < differing_bits || ours.get(CRC_COVERS_FROM..) != batch.bytes.get(CRC_COVERS_FROM..) {
         return false;
     }
-    // The same may have been written twice, and only the later one be left, at an offset that is right.
+    // Identical records may have been written twice, and compaction may have kept only the later batch, whose offset is
+    // then correct.
     let told_offset = ours.first_chunk().map_or(-1, |offset| i64::from_be_bytes(*offset));
     let is_impossible = told_offset < damage.offset.get() || stretch.next_offset <= told_offset;
     let reaches_there =

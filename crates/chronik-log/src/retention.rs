@@ -1,4 +1,4 @@
-//! Deleting old segments, by time, by size, and below the log's start.
+//! Deletes segments that exceed `retention.ms` or `retention.bytes`, or that are below the log start offset.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,15 +11,15 @@ use crate::segment::Segment;
 use crate::stats::add;
 use crate::{LogConfig, LogError};
 
-/// The most logs of which one pass tells what it has deleted, or that it cannot. A pass may find something in thousands.
+/// The maximum number of logs for which one run logs its deletions or warnings. A run may affect thousands.
 const LINES_MAX: usize = 256;
 
-/// Deletes from the logs of a directory the segments that a moved start no longer keeps and, `by_settings`, those that are
-/// too old or too much. What is not below the high watermark stays.
+/// Deletes the segments below the log start offset from a directory's logs. With `by_settings`, also applies time and
+/// size retention. Only segments below the high watermark are deleted.
 ///
-/// First every log's start moves past them, then what the journal says of that is made durable, once for all, and then
-/// the segments go: a power loss may leave a checkpoint that is older, and by that a log which begins behind its start has
-/// lost what it began with.
+/// This first advances every log's start offset, then syncs the journal once, and only then deletes the segments.
+/// Otherwise a power loss could leave an older log start offset, and recovery would report the missing segments as data
+/// loss.
 pub(crate) fn delete_old_segments(dir: &Arc<LogDir>, logs: &[Arc<Log>], by_settings: bool, now: Now) {
     let warn = |log: &Log, error: &LogError| {
         tracing::warn!(partition = %log.topic_partition(), %error, "cannot delete old segments");
@@ -64,14 +64,15 @@ pub(crate) fn delete_old_segments(dir: &Arc<LogDir>, logs: &[Arc<Log>], by_setti
     }
 }
 
-/// What was deleted.
+/// The totals of the deleted segments.
 #[derive(Default)]
 struct Deleted {
     segment_count: usize,
     bytes: u64,
 }
 
-/// The segments at the front of a log that may go, counted by the first reason that holds, in Kafka's order.
+/// The number of deletable segments at the start of a log. Each counts under the first reason that applies, in Kafka's
+/// order.
 #[derive(Clone, Copy, Default)]
 struct Reasons {
     below_start: usize,
@@ -84,7 +85,7 @@ impl Reasons {
         self.below_start + self.too_much + self.too_old
     }
 
-    /// The last one stays.
+    /// Excludes the last of the segments from the deletion.
     fn keep_last(&mut self) {
         for count in [&mut self.too_old, &mut self.too_much, &mut self.below_start] {
             if *count > 0 {
@@ -95,7 +96,7 @@ impl Reasons {
     }
 }
 
-/// What is about to go of a log.
+/// The pending deletion for one log.
 struct Expired {
     new_start: i64,
     reasons: Reasons,
@@ -128,10 +129,10 @@ impl Expired {
 }
 
 impl Log {
-    /// What there is to delete, if anything. The log begins behind that, or later, then.
+    /// Advances the log start offset past the deletable segments, and returns them if there are any.
     fn move_start_past_old_segments(&self, by_settings: bool, now: Now) -> Result<Option<Expired>, LogError> {
         let config = self.config();
-        // Most of the time there is nothing to do; that is found out without the writer's lock.
+        // Usually there is nothing to delete, so check without the writer lock first.
         if self.is_unclaimed() || self.deletable(&config, by_settings, now).count() == 0 {
             return Ok(None);
         }
@@ -140,9 +141,9 @@ impl Log {
         self.check_usable()?;
         let mut reasons = self.deletable(&config, by_settings, now);
         if reasons.count() > 0 && self.view.lock().segments.len() <= reasons.count() {
-            // The log goes on in a new segment, so that the one it appends to can go.
+            // Roll, so that the active segment can be deleted too.
             match self.roll(&mut writer, now, self.log_end_offset().get()) {
-                // The others make room for it.
+                // Delete the other segments, which frees space for the next roll.
                 Err(LogError::DiskFull { .. }) => reasons.keep_last(),
                 rolled => rolled?,
             }
@@ -150,20 +151,21 @@ impl Log {
         let count = reasons.count();
         let new_start = self.view.lock().segments.get(count).map(|segment| segment.base_offset);
         let Some(new_start) = new_start.filter(|_| count > 0) else { return Ok(None) };
-        // A segment that was begun behind a gap may lie ahead of the end.
+        // A segment that was started after a gap may have a base offset beyond the log end offset.
         let new_start = new_start.min(self.log_end_offset().get());
         self.note_start(new_start)?;
         self.move_start(&mut writer, new_start)?;
         Ok(Some(Expired { new_start, reasons, config }))
     }
 
-    /// What a client has let go meanwhile stays for the next time: nothing durable says yet that it may go.
+    /// Deletes the segments below `offset`. If `DeleteRecords` has advanced the log start offset further, those
+    /// segments wait for the next run, because that offset is not durable yet.
     fn delete_segments_below(&self, now: Now, offset: i64) -> Result<Deleted, LogError> {
         let _reshaping = self.reshaping.lock();
         let mut writer = self.writer.lock();
         self.check_usable()?;
         let delay_ms = self.config().file_delete_delay_ms;
-        // A log that was emptied meanwhile begins elsewhere.
+        // A concurrent truncation may have lowered the log start offset.
         let below = self.log_start_offset().get().min(offset);
         let gone: Vec<Segment> = {
             let mut view = self.view.lock();
@@ -194,8 +196,8 @@ impl Log {
             if last_is_empty || high_watermark < segment.next_offset {
                 break;
             }
-            // Compaction may leave a first segment with nothing in it, at the start of the log: what comes after its
-            // gap begins with the next one, and the start must not move there.
+            // Use the next segment's base offset as the end. Compaction may leave the first segment empty, and the log
+            // start offset must not jump over the gap after it.
             let end = view.segments.get(at + 1).map_or(segment.next_offset, |next| next.base_offset);
             let is_too_much =
                 |limit: u64| size_left.checked_sub(segment.size_bytes).is_some_and(|rest| limit <= rest);
@@ -213,8 +215,8 @@ impl Log {
         reasons
     }
 
-    /// Tells once that records with timestamps ahead of the clock are kept for longer than `retention.ms`, and whether it
-    /// has just done so.
+    /// Warns once if future timestamps keep records for longer than `retention.ms`. Returns whether this call logged
+    /// the warning.
     fn warn_of_the_future(&self, now: Now) -> bool {
         let config = self.config();
         let newest = self.view.lock().segments.first().map_or(-1, |segment| segment.max_timestamp);
@@ -233,8 +235,8 @@ impl Log {
     }
 }
 
-/// How old a segment is, as on Kafka: by its largest timestamp, also one ahead of the clock, and where its records have none by
-/// its last append. With `retention.ms` of a day, a record from tomorrow keeps its segment until the day after.
+/// The age of a segment, as in Kafka: by its largest timestamp, even a future one, or by its last append if it has no
+/// timestamps. With `retention.ms` of one day, a record dated tomorrow keeps its segment for two days.
 fn age_ms(segment: &Segment, now: Now) -> u64 {
     let newest = if segment.max_timestamp < 0 { segment.last_append_ms } else { segment.max_timestamp };
     u64::try_from(now.wall.get().saturating_sub(newest)).unwrap_or(0)

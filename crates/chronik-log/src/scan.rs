@@ -1,16 +1,16 @@
-//! Walking the batches of a segment file.
+//! Iterates over the batches of a segment file, reading either their headers only or their full contents.
 
 use std::io;
 
 use chronik_disk::DiskFile;
 use chronik_protocol::records::{BATCH_HEADER_BYTES, BatchError, BatchHeader};
 
-/// How much is read at a time when every byte is looked at.
+/// The read size for scanning whole batches.
 const SCAN_BUFFER_BYTES: usize = 256 * 1024;
-/// How much is read at a time when only headers are looked at: the distance between two index entries, mostly.
+/// The read size for scanning headers, which is the usual distance between two index entries.
 const WALK_BUFFER_BYTES: usize = 4096;
 
-/// How often a header is read that is read differently each time.
+/// The maximum number of rereads of a header that differs on each read.
 const DOUBTFUL_READS_MAX: usize = 5;
 
 /// One batch of a file.
@@ -30,7 +30,7 @@ impl FoundBatch {
     }
 }
 
-/// Why a walk cannot go on.
+/// The error that ends a scan.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ScanError {
     #[error(transparent)]
@@ -39,7 +39,7 @@ pub(crate) enum ScanError {
     Batch { position: u64, error: BatchError },
 }
 
-/// Walks the batches of a file from a position on. What lies at or beyond `end` does not exist for it.
+/// Iterates over the batches of a file from a start position. Ignores all data at or beyond `end`.
 pub(crate) struct BatchWalker<'a> {
     file: &'a dyn DiskFile,
     position: u64,
@@ -50,14 +50,14 @@ pub(crate) struct BatchWalker<'a> {
     expected: Option<Expected>,
 }
 
-/// What an append would have written next.
+/// The base offset and epoch of the next batch if it continues the log without a gap or an epoch change.
 #[derive(Clone, Copy, Debug)]
 struct Expected {
     base_offset: i64,
     epoch: i32,
 }
 
-/// Where a walk was left, with what it had read ahead.
+/// The position and read buffer of a paused scan.
 #[derive(Debug, Default)]
 pub(crate) struct SavedWalk {
     pub(crate) position: u64,
@@ -66,50 +66,50 @@ pub(crate) struct SavedWalk {
 }
 
 impl SavedWalk {
-    /// A walk that begins at `position`.
+    /// A scan that starts at `position`.
     pub(crate) fn at(position: u64) -> Self {
         Self { position, ..Self::default() }
     }
 }
 
 impl<'a> BatchWalker<'a> {
-    /// Goes on with a walk over whole batches.
+    /// Resumes a scan of whole batches.
     pub(crate) fn resume(file: &'a dyn DiskFile, saved: SavedWalk, end: u64) -> Self {
         let SavedWalk { position, buffer, buffer_position } = saved;
         Self { file, position, end, buffer, buffer_position, chunk_bytes: SCAN_BUFFER_BYTES, expected: None }
     }
 
-    /// Leaves a walk so that [`resume`](Self::resume) can go on with it.
+    /// Pauses the scan for a later [`resume`](Self::resume).
     pub(crate) fn save(self) -> SavedWalk {
         SavedWalk { position: self.position, buffer: self.buffer, buffer_position: self.buffer_position }
     }
 
-    /// A walker that looks at headers.
+    /// Creates a walker for reading headers.
     pub(crate) fn headers(file: &'a dyn DiskFile, position: u64, end: u64) -> Self {
         let chunk_bytes = WALK_BUFFER_BYTES;
         Self { file, position, end, buffer: Vec::new(), buffer_position: 0, chunk_bytes, expected: None }
     }
 
-    /// A walker that looks at whole batches.
+    /// Creates a walker for reading whole batches.
     pub(crate) fn batches(file: &'a dyn DiskFile, position: u64, end: u64) -> Self {
         Self { chunk_bytes: SCAN_BUFFER_BYTES, ..Self::headers(file, position, end) }
     }
 
-    /// Says where the next batch begins if it follows without a gap in the same epoch, and that what is decided by
-    /// the walk is for good: another offset or epoch, which no CRC covers, must be found twice. A bit may have flipped on
-    /// its way from the disk.
+    /// Sets the expected base offset and epoch of the next batch. Use this if the scan leads to permanent changes. The
+    /// CRC does not cover these fields and a bit can flip during a read, so any other values are accepted only once two
+    /// reads agree.
     pub(crate) fn expect(&mut self, base_offset: i64, epoch: i32) {
         self.expected = Some(Expected { base_offset, epoch });
     }
 
-    /// The next batch's header; `None` at the end. A batch that is cut off is an error.
+    /// Returns the next batch's header, or `None` at the end. A truncated batch is an error.
     pub(crate) fn next_header(&mut self) -> Result<Option<FoundBatch>, ScanError> {
         let Some(found) = self.peek_certain()? else { return Ok(None) };
         self.position = found.end_position();
         Ok(Some(found))
     }
 
-    /// The next batch with its bytes, its CRC checked.
+    /// Returns the next batch and its bytes, after verifying its CRC.
     pub(crate) fn next_batch(&mut self) -> Result<Option<(FoundBatch, &[u8])>, ScanError> {
         let Some(found) = self.peek_certain()? else { return Ok(None) };
         self.position = found.end_position();
@@ -126,7 +126,7 @@ impl<'a> BatchWalker<'a> {
         Ok(Some((found, bytes)))
     }
 
-    /// The next batch's header, found again where it is not what was [expected](Self::expect).
+    /// Peeks at the next header, and rereads it if it is not as [expected](Self::expect).
     fn peek_certain(&mut self) -> Result<Option<FoundBatch>, ScanError> {
         let mut found = self.peek()?;
         let Some(expected) = self.expected.take() else { return Ok(found) };
@@ -134,7 +134,7 @@ impl<'a> BatchWalker<'a> {
             let Some(batch) = &found else { break };
             let is_expected = batch.header.base_offset.get() == expected.base_offset
                 && batch.header.partition_leader_epoch.get() == expected.epoch;
-            // Gaps can be many, so only the header is read again, and what was read ahead stays.
+            // A log can have many gaps, so reread only the header and keep the buffer.
             if is_expected || self.header_at(batch.position)? == Some(batch.header) {
                 break;
             }
@@ -144,7 +144,7 @@ impl<'a> BatchWalker<'a> {
         Ok(found)
     }
 
-    /// The header that lies in the file at `position`, whatever was read there before.
+    /// Reads the header at `position` from the file, bypassing the buffer.
     fn header_at(&self, position: u64) -> io::Result<Option<BatchHeader>> {
         let mut bytes = [0; BATCH_HEADER_BYTES];
         let read = self.file.read_at(&mut bytes, position)?;

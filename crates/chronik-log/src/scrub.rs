@@ -1,9 +1,9 @@
-//! Looking through what is committed for batches that are not what was written there.
+//! Scans committed data in the background to find corrupt batches.
 //!
-//! Disks forget, and nobody notices before a record is read, perhaps from the last replica that has it. A [`Scrubber`] reads
-//! everything once in a while, at a pace that nobody feels, and out of turn what a reader has stumbled over. What it finds
-//! damaged it gives to its caller, who gets the bytes from another replica ([`Log::repair`]), and looks at again until it is
-//! sound.
+//! Without scrubbing, silent corruption is noticed only when a record is read, possibly from the last replica that has
+//! it. A [`Scrubber`] periodically reads all logs at a throttled rate, and gives priority to ranges that readers
+//! report. It returns each corrupt batch to its caller, which fetches another replica's copy and calls [`Log::repair`].
+//! The scrubber rechecks the batch until it is valid.
 
 use std::io;
 use std::sync::Arc;
@@ -20,31 +20,32 @@ use crate::stats::add;
 use crate::throttle::Throttle;
 use crate::{Log, LogManager};
 
-/// How much is read in one step, in bytes.
+/// The number of bytes read per step.
 const STEP_BYTES: u64 = 512 * 1024;
 
-/// How much is looked at where a reader has stumbled, in bytes: what clients get at a time by default. They do not say which
-/// batch of it they could not read.
+/// The number of bytes to verify after a reader's report. This is the default fetch size, because clients do not say
+/// which batch of a fetch was corrupt.
 const SUSPECT_BYTES: u64 = 1 << 20;
 
-/// How often in a row a batch must be read wrongly to count as damaged. A bit may flip on its way from the disk.
+/// The number of consecutive failed reads after which a batch counts as corrupt. A single failure may be a bit flip
+/// during the read.
 const WRONG_READS_MIN: usize = 3;
 
-/// The most damaged places that are looked at again and again. The next pass finds those that are too many.
+/// The maximum number of ranges queued for rechecks. The next pass finds any further corruption again.
 const DAMAGED_MAX: usize = 256;
 
-/// How long until a damaged place is looked at again, in milliseconds: time enough to ask another replica. It doubles each
-/// time.
+/// The initial delay before a corrupt batch is rechecked, in milliseconds: long enough to fetch from another replica.
+/// It doubles with each attempt.
 const RETRY_MS_MIN: u64 = 50;
-/// The longest such pause: a replica that has the batch may be away for long.
+/// The maximum recheck delay. The replica that has the batch may be offline for a long time.
 const RETRY_MS_MAX: u64 = 30_000;
 
-/// How a [`Scrubber`] goes about it.
+/// The settings of a [`Scrubber`].
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ScrubberOptions {
-    /// `log.scrub.max.bytes.per.second`: the most that it reads.
+    /// `log.scrub.max.bytes.per.second`: the maximum read rate.
     pub max_bytes_per_second: f64,
-    /// `log.scrub.interval.ms`: how long after one pass over all logs the next one begins.
+    /// `log.scrub.interval.ms`: the time from the end of one pass over all logs to the start of the next.
     pub interval_ms: u64,
 }
 
@@ -54,96 +55,97 @@ impl Default for ScrubberOptions {
     }
 }
 
-/// A place in a log where a batch is not what was written there.
+/// A corrupt batch in a log.
 #[derive(Clone)]
 pub struct Damage {
     /// The log.
     pub log: Arc<Log>,
-    /// Behind the batch before it: the damaged one holds this offset, or begins later where compaction has left a gap.
+    /// The offset after the previous batch. The corrupt batch starts here, or later if compaction has left a gap.
     pub offset: Offset,
-    /// What is wrong with it.
+    /// A description of the corruption.
     pub reason: String,
-    /// How often it was found so before.
+    /// How many times this corruption was found before.
     pub attempt: u32,
-    /// How often another replica was asked about it.
+    /// The number of repair requests sent to other replicas.
     questions: Arc<AtomicUsize>,
-    /// Where it says itself that it begins, which may be what has rotted.
+    /// The base offset in the batch's header, which may itself be corrupt.
     told_offset: Offset,
     pub(crate) place: Place,
 }
 
 impl Damage {
-    /// Notes that another replica is asked about it now, and says how often one was before.
+    /// Counts a repair request to another replica, and returns the number of earlier requests.
     pub fn count_question(&self) -> usize {
         self.questions.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// From where to ask another replica for what was there. In a gap that one may have more than it gives at a time: every
-    /// other round begins where the batch itself says.
+    /// The offset to fetch from another replica. That replica may have more data in a compaction gap than one fetch
+    /// returns, so every second round starts at the offset in the batch's header.
     pub fn wanted_offset(&self, round: usize) -> Offset {
         let offset = if round % 2 == 1 { self.told_offset.max(self.offset) } else { self.offset };
-        // The log may begin within the batch.
+        // The log start offset may be within the batch.
         offset.max(self.log.log_start_offset())
     }
 }
 
-/// Where a batch lies, or should.
+/// The location of a batch on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Place {
     /// The segment's base offset.
     pub(crate) segment: i64,
-    /// In its file, in bytes.
+    /// The position in the segment file, in bytes.
     pub(crate) position: u64,
-    /// With the next one it tells whether the log still is what it was.
+    /// Together with `truncation_count`, detects whether the log has changed since.
     pub(crate) file_number: u64,
     pub(crate) cut_count: u64,
 }
 
-/// What a step has led to.
+/// The result of one scrubber step.
 pub struct ScrubStep {
-    /// When to do the next one.
+    /// The time of the next step.
     pub next: MonotonicMs,
-    /// What was found damaged, if anything.
+    /// The corruption that this step found, if any.
     pub damage: Option<Damage>,
 }
 
-/// Looks through the logs of a manager, one after the other.
+/// Verifies the logs of a manager, one at a time.
 pub struct Scrubber {
     manager: Arc<LogManager>,
     options: ScrubberOptions,
     throttle: Throttle,
-    /// When enough time has gone by for what was read. Whoever is woken before waits.
+    /// The earliest time at which the throttle allows another read, even if the scrubber is woken before.
     rested: MonotonicMs,
-    /// Where the pass over all logs is.
+    /// The position of the regular pass in its current log.
     pass: Option<Walk>,
-    /// The log that the pass has come to last; `None` before the first.
+    /// The log that the pass visited last, or `None` before the first.
     last: Option<TopicPartition>,
     next_pass: MonotonicMs,
-    /// What is looked at out of turn: where a reader has stumbled, and what was found damaged.
+    /// The ranges that have priority: readers' reports and known corruption.
     doubtful: Vec<Doubt>,
-    /// Whether the last step was out of turn. The pass has every other one at least.
+    /// Whether the last step was a recheck. The regular pass gets at least every second step.
     was_out_of_turn: bool,
 }
 
 struct Doubt {
     walk: Walk,
-    /// What was found damaged there last.
+    /// The corruption last found in this range.
     found: Option<Damage>,
     not_before: MonotonicMs,
 }
 
-/// A stretch of a log that is looked through.
+/// A range of a log that is being verified.
 struct Walk {
     log: Arc<Log>,
     next_offset: i64,
     end_offset: i64,
-    /// No more than this is read, but for whole batches.
+    /// The remaining number of bytes to read, rounded up to whole batches.
     left_bytes: u64,
-    /// Where the last piece ended. Without its index a segment is read from the beginning, which takes many pieces.
+    /// The position at which the last step ended. Without an index, a segment is read from its start, which takes many
+    /// steps.
     mark: Option<Mark>,
 }
 
-/// Where a look at a segment has come to.
+/// The position of a scan within a segment.
 #[derive(Clone, Copy)]
 struct Mark {
     place: Place,
@@ -151,18 +153,18 @@ struct Mark {
     behind_gap: Option<Step>,
 }
 
-/// What became of a piece of a walk.
+/// The outcome of one step of a scan.
 enum Outcome {
-    /// There is more.
+    /// The range has more data.
     GoesOn,
-    /// Nothing is left to be looked at, or can be for now.
+    /// The range is finished, or cannot be read for now.
     Over,
-    /// Something is damaged, in the segment that ends at this offset.
+    /// A corrupt batch, and the end offset of its segment.
     Damaged(Damage, i64),
 }
 
 impl Scrubber {
-    /// One that does nothing until it is driven.
+    /// Creates a scrubber. It does nothing until [`step`](Self::step) is called.
     pub fn new(manager: Arc<LogManager>, options: ScrubberOptions) -> Self {
         Self {
             manager,
@@ -177,7 +179,7 @@ impl Scrubber {
         }
     }
 
-    /// Reads a little, and says when it wants to be called again.
+    /// Verifies a small amount of data, and returns any corruption and the time of the next step.
     pub fn step(&mut self, now: Now) -> ScrubStep {
         let now = now.monotonic;
         if now < self.rested {
@@ -210,12 +212,12 @@ impl Scrubber {
         ScrubStep { next: self.rested.max(self.wanted()), damage }
     }
 
-    /// Whether a pass has begun and has not ended.
+    /// Whether a pass is in progress.
     fn is_passing(&self) -> bool {
         self.pass.is_some() || self.last.is_some()
     }
 
-    /// When there is something to do.
+    /// The time at which work is next due.
     fn wanted(&self) -> MonotonicMs {
         let regular = if self.is_passing() { MonotonicMs(0) } else { self.next_pass };
         self.doubtful.iter().map(|doubt| doubt.not_before).fold(regular, MonotonicMs::min)
@@ -229,21 +231,21 @@ impl Scrubber {
                 self.doubtful.push(Doubt { not_before: now, ..doubt });
                 None
             }
-            // A reader has stumbled over what was found before.
+            // A reader reported corruption that is already known.
             Outcome::Damaged(damage, _) if doubt.found.is_none() && self.hurry(now, &damage) => None,
             Outcome::Damaged(damage, _) => Some(self.doubt(now, doubt.walk, doubt.found, damage)),
         };
         (read_bytes, damage)
     }
 
-    /// Has what was found damaged before be looked at next; false where it was not.
+    /// Makes the recheck of known corruption due now. Returns false if the corruption is not known.
     fn hurry(&mut self, now: MonotonicMs, damage: &Damage) -> bool {
         let is_same = |found: &Damage| found.offset == damage.offset && Arc::ptr_eq(&found.log, &damage.log);
         let known = self.doubtful.iter_mut().find(|doubt| doubt.found.as_ref().is_some_and(is_same));
         known.map(|known| known.not_before = now).is_some()
     }
 
-    /// Goes on with the pass over all logs.
+    /// Continues the regular pass over all logs.
     fn go_on(&mut self, now: MonotonicMs) -> (u64, Option<Damage>) {
         if !self.is_passing() && now < self.next_pass {
             return (0, None);
@@ -266,7 +268,7 @@ impl Scrubber {
                 None
             }
             Outcome::Damaged(damage, segment_end) => {
-                // The rest of the segment can only be looked at once this is repaired.
+                // The rest of the segment can be verified only after the repair.
                 let rest = Walk::new(Arc::clone(&walk.log), walk.next_offset, segment_end, u64::MAX);
                 walk.next_offset = segment_end;
                 self.pass = Some(walk);
@@ -276,7 +278,7 @@ impl Scrubber {
         (read_bytes, damage)
     }
 
-    /// Has a damaged place looked at again later.
+    /// Schedules a recheck of a corrupt batch, with exponential backoff.
     fn doubt(&mut self, now: MonotonicMs, walk: Walk, found: Option<Damage>, damage: Damage) -> Damage {
         let damage = match found.filter(|found| found.offset == damage.offset) {
             Some(Damage { attempt, questions, .. }) => {
@@ -298,10 +300,10 @@ impl Walk {
         Self { log, next_offset, end_offset, left_bytes, mark: None }
     }
 
-    /// Looks at the next piece, and says how many bytes that took.
+    /// Verifies the next part of the range, and returns the number of bytes read.
     fn step(&mut self) -> (u64, Outcome) {
         let log = &self.log;
-        // Only what is committed is the same on all replicas.
+        // Only committed data is the same on all replicas.
         let end_offset = self.end_offset.min(log.high_watermark().get());
         self.next_offset = self.next_offset.max(log.log_start_offset().get());
         if end_offset <= self.next_offset || self.left_bytes == 0 || log.check_usable().is_err() {
@@ -312,7 +314,7 @@ impl Walk {
         let mark = self.mark.filter(|mark| mark.place == stretch.place(0));
         match look.through(self.next_offset, end_offset, mark) {
             Ok(mark) => {
-                // What lies before the offset is only read on the way there.
+                // Data before the start offset does not count toward the byte limit.
                 if let Some(next_offset) = mark.here.expected.filter(|next| self.next_offset < *next) {
                     self.next_offset = next_offset;
                     self.left_bytes = self.left_bytes.saturating_sub(look.read_bytes);
@@ -320,7 +322,7 @@ impl Walk {
                 self.mark = Some(mark);
                 (look.read_bytes, Outcome::GoesOn)
             }
-            // It was cut or replaced meanwhile, and what was read is of nothing.
+            // The segment was truncated or replaced concurrently, so the error is meaningless.
             Err(_) if !log.is_still(&stretch.place(0)) => (look.read_bytes, Outcome::GoesOn),
             Err(Flaw::Closed(error)) => {
                 let partition = log.topic_partition();
@@ -329,7 +331,7 @@ impl Walk {
                 (look.read_bytes, Outcome::GoesOn)
             }
             Err(Flaw::Batch { position, offset, told_offset, reason }) => {
-                // It may lie before where this piece began, and is what to begin with the next time.
+                // The batch may precede this step's start offset. The next step must start with it.
                 (self.next_offset, self.mark) = (self.next_offset.min(offset), None);
                 let damage = Damage {
                     log: Arc::clone(log),
@@ -346,7 +348,7 @@ impl Walk {
     }
 }
 
-/// A segment as it is looked through, and what its batches are held against.
+/// A snapshot of the segment being verified, with the offsets and epochs that its batches must match.
 pub(crate) struct Stretch {
     pub(crate) base_offset: i64,
     pub(crate) next_offset: i64,
@@ -362,8 +364,8 @@ impl Stretch {
         Place { segment: base_offset, position, file_number, cut_count }
     }
 
-    /// What is wrong with a batch that should begin at `expected`, or later where compaction has left a gap. No checksum
-    /// covers its offset and its leader epoch.
+    /// Validates a batch's offsets and leader epoch, which the CRC does not cover, and describes any mismatch. The
+    /// batch must start at `expected`, or later if compaction has left a gap.
     pub(crate) fn misfit(&self, header: &BatchHeader, expected: Option<i64>) -> Option<String> {
         let base_offset = header.base_offset.get();
         let last_offset = header.last_offset().map_or(i64::MAX, Offset::get);
@@ -377,13 +379,13 @@ impl Stretch {
 }
 
 enum Flaw {
-    /// The file cannot be opened.
+    /// The file cannot be opened or read.
     Closed(io::Error),
-    /// A batch is not what was written.
+    /// A batch is corrupt.
     Batch { position: u64, offset: i64, told_offset: i64, reason: String },
 }
 
-/// A place where a batch begins, and the offset behind the one before it where that is known.
+/// The position of a batch, and the offset after the previous batch if that is known.
 #[derive(Clone, Copy)]
 struct Step {
     position: u64,
@@ -397,14 +399,15 @@ struct Look<'a> {
 }
 
 impl Look<'_> {
-    /// Looks at the batches from `from_offset` on, or from where it was left, at [`STEP_BYTES`] of them.
+    /// Verifies about [`STEP_BYTES`] of batches, starting at `cursor` if given and at `from_offset` otherwise.
     fn through(&mut self, from_offset: i64, end_offset: i64, mark: Option<Mark>) -> Result<Mark, Flaw> {
         let Stretch { base_offset, size_bytes, file_number, .. } = *self.stretch;
         let file = self.log.open_file(file_number, base_offset, FileKind::Log).map_err(Flaw::Closed)?;
         let place = self.stretch.place(0);
-        // `behind_gap` is the last batch, where it left a gap before it: its offset may be what is wrong, and not the next one's.
+        // `after_gap` is the previous batch if it followed an offset gap. Its offset may be the corrupt one, rather
+        // than the next batch's.
         let Mark { mut here, mut behind_gap, .. } = mark.unwrap_or_else(|| {
-            // Where the index leads to nothing the segment is read from its beginning.
+            // If the index lookup fails, scan the segment from the start.
             let start =
                 self.log.position_before(file_number, base_offset, size_bytes, from_offset).unwrap_or(0);
             let here = Step { position: start, expected: (start == 0).then_some(base_offset) };
@@ -427,7 +430,8 @@ impl Look<'_> {
                 };
                 wrong_reads += 1;
                 if WRONG_READS_MIN <= wrong_reads {
-                    // What ends before is not asked for, and may be deleted on all replicas. Its header leads past it.
+                    // Skip a corrupt batch before the requested range if its header is usable. It may be deleted on all
+                    // other replicas.
                     let passed = BatchWalker::headers(&*file, here.position, size_bytes).next_header();
                     if let Ok(Some(found)) = passed
                         && found.last_offset() < from_offset
@@ -454,7 +458,7 @@ impl Look<'_> {
         Ok(Mark { place, here, behind_gap })
     }
 
-    /// Where the damaged batch begins, and the offset behind the one before it.
+    /// Returns the position of the corrupt batch and the offset after the previous batch.
     fn blame(
         &self,
         behind_gap: Option<Step>,
@@ -465,7 +469,7 @@ impl Look<'_> {
         if let Some(expected) = expected {
             return Ok((position, expected));
         }
-        // The walk has begun with it. The headers before it tell.
+        // The scan started at this batch, so read the earlier headers to find the offset.
         let mut walker = BatchWalker::headers(file, 0, position);
         let mut before = Step { position: 0, expected: None };
         loop {
@@ -476,7 +480,7 @@ impl Look<'_> {
                     before.expected = Some(found.last_offset().saturating_add(1));
                 }
                 Ok(None) => return Ok((position, offset)),
-                // One before it is damaged as well.
+                // An earlier batch is corrupt too.
                 Err(_) => return Ok((before.position, offset)),
             }
         }
@@ -505,7 +509,7 @@ impl Log {
         })
     }
 
-    /// Whether nothing was cut or replaced since a place was found.
+    /// Whether no segment was truncated or replaced since `location` was recorded.
     pub(crate) fn is_still(&self, place: &Place) -> bool {
         let view = self.view.lock();
         (view.file_number, view.cut_count) == (place.file_number, place.cut_count)

@@ -1,4 +1,5 @@
-//! One segment of a log: what is known of it in memory. Its bytes are in its files.
+//! The in-memory metadata of one log segment, and the rules for rolling and indexing it. The data is in the segment's
+//! files.
 
 use crate::config::LogConfig;
 use crate::index::{Found, Index, OffsetEntry, TimeEntry};
@@ -10,21 +11,21 @@ pub(crate) const SEGMENT_BYTES_MAX: u64 = i32::MAX as u64;
 /// One segment.
 #[derive(Clone, Debug)]
 pub(crate) struct Segment {
-    /// The first offset that it may hold; names its files.
+    /// The lowest offset that the segment may contain, which names its files.
     pub(crate) base_offset: i64,
     /// The offset after its last batch.
     pub(crate) next_offset: i64,
     /// Bytes in its `.log`.
     pub(crate) size_bytes: u64,
-    /// The largest timestamp in it, −1 where it has none.
+    /// The largest timestamp in the segment, or −1 if there is none.
     pub(crate) max_timestamp: i64,
-    /// The last offset of the first batch that has it.
+    /// The last offset of the first batch with that timestamp.
     pub(crate) offset_of_max_timestamp: i64,
-    /// The largest timestamp of its first batch, from which `segment.ms` counts; −1 where it is empty.
+    /// The largest timestamp of the first batch, from which `segment.ms` is measured, or −1 if the segment is empty.
     pub(crate) first_timestamp: i64,
-    /// Wall-clock time when it was made, or of recovery where that is not known.
+    /// The wall-clock time of the segment's creation, or of recovery if that is unknown.
     pub(crate) created_ms: i64,
-    /// Wall-clock time of the last append, or of recovery where that is not known.
+    /// The wall-clock time of the last append, or of recovery if that is unknown.
     pub(crate) last_append_ms: i64,
     /// Bytes appended since the last index entry.
     pub(crate) bytes_since_index: u64,
@@ -34,7 +35,7 @@ pub(crate) struct Segment {
     pub(crate) txn_index: Index<AbortedTransaction>,
 }
 
-/// A batch as the segment must know it.
+/// The fields of a batch that a segment needs for its metadata and indexes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BatchFacts {
     pub(crate) base_offset: i64,
@@ -61,8 +62,8 @@ impl Segment {
         }
     }
 
-    /// Whether a batch must go into another segment, when `pending_bytes` are about to be appended before it.
-    /// `rolled_after_ms` is `segment.ms` less this log's jitter.
+    /// Whether the segment must be rolled before `batch`, given that `pending_bytes` will be appended first.
+    /// `rolled_after_ms` is `segment.ms` minus this log's jitter.
     pub(crate) fn is_full_for(
         &self,
         batch: BatchFacts,
@@ -84,7 +85,7 @@ impl Segment {
             || self.indexes_are_full(config)
     }
 
-    /// Whether the batch's offsets can be told relative to the base offset, and none lies before it.
+    /// Whether the batch's offsets are at or above the base offset and fit into relative offsets.
     fn can_hold(&self, batch: BatchFacts) -> bool {
         self.base_offset <= batch.base_offset
             && batch
@@ -93,8 +94,8 @@ impl Segment {
                 .is_some_and(|relative| (0..=i64::from(i32::MAX)).contains(&relative))
     }
 
-    /// Kafka counts `segment.ms` from the first batch's timestamp to the new one's where both have one, so that a
-    /// replay of old data rolls as the data did; otherwise from when the segment was made.
+    /// As in Kafka, `segment.ms` is measured from the first batch's timestamp to the new batch's if both have one, so
+    /// that replayed data rolls as it originally did. Otherwise it is measured from the segment's creation.
     fn is_old(&self, batch_timestamp: i64, rolled_after_ms: u64, now_ms: i64) -> bool {
         let waited = if self.first_timestamp >= 0 && batch_timestamp >= 0 {
             batch_timestamp.saturating_sub(self.first_timestamp)
@@ -109,7 +110,7 @@ impl Segment {
         self.offset_index.len() >= limit / 8 || self.time_index.len().saturating_add(1) >= limit / 12
     }
 
-    /// Takes over a batch that is in the file now, with an index entry where one is due.
+    /// Accounts for a batch that was written to the file, and adds index entries if they are due.
     pub(crate) fn add(&mut self, batch: BatchFacts, index_interval_bytes: u64) {
         if self.size_bytes == 0 {
             self.first_timestamp = batch.max_timestamp;
@@ -132,7 +133,7 @@ impl Segment {
         self.next_offset = batch.last_offset.saturating_add(1);
     }
 
-    /// Indexes the largest timestamp so far, unless it is indexed already. Done once more when the segment closes.
+    /// Indexes the largest timestamp so far, unless it is already indexed. Also called when the segment is rolled.
     pub(crate) fn add_time_entry(&mut self) {
         let indexed = self.time_index.last().map_or(-1, |entry| entry.timestamp);
         if let (true, Some(relative_offset)) =

@@ -1,4 +1,5 @@
-//! Opening the log directories: lock, checkpoint, journal, listing; then recovery, partition by partition.
+//! Opens the log directories at startup. Locks each directory, reads its checkpoint and journals, lists its partitions,
+//! and then recovers them one by one. Also tracks the logs whose recovery failed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -17,9 +18,9 @@ use crate::manager::{ConfigSource, LogManager, ManagedDir};
 use crate::recovery::{Known, LastWriter, recover};
 use crate::{Log, LogConfig, LogError, ManagerOptions, kafka_checkpoint, names};
 
-/// Log directories that are being opened: locked and listed, their partitions waiting to be recovered.
+/// Log directories that are locked and listed, but whose partitions are not recovered yet.
 ///
-/// [`recover_next`](Self::recover_next) may be called from several threads until it says that nothing is left.
+/// Several threads may call [`recover_next`](Self::recover_next) until it returns false.
 pub struct StartingLogManager {
     disk: Arc<dyn Disk>,
     shared: Arc<Shared>,
@@ -40,47 +41,47 @@ struct Task {
 #[derive(Default)]
 pub(crate) struct Recovered {
     pub(crate) logs: BTreeMap<TopicPartition, Arc<Log>>,
-    /// Partitions that could not be recovered, so that no empty log takes their place.
+    /// Partitions that failed to recover. They are tracked so that no empty log replaces them.
     pub(crate) failed: BTreeMap<TopicPartition, FailedLog>,
-    /// Directories that are called like partitions and hold nothing of one.
+    /// Directories that are named like partitions but contain no partition files.
     pub(crate) others: BTreeSet<TopicPartition>,
 }
 
-/// The free space from which on a log is recovered that a full disk has kept from it: its indexes and small files.
+/// The free space required to retry a recovery that failed on a full disk. It covers indexes and small files.
 const ROOM_TO_RECOVER_BYTES: u64 = 64 << 20;
 
-/// Whether there is that much.
+/// Whether the directory has enough free space for a recovery.
 pub(crate) fn has_room(dir: &LogDir) -> bool {
     dir.disk.space(&dir.path).map_or(true, |space| ROOM_TO_RECOVER_BYTES <= space.usable_bytes)
 }
 
-/// How long a recovery is not tried again after it has found the disk full, in milliseconds: an attempt reads all of the
-/// log, which may take minutes, and nobody frees space by the second.
+/// The backoff after a recovery fails on a full disk, in milliseconds. An attempt reads the whole log, which can take
+/// minutes, and disk space is rarely freed within seconds.
 const RETRY_PAUSE_MS: u64 = 30_000;
 
-/// Where the next attempt stands to recover a log that could not be recovered.
+/// The state of the next attempt to recover a failed log.
 #[derive(Clone, Copy)]
 enum Attempt {
-    /// It begins as soon as there is room.
+    /// The attempt starts as soon as there is disk space.
     WithRoom,
-    /// It begins a pause after the last one has ended, which is when somebody looks next.
+    /// The last attempt failed. The backoff starts at the next check.
     AfterPause,
-    /// It begins as soon as there is room from then on.
+    /// The attempt starts after this time, as soon as there is disk space.
     NotBefore(MonotonicMs),
-    /// It is under way: nobody else touches the directory.
+    /// An attempt is running and has exclusive use of the directory.
     UnderWay,
-    /// The log was deleted while one was under way. None follows, and the directory goes with its end.
+    /// The log was deleted during an attempt. Its directory is removed when the attempt ends, and no other follows.
     Deleted,
 }
 
 /// A log that could not be recovered.
 #[derive(Clone)]
 pub(crate) struct FailedLog {
-    /// Why, the last time.
+    /// The error of the last attempt.
     pub(crate) error: LogError,
     dir: Arc<LogDir>,
-    /// What is known of it, for the next attempt or the next process. Nobody else writes to its directory, so that it holds
-    /// whatever becomes of other logs meanwhile.
+    /// The prior state, for the next attempt or the next process. Nothing else writes to the partition's directory, so
+    /// this stays valid however other logs change.
     known: Known,
     waits: bool,
     config: Arc<LogConfig>,
@@ -89,8 +90,8 @@ pub(crate) struct FailedLog {
 }
 
 impl FailedLog {
-    /// Whether there is something to be gained from another attempt, as the disk was full and is not any more; or
-    /// whether the directory is still to go. It is asked in every pass.
+    /// Whether maintenance has work for this log: retrying now that the disk is no longer full, or removing its deleted
+    /// directory. Called in every maintenance run.
     pub(crate) fn is_due(&mut self, now: Now, has_room: bool) -> bool {
         let is_time = match self.attempt {
             Attempt::WithRoom => true,
@@ -105,14 +106,15 @@ impl FailedLog {
         is_time && matches!(self.error, LogError::DiskFull { .. }) && has_room
     }
 
-    /// Whether nothing but room is missing, so that nobody can say yet whether it has lost anything. While there is one,
-    /// its directory's checkpoint stays as it is, and tells the next process what it told this one.
+    /// Whether the recovery failed only for lack of disk space, so that any data loss is still unknown. While this is
+    /// true, the directory's checkpoint is not replaced, so the next process starts from the same state.
     pub(crate) fn waits_for_room(&self) -> bool {
         self.waits && matches!(self.error, LogError::DiskFull { .. })
     }
 
-    /// Whether the directory's checkpoint, or its lack, tells the next process what no other would: while the log waits for room,
-    /// and where Kafka wrote it, whose own checkpoints are not believed beside one of ours.
+    /// Whether the directory's checkpoint, or its absence, must be preserved for the next process. That is the case
+    /// while the log waits for disk space. It is also the case if Kafka wrote the log, because Kafka's checkpoints are
+    /// ignored once Chronik has written one.
     pub(crate) fn needs_checkpoint(&self) -> bool {
         self.waits_for_room() || self.known.last_writer != LastWriter::Chronik
     }
@@ -125,12 +127,12 @@ impl FailedLog {
         &self.known
     }
 
-    /// Whether its directory belongs to an attempt.
+    /// Whether a recovery attempt owns the directory.
     pub(crate) fn is_being_recovered(&self) -> bool {
         matches!(self.attempt, Attempt::UnderWay | Attempt::Deleted)
     }
 
-    /// Notes that it was deleted while an attempt is under way.
+    /// Records that the log was deleted during an attempt.
     pub(crate) fn mark_deleted(&mut self) {
         self.attempt = Attempt::Deleted;
     }
@@ -139,7 +141,7 @@ impl FailedLog {
         matches!(self.attempt, Attempt::Deleted)
     }
 
-    /// An attempt begins, unless the log is deleted: what is given needs no lock for it.
+    /// Starts an attempt, unless the log was deleted. Returns a copy, so that the recovery can run without a lock.
     pub(crate) fn begin_attempt(&mut self) -> Option<Self> {
         if self.is_deleted() {
             return None;
@@ -148,13 +150,13 @@ impl FailedLog {
         Some(self.clone())
     }
 
-    /// An attempt has failed.
+    /// Records a failed attempt.
     pub(crate) fn end_attempt(&mut self, error: LogError) {
         self.attempt = Attempt::AfterPause;
         self.error = error;
     }
 
-    /// Recovers the log with what is known of it, under the topic's configuration when the process started.
+    /// Recovers the log from its prior state, with the topic's configuration as of startup.
     pub(crate) fn recover(self, partition: &TopicPartition) -> Result<Log, LogError> {
         recover(&self.dir, partition, self.known, self.config, self.now)
     }
@@ -184,13 +186,15 @@ impl StartingLogManager {
         Ok(starting)
     }
 
-    /// Sets who is told, once and from the thread that finds out, that records are gone which were in the logs when the
-    /// last process ended, and which no power loss has taken: files that are missing, shorter than they were, damaged
-    /// or not to be read. It is told before the recovery changes what shows it, so that a process that ends meanwhile has
-    /// told it too. Whoever else has copies must not count on these. Only the first listener counts.
+    /// Sets the callback for data loss: records that the logs had when the previous process exited are gone, for a
+    /// reason other than a power loss. That covers missing, shortened, corrupt and unreadable files. Other replicas
+    /// must then not rely on this broker's copies.
+    ///
+    /// The callback runs once, on the thread that detects the loss. It runs before recovery changes the evidence, so
+    /// that a crash in between cannot hide the loss. Only the first call of this method has an effect.
     pub fn set_loss_listener(&self, listener: Box<dyn Fn() + Send + Sync>) {
         let is_first = self.shared.loss_listener.set(listener).is_ok();
-        debug_assert!(is_first, "a process listens once");
+        debug_assert!(is_first, "the loss listener is set only once");
         if self.shared.has_lost_records()
             && let Some(tell) = self.shared.loss_listener.get()
         {
@@ -198,12 +202,12 @@ impl StartingLogManager {
         }
     }
 
-    /// How many partitions there are to recover in all.
+    /// The total number of partitions to recover.
     pub fn partition_count(&self) -> usize {
         self.tasks.len()
     }
 
-    /// Recovers one more partition. False when there is none left to begin with.
+    /// Recovers the next partition. Returns false if none is left to start.
     pub fn recover_next(&self, now: Now) -> bool {
         let at = self.next_task.fetch_add(1, Ordering::Relaxed);
         let Some(task) = self.tasks.get(at).and_then(|task| task.lock().take()) else { return false };
@@ -225,7 +229,7 @@ impl StartingLogManager {
                 if !waits {
                     self.shared.note_loss();
                 }
-                // Where there was room this was an attempt like any other.
+                // If there seemed to be enough space, back off as after any other failed attempt.
                 let attempt = if waits { Attempt::WithRoom } else { Attempt::AfterPause };
                 let failed = FailedLog { error, dir, known: kept, waits, config, now, attempt };
                 self.recovered.lock().failed.insert(partition, failed);
@@ -234,13 +238,13 @@ impl StartingLogManager {
         true
     }
 
-    /// Recovers what is left and gives the manager.
+    /// Recovers the remaining partitions and returns the manager.
     pub fn finish(self, now: Now) -> Arc<LogManager> {
         while self.recover_next(now) {}
         let recovered = self.recovered.into_inner();
         for home in &self.dirs {
             home.dir.sync_recovery();
-            // What could not be recovered is not written anew either, and the next process has to know.
+            // Logs that failed to recover were not rewritten, so keep the marker for the next process.
             if !recovered.failed.values().any(|failed| Arc::ptr_eq(&failed.dir, &home.dir)) {
                 home.dir.forget_failed_sync();
             }
@@ -261,7 +265,7 @@ impl StartingLogManager {
         for damaged in &loaded.damaged {
             tracing::warn!(path = %damaged.display(), "the checkpoint is corrupt; recovering its state from the logs");
         }
-        // Nobody knows then how long the logs were.
+        // Without a checkpoint the logs' previous lengths are unknown, so assume data loss.
         if loaded.checkpoint.is_none() && !loaded.damaged.is_empty() {
             self.shared.note_loss();
         }
@@ -275,8 +279,8 @@ impl StartingLogManager {
         let mut kafka_log_start = read_kafka(names::LOG_START_CHECKPOINT);
         let mut kafka_high_watermark = read_kafka(names::HIGH_WATERMARK_CHECKPOINT);
         let cleaned_up_to = read_kafka(names::CLEANER_CHECKPOINT);
-        // Chronik leaves such files behind too when it ends, and they say what its checkpoint says. Where they say more,
-        // Kafka has come and gone since, and that checkpoint is of a time before.
+        // Chronik also writes these files at shutdown, and they then match its checkpoint. If they are ahead of it,
+        // Kafka has run on this directory since, and the checkpoint is stale.
         let was_kafka_here = loaded.checkpoint.as_ref().is_some_and(|checkpoint| {
             checkpoint.clean && knows_more(&kafka_log_start, &kafka_high_watermark, checkpoint)
         });
@@ -292,7 +296,7 @@ impl StartingLogManager {
         let has_clean_file = entries.iter().any(|entry| entry.name == names::CLEAN_SHUTDOWN);
         if has_clean_file {
             disk.remove_file(&clean_file).map_err(failed("remove", &clean_file))?;
-            // From now on the checkpoint is not the last word any more, whatever a power loss brings back.
+            // Make the removal durable: the clean checkpoint must not be trusted again after a later power loss.
             disk.sync_dir(path).map_err(failed("sync", path))?;
         }
         let last_writer = match (is_kafkas, has_clean_file) {
@@ -304,7 +308,7 @@ impl StartingLogManager {
         let checkpoint = loaded.checkpoint.filter(|_| !was_kafka_here).unwrap_or_default();
         let boot_id = &self.shared.options.boot_id;
         let rebooted = boot_id.is_empty() || checkpoint.boot_id != *boot_id;
-        // A restart of the machine leaves what is on the disk, but is not always told from the first start of all.
+        // The marker is unnecessary after a reboot, but a reboot cannot always be distinguished from a first startup.
         let has_failed_sync = entries.iter().any(|entry| entry.name == names::SYNC_FAILED);
         if has_failed_sync {
             tracing::warn!(dir = %path.display(), "a sync failed before the restart; rewriting all data that may not be on disk");
@@ -324,9 +328,9 @@ impl StartingLogManager {
         for &found in journals.iter().filter(|&&found| known_generation <= found) {
             read_journal(&*disk, path, found, &mut notes);
         }
-        // Notes are only ever added to a journal of this process's own, never behind the torn end of another.
+        // Always start a new journal, so that entries are never appended after the torn end of an old one.
         dir.start_journal(generation + 1);
-        // They stay until there is a checkpoint, and this process may not live to make one either.
+        // The old journals stay until the next checkpoint, which this process may not reach either.
         dir.take_room_of_older_journals();
         for entry in entries.iter().filter(|entry| entry.is_dir) {
             if entry.name.ends_with(names::DELETE_DIR) {
@@ -359,7 +363,7 @@ impl StartingLogManager {
     }
 
     fn add_task(&mut self, task: Task) {
-        // The first directory has each partition once.
+        // The first directory cannot have duplicates.
         let others = if self.dirs.is_empty() { [].as_slice() } else { self.tasks.as_slice() };
         let twice = others.iter().find_map(|other| {
             let other = other.lock();
@@ -375,7 +379,7 @@ impl StartingLogManager {
     }
 }
 
-/// Whether Kafka's files say more of any partition than a checkpoint does.
+/// Whether Kafka's checkpoint files are ahead of `checkpoint` for any partition.
 fn knows_more(
     log_starts: &BTreeMap<TopicPartition, i64>,
     high_watermarks: &BTreeMap<TopicPartition, i64>,
@@ -392,7 +396,7 @@ fn knows_more(
         || is_beyond(high_watermarks, |entry| entry.high_watermark)
 }
 
-/// Makes a log directory where there is none, and makes its name durable: everything else hangs on it.
+/// Creates a log directory if needed, and syncs its parents. The durability of all its contents depends on that.
 fn make_dir(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     let mut missing = Vec::new();
     for ancestor in path.ancestors().take_while(|ancestor| !ancestor.as_os_str().is_empty()) {

@@ -1,23 +1,23 @@
-//! Counters of what the logs do, for the metrics.
+//! Counters of log activity, for metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 macro_rules! counters {
     ($($(#[$doc:meta])* $name:ident),* $(,)?) => {
-        /// Counters that only grow, and two gauges; read them at any time.
+        /// Monotonic counters and two gauges, which can be read at any time.
         #[derive(Debug, Default)]
         pub struct LogCounters {
             $($(#[$doc])* pub(crate) $name: AtomicU64,)*
         }
 
-        /// The counters at one moment.
+        /// A snapshot of the counters.
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
         pub struct LogStats {
             $($(#[$doc])* pub $name: u64,)*
         }
 
         impl LogCounters {
-            /// Reads them all.
+            /// Reads all counters.
             pub fn snapshot(&self) -> LogStats {
                 LogStats { $($name: self.$name.load(Ordering::Relaxed),)* }
             }
@@ -30,19 +30,19 @@ counters! {
     appended_batch_count,
     /// Bytes appended.
     appended_bytes,
-    /// Writes that appended them.
+    /// Write calls for appends.
     append_write_count,
     /// Batches that were duplicates of earlier ones.
     duplicate_batch_count,
-    /// Reads answered from memory.
+    /// Reads served from memory.
     read_from_memory_count,
-    /// Reads answered by a file region.
+    /// Reads served from a segment file.
     read_from_file_count,
     /// Segments rolled.
     rolled_segment_count,
     /// Segments deleted by retention or `DeleteRecords`.
     deleted_segment_count,
-    /// Logs cleaned by compaction, each clean counted.
+    /// Completed compaction passes.
     clean_count,
     /// Bytes that compaction has read and written.
     clean_io_bytes,
@@ -50,17 +50,17 @@ counters! {
     uncleanable_count,
     /// Gauge: logs that keep expired tombstones or transaction markers for another replica.
     retaining_count,
-    /// Bytes that the scrubber has looked through.
+    /// Bytes that the scrubber has verified.
     scrubbed_bytes,
-    /// Batches that it has found damaged.
+    /// Corrupt batches that the scrubber has found.
     damaged_batch_count,
-    /// Damaged places that another replica's bytes have repaired.
+    /// Corrupt ranges repaired from another replica.
     repaired_batch_count,
     /// File syncs.
     sync_count,
     /// Checkpoints written.
     checkpoint_count,
-    /// Appends refused for want of disk space.
+    /// Appends rejected for lack of disk space.
     disk_full_count,
 }
 

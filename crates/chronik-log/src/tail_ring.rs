@@ -1,4 +1,4 @@
-//! The batches that were appended last, kept in memory for the readers at the log's end.
+//! An in-memory cache of a log's most recent batches, for readers at the end of the log.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -6,19 +6,21 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::{Bytes, BytesMut};
 
-/// A batch smaller than this is copied out of the request that brought it: the rest of the request and what shares its memory would
-/// take as much again. A larger one is kept as it is, since the broker hands over none that is less than half of its request.
+/// Batches smaller than this are copied, because a reference would keep the whole request buffer alive, which can
+/// double the memory use. Larger batches are kept by reference: the broker passes none that is less than half of its
+/// request.
 const COPY_BELOW_BYTES: usize = 2 * 1024;
-/// Copies share a block of this part of the ring's bytes, so that little lies unused in its first and its last block.
+/// Copies share blocks of this fraction of the ring's size, so that the first and last blocks waste little memory.
 const BLOCK_DIVISOR: u64 = 16;
-/// The largest block of copies. The budget does not count what is unused of a ring's first and last block.
+/// The maximum block size. The budget does not count the unused parts of a ring's first and last blocks.
 const BLOCK_BYTES_MAX: u64 = 8 * 1024;
-/// A batch opens a block only where that holds so many of its length, so the batch leaves no more than this part of the last one unused.
+/// A new block is allocated only if it fits this many batches of the current size. This bounds the unused part of the
+/// previous block.
 const BATCHES_IN_BLOCK_MIN: usize = 4;
-/// What a batch costs beyond its bytes: its entry in a queue that is half full. For small batches this is most of the memory.
+/// The overhead per batch: its entry in a half-full queue. For small batches this is most of the memory.
 const ENTRY_BYTES: u64 = 2 * size_of::<RingBatch>() as u64;
 
-/// Memory that all tail rings share, counted where it is held.
+/// The memory budget that all tail rings share.
 #[derive(Debug)]
 pub struct MemoryBudget {
     limit_bytes: u64,
@@ -31,12 +33,12 @@ impl MemoryBudget {
         Self { limit_bytes, used_bytes: AtomicU64::new(0) }
     }
 
-    /// Bytes held now.
+    /// The bytes in use.
     pub fn used_bytes(&self) -> u64 {
         self.used_bytes.load(Ordering::Relaxed)
     }
 
-    /// Takes `bytes` where they are left.
+    /// Takes `bytes` from the budget. Returns false if too few are left.
     pub(crate) fn try_take(&self, bytes: u64) -> bool {
         self.used_bytes
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |used| {
@@ -58,12 +60,12 @@ pub(crate) struct RingBatch {
     pub(crate) bytes: Bytes,
 }
 
-/// The last batches of one log, without a gap up to the log's end.
+/// The most recent batches of one log. They are contiguous and reach the log end offset.
 #[derive(Debug)]
 pub(crate) struct TailRing {
     batches: VecDeque<RingBatch>,
     bytes: u64,
-    /// What is left of the block that small batches are copied into.
+    /// The unused part of the block into which small batches are copied.
     block: BytesMut,
     budget: Arc<MemoryBudget>,
 }
@@ -73,8 +75,8 @@ impl TailRing {
         Self { batches: VecDeque::new(), bytes: 0, block: BytesMut::new(), budget }
     }
 
-    /// Adds a batch at the end; older ones go to make room. When there is no room even so, the ring ends up empty:
-    /// it must never have a gap before the log's end.
+    /// Appends a batch and evicts older ones as needed. If the batch still does not fit, the ring is left empty,
+    /// because it must never have a gap before the log end offset.
     pub(crate) fn push(&mut self, base_offset: i64, last_offset: i64, bytes: &Bytes, bytes_max: u64) {
         let len = bytes.len() as u64;
         while self.bytes.saturating_add(len) > bytes_max && self.pop_front() {}
@@ -91,14 +93,14 @@ impl TailRing {
         self.batches.push_back(RingBatch { base_offset, last_offset, bytes });
     }
 
-    /// Copies a small batch behind the one before it: a ring of 160 kB has one allocation for 81 batches of 100 bytes.
+    /// Copies a small batch into a shared block. In a ring of 160 kB, one allocation holds 81 batches of 100 bytes.
     fn copy(&mut self, batch: &[u8]) -> Bytes {
         if self.block.capacity() < batch.len() {
             let block_bytes = usize::try_from((self.bytes / BLOCK_DIVISOR).min(BLOCK_BYTES_MAX)).unwrap_or(0);
             if block_bytes / BATCHES_IN_BLOCK_MIN < batch.len() {
                 return Bytes::copy_from_slice(batch);
             }
-            // Whole batches of this length, since the next ones are most often as long.
+            // Round down to a multiple of this batch's size, because the next batches usually have the same size.
             let unused_bytes = block_bytes.checked_rem(batch.len()).unwrap_or(0);
             self.block = BytesMut::with_capacity(block_bytes - unused_bytes);
         }
@@ -121,7 +123,7 @@ impl TailRing {
         }
     }
 
-    /// The batches from the one that holds `offset` on, or `None` where the ring does not reach back so far.
+    /// The batches starting with the one that contains `offset`, or `None` if the ring does not reach back that far.
     pub(crate) fn batches_from(&self, offset: i64) -> Option<impl Iterator<Item = &RingBatch>> {
         if self.batches.front()?.base_offset > offset {
             return None;
@@ -130,12 +132,12 @@ impl TailRing {
         Some(self.batches.range(first..))
     }
 
-    /// Drops what ends below `offset`: the file has something else there now.
+    /// Drops the batches that end below `offset`, after compaction has changed them on disk.
     pub(crate) fn forget_below(&mut self, offset: i64) {
         while self.batches.front().is_some_and(|batch| batch.last_offset < offset) && self.pop_front() {}
     }
 
-    /// Drops what reaches `offset`.
+    /// Drops the batches that end at or after `offset`.
     pub(crate) fn truncate(&mut self, offset: i64) {
         while self.batches.back().is_some_and(|batch| batch.last_offset >= offset) {
             if let Some(batch) = self.batches.pop_back() {
@@ -165,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn old_batches_make_room_for_new_ones() {
+    fn new_batches_evict_old_ones() {
         let budget = Arc::new(MemoryBudget::new(1000));
         let mut ring = TailRing::new(Arc::clone(&budget));
         for batch in 0..10_i64 {
@@ -178,7 +180,7 @@ mod tests {
         assert_eq!(offsets(&ring, 85), Some(vec![80, 90]));
         assert_eq!(offsets(&ring, 100), Some(vec![]));
         ring.forget_below(79);
-        assert_eq!(offsets(&ring, 70), Some(vec![70, 80, 90]), "a batch goes as a whole");
+        assert_eq!(offsets(&ring, 70), Some(vec![70, 80, 90]), "only whole batches are evicted");
         ring.truncate(90);
         assert_eq!(offsets(&ring, 70), Some(vec![70, 80]));
         ring.forget_below(80);
@@ -216,7 +218,7 @@ mod tests {
             let is_same_block = [left_at, left_at.wrapping_add(len)].contains(&ring.block.as_ptr());
             abandoned_bytes += if is_same_block { 0 } else { left_bytes };
         }
-        assert!(abandoned_bytes < 100_000, "{abandoned_bytes} bytes unused beside 1,050,000");
+        assert!(abandoned_bytes < 100_000, "{abandoned_bytes} bytes unused for 1,050,000 bytes of batches");
     }
 
     #[test]
@@ -227,7 +229,7 @@ mod tests {
         other.push(0, 0, &Bytes::from(vec![0; 100]), 1000);
         ring.push(0, 0, &Bytes::from(vec![0; 100]), 1000);
         ring.push(1, 1, &Bytes::from(vec![0; 100]), 1000);
-        assert_eq!(offsets(&ring, 1), Some(vec![1]), "the shared budget pushed the first one out");
+        assert_eq!(offsets(&ring, 1), Some(vec![1]), "the shared budget evicted the first batch");
         ring.push(2, 2, &Bytes::from(vec![0; 200]), 1000);
         assert_eq!(offsets(&ring, 2), None);
         drop(other);

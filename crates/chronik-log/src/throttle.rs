@@ -1,17 +1,17 @@
-//! Bounding what background work reads and writes, without a clock and without sleeping: each piece of work moves the time
-//! before which the next one is not to begin.
+//! Rate-limits background I/O without reading a clock or sleeping. Each piece of work postpones the earliest start of
+//! the next one.
 
 use chronik_types::MonotonicMs;
 
-/// When the next piece of work may begin.
+/// Tracks when the next piece of work may start.
 #[derive(Debug, Default)]
 pub(crate) struct Throttle {
-    /// Milliseconds, with their fraction, so that small pieces count too.
+    /// Fractional milliseconds, so that small amounts of work count too.
     free_at_ms: f64,
 }
 
 impl Throttle {
-    /// Counts `bytes` that were read or written, and gives the time from which on there may be more.
+    /// Accounts for `bytes` of I/O, and returns the earliest time for more.
     pub(crate) fn spend(&mut self, now: MonotonicMs, bytes: u64, bytes_per_second: f64) -> MonotonicMs {
         let now_ms = as_f64(now.0);
         if bytes_per_second <= 0.0 || !bytes_per_second.is_finite() {
@@ -23,7 +23,7 @@ impl Throttle {
     }
 }
 
-#[expect(clippy::cast_precision_loss, reason = "a rate is no more exact than this")]
+#[expect(clippy::cast_precision_loss, reason = "the rate does not need full precision")]
 fn as_f64(value: u64) -> f64 {
     value as f64
 }

@@ -1,4 +1,5 @@
-//! Cutting a log: at its end when a replica diverged from its leader, at its start when records are deleted.
+//! Truncates a log: at the end when a follower has diverged from its leader, and at the start for `DeleteRecords` and
+//! retention.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use crate::segment::Segment;
 use crate::txn_index::AbortedTransaction;
 use crate::{LogError, names};
 
-/// How often the place of a cut is looked for again until it is found where it was the last time.
+/// The maximum number of rereads to get the same truncation point twice in a row.
 const CUT_READS_MAX: usize = 4;
 
 /// Where a log ends after a truncation.
@@ -31,8 +32,8 @@ struct NewEnd {
 }
 
 impl Log {
-    /// Cuts the log so that it ends at or before `offset`, and forgets the leader epochs that begin at or after its new
-    /// end. False where it ended there already.
+    /// Truncates the log so that it ends at or before `offset`, and drops the leader epochs that start at or after the
+    /// new end. Returns false if no records had to be removed.
     pub fn truncate_to(&self, now: Now, offset: Offset) -> Result<bool, LogError> {
         let _reshaping = self.reshaping.lock();
         let _syncing = self.syncing.lock();
@@ -40,13 +41,13 @@ impl Log {
         self.check_usable()?;
         if self.log_end_offset() <= offset {
             if self.log_end_offset() == offset {
-                // An epoch that begins here has no records, and the leader does not know it.
+                // Drop an epoch that starts here: it has no records, and the leader does not know it.
                 let mut epochs = self.view.lock().epochs.clone();
                 if epochs.truncate_from_end(offset.get()) {
                     self.store_epochs(&mut writer, epochs)?;
                 }
             }
-            // An earlier cut may have failed to write down where holes are left.
+            // An earlier truncation may have failed to update the `hole` file.
             self.close_hole(self.log_end_offset().get())?;
             return Ok(false);
         }
@@ -54,7 +55,7 @@ impl Log {
         let log_start_offset = self.log_start_offset();
         if offset <= log_start_offset || first.is_none_or(|first| offset.get() <= first) {
             self.clear(&mut writer, now, offset.get())?;
-            // What may be missing before it may be missing still: the leader's start tells.
+            // Keep earlier holes. The leader's log start offset shows whether those records are missing.
             self.close_hole(offset.get())?;
             return Ok(true);
         }
@@ -66,9 +67,10 @@ impl Log {
             self.close_hole(log_start_offset.get())?;
             return Ok(true);
         };
-        // Before anything changes: a log that is cut and remembers what it has lost takes that for duplicates.
+        // Rebuild the producer state before changing anything. A truncated log with the old state would treat retries
+        // of the removed batches as duplicates.
         let producers = self.producers_at(&mut writer, end_offset)?;
-        // Whatever is appended after the cut is under the same note.
+        // This entry also covers the appends after the truncation.
         writer.noted_generation = Some(self.note(NoteKind::Cut, end_offset)?);
         let gone = {
             let mut view = self.view.lock();
@@ -90,7 +92,7 @@ impl Log {
         }
         let are_snapshots_gone = self.remove_snapshots(&mut writer, |snapshot| end_offset < snapshot)?;
         if !gone.is_empty() || are_snapshots_gone {
-            // Or a power loss might bring one of them back behind what is appended now: segments, and what producers had sent.
+            // Otherwise a power loss could bring back a removed segment or producer snapshot after new appends.
             self.sync_names()?;
         }
         self.cut_segment(&mut writer, &*file, &mut last, end_bytes, end_offset)?;
@@ -105,7 +107,7 @@ impl Log {
         Ok(true)
     }
 
-    /// Throws everything away and starts at `offset`.
+    /// Deletes all data and restarts the log at `offset`.
     pub fn truncate_fully_and_start_at(&self, now: Now, offset: Offset) -> Result<(), LogError> {
         let _reshaping = self.reshaping.lock();
         let _syncing = self.syncing.lock();
@@ -135,7 +137,7 @@ impl Log {
             self.retire_segment(writer, now, segment.base_offset, 0)?;
         }
         if self.remove_snapshots(writer, |_| true)? || !gone.is_empty() {
-            // Or a power loss might bring one of them back, and the log would begin with it.
+            // Otherwise a power loss could bring back a removed file, and the log would start with it.
             self.sync_names()?;
         }
         writer.unsynced.clear();
@@ -146,8 +148,8 @@ impl Log {
         self.store_or_owe_epochs(writer, epochs)
     }
 
-    /// Moves the log's start to `offset` (KIP-107), which must not be above the high watermark, and gives the new
-    /// start. Whole segments before it go with the next maintenance.
+    /// Advances the log start offset to `offset` (KIP-107), which must not exceed the high watermark, and returns the
+    /// new log start offset. The next maintenance run deletes the segments below it.
     pub fn delete_records(&self, offset: Offset) -> Result<Offset, LogError> {
         let mut writer = self.writer.lock();
         self.check_usable()?;
@@ -158,14 +160,14 @@ impl Log {
         if offset <= log_start_offset {
             return Ok(log_start_offset);
         }
-        // The journal has it before the client has its answer, if there is room: deleted records do not come back.
+        // Journal the offset before responding, unless the disk is full, so that deleted records do not reappear.
         self.note_start(offset.get())?;
         self.move_start(&mut writer, offset.get())?;
         self.dir.mark_start_moved();
         Ok(offset)
     }
 
-    /// Lets the log start at `offset` from now on.
+    /// Advances the log start offset to `offset`.
     pub(crate) fn move_start(&self, writer: &mut Writer, offset: i64) -> Result<(), LogError> {
         self.log_start_offset.fetch_max(offset, Ordering::AcqRel);
         self.high_watermark.fetch_max(offset, Ordering::AcqRel);
@@ -176,15 +178,15 @@ impl Log {
         if epochs.entries().len() < epoch_count {
             self.store_or_owe_epochs(writer, epochs)?;
         } else {
-            // The file may go on saying that epoch 3 begins at 0 where the log begins at 500: each recovery cuts the epochs to the log's
-            // start. Replacing it can wait for the disk, and appends would wait too.
+            // Skip rewriting the file, which could block appends on the disk. It may say that epoch 3 starts at 0 while
+            // the log starts at 500, because every recovery truncates the epochs to the log start offset.
             self.view.lock().epochs = epochs;
         }
         self.dir.mark_changed();
         Ok(())
     }
 
-    /// Takes a segment's files out of the log: they lose their names now and are removed after the delay.
+    /// Renames a segment's files to `.deleted` and schedules their removal after `delay_ms`.
     pub(crate) fn retire_segment(
         &self,
         writer: &mut Writer,
@@ -196,7 +198,7 @@ impl Log {
         writer.dir_unsynced = true;
         writer.snapshots.remove(&base_offset);
         let due = now.monotonic.plus_ms(delay_ms);
-        // The data goes last: a segment that still has its data is whole again after a restart.
+        // Rename the data file last: as long as it exists, recovery can rebuild the other files.
         let extensions = [names::SNAPSHOT, names::TXN_INDEX, names::TIME_INDEX, names::INDEX, names::LOG];
         for extension in extensions {
             let path = self.file_path(base_offset, extension);
@@ -204,7 +206,7 @@ impl Log {
             match self.dir.disk.rename(&path, &retired) {
                 Ok(()) => self.dir.removals.push_file(due, retired),
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-                // Even a new name can want space; without it the file goes at once.
+                // Even a rename can need disk space. If there is none, remove the file immediately.
                 Err(error) if is_disk_full(&error) => {
                     let removed = self.dir.disk.remove_file(&path);
                     removed.map_err(|source| self.dir.cut_failed("remove", &path, source))?;
@@ -245,16 +247,16 @@ impl Log {
         Ok(end.filter(|end| self.log_start_offset().get() <= end.end_offset))
     }
 
-    /// Where a segment ends, in bytes and as an offset, once what holds `offset` or more is cut off.
+    /// Returns the size and end offset that a segment has after removing all batches that reach `offset`.
     ///
-    /// Headers are not held against checksums here, and a bit that flips on its way from the disk must not decide what
-    /// goes: what is found must be found twice.
+    /// This reads headers without a CRC check. A bit that flips during a read must not determine the truncation point,
+    /// so two consecutive reads must agree.
     fn find_cut(&self, file: &dyn DiskFile, segment: &Segment, offset: i64) -> Result<(u64, i64), LogError> {
         let base_offset = segment.base_offset;
         let failed = |error| self.read_failed(base_offset, error);
         let file_number = self.view.lock().file_number;
         let find = || {
-            // The batch before the one that goes is looked at too: where it ends, the log ends.
+            // Include the batch before the first removed one, because its end becomes the log end offset.
             let from =
                 self.position_before(file_number, base_offset, segment.size_bytes, offset.saturating_sub(1))?;
             find_end(file, from, segment, offset)
@@ -270,7 +272,7 @@ impl Log {
         Err(LogError::Corrupt { path: self.file_path(base_offset, names::LOG), position: found.0, source })
     }
 
-    /// Cuts the last segment, which ends there then.
+    /// Truncates the segment that becomes the active one, and its indexes.
     fn cut_segment(
         &self,
         writer: &mut Writer,
@@ -283,7 +285,7 @@ impl Log {
         let path = self.file_path(base_offset, names::LOG);
         if end_bytes < segment.size_bytes {
             file.truncate(end_bytes).map_err(|source| self.dir.cut_failed("truncate", &path, source))?;
-            // What is appended now must not come to lie before, or between, batches that the power brings back.
+            // Sync, so that a power loss cannot bring back truncated batches after or between new ones.
             file.sync_data().map_err(|source| self.dir.sync_failed(&path, source))?;
         }
         let relative = segment.relative(end_offset).unwrap_or(0);
@@ -292,7 +294,7 @@ impl Log {
         segment.next_offset = end_offset;
         refresh_max_timestamp(segment, file).map_err(|error| {
             let error = self.read_failed(base_offset, error);
-            // The file is shorter already than the log knows.
+            // The file is already shorter than the in-memory state says.
             self.dir.take_offline(&error);
             error
         })?;
@@ -337,7 +339,8 @@ impl Log {
         }
     }
 
-    /// Sets the log's end after a cut, and what must not lie beyond it.
+    /// Sets the log end offset after a truncation, and caps the high watermark, the recovery point and the leader
+    /// epochs at it.
     fn end_at(&self, writer: &mut Writer, end_offset: i64) -> Result<(), LogError> {
         let mut epochs = {
             let view = self.view.lock();
@@ -367,7 +370,7 @@ impl Log {
         Ok(producers)
     }
 
-    /// Removes snapshots, and says whether there were any.
+    /// Removes the snapshots that match `is_removed`, and returns whether there were any.
     pub(crate) fn remove_snapshots(
         &self,
         writer: &mut Writer,
@@ -376,7 +379,7 @@ impl Log {
         let (remove, keep): (BTreeSet<i64>, BTreeSet<i64>) =
             writer.snapshots.iter().partition(|&&snapshot| gone(snapshot));
         writer.snapshots = keep;
-        // Names that came back with the power would be believed.
+        // Recovery would trust snapshots that a power loss brought back.
         writer.dir_unsynced |= !remove.is_empty();
         for &snapshot in &remove {
             let path = self.file_path(snapshot, names::SNAPSHOT);
@@ -387,8 +390,8 @@ impl Log {
     }
 }
 
-/// See [`Log::find_cut`]; `from` is a batch's position. The end is not beyond what is there: where offsets are missing at
-/// the end, the leader tells what follows them.
+/// See [`Log::find_truncation_point`]. `from` is the position of a batch. The new end offset never extends into an
+/// offset gap, so the follower refetches that range from the leader.
 fn find_end(file: &dyn DiskFile, from: u64, segment: &Segment, offset: i64) -> Result<(u64, i64), ScanError> {
     let mut walker = BatchWalker::headers(file, from, segment.size_bytes);
     let mut behind = (from == 0).then_some(segment.base_offset);
@@ -401,7 +404,7 @@ fn find_end(file: &dyn DiskFile, from: u64, segment: &Segment, offset: i64) -> R
     Ok((segment.size_bytes, behind.unwrap_or(offset)))
 }
 
-/// Finds a cut segment's largest timestamp: the time index knows it up to its last entry, the rest is walked.
+/// Recomputes the largest timestamp of a truncated segment from the last time index entry and the batches after it.
 fn refresh_max_timestamp(segment: &mut Segment, file: &dyn DiskFile) -> Result<(), ScanError> {
     let indexed = segment.time_index.last();
     segment.max_timestamp = indexed.map_or(-1, |entry| entry.timestamp);

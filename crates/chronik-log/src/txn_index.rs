@@ -1,14 +1,15 @@
-//! `.txnindex`, in Kafka's format: the aborted transactions whose markers lie in a segment.
+//! The transaction index (`.txnindex`), in Kafka's format, and `read_committed` reads. The index lists the aborted
+//! transactions whose markers are in a segment.
 //!
-//! | bytes | what they hold |
+//! | Bytes | Field |
 //! |---|---|
-//! | 2 | the version, 0 |
-//! | 8 | the producer |
-//! | 8 | the transaction's first offset |
-//! | 8 | its marker's offset |
-//! | 8 | up to where everything was decided once it had ended |
+//! | 2 | version, 0 |
+//! | 8 | producer id |
+//! | 8 | first offset of the transaction |
+//! | 8 | offset of its marker |
+//! | 8 | last stable offset after the abort |
 //!
-//! Entries stand in the order of their markers. A segment without any has no such file.
+//! Entries are sorted by marker offset. A segment without aborted transactions has no such file.
 
 use std::io;
 use std::ops::Range;
@@ -30,13 +31,14 @@ const ENTRIES_READ: u32 = 1024;
 /// A transaction that was aborted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AbortedTransaction {
-    /// Whose it was.
+    /// The producer.
     pub producer_id: ProducerId,
     /// The offset of its first record.
     pub first_offset: Offset,
     /// The offset of its marker.
     pub marker_offset: Offset,
-    /// Where the first transaction began that was open when this one had ended, or the offset behind the marker.
+    /// The first offset of the earliest transaction that was still open after this one ended, or the offset after the
+    /// marker.
     pub last_stable_offset: Offset,
 }
 
@@ -53,7 +55,7 @@ impl IndexEntry for AbortedTransaction {
 
     fn decode(bytes: &[u8]) -> Option<Self> {
         let mut reader = ByteReader::new(bytes);
-        // A later version may only append fields, and none is known.
+        // A later version could only append fields, but none exists yet.
         (reader.read_i16()? == VERSION).then_some(())?;
         Some(Self {
             producer_id: ProducerId(reader.read_i64()?),
@@ -64,7 +66,7 @@ impl IndexEntry for AbortedTransaction {
     }
 }
 
-/// Reads entries of a file, fewer where it is shorter or one of them is none.
+/// Reads a range of entries. Stops early at the end of the file or at an invalid entry.
 pub(crate) fn read_entries(file: &dyn DiskFile, range: Range<u32>) -> io::Result<Vec<AbortedTransaction>> {
     let count = range.end.saturating_sub(range.start) as usize;
     let mut bytes = vec![0; count * AbortedTransaction::BYTES];
@@ -73,14 +75,14 @@ pub(crate) fn read_entries(file: &dyn DiskFile, range: Range<u32>) -> io::Result
     Ok(bytes.chunks_exact(AbortedTransaction::BYTES).map_while(AbortedTransaction::decode).collect())
 }
 
-/// The entries of one segment, as a search goes on with them without the view's lock.
+/// A snapshot of one segment's index, so that a search can continue without the view lock.
 struct Part {
     base_offset: i64,
     on_disk_count: u32,
     tail: Vec<AbortedTransaction>,
 }
 
-/// Collects what a reader of a range must know.
+/// Collects the aborted transactions that overlap an offset range.
 struct Search {
     from: Offset,
     to: Offset,
@@ -88,7 +90,7 @@ struct Search {
 }
 
 impl Search {
-    /// Takes entries in; false once what follows can hold nothing more.
+    /// Adds the overlapping entries. Returns false once no later entry can overlap the range.
     fn take(&mut self, entries: &[AbortedTransaction]) -> bool {
         for entry in entries {
             if self.from <= entry.marker_offset && entry.first_offset < self.to {
@@ -103,8 +105,8 @@ impl Search {
 }
 
 impl Log {
-    /// Reads batches, and tells which transactions in them were aborted: those whose markers lie at or behind the offset asked for,
-    /// and which begin before the end of what is given.
+    /// Reads batches and the aborted transactions that overlap them: those whose marker is at or after the requested
+    /// offset and that start before the end of the returned data.
     pub fn read_decided(
         &self,
         request: ReadRequest,
@@ -126,7 +128,7 @@ impl Log {
                 return Ok((result, Vec::new()));
             }
             let found = self.aborted_between(file_number, request.start_offset, result.next_offset);
-            // What a clean has dropped of a transaction is gone from the index too, and may be in what was read before.
+            // Concurrent compaction may have removed index entries for records that were just read.
             let is_current = self.view.lock().file_number == file_number;
             match found {
                 Ok(aborted) if is_current => return Ok((result, aborted)),
@@ -173,7 +175,7 @@ impl Log {
         Ok(search.found)
     }
 
-    /// The segments with entries, from the one on that holds `from`. Mostly there are none.
+    /// The non-empty indexes, starting with the segment that contains `from`. Usually there are none.
     fn parts_from(&self, from: Offset) -> Vec<Part> {
         let view = self.view.lock();
         let first = view.segments.partition_point(|segment| segment.next_offset <= from.get());

@@ -1,8 +1,8 @@
-//! What a batch must be before it is given an offset, and the form in which it is stored.
+//! Validates a batch and converts it to its stored form, before it is assigned an offset.
 //!
-//! Everything here looks at one batch only, so it runs on the thread that brings the batch, before any lock of the log
-//! is taken. A batch keeps its bytes unless its topic asks for another codec (`compression.type`); its records are
-//! looked through either way, compressed or not, because what is stored must be readable.
+//! Validation involves only one batch, so it runs on the caller's thread before any log lock is taken. A batch keeps
+//! its bytes unless the topic's `compression.type` requires another codec. Its records are always parsed, compressed or
+//! not, because every stored batch must be readable.
 
 use bytes::BytesMut;
 use chronik_protocol::records::{
@@ -22,20 +22,20 @@ pub struct ValidatedBatch {
     pub(crate) batch: BytesMut,
     pub(crate) header: BatchHeader,
     pub(crate) origin: AppendOrigin,
-    /// The broker's time, where it was stamped.
+    /// The broker's timestamp with `LogAppendTime`, and −1 otherwise.
     pub(crate) log_append_time: TimestampMs,
 }
 
 impl ValidatedBatch {
-    /// The bytes that will be stored.
+    /// The size of the batch as it will be stored.
     pub fn size_bytes(&self) -> usize {
         self.batch.len()
     }
 }
 
 impl Log {
-    /// Checks a batch, recompresses it where the topic asks for another codec, and stamps the broker's time where the
-    /// topic asks for that. Takes no lock that an append holds; hand the result to [`Log::append_validated`].
+    /// Validates a batch. Also recompresses it and sets the log append time if the topic requires that. Takes no lock
+    /// that appends hold. Pass the result to [`Log::append_validated`].
     pub fn validate(&self, now: Now, pending: PendingBatch) -> Result<ValidatedBatch, AppendError> {
         validate(pending, &self.config(), now)
     }
@@ -67,7 +67,7 @@ fn validate_client(
     config: &LogConfig,
     now: Now,
 ) -> Result<ValidatedBatch, AppendError> {
-    // What a version of Produce may carry is the broker's to check; the log knows no versions.
+    // The broker enforces the restrictions of each Produce version. The log is version-independent.
     let limits = ClientBatchLimits { batch_bytes_max: config.max_message_bytes, produce_version: i16::MAX };
     let header = check_client_batch(&batch, limits).map_err(AppendError::Batch)?;
     let rules = rules(config, now);
@@ -100,7 +100,7 @@ fn validate_client(
     Ok(ValidatedBatch { batch: recompressed.batch, header: recompressed.header, origin, log_append_time })
 }
 
-/// The broker's time for all records, −1 where each keeps its own.
+/// The broker's timestamp for all records, or −1 if the records keep their own.
 fn log_append_time(config: &LogConfig, now: Now) -> TimestampMs {
     match config.message_timestamp_type {
         TimestampType::CreateTime => TimestampMs::NONE,
@@ -136,8 +136,8 @@ fn check_faults(facts: &RecordsFacts, config: &LogConfig, now: Now) -> Result<()
     }))
 }
 
-/// The batch as it came, with the times that the topic wants in its header. A largest timestamp that its records do not
-/// have is put right, as Kafka does: lookups by time rely on it.
+/// Sets the timestamp type and maximum timestamp in the header, as the topic requires. Like Kafka, this corrects a
+/// maximum timestamp that does not match the records, because lookups by time rely on it.
 fn stamped(
     mut batch: BytesMut,
     mut header: BatchHeader,
@@ -157,7 +157,7 @@ fn stamped(
     ValidatedBatch { batch, header, origin, log_append_time }
 }
 
-/// A coordinator builds its batches itself; they are held to be whole and intact all the same.
+/// Checks that a batch built by a coordinator on this broker is complete and intact.
 fn check_own_batch(batch: &[u8]) -> Result<BatchHeader, BatchError> {
     let header = BatchHeader::parse(batch)?;
     if batch.len() != header.size_bytes {

@@ -1,5 +1,5 @@
-//! Limits on the producer ids that logs remember. Only a leader applies them, to a client's first batch in a partition: replication
-//! and recovery take whatever the log contains.
+//! Limits on the number of producer ids that logs track. Only a leader enforces them, on a producer's first batch in a
+//! partition. Replication and recovery accept all producers in the log.
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ impl ProducerLimits {
         self.partition.record_peak(producers.len() as u64);
     }
 
-    /// Checks that a log knows a producer already, or may remember one more.
+    /// Checks that the log already knows the producer, or has capacity for one more.
     pub(crate) fn admit(
         &self,
         now: MonotonicMs,

@@ -1,7 +1,7 @@
-//! The file behind a region of an unsent response.
+//! Keeps the segment files of unsent fetch responses readable.
 //!
-//! A response can name more files than the process may open, and a slow consumer holds it for minutes. A bounded number of these files
-//! stay open. The others are opened through the file cache for each read.
+//! A response can refer to more files than the process may open, and a slow consumer can hold it for minutes. A bounded
+//! number of these files stay open. The others are reopened through the file cache for each read.
 
 use std::io::{self, IoSlice};
 use std::sync::{Arc, Weak};
@@ -35,7 +35,7 @@ impl ReopenedFile {
         let log = self.log.upgrade().ok_or_else(replaced)?;
         let FileKey { log: file_number, base_offset, kind } = self.key;
         let file = log.open_file(file_number, base_offset, kind);
-        // Checked after the open: the path may have come to name another file.
+        // Check after opening, because the path may now refer to another file.
         let is_current = log.view.lock().file_number == file_number;
         if is_current { file } else { Err(replaced()) }
     }

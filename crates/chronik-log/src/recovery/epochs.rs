@@ -1,9 +1,11 @@
-//! Leader epochs: from the checkpoint, from their file, and from the batches.
+//! Recovers the leader epochs from the checkpoint, the leader epoch file and the batches.
 //!
-//! The file has no checksum, is written without a sync, and may be of any time after a loss of power. So it is asked only
-//! where the checkpoint cannot know, and never where the log begins: a list that begins later than the log may be that of
-//! records that were deleted and came back with the power, or one that has lost its beginning. In both cases the batches
-//! tell the epochs of what is there, and no record goes for it.
+//! The file has no checksum and is written without a sync, so after a power loss it can be arbitrarily old. It is
+//! therefore used only for epochs that the checkpoint cannot know, and never to determine the log start offset.
+//!
+//! Its first epoch may start after the log does, either because a power loss brought back deleted records or because
+//! the file lost its first entries. In both cases the missing epochs are read from the batches, and no record is
+//! removed.
 
 use chronik_disk::{DirEntry, OpenMode};
 
@@ -30,7 +32,7 @@ impl Recovery<'_> {
         match self.read_epochs() {
             Some(epochs) => {
                 self.epochs = epochs;
-                // A full disk may have kept it from being written at the cut.
+                // A full disk may have prevented rewriting the file after a truncation.
                 self.cut_epochs();
             }
             None if there || has_segments => {
@@ -41,8 +43,8 @@ impl Recovery<'_> {
         }
     }
 
-    /// Forgets the epochs from where the log was cut on. What came after that is read anew and tells its own, unless it was
-    /// cleaned.
+    /// Drops the epochs from the truncation offset on. Later batches are rescanned, which restores their epochs.
+    /// Cleaned segments are not rescanned, so their epochs come from the file.
     fn cut_epochs(&mut self) {
         if let Some(cut_offset) = self.cut_offset() {
             self.epochs.truncate_from_end(cut_offset);
@@ -52,14 +54,14 @@ impl Recovery<'_> {
         }
     }
 
-    /// What the file says; `None` where there is none, or it is damaged.
+    /// Reads the leader epoch file. Returns `None` if it is missing or corrupt.
     fn read_epochs(&self) -> Option<EpochCache> {
         let contents = self.dir.disk.read_file(&self.path.join(names::LEADER_EPOCH_CHECKPOINT)).ok()?;
         EpochCache::from_file(std::str::from_utf8(&contents).ok()?)
     }
 
-    /// Whether the next recovery comes to these epochs by the file as it is: all that it has too much is that of a leader who
-    /// has written nothing, or of records that are gone.
+    /// Whether the next recovery would derive the same epochs from the unchanged file. That is the case if its only
+    /// extra epochs are empty or belong to deleted records.
     pub(super) fn epochs_file_tells_the_same(&self, offsets: &Offsets) -> bool {
         self.read_epochs().is_some_and(|mut epochs| {
             epochs.truncate_from_end(offsets.log_end);
@@ -68,8 +70,8 @@ impl Recovery<'_> {
         })
     }
 
-    /// Takes over from the file all that follows what is known, also before the cut: with a checkpoint at 3 and a cut at 6, an epoch may
-    /// have begun at 4.
+    /// Adds all epochs from the file that follow the known ones, including those before the truncation offset. For
+    /// example, with a checkpoint at 3 and a truncation to 6, an epoch may have started at 4.
     fn add_later_epochs(&mut self) {
         let Some(file) = self.read_epochs() else { return };
         let (latest, offset) = self.epochs.latest().map_or((-1, i64::MIN), |it| (it.epoch, it.start_offset));
@@ -80,8 +82,8 @@ impl Recovery<'_> {
         }
     }
 
-    /// Reads the epochs of batches that lie before the first one in the list: whoever has others there could not be told
-    /// apart. Most of the time there are none.
+    /// Reads the epochs of any batches before the first known epoch. Without them, a replica that diverges there could
+    /// not be detected. Usually there are no such batches.
     pub(super) fn complete_epochs(&mut self, segments: &[Segment], log_start: i64) -> Result<(), LogError> {
         let known = self.epochs.entries().to_vec();
         let next = known.first().map_or(i64::MAX, |first| first.start_offset);
@@ -97,14 +99,14 @@ impl Recovery<'_> {
                 Ok(true) => {}
                 Ok(false) => break,
                 Err(ScanError::Io(source)) => return Err(LogError::io("read", &path, source)),
-                // Whoever reads there is told; the log is as whole as it was.
+                // Leave the log unchanged. A read of this batch reports the corruption.
                 Err(ScanError::Batch { position, error }) => {
                     tracing::warn!(path = %path.display(), position, %error, "cannot read leader epochs from the segment");
                     break;
                 }
             }
         }
-        // No checksum covers a batch's epoch. One above those that follow is none.
+        // The CRC does not cover a batch's epoch. An epoch above the following ones is corrupt.
         let epoch_max = known.first().map_or(i32::MAX, |first| first.epoch);
         found.retain(|entry: &EpochEntry| entry.epoch <= epoch_max);
         if !found.is_empty() {
@@ -115,8 +117,8 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// Adds the epochs of a segment's batches before `end_offset`. False where there is nothing more to be found: the batches
-    /// are from before there were epochs.
+    /// Adds the epochs of a segment's batches before `end_offset`. Returns false to stop the search at batches that
+    /// predate leader epochs.
     fn find_epochs(
         &self,
         segment: &Segment,
@@ -140,7 +142,7 @@ impl Recovery<'_> {
                 return Ok(false);
             }
             if latest < epoch {
-                // As in a replica: what is missing before it may have been of this epoch.
+                // As on a follower, a gap before the batch may have belonged to this epoch.
                 found.push(EpochEntry { epoch, start_offset: next_offset.min(start_offset) });
             }
             next_offset = batch.last_offset().saturating_add(1);

@@ -1,4 +1,5 @@
-//! Files that a restart finds and that do not belong to the log any more, or not yet.
+//! Cleans up the files of interrupted operations: temporary files, deleted segments, unfinished segment swaps and
+//! orphaned indexes.
 
 use std::collections::BTreeSet;
 
@@ -11,11 +12,11 @@ use crate::segment::Segment;
 use crate::{LogError, names};
 
 impl Recovery<'_> {
-    /// Ends what a restart interrupted: files on their way out go, a segment that compaction was about to put in place
-    /// is put in place.
+    /// Completes the operations that the restart interrupted: removes deleted and temporary files, and finishes segment
+    /// swaps.
     ///
-    /// A cleaned segment counts from the moment when its data is called `.log.swap`. Before that all of it goes; from
-    /// then on it replaces the old segments, however many of these are still there.
+    /// A swap is committed once the cleaned data file is named `.log.swap`. Before that, all cleaned files are removed.
+    /// After that, the cleaned segment replaces however many of the old segments remain.
     pub(super) fn finish_interrupted(&mut self, entries: Vec<DirEntry>) -> Result<Vec<DirEntry>, LogError> {
         let mut changed = false;
         let mut swapped = Vec::new();
@@ -56,7 +57,7 @@ impl Recovery<'_> {
         for (base_offset, name) in &swapped_indexes {
             match name.strip_suffix(names::SWAP) {
                 Some(target) if swapped.contains(base_offset) => self.rename(name, target)?,
-                // An index without its data: the data never came so far, or has its place already.
+                // An index without a `.log.swap` file: the swap either was not committed or is already complete.
                 _ => self.remove(name)?,
             }
             changed = true;
@@ -71,25 +72,25 @@ impl Recovery<'_> {
             return Ok(entries);
         }
         if !swapped.is_empty() {
-            // The next checkpoint makes the journal go that tells what the cleaned segment replaces.
+            // Sync now, because the next checkpoint deletes the journal entry that says which segments were replaced.
             self.sync_names()?;
         }
         self.dir.disk.read_dir(&self.path).map_err(|source| LogError::io("list", &self.path, source))
     }
 
-    /// The segments that should be there. Where the file of one waits for its removal, nothing else tells that it was deleted: on a
-    /// full disk the note of it may be missing.
+    /// The segments that the checkpoint and journal expect. If one of them has a `.deleted` file, that file is the only
+    /// evidence of the deletion, because a full disk may have prevented the journal entry.
     fn segments_still_expected(&self) -> BTreeSet<i64> {
         let start = self.known_start();
         let expected = self.expected_segments().into_iter();
         expected.filter(|(_, next_offset)| start < *next_offset).map(|(base_offset, _)| base_offset).collect()
     }
 
-    /// Gives the room of a deleted segment back. Its name stays until something else tells of the deletion: this recovery may
-    /// fail, or the process end before it has made a checkpoint.
+    /// Frees the space of a deleted segment but keeps the empty file until the deletion is recorded elsewhere. This
+    /// recovery may fail, or the process may exit before its first checkpoint.
     fn empty_deleted(&mut self, base_offset: i64, entry: &DirEntry) -> Result<(), LogError> {
         if self.deleted.is_empty() {
-            // A power loss must not bring the old name back, and a segment with nothing in it.
+            // Otherwise a power loss could undo the rename and leave an empty live segment.
             self.sync_names()?;
         }
         self.deleted.insert(base_offset);
@@ -101,8 +102,8 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// Has the journal tell what the names of deleted segments tell, and removes them. Where the disk is too full for that,
-    /// they stay for as long as others of that kind do.
+    /// Journals the deletions that only `.deleted` files show, and removes those files. If the disk is too full for the
+    /// entry, the files stay for `file.delete.delay.ms`.
     pub(super) fn settle_deleted(&mut self, log_start: i64) -> Result<(), LogError> {
         if self.deleted.is_empty() {
             return Ok(());
@@ -127,7 +128,7 @@ impl Recovery<'_> {
 
     fn remove(&self, name: &str) -> Result<(), LogError> {
         let path = self.path.join(name);
-        // The topic's id may have been written anew since the directory was listed, by a file of the same name.
+        // The file may be gone: restoring the topic id after the listing renames a temporary file with the same name.
         self.dir.disk.remove_file_if_there(&path).map_err(|e| self.dir.write_failed("remove", &path, e))
     }
 
@@ -136,8 +137,8 @@ impl Recovery<'_> {
         self.dir.disk.rename(&from, &to).map_err(|e| self.dir.write_failed("rename", &from, e))
     }
 
-    /// Removes the segments that a compacted segment replaces: up to where the journal says, or, in a directory that
-    /// Kafka wrote, as far as its offsets reach.
+    /// Removes the segments that a cleaned segment replaces. The journal gives the end of the range. In a directory
+    /// that Kafka wrote, the cleaned segment's last offset does.
     fn remove_replaced(&self, base_offset: i64) -> Result<(), LogError> {
         let noted = self.known.notes.iter().rev().find(|note| note.kind == NoteKind::Clean);
         let end_offset = match noted.filter(|note| base_offset < note.offset) {
@@ -155,7 +156,7 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// The offset after the last batch of a compacted segment that is not in its place yet.
+    /// The offset after the last batch of a `.swap` segment.
     fn end_of_swapped(&self, base_offset: i64) -> Result<i64, LogError> {
         let path = self.path.join(format!("{}{}", names::file(base_offset, names::LOG), names::SWAP));
         let io_failed = |source| LogError::io("read", &path, source);
@@ -168,7 +169,8 @@ impl Recovery<'_> {
         Ok(end_offset)
     }
 
-    /// Removes segments, told from the first to the last, the last first: if the power fails meanwhile, what is left has no hole, and begins where it did.
+    /// Removes segments, given in ascending order, starting with the last. If the power fails in between, the remaining
+    /// log has no hole and keeps its start offset.
     pub(super) fn remove_segments(&mut self, base_offsets: &[i64]) -> Result<(), LogError> {
         for &base_offset in base_offsets.iter().rev() {
             self.remove_segment_files(base_offset)?;
@@ -176,7 +178,7 @@ impl Recovery<'_> {
         if base_offsets.is_empty() { Ok(()) } else { self.sync_names() }
     }
 
-    /// Makes durable what was removed: it must not come back behind what is appended from now on.
+    /// Syncs the partition directory, so that a power loss cannot bring removed files back after new appends.
     pub(super) fn sync_names(&self) -> Result<(), LogError> {
         let synced = self.dir.disk.sync_dir(&self.path);
         synced.map_err(|source| self.dir.sync_failed(&self.path, source))
@@ -196,7 +198,7 @@ impl Recovery<'_> {
         removed.map_err(|source| self.dir.write_failed("remove", &path, source))
     }
 
-    /// Removes indexes that have lost their segment.
+    /// Removes index files whose segment is missing.
     pub(super) fn remove_orphans(&mut self, segments: &[Segment]) -> Result<(), LogError> {
         let orphans: Vec<(i64, String)> = self
             .files

@@ -1,9 +1,10 @@
-//! Logs that lack records before their end.
+//! Detects and persists holes: offsets at which a log has lost records before its end.
 //!
-//! What lies behind a segment that is gone or damaged may be all that is left of it, and is kept where it can be trusted;
-//! else the log goes on at the offset at which it ended, so that none is given out twice. A follower goes back to the hole
-//! and fetches from there. Until it has done so, or leads, a file keeps where the hole is, since the next checkpoint takes
-//! what there is for what there should be.
+//! The data after a missing or corrupt segment may be the only remaining copy, so it is kept if it can be trusted.
+//! Otherwise the log continues at its previous end offset, so that no offset is assigned twice.
+//!
+//! A follower truncates to the hole and fetches from there. Until the replica has done so or becomes leader, the `hole`
+//! file records the offset, because the next checkpoint accepts the remaining segments as complete.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,14 +17,14 @@ use crate::{LogError, holes, names};
 use chronik_types::TopicId;
 
 impl Recovery<'_> {
-    /// Where the log lacks records that it once had and does not end: as this recovery has found, or an earlier one that
-    /// nobody has acted upon. All places are kept: what the leader says of the first may say nothing of the others.
+    /// Returns and persists the log's holes: those that this recovery found, and unresolved ones from earlier
+    /// recoveries. All are kept, because the leader's log start offset may explain the first one but not the others.
     pub(super) fn settle_holes(
         &mut self,
         segments: &[Segment],
         offsets: &Offsets,
     ) -> Result<Vec<i64>, LogError> {
-        // They may have been anywhere where the file is damaged, at the beginning and behind it.
+        // If the file is corrupt, assume holes both before and at the log start offset.
         let anywhere = || vec![0, offsets.log_start];
         let noted = self.hole_file.as_deref().map(|contents| holes::parse(contents).unwrap_or_else(anywhere));
         let noted: BTreeSet<i64> = noted.into_iter().flatten().collect();
@@ -31,7 +32,7 @@ impl Recovery<'_> {
         for offset in self.missing_segments(segments) {
             self.warn(offset, names::LOG, "the segment is missing, but later segments exist");
             self.dir.shared.note_loss();
-            // The next checkpoint knows nothing of what is missing, so that it is told once.
+            // Force a checkpoint without the missing segment, so that the loss is reported only once.
             self.dir.mark_changed();
             found.insert(offset);
         }
@@ -47,7 +48,7 @@ impl Recovery<'_> {
         }
         let news = found.first().copied();
         found.extend(noted);
-        // What a checkpoint does not show to be missing was missing when it was made, and its producers do not count on it.
+        // A hole that is not new already existed at the checkpoint, whose producer state accounts for it.
         self.producers_doubtful_from =
             if self.known.checkpoint.is_some() { news } else { found.first().copied() };
         let holes: Vec<i64> = found.range(..offsets.log_end).copied().collect();
@@ -64,13 +65,13 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// Writes down what was found to be missing, before anything that shows it is changed: this recovery may not come to its
-    /// end.
+    /// Persists the holes found so far. Call this before changing the evidence, because this recovery may be
+    /// interrupted.
     pub(super) fn keep_lost(&mut self) -> Result<(), LogError> {
         let noted = match self.hole_file.as_deref().map(holes::parse) {
             None => Vec::new(),
             Some(Some(noted)) => noted,
-            // A file that is damaged says already that it may be anywhere.
+            // A corrupt file already means that holes may be anywhere.
             Some(None) => return Ok(()),
         };
         let holes: BTreeSet<i64> = noted.into_iter().chain(self.lost_from.iter().copied()).collect();
@@ -91,7 +92,8 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// Notes what a segment has lost that the checkpoint knows, if others are behind it: it may end between two batches.
+    /// Records a hole if a closed segment has fewer records than the checkpoint lists. A scan alone misses that if the
+    /// file ends at a batch boundary.
     pub(super) fn compare_with_known(&mut self, found: &Segment, known: &Segment) {
         let Some(checkpoint) = &self.known.checkpoint else { return };
         let synced_end = if self.known.rebooted { checkpoint.recovery_point } else { i64::MAX };
@@ -102,8 +104,9 @@ impl Recovery<'_> {
         }
     }
 
-    /// Notes that records are missing from `offset` on, with others behind them that begin at `next` or later. What lies
-    /// below the log's start is deleted, and a hole there would pass for a beginning that the leader has deleted too.
+    /// Records a hole at `offset`, after which the log resumes at `next` or later. The hole is clamped to the log start
+    /// offset. Earlier records are deleted anyway, and a hole there would be mistaken for a prefix that the leader has
+    /// deleted too.
     pub(super) fn note_lost(&mut self, offset: i64, next: i64) {
         let start = self.known_start();
         if start < next {
@@ -111,9 +114,9 @@ impl Recovery<'_> {
         }
     }
 
-    /// Where a log began that begins further on since a loss of power. Its first segments may be gone, or they were deleted
-    /// and the note of it is lost; what the leader's log begins with tells which. Kafka's files do not always tell where
-    /// its logs begin.
+    /// Returns the recorded log start offset if, after a power loss, the first segment starts later. Either the first
+    /// segments were lost, or they were deleted and the journal entry was lost. The leader's log start offset shows
+    /// which. This does not apply to Kafka's directories, whose files do not always give the log start offset.
     fn missing_beginning(&self, segments: &[Segment]) -> Option<i64> {
         if !self.known.rebooted || self.known.last_writer != LastWriter::Chronik {
             return None;
@@ -123,10 +126,11 @@ impl Recovery<'_> {
         (start < segments.first()?.base_offset).then_some(start)
     }
 
-    /// Where segments should begin that are not there, though others behind them are. What was deleted from the log's start is
-    /// not missing. The notes of a deletion may be missing where the disk was full; the files that wait for their removal tell
-    /// of it then. (Behind a segment that is there, they tell of a cut, after which another segment may have begun at the same
-    /// offset.)
+    /// Returns the base offsets of expected segments that are missing although later ones exist.
+    ///
+    /// Segments deleted from the start of the log do not count. If a full disk prevented the journal entry, their
+    /// `.deleted` files show the deletion. A `.deleted` file after an existing segment comes from a truncation instead,
+    /// after which a new segment may have started at the same offset.
     fn missing_segments(&self, segments: &[Segment]) -> Vec<i64> {
         let (Some(first), Some(last)) = (segments.first(), segments.last()) else { return Vec::new() };
         let start = self.known_start();
@@ -142,19 +146,19 @@ impl Recovery<'_> {
         missing.map(|base_offset| base_offset.max(start)).collect()
     }
 
-    /// The segments that the log should have, as far as the checkpoint and the journal tell: where each begins, and what is
-    /// behind it. One that has never held anything may be missing. Where there is no checkpoint yet, the journal tells of
-    /// those that were cleaned; what is missing between others shows in their offsets.
+    /// The segments that the log should have according to the checkpoint and journal, as a map from base offset to next
+    /// offset. Empty segments are omitted, because they may be missing. Without a checkpoint, the journal gives only
+    /// the cleaned segments, and other losses show as offset gaps.
     pub(super) fn expected_segments(&self) -> BTreeMap<i64, i64> {
         let checkpoint = self.known.checkpoint.as_ref();
         let known = checkpoint.into_iter().flat_map(|checkpoint| &checkpoint.segments);
         let known = known.filter(|known| known.size_bytes > 0);
         let mut expected: BTreeMap<i64, i64> =
             known.map(|known| (known.base_offset, known.next_offset)).collect();
-        // Where a clean that has been announced ends, until the journal tells what has come of it.
+        // The end offset of a swap that was announced but is not known to be complete.
         let mut announced = None;
         let mut unknown_below = i64::MIN;
-        // An earlier topic of this name may have left some.
+        // An earlier topic with this name may have left entries.
         let is_of_another =
             |id: TopicId| id != TopicId::ZERO && self.topic_id != TopicId::ZERO && id != self.topic_id;
         for note in self.known.notes.iter().filter(|note| !is_of_another(note.topic_id)) {

@@ -1,4 +1,5 @@
-//! Indexes: whether they are whole, making them anew, and believing a segment by the end of its index.
+//! Validates and rebuilds offset and time indexes, and recovers a closed segment from its last index entry without a
+//! full scan.
 
 use std::io;
 
@@ -11,8 +12,7 @@ use crate::segment::{BatchFacts, Segment};
 use crate::{LogError, names};
 
 impl Recovery<'_> {
-    /// Whether the index files of a segment that is taken from the checkpoint have what the checkpoint counts on. Bytes
-    /// beyond that are cut off.
+    /// Whether a segment's index files have all entries that the checkpoint lists. Truncates any extra bytes.
     pub(super) fn indexes_are_whole(&self, segment: &Segment) -> Result<bool, LogError> {
         let base_offset = segment.base_offset;
         let wanted = [
@@ -38,7 +38,7 @@ impl Recovery<'_> {
         cut.map_err(|source| self.dir.write_failed("truncate", &path, source))
     }
 
-    /// Makes a segment's indexes anew from its headers.
+    /// Rebuilds a segment's indexes from its batch headers.
     pub(super) fn rebuild_indexes(&self, segment: &mut Segment) -> Result<(), LogError> {
         let path = self.dir.file_path(&self.partition, segment.base_offset, names::LOG);
         let mut fresh = Segment::new(segment.base_offset, segment.created_ms);
@@ -96,8 +96,9 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// A closed segment that was synced and that no checkpoint knows: its last index entry must lead to batches that are
-    /// intact and end where the next segment begins. Then the rest is believed.
+    /// Recovers a closed, synced segment that is not in the checkpoint by validating only its tail. The last index
+    /// entry must point at intact batches that end no later than the next segment starts. Returns `None` if the segment
+    /// needs a full scan.
     pub(super) fn take_by_tail(
         &mut self,
         base_offset: i64,
@@ -144,7 +145,7 @@ impl Recovery<'_> {
                 }
             }
             let indexed = base_offset.saturating_add(i64::from(last.relative_offset));
-            // An older file of epochs does not know those that came last.
+            // A stale leader epoch file lacks the latest epochs.
             let knows_epoch = last_epoch.filter(|&epoch| epoch >= 0)
                 == self.epochs.epoch_for_offset(next_offset.saturating_sub(1));
             if first_found != Some(indexed) || next_base < next_offset || !knows_epoch {
@@ -156,7 +157,7 @@ impl Recovery<'_> {
             segment.max_timestamp = max_timestamp;
             segment.offset_of_max_timestamp = offset_of_max;
             segment.first_timestamp = first.map_or(-1, |found| found.header.max_timestamp.get());
-            // Nobody knows when it was appended to; its newest record tells best, if it tells anything.
+            // The time of the last append is unknown. The largest timestamp, if any, is the best estimate.
             if max_timestamp >= 0 {
                 segment.last_append_ms = max_timestamp.min(self.now.wall.get());
             }

@@ -1,20 +1,20 @@
-//! Bringing one partition's log back after a restart.
+//! Recovers one partition's log after a restart.
 //!
-//! The rule for every segment is the same: what the checkpoint vouches for is taken as it is, by its size; what was
-//! appended since is read, each batch held against its CRC, its offsets and its epoch; the log ends before the first
-//! batch that fails (LOG-2). What the checkpoint vouches for depends on what happened:
+//! Every segment follows the same rule. Data that the checkpoint covers is trusted if the file size matches. Later data
+//! is scanned, and each batch's CRC, offsets and leader epoch are validated. The segment is truncated at the first
+//! invalid batch (LOG-2). How much is trusted depends on what happened since the checkpoint:
 //!
-//! | since the checkpoint | believed without a look |
+//! | Situation | Trusted without a scan |
 //! |---|---|
-//! | clean shutdown | everything |
-//! | the process died | everything in the checkpoint, unless the journal says that the log was cut |
-//! | the process could not sync something | what lies below the recovery point; the rest is written again too |
-//! | the machine stopped (another boot id) | what lies below the recovery point |
-//! | no checkpoint | nothing |
-//! | no checkpoint, and Kafka has shut down cleanly | a closed segment whose index leads to batches that end where the next segment begins |
-//! | segments were cleaned since | the same; all below the note was synced before it was written, but not what follows a later cut |
+//! | Clean shutdown | everything |
+//! | Process crash | everything in the checkpoint, unless the journal records a truncation |
+//! | Failed sync | data below the recovery point; the rest is also rewritten |
+//! | Reboot (a different boot id) | data below the recovery point |
+//! | No checkpoint | nothing |
+//! | No checkpoint, and Kafka shut down cleanly | a closed segment whose index points at batches that end where the next segment starts |
+//! | Segments were cleaned | the same as for Kafka: data below the journal entry was synced first, except after a later truncation |
 //!
-//! A file that is missing or damaged is put right from the others, with one warning.
+//! A missing or corrupt auxiliary file is rebuilt from the other files, with one warning.
 
 mod epochs;
 mod files;
@@ -45,85 +45,85 @@ use crate::{LogConfig, LogError, names};
 
 pub(crate) use producers::rebuild_producers;
 
-/// Who wrote a log directory last.
+/// The system that last wrote a log directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum LastWriter {
     #[default]
     Chronik,
-    /// Kafka: what may look as if it were lost is not to be removed.
+    /// Kafka. Data that merely appears to follow a loss must not be removed.
     Kafka,
-    /// Kafka, which ended in good order, so that all of it was synced.
+    /// Kafka, with a clean shutdown, so all data was synced.
     KafkaWhole,
 }
 
-/// What is known of a partition before its directory is looked at.
+/// The state of a partition according to the checkpoints and journals, before its directory is read.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Known {
-    /// What the last checkpoint says of it.
+    /// The partition's entry in the last checkpoint.
     pub(crate) checkpoint: Option<PartitionCheckpoint>,
-    /// What the journal says happened since, in order.
+    /// The journal entries since the checkpoint, in order.
     pub(crate) notes: Vec<Note>,
-    /// Whether the machine stopped since.
+    /// Whether the machine has rebooted since the checkpoint.
     pub(crate) rebooted: bool,
-    /// Whether a sync has failed since the machine started. What is read may be in memory only, and the system does not
-    /// know that: what is not certain to be on the disk has to be written again for the next sync to mean anything.
+    /// Whether a sync has failed since the machine booted. Data may then exist only in page cache pages that are marked
+    /// clean. All data that is not known to be durable must be rewritten, so that the next sync covers it.
     pub(crate) has_failed_sync: bool,
-    /// Whether that checkpoint was the last act of a clean shutdown.
+    /// Whether a clean shutdown wrote the checkpoint.
     pub(crate) clean: bool,
-    /// Who wrote the directory last.
+    /// The system that last wrote the directory.
     pub(crate) last_writer: LastWriter,
-    /// Kafka's own checkpoints, for such a directory: log start, high watermark.
+    /// The log start offset and high watermark from Kafka's checkpoint files, if Kafka wrote the directory.
     pub(crate) kafka_log_start: Option<i64>,
     pub(crate) kafka_high_watermark: Option<i64>,
-    /// How far the log was cleaned, in Kafka's file or Chronik's, which are the same.
+    /// The offset from `cleaner-offset-checkpoint`, which Kafka and Chronik share.
     pub(crate) cleaned_up_to: Option<i64>,
 }
 
-/// One partition while it is recovered.
+/// The state of one partition's recovery.
 struct Recovery<'a> {
     dir: &'a Arc<LogDir>,
     partition: TopicPartition,
     path: PathBuf,
-    /// Whose log it is.
+    /// The log's topic id, or zero if it is unknown.
     topic_id: TopicId,
     known: Known,
     config: Arc<LogConfig>,
     now: Now,
-    /// Sizes of the numbered files that are there, by offset and extension.
+    /// The sizes of the existing segment and index files, by offset and extension.
     files: BTreeMap<(i64, String), u64>,
     epochs: EpochCache,
     epochs_changed: bool,
     producers: ProducerState,
-    /// The offset up to which `producers` is known to be right; `None` where it has to be made anew.
+    /// The offset up to which `producers` is valid, or `None` if it must be rebuilt.
     producers_end: Option<i64>,
-    /// Where the first of the records was that are missing now, and of which the state of producers and its snapshots may know
-    /// nothing: a batch that was among them would pass for a duplicate when it is sent again.
+    /// The first offset of the lost records. Producer state and snapshots beyond it may still include lost batches, so
+    /// a retry of one would be mistaken for a duplicate.
     producers_doubtful_from: Option<i64>,
     snapshots: BTreeSet<i64>,
-    /// Base offsets of segments with aborted transactions that their indexes lack.
+    /// The base offsets of segments whose transaction index is incomplete.
     unindexed_aborts: BTreeSet<i64>,
-    /// Base offsets of the cleaned segments that this recovery put in place.
+    /// The base offsets of the cleaned segments that this recovery swapped in.
     put_in_place: BTreeSet<i64>,
-    /// Whether a batch is not what was written. Without a power loss nothing but its last write, which nobody was told
-    /// of, can be torn; what lay behind a damaged batch has to be fetched again with it.
+    /// Whether a corrupt batch was found. Without a power loss, only the last, unacknowledged write can be torn. The
+    /// data after a corrupt batch must be fetched again along with it.
     is_damaged: bool,
-    /// Base offsets of the segments whose files wait for their removal, and of whose deletion nothing else tells.
+    /// The base offsets of segments whose `.deleted` file is the only evidence of their deletion.
     deleted: BTreeSet<i64>,
-    /// The offsets from which on segments have lost what they held, with others behind them.
+    /// The holes that this recovery has found.
     lost_from: BTreeSet<i64>,
-    /// What the file of the holes holds, if there is one.
+    /// The contents of the `hole` file, if it exists.
     hole_file: Option<Vec<u8>>,
 }
 
 impl Known {
-    /// Once the partition was deleted, nothing that was known before is about the log that is there now.
+    /// Discards all state from before the partition's last deletion, because it belongs to an earlier log.
     fn forget_deleted(&mut self) {
         let Some(at) = self.notes.iter().rposition(|note| note.kind == NoteKind::Delete) else { return };
         self.notes.drain(..=at);
         self.forget_log();
     }
 
-    /// What is there is another log than the one that all this was known of.
+    /// Discards the checkpointed state, which belongs to a different log than the one on disk.
     fn forget_log(&mut self) {
         self.checkpoint = None;
         self.clean = false;
@@ -210,11 +210,11 @@ impl Recovery<'_> {
             let next_base = bases.get(at + 1).map(|&(next, _)| next);
             let segment = self.recover_segment(base_offset, len, next_base)?;
             if lacking_from.is_some() && next_base.is_none() && segment.size_bytes == 0 {
-                // All that it tells is an end that nobody who copies the log would get to.
+                // The empty segment would only set a log end offset that no follower could ever reach.
                 lost.push(base_offset);
                 break;
             }
-            // A segment of which compaction has left nothing stays, so that the log starts where it did.
+            // Keep a segment that compaction has emptied, to preserve the log start offset.
             let had_records = self.had_records(base_offset);
             let was_emptied =
                 len == 0 && !had_records && (self.may_be_compacted() || self.was_cleaned(base_offset));
@@ -224,8 +224,8 @@ impl Recovery<'_> {
                 if self.known.rebooted || had_records {
                     self.note_lost(base_offset, next_base);
                 }
-                // A power loss has taken the contents of a file that others follow. Without this the log would begin, or
-                // go on, at the next one, as if what is missing had been deleted.
+                // A power loss has emptied a segment that is not the last. Without this flag the log would start or
+                // continue at the next segment, as if the lost records had been deleted.
                 self.is_damaged |= self.known.rebooted;
             } else {
                 segments.push(segment);
@@ -250,13 +250,13 @@ impl Recovery<'_> {
         if self.epochs_changed {
             let path = self.path.join(names::LEADER_EPOCH_CHECKPOINT);
             let contents = self.epochs.to_file();
-            // Mostly the file is right already and only the checkpoint is older.
+            // Usually the file is already correct, and only the checkpoint is older.
             if self.known.has_failed_sync {
                 let written = self.dir.disk.replace_file(&path, contents.as_bytes());
                 written.map_err(|source| self.dir.write_failed("write", &path, source))?;
             } else if self.dir.disk.read_file(&path).ok().as_deref() != Some(contents.as_bytes()) {
                 match replace_unsynced(self.dir, &path, contents.as_bytes()) {
-                    // It is written before the next append.
+                    // The file is written before the next append.
                     Err(LogError::DiskFull { .. }) if self.epochs_file_tells_the_same(&offsets) => {
                         epochs_unwritten = true;
                     }
@@ -278,8 +278,8 @@ impl Recovery<'_> {
             high_watermark: offsets.high_watermark,
             recovery_point: offsets.recovery_point,
             cleaned_up_to,
-            // A checkpoint has it too: the first one behind a new id is synced. Whoever claims a log that is nobody's writes
-            // it anew.
+            // An id in the checkpoint is durable, because the first checkpoint after a new id is synced. A log without
+            // an id gets one written when a topic claims it.
             owed_identity: OwedIdentity::of_recovered(topic_id != TopicId::ZERO && !is_in_checkpoint),
             epochs_unwritten,
             holes,
@@ -287,21 +287,21 @@ impl Recovery<'_> {
         let must_be_synced = self.config.flush_messages.is_some();
         let log = Log::new(Arc::clone(self.dir), self.partition, topic_id, self.config, parts);
         if must_be_synced {
-            // A replica that follows from here on says with its first fetch that it has all of this on its disk.
+            // A follower's first fetch acknowledges all of this data as durable.
             log.sync()?;
         }
         Ok(log)
     }
 
-    /// Whether a power loss took data before a segment that no one was told is durable. Then it is as if the segment
-    /// had never been written: a log has no holes of that kind. (Compaction leaves holes, in synced segments; a replica's begin
-    /// where the last one ends, whatever its leader has left out.)
+    /// Whether a power loss dropped data before a segment that was never reported as durable. The segment is then
+    /// discarded, as if it had never been written. Gaps from compaction are different: they occur only in synced
+    /// segments, and a follower's segments are contiguous even if the leader's log has gaps.
     ///
-    /// Of what may be missing before the first segment its leader knows more: such a log stays, and may have lost its
-    /// [beginning](Self::missing_beginning).
+    /// A gap before the first segment does not count. The log is kept, and the leader determines whether its
+    /// [start](Self::missing_beginning) was lost.
     ///
-    /// Without a checkpoint nothing tells where the log should begin, and holes are left to logs that may have been
-    /// compacted and to those that Kafka wrote, which come with checkpoints of Kafka's.
+    /// Without a checkpoint the expected segments are unknown. Gaps are then accepted only in logs that may be
+    /// compacted, and in those that Kafka wrote, which have Kafka's checkpoints.
     fn is_beyond_a_hole(&self, before: &[Segment], base_offset: i64) -> bool {
         let Some(before) = before.last() else { return false };
         if !self.known.rebooted || self.followed_at_the_checkpoint(before, base_offset) {
@@ -309,7 +309,7 @@ impl Recovery<'_> {
         }
         let kept_below = match &self.known.checkpoint {
             Some(checkpoint) => {
-                // What was cut off is not synced any more.
+                // A truncation lowers the recovery point.
                 checkpoint.recovery_point.min(self.cut_offset().unwrap_or(i64::MAX))
             }
             None if self.may_be_compacted() || self.known.last_writer != LastWriter::Chronik => {
@@ -320,9 +320,9 @@ impl Recovery<'_> {
         before.next_offset < base_offset && kept_below.max(self.cleaned_end()) < base_offset
     }
 
-    /// Where a compacted log may lack what a loss of power has taken between two segments, as far as nothing tells that it was
-    /// cleaned or synced up to there: no checkpoint has come through since the log was made. What follows stays, and the leader
-    /// tells whether there was something.
+    /// Returns the start of a gap between two segments of a compacted log, if a power loss may have caused it. That is
+    /// possible if no checkpoint has survived since the log was created, and nothing shows that it was cleaned or
+    /// synced up to there. The later segments are kept, and the leader determines whether records were lost.
     fn may_lack_some(&self, before: &[Segment], base_offset: i64) -> Option<i64> {
         let is_unknown = self.known.rebooted
             && self.known.checkpoint.is_none()
@@ -333,49 +333,49 @@ impl Recovery<'_> {
         (before.next_offset < base_offset).then_some(before.next_offset)
     }
 
-    /// Whether nothing lay between two segments when the checkpoint was made, and nothing of the first one is missing.
+    /// Whether two segments were adjacent at the checkpoint, and the first is still complete.
     fn followed_at_the_checkpoint(&self, before: &Segment, base_offset: i64) -> bool {
         let Some(checkpoint) = &self.known.checkpoint else { return false };
         let mut known = checkpoint.segments.iter().rev().skip_while(|known| known.base_offset != base_offset);
-        // What was cut off may have come again at other offsets.
+        // After a truncation, new segments may have started at other offsets.
         known.next().is_some()
             && self.cut_offset().is_none_or(|cut_offset| base_offset < cut_offset)
             && known.next().is_some_and(|known| known.next_offset <= before.next_offset)
     }
 
-    /// Whether the topic is compacted, or nobody knows.
+    /// Whether the topic is compacted or its settings are unknown.
     fn may_be_compacted(&self) -> bool {
         self.config.cleanup_policy.compact || self.config.is_topic_unknown
     }
 
-    /// Whether a segment may have been emptied by compaction, by a policy that need not be the topic's any more.
+    /// Whether compaction may have emptied a segment, possibly under an earlier `cleanup.policy`.
     fn was_cleaned(&self, base_offset: i64) -> bool {
         self.known_segment(base_offset).is_some_and(|known| known.size_bytes == 0)
             || base_offset < self.cleaned_end()
             || self.cleaned_up_to().is_some_and(|offset| base_offset < offset)
     }
 
-    /// Whether the checkpoint knows of records in a segment that was not cleaned since.
+    /// Whether the checkpoint lists records in a segment that has not been cleaned or truncated since.
     fn had_records(&self, base_offset: i64) -> bool {
         self.cleaned_end() <= base_offset
             && !self.was_cut()
             && self.known_segment(base_offset).is_some_and(|known| known.size_bytes > 0)
     }
 
-    /// What the checkpoint says of a segment.
+    /// The checkpoint's entry for a segment.
     fn known_segment(&self, base_offset: i64) -> Option<&Segment> {
         let segments = &self.known.checkpoint.as_ref()?.segments;
         segments.iter().find(|segment| segment.base_offset == base_offset)
     }
 
-    /// Whether a segment before is damaged, and nothing says that what follows was synced.
+    /// Whether an earlier segment is corrupt and the following data is not known to be synced.
     fn is_beyond_damage(&self) -> bool {
         let may_be_synced = self.known.rebooted && !self.known.clean && self.known.checkpoint.is_some();
         self.is_damaged && !may_be_synced && !self.may_be_compacted()
     }
 
-    /// Segments below this offset may be cleaned ones, and not what the checkpoint says of them. All of it was synced
-    /// before the first of them was put in place.
+    /// The offset below which segments may have been replaced by cleaned ones since the checkpoint. All data below it
+    /// was synced before the first swap.
     fn cleaned_end(&self) -> i64 {
         self.known.notes.iter().fold(i64::MIN, |end, note| match note.kind {
             NoteKind::Clean => end.max(note.offset),
@@ -385,7 +385,7 @@ impl Recovery<'_> {
         })
     }
 
-    /// How far the log was cleaned: nothing that was appended after a cut is.
+    /// The offset up to which the log is clean. Data appended after a truncation is dirty.
     fn cleaned_up_to(&self) -> Option<i64> {
         if self.noted(NoteKind::Restart) {
             return None;
@@ -415,15 +415,15 @@ impl Recovery<'_> {
         self.files.get(&(offset, extension.to_owned())).copied()
     }
 
-    /// Whose log this is. A checkpoint that may be older than the directory may speak of another topic of the same name,
-    /// that was deleted since; then it says nothing of this one.
+    /// Determines the log's topic id. The checkpoint may be older than the directory and describe a deleted topic with
+    /// the same name, in which case it is discarded.
     fn find_topic_id(&mut self, entries: &[DirEntry]) -> Result<TopicId, LogError> {
         let there =
             entries.iter().any(|entry| entry.name == names::PARTITION_METADATA && entry.len_bytes > 0);
-        // A checkpoint of a log that was nobody's yet says nothing of who has claimed it since.
+        // If the log had no id at the checkpoint, a topic may have claimed it since.
         let from_checkpoint = self.known.checkpoint.as_ref().map(|checkpoint| checkpoint.topic_id);
         let from_checkpoint = from_checkpoint.filter(|topic_id| *topic_id != TopicId::ZERO);
-        // The journal tells of a deletion, and only a power loss takes parts of the journal.
+        // The journal records deletions, and only a power loss drops journal entries.
         let is_certain = self.known.clean || !self.known.rebooted;
         let path = self.path.join(names::PARTITION_METADATA);
         if let (true, true, Some(topic_id)) = (there, is_certain, from_checkpoint) {
@@ -450,8 +450,8 @@ impl Recovery<'_> {
         Ok(topic_id)
     }
 
-    /// A power loss may take the note of a deletion and leave those before it, which are about the deleted log. The id of
-    /// a log is durable before the first note that names it, so that a log which has lost its id has none.
+    /// Discards the journal entries of other topic ids. A power loss may drop a deletion entry and keep earlier entries
+    /// of the deleted log. A log's id is durable before its first entry, so a log that has lost its id has no entries.
     fn forget_others_notes(&mut self) {
         let topic_id = self.topic_id;
         if topic_id != TopicId::ZERO || self.known.rebooted {
@@ -459,7 +459,7 @@ impl Recovery<'_> {
         }
     }
 
-    /// What could not be synced, and is taken for synced, is written again.
+    /// Rewrites the topic id after a failed sync, because the kernel may wrongly consider it written.
     fn write_topic_id_again(&self, path: &Path, topic_id: TopicId) -> Result<(), LogError> {
         if self.known.has_failed_sync {
             let contents = partition_metadata::format(topic_id);
@@ -489,7 +489,8 @@ impl Recovery<'_> {
         self.cut_offset().is_some()
     }
 
-    /// The lowest offset at which the log was cut since the checkpoint. What lies below is as the checkpoint has it.
+    /// The lowest offset to which the log was truncated since the checkpoint. The data below it still matches the
+    /// checkpoint.
     fn cut_offset(&self) -> Option<i64> {
         let notes = self.known.notes.iter();
         notes
@@ -505,7 +506,7 @@ impl Recovery<'_> {
             .min()
     }
 
-    /// Where the log begins, if it began at `start` at the checkpoint.
+    /// Applies the journal to `start`, the log start offset at the checkpoint.
     fn noted_start(&self, start: i64) -> i64 {
         self.known.notes.iter().fold(start, |start, note| match note.kind {
             NoteKind::Restart => note.offset,
@@ -516,7 +517,7 @@ impl Recovery<'_> {
         })
     }
 
-    /// Where the log begins, as far as that is known without its files.
+    /// The log start offset according to the checkpoints and the journal, without reading the segments.
     fn known_start(&self) -> i64 {
         self.noted_start(match &self.known.checkpoint {
             Some(checkpoint) => checkpoint.log_start_offset,
@@ -548,12 +549,12 @@ impl Recovery<'_> {
         }
         let found_end = segments.last().map_or(offsets.log_start, |segment| segment.next_offset);
         offsets.log_end = found_end;
-        // Whatever the power has taken, what was synced is there, up to where it was cut.
+        // Synced data that was not truncated must survive a power loss.
         if self.known.rebooted && found_end < offsets.recovery_point {
             self.dir.shared.note_loss();
         }
         if self.known.rebooted && found_end < checkpoint_end.max(offsets.recovery_point) {
-            // What is appended from here on is not what the checkpoint says was there.
+            // New appends will differ from the data that the checkpoint describes at these offsets.
             self.dir.note_cut_in_recovery(&self.partition, self.topic_id, found_end)?;
         }
         let certain_end = checkpoint_end.min(self.cut_offset().unwrap_or(i64::MAX));
@@ -568,11 +569,12 @@ impl Recovery<'_> {
                     segments.binary_search_by_key(&last.base_offset, |segment| segment.base_offset).is_err()
                 });
             if lost_file {
-                // Offsets of records that were acknowledged are not given out again.
+                // Do not reuse the offsets of acknowledged records.
                 self.start_segment_at(segments, certain_end)?;
                 offsets.log_end = certain_end;
             } else {
-                // Nor will the next process believe it to be as long, once it has grown again.
+                // Journal a truncation, so that the next process does not trust the checkpoint once the log has grown
+                // again.
                 self.dir.note(&self.partition, self.topic_id, NoteKind::Cut, found_end)?;
             }
         }
@@ -607,8 +609,8 @@ impl Recovery<'_> {
         if !beyond.is_empty() {
             self.sync_names()?;
         }
-        // Segments that were deleted since the checkpoint could tell what came after it. Without them its state is that of
-        // another time, whatever was replayed onto it, and producers would be refused that have gone on meanwhile.
+        // If segments with batches after the checkpoint have been deleted, the checkpoint's producer state is stale
+        // even after the replay. It would reject producers that have advanced since.
         let first_base = segments.first().map_or(log_end, |segment| segment.base_offset);
         let checkpoint = self.known.checkpoint.as_ref();
         let is_followed = checkpoint.is_some_and(|checkpoint| first_base <= checkpoint.log_end_offset);

@@ -1,8 +1,8 @@
-//! Records in the formats 0 and 1, of before Kafka 0.11. Kafka still serves what it has of them; Chronik never writes them, and
-//! leaves a log with any of them as it is.
+//! Detects message formats 0 and 1, from before Kafka 0.11. Kafka still serves such records. Chronik never writes them,
+//! and leaves a log that contains any untouched.
 //!
-//! A message has its offset (8 bytes), the size of what follows (4), a CRC-32 over what comes behind it (4), and the format
-//! (1), which lies at byte 16 as in a batch of today. There a flipped bit makes a 0 of the 2, so the CRC has to be right too.
+//! An old message starts with its offset (8 bytes), the size of the rest (4), a CRC-32 of the rest (4) and the magic
+//! (1). The magic is at byte 16, as in a v2 batch, where one flipped bit turns 2 into 0. So the CRC must match too.
 
 use std::io;
 
@@ -13,16 +13,16 @@ use crate::{LogError, names};
 
 /// Offset, size, CRC and format.
 const HEADER_BYTES: usize = 17;
-/// What the size does not count.
+/// The offset and size fields, which the size excludes.
 const OVERHEAD_BYTES: u64 = 12;
-/// Where that begins which the CRC covers.
+/// The position of the first byte that the CRC covers.
 const COVERED_FROM: u64 = 16;
-/// How much is read at a time.
+/// The size of each read.
 const CHUNK_BYTES: usize = 64 * 1024;
 
 impl Recovery<'_> {
-    /// Fails where a segment begins with such records, before anything in the directory changes. What a checkpoint knows was
-    /// looked at by the recovery before it.
+    /// Fails if any segment starts with an old-format message. Call this before modifying the directory. If the log has
+    /// a checkpoint, an earlier recovery has already checked it.
     pub(super) fn refuse_old_formats(&self, entries: &[DirEntry]) -> Result<(), LogError> {
         if self.known.checkpoint.is_some() {
             return Ok(());
@@ -37,7 +37,7 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// Fails where such a record lies at `position` of a segment's file.
+    /// Fails if a segment has an old-format message at `position`.
     pub(super) fn refuse_old_format(
         &self,
         file: &dyn DiskFile,
@@ -46,7 +46,7 @@ impl Recovery<'_> {
         end: u64,
     ) -> Result<(), LogError> {
         let path = || self.dir.file_path(&self.partition, base_offset, names::LOG);
-        // What Kafka wrote is its to judge, also where it is damaged.
+        // Skip the CRC check for data that Kafka wrote, and leave even corrupt messages for Kafka to handle.
         let is_kafkas = self.known.last_writer != LastWriter::Chronik;
         match old_format_at(file, position, end, is_kafkas) {
             Ok(None) => Ok(()),
@@ -80,7 +80,7 @@ fn old_format_at(file: &dyn DiskFile, position: u64, end: u64, without_crc: bool
     Ok(is_whole.then_some(magic))
 }
 
-/// The CRC-32 of a part of a file: that of Ethernet and gzip, and not the CRC-32C of today's batches.
+/// The CRC-32 of a file range, as in Ethernet and gzip. This is not the CRC-32C of v2 batches.
 fn crc32(file: &dyn DiskFile, from: u64, end: u64) -> io::Result<u32> {
     const POLYNOMIAL: u32 = 0xedb8_8320;
     let mut crc = u32::MAX;

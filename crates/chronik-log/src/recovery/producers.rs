@@ -1,4 +1,4 @@
-//! The producers' state out of snapshots and batches.
+//! Rebuilds the producer state from a snapshot and the batches after it.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use crate::scan::{BatchWalker, FoundBatch, ScanError};
 use crate::segment::Segment;
 use crate::{LogError, names};
 
-/// The marker in a batch whose header was found.
+/// Reads the marker of a control batch, given its header and position.
 pub(super) fn read_marker(
     file: &dyn DiskFile,
     found: &FoundBatch,
@@ -27,12 +27,12 @@ pub(super) fn read_marker(
     Ok(marker_of(&found.header, &bytes))
 }
 
-/// The producers' state as of `end_offset`: the last good snapshot before it, and what the batches after that say. Gives
-/// the snapshots too that turned out damaged; their files are removed.
+/// Rebuilds the producer state at `end_offset` from the last valid snapshot and the batches after it. Also returns the
+/// offsets of corrupt snapshots, whose files it removes.
 ///
-/// A snapshot from before the first segment says nothing: the batches that followed it are deleted. A power loss may bring
-/// one back that went with its segment. Of a producer with no batch in what is left nothing is known then, and it may go
-/// on with any sequence, as in Kafka; held against its old state it would be refused.
+/// A snapshot from before the first segment is ignored, because the batches that followed it are deleted. A power loss
+/// can bring back such a snapshot. A producer without remaining batches is then unknown and may continue with any
+/// sequence, as in Kafka. The stale state would reject it.
 pub(crate) fn rebuild_producers(
     dir: &LogDir,
     partition: &TopicPartition,

@@ -1,4 +1,4 @@
-//! Segments: which are believed, and reading those that are not.
+//! Recovers one segment: decides how much of it to trust, scans the rest, and truncates it at the first invalid batch.
 
 use std::io;
 use std::path::Path;
@@ -14,7 +14,7 @@ use crate::scan::{BatchWalker, FoundBatch, ScanError};
 use crate::segment::{BatchFacts, Segment};
 use crate::{LogError, names};
 
-/// How often a file is scanned at most until its first bad batch is found where it was found the last time.
+/// The maximum number of scans to get the same first invalid batch twice in a row.
 const SCANS_MAX: usize = 5;
 
 impl Recovery<'_> {
@@ -47,13 +47,13 @@ impl Recovery<'_> {
             return self.rescan(base_offset, len, next_base, base_offset);
         };
         let cut = cut_offset < segment.next_offset;
-        // After a reboot only synced data is believed, and of the last segment, whose indexes are synced by a clean
-        // shutdown only, the headers are read again.
+        // After a reboot, only synced data is trusted. The last segment's indexes are synced only by a clean shutdown,
+        // so its headers are rescanned otherwise.
         let undisturbed = self.known.clean && self.known.notes.is_empty();
         let is_closed = next_base.is_some() && !is_last_known;
         let synced = segment.next_offset <= recovery_point && (is_closed || undisturbed);
-        // What lies below the recovery point may only have been deleted, and never synced: after a failed sync all of it
-        // is looked at.
+        // Data below the recovery point may have been deleted without ever being synced. So after a failed sync,
+        // validate all of it.
         let check_from =
             if self.known.has_failed_sync { base_offset } else { recovery_point.min(cut_offset) };
         if cut || ((self.known.rebooted || self.known.has_failed_sync) && !synced) {
@@ -88,8 +88,9 @@ impl Recovery<'_> {
         Ok(segment)
     }
 
-    /// A segment that was cleaned since the checkpoint, which knows the file that it has replaced. A cut can make it the active one:
-    /// offsets 0 to 16 are cleaned, the log is cut to 17, and 17 to 19 are appended to the cleaned file and not synced.
+    /// Recovers a segment that was cleaned since the checkpoint, which still describes the replaced file. A truncation
+    /// can make it the active segment. For example, offsets 0 to 16 are cleaned, the log is truncated to 17, and 17 to
+    /// 19 are appended to the cleaned file without a sync.
     fn recover_cleaned(
         &mut self,
         base_offset: i64,
@@ -101,7 +102,7 @@ impl Recovery<'_> {
         let is_all_synced = next_base <= cleaned_end || self.put_in_place.contains(&base_offset);
         if is_all_synced && let Some(mut segment) = self.take_by_tail(base_offset, len, next_base)? {
             self.take_txn_index(&mut segment, None)?;
-            // Its batches have told the producers' state nothing; the snapshots behind it know.
+            // The segment's batches were not replayed, so the producer state must come from a later snapshot.
             if self.producers_end.is_some_and(|end| end < segment.next_offset) {
                 self.producers_end = None;
             }
@@ -110,7 +111,7 @@ impl Recovery<'_> {
         self.reread(base_offset, len, Some(next_base), cleaned_end)
     }
 
-    /// As [`rescan`](Self::rescan), of a segment that the checkpoint knows; tells what is missing of it.
+    /// Like [`rescan`](Self::rescan), for a segment in the checkpoint. Also records any data that the segment has lost.
     fn rescan_known(
         &mut self,
         known: &Segment,
@@ -125,7 +126,7 @@ impl Recovery<'_> {
         Ok(found)
     }
 
-    /// Reads a segment from its beginning. Batches that end below `check_from` are not held against their CRC.
+    /// Scans a segment from the start. Skips the CRC check for batches that end below `check_from`.
     pub(super) fn rescan(
         &mut self,
         base_offset: i64,
@@ -133,14 +134,14 @@ impl Recovery<'_> {
         next_base: Option<i64>,
         check_from: i64,
     ) -> Result<Segment, LogError> {
-        // What is read again is not counted twice.
+        // Do not replay batches that the producer state already includes.
         if self.producers_end.is_some_and(|end| base_offset < end) {
             self.producers_end = None;
         }
         self.reread(base_offset, len, next_base, check_from)
     }
 
-    /// Reads a segment from its beginning and takes the producers' state for right where it is known.
+    /// Scans a segment from the start, without invalidating the producer state.
     fn reread(
         &mut self,
         base_offset: i64,
@@ -159,7 +160,7 @@ impl Recovery<'_> {
         Ok(segment)
     }
 
-    /// Reads what a segment holds beyond what is known of it, and cuts it before the first bad batch.
+    /// Scans the data beyond `segment.size_bytes`, and truncates the file at the first invalid batch.
     pub(super) fn scan(
         &mut self,
         segment: &mut Segment,
@@ -178,7 +179,7 @@ impl Recovery<'_> {
         {
             self.refuse_old_format(&*file, base_offset, position, len)?;
             let lost_bytes = len.saturating_sub(segment.size_bytes);
-            // A process that dies in an append leaves the beginning of a batch behind, at the end of the log.
+            // A crash during an append leaves a partial batch at the end of the log, which is not data loss.
             let was_being_appended =
                 matches!(error, BatchError::Truncated { .. }) && next_base.is_none() && !self.known.clean;
             if !was_being_appended {
@@ -197,7 +198,7 @@ impl Recovery<'_> {
             file.truncate(segment.size_bytes).map_err(|e| self.dir.write_failed("truncate", &path, e))?;
         }
         if next_base.is_some() {
-            // A segment that is closed has all its index entries on disk.
+            // A closed segment must have all its index entries on disk.
             segment.add_time_entry();
             self.write_closed_indexes(segment)?;
         }
@@ -205,9 +206,9 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// Scans a file to its end, or to its first bad batch, which it gives once two scans in a row have ended there in the
-    /// same way. A bit that flips on its way from the disk must not decide what goes: where this is the last replica in
-    /// sync, it leads afterwards although others have what it has cut.
+    /// Scans a file and returns its first invalid batch, if any, once two consecutive scans agree on it. A bit that
+    /// flips during a read must not cause a truncation: the last in-sync replica would then lead without records that
+    /// other replicas have.
     fn find_bad_batch(
         &mut self,
         file: &dyn DiskFile,
@@ -229,7 +230,7 @@ impl Recovery<'_> {
             if last.replace(bad) == Some(bad) {
                 return Ok(Some(bad));
             }
-            // The batches before it are read again too: no checksum covers the length, offset and epoch in a header.
+            // Rescan the earlier batches too, because the CRC does not cover a header's length, offset and epoch.
             (*segment, self.epochs, self.producers) = before.clone();
             (self.epochs_changed, self.producers_end) = (epochs_changed, producers_end);
         }
@@ -248,7 +249,7 @@ impl Recovery<'_> {
     ) -> Result<(), ScanError> {
         let mut headers = BatchWalker::headers(file, segment.size_bytes, len);
         let mut next_unchecked = segment.size_bytes;
-        // First what was synced, by its headers.
+        // Read only the headers of the synced data.
         while segment.next_offset < check_from {
             headers.expect(segment.next_offset, self.epoch_at(segment.next_offset));
             let Some(found) = headers.next_header()? else { return Ok(()) };
@@ -278,7 +279,7 @@ impl Recovery<'_> {
         self.epochs.epoch_for_offset(offset).unwrap_or(-1)
     }
 
-    /// Takes a batch over, if it can follow what comes before it.
+    /// Adds a batch to the segment if its offsets and epoch are consistent with the earlier batches.
     pub(super) fn take_batch(
         &mut self,
         segment: &mut Segment,
@@ -291,8 +292,8 @@ impl Recovery<'_> {
             |reason| ScanError::Batch { position: found.position, error: BatchError::Inconsistent(reason) };
         let base_offset = header.base_offset.get();
         let last_offset = found.last_offset();
-        // Offsets and epoch lie outside the CRC. Compaction leaves gaps, in segments that are closed; appends do not, but for
-        // those of a replica that copies a compacted log.
+        // The CRC does not cover the base offset and epoch. Offset gaps are valid in closed segments, where compaction
+        // leaves them, and on a follower that replicates a compacted log.
         let gap_is_normal = next_base.is_some()
             || segment.size_bytes == 0
             || self.may_be_compacted()
@@ -314,7 +315,7 @@ impl Recovery<'_> {
             return Err(bad("the leader epoch is older than that of an earlier batch"));
         }
         if self.epochs.latest().is_none_or(|entry| entry.epoch < epoch) && epoch >= 0 {
-            // As in a replica: what is missing before it may have been of this epoch.
+            // As on a follower, a gap before the batch may have belonged to this epoch.
             self.epochs.assign(epoch, segment.next_offset);
             self.epochs_changed = true;
         }
@@ -326,7 +327,7 @@ impl Recovery<'_> {
             }
             self.producers_end = Some(last_offset.saturating_add(1));
         } else if marker.is_some_and(|marker| marker.control_type == ControlType::Abort) {
-            // Where its transaction began is not known yet.
+            // The transaction's first offset is not known yet.
             self.unindexed_aborts.insert(segment.base_offset);
         }
         let facts = BatchFacts {

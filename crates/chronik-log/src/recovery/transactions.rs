@@ -1,4 +1,4 @@
-//! The indexes of aborted transactions.
+//! Validates and rebuilds the transaction indexes, which list each segment's aborted transactions.
 
 use chronik_disk::OpenMode;
 
@@ -11,9 +11,11 @@ use crate::txn_index::{AbortedTransaction, read_entries};
 use crate::{LogError, names};
 
 impl Recovery<'_> {
-    /// Takes over the index of a segment that is believed, as far as the segment reaches: what an append of later has written is
-    /// written again. `known_count` is what the checkpoint counts on, 0 too where an earlier version wrote it, which knew of no such
-    /// index and left Kafka's as they were.
+    /// Loads the transaction index of a trusted segment. Entries beyond the trusted part are truncated, and the scan
+    /// adds them again.
+    ///
+    /// `known_count` is the number of entries that the checkpoint lists. It is also 0 in checkpoints of earlier
+    /// versions, which did not use this index and left Kafka's files unchanged.
     pub(super) fn take_txn_index(
         &mut self,
         segment: &mut Segment,
@@ -41,7 +43,7 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// The entries at the front of a segment's index that are about what it holds.
+    /// Reads the leading index entries that are in order and within the segment's offset range.
     fn read_txn_index(&self, segment: &Segment, len: u64) -> Result<Vec<AbortedTransaction>, LogError> {
         if len == 0 {
             return Ok(Vec::new());
@@ -65,8 +67,8 @@ impl Recovery<'_> {
         Ok(entries)
     }
 
-    /// Makes the indexes anew of segments that were read without what came before them. Where a transaction began that a marker
-    /// ends, an earlier segment may tell.
+    /// Rebuilds the transaction indexes of segments that were scanned without valid producer state. An aborted
+    /// transaction may have started in an earlier segment.
     pub(super) fn index_aborts(&mut self, segments: &mut [Segment]) -> Result<(), LogError> {
         for base_offset in std::mem::take(&mut self.unindexed_aborts) {
             let Ok(at) = segments.binary_search_by_key(&base_offset, |segment| segment.base_offset) else {

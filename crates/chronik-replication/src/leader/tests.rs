@@ -227,7 +227,11 @@ fn a_returning_replica_is_awaited_only_once_it_has_caught_up() {
     leader.membership_changed(at(4), &all);
     leader.appended(at(5), Offset(30));
     fetch(&mut leader, 6, 3, 12);
-    assert_eq!(fetch(&mut leader, 7, 2, 30), moved(30), "replica 3 is far behind, although it was caught up recently");
+    assert_eq!(
+        fetch(&mut leader, 7, 2, 30),
+        moved(30),
+        "replica 3 is far behind, although it was caught up recently"
+    );
 }
 
 #[test]
@@ -309,7 +313,11 @@ fn kip_966_below_the_minimum_removed_replicas_join_the_elr_and_nothing_is_commit
     let proposal = effects.propose.expect("one replica meets the new minimum, so the ELR is cleared");
     assert_eq!((effects.high_watermark, proposal.cause), (None, IsrCause::EnoughInSync));
     assert_eq!((proposal.isr, proposal.elr), (nodes(&[1]), nodes(&[])));
-    assert_eq!(leader.appended(now, Offset(13)), Effects::default(), "the metadata log has not cleared the ELR yet");
+    assert_eq!(
+        leader.appended(now, Offset(13)),
+        Effects::default(),
+        "the metadata log has not cleared the ELR yet"
+    );
     assert_eq!(change(&mut leader, now, &[1], &[], 9), moved(13));
 }
 
@@ -354,7 +362,11 @@ fn kip_704_no_replica_joins_the_isr_until_the_leader_has_recovered() {
     assert_eq!(fetch(&mut leader, 1, 2, 10).propose, None, "one change at a time");
     leader.refused(at(2), PartitionEpoch(7));
     assert_eq!(fetch(&mut leader, 3, 2, 10).propose, None, "the metadata log does not have the recovery yet");
-    assert_eq!(leader.check(at(4)).propose.map(|said| said.cause), Some(IsrCause::Recovered), "proposed again");
+    assert_eq!(
+        leader.check(at(4)).propose.map(|said| said.cause),
+        Some(IsrCause::Recovered),
+        "proposed again"
+    );
     term.is_recovering = false;
     term.partition_epoch = PartitionEpoch(8);
     leader.changed(at(5), &term);
