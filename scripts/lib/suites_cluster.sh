@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The suites in tests/cluster, tests/groups, tests/transactions and tests/security.
+# The suites that test clusters, durability and operations. suites.sh has the others, and the declaring functions.
 #
 # Tests that mostly wait run on several workers. Those that load the machine run on one.
 
@@ -15,6 +15,7 @@ pytest_suite cluster-racks "" 1 tests/cluster/test_racks.py
 pytest_suite cluster-balance "" 1 tests/cluster/test_balance.py
 pytest_suite cluster-growing "" 1 tests/cluster/test_growing.py
 pytest_suite cluster-tools "kafka" 4 tests/cluster/test_admin_tools.py
+pytest_suite cluster-script "" 1 tests/cluster-launch/test_cluster_script.py
 
 pytest_suite cluster-mixed-load "" 1 tests/cluster/test_mixed_load.py
 pytest_suite cluster-overload "openssl" 1 tests/cluster/test_overload.py
@@ -36,6 +37,31 @@ pytest_suite transactions-failover "kafka" 1 tests/transactions/test_transaction
 pytest_suite security "openssl kcat kafka kafka-python-2.0.2 kafkajs go rskafka" 3 \
     tests/security/test_{secured_cluster,security_protocols,authentication,oauthbearer}.py
 pytest_suite rights "openssl kafka" 1 tests/security/test_authorization{,_matches_kafka}.py
+
+pytest_suite crash-checker "" 1 tests/crash/test_crash_history.py
+pytest_suite crash "kafka" 1 tests/crash/test_crash_recovery.py
+pytest_suite stored "" 1 tests/stored/test_stored_data.py
+pytest_suite cluster-upgrade "old-binary" 1 tests/stored/test_rolling_upgrade.py
+
+pytest_suite foreign-directories "kafka" 1 tests/foreign/test_foreign_directories.py
+pytest_suite metrics "" 1 tests/metrics/test_metrics.py
+pytest_suite monitoring "prometheus" 1 tests/monitoring/test_monitoring.py
+pytest_suite console "console openssl" 1 tests/console/test_console{,_startup,_write_mode,_security}.py
+pytest_suite docker "docker" 1 tests/docker/test_docker.py
+
+pytest_suite chaos-checker "" 1 tests/chaos/test_{chaos_checker,client_processes}.py
+
+# At the time limit, SIGTERM stops the faults, and the run gets another 15 minutes to check its data.
+run_chaos() {
+    local limit_s=$((SUITE_TIMEOUT_S + CHAOS_FAULTS * 60 + CHAOS_RECORDS / 1000))
+    CLUSTERS_IN="" "${OWN_SESSION[@]}" timeout --kill-after=900 "$limit_s" \
+        "$PYTHON" tests/chaos/run.py --binary "$BINARY" --libs "$KAFKA_LIBS" \
+        --faults "$CHAOS_FAULTS" --records "$CHAOS_RECORDS" --seed "$CHAOS_SEED" ${is_long:+--long}
+}
+program_suite chaos "kafka network" run_chaos
+
+console_figures() { limited "$PYTHON" tests/console/console_figures.py --binary "$BINARY"; }
+program_suite console-figures "" console_figures
 
 cluster_figures() { limited "$PYTHON" tests/cluster/cluster_figures.py --binary "$BINARY"; }
 program_suite cluster-figures "" cluster_figures

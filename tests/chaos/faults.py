@@ -1,4 +1,4 @@
-"""What is done to a cluster. Each fault leaves it to the run to heal what it has broken."""
+"""The faults of a chaos run. The run restores the cluster after each one."""
 
 from __future__ import annotations
 
@@ -11,175 +11,175 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from network import Link, Network
-from replicas import HEADER_BYTES, batches, values
+from partition_checker import HEADER_BYTES, batches, values
 from small_disk import SmallDisk
 
 import wire
 from cluster import Node, create_topics, delete_topics, eventually, reassign, topic_id
 
-# How long a fault lasts that has to be noticed: beyond the session timeout of 2 s, or not.
+# Fault durations above and below the session timeout of 2 s.
 LONG_S, SHORT_S = 4.0, 1.0
-# A topic that comes and goes beside the others, and how many partitions it has.
-BESIDE, BESIDE_PARTITIONS = "beside", 3
-NOT_THERE, ALREADY_THERE = 3, 36
-# Each topic that has the name holds a value of its own, so that records of the one before it are known.
+# A topic that is repeatedly deleted and created, and its partition count.
+SIDE_TOPIC, SIDE_PARTITIONS = "side", 3
+UNKNOWN_TOPIC_OR_PARTITION, TOPIC_ALREADY_EXISTS = 3, 36
+# Each incarnation of that topic holds a different value, so that records of an earlier one can be recognized.
 INCARNATIONS = itertools.count(1)
-# Every node leads some partition again by then.
+# The time limit for a node to lead a partition again.
 LEADS_AGAIN_S = 180
-# Damage that somebody has come upon is repaired by then.
-MENDED_S = 90
+# The time limit for repairing corruption once it is detected.
+REPAIR_S = 90
 
 
 @dataclass
-class World:
-    """What faults are done to."""
+class Targets:
+    """The targets of a fault."""
 
     nodes: list[Node]
     network: Network | None
-    # The node that has a disk of its own, and that disk.
+    # The node that has its own file system, and that file system.
     disk: tuple[Node, SmallDisk] | None
     random: random.Random
-    # What the clients write to.
+    # The topic that the clients write to.
     topic: str
-    # Who leads partition 0 of it, and who the metadata log, when the fault begins.
+    # The leader of partition 0 of that topic, and the controller, when the fault begins.
     leader: Node
     controller: Node
-    # A node with an empty directory that joins the others when it is started.
+    # A node with an empty data directory, which joins the cluster when it is started.
     spare: Node
 
     def others(self, node: Node) -> list[Node]:
-        """The other nodes, in any order."""
+        """Return the other nodes, in random order."""
         others = [other for other in self.nodes if other is not node]
         self.random.shuffle(others)
         return others
 
     def follower(self) -> Node:
-        """Any node that does not lead partition 0."""
+        """Return a random node that does not lead partition 0."""
         return self.others(self.leader)[0]
 
-    def heir(self) -> Node:
-        """Who leads partition 0 once its leader is away."""
-        heirs: list[Node] = []
+    def successor(self) -> Node:
+        """Wait until another node leads partition 0, and return it."""
+        successors: list[Node] = []
 
         def is_known() -> bool:
             for node in self.others(self.leader):
-                wanted = node.metadata([self.topic]).topics[self.topic][0].leader
-                heirs.extend(other for other in self.others(self.leader) if other.node_id == wanted)
-            return bool(heirs)
+                leader_id = node.metadata([self.topic]).topics[self.topic][0].leader
+                successors.extend(other for other in self.others(self.leader) if other.node_id == leader_id)
+            return bool(successors)
 
-        eventually(f"somebody leads instead of node {self.leader.node_id}", is_known)
-        return heirs[-1]
+        eventually(f"another node leads instead of node {self.leader.node_id}", is_known)
+        return successors[-1]
 
     def net(self) -> Network:
-        """The network, for faults that need one."""
+        """Return the network, for faults that need one."""
         if self.network is None:
-            raise AssertionError("this fault needs a network of its own")
+            raise AssertionError("this fault needs network namespaces")
         return self.network
 
     def wait(self, longest_s: float) -> None:
-        """Let some time pass."""
+        """Sleep for a random time of up to `longest_s`."""
         time.sleep(self.random.uniform(0.3, 1.0) * longest_s)
 
 
-def kill(world: World, *nodes: Node) -> None:
-    """End processes as a crash would, and start them again after a moment."""
+def kill(targets: Targets, *nodes: Node) -> None:
+    """Kill nodes with SIGKILL, and wait briefly."""
     for node in nodes:
         assert node.process is not None
-        # All of them at once: none sees another die first.
+        # Signal all nodes first, so that none sees another die.
         node.process.kill()
     for node in nodes:
         node.kill()
-    world.wait(SHORT_S)
+    targets.wait(SHORT_S)
 
 
-def kill_leader(world: World) -> None:
-    kill(world, world.leader)
+def kill_leader(targets: Targets) -> None:
+    kill(targets, targets.leader)
 
 
-def kill_follower(world: World) -> None:
-    kill(world, world.follower())
+def kill_follower(targets: Targets) -> None:
+    kill(targets, targets.follower())
 
 
-def kill_controller(world: World) -> None:
-    kill(world, world.controller)
+def kill_controller(targets: Targets) -> None:
+    kill(targets, targets.controller)
 
 
-def kill_two(world: World) -> None:
-    kill(world, world.leader, world.follower())
+def kill_two(targets: Targets) -> None:
+    kill(targets, targets.leader, targets.follower())
 
 
-def kill_all(world: World) -> None:
-    kill(world, *world.nodes)
+def kill_all(targets: Targets) -> None:
+    kill(targets, *targets.nodes)
 
 
-def kill_leader_and_heir(world: World) -> None:
-    world.leader.kill()
-    world.wait(SHORT_S)
-    kill(world, world.heir())
+def kill_leader_and_successor(targets: Targets) -> None:
+    targets.leader.kill()
+    targets.wait(SHORT_S)
+    kill(targets, targets.successor())
 
 
-def kill_while_they_recover(world: World, nodes: list[Node]) -> None:
-    """Kill, and kill again what has just been started."""
-    kill(world, *nodes)
-    for _ in range(world.random.randint(1, 3)):
+def kill_while_they_recover(targets: Targets, nodes: list[Node]) -> None:
+    """Kill nodes, and kill them again shortly after each restart."""
+    kill(targets, *nodes)
+    for _ in range(targets.random.randint(1, 3)):
         for node in nodes:
             node.spawn()
-        time.sleep(world.random.uniform(0.1, 0.5))
-        kill(world, *nodes)
+        time.sleep(targets.random.uniform(0.1, 0.5))
+        kill(targets, *nodes)
 
 
-def kill_leader_while_it_recovers(world: World) -> None:
-    kill_while_they_recover(world, [world.leader])
+def kill_leader_while_it_recovers(targets: Targets) -> None:
+    kill_while_they_recover(targets, [targets.leader])
 
 
-def kill_all_while_they_recover(world: World) -> None:
-    kill_while_they_recover(world, world.nodes)
+def kill_all_while_they_recover(targets: Targets) -> None:
+    kill_while_they_recover(targets, targets.nodes)
 
 
-def kill_one_after_the_other(world: World) -> None:
-    for node in [world.leader, *world.others(world.leader)]:
-        kill(world, node)
+def rolling_kill(targets: Targets) -> None:
+    for node in [targets.leader, *targets.others(targets.leader)]:
+        kill(targets, node)
         node.spawn()
 
 
-def stop_leader(world: World) -> None:
-    world.leader.stop()
+def stop_leader(targets: Targets) -> None:
+    targets.leader.stop()
 
 
-def stop_controller(world: World) -> None:
-    world.controller.stop()
+def stop_controller(targets: Targets) -> None:
+    targets.controller.stop()
 
 
-def stop_one_after_the_other(world: World) -> None:
-    for node in [world.leader, *world.others(world.leader)]:
+def rolling_restart(targets: Targets) -> None:
+    for node in [targets.leader, *targets.others(targets.leader)]:
         node.stop()
         node.start()
 
 
-def moves_while_nodes_die(world: World) -> None:
-    """The leader of partition 0 is to give it away and to get it back, and nodes are killed on both ways."""
-    before = world.leader.metadata([world.topic]).topics[world.topic][0].replicas
+def kill_during_reassignment(targets: Targets) -> None:
+    """Reassign partition 0 away from its leader and back, and kill a node during each reassignment."""
+    before = targets.leader.metadata([targets.topic]).topics[targets.topic][0].replicas
 
-    def moved(replicas: list[int]) -> None:
-        def is_begun() -> bool:
-            # Whoever runs takes it, and one that has just been killed does not.
-            standing = next(node for node in world.others(world.leader) if node.alive())
-            with standing.connect(5.0) as connection:
-                return reassign(connection, world.topic, 0, replicas) == 0
+    def start_reassignment(replicas: list[int]) -> None:
+        def is_accepted() -> bool:
+            # Any running node accepts the request.
+            survivor = next(node for node in targets.others(targets.leader) if node.alive())
+            with survivor.connect(5.0) as connection:
+                return reassign(connection, targets.topic, 0, replicas) == 0
 
-        eventually(f"partition 0 is on its way to {replicas}", is_begun)
+        eventually(f"partition 0 is being reassigned to {replicas}", is_accepted)
 
-    moved([node for node in before if node != world.leader.node_id])
-    time.sleep(world.random.uniform(0.0, 0.3))
-    kill(world, world.random.choice(world.nodes))
-    moved(before)
-    time.sleep(world.random.uniform(0.0, 0.3))
-    kill(world, world.leader)
+    start_reassignment([node for node in before if node != targets.leader.node_id])
+    time.sleep(targets.random.uniform(0.0, 0.3))
+    kill(targets, targets.random.choice(targets.nodes))
+    start_reassignment(before)
+    time.sleep(targets.random.uniform(0.0, 0.3))
+    kill(targets, targets.leader)
 
 
 @contextlib.contextmanager
-def asleep(*nodes: Node) -> Iterator[None]:
-    """Put processes to sleep, and wake them."""
+def paused(*nodes: Node) -> Iterator[None]:
+    """Pause nodes with SIGSTOP for the duration of the block."""
     for node in nodes:
         assert node.process is not None
         node.process.send_signal(signal.SIGSTOP)
@@ -191,39 +191,39 @@ def asleep(*nodes: Node) -> Iterator[None]:
             node.process.send_signal(signal.SIGCONT)
 
 
-def pause(world: World, longest_s: float, *nodes: Node) -> None:
-    with asleep(*nodes):
-        world.wait(longest_s)
+def pause(targets: Targets, longest_s: float, *nodes: Node) -> None:
+    with paused(*nodes):
+        targets.wait(longest_s)
 
 
-def pause_leader(world: World) -> None:
-    pause(world, LONG_S, world.leader)
+def pause_leader(targets: Targets) -> None:
+    pause(targets, LONG_S, targets.leader)
 
 
-def pause_leader_briefly(world: World) -> None:
-    pause(world, SHORT_S, world.leader)
+def pause_leader_briefly(targets: Targets) -> None:
+    pause(targets, SHORT_S, targets.leader)
 
 
-def pause_follower(world: World) -> None:
-    pause(world, LONG_S, world.follower())
+def pause_follower(targets: Targets) -> None:
+    pause(targets, LONG_S, targets.follower())
 
 
-def pause_controller(world: World) -> None:
-    pause(world, LONG_S, world.controller)
+def pause_controller(targets: Targets) -> None:
+    pause(targets, LONG_S, targets.controller)
 
 
-def pause_two(world: World) -> None:
-    pause(world, LONG_S, world.leader, world.follower())
+def pause_two(targets: Targets) -> None:
+    pause(targets, LONG_S, targets.leader, targets.follower())
 
 
-def pause_leader_and_kill_heir(world: World) -> None:
-    with asleep(world.leader):
-        world.wait(LONG_S)
-        kill(world, world.heir())
+def pause_leader_and_kill_successor(targets: Targets) -> None:
+    with paused(targets.leader):
+        targets.wait(LONG_S)
+        kill(targets, targets.successor())
 
 
 def values_of(node: Node, topic: str, index: int) -> set[bytes]:
-    """The values that a partition's leader serves from the beginning on."""
+    """Return the values that a partition's leader serves from offset 0."""
     with node.connect(5.0) as connection:
         code, _, data = wire.fetch(connection, topic, index)
     if code != 0:
@@ -231,43 +231,43 @@ def values_of(node: Node, topic: str, index: int) -> set[bytes]:
     return {value for at, end, _ in batches(data) for value in values(data, at, end)}
 
 
-def topics_come_and_go(world: World) -> None:
-    """A topic is made, written, deleted while the controller is away, and made again when it comes back."""
-    standing = world.others(world.controller)[0]
+def delete_and_recreate_topic(targets: Targets) -> None:
+    """Create and write a topic, delete it while the controller is offline, and create it again after a restart."""
+    survivor = targets.others(targets.controller)[0]
 
-    def tried(what: str, attempt: Callable[[wire.Connection], int], also_good: int) -> None:
+    def retry(outcome: str, attempt: Callable[[wire.Connection], int], also_accepted: int) -> None:
         def succeeds() -> bool:
-            # What was asked before may have been done without an answer.
-            with standing.connect(5.0) as connection:
-                if (code := attempt(connection)) not in (0, also_good):
+            # An earlier attempt may have succeeded without a response.
+            with survivor.connect(5.0) as connection:
+                if (code := attempt(connection)) not in (0, also_accepted):
                     raise AssertionError(f"error {code}")
             return True
 
-        eventually(f"{BESIDE} is {what}", succeeds)
+        eventually(f"{SIDE_TOPIC} is {outcome}", succeeds)
 
-    def made(connection: wire.Connection) -> int:
-        return create_topics(connection, {BESIDE: (BESIDE_PARTITIONS, 3)})[BESIDE][0]
+    def create(connection: wire.Connection) -> int:
+        return create_topics(connection, {SIDE_TOPIC: (SIDE_PARTITIONS, 3)})[SIDE_TOPIC][0]
 
-    def deleted(connection: wire.Connection) -> int:
-        return delete_topics(connection, [BESIDE])[BESIDE]
+    def delete(connection: wire.Connection) -> int:
+        return delete_topics(connection, [SIDE_TOPIC])[SIDE_TOPIC]
 
-    def identity() -> bytes:
-        with standing.connect(5.0) as connection:
-            return topic_id(connection, BESIDE)
+    def current_topic_id() -> bytes:
+        with survivor.connect(5.0) as connection:
+            return topic_id(connection, SIDE_TOPIC)
 
     def leaders() -> list[Node]:
-        """Who leads each partition."""
-        partitions = standing.metadata([BESIDE]).topics.get(BESIDE, [])
-        found = [node for partition in partitions for node in world.nodes if node.node_id == partition.leader]
-        if len(found) != BESIDE_PARTITIONS:
-            raise AssertionError(f"{BESIDE} is led by {[partition.leader for partition in partitions]}")
+        """Return the leader of each partition."""
+        partitions = survivor.metadata([SIDE_TOPIC]).topics.get(SIDE_TOPIC, [])
+        found = [node for partition in partitions for node in targets.nodes if node.node_id == partition.leader]
+        if len(found) != SIDE_PARTITIONS:
+            raise AssertionError(f"{SIDE_TOPIC} is led by {[partition.leader for partition in partitions]}")
         return found
 
-    def written(value: bytes) -> bool:
-        """Some records are in each partition, wherever it is led from."""
+    def write(value: bytes) -> bool:
+        """Write a record to each partition, and return whether all writes succeeded."""
         for index, node in enumerate(leaders()):
             with node.connect(5.0) as connection:
-                code, _ = wire.produce(connection, BESIDE, wire.batch(value).encode(), partition=index)
+                code, _ = wire.produce(connection, SIDE_TOPIC, wire.batch(value).encode(), partition=index)
             if code != 0:
                 return False
         return True
@@ -275,285 +275,285 @@ def topics_come_and_go(world: World) -> None:
     served: set[bytes] = set()
 
     def read() -> bool:
-        """Something comes from each partition; once is enough for what must never come."""
-        found = [values_of(node, BESIDE, index) for index, node in enumerate(leaders())]
+        """Whether each partition returns records. Collects all values, since one stale value is a failure."""
+        found = [values_of(node, SIDE_TOPIC, index) for index, node in enumerate(leaders())]
         served.update(*found)
         return all(found)
 
-    tried("made", made, ALREADY_THERE)
+    retry("created", create, TOPIC_ALREADY_EXISTS)
     eventually(
-        f"{BESIDE} can be written", lambda: all(node.alive() for node in world.nodes) and written(b"to be deleted")
+        f"{SIDE_TOPIC} can be written", lambda: all(node.alive() for node in targets.nodes) and write(b"to be deleted")
     )
-    before = identity()
-    world.controller.kill()
-    tried("deleted", deleted, NOT_THERE)
-    # Not sooner: it needs as many nodes as it has replicas. This one may find what was deleted while it was away.
-    world.controller.spawn()
-    tried("made again", made, ALREADY_THERE)
-    # One that "exists already" is the new one all the same.
-    eventually(f"{BESIDE} is another topic than before", lambda: identity() != before)
-    value = f"{BESIDE}-{next(INCARNATIONS)}".encode()
-    eventually(f"{BESIDE} can be written again", lambda: written(value))
-    eventually(f"{BESIDE} can be read again", read)
+    before = current_topic_id()
+    targets.controller.kill()
+    retry("deleted", delete, UNKNOWN_TOPIC_OR_PARTITION)
+    # Restart first, because the topic needs a node for each replica. This node may still hold the deleted topic's data.
+    targets.controller.spawn()
+    retry("created again", create, TOPIC_ALREADY_EXISTS)
+    # Even after TOPIC_ALREADY_EXISTS, the topic must be a new one.
+    eventually(f"{SIDE_TOPIC} has a new topic id", lambda: current_topic_id() != before)
+    value = f"{SIDE_TOPIC}-{next(INCARNATIONS)}".encode()
+    eventually(f"{SIDE_TOPIC} can be written again", lambda: write(value))
+    eventually(f"{SIDE_TOPIC} can be read again", read)
     if served != {value}:
-        raise AssertionError(f"{BESIDE} serves {served}, and only {value!r} was written since it was made")
+        raise AssertionError(f"{SIDE_TOPIC} serves {served}, and only {value!r} was written since it was created")
 
 
-def disk_full(world: World) -> None:
-    """A node has no disk space left: it lives on, hands over its leaderships, and returns when there is space."""
-    if world.disk is None:
-        raise AssertionError("this fault needs a disk of its own")
-    node, disk = world.disk
+def disk_full(targets: Targets) -> None:
+    """Fill a node's disk. The node must keep running, hand over its leaderships, and recover when space is freed."""
+    if targets.disk is None:
+        raise AssertionError("this fault needs a separate file system")
+    node, disk = targets.disk
 
     def led() -> list[int]:
-        """The partitions that it leads, by what it knows itself."""
-        partitions = node.metadata([world.topic]).topics[world.topic]
+        """Return the partitions that the node reports as its own leaderships."""
+        partitions = node.metadata([targets.topic]).topics[targets.topic]
         return [index for index, partition in enumerate(partitions) if partition.leader == node.node_id]
 
-    eventually(f"node {node.node_id} leads something", led, LEADS_AGAIN_S)
+    eventually(f"node {node.node_id} leads a partition", led, LEADS_AGAIN_S)
     disk.fill()
     try:
-        world.wait(LONG_S)
+        targets.wait(LONG_S)
         eventually(f"node {node.node_id} hands over its leaderships", lambda: not led())
     finally:
         disk.empty()
     if not node.alive():
-        raise AssertionError(f"node {node.node_id} ended because its disk was full\n{node.log_tail()}")
+        raise AssertionError(f"node {node.node_id} exited because its disk was full\n{node.log_tail()}")
 
 
-def a_record_rots(world: World) -> None:
-    """The disk of a leader has forgotten a byte of what was committed long ago, and is told it again."""
-    node = world.leader
-    files = node.segment_files(world.topic, 0)
-    # The consumer is further on, and would be told of the damage.
-    path = world.random.choice(files[: (len(files) + 1) // 2])
-    sound = list(batches(path.read_bytes()))
-    begin, end, offset = world.random.choice(sound[: len(sound) // 2])
-    noted = node.log_size()
+def corrupt_record(targets: Targets) -> None:
+    """Flip one bit in an old committed batch on the leader, which must repair the batch from another replica."""
+    node = targets.leader
+    files = node.segment_files(targets.topic, 0)
+    # Choose an old segment: the consumer has passed it, and would otherwise get an error.
+    path = targets.random.choice(files[: (len(files) + 1) // 2])
+    intact = list(batches(path.read_bytes()))
+    begin, end, offset = targets.random.choice(intact[: len(intact) // 2])
+    log_position = node.log_size()
     with path.open("r+b") as file:
         file.seek(begin)
         before = file.read(end - begin)
-        position = world.random.randrange(HEADER_BYTES, end - begin)
+        position = targets.random.randrange(HEADER_BYTES, end - begin)
         file.seek(begin + position)
-        file.write(bytes([before[position] ^ 1 << world.random.randrange(8)]))
+        file.write(bytes([before[position] ^ 1 << targets.random.randrange(8)]))
 
-    def is_mended() -> bool:
-        # Who reads it hastens what the scrubber comes to as well.
+    def is_repaired() -> bool:
+        # A fetch detects the corruption sooner than the scrubber would.
         with node.connect(5.0) as connection:
-            wire.fetch(connection, world.topic, 0, offset)
-        return f"{world.topic}-0 is repaired at offset {offset}:" in node.log_since(noted)
+            wire.fetch(connection, targets.topic, 0, offset)
+        return f"{targets.topic}-0 is repaired at offset {offset}:" in node.log_since(log_position)
 
-    eventually(f"node {node.node_id} repairs {world.topic}-0 at offset {offset}", is_mended, MENDED_S)
+    eventually(f"node {node.node_id} repairs {targets.topic}-0 at offset {offset}", is_repaired, REPAIR_S)
     if path.read_bytes()[begin:end] != before:
-        raise AssertionError(f"{world.topic}-0 is not as it was at offset {offset}")
+        raise AssertionError(f"{targets.topic}-0 differs from the original at offset {offset}")
 
 
-def isolate(world: World, node: Node) -> None:
-    """A node reaches no other node, and clients reach it."""
-    for other in world.others(node):
-        world.net().part(node.node_id, other.node_id)
-    world.wait(LONG_S)
+def isolate(targets: Targets, node: Node) -> None:
+    """Cut a node off from the other nodes, but not from the clients."""
+    for other in targets.others(node):
+        targets.net().partition(node.node_id, other.node_id)
+    targets.wait(LONG_S)
 
 
-def isolate_leader(world: World) -> None:
-    isolate(world, world.leader)
+def isolate_leader(targets: Targets) -> None:
+    isolate(targets, targets.leader)
 
 
-def isolate_follower(world: World) -> None:
-    isolate(world, world.follower())
+def isolate_follower(targets: Targets) -> None:
+    isolate(targets, targets.follower())
 
 
-def isolate_controller(world: World) -> None:
-    isolate(world, world.controller)
+def isolate_controller(targets: Targets) -> None:
+    isolate(targets, targets.controller)
 
 
-def isolate_all(world: World) -> None:
-    one, other, third = world.nodes
-    world.net().part(one.node_id, other.node_id)
-    isolate(world, third)
+def isolate_all(targets: Targets) -> None:
+    one, other, third = targets.nodes
+    targets.net().partition(one.node_id, other.node_id)
+    isolate(targets, third)
 
 
-def isolate_leader_with_its_clients_away(world: World) -> None:
-    world.net().cut(world.leader.node_id, world.net().clients)
-    isolate(world, world.leader)
+def isolate_leader_from_nodes_and_clients(targets: Targets) -> None:
+    targets.net().cut(targets.leader.node_id, targets.net().clients)
+    isolate(targets, targets.leader)
 
 
-def pause_and_isolate_leader(world: World) -> None:
-    with asleep(world.leader):
-        isolate(world, world.leader)
-    # Awake, it believes for a moment that it still leads.
-    world.wait(SHORT_S)
+def pause_and_isolate_leader(targets: Targets) -> None:
+    with paused(targets.leader):
+        isolate(targets, targets.leader)
+    # After it resumes, the node briefly believes that it is still the leader.
+    targets.wait(SHORT_S)
 
 
-def leader_hears_nobody(world: World) -> None:
-    for other in world.others(world.leader):
-        world.net().cut(world.leader.node_id, world.net().address(other.node_id))
-    world.wait(LONG_S)
+def drop_packets_to_leader(targets: Targets) -> None:
+    for other in targets.others(targets.leader):
+        targets.net().cut(targets.leader.node_id, targets.net().address(other.node_id))
+    targets.wait(LONG_S)
 
 
-def nobody_hears_the_leader(world: World) -> None:
-    for other in world.others(world.leader):
-        world.net().cut(other.node_id, world.net().address(world.leader.node_id))
-    world.wait(LONG_S)
+def drop_packets_from_leader(targets: Targets) -> None:
+    for other in targets.others(targets.leader):
+        targets.net().cut(other.node_id, targets.net().address(targets.leader.node_id))
+    targets.wait(LONG_S)
 
 
-def bridge(world: World) -> None:
-    """Two nodes see the third and not each other."""
-    one, other = world.random.sample(world.nodes, 2)
-    world.net().part(one.node_id, other.node_id)
-    world.wait(LONG_S)
+def bridge(targets: Targets) -> None:
+    """Two nodes can reach the third, but not each other."""
+    one, other = targets.random.sample(targets.nodes, 2)
+    targets.net().partition(one.node_id, other.node_id)
+    targets.wait(LONG_S)
 
 
-def ring(world: World) -> None:
-    """Each node hears only the one before it."""
-    one, other, third = world.random.sample(world.nodes, 3)
-    for node, deaf_to in ((one, other), (other, third), (third, one)):
-        world.net().cut(node.node_id, world.net().address(deaf_to.node_id))
-    world.wait(LONG_S)
+def ring(targets: Targets) -> None:
+    """Each node receives packets from only one other node."""
+    one, other, third = targets.random.sample(targets.nodes, 3)
+    for node, blocked in ((one, other), (other, third), (third, one)):
+        targets.net().cut(node.node_id, targets.net().address(blocked.node_id))
+    targets.wait(LONG_S)
 
 
-def flapping(world: World) -> None:
-    """A node is away for moments."""
-    node = world.random.choice(world.nodes)
+def flapping(targets: Targets) -> None:
+    """Isolate a node briefly, several times."""
+    node = targets.random.choice(targets.nodes)
     for _ in range(4):
-        for other in world.others(node):
-            world.net().part(node.node_id, other.node_id)
-        world.wait(SHORT_S)
-        world.net().heal()
-        world.wait(SHORT_S / 2)
+        for other in targets.others(node):
+            targets.net().partition(node.node_id, other.node_id)
+        targets.wait(SHORT_S)
+        targets.net().heal()
+        targets.wait(SHORT_S / 2)
 
 
-def resets(world: World) -> None:
-    """Connections to the leader end while much is under way."""
+def resets(targets: Targets) -> None:
+    """Reset the connections to the leader while requests are in flight."""
     for _ in range(3):
-        world.net().reset(world.leader.node_id)
-        world.wait(SHORT_S / 4)
-        world.net().heal()
-        world.wait(SHORT_S / 2)
+        targets.net().reset(targets.leader.node_id)
+        targets.wait(SHORT_S / 4)
+        targets.net().heal()
+        targets.wait(SHORT_S / 2)
 
 
-def who_is_behind_is_left(world: World) -> None:
-    """A follower falls behind; then those ahead of it die, one after the other, and only the first comes back."""
-    behind, heir = world.others(world.leader)
-    isolate(world, behind)
-    world.leader.kill()
-    world.wait(SHORT_S)
-    world.net().heal()
-    world.wait(SHORT_S)
-    heir.kill()
-    world.leader.spawn()
-    world.wait(LONG_S)
+def only_lagging_follower_survives(targets: Targets) -> None:
+    """Let a follower fall behind, kill the two nodes ahead of it in turn, and restart only the first."""
+    behind, successor = targets.others(targets.leader)
+    isolate(targets, behind)
+    targets.leader.kill()
+    targets.wait(SHORT_S)
+    targets.net().heal()
+    targets.wait(SHORT_S)
+    successor.kill()
+    targets.leader.spawn()
+    targets.wait(LONG_S)
 
 
-def clients_away(world: World) -> None:
-    for node in world.nodes:
-        world.net().cut(node.node_id, world.net().clients)
-    world.wait(SHORT_S)
+def drop_client_requests(targets: Targets) -> None:
+    for node in targets.nodes:
+        targets.net().cut(node.node_id, targets.net().clients)
+    targets.wait(SHORT_S)
 
 
-def clients_hear_nothing(world: World) -> None:
-    """What clients send arrives and is written, and no answer comes back."""
-    for node in world.nodes:
-        world.net().silence(node.node_id, world.net().clients)
-    world.wait(LONG_S)
+def drop_client_responses(targets: Targets) -> None:
+    """Requests arrive and are written, but no response reaches the clients."""
+    for node in targets.nodes:
+        targets.net().silence(node.node_id, targets.net().clients)
+    targets.wait(LONG_S)
 
 
-def lossy_links(world: World) -> None:
-    for node in world.nodes:
-        world.net().lose(node.node_id, 0.05)
-    world.wait(LONG_S)
+def lossy_links(targets: Targets) -> None:
+    for node in targets.nodes:
+        targets.net().lose(node.node_id, 0.05)
+    targets.wait(LONG_S)
 
 
-def spoil(world: World, how: Link) -> None:
-    """Any node's link is bad."""
-    world.net().spoil(world.random.choice(world.nodes).node_id, how)
-    world.wait(LONG_S)
+def degrade(targets: Targets, link: Link) -> None:
+    """Degrade the link of a random node."""
+    targets.net().degrade(targets.random.choice(targets.nodes).node_id, link)
+    targets.wait(LONG_S)
 
 
-def slow_link(world: World) -> None:
-    spoil(world, Link(delay_ms=100, jitter_ms=20, rate_kbit=3_000))
+def slow_link(targets: Targets) -> None:
+    degrade(targets, Link(delay_ms=100, jitter_ms=20, rate_kbit=3_000))
 
 
-def doubling_link(world: World) -> None:
-    spoil(world, Link(double=0.1))
+def duplicating_link(targets: Targets) -> None:
+    degrade(targets, Link(duplicate=0.1))
 
 
-def reordering_link(world: World) -> None:
-    spoil(world, Link(reorder=0.1))
+def reordering_link(targets: Targets) -> None:
+    degrade(targets, Link(reorder=0.1))
 
 
-def corrupting_link(world: World) -> None:
-    spoil(world, Link(corrupt=0.01))
+def corrupting_link(targets: Targets) -> None:
+    degrade(targets, Link(corrupt=0.01))
 
 
-def wretched_link(world: World) -> None:
-    spoil(world, Link(20, 10, rate_kbit=10_000, lose=0.02, double=0.02, reorder=0.05, corrupt=0.01))
+def link_with_all_faults(targets: Targets) -> None:
+    degrade(targets, Link(20, 10, rate_kbit=10_000, lose=0.02, duplicate=0.02, reorder=0.05, corrupt=0.01))
 
 
-def killed_behind_a_slow_link(world: World) -> None:
-    """The follower with the bad link is the one that is left."""
-    world.net().spoil(world.leader.node_id, Link(delay_ms=50, jitter_ms=20, rate_kbit=3_000))
-    world.wait(SHORT_S)
-    kill(world, *world.others(world.leader))
+def kill_followers_of_slow_leader(targets: Targets) -> None:
+    """Slow down the leader's link, and then kill both followers."""
+    targets.net().degrade(targets.leader.node_id, Link(delay_ms=50, jitter_ms=20, rate_kbit=3_000))
+    targets.wait(SHORT_S)
+    kill(targets, *targets.others(targets.leader))
 
 
-# By sort: a short run has one of each before any has a second.
-Faults = list[Callable[[World], None]]
+# Grouped by category. A short run injects one fault of each category before it repeats a category.
+Faults = list[Callable[[Targets], None]]
 KILLS: Faults = [
     kill_leader,
     kill_follower,
     kill_controller,
     kill_two,
     kill_all,
-    kill_leader_and_heir,
+    kill_leader_and_successor,
     kill_leader_while_it_recovers,
     kill_all_while_they_recover,
-    kill_one_after_the_other,
-    topics_come_and_go,
-    moves_while_nodes_die,
+    rolling_kill,
+    delete_and_recreate_topic,
+    kill_during_reassignment,
 ]
-STOPS: Faults = [stop_leader, stop_controller, stop_one_after_the_other]
+STOPS: Faults = [stop_leader, stop_controller, rolling_restart]
 PAUSES: Faults = [
     pause_leader,
     pause_leader_briefly,
     pause_follower,
     pause_controller,
     pause_two,
-    pause_leader_and_kill_heir,
+    pause_leader_and_kill_successor,
 ]
-DAMAGES: Faults = [a_record_rots]
-CUTS: Faults = [
+CORRUPTIONS: Faults = [corrupt_record]
+NETWORK_PARTITIONS: Faults = [
     isolate_leader,
     isolate_follower,
     isolate_controller,
     isolate_all,
-    isolate_leader_with_its_clients_away,
+    isolate_leader_from_nodes_and_clients,
     pause_and_isolate_leader,
-    leader_hears_nobody,
-    nobody_hears_the_leader,
+    drop_packets_to_leader,
+    drop_packets_from_leader,
     bridge,
     ring,
     flapping,
     resets,
-    who_is_behind_is_left,
-    clients_away,
-    clients_hear_nothing,
+    only_lagging_follower_survives,
+    drop_client_requests,
+    drop_client_responses,
 ]
 BAD_LINKS: Faults = [
     lossy_links,
     slow_link,
-    doubling_link,
+    duplicating_link,
     reordering_link,
     corrupting_link,
-    wretched_link,
-    killed_behind_a_slow_link,
+    link_with_all_faults,
+    kill_followers_of_slow_leader,
 ]
-PROCESS_FAULTS = [KILLS, STOPS, PAUSES, DAMAGES]
-NETWORK_FAULTS = [CUTS, BAD_LINKS]
+PROCESS_FAULTS = [KILLS, STOPS, PAUSES, CORRUPTIONS]
+NETWORK_FAULTS = [NETWORK_PARTITIONS, BAD_LINKS]
 DISK_FAULTS: list[Faults] = [[disk_full]]
 
 
-def in_turn(sorts: list[list[str]], chance: random.Random) -> list[str]:
-    """All faults once, in any order but for this: one of each sort comes before the second of any."""
-    rows = itertools.zip_longest(*(chance.sample(names, len(names)) for names in sorts))
-    return [name for row in rows for name in chance.sample(row, len(row)) if name is not None]
+def interleave(categories: list[list[str]], rng: random.Random) -> list[str]:
+    """Return all faults in random order, with one of each category before the second of any."""
+    rows = itertools.zip_longest(*(rng.sample(names, len(names)) for names in categories))
+    return [name for row in rows for name in rng.sample(row, len(row)) if name is not None]

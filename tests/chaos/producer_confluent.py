@@ -1,4 +1,4 @@
-"""An idempotent producer of librdkafka. Writes down each acknowledged record, and prints errors.
+"""An idempotent librdkafka producer. It records each acknowledgement in its journal, and prints errors.
 
 producer_confluent.py NAME DIRECTORY BOOTSTRAP TOPIC PARTITIONS RECORDS_PER_SECOND
 """
@@ -15,21 +15,21 @@ import traceback
 from pathlib import Path
 from typing import Any
 
-from accounts import Accounts, code_of, heirs
 from confluent_kafka import KafkaError, KafkaException, Producer
+from journal import Journal, code_of, producer_letters
 
-# What becomes of records when their producer is ended by an error.
-GIVEN_UP = (KafkaError._PURGE_QUEUE, KafkaError._PURGE_INFLIGHT, KafkaError._FATAL)
+# The delivery errors of records whose producer had a fatal error.
+ABANDONED = (KafkaError._PURGE_QUEUE, KafkaError._PURGE_INFLIGHT, KafkaError._FATAL)
 
 
 def settings(bootstrap: str, rate: int) -> dict[str, Any]:
-    """What a careful application sets."""
+    """Return the settings of an application that must not lose records."""
     return {
         "bootstrap.servers": bootstrap,
         "enable.idempotence": True,
         "acks": "all",
         "linger.ms": 20,
-        # Twenty seconds of an outage are made up for.
+        # Enough to buffer the records of a 20-second outage.
         "queue.buffering.max.messages": 20 * rate,
         "message.timeout.ms": 120_000,
         "socket.timeout.ms": 5_000,
@@ -39,47 +39,47 @@ def settings(bootstrap: str, rate: int) -> dict[str, Any]:
     }
 
 
-def say(error: object) -> None:
-    """An error that an application was told, on one line; in the other file is where it came from."""
+def print_error(error: object) -> None:
+    """Print an error on one line. Its traceback goes to standard error."""
     if isinstance(error, Exception):
         traceback.print_exception(error)
     print(str(error).replace("\n", " "), flush=True)
 
 
 def main() -> None:
-    """Send until SIGTERM, then wait for what is under way."""
+    """Send until SIGTERM, then wait for the records in flight."""
     (name, directory, bootstrap, topic), (partitions, rate) = sys.argv[1:5], map(int, sys.argv[5:7])
-    going = True
+    running = True
 
     def stop(*_: object) -> None:
-        nonlocal going
-        going = False
+        nonlocal running
+        running = False
 
     signal.signal(signal.SIGTERM, stop)
-    accounts = Accounts(Path(directory), name, partitions)
-    given_up_count = 0
+    journal = Journal(Path(directory), name, partitions)
+    abandoned_count = 0
 
-    def told(error: Any, message: Any) -> None:
-        nonlocal given_up_count
+    def on_delivery(error: Any, message: Any) -> None:
+        nonlocal abandoned_count
         if error is None:
-            some = code_of(message.value())
-            accounts.write(message.partition(), message.offset(), some, int(time.monotonic() * 1000))
-        elif error.code() in GIVEN_UP:
-            given_up_count += 1
+            value_code = code_of(message.value())
+            journal.write(message.partition(), message.offset(), value_code, int(time.monotonic() * 1000))
+        elif error.code() in ABANDONED:
+            abandoned_count += 1
         else:
-            say(error)
+            print_error(error)
 
     number, began = 0, time.monotonic()
 
     def send(producer: Producer, letter: str) -> None:
-        """Until SIGTERM, or the error that ends a producer."""
+        """Send until SIGTERM or a fatal error."""
         nonlocal number
-        while going:
+        while running:
             due = int((time.monotonic() - began) * rate)
-            while number < due and going:
+            while number < due and running:
                 try:
                     producer.produce(
-                        topic, f"{letter}:{number}".encode(), partition=number % partitions, on_delivery=told
+                        topic, f"{letter}:{number}".encode(), partition=number % partitions, on_delivery=on_delivery
                     )
                 except BufferError:
                     break
@@ -89,25 +89,25 @@ def main() -> None:
             producer.poll(0.005)
 
     left = 0
-    for letter in heirs(name):
+    for letter in producer_letters(name):
         producer = Producer(settings(bootstrap, rate))
         try:
             send(producer, letter)
             left = producer.flush(130)
             break
         except (KafkaException, SystemError) as error:
-            # The latter is the binding's own.
-            # It does not end an application, which gives up what was under way and goes on with another producer.
-            say(error)
+            # The Python binding raises SystemError. An application survives either error: it abandons the records in
+            # flight and continues with a new producer.
+            print_error(error)
             with contextlib.suppress(KafkaException, SystemError, struct.error):
                 producer.purge()
                 producer.flush(10)
-    accounts.close()
-    if given_up_count:
-        print(f"{given_up_count} records were given up")
+    journal.close()
+    if abandoned_count:
+        print(f"{abandoned_count} records were abandoned")
     if left:
-        print(f"{left} records have no answer")
-    # Last, so that it says that all is written down.
+        print(f"{left} records have no delivery report")
+    # This line comes last, so it shows that the journal is complete.
     print(f"# sent {number}", flush=True)
 
 

@@ -1,4 +1,4 @@
-"""An idempotent producer of kafka-python. Writes down each acknowledged record, and prints errors.
+"""An idempotent kafka-python producer. It records each acknowledgement in its journal, and prints errors.
 
 producer_kafka_python.py NAME DIRECTORY BOOTSTRAP TOPIC PARTITIONS RECORDS_PER_SECOND
 """
@@ -13,18 +13,18 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from accounts import Accounts, code
+from journal import Journal, code
 from kafka import KafkaProducer
 from kafka.errors import KafkaError
 
 
-def failed(error: BaseException) -> None:
-    """A record has no known place."""
+def print_error(error: BaseException) -> None:
+    """Print the error of a record that was not acknowledged."""
     print(error, flush=True)
 
 
 def main() -> None:
-    """Send until SIGTERM, then wait for what is under way."""
+    """Send until SIGTERM, then wait for the records in flight."""
     name, directory, bootstrap, topic = sys.argv[1:5]
     partitions, rate = int(sys.argv[5]), int(sys.argv[6])
     stopping = threading.Event()
@@ -41,10 +41,10 @@ def main() -> None:
         metadata_max_age_ms=2_000,
         max_block_ms=120_000,
     )
-    accounts = Accounts(Path(directory), name, partitions)
+    journal = Journal(Path(directory), name, partitions)
 
-    def told(number: int, metadata: Any) -> None:
-        accounts.write(metadata.partition, metadata.offset, code(name, number), int(time.monotonic() * 1000))
+    def on_delivery(number: int, metadata: Any) -> None:
+        journal.write(metadata.partition, metadata.offset, code(name, number), int(time.monotonic() * 1000))
 
     number, began = 0, time.monotonic()
     while not stopping.is_set():
@@ -53,14 +53,14 @@ def main() -> None:
             try:
                 future = producer.send(topic, f"{name}:{number}".encode(), partition=number % partitions)
             except KafkaError as error:
-                failed(error)
+                print_error(error)
                 break
-            future.add_callback(partial(told, number)).add_errback(failed)
+            future.add_callback(partial(on_delivery, number)).add_errback(print_error)
             number += 1
         time.sleep(0.01)
     producer.close(130)
-    accounts.close()
-    # Last, so that it says that all is written down.
+    journal.close()
+    # This line comes last, so it shows that the journal is complete.
     print(f"# sent {number}", flush=True)
 
 

@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from host_cluster import HostCluster
 from leader_tracking import (
     PartitionResponse,
     TrackingProducer,
@@ -34,15 +35,13 @@ from leader_tracking import (
     produce_body,
     stopped_on_exit,
 )
-from network import Network, Unavailable
-from run import HostCluster
+from network import Network
 from workload import Producer, all_in_sync, led_by
 
 import wire
 from checks import expect
 from cluster import Cluster, Node, await_leader, create_topics, eventually, metadata, topic_id
 from kafka_cluster import KafkaCluster, KafkaNode
-from prerequisites import MissingPrerequisite
 
 ROUNDS = int(os.environ.get("FAILOVER_ROUNDS", "1"))
 ROLLING_RESTARTS = int(os.environ.get("ROLLING_RESTARTS", "1"))
@@ -433,7 +432,7 @@ def pause(node: Any) -> None:
 
 def isolate_from_nodes(network: Network, scenario: Scenario, victim: Any) -> None:
     for other in scenario.others(victim):
-        network.part(victim.node_id, other.node_id)
+        network.partition(victim.node_id, other.node_id)
 
 
 def isolate_from_nodes_and_clients(network: Network, scenario: Scenario, victim: Any) -> None:
@@ -461,10 +460,7 @@ def test_producers_resume_during_a_network_partition(
     """Each node runs in its own network namespace."""
     measurements = Measurements(f"{fault.__name__} for a leader {describe_role(is_controller)}", 3.0)
     with contextlib.ExitStack() as stack:
-        try:
-            network = stack.enter_context(Network([1, 2, 3], SEED))
-        except Unavailable as error:
-            raise MissingPrerequisite(f"no network namespaces: {error}") from error
+        network = stack.enter_context(Network([1, 2, 3], SEED))
         cluster = stack.enter_context(HostCluster(binary, network, SETTINGS))
         cluster.start()
         scenario = Scenario(cluster, SILENCE_TIMEOUT_S)

@@ -15,16 +15,15 @@ from pathlib import Path
 import kafka
 import pytest
 import verified_load
+from host_cluster import KAFKA_PORT, HostCluster
 from leader_tracking import parse_produce_response
 from leader_tracking import produce_body as flexible_produce_body
-from network import Network, Unavailable
-from run import KAFKA_PORT, HostCluster
+from network import Network
 
 import kafka_tools
 import wire
 from checks import expect
 from cluster import Cluster, Node, await_leader, await_same_segments, create_topics, eventually
-from prerequisites import MissingPrerequisite
 
 pytestmark = pytest.mark.chronik_only
 
@@ -84,10 +83,7 @@ def test_lagging_follower_leaves_the_isr_and_rejoins(binary: Path) -> None:
     topic, settings = "lagging", SETTINGS | {"CHRONIK_REPLICA_LAG_TIME_MAX_MS": str(LAG_MS_MAX)}
     settings |= {"CHRONIK_HTTP_BIND": "0.0.0.0", "CHRONIK_HTTP_PORT": str(HTTP_PORT)}
     with contextlib.ExitStack() as stack:
-        try:
-            network = stack.enter_context(Network([1, 2, 3], SEED))
-        except Unavailable as error:
-            raise MissingPrerequisite(f"no network namespaces: {error}") from error
+        network = stack.enter_context(Network([1, 2, 3], SEED))
         cluster = stack.enter_context(HostCluster(binary, network, settings))
         verified_load.start_with_topic(cluster, topic)
         # The leader is also the controller, which still receives the follower's heartbeats.

@@ -1,17 +1,16 @@
-"""Makes the stored data of one format: what a given chronik-server writes, packed, with a table of what is in it.
+"""Generates the fixtures of one storage format: archives of a chronik-server's data, and tables of their contents.
 
     export PYTHONPATH=tests/lib
-    .cache/venv/kafka-python/bin/python tests/stored/generate.py CHRONIK-SERVER tests/stored/format-2
+    .cache/venv/tests/bin/python tests/stored/generate.py CHRONIK-SERVER tests/stored/format-2
 
-Run it once for each format, with the binary of the first release that writes it, and add the line to the table in
-docs/operations.md, "Upgrades". The directories of earlier formats stay as they are.
+Run it once per format, with the first release that writes the format, and add a row to the manual's table of formats
+("Upgrades"). Never change the directories of earlier formats.
 
-There are two archives: `node.tar.xz` is a single node that was killed with SIGKILL, `cluster.tar.xz` three nodes that
-were told to end together. Beside each lies a table of its contents (`contents.py`), which was read from the running
-brokers just before.
+`node.tar.xz` holds a single node that was killed with SIGKILL. `cluster.tar.xz` holds three nodes that were shut down
+together. Each archive has a table of its contents (see `stored_contents.py`), read from the brokers just before.
 
-Segments are short because `segment.ms` is, and the timestamps of records lie an hour apart. Whatever goes by age is
-told to stay, so that the data opens in ten years as it does today.
+Segments are small because `segment.ms` is short and the record timestamps are an hour apart. All time-based expiry is
+disabled, so that the data will still be there in ten years.
 """
 
 from __future__ import annotations
@@ -27,19 +26,19 @@ import tempfile
 import time
 from pathlib import Path
 
-from client import CODECS, Client, Record, encode
-from contents import read, write_file
+from batch_client import CODECS, Client, Record, encode
 from kafka import KafkaConsumer, OffsetAndMetadata, TopicPartition
 from kafka.admin import ConfigResourceType, KafkaAdminClient, NewTopic, UserScramCredentialUpsertion
 from kafka.record import MemoryRecords
 from ports import free_ports
+from stored_contents import read, write_file
 
 import wire
 from cluster import Cluster, Node, eventually
 from daemon import Chronik
 
 SETTINGS = {
-    # The timestamps are older than the default, a week.
+    # The timestamps are older than the default retention of one week.
     "CHRONIK_LOG_RETENTION_MS": "-1",
     "CHRONIK_OFFSETS_TOPIC_NUM_PARTITIONS": "3",
     "CHRONIK_LOG_CLEANER_BACKOFF_MS": "100",
@@ -48,16 +47,17 @@ SETTINGS = {
 INCREMENTAL_ALTER_CONFIGS = 44
 ALTER_CLIENT_QUOTAS = 49
 HOUR_MS = 3_600_000
-# 1 January 2026, and 1 January 2100: a producer is forgotten a day after its last timestamp, and this one is to stay.
-CREATED_MS, FAR_MS = 1_767_225_600_000, 4_102_444_800_000
-AGES_MS = str(1000 * 365 * 24 * HOUR_MS)
+# 1 January 2026 and 1 January 2100. A producer expires a day after its last timestamp, so the idempotent producers use
+# the latter.
+CREATED_MS, FUTURE_MS = 1_767_225_600_000, 4_102_444_800_000
+MILLENNIUM_MS = str(1000 * 365 * 24 * HOUR_MS)
 SEGMENT_EACH_HOUR = {"segment_ms": str(HOUR_MS // 2)}
-# The metadata log gives way to a snapshot when it has 4 MB, and a config is at most 32 kB long.
+# A snapshot replaces the metadata log when the log reaches 4 MB, and a config value is at most 32 kB.
 LONG_CONFIGS_COUNT, LONG_CONFIG_ITEMS = 200, 4_000
 
 
-def varied(seed: int) -> list[Record]:
-    """Keys, values and headers of every kind."""
+def varied_records(seed: int) -> list[Record]:
+    """Return records with every kind of key, value and header."""
     at_ms = CREATED_MS + seed * HOUR_MS
     return [
         Record(b"key", b"value %d" % seed, at_ms),
@@ -70,19 +70,19 @@ def varied(seed: int) -> list[Record]:
     ]
 
 
-def numbered(number: int, count: int = 3, at_ms: int = CREATED_MS) -> list[Record]:
-    """Records of one hour: by default three, with the keys 0 to 2."""
+def numbered_records(number: int, count: int = 3, at_ms: int = CREATED_MS) -> list[Record]:
+    """Return records with timestamps in hour `number`: by default three, with the keys 0 to 2."""
     return [Record(b"%d" % key, b"%d.%d" % (number, key), at_ms + number * HOUR_MS + key) for key in range(count)]
 
 
 def stored_offsets(partition: Path) -> list[int]:
-    """The offsets of the records in a partition's segments."""
+    """Return the offsets of the records in a partition's segments."""
     data = b"".join(path.read_bytes() for path in sorted(partition.glob("*.log")))
     return [record.offset for batch in MemoryRecords(data) for record in batch]
 
 
-class Filling:
-    """A broker, or the nodes of a cluster, that is given everything there is to store."""
+class Populator:
+    """Populates a broker or a cluster with every kind of stored state."""
 
     def __init__(self, bootstrap: str, data_dirs: list[Path]) -> None:
         self.bootstrap, self.data_dirs = bootstrap, data_dirs
@@ -90,7 +90,7 @@ class Filling:
         self.admin = KafkaAdminClient(bootstrap_servers=bootstrap.split(","))
 
     def fill(self) -> None:
-        """Everything, one kind after the other."""
+        """Write each kind of state in turn."""
         self.codecs_and_times()
         self.idempotent_producer()
         self.segments_and_deleted_records()
@@ -104,92 +104,92 @@ class Filling:
         self.admin.close()
 
     def topic(self, name: str, partitions: int = 1, /, **configs: str) -> None:
-        """A topic with configs, whose underscores stand for dots."""
+        """Create a topic. Underscores in config names stand for dots."""
         named = {key.replace("_", "."): value for key, value in configs.items()}
         self.admin.create_topics([NewTopic(name, partitions, len(self.data_dirs), topic_configs=named)])
 
     def alter(self, kind: ConfigResourceType, name: str, **configs: str | None) -> None:
-        """Set configs at run time, or delete those that are None, by IncrementalAlterConfigs v0.
+        """Set dynamic configs, or delete those that are None, with IncrementalAlterConfigs v0.
 
-        kafka-python has no way to name all brokers, which is the empty name.
+        kafka-python cannot send the empty resource name, which selects all brokers.
         """
         changes = [
             wire.string(key.replace("_", ".")) + wire.i8(value is None) + wire.string(value)
             for key, value in configs.items()
         ]
         resource = wire.i8(kind.value) + wire.string(name) + wire.array(*changes)
-        # Changes of one broker are for that broker to make; the first node is number 1.
+        # A per-broker change must be sent to that broker. The first node has id 1.
         reader = self.client.any().ask(INCREMENTAL_ALTER_CONFIGS, 0, wire.array(resource) + wire.i8(0))
         reader.i32(), reader.i32()
         if (code := reader.i16()) != 0:
             raise RuntimeError(f"alter {kind.name} {name!r}: error {code}, {reader.string()}")
 
     def codecs_and_times(self) -> None:
-        """Each codec in batches of its own, with timestamps of the clients and of the broker."""
+        """Write batches with each codec, with both CreateTime and LogAppendTime."""
         self.topic("codecs", 2)
         self.topic("appended", message_timestamp_type="LogAppendTime")
         for seed, codec in enumerate(CODECS):
             for index in range(2):
-                self.client.produce("codecs", index, encode(varied(2 * seed + index), codec))
-            self.client.produce("appended", 0, encode(varied(seed), codec))
+                self.client.produce("codecs", index, encode(varied_records(2 * seed + index), codec))
+            self.client.produce("appended", 0, encode(varied_records(seed), codec))
 
     def idempotent_producer(self) -> None:
-        """Two producers whose sequences go on where they ended, and segments that begin with what was known of them."""
-        self.topic("idempotent", message_timestamp_after_max_ms=AGES_MS, **SEGMENT_EACH_HOUR)
+        """Write with two idempotent producers across several segments, so that segments begin with producer state."""
+        self.topic("idempotent", message_timestamp_after_max_ms=MILLENNIUM_MS, **SEGMENT_EACH_HOUR)
         for _ in range(2):
             producer = self.client.init_producer_id()
             for number in range(3):
-                self.client.produce("idempotent", 0, encode(numbered(number, at_ms=FAR_MS), "lz4", producer))
+                self.client.produce("idempotent", 0, encode(numbered_records(number, at_ms=FUTURE_MS), "lz4", producer))
                 producer.sequence += 3
 
     def segments_and_deleted_records(self) -> None:
-        """Logs of six segments: one has a batch for each record, the other begins later, in the middle of a batch."""
+        """Write two logs of six segments. One has a batch per record; the other's start offset is inside a batch."""
         for name in ("segments", "shortened"):
             self.topic(name, index_interval_bytes="1", **SEGMENT_EACH_HOUR)
         for number in range(6):
-            for record in numbered(number):
+            for record in numbered_records(number):
                 self.client.produce("segments", 0, encode([record]))
-            self.client.produce("shortened", 0, encode(numbered(number)))
+            self.client.produce("shortened", 0, encode(numbered_records(number)))
         self.admin.delete_records({TopicPartition("shortened", 0): 7})
 
     def compacted(self) -> None:
-        """A cleaned log: only the last record of each key is left, but for the segment that is still written to."""
+        """Write a compacted log. Except in the active segment, only the last record of each key remains."""
         self.topic(
             "compacted",
             cleanup_policy="compact",
             min_cleanable_dirty_ratio="0.01",
-            delete_retention_ms=AGES_MS,
+            delete_retention_ms=MILLENNIUM_MS,
             **SEGMENT_EACH_HOUR,
         )
         for number in range(4):
-            self.client.produce("compacted", 0, encode(numbered(number, count=4 - number), "zstd"))
+            self.client.produce("compacted", 0, encode(numbered_records(number, count=4 - number), "zstd"))
         tombstone = Record(b"1", None, CREATED_MS + 4 * HOUR_MS)
         self.client.produce("compacted", 0, encode([tombstone]))
         # Key 3 was last written in the first batch, 2 in the second, 0 in the fourth; key 1 is deleted.
-        active = self.client.produce("compacted", 0, encode(numbered(5)))
+        active = self.client.produce("compacted", 0, encode(numbered_records(5)))
         wanted = [3, 6, 9, 10, *range(active, active + 3)]
 
         def is_clean() -> bool:
-            # Each node cleans for itself, and any of them may lead next time.
+            # Each node compacts its own replica, and any of them may be the leader after a restart.
             return all(stored_offsets(data_dir / "compacted-0") == wanted for data_dir in self.data_dirs)
 
         eventually(f"the cleaners leave the offsets {wanted}", is_clean, 60)
-        # From now on the cleaner has nothing to do here, whatever is written.
+        # Prevent further compaction of this topic, even after more writes.
         self.alter(ConfigResourceType.TOPIC, "compacted", min_cleanable_dirty_ratio="1.0")
 
     def moved(self) -> None:
-        """A partition that one of three nodes does not hold any more (since format 2)."""
+        """Reassign a partition away from one of the three nodes (since format 2)."""
         if len(self.data_dirs) == 1:
             return
         self.topic("moved")
-        self.client.produce("moved", 0, encode(numbered(1)))
-        place = TopicPartition("moved", 0)
-        self.admin.alter_partition_reassignments({place: [3, 2]})
-        eventually("it has moved", lambda: not self.admin.list_partition_reassignments())
-        eventually("its old log is gone", lambda: not (self.data_dirs[0] / "moved-0").exists())
+        self.client.produce("moved", 0, encode(numbered_records(1)))
+        partition = TopicPartition("moved", 0)
+        self.admin.alter_partition_reassignments({partition: [3, 2]})
+        eventually("the reassignment finishes", lambda: not self.admin.list_partition_reassignments())
+        eventually("the old replica is deleted", lambda: not (self.data_dirs[0] / "moved-0").exists())
 
     def metadata_snapshot(self) -> None:
-        """Changes that fill the metadata log until a snapshot takes its place; what comes later is in the log again."""
+        """Fill the metadata log until a snapshot replaces it. Later changes are in the log again."""
         long = ",".join(f"{partition}:1" for partition in range(LONG_CONFIG_ITEMS))
         for number in range(LONG_CONFIGS_COUNT):
             value = f"{number}:2,{long}"
@@ -197,8 +197,8 @@ class Filling:
         self.alter(ConfigResourceType.TOPIC, "codecs", leader_replication_throttled_replicas="0:1")
 
     def groups(self) -> None:
-        """Offsets with and without metadata, of a group that had a member, and a group that has lost one of two."""
-        places = [TopicPartition("codecs", index) for index in range(2)]
+        """Commit offsets with and without metadata and with and without a member, then delete an offset and a group."""
+        partitions = [TopicPartition("codecs", index) for index in range(2)]
         consumer = KafkaConsumer(
             "codecs",
             bootstrap_servers=self.bootstrap.split(","),
@@ -207,34 +207,37 @@ class Filling:
             enable_auto_commit=False,
         )
         deadline = time.monotonic() + 60
-        while consumer.assignment() != set(places) and time.monotonic() < deadline:
+        while consumer.assignment() != set(partitions) and time.monotonic() < deadline:
             consumer.poll(timeout_ms=100)
-        consumer.commit({places[0]: OffsetAndMetadata(5, "", -1), places[1]: OffsetAndMetadata(6, "größer", 0)})
+        consumer.commit({partitions[0]: OffsetAndMetadata(5, "", -1), partitions[1]: OffsetAndMetadata(6, "größer", 0)})
         consumer.close()
         self.admin.alter_group_offsets(
-            "simple", {places[0]: OffsetAndMetadata(1, "", -1), places[1]: OffsetAndMetadata(2, "with metadata", 0)}
+            "simple",
+            {partitions[0]: OffsetAndMetadata(1, "", -1), partitions[1]: OffsetAndMetadata(2, "with metadata", 0)},
         )
         for group in ("shortened", "deleted"):
-            self.admin.alter_group_offsets(group, {place: OffsetAndMetadata(3, "", -1) for place in places})
-        self.admin.delete_group_offsets("shortened", places[:1])
+            self.admin.alter_group_offsets(group, {partition: OffsetAndMetadata(3, "", -1) for partition in partitions})
+        self.admin.delete_group_offsets("shortened", partitions[:1])
         self.admin.delete_groups(["deleted"])
 
     def settings(self) -> None:
-        """Configs of a topic, of one broker and of all brokers, and one of each that was deleted again."""
-        self.alter(ConfigResourceType.TOPIC, "segments", retention_ms=AGES_MS, max_message_bytes="2000000")
+        """Set configs of a topic, of one broker and of all brokers. Delete one topic config and one broker config."""
+        self.alter(ConfigResourceType.TOPIC, "segments", retention_ms=MILLENNIUM_MS, max_message_bytes="2000000")
         self.alter(ConfigResourceType.TOPIC, "segments", max_message_bytes=None)
         self.alter(ConfigResourceType.BROKER, "1", log_index_interval_bytes="5000", log_flush_interval_ms="60000")
         self.alter(ConfigResourceType.BROKER, "1", log_flush_interval_ms=None)
-        self.alter(ConfigResourceType.BROKER, "", log_retention_ms=AGES_MS, log_cleaner_delete_retention_ms=AGES_MS)
+        self.alter(
+            ConfigResourceType.BROKER, "", log_retention_ms=MILLENNIUM_MS, log_cleaner_delete_retention_ms=MILLENNIUM_MS
+        )
 
     def users_and_quotas(self) -> None:
-        """Two users with passwords, and what one of them and all clients may write (since format 4)."""
+        """Create two SCRAM users, a produce quota for one of them, and a default quota (since format 4)."""
         users = [("alice", "SCRAM-SHA-256"), ("alice", "SCRAM-SHA-512"), ("bob", "SCRAM-SHA-512")]
         for name, mechanism in users:
             user = UserScramCredentialUpsertion(name, mechanism, f"{name}'s password", salt=b"the salt")
-            refused = [error for error in self.admin.alter_user_scram_credentials([user]).values() if error]
-            if refused:
-                raise RuntimeError(f"a password for {name}: {refused}")
+            errors = [error for error in self.admin.alter_user_scram_credentials([user]).values() if error]
+            if errors:
+                raise RuntimeError(f"a password for {name}: {errors}")
         for kind, entity, bytes_per_s in [("user", "alice", 1e9), ("client-id", None, 2.5e9)]:
             named = wire.array(wire.string(kind) + wire.string(entity))
             quota = wire.array(wire.string("producer_byte_rate") + struct.pack(">d", bytes_per_s) + wire.i8(0))
@@ -244,17 +247,17 @@ class Filling:
                 raise RuntimeError(f"a quota for {kind} {entity}: error {code}, {reader.string()}")
 
     def deleted_topic(self) -> None:
-        """A topic that is gone, and one that came after it under the same name."""
+        """Delete two topics, and create one of them again."""
         for name in ("deleted", "replaced"):
             self.topic(name)
-            self.client.produce(name, 0, encode(numbered(1)))
+            self.client.produce(name, 0, encode(numbered_records(1)))
             self.admin.delete_topics([name])
         self.topic("replaced")
-        self.client.produce("replaced", 0, encode(numbered(2)))
+        self.client.produce("replaced", 0, encode(numbered_records(2)))
 
 
 def pack(archive: Path, directory: Path) -> None:
-    """The directory's files in an archive whose bytes depend on names and contents alone."""
+    """Archive a directory reproducibly: the bytes depend only on file names and contents."""
     plain = io.BytesIO()
     with tarfile.open(fileobj=plain, mode="w", format=tarfile.GNU_FORMAT) as tar:
         for path in sorted(directory.rglob("*")):
@@ -269,47 +272,47 @@ def pack(archive: Path, directory: Path) -> None:
     archive.write_bytes(lzma.compress(plain.getvalue(), preset=9 | lzma.PRESET_EXTREME))
 
 
-def make_node(binary: Path, target: Path) -> None:
-    """A single node, killed."""
+def generate_node(binary: Path, target: Path) -> None:
+    """Generate the fixture of a single node that was killed."""
     with tempfile.TemporaryDirectory(prefix="chronik-stored-") as name:
         node = Chronik(binary, Path(name) / "data")
         node.settings = SETTINGS
         try:
             node.start()
-            Filling(node.bootstrap, [node.data_dir]).fill()
+            Populator(node.bootstrap, [node.data_dir]).fill()
             write_file(target / "node.json", read(node.bootstrap))
         finally:
             node.kill()
         pack(target / "node.tar.xz", node.data_dir)
 
 
-def come_and_go(cluster: Cluster, filling: Filling) -> None:
-    """A node that has joined and left again: the metadata keep the id of its disk (since format 3)."""
+def add_and_remove_node(cluster: Cluster, populator: Populator) -> None:
+    """Add a node and decommission it. The metadata keeps the id of its disk (since format 3)."""
     kafka_port, raft_port = free_ports(2)
-    guest = Node(cluster.nodes[0].binary, cluster.directory, 4, kafka_port, "")
-    guest.settings = {
+    fourth = Node(cluster.nodes[0].binary, cluster.directory, 4, kafka_port, "")
+    fourth.settings = {
         "CHRONIK_NODE_ID": "4",
         "CHRONIK_CLUSTER_JOIN": f"localhost:{cluster.raft_ports[0]}",
         "CHRONIK_RAFT_PORT": str(raft_port),
         "CHRONIK_ADVERTISE": "localhost",
     }
     try:
-        guest.start()
-        filling.alter(ConfigResourceType.BROKER, "", cluster_nodes_leaving="4")
-        eventually("it has left", lambda: "was removed from its cluster" in guest.log())
+        fourth.start()
+        populator.alter(ConfigResourceType.BROKER, "", cluster_nodes_leaving="4")
+        eventually("the node is removed", lambda: "was removed from its cluster" in fourth.log())
     finally:
-        guest.kill()
-    shutil.rmtree(guest.data_dir)
-    guest.log_path.unlink()
+        fourth.kill()
+    shutil.rmtree(fourth.data_dir)
+    fourth.log_path.unlink()
 
 
-def make_cluster(binary: Path, target: Path) -> None:
-    """Three nodes that end in good order."""
+def generate_cluster(binary: Path, target: Path) -> None:
+    """Generate the fixture of three nodes that shut down gracefully."""
     with Cluster(binary, settings=SETTINGS) as cluster:
         cluster.start()
-        filling = Filling(cluster.bootstrap, [node.data_dir for node in cluster.nodes])
-        come_and_go(cluster, filling)
-        filling.fill()
+        populator = Populator(cluster.bootstrap, [node.data_dir for node in cluster.nodes])
+        add_and_remove_node(cluster, populator)
+        populator.fill()
         write_file(target / "cluster.json", read(cluster.bootstrap))
         cluster.stop()
         for node in cluster.nodes:
@@ -318,14 +321,14 @@ def make_cluster(binary: Path, target: Path) -> None:
 
 
 def main() -> int:
-    """Make both archives and their tables."""
+    """Generate both archives and their tables."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("binary", type=Path, help="the chronik-server that writes")
+    parser.add_argument("binary", type=Path, help="the chronik-server that writes the data")
     parser.add_argument("target", type=Path, help="a new directory, such as tests/stored/format-2")
     options = parser.parse_args()
     options.target.mkdir(parents=True)
-    make_node(options.binary, options.target)
-    make_cluster(options.binary, options.target)
+    generate_node(options.binary, options.target)
+    generate_cluster(options.binary, options.target)
     return 0
 
 

@@ -1,4 +1,4 @@
-"""Writes batches to the leaders of partitions, and reads them back, with every field as the test wants it."""
+"""A client that writes and reads record batches at partition leaders, with control over every field."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 EARLIEST, LATEST = -2, -1
 NO_ERROR = 0
 COORDINATOR_LOAD_IN_PROGRESS, OFFSET_NOT_AVAILABLE = 14, 78
-# What Kafka's clients retry, because a node hears of a topic, a leader or an ISR a moment after another:
+# Errors that Kafka's clients retry, because nodes learn of a topic, a leader or an ISR at slightly different times:
 # UNKNOWN_TOPIC_OR_PARTITION, LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER, NOT_ENOUGH_REPLICAS.
 RETRIABLE = (3, 5, 6, 19, OFFSET_NOT_AVAILABLE)
 LEADER_TIMEOUT_S = 60.0
 
 Headers = list[tuple[str, bytes | None]]
-Answer = TypeVar("Answer")
+Result = TypeVar("Result")
 
 
 @dataclass
@@ -46,16 +46,18 @@ class Producer:
 
 
 def encode(records: list[Record], codec: str = "none", producer: Producer | None = None) -> bytes:
-    """One batch of these records."""
-    by = producer or Producer()
-    batch = DefaultRecordBatchBuilder(2, CODECS.index(codec), 0, by.producer_id, by.epoch, by.sequence, 1 << 24)
+    """Encode these records as one batch."""
+    sender = producer or Producer()
+    batch = DefaultRecordBatchBuilder(
+        2, CODECS.index(codec), 0, sender.producer_id, sender.epoch, sender.sequence, 1 << 24
+    )
     for delta, record in enumerate(records):
         batch.append(delta, record.timestamp_ms, record.key, record.value, record.headers)
     return bytes(batch.build())
 
 
 class Client:
-    """Finds the leader of each partition, and asks it."""
+    """Sends each request to the leader of its partition."""
 
     def __init__(self, bootstrap: str) -> None:
         self.bootstraps = bootstrap.split(",")
@@ -73,7 +75,7 @@ class Client:
         self.connections.clear()
 
     def any(self) -> wire.Connection:
-        """A connection to the first node."""
+        """Return a connection to the first node."""
         return self._connection(self.bootstraps[0])
 
     def _connection(self, address: str) -> wire.Connection:
@@ -82,66 +84,70 @@ class Client:
         return self.connections[address]
 
     def leader(self, topic: str, index: int) -> wire.Connection:
-        """A connection to the leader of a partition, once it has one."""
+        """Wait until a partition has a leader, and return a connection to it."""
         deadline = time.monotonic() + LEADER_TIMEOUT_S
         while True:
-            told = metadata(self.any(), [topic])
-            partitions = told.topics[topic]
-            if index < len(partitions) and partitions[index].leader in told.brokers:
-                host, port = told.brokers[partitions[index].leader]
+            response = metadata(self.any(), [topic])
+            partitions = response.topics[topic]
+            if index < len(partitions) and partitions[index].leader in response.brokers:
+                host, port = response.brokers[partitions[index].leader]
                 return self._connection(f"{host}:{port}")
             if time.monotonic() > deadline:
                 raise AssertionError(f"{topic}-{index} has no leader within {LEADER_TIMEOUT_S:.0f} s")
             time.sleep(0.02)
 
-    def ask(self, what: str, topic: str, index: int, call: Callable[[wire.Connection], tuple[int, Answer]]) -> Answer:
-        """The answer of a partition's leader, whose first part is the error code; again while the leader changes."""
+    def on_leader(
+        self, operation: str, topic: str, index: int, call: Callable[[wire.Connection], tuple[int, Result]]
+    ) -> Result:
+        """Run `call`, which returns (error code, result), on a partition's leader. Retry if the leader changes."""
         deadline = time.monotonic() + LEADER_TIMEOUT_S
         while True:
             try:
-                code, answer = call(self.leader(topic, index))
+                code, result = call(self.leader(topic, index))
             except (ConnectionRefusedError, wire.Closed):
-                # Metadata names a dead leader until it is fenced, and a node without a majority sends its clients away.
+                # Metadata lists a dead leader until it is fenced, and a node without a quorum disconnects its clients.
                 if time.monotonic() > deadline:
                     raise
                 self._disconnect()
             else:
                 if code == NO_ERROR:
-                    return answer
+                    return result
                 if code not in RETRIABLE or time.monotonic() > deadline:
-                    raise AssertionError(f"{what} of {topic}-{index}: error {code}")
+                    raise AssertionError(f"{operation} of {topic}-{index}: error {code}")
             time.sleep(0.02)
 
     def produce(self, topic: str, index: int, batch: bytes) -> int:
-        """Append one batch; its base offset."""
-        return self.ask("produce", topic, index, lambda leader: wire.produce(leader, topic, batch, partition=index))
+        """Append one batch, and return its base offset."""
+        return self.on_leader(
+            "produce", topic, index, lambda leader: wire.produce(leader, topic, batch, partition=index)
+        )
 
     def offset_at(self, topic: str, index: int, timestamp_ms: int) -> int:
-        """ListOffsets v1: the first offset of this time or later; `EARLIEST` and `LATEST` are times too."""
-        place = wire.array(wire.i32(index) + wire.i64(timestamp_ms))
-        body = wire.i32(-1) + wire.array(wire.string(topic) + place)
+        """Return the first offset at or after a timestamp, `EARLIEST` or `LATEST`. Uses ListOffsets v1."""
+        partitions = wire.array(wire.i32(index) + wire.i64(timestamp_ms))
+        body = wire.i32(-1) + wire.array(wire.string(topic) + partitions)
 
-        def ask(leader: wire.Connection) -> tuple[int, int]:
+        def list_offsets(leader: wire.Connection) -> tuple[int, int]:
             reader = leader.ask(wire.LIST_OFFSETS, 1, body)
             reader.i32(), reader.string(), reader.i32(), reader.i32()
             code, _ = reader.i16(), reader.i64()
             return code, reader.i64()
 
-        return self.ask(f"offset at {timestamp_ms}", topic, index, ask)
+        return self.on_leader(f"offset at {timestamp_ms}", topic, index, list_offsets)
 
     def batches(self, topic: str, index: int) -> Iterator[Any]:
-        """All batches of a partition from its log start offset to its end."""
+        """Yield all batches of a partition, from its log start offset to its end."""
         offset = self.offset_at(topic, index, EARLIEST)
         while offset < self.offset_at(topic, index, LATEST):
 
             def fetch(leader: wire.Connection, offset: int = offset) -> tuple[int, bytes]:
                 code, high_watermark, data = wire.fetch(leader, topic, index, offset)
                 if code == NO_ERROR and high_watermark <= offset:
-                    # The high watermark of a leader that was elected since ListOffsets lags for a moment (KIP-207).
+                    # If the leader changed since ListOffsets, its high watermark may lag briefly (KIP-207).
                     return OFFSET_NOT_AVAILABLE, data
                 return code, data
 
-            records = MemoryRecords(self.ask(f"fetch at {offset}", topic, index, fetch))
+            records = MemoryRecords(self.on_leader(f"fetch at {offset}", topic, index, fetch))
             if not records.has_next():
                 raise AssertionError(f"{topic}-{index} has nothing at {offset}, which is before its end")
             while (batch := records.next_batch()) is not None:
@@ -151,17 +157,17 @@ class Client:
                 offset = batch.last_offset + 1
 
     def init_producer_id(self) -> Producer:
-        """InitProducerId v0: a new idempotent producer."""
+        """Create an idempotent producer with InitProducerId v0."""
         code, producer = NO_ERROR, Producer()
 
-        def is_answered() -> bool:
+        def is_loaded() -> bool:
             nonlocal code, producer
             reader = self.any().ask(wire.INIT_PRODUCER_ID, 0, wire.string(None) + wire.i32(60_000))
             reader.i32()
             code, producer = reader.i16(), Producer(reader.i64(), reader.i16(), 0)
             return code != COORDINATOR_LOAD_IN_PROGRESS
 
-        eventually("the node has a block of producer ids", is_answered)
+        eventually("the node has a block of producer ids", is_loaded)
         if code != NO_ERROR:
             raise AssertionError(f"InitProducerId: error {code}")
         return producer

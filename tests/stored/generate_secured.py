@@ -1,21 +1,20 @@
-"""Stored data with transactions, ACLs, racks, a feature level and a reassignment, which `format-N` does not contain.
+"""Generates a fixture with transactions, ACLs, racks, a feature level and a reassignment, which `format-N` lacks.
 
     export PYTHONPATH=tests/lib
-    .cache/venv/kafka-python/bin/python tests/stored/features.py CHRONIK-SERVER tests/stored/release-COMMIT
+    .cache/venv/tests/bin/python tests/stored/generate_secured.py CHRONIK-SERVER tests/stored/release-COMMIT
 
 The data comes from a secured three-node cluster whose nodes were killed while a transaction was open and a reassignment
-was in progress. `contents.json` holds what clients read just before. `suite.py` runs `check` on each directory.
+was in progress. `contents.json` holds the state that clients read just before. `test_stored_data.py` checks each
+directory.
 """
 
 from __future__ import annotations
 
 import argparse
 import sys
-import tarfile
 from pathlib import Path
 from typing import Any
 
-from contents import Contents, check_same, read_file, write_file
 from generate import LONG_CONFIG_ITEMS, LONG_CONFIGS_COUNT, pack
 from kafka import KafkaConsumer, KafkaProducer, OffsetAndMetadata, TopicPartition
 from kafka.admin import (
@@ -31,9 +30,10 @@ from kafka.admin import (
     ResourcePatternFilter,
     ResourceType,
 )
+from stored_contents import Contents, write_file
 
+from checks import expect
 from cluster import Cluster, eventually, retried
-from report import expect
 
 PASSWORD = "the password of the stored cluster"
 SETTINGS = {
@@ -195,30 +195,6 @@ def generate(binary: Path, target: Path) -> None:
         target.mkdir(parents=True)
         write_file(target / "contents.json", contents)
         pack(target / "cluster.tar.xz", cluster.directory)
-
-
-def check(binary: Path, stored: Path) -> None:
-    """The data opens unchanged, the reassignment finishes, and a new producer aborts the open transaction."""
-    with Cluster(binary, settings=SETTINGS) as cluster:
-        with tarfile.open(stored / "cluster.tar.xz") as archive:
-            archive.extractall(cluster.directory, filter="data")
-        admin = start(cluster)
-        wanted = read_file(stored / "contents.json")
-        check_same("as it was stored", retried(lambda: read(cluster, admin), is_retriable), wanted)
-
-        def replicas() -> list[int]:
-            return list(admin.describe_topics([MOVED.topic])[0]["partitions"][0]["replica_nodes"])
-
-        eventually("the reassignment finishes", lambda: replicas() == [2, 3])
-        producer = transactional_producer(cluster, OPEN_ID)
-        transact(producer, "new", 10)
-        producer.commit_transaction()
-        producer.close()
-        eventually(
-            "only the new transaction is added",
-            lambda: values(cluster, LEDGER, "read_committed") == [*COMMITTED, "new"],
-        )
-        admin.close()
 
 
 def main() -> int:

@@ -1,7 +1,7 @@
-"""All that a client can see of what a broker or a cluster has stored, as one flat table.
+"""Reads all stored state that a client can see from a broker or a cluster, as one flat table.
 
-Each line has a name, such as `record codecs-0 @ 17`, and a value, so that two tables are compared line by line. Bytes
-are text of Latin-1, in which each byte is the character of its number: the bytes ff 00 are "\\u00ff\\u0000".
+Each entry has a name, such as `record codecs-0 @ 17`, and a value, so two tables can be compared entry by entry. Bytes
+are stored as Latin-1 text: the bytes ff 00 become "\\u00ff\\u0000".
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import struct
 from pathlib import Path
 from typing import Any
 
-from client import CODECS, EARLIEST, LATEST, Client
+from batch_client import CODECS, EARLIEST, LATEST, Client
 from kafka import TopicPartition
 from kafka.admin import ConfigResource, ConfigResourceType, KafkaAdminClient
 from kafka.errors import CoordinatorLoadInProgressError, CoordinatorNotAvailableError, NotCoordinatorError
@@ -19,18 +19,18 @@ from kafka.errors import CoordinatorLoadInProgressError, CoordinatorNotAvailable
 import wire
 from cluster import retried
 
-# How the names of internal topics begin. Nobody produces to them, and what the records of `__consumer_offsets` mean
-# stands in the lines of the groups.
+# The prefix of internal topics. Their records are not listed: clients do not produce to them, and the group entries
+# cover the contents of `__consumer_offsets`.
 INTERNAL = "__"
 # The first topic of every cluster.
 META = "__meta"
-DIFFERENCES_TOLD_MAX = 10
+DIFFERENCES_REPORTED_MAX = 10
 
 Contents = dict[str, Any]
 
 
 def read(bootstrap: str) -> Contents:
-    """Everything, in an order that is always the same."""
+    """Read the table, in a deterministic order."""
     # kafka-python's admin client does not retry while a coordinator loads, or while a leader moves.
     return retried(lambda: _read(bootstrap), lambda error: getattr(error, "retriable", False))
 
@@ -46,19 +46,19 @@ def _read(bootstrap: str) -> Contents:
                     found[f"config of node {node}: {name}"] = value
             topics = admin.describe_topics()
             if len(cluster["brokers"]) > 1 and all(topic["name"] != META for topic in topics):
-                # It is told to who names it.
+                # Metadata lists this topic only if the request names it.
                 topics += admin.describe_topics([META])
             for topic in sorted(topics, key=lambda topic: str(topic["name"])):
                 found |= _topic(admin, client, topic)
             for group in sorted(group["group_id"] for group in admin.list_groups()):
                 found[f"group {group}"] = _group_state(admin, group)
-                for place, committed in sorted(admin.list_group_offsets(group)[group].items()):
-                    found[f"group {group} in {place.topic}-{place.partition}"] = {
+                for partition, committed in sorted(admin.list_group_offsets(group)[group].items()):
+                    found[f"group {group} in {partition.topic}-{partition.partition}"] = {
                         "offset": committed.offset,
                         "leader_epoch": committed.leader_epoch,
                         "metadata": committed.metadata,
                     }
-            # The first releases do not know them.
+            # The first releases have no users or quotas.
             if wire.DESCRIBE_CLIENT_QUOTAS in wire.advertised_keys(bootstrap.split(",", maxsplit=1)[0]):
                 found |= _users(admin) | _quotas(client)
             return found
@@ -67,7 +67,7 @@ def _read(bootstrap: str) -> Contents:
 
 
 def _group_state(admin: Any, group: str) -> str:
-    """The state by DescribeGroups, whose error kafka-python gives as text."""
+    """Return a group's state. kafka-python returns DescribeGroups errors as text, so raise the retriable ones."""
     described = admin.describe_groups([group])[group]
     for retriable in (CoordinatorLoadInProgressError, CoordinatorNotAvailableError, NotCoordinatorError):
         if retriable.__name__ in (described["error"] or ""):
@@ -76,15 +76,15 @@ def _group_state(admin: Any, group: str) -> str:
 
 
 def _users(admin: Any) -> Contents:
-    """How the passwords of users are hashed."""
+    """Return the SCRAM mechanisms and iteration counts of each user."""
     return {
-        f"user {name}": [[int(info["mechanism"]), info["iterations"]] for info in about["credential_infos"]]
-        for name, about in sorted(admin.describe_user_scram_credentials().items())
+        f"user {name}": [[int(info["mechanism"]), info["iterations"]] for info in description["credential_infos"]]
+        for name, description in sorted(admin.describe_user_scram_credentials().items())
     }
 
 
 def _quotas(client: Client) -> Contents:
-    """What clients may do, by whom it is for."""
+    """Return the quotas of each entity."""
     reader = client.any().ask(wire.DESCRIBE_CLIENT_QUOTAS, 0, wire.array() + wire.i8(0))
     reader.i32(), reader.i16(), reader.string()
     found: Contents = {}
@@ -97,40 +97,43 @@ def _quotas(client: Client) -> Contents:
 
 
 def _configs(admin: Any, kind: Any, name: str) -> dict[str, list[str]]:
-    """The configs that were set at run time, and where: for a topic its own, for a broker its own and those of all."""
+    """Return the dynamic configs and their sources. For a broker, this includes the cluster-wide defaults."""
     sources = ["DYNAMIC_TOPIC_CONFIG"]
     if kind == ConfigResourceType.BROKER:
         sources = ["DYNAMIC_BROKER_CONFIG", "DYNAMIC_DEFAULT_BROKER_CONFIG"]
     described = admin.describe_configs([ConfigResource(kind, name)], config_filter="all")[kind.name.lower()][name]
     return {
-        key: [about["value"], about["config_source"]]
-        for key, about in sorted(described.items())
-        if about["config_source"] in sources
+        key: [description["value"], description["config_source"]]
+        for key, description in sorted(described.items())
+        if description["config_source"] in sources
     }
 
 
 def _topic(admin: Any, client: Client, topic: dict[str, Any]) -> Contents:
-    name, partitions = topic["name"], sorted(topic["partitions"], key=lambda about: int(about["partition_index"]))
+    name, partitions = (
+        topic["name"],
+        sorted(topic["partitions"], key=lambda description: int(description["partition_index"])),
+    )
     found: Contents = {f"topic {name}": {"id": str(topic["topic_id"]), "partitions": len(partitions)}}
     for key, value in _configs(admin, ConfigResourceType.TOPIC, name).items():
         found[f"config of topic {name}: {key}"] = value
-    for about in partitions:
-        index = about["partition_index"]
+    for description in partitions:
+        index = description["partition_index"]
         if not name.startswith(INTERNAL):
             found |= _partition(admin, client, name, index)
-        found[f"replicas of {name}-{index}"] = about["replica_nodes"]
+        found[f"replicas of {name}-{index}"] = description["replica_nodes"]
     return found
 
 
 def _partition(admin: Any, client: Client, topic: str, index: int) -> Contents:
-    place = f"{topic}-{index}"
+    partition_name = f"{topic}-{index}"
     start, end = client.offset_at(topic, index, EARLIEST), client.offset_at(topic, index, LATEST)
-    found: Contents = {f"log of {place}": {"log_start_offset": start, "log_end_offset": end}}
+    found: Contents = {f"log of {partition_name}": {"log_start_offset": start, "log_end_offset": end}}
     for batch in client.batches(topic, index):
         for record in batch:
             if record.offset < start:
                 continue
-            found[f"record {place} @ {record.offset}"] = {
+            found[f"record {partition_name} @ {record.offset}"] = {
                 "timestamp_ms": record.timestamp,
                 "timestamp_type": "LogAppendTime" if record.timestamp_type else "CreateTime",
                 "codec": CODECS[batch.compression_type],
@@ -140,11 +143,11 @@ def _partition(admin: Any, client: Client, topic: str, index: int) -> Contents:
             }
             if not record.timestamp_type:
                 at_time = client.offset_at(topic, index, record.timestamp)
-                found[f"record {place} @ {record.offset}"]["offset_for_its_time"] = at_time
+                found[f"record {partition_name} @ {record.offset}"]["offset_for_its_time"] = at_time
     partition = TopicPartition(topic, index)
     producers = admin.describe_producers([partition])[partition].active_producers
     for producer in sorted(producers, key=lambda producer: int(producer.producer_id)):
-        found[f"producer {producer.producer_id} in {place}"] = {
+        found[f"producer {producer.producer_id} in {partition_name}"] = {
             "epoch": producer.producer_epoch,
             "last_sequence": producer.last_sequence,
             "last_timestamp_ms": producer.last_timestamp,
@@ -157,28 +160,28 @@ def _text(data: bytes | None) -> str | None:
 
 
 def write_file(path: Path, contents: Contents) -> None:
-    """A JSON object with one entry on each line."""
+    """Write a table as a JSON object, with one entry per line."""
     lines = [f"{json.dumps(name)}: {json.dumps(value)}" for name, value in contents.items()]
     path.write_text("{\n" + ",\n".join(lines) + "\n}\n")
 
 
 def read_file(path: Path) -> Contents:
-    """What `write_file` has written."""
+    """Read a table that `write_file` wrote."""
     contents: Contents = json.loads(path.read_text())
     return contents
 
 
-def check_same(what: str, found: Contents, wanted: Contents) -> None:
-    """Fail with the first lines that differ."""
-    # As after a way through a file, where tuples are lists.
+def check_same(label: str, found: Contents, expected: Contents) -> None:
+    """Assert that two tables are equal, and report the first entries that differ."""
+    # A round trip through JSON turns tuples into lists, as in the file.
     found = json.loads(json.dumps(found))
-    names = [*wanted, *(name for name in found if name not in wanted)]
+    names = [*expected, *(name for name in found if name not in expected)]
     missing = "nothing"
     differences = [
-        f"{name}: got {found.get(name, missing)}, want {wanted.get(name, missing)}"
+        f"{name}: got {found.get(name, missing)}, want {expected.get(name, missing)}"
         for name in names
-        if found.get(name, missing) != wanted.get(name, missing)
+        if found.get(name, missing) != expected.get(name, missing)
     ]
     if differences:
-        told = "; ".join(differences[:DIFFERENCES_TOLD_MAX])
-        raise AssertionError(f"{what}: {len(differences)} of {len(names)} lines differ: {told}")
+        reported = "; ".join(differences[:DIFFERENCES_REPORTED_MAX])
+        raise AssertionError(f"{label}: {len(differences)} of {len(names)} entries differ: {reported}")

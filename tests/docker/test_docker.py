@@ -1,0 +1,452 @@
+"""Tests of the image and the compose file on a real Docker engine.
+
+The tests use the running engine, or start their own if they run as root. They are skipped on a machine that cannot run
+an engine, such as an unprivileged container.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import shlex
+import shutil
+import subprocess
+import tempfile
+import time
+import urllib.request
+from collections.abc import Iterator
+from pathlib import Path
+
+import kafka
+import pytest
+from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer
+from kafka.admin import NewTopic
+from pages import blocks
+from ports import free_port
+
+import wire
+from checks import expect
+from cluster import catch_up, eventually, metadata
+from prerequisites import CACHE, ROOT, MissingPrerequisite, program
+
+pytestmark = [pytest.mark.long, pytest.mark.chronik_only]
+COMPOSE_FILE = ROOT / "docker-compose.cluster.yml"
+PROJECT = "chronik-test"
+BASE_IMAGE = "chronik-test-base"
+NODE_IMAGE = "chronik-test-node"
+NODES = (1, 2, 3)
+# Compose starts this node only if it is named.
+FOURTH = 4
+ENGINE_WAIT_S = 45
+HEALTHY_WAIT_S = 60
+DEBIAN = "bookworm"
+
+
+class Engine:
+    """A Docker engine: the running one, or one that the tests start."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.process: subprocess.Popen[bytes] | None = None
+        self.environment = dict(os.environ)
+
+    def start(self) -> None:
+        """Use the running engine, or start one."""
+        program("docker", "docker.io")
+        program("docker-compose")
+        if self.is_running():
+            return
+        if os.geteuid() != 0:
+            raise MissingPrerequisite("no Docker engine is running; start one, or run the tests as root")
+        dockerd = program("dockerd", "docker.io")
+        socket = self.directory / "docker.sock"
+        self.environment["DOCKER_HOST"] = f"unix://{socket}"
+        log = (self.directory / "dockerd.log").open("wb")
+        self.process = subprocess.Popen(
+            [
+                dockerd,
+                f"--data-root={self.directory / 'data'}",
+                f"--exec-root={self.directory / 'exec'}",
+                f"--pidfile={self.directory / 'dockerd.pid'}",
+                f"--host=unix://{socket}",
+            ],
+            stdout=log,
+            stderr=log,
+            start_new_session=True,
+        )
+        deadline = time.monotonic() + ENGINE_WAIT_S
+        while time.monotonic() < deadline:
+            if self.is_running():
+                return
+            if self.process.poll() is not None:
+                break
+            time.sleep(0.3)
+        tail = (self.directory / "dockerd.log").read_text(errors="replace").splitlines()[-3:]
+        self.stop()
+        pytest.skip("this machine cannot run dockerd: " + " | ".join(tail))
+
+    def is_running(self) -> bool:
+        """Whether the engine responds."""
+        result = subprocess.run(
+            ["docker", "info", "--format", "{{.ServerVersion}}"],
+            env=self.environment,
+            capture_output=True,
+            timeout=30,
+            check=False,
+        )
+        return result.returncode == 0 and result.stdout.strip() != b""
+
+    def run(self, *command: str, check: bool = True, timeout_s: float = 300) -> str:
+        """Run a command against this engine, and return its output."""
+        done = subprocess.run(
+            command,
+            env=self.environment,
+            cwd=ROOT,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            timeout=timeout_s,
+            check=False,
+        )
+        if check and done.returncode != 0:
+            raise RuntimeError(f"{' '.join(command)} failed with {done.returncode}:\n{done.stdout[-3000:]}")
+        return done.stdout
+
+    def compose(self, *arguments: str, check: bool = True) -> str:
+        """Run docker-compose on the file under test."""
+        return self.run("docker-compose", "-p", PROJECT, "-f", str(COMPOSE_FILE), *arguments, check=check)
+
+    def stop(self) -> None:
+        """Stop the engine, if the tests started it."""
+        if self.process is not None and self.process.poll() is None:
+            self.process.terminate()
+            try:
+                self.process.wait(timeout=30)
+            except subprocess.TimeoutExpired:
+                self.process.kill()
+                self.process.wait()
+
+
+def import_base_image(engine: Engine, archive: Path) -> None:
+    """Import a minimal Debian with Python as the base image. The archive is built once and cached."""
+    if not archive.exists():
+        archive.parent.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(prefix="chronik-base-", dir=archive.parent) as scratch:
+            root = Path(scratch) / "root"
+            engine.run(
+                "debootstrap", "--variant=minbase", "--include=python3-minimal,libpython3-stdlib", DEBIAN, str(root)
+            )
+            partial = archive.with_suffix(".partial")
+            engine.run("tar", "-C", str(root), "--exclude=./var/cache/apt/archives", "-cf", str(partial), ".")
+            partial.rename(archive)
+    engine.run("docker", "import", str(archive), BASE_IMAGE)
+
+
+class ComposeCluster:
+    """The nodes of the compose file, on free host ports."""
+
+    def __init__(self, engine: Engine, binary: Path) -> None:
+        self.engine = engine
+        self.binary = binary
+        self.kafka_ports = {node: free_port() for node in (*NODES, FOURTH)}
+        self.http_ports = {node: free_port() for node in (*NODES, FOURTH)}
+        staged = ROOT / "target" / "image" / "chronik-server"
+        engine.environment.update(
+            {
+                "CHRONIK_IMAGE": NODE_IMAGE,
+                "CHRONIK_BASE": BASE_IMAGE,
+                "CHRONIK_BUILD_BASE": BASE_IMAGE,
+                "CHRONIK_IMAGE_BINARY": str(staged.relative_to(ROOT)),
+                **{f"KAFKA_PORT_{node}": str(port) for node, port in self.kafka_ports.items()},
+                **{f"HTTP_PORT_{node}": str(port) for node, port in self.http_ports.items()},
+            }
+        )
+        self.staged = staged
+
+    def build(self) -> None:
+        """Build the image from the binary under test."""
+        self.staged.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(self.binary, self.staged)
+        # Debug info is most of a debug build. Symbols stay, as in a release image, for backtraces.
+        self.engine.run("strip", "--strip-debug", str(self.staged), check=False)
+        self.engine.compose("build")
+
+    def address(self, node: int) -> str:
+        """Return the address of a node for clients on the host."""
+        return f"localhost:{self.kafka_ports[node]}"
+
+    def state(self, node: int) -> str:
+        """Return the status of a container's health check."""
+        output = self.engine.run("docker", "inspect", "--format", "{{.State.Health.Status}}", f"chronik-node-{node}")
+        return output.strip()
+
+    def await_healthy(self, *nodes: int) -> None:
+        """Wait until Docker reports the containers as healthy."""
+        deadline = time.monotonic() + HEALTHY_WAIT_S
+        while any(self.state(node) != "healthy" for node in nodes):
+            if time.monotonic() > deadline:
+                logs = self.engine.compose("logs", "--tail=20", check=False)
+                raise RuntimeError(f"not healthy after {HEALTHY_WAIT_S} s\n{logs}")
+            time.sleep(0.3)
+
+    def containers(self) -> set[str]:
+        """Return the ids of the running containers."""
+        return set(self.engine.run("docker", "ps", "-q", "-f", f"label=com.docker.compose.project={PROJECT}").split())
+
+    def up(self) -> None:
+        """Start the three nodes, unless they are running, and wait until they are healthy."""
+        self.engine.compose("up", "-d")
+        expect("containers", len(self.containers()), len(NODES))
+        self.await_healthy(*NODES)
+
+    def ensure_topic(self, name: str, partitions: int, replicas: int) -> None:
+        """Create a topic, unless an earlier test has."""
+        admin = KafkaAdminClient(bootstrap_servers=self.address(1))
+        if name not in admin.list_topics():
+            admin.create_topics([NewTopic(name, partitions, replicas)])
+        admin.close()
+        catch_up([self.address(node) for node in NODES])
+
+    def metrics(self, node: int) -> str:
+        """Return the metrics of a node."""
+        with urllib.request.urlopen(f"http://localhost:{self.http_ports[node]}/metrics", timeout=10) as response:
+            return response.read().decode()
+
+
+def broker_ids(bootstrap: str) -> list[int]:
+    """Return the ids of the brokers in a node's Metadata response."""
+    with wire.Connection(bootstrap) as connection:
+        return sorted(metadata(connection, []).brokers)
+
+
+def broker_addresses(bootstrap: str) -> list[tuple[int, str, int]]:
+    """Return the id, host and port of each broker, as one node reports them."""
+    admin = KafkaAdminClient(bootstrap_servers=bootstrap)
+    try:
+        brokers = admin.describe_cluster()["brokers"]
+        return sorted((broker["broker_id"], broker["host"], broker["port"]) for broker in brokers)
+    finally:
+        admin.close()
+
+
+@pytest.fixture(scope="module")
+def engine() -> Iterator[Engine]:
+    """A Docker engine with the base image. The tests' images are removed afterwards."""
+    with tempfile.TemporaryDirectory(prefix="chronik-docker-", ignore_cleanup_errors=True) as directory:
+        engine = Engine(Path(directory))
+        engine.start()
+        try:
+            import_base_image(engine, CACHE / "docker" / f"{DEBIAN}.tar")
+            yield engine
+        finally:
+            with contextlib.suppress(Exception):
+                engine.run("docker", "rmi", "-f", NODE_IMAGE, BASE_IMAGE, check=False)
+            engine.stop()
+
+
+@pytest.fixture(scope="module")
+def project(engine: Engine, binary: Path) -> Iterator[ComposeCluster]:
+    """The compose project with its image built. Its containers may or may not be running."""
+    cluster = ComposeCluster(engine, binary)
+    try:
+        cluster.build()
+        yield cluster
+    finally:
+        with contextlib.suppress(Exception):
+            engine.compose("--profile", "grow", "down", "-v", check=False)
+        cluster.staged.unlink(missing_ok=True)
+
+
+@pytest.fixture
+def cluster(project: ComposeCluster) -> ComposeCluster:
+    """The compose project, with three healthy nodes."""
+    project.up()
+    return project
+
+
+@pytest.mark.usefixtures("project")
+def test_compose_builds_the_image(engine: Engine) -> None:
+    engine.run("docker", "image", "inspect", NODE_IMAGE)
+
+
+def test_up_starts_three_healthy_nodes(project: ComposeCluster) -> None:
+    project.up()
+
+
+@pytest.mark.usefixtures("cluster")
+def test_node_does_not_run_as_root(engine: Engine) -> None:
+    expect("user", engine.run("docker", "exec", "chronik-node-1", "id", "-u").strip(), "10001")
+
+
+def test_client_on_the_host_is_given_host_ports(cluster: ComposeCluster) -> None:
+    expected = [(node, "localhost", cluster.kafka_ports[node]) for node in NODES]
+    for node in NODES:
+        expect(f"brokers by node {node}", broker_addresses(cluster.address(node)), expected)
+    admin = KafkaAdminClient(bootstrap_servers=cluster.address(2))
+    admin.create_topics([NewTopic("orders", 9, 3)])
+    want = [(i, i % 3 + 1, [(i + r) % 3 + 1 for r in range(3)]) for i in range(9)]
+
+    def is_placed() -> bool:
+        partitions = admin.describe_topics(["orders"])[0]["partitions"]
+        found = sorted((part["partition_index"], part["leader_id"], part["replica_nodes"]) for part in partitions)
+        expect("placement", found, want)
+        return True
+
+    # The client may query a node that has not learned of the new topic yet.
+    eventually("the topic is known", is_placed)
+    admin.close()
+    producer = KafkaProducer(bootstrap_servers=cluster.address(1), acks="all")
+    sent = [producer.send("orders", f"{i}".encode(), partition=i % 9) for i in range(90)]
+    for future in sent:
+        future.get(20)
+    producer.close()
+    consumer = KafkaConsumer(
+        "orders",
+        bootstrap_servers=cluster.address(3),
+        auto_offset_reset="earliest",
+        consumer_timeout_ms=15_000,
+    )
+    values = {next(consumer).value for _ in range(90)}
+    consumer.close()
+    expect("records", len(values), 90)
+
+
+def test_client_in_a_container_is_given_container_names(engine: Engine, cluster: ComposeCluster) -> None:
+    cluster.ensure_topic("orders", 9, 3)
+    site_packages = Path(kafka.__file__).parents[1]
+    script = (
+        "import json; from kafka import KafkaAdminClient, KafkaProducer\n"
+        "admin = KafkaAdminClient(bootstrap_servers='chronik-node-2:9092')\n"
+        "brokers = admin.describe_cluster()['brokers']\n"
+        "producer = KafkaProducer(bootstrap_servers='chronik-node-3:9092')\n"
+        "[producer.send('orders', b'x', partition=i).get(20) for i in range(9)]\n"
+        "print(json.dumps(sorted((b['broker_id'], b['host'], b['port']) for b in brokers)))\n"
+    )
+    output = engine.run(
+        *("docker", "run", "--rm", "--network=chronik", f"--volume={site_packages}:/site:ro"),
+        *("--env=PYTHONPATH=/site", BASE_IMAGE, "python3", "-W", "ignore", "-c", script),
+    )
+    expected = [[node, f"chronik-node-{node}", 9092] for node in NODES]
+    expect("brokers inside", json.loads(output.splitlines()[-1]), expected)
+
+
+def test_killed_container_rejoins_and_learns_of_new_topics(engine: Engine, cluster: ComposeCluster) -> None:
+    cluster.ensure_topic("orders", 9, 3)
+    engine.run("docker", "kill", "chronik-node-2")
+    eventually(
+        "node 1 reports a fenced broker",
+        lambda: "chronik_brokers_fenced 1" in cluster.metrics(1),
+    )
+    # Metadata still lists a dead broker for a while (ADR 16), and kafka-python's admin client fails if it picks that
+    # one.
+    eventually(
+        "Metadata no longer lists node 2", lambda: [broker_ids(cluster.address(it)) for it in (1, 3)] == [[1, 3]] * 2
+    )
+    admin = KafkaAdminClient(bootstrap_servers=[cluster.address(1), cluster.address(3)])
+    admin.create_topics([NewTopic("payments", 2, 2)])
+    admin.close()
+    engine.run("docker", "start", "chronik-node-2")
+    cluster.await_healthy(2)
+    admin = KafkaAdminClient(bootstrap_servers=cluster.address(2))
+    expect("topics", {"orders", "payments"} <= set(admin.list_topics()), True)
+    admin.close()
+
+
+def test_fourth_node_joins_and_leaves(engine: Engine, cluster: ComposeCluster) -> None:
+    """Runs the commands in the comment at the top of the compose file."""
+    cluster.ensure_topic("orders", 9, 3)
+    before, name = cluster.containers(), f"chronik-node-{FOURTH}"
+
+    def replica_counts() -> list[int]:
+        with urllib.request.urlopen(f"http://localhost:{cluster.http_ports[1]}/cluster", timeout=10) as response:
+            return [node["replicas"] for node in json.load(response)["nodes"]]
+
+    engine.compose("up", "-d", name)
+    cluster.await_healthy(FOURTH)
+    expected = [(node, "localhost", port) for node, port in cluster.kafka_ports.items()]
+    expect("brokers", broker_addresses(cluster.address(FOURTH)), expected)
+    tool = ("docker", "exec", "chronik-node-1", "chronik", "node")
+    expect("the new node is listed", name in engine.run(*tool, "list"), True)
+    eventually(
+        "the replicas are balanced",
+        lambda: max(counts := replica_counts()) - min(counts) <= 1 and len(counts) == FOURTH,
+        180,
+    )
+    engine.run(*tool, "remove", str(FOURTH), "--yes")
+    engine.compose("rm", "-s", "-f", name)
+    engine.run("docker", "volume", "rm", f"{PROJECT}_chronik-data-{FOURTH}")
+    eventually("three nodes remain", lambda: len(replica_counts()) == len(NODES))
+    expect("no other container was recreated", cluster.containers(), before)
+
+
+def test_volumes_keep_the_data_across_down_and_up(engine: Engine, cluster: ComposeCluster) -> None:
+    cluster.ensure_topic("orders", 9, 3)
+    cluster.ensure_topic("payments", 2, 2)
+    engine.compose("down")
+    cluster.up()
+    admin = KafkaAdminClient(bootstrap_servers=cluster.address(1))
+    expect("topics", {"orders", "payments"} <= set(admin.list_topics()), True)
+    admin.close()
+
+
+@pytest.mark.usefixtures("cluster")
+def test_down_with_volumes_removes_everything(engine: Engine) -> None:
+    engine.compose("down", "-v")
+    for kind, *listing in (("containers", "ps", "-a"), ("volumes", "volume", "ls"), ("networks", "network", "ls")):
+        left = engine.run("docker", *listing, "-q", "--filter", f"label=com.docker.compose.project={PROJECT}")
+        expect(kind, left.split(), [])
+
+
+def run_block(engine: Engine, page: str, key: str, directory: Path, replacements: dict[str, str]) -> None:
+    """Run a code block of the manual in a directory, after substituting the names and ports of these tests."""
+    (text,) = [block.text for block in blocks(page) if block.key == key]
+    for old, new in replacements.items():
+        assert old in text, f"{page} has no {old!r} in its block with {key!r}"
+        text = text.replace(old, new)
+    engine.run("bash", "-euo", "pipefail", "-c", f"cd {shlex.quote(str(directory))}\n{text}")
+
+
+def test_single_container_from_the_manual_accepts_records(engine: Engine, project: ComposeCluster) -> None:
+    port, staged = free_port(), project.staged.relative_to(ROOT)
+    prebuilt = f"--build-arg BASE={BASE_IMAGE} --build-arg BUILD_BASE={BASE_IMAGE} --build-arg BINARY={staged}"
+    replacements = {
+        "-t chronik .": f"-t {NODE_IMAGE} {prebuilt} .",
+        "--name chronik": f"--name {PROJECT}",
+        "127.0.0.1:9092:": f"127.0.0.1:{port}:",
+        "-v chronik:": f"-v {PROJECT}:",
+        "localhost:9092 chronik": f"localhost:{port} {NODE_IMAGE}",
+    }
+    try:
+        run_block(engine, "docs/getting-started.md", "docker run", ROOT, replacements)
+        engine.run("docker", "exec", PROJECT, "bash", "-c", "until chronik-server health; do sleep 0.1; done")
+        producer = KafkaProducer(bootstrap_servers=f"localhost:{port}", acks="all")
+        expect("the first record's offset", producer.send("greetings", b"hello").get(60).offset, 0)
+        producer.close()
+    finally:
+        engine.run("docker", "rm", "-f", PROJECT, check=False)
+        engine.run("docker", "volume", "rm", PROJECT, check=False)
+
+
+def test_secret_from_the_manual_secures_all_nodes(engine: Engine, project: ComposeCluster) -> None:
+    """With the `.env` file from the security page, `admin` can connect and an unauthenticated client cannot."""
+    engine.compose("down", "-v")
+    with tempfile.TemporaryDirectory(prefix="chronik-compose-") as directory:
+        shutil.copy(COMPOSE_FILE, directory)
+        replacements = {"docker-compose -f": f"docker-compose -p {PROJECT} -f"}
+        run_block(engine, "docs/security.md", "docker-compose", Path(directory), replacements)
+    project.await_healthy(*NODES)
+    command = "chronik-server client-properties >/tmp/admin; chronik node list --command-config /tmp/admin"
+    listed = engine.run("docker", "exec", "chronik-node-1", "bash", "-c", command)
+    expect("nodes that admin sees", [node for node in NODES if f"chronik-node-{node}" in listed], list(NODES))
+    for node in NODES:
+        with wire.Connection(project.address(node)) as anonymous, contextlib.suppress(OSError, wire.Closed):
+            metadata(anonymous)
+            raise AssertionError(f"node {node} serves an unauthenticated client")
+    engine.compose("down", "-v")
+
+
+def test_compose_v2_accepts_the_file(engine: Engine) -> None:
+    if subprocess.run(["docker", "compose", "version"], capture_output=True, check=False).returncode != 0:
+        pytest.skip("this Docker has no `docker compose` (v2), which Debian 12 does not package")
+    engine.run("docker", "compose", "-f", str(COMPOSE_FILE), "config", "--quiet")

@@ -1,0 +1,168 @@
+"""The current build opens data that earlier releases wrote, and finds it unchanged.
+
+Each `format-N` directory has data from a released chronik-server and a table of its contents, both from `generate.py`.
+The tests start the current build on a copy of the data, on other ports. It must serve the same table, accept new writes
+of every kind, and keep those across a restart. The `release-COMMIT` directories come from `generate_secured.py`.
+"""
+
+from __future__ import annotations
+
+import tarfile
+import tempfile
+from pathlib import Path
+
+import generate_secured as secured
+import pytest
+from batch_client import Client, Producer, Record, encode
+from kafka import OffsetAndMetadata, TopicPartition
+from kafka.admin import KafkaAdminClient, NewTopic
+from stored_contents import Contents, check_same, read, read_file
+
+from checks import expect
+from cluster import Cluster, Node, catch_up, eventually, retried
+from daemon import Chronik
+
+pytestmark = pytest.mark.chronik_only
+
+HERE = Path(__file__).resolve().parent
+SETTINGS = {
+    "CHRONIK_OFFSETS_TOPIC_NUM_PARTITIONS": "3",
+    # The data ages in the repository, and must not expire.
+    "CHRONIK_LOG_RETENTION_MS": "-1",
+    "CHRONIK_OFFSETS_RETENTION_MINUTES": "2147483647",
+}
+# Later than every stored timestamp, and than the clock of any test run.
+NEW_MS = 4_133_980_800_000
+FORMATS = sorted(path.name for path in HERE.glob("format-*"))
+RELEASES = sorted(path.name for path in HERE.glob("release-*"))
+
+
+@pytest.fixture(autouse=True)
+def clusters_on_disk(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep the data on a real file system, even if `scripts/test` puts other clusters in memory."""
+    monkeypatch.setattr("cluster.CLUSTERS_IN", None)
+
+
+def unpack(archive: Path, directory: Path) -> None:
+    """Extract an archive into a directory."""
+    with tarfile.open(archive) as tar:
+        tar.extractall(directory, filter="data")
+
+
+def write_more(bootstrap: str, stored: Contents, replicas: int) -> Contents:
+    """Write a batch to each partition, a record from each stored producer, a new topic and a group offset.
+
+    Returns the table of contents after these writes.
+    """
+    logs = {name.removeprefix("log of "): log for name, log in stored.items() if name.startswith("log of ")}
+    admin = KafkaAdminClient(bootstrap_servers=bootstrap.split(","))
+    with Client(bootstrap) as client:
+        for partition, log in logs.items():
+            topic, index = partition.rsplit("-", 1)
+            batch = encode([Record(b"new", b"x" * 100, 0)], "gzip")
+            expect(f"a new record of {partition}", client.produce(topic, int(index), batch), log["log_end_offset"])
+        for name, state in stored.items():
+            if not name.startswith("producer "):
+                continue
+            producer_id, partition = name.removeprefix("producer ").split(" in ")
+            topic, index = partition.rsplit("-", 1)
+            producer = Producer(int(producer_id), state["epoch"], state["last_sequence"] + 1)
+            end = client.offset_at(topic, int(index), -1)
+            batch = encode([Record(b"new", b"of a known producer", NEW_MS)], producer=producer)
+            expect(f"the next batch of {name}", client.produce(topic, int(index), batch), end)
+            expect(f"a retry of that batch by {name}", client.produce(topic, int(index), batch), end)
+        known = [int(name.split()[1]) for name in stored if name.startswith("producer ")]
+        expect("a new producer gets an unused id", client.init_producer_id().producer_id > max(known), True)
+        admin.create_topics([NewTopic("new", 1, replicas)])
+        expect("the first record of a new topic", client.produce("new", 0, encode([Record(None, b"1", 0)])), 0)
+    admin.alter_group_offsets("simple", {TopicPartition("codecs", 0): OffsetAndMetadata(9, "new", -1)})
+    admin.close()
+    catch_up(bootstrap.split(","))
+    return read(bootstrap)
+
+
+def check_preserved(stored: Contents, extended: Contents) -> None:
+    """Check that the stored entries are unchanged, except for those that `write_more` overwrites."""
+    rewritten = ("log of ", "producer ", "group simple in codecs-0")
+    kept = {name: value for name, value in stored.items() if not name.startswith(rewritten)}
+    check_same("after new records", {name: extended.get(name) for name in kept}, kept)
+
+
+@pytest.mark.parametrize("name", FORMATS)
+def test_data_of_a_killed_node_opens_unchanged(binary: Path, name: str) -> None:
+    stored = HERE / name
+    expected = read_file(stored / "node.json")
+    with tempfile.TemporaryDirectory(prefix="chronik-stored-") as directory:
+        broker = Chronik(binary, Path(directory) / "data")
+        broker.settings = SETTINGS
+        unpack(stored / "node.tar.xz", broker.data_dir)
+        try:
+            broker.start()
+            check_same("as it was stored", read(broker.bootstrap), expected)
+            extended = write_more(broker.bootstrap, expected, 1)
+            check_preserved(expected, extended)
+            expect("the exit code", broker.stop(), 0)
+            broker.start()
+            check_same("after a restart", read(broker.bootstrap), extended)
+            broker.kill()
+            broker.start()
+            check_same("after a crash", read(broker.bootstrap), extended)
+        except Exception:
+            print(broker.log_tail())
+            raise
+        finally:
+            broker.kill()
+
+
+def await_in_sync(cluster: Cluster) -> None:
+    """Wait until every node reports all replicas as in sync."""
+    for node in cluster.nodes:
+
+        def is_in_sync(node: Node = node) -> bool:
+            topics = node.metadata().topics
+            partitions = [partition for topic in topics.values() for partition in topic]
+            return len(topics) > 0 and all(len(partition.isr) == len(partition.replicas) for partition in partitions)
+
+        eventually(f"node {node.node_id} reports all replicas in sync", is_in_sync, 60)
+
+
+@pytest.mark.parametrize("name", FORMATS)
+def test_data_of_a_stopped_cluster_opens_unchanged(binary: Path, name: str) -> None:
+    stored = HERE / name
+    expected = read_file(stored / "cluster.json")
+    with Cluster(binary, settings=SETTINGS) as nodes:
+        unpack(stored / "cluster.tar.xz", nodes.directory)
+        nodes.start()
+        await_in_sync(nodes)
+        check_same("as it was stored", read(nodes.bootstrap), expected)
+        extended = write_more(nodes.bootstrap, expected, 3)
+        check_preserved(expected, extended)
+        nodes.stop()
+        nodes.start()
+        await_in_sync(nodes)
+        check_same("after a restart", read(nodes.bootstrap), extended)
+
+
+@pytest.mark.parametrize("name", RELEASES)
+def test_transactions_acls_and_a_reassignment_survive_an_upgrade(binary: Path, name: str) -> None:
+    """The data opens unchanged, the reassignment finishes, and a new producer aborts the open transaction."""
+    stored = HERE / name
+    with Cluster(binary, settings=secured.SETTINGS) as cluster:
+        unpack(stored / "cluster.tar.xz", cluster.directory)
+        admin = secured.start(cluster)
+        expected = read_file(stored / "contents.json")
+        check_same("as it was stored", retried(lambda: secured.read(cluster, admin), secured.is_retriable), expected)
+
+        def replicas() -> list[int]:
+            return list(admin.describe_topics([secured.MOVED.topic])[0]["partitions"][0]["replica_nodes"])
+
+        eventually("the reassignment finishes", lambda: replicas() == [2, 3])
+        producer = secured.transactional_producer(cluster, secured.OPEN_ID)
+        secured.transact(producer, "new", 10)
+        producer.commit_transaction()
+        producer.close()
+        eventually(
+            "only the new transaction is added",
+            lambda: secured.values(cluster, secured.LEDGER, "read_committed") == [*secured.COMMITTED, "new"],
+        )
+        admin.close()
