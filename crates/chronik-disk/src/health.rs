@@ -116,9 +116,9 @@ struct Tracker {
 
 impl DiskHealth {
     /// Monitors `inner`. Only operations that go through [`disk`](Self::disk) are observed.
-    pub fn new(below: Arc<dyn Disk>, options: DiskHealthOptions) -> Self {
+    pub fn new(inner: Arc<dyn Disk>, options: DiskHealthOptions) -> Self {
         let activity = Arc::<Activity>::default();
-        let disk = Arc::new(MonitoredDisk { below, activity: Arc::clone(&activity) });
+        let disk = Arc::new(MonitoredDisk { inner, activity: Arc::clone(&activity) });
         Self { disk, activity, options, tracker: Mutex::default() }
     }
 
@@ -137,10 +137,10 @@ impl DiskHealth {
         let mut tracker = self.tracker.lock();
         let last_ms = tracker.checked_at_ms.replace(now_ms).unwrap_or(now_ms);
         let elapsed_ms = now_ms.saturating_sub(last_ms).min(CHECK_GAP_MS_MAX);
-        tracker.pass_time(elapsed_ms, &self.activity);
+        tracker.advance_time(elapsed_ms, &self.activity);
         let probe_outcome = tracker.probe_outcome.take();
         let has_failed_probe = matches!(&probe_outcome, Some((_, Err(error))) if is_disk_full(error));
-        let is_full = tracker.note_failures(&self.activity) || has_failed_probe;
+        let is_full = tracker.record_failures(&self.activity) || has_failed_probe;
         if tracker.is_stalled(self.options.stall_timeout_ms) {
             tracker.fail(DiskState::Stalled);
         } else if is_full {
@@ -197,7 +197,7 @@ impl DiskHealth {
 }
 
 impl Tracker {
-    fn pass_time(&mut self, elapsed_ms: u64, activity: &Activity) {
+    fn advance_time(&mut self, elapsed_ms: u64, activity: &Activity) {
         let older = |ms: u64| ms.saturating_add(elapsed_ms);
         let age = |in_flight: &InFlight, ms: u64| if in_flight.advance() { 0 } else { older(ms) };
         self.short_age_ms = age(&activity.short, self.short_age_ms);
@@ -212,7 +212,7 @@ impl Tracker {
     }
 
     /// Records the writes that failed since the last check, and returns whether they indicate a full disk.
-    fn note_failures(&mut self, activity: &Activity) -> bool {
+    fn record_failures(&mut self, activity: &Activity) -> bool {
         let count = activity.no_space_count.load(Ordering::Relaxed);
         if count == std::mem::replace(&mut self.no_space_count, count) {
             return false;

@@ -58,9 +58,9 @@ pub trait FileLayer: Send + Sync + 'static {
         self.below().write_all_vectored_at(slices, offset_bytes)
     }
 
-    /// See [`DiskFile::forget`].
-    fn forget(&self, offset_bytes: u64, len_bytes: u64) {
-        self.below().forget(offset_bytes, len_bytes);
+    /// See [`DiskFile::evict_from_cache`].
+    fn evict_from_cache(&self, offset_bytes: u64, len_bytes: u64) {
+        self.below().evict_from_cache(offset_bytes, len_bytes);
     }
 
     /// See [`DiskFile::read_ahead`].
@@ -155,8 +155,8 @@ impl<F: FileLayer> DiskFile for F {
         self.below().len_bytes()
     }
 
-    fn forget(&self, offset_bytes: u64, len_bytes: u64) {
-        FileLayer::forget(self, offset_bytes, len_bytes);
+    fn evict_from_cache(&self, offset_bytes: u64, len_bytes: u64) {
+        FileLayer::evict_from_cache(self, offset_bytes, len_bytes);
     }
 
     fn read_ahead(&self, offset_bytes: u64, len_bytes: u64) {

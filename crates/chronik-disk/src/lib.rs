@@ -105,7 +105,7 @@ pub trait Disk: Send + Sync + 'static {
         temporary.push(".tmp");
         let temporary = PathBuf::from(temporary);
         let file = self.open(&temporary, OpenMode::Create)?;
-        write_new(&*file, contents)?;
+        overwrite(&*file, contents)?;
         file.sync_data()?;
         self.rename(&temporary, path)?;
         match path.parent() {
@@ -116,7 +116,7 @@ pub trait Disk: Send + Sync + 'static {
 }
 
 /// Replaces a file's contents in place. If the write fails, the file is truncated to free the partially written data.
-pub fn write_new(file: &dyn DiskFile, contents: &[u8]) -> io::Result<()> {
+pub fn overwrite(file: &dyn DiskFile, contents: &[u8]) -> io::Result<()> {
     file.truncate(0)?;
     file.write_all_at(contents, 0).inspect_err(|_| drop(file.truncate(0)))
 }
@@ -165,7 +165,7 @@ pub trait DiskFile: Send + Sync + 'static {
     fn len_bytes(&self) -> io::Result<u64>;
     /// Advises the kernel to drop a range from the page cache, so that it does not displace data that others read.
     /// Dirty pages stay. This is only a hint, and does nothing on unsupported platforms.
-    fn forget(&self, _offset_bytes: u64, _len_bytes: u64) {}
+    fn evict_from_cache(&self, _offset_bytes: u64, _len_bytes: u64) {}
     /// Advises the kernel to read a range into the page cache. Like [`evict_from_cache`](Self::evict_from_cache), this
     /// is only a hint and never blocks.
     fn read_ahead(&self, _offset_bytes: u64, _len_bytes: u64) {}

@@ -76,7 +76,7 @@ impl Activity {
 
 /// A disk, a file or a file system whose operations are counted.
 pub(crate) struct Monitored<T: ?Sized> {
-    pub(crate) below: Arc<T>,
+    pub(crate) inner: Arc<T>,
     pub(crate) activity: Arc<Activity>,
 }
 
@@ -84,102 +84,102 @@ pub(crate) struct Monitored<T: ?Sized> {
 pub(crate) type MonitoredDisk = Monitored<dyn Disk>;
 
 impl MonitoredDisk {
-    fn wrap<T: ?Sized>(&self, below: Arc<T>) -> Arc<Monitored<T>> {
-        Arc::new(Monitored { below, activity: Arc::clone(&self.activity) })
+    fn wrap<T: ?Sized>(&self, inner: Arc<T>) -> Arc<Monitored<T>> {
+        Arc::new(Monitored { inner, activity: Arc::clone(&self.activity) })
     }
 }
 
 impl Disk for MonitoredDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(self.wrap(self.activity.short(|| self.below.open(path, mode))?))
+        Ok(self.wrap(self.activity.short(|| self.inner.open(path, mode))?))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.activity.short(|| self.below.create_dir_all(path))
+        self.activity.short(|| self.inner.create_dir_all(path))
     }
 
     fn read_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
-        self.activity.long(|| self.below.read_dir(path))
+        self.activity.long(|| self.inner.read_dir(path))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         // Some file systems flush a file that replaces another.
-        self.activity.long(|| self.below.rename(from, to))
+        self.activity.long(|| self.inner.rename(from, to))
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.activity.long(|| self.below.remove_file(path))
+        self.activity.long(|| self.inner.remove_file(path))
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.activity.long(|| self.below.remove_dir_all(path))
+        self.activity.long(|| self.inner.remove_dir_all(path))
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
-        self.activity.short(|| self.below.exists(path))
+        self.activity.short(|| self.inner.exists(path))
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.activity.sync(|| self.below.sync_dir(path))
+        self.activity.sync(|| self.inner.sync_dir(path))
     }
 
     fn file_system(&self, path: &Path) -> io::Result<Arc<dyn FileSystem>> {
-        Ok(self.wrap(self.activity.short(|| self.below.file_system(path))?))
+        Ok(self.wrap(self.activity.short(|| self.inner.file_system(path))?))
     }
 
     fn space(&self, path: &Path) -> io::Result<DiskSpace> {
-        self.activity.short(|| self.below.space(path))
+        self.activity.short(|| self.inner.space(path))
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>> {
-        self.activity.short(|| self.below.lock(path))
+        self.activity.short(|| self.inner.lock(path))
     }
 }
 
 impl FileSystem for Monitored<dyn FileSystem> {
     fn sync(&self) -> io::Result<()> {
-        self.activity.sync(|| self.below.sync())
+        self.activity.sync(|| self.inner.sync())
     }
 }
 
 impl DiskFile for Monitored<dyn DiskFile> {
     fn read_at(&self, buffer: &mut [u8], offset_bytes: u64) -> io::Result<usize> {
-        self.activity.short(|| self.below.read_at(buffer, offset_bytes))
+        self.activity.short(|| self.inner.read_at(buffer, offset_bytes))
     }
 
     fn write_all_at(&self, bytes: &[u8], offset_bytes: u64) -> io::Result<()> {
-        self.activity.short(|| self.below.write_all_at(bytes, offset_bytes))
+        self.activity.short(|| self.inner.write_all_at(bytes, offset_bytes))
     }
 
     fn write_all_vectored_at(&self, slices: &mut [IoSlice<'_>], offset_bytes: u64) -> io::Result<()> {
-        self.activity.short(|| self.below.write_all_vectored_at(slices, offset_bytes))
+        self.activity.short(|| self.inner.write_all_vectored_at(slices, offset_bytes))
     }
 
     fn truncate(&self, len_bytes: u64) -> io::Result<()> {
-        self.activity.long(|| self.below.truncate(len_bytes))
+        self.activity.long(|| self.inner.truncate(len_bytes))
     }
 
     fn reserve(&self, len_bytes: u64) -> io::Result<()> {
-        self.activity.long(|| self.below.reserve(len_bytes))
+        self.activity.long(|| self.inner.reserve(len_bytes))
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.activity.sync(|| self.below.sync_data())
+        self.activity.sync(|| self.inner.sync_data())
     }
 
     fn len_bytes(&self) -> io::Result<u64> {
-        self.activity.short(|| self.below.len_bytes())
+        self.activity.short(|| self.inner.len_bytes())
     }
 
-    fn forget(&self, offset_bytes: u64, len_bytes: u64) {
-        self.below.forget(offset_bytes, len_bytes);
+    fn evict_from_cache(&self, offset_bytes: u64, len_bytes: u64) {
+        self.inner.evict_from_cache(offset_bytes, len_bytes);
     }
 
     fn read_ahead(&self, offset_bytes: u64, len_bytes: u64) {
-        self.below.read_ahead(offset_bytes, len_bytes);
+        self.inner.read_ahead(offset_bytes, len_bytes);
     }
 
     fn raw_fd(&self) -> Option<i32> {
-        self.below.raw_fd()
+        self.inner.raw_fd()
     }
 }

@@ -10,7 +10,7 @@ use rustix::fs::{Advice, fadvise};
 
 /// The maximum number of queued ranges; each holds a descriptor. The ranges of one initial sync overlap, so the next
 /// range makes up for a dropped one.
-const WAITING_MAX: usize = 8;
+const QUEUED_RANGES_MAX: usize = 8;
 /// Linux limits the readahead of one call to the disk's maximum request size, which is at least this on most disks.
 const READ_BYTES_MAX: usize = 128 << 10;
 
@@ -19,7 +19,7 @@ type Range = (File, u64, u64, Advice);
 
 /// The queue of the background thread, which starts on first use. `None` if the thread could not be started.
 static RANGES: LazyLock<Option<SyncSender<Range>>> = LazyLock::new(|| {
-    let (sender, ranges) = sync_channel::<Range>(WAITING_MAX);
+    let (sender, ranges) = sync_channel::<Range>(QUEUED_RANGES_MAX);
     let advise = move || {
         for (file, offset_bytes, len_bytes, advice) in ranges {
             let step_bytes = if advice == Advice::WillNeed { READ_BYTES_MAX } else { usize::MAX };
@@ -45,7 +45,7 @@ pub(crate) fn advise(file: &File, offset_bytes: u64, len_bytes: u64, advice: Adv
 /// Waits until all queued ranges are processed. The thread closes each range's descriptor, so this queues a pipe and
 /// waits for its EOF.
 #[cfg(test)]
-pub(crate) fn settle() {
+pub(crate) fn wait_until_idle() {
     let (mut reader, writer) = std::io::pipe().unwrap();
     let writer = File::from(std::os::fd::OwnedFd::from(writer));
     RANGES.as_ref().unwrap().send((writer, 0, 0, Advice::Normal)).unwrap();

@@ -85,7 +85,7 @@ fn file_id(metadata: &fs::Metadata) -> FileId {
 }
 
 /// Takes an `fcntl` lock. Returns false if the file system does not support them.
-fn lock_for_java(file: &File) -> io::Result<bool> {
+fn lock_fcntl(file: &File) -> io::Result<bool> {
     match fcntl_lock(file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(true),
         Err(Errno::ACCESS | Errno::AGAIN) => Err(io::ErrorKind::WouldBlock.into()),
@@ -97,7 +97,7 @@ fn lock_for_java(file: &File) -> io::Result<bool> {
 /// Whether the file is on NFS or SMB. These implement `flock` with `fcntl`, so the second of the two locks would
 /// conflict with the first.
 #[cfg(target_os = "linux")]
-fn has_one_kind_of_lock(file: &File) -> bool {
+fn emulates_flock(file: &File) -> bool {
     const NFS: u64 = 0x6969;
     const SMB: [u64; 3] = [0x517b, 0xff53_4d42, 0xfe53_4d42];
     rustix::fs::fstatfs(file).is_ok_and(|found| {
@@ -108,7 +108,7 @@ fn has_one_kind_of_lock(file: &File) -> bool {
 }
 
 #[cfg(not(target_os = "linux"))]
-fn has_one_kind_of_lock(_file: &File) -> bool {
+fn emulates_flock(_file: &File) -> bool {
     false
 }
 
@@ -127,7 +127,7 @@ impl FileSystem for RealFileSystem {
 /// Whether `syncfs` writes everything and reports errors, as it does on ext4, XFS, Btrfs and F2FS. It does nothing on
 /// FUSE, and overlayfs does not propagate errors.
 #[cfg(target_os = "linux")]
-fn syncs_as_a_whole(dir: &File) -> bool {
+fn supports_syncfs(dir: &File) -> bool {
     const KNOWN: [u64; 4] = [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010];
     rustix::fs::fstatfs(dir)
         .is_ok_and(|found| u64::try_from(found.f_type).is_ok_and(|kind| KNOWN.contains(&kind)))
@@ -135,7 +135,7 @@ fn syncs_as_a_whole(dir: &File) -> bool {
 
 /// Whether this kernel release reports writeback errors from `syncfs`, which Linux does since 5.8.
 #[cfg(target_os = "linux")]
-fn tells_failed_writes(release: &str) -> bool {
+fn syncfs_reports_errors(release: &str) -> bool {
     let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(str::parse::<u32>);
     match (numbers.next(), numbers.next()) {
         (Some(Ok(major)), Some(Ok(minor))) => (5, 8) <= (major, minor),
@@ -212,7 +212,8 @@ impl Disk for RealDisk {
     #[cfg(target_os = "linux")]
     fn file_system(&self, path: &Path) -> io::Result<Arc<dyn FileSystem>> {
         let dir = File::open(path)?;
-        if !syncs_as_a_whole(&dir) || !tells_failed_writes(&fs::read_to_string("/proc/sys/kernel/osrelease")?)
+        if !supports_syncfs(&dir)
+            || !syncfs_reports_errors(&fs::read_to_string("/proc/sys/kernel/osrelease")?)
         {
             return Err(io::ErrorKind::Unsupported.into());
         }
@@ -244,12 +245,12 @@ impl Disk for RealDisk {
             return Err(in_use());
         }
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
-        let is_locked = match lock_for_java(&file) {
+        let is_locked = match lock_fcntl(&file) {
             Ok(is_locked) => is_locked,
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Err(in_use()),
             Err(error) => return Err(error),
         };
-        if !(is_locked && has_one_kind_of_lock(&file)) {
+        if !(is_locked && emulates_flock(&file)) {
             match file.try_lock() {
                 Ok(()) => {}
                 Err(TryLockError::WouldBlock) => return Err(in_use()),
@@ -314,12 +315,12 @@ impl DiskFile for RealFile {
     fn reserve(&self, len_bytes: u64) -> io::Result<()> {
         use rustix::fs::{FallocateFlags, fallocate};
 
-        let held_bytes = self.len_bytes()?;
-        let Some(wanted_bytes) = len_bytes.checked_sub(held_bytes).filter(|wanted| *wanted > 0) else {
+        let current_bytes = self.len_bytes()?;
+        let Some(wanted_bytes) = len_bytes.checked_sub(current_bytes).filter(|wanted| *wanted > 0) else {
             return Ok(());
         };
         loop {
-            match fallocate(&self.0, FallocateFlags::KEEP_SIZE, held_bytes, wanted_bytes) {
+            match fallocate(&self.0, FallocateFlags::KEEP_SIZE, current_bytes, wanted_bytes) {
                 Err(Errno::INTR) => {}
                 Ok(()) | Err(Errno::OPNOTSUPP | Errno::NOSYS) => return Ok(()),
                 Err(error) => return Err(error.into()),
@@ -341,7 +342,7 @@ impl DiskFile for RealFile {
     }
 
     #[cfg(target_os = "linux")]
-    fn forget(&self, offset_bytes: u64, len_bytes: u64) {
+    fn evict_from_cache(&self, offset_bytes: u64, len_bytes: u64) {
         page_cache::advise(&self.0, offset_bytes, len_bytes, rustix::fs::Advice::DontNeed);
     }
 
@@ -360,14 +361,14 @@ mod tests {
     use super::*;
 
     /// Whether reading a byte causes disk I/O on this thread. `None` if the kernel has no I/O accounting.
-    fn asks_the_disk(file: &dyn DiskFile, position: u64) -> Option<bool> {
-        let asked_bytes = || {
+    fn reads_from_disk(file: &dyn DiskFile, position: u64) -> Option<bool> {
+        let disk_read_bytes = || {
             let counts = fs::read_to_string("/proc/thread-self/io").ok()?;
             counts.lines().find_map(|line| line.strip_prefix("read_bytes: ")?.parse::<u64>().ok())
         };
-        let before_bytes = asked_bytes()?;
+        let before_bytes = disk_read_bytes()?;
         assert_eq!(file.read_at(&mut [0], position).ok(), Some(1));
-        Some(before_bytes < asked_bytes()?)
+        Some(before_bytes < disk_read_bytes()?)
     }
 
     #[test]
@@ -383,21 +384,21 @@ mod tests {
             file.write_all_at(&written, 0).unwrap();
             file.sync_data().unwrap();
             advise();
-            page_cache::settle();
-            [PART / 2, PART + PART / 2].map(|position| asks_the_disk(&*file, position))
+            page_cache::wait_until_idle();
+            [PART / 2, PART + PART / 2].map(|position| reads_from_disk(&*file, position))
         };
-        let forget_first = || {
+        let evict_first = || {
             // An empty range must be a no-op, although `posix_fadvise` treats it as the rest of the file.
-            file.forget(0, 0);
-            file.forget(0, PART);
+            file.evict_from_cache(0, 0);
+            file.evict_from_cache(0, PART);
         };
         let read_second = || {
-            file.forget(0, 2 * PART);
+            file.evict_from_cache(0, 2 * PART);
             file.read_ahead(PART, PART);
         };
         // A tmpfs keeps files only in memory.
-        let has_disk = syncs_as_a_whole(&File::open(dir.path()).unwrap());
-        for (name, advise) in [("evict_from_cache", &forget_first as &dyn Fn()), ("read_ahead", &read_second)]
+        let has_disk = supports_syncfs(&File::open(dir.path()).unwrap());
+        for (name, advise) in [("evict_from_cache", &evict_first as &dyn Fn()), ("read_ahead", &read_second)]
         {
             let is_as_advised = |found: [Option<bool>; 2]| {
                 !has_disk || matches!(found, [Some(true), Some(false)] | [None, None])
@@ -411,7 +412,7 @@ mod tests {
 
     #[test]
     fn syncfs_is_trusted_only_since_linux_5_8() {
-        for (release, is_believed) in [
+        for (release, is_trusted) in [
             ("6.18.44-generic\n", true),
             ("5.8.0", true),
             ("5.7.19", false),
@@ -420,7 +421,7 @@ mod tests {
             ("", false),
             ("linux", false),
         ] {
-            assert_eq!(tells_failed_writes(release), is_believed, "{release:?}");
+            assert_eq!(syncfs_reports_errors(release), is_trusted, "{release:?}");
         }
     }
 }

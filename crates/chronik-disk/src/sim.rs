@@ -156,7 +156,7 @@ struct State {
     rules: Vec<FaultRule>,
     capacity_bytes: Option<u64>,
     /// Simulates a file system that cannot reserve space.
-    reserves_nothing: bool,
+    are_reservations_disabled: bool,
     /// Paths of held locks.
     locks: BTreeSet<PathBuf>,
     /// Operations that changed the disk so far.
@@ -189,7 +189,7 @@ impl SimDisk {
             Crash::Process => {}
             Crash::PowerLoss { seed } => state.tree.lose_power(&mut SplitMix64(seed)),
         }
-        state.tree.forget_unreachable();
+        state.tree.free_unreachable();
     }
 
     /// Returns a new disk with only the state that is guaranteed to be durable. Checkers verify durability guarantees
@@ -219,8 +219,8 @@ impl SimDisk {
     /// Simulates a file system that cannot reserve space, and drops existing reservations.
     pub fn reserve_nothing(&self) {
         let mut state = self.state.lock();
-        state.reserves_nothing = true;
-        state.tree.forget_reserved();
+        state.are_reservations_disabled = true;
+        state.tree.release_reservations();
     }
 
     /// The number of operations that changed, or tried to change, the state after a crash.
@@ -260,17 +260,17 @@ impl SimDisk {
     pub fn rot(&self, path: &Path, offset_bytes: u64, mask: u8) -> io::Result<()> {
         let mut state = self.state.lock();
         let id = state.tree.lookup(path)?;
-        state.tree.file_mut(id)?.rot(usize_from(offset_bytes)?, mask)
+        state.tree.file_mut(id)?.corrupt_reversibly(usize_from(offset_bytes)?, mask)
     }
 
     /// Undoes all reversible corruption.
     pub fn restore(&self) {
-        self.state.lock().tree.restore();
+        self.state.lock().tree.revert_corruption();
     }
 
     /// Whether any reversibly corrupted byte has not been rewritten yet.
     pub fn is_rotten(&self) -> bool {
-        self.state.lock().tree.is_rotten()
+        self.state.lock().tree.has_reversible_corruption()
     }
 
     /// The bytes stored in files or reserved for them.
@@ -302,19 +302,19 @@ impl State {
             }
         }
         let path = path.to_string_lossy();
-        let mut struck = None;
+        let mut fault = None;
         for rule in &mut self.rules {
             if rule.operation != operation || !path.contains(&rule.path_contains) {
                 continue;
             }
             if rule.skip_count > 0 {
                 rule.skip_count -= 1;
-            } else if rule.fault_count > 0 && struck.is_none() {
+            } else if rule.fault_count > 0 && fault.is_none() {
                 rule.fault_count -= 1;
-                struck = Some(rule.fault);
+                fault = Some(rule.fault);
             }
         }
-        Ok(struck)
+        Ok(fault)
     }
 
     /// Like [`State::begin`], for operations that either succeed or fail completely.
@@ -330,12 +330,17 @@ impl State {
 
     /// How many of `wanted_bytes` at `offset_bytes` fit on the disk, for a file that already occupies
     /// `allocated_bytes`.
-    fn room(&self, held_bytes: u64, offset_bytes: u64, wanted_bytes: usize) -> io::Result<usize> {
+    fn fitting_bytes(
+        &self,
+        allocated_bytes: u64,
+        offset_bytes: u64,
+        wanted_bytes: usize,
+    ) -> io::Result<usize> {
         let Some(capacity_bytes) = self.capacity_bytes else {
             return Ok(wanted_bytes);
         };
         let free_bytes = capacity_bytes.saturating_sub(self.tree.used_bytes());
-        let end_max = held_bytes.saturating_add(free_bytes);
+        let end_max = allocated_bytes.saturating_add(free_bytes);
         Ok(wanted_bytes.min(usize_from(end_max.saturating_sub(offset_bytes))?))
     }
 }
@@ -480,7 +485,7 @@ impl FileSystem for SimFileSystem {
         } else if !state.stopped {
             state.failed_sync_count += 1;
             // As for a single file, the kernel reports the failure once and marks the pages clean.
-            state.tree.forget_dirty();
+            state.tree.clear_dirty();
         }
         outcome
     }
@@ -536,8 +541,8 @@ impl DiskFile for SimFile {
             let fault = state.begin(Operation::Write, &self.path)?;
             let stopped_now = state.stopped;
             let start = usize_from(offset_bytes)?;
-            let held_bytes = state.tree.file_mut(self.inode)?.held_bytes();
-            let fitting = state.room(held_bytes, offset_bytes, bytes.len())?;
+            let allocated_bytes = state.tree.file_mut(self.inode)?.allocated_bytes();
+            let fitting = state.fitting_bytes(allocated_bytes, offset_bytes, bytes.len())?;
             let file = state.tree.file_mut(self.inode)?;
             match fault {
                 None => file.write(&bytes[..fitting], start)?,
@@ -574,11 +579,11 @@ impl DiskFile for SimFile {
         self.check_writable()?;
         self.with_state(|state| {
             state.begin_name(Operation::Reserve, &self.path)?;
-            let held_bytes = state.tree.file_mut(self.inode)?.held_bytes();
+            let allocated_bytes = state.tree.file_mut(self.inode)?.allocated_bytes();
             let wanted_bytes = usize_from(len_bytes)?;
-            if state.reserves_nothing {
+            if state.are_reservations_disabled {
                 Ok(())
-            } else if state.room(held_bytes, 0, wanted_bytes)? < wanted_bytes {
+            } else if state.fitting_bytes(allocated_bytes, 0, wanted_bytes)? < wanted_bytes {
                 Err(io::Error::from_raw_os_error(ENOSPC))
             } else {
                 state.tree.file_mut(self.inode)?.reserve(len_bytes);
@@ -598,7 +603,7 @@ impl DiskFile for SimFile {
             match outcome {
                 Ok(()) => file.sync(),
                 // The kernel reports the failure once and marks the pages clean.
-                Err(_) if !stopped_now => file.forget_dirty(),
+                Err(_) if !stopped_now => file.clear_dirty(),
                 Err(_) => {}
             }
             outcome

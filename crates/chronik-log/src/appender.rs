@@ -19,7 +19,7 @@ use crate::log::{Log, Writer};
 use crate::marker::marker_of;
 use crate::open_transactions::EndedTransaction;
 use crate::producer_state::{Applied, BatchMetadata, Gap, Prepared, Undo};
-use crate::segment::{BatchFacts, Segment};
+use crate::segment::{BatchSummary, Segment};
 use crate::stats::add;
 use crate::tail_ring::TailRing;
 use crate::validate::{ValidatedBatch, validate};
@@ -49,7 +49,7 @@ struct Group {
 
 struct GroupBatch {
     bytes: Bytes,
-    facts: BatchFacts,
+    facts: BatchSummary,
     record_count: u64,
     /// The batch's index in `Appending::results`.
     index: usize,
@@ -140,7 +140,7 @@ impl Log {
                 appending.add_client_batch(index, batch, leader_epoch)
             });
             if let Err(error) = outcome {
-                appending.settle(index, Err(error));
+                appending.set_result(index, Err(error));
             }
         }
         // Any error is already stored in the results of the affected batches.
@@ -177,7 +177,7 @@ impl Log {
         let batches = split_batches(records)?;
         let mut writer = self.writer.lock();
         self.check_usable()?;
-        self.note_append(&mut writer)?;
+        self.journal_append(&mut writer)?;
         let before = self.log_end_offset();
         let first_offset = batches.first().map_or(before, |(header, _)| header.base_offset);
         let mut appending = Appending::new(self, &mut writer, &config, now, Tail::Dropped);
@@ -209,7 +209,7 @@ impl Log {
         if leader_epoch < latest_epoch {
             return Err(AppendError::LeaderEpochRegressed { epoch: leader_epoch, latest_epoch });
         }
-        self.note_append(writer)?;
+        self.journal_append(writer)?;
         Ok(self.assign_epoch(writer, leader_epoch.get(), self.log_end_offset().get())?)
     }
 
@@ -253,7 +253,7 @@ impl Log {
             let mut view = self.view.lock();
             if ahead.is_some() {
                 view.segments.pop();
-                self.renew_file_number(&mut view);
+                self.invalidate_cached_files(&mut view);
             }
             view.segments.push(Segment::new(base_offset, now.wall.get()));
         }
@@ -319,7 +319,7 @@ impl<'a> Appending<'a> {
         self.results.len() - 1
     }
 
-    fn settle(&mut self, index: usize, result: Result<Appended, AppendError>) {
+    fn set_result(&mut self, index: usize, result: Result<Appended, AppendError>) {
         if let Some(slot) = self.results.get_mut(index) {
             *slot = result;
         }
@@ -353,7 +353,7 @@ impl<'a> Appending<'a> {
         if max_bytes < size_bytes {
             return Err(AppendError::LargerThanSegment { size_bytes, max_bytes });
         }
-        let facts = self.make_room(self.next_offset, &header)?;
+        let facts = self.roll_if_needed(self.next_offset, &header)?;
         let check_sequence = origin.is_client();
         let marker = marker_of(&header, &batch);
         let prepared =
@@ -369,7 +369,7 @@ impl<'a> Appending<'a> {
             Prepared::Duplicate(earlier) => {
                 // The original may still be in this group, so write the group first. If that fails, both fail.
                 self.write_group()?;
-                self.settle(index, Ok(self.duplicate_of(earlier)));
+                self.set_result(index, Ok(self.duplicate_of(earlier)));
                 return Ok(());
             }
             Prepared::Ended { is_repeated } => {
@@ -378,12 +378,12 @@ impl<'a> Appending<'a> {
                 // retry waits for 150.
                 self.write_group()?;
                 if let (AppendOrigin::EndOfTransaction(ended), false) = (origin, is_repeated) {
-                    self.writer.producers.void_admissions(header.producer_id, ended.number);
+                    self.writer.producers.invalidate_guards(header.producer_id, ended.number);
                 }
                 let log_last = self.next_offset.saturating_sub(1);
                 let last_offset = self.writer.producers.marker_offset(header.producer_id, log_last);
                 let marker = BatchMetadata { last_offset, timestamp: -1, ..BatchMetadata::default() };
-                self.settle(index, Ok(self.duplicate_of(marker)));
+                self.set_result(index, Ok(self.duplicate_of(marker)));
                 return Ok(());
             }
             Prepared::OldDuplicate { before } => {
@@ -391,7 +391,7 @@ impl<'a> Appending<'a> {
                 let earlier =
                     BatchMetadata { last_offset: before - 1, timestamp: -1, ..BatchMetadata::default() };
                 let appended = Appended { first_offset: UNKNOWN_OFFSET, ..self.duplicate_of(earlier) };
-                self.settle(index, Ok(appended));
+                self.set_result(index, Ok(appended));
                 return Ok(());
             }
         };
@@ -403,7 +403,7 @@ impl<'a> Appending<'a> {
                     .map_err(AppendError::TooManyProducers)?;
             }
             let applied = self.writer.producers.apply(header.producer_id, *entry, facts.base_offset, marker);
-            self.note_applied(applied);
+            self.record_applied(applied);
         }
         patch_append(&mut batch, Offset(facts.base_offset), leader_epoch);
         self.push(index, batch.freeze(), facts, &header, log_append_time);
@@ -466,23 +466,23 @@ impl<'a> Appending<'a> {
         if epoch < latest_epoch {
             return Err(AppendError::LeaderEpochRegressed { epoch, latest_epoch });
         }
-        let facts = self.make_room(base_offset, header)?;
+        let facts = self.roll_if_needed(base_offset, header)?;
         if self.log.latest_epoch().unwrap_or(LeaderEpoch::NONE) != epoch {
             // Write the earlier batches first: only then is the new epoch's start offset certain.
             self.write_group()?;
             // Records that compaction removed before this batch may have belonged to either epoch. Start the epoch at
             // the beginning of the gap, so that a replica with older-epoch records there detects the divergence.
-            self.log.take_over_epoch(self.writer, epoch.get(), self.next_offset)?;
+            self.log.adopt_leader_epoch(self.writer, epoch.get(), self.next_offset)?;
         }
         let marker = marker_of(header, &bytes);
         if let Some(applied) = self.writer.producers.replay(header, marker) {
-            self.note_applied(applied);
+            self.record_applied(applied);
         }
         self.push(index, bytes, facts, header, TimestampMs::NONE);
         Ok(())
     }
 
-    fn note_applied(&mut self, applied: Applied) {
+    fn record_applied(&mut self, applied: Applied) {
         self.log.dir.shared.producer_limits.count(&mut self.writer.producers);
         self.group.undo.push(applied.undo);
         self.group.ended.extend(applied.ended);
@@ -492,7 +492,7 @@ impl<'a> Appending<'a> {
         &mut self,
         index: usize,
         bytes: Bytes,
-        facts: BatchFacts,
+        facts: BatchSummary,
         header: &BatchHeader,
         log_append_time: TimestampMs,
     ) {
@@ -506,14 +506,18 @@ impl<'a> Appending<'a> {
     }
 
     /// Rolls the active segment if the batch does not fit into it.
-    fn make_room(&mut self, base_offset: i64, header: &BatchHeader) -> Result<BatchFacts, AppendError> {
+    fn roll_if_needed(
+        &mut self,
+        base_offset: i64,
+        header: &BatchHeader,
+    ) -> Result<BatchSummary, AppendError> {
         let last_offset = base_offset
             .checked_add(i64::from(header.last_offset_delta))
             .filter(|&offset| offset < i64::MAX)
             .ok_or(AppendError::OffsetsExhausted)?;
         let size_bytes = header.size_bytes as u64;
         let facts =
-            BatchFacts { base_offset, last_offset, max_timestamp: header.max_timestamp.get(), size_bytes };
+            BatchSummary { base_offset, last_offset, max_timestamp: header.max_timestamp.get(), size_bytes };
         let rolled_after_ms = self.log.rolled_after_ms(self.config);
         let pending_bytes = self.group.bytes;
         let is_full = || {
@@ -560,7 +564,7 @@ impl<'a> Appending<'a> {
                     self.writer.producers.undo(undo);
                 }
                 for batch in group.batches {
-                    self.settle(batch.index, Err(error.clone().into()));
+                    self.set_result(batch.index, Err(error.clone().into()));
                 }
                 self.next_offset = self.log.log_end_offset().get();
                 Err(error)
@@ -619,7 +623,7 @@ impl<'a> Appending<'a> {
             if let Some(segment) = view.segments.last_mut() {
                 for batch in &group.batches {
                     segment.add(batch.facts, self.config.index_interval_bytes);
-                    let BatchFacts { base_offset, last_offset, .. } = batch.facts;
+                    let BatchSummary { base_offset, last_offset, .. } = batch.facts;
                     if let Some(ring) = &mut ring {
                         let bytes_max = log.dir.shared.options.tail_ring_bytes_max;
                         ring.push(base_offset, last_offset, &batch.bytes, bytes_max);
@@ -639,13 +643,13 @@ impl<'a> Appending<'a> {
         self.writer.last_append = self.now.monotonic;
         self.writer.unsynced_since.get_or_insert(self.now.monotonic);
         self.writer.unsynced_record_count += record_count;
-        let wants_sync =
+        let needs_flush =
             self.config.flush_messages.is_some_and(|max| self.writer.unsynced_record_count >= max);
-        if wants_sync {
+        if needs_flush {
             self.writer.unsynced_record_count = 0;
         }
         let log_start_offset = log.log_start_offset();
-        let sync_up_to = wants_sync.then_some(Offset(self.next_offset));
+        let sync_up_to = needs_flush.then_some(Offset(self.next_offset));
         for batch in &group.batches {
             let appended = Appended {
                 first_offset: Offset(batch.facts.base_offset),
@@ -655,7 +659,7 @@ impl<'a> Appending<'a> {
                 is_duplicate: false,
                 sync_up_to,
             };
-            self.settle(batch.index, Ok(appended));
+            self.set_result(batch.index, Ok(appended));
         }
     }
 }

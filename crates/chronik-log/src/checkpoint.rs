@@ -13,7 +13,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use chronik_disk::{Disk, KeptRoom, OpenMode, write_new};
+use chronik_disk::{Disk, KeptRoom, OpenMode, overwrite};
 use chronik_types::{TopicId, TopicPartition};
 
 use crate::bytes_io::{ByteReader, put_i32, put_i64, put_str, put_u32, put_u64, put_u128};
@@ -222,7 +222,7 @@ fn read_partition(reader: &mut ByteReader<'_>) -> Option<PartitionCheckpoint> {
     let kind = *reader.read_bytes(1)?.first()?;
     let mut producers = match kind & !WITH_TRANSACTIONS {
         WITHOUT_PRODUCERS => None,
-        WITH_PRODUCERS => Some(ProducerState::decode(reader, Encoding::Whole)?),
+        WITH_PRODUCERS => Some(ProducerState::decode(reader, Encoding::Full)?),
         _ => Some(ProducerState::decode(reader, Encoding::BatchesOnly)?),
     };
     if kind & WITH_TRANSACTIONS != 0 {
@@ -273,7 +273,7 @@ pub(crate) struct Loaded {
     /// The newest intact checkpoint.
     pub(crate) checkpoint: Option<Checkpoint>,
     /// The files that are corrupt or unreadable.
-    pub(crate) damaged: Vec<PathBuf>,
+    pub(crate) corrupt: Vec<PathBuf>,
 }
 
 /// Reads the newest checkpoint of a directory.
@@ -286,7 +286,7 @@ pub(crate) fn load(disk: &dyn Disk, dir: &Path) -> Loaded {
             Err(_) => Vec::new(),
         };
         match decode(&contents) {
-            None => loaded.damaged.push(path),
+            None => loaded.corrupt.push(path),
             Some(found) => {
                 let newer = loaded.checkpoint.as_ref().is_none_or(|best| best.generation < found.generation);
                 if newer {
@@ -306,12 +306,12 @@ pub(crate) fn store(disk: &dyn Disk, dir: &Path, contents: &[u8], synced: bool) 
     }
     let temporary = dir.join(format!("{RECENT}{}", names::TMP));
     let file = disk.open(&temporary, OpenMode::Create)?;
-    write_new(&*file, contents)?;
+    overwrite(&*file, contents)?;
     disk.rename(&temporary, &dir.join(RECENT))
 }
 
 /// Fails if the disk is too full for a checkpoint of `len_bytes`.
-pub(crate) fn require_room(disk: &dyn Disk, dir: &Path, len_bytes: u64) -> io::Result<()> {
+pub(crate) fn require_space(disk: &dyn Disk, dir: &Path, len_bytes: u64) -> io::Result<()> {
     let file = disk.open(&dir.join(format!("{RECENT}{}", names::TMP)), OpenMode::Create)?;
     file.truncate(0)?;
     KeptRoom::default().require(&*file, len_bytes)?;

@@ -16,7 +16,7 @@ use crate::active_files::ActiveFiles;
 use crate::config::ManagerOptions;
 use crate::error::is_out_of_files;
 use crate::file_cache::FileCache;
-use crate::journal::{Journal, Note, NoteKind};
+use crate::journal::{Journal, JournalEntry, JournalEntryKind};
 use crate::names;
 use crate::producer_state::limits::ProducerLimits;
 use crate::removal::RemovalQueue;
@@ -24,12 +24,12 @@ use crate::stats::{LogCounters, add};
 use crate::tail_ring::MemoryBudget;
 
 /// The maximum number of queued corruption reports. Further ones are dropped; the next failed read reports them again.
-const SUSPECTS_MAX: usize = 64;
+const CORRUPTION_REPORTS_MAX: usize = 64;
 
 /// With at least this many files, the whole file system is synced instead of each file. One file takes about 3 ms, so
 /// 64 take 200 ms, while a file system with 10,000 new partitions takes 2 s. `syncfs` also waits for other programs'
 /// data, but next to a program that writes constantly, each single sync waits for part of that too.
-const SYNCED_TOGETHER_MIN: usize = 64;
+const FILE_SYSTEM_SYNC_FILES_MIN: usize = 64;
 
 /// A callback that signals urgent work or an event.
 pub(crate) type Waker = Box<dyn Fn() + Send + Sync>;
@@ -46,13 +46,13 @@ pub(crate) struct Shared {
     pub(crate) offline_listener: OnceLock<Waker>,
     pub(crate) loss_listener: OnceLock<Waker>,
     /// Offsets at which readers suspect corruption, queued for the scrubber.
-    suspects: Mutex<VecDeque<(TopicPartition, i64)>>,
+    corruption_reports: Mutex<VecDeque<(TopicPartition, i64)>>,
     pub(crate) scrub_waker: OnceLock<Waker>,
     /// Whether any log has lost records that it had when the previous process exited.
     has_lost_records: AtomicBool,
     /// The source of file generations, which keep a cached file of a deleted log from being mistaken for one of its
     /// successor.
-    next_file_number: AtomicU64,
+    next_file_generation: AtomicU64,
 }
 
 impl Shared {
@@ -67,24 +67,24 @@ impl Shared {
             waker: OnceLock::new(),
             offline_listener: OnceLock::new(),
             loss_listener: OnceLock::new(),
-            suspects: Mutex::default(),
+            corruption_reports: Mutex::default(),
             scrub_waker: OnceLock::new(),
             has_lost_records: AtomicBool::new(false),
-            next_file_number: AtomicU64::new(0),
+            next_file_generation: AtomicU64::new(0),
         }
     }
 
-    pub(crate) fn next_file_number(&self) -> u64 {
-        self.next_file_number.fetch_add(1, Ordering::Relaxed)
+    pub(crate) fn next_file_generation(&self) -> u64 {
+        self.next_file_generation.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Reports that a log has lost records that it had when the previous process exited. Call this before recovery
     /// changes the evidence.
-    pub(crate) fn note_loss(&self) {
+    pub(crate) fn report_data_loss(&self) {
         if !self.has_lost_records.swap(true, Ordering::AcqRel)
-            && let Some(tell) = self.loss_listener.get()
+            && let Some(listener) = self.loss_listener.get()
         {
-            tell();
+            listener();
         }
     }
 
@@ -93,29 +93,29 @@ impl Shared {
     }
 
     /// Notifies the listener that a directory is offline.
-    pub(crate) fn tell_offline(&self) {
-        if let Some(tell) = self.offline_listener.get() {
-            tell();
+    pub(crate) fn notify_offline(&self) {
+        if let Some(listener) = self.offline_listener.get() {
+            listener();
         }
     }
 
     /// Asks the scrubber to verify the batches from `offset` on soon.
     pub(crate) fn suspect(&self, partition: &TopicPartition, offset: i64) {
         {
-            let mut suspects = self.suspects.lock();
-            let is_known = suspects.iter().any(|(known, at)| known == partition && *at == offset);
-            if is_known || suspects.len() == SUSPECTS_MAX {
+            let mut corruption_reports = self.corruption_reports.lock();
+            let is_known = corruption_reports.iter().any(|(known, at)| known == partition && *at == offset);
+            if is_known || corruption_reports.len() == CORRUPTION_REPORTS_MAX {
                 return;
             }
-            suspects.push_back((partition.clone(), offset));
+            corruption_reports.push_back((partition.clone(), offset));
         }
         if let Some(wake) = self.scrub_waker.get() {
             wake();
         }
     }
 
-    pub(crate) fn take_suspect(&self) -> Option<(TopicPartition, i64)> {
-        self.suspects.lock().pop_front()
+    pub(crate) fn take_corruption_report(&self) -> Option<(TopicPartition, i64)> {
+        self.corruption_reports.lock().pop_front()
     }
 
     pub(crate) fn wake_maintenance(&self) {
@@ -135,7 +135,7 @@ pub(crate) struct LogDir {
     file_system: Option<Arc<dyn FileSystem>>,
     /// Set once a file system sync has failed, possibly because of another program's data. Files are then synced
     /// individually.
-    syncs_singly: AtomicBool,
+    has_sync_all_failed: AtomicBool,
     offline: OnceLock<Arc<str>>,
     journal: Mutex<Journal>,
     /// The generation of `journal`, readable without its lock. A log whose last entry is from an older generation
@@ -157,16 +157,16 @@ pub(crate) struct LogDir {
     /// Whether the journal has received an entry that must survive a power loss since the last synced checkpoint. If
     /// so, the next checkpoint is synced too, because it deletes the journal, and the older checkpoint is wrong without
     /// it.
-    has_synced_notes: AtomicBool,
+    has_durable_entries: AtomicBool,
     /// Whether recovery has journaled a truncation that must be synced before any append.
-    has_unsynced_cuts: AtomicBool,
+    has_unsynced_truncations: AtomicBool,
     /// Whether the cleaner checkpoint file is out of date.
     cleaner_offsets_changed: AtomicBool,
     /// Held while the cleaner checkpoint file is written.
     pub(crate) cleaner_offsets: Mutex<()>,
     /// Journal entries that could not be written because the disk was full. They are written once space is available.
     /// Lock order: after a log's `writer` and before `journal`.
-    owed_notes: Mutex<BTreeSet<(TopicPartition, NoteKind)>>,
+    deferred_entries: Mutex<BTreeSet<(TopicPartition, JournalEntryKind)>>,
     pub(crate) removals: RemovalQueue,
 }
 
@@ -179,7 +179,7 @@ impl LogDir {
             path,
             shared,
             file_system,
-            syncs_singly: AtomicBool::new(false),
+            has_sync_all_failed: AtomicBool::new(false),
             offline: OnceLock::new(),
             journal,
             generation: AtomicU64::new(0),
@@ -191,10 +191,10 @@ impl LogDir {
             start_moved: AtomicBool::new(false),
             changed: AtomicBool::new(false),
             // The previous process may have left such entries.
-            has_synced_notes: AtomicBool::new(true),
-            has_unsynced_cuts: AtomicBool::new(false),
+            has_durable_entries: AtomicBool::new(true),
+            has_unsynced_truncations: AtomicBool::new(false),
             cleaner_offsets_changed: AtomicBool::new(false),
-            owed_notes: Mutex::default(),
+            deferred_entries: Mutex::default(),
             cleaner_offsets: Mutex::new(()),
             removals: RemovalQueue::default(),
         }
@@ -229,24 +229,24 @@ impl LogDir {
         if self.offline.set(reason).is_ok() {
             tracing::error!(dir = %self.path.display(), %error, "log directory is offline; its partitions reject requests until the disk is repaired and the \
              broker is restarted");
-            self.shared.tell_offline();
+            self.shared.notify_offline();
         }
     }
 
     /// Removes the failed-sync marker. Call this once all data that the failure may have affected has been rewritten.
-    pub(crate) fn forget_failed_sync(&self) {
-        let mark = self.path.join(names::SYNC_FAILED);
-        if let Err(error) = self.disk.remove_file_if_there(&mark) {
-            tracing::warn!(path = %mark.display(), %error, "cannot remove the failed-sync marker; the next startup will rewrite unsynced data again");
+    pub(crate) fn clear_failed_sync_marker(&self) {
+        let marker = self.path.join(names::SYNC_FAILED);
+        if let Err(error) = self.disk.remove_file_if_there(&marker) {
+            tracing::warn!(path = %marker.display(), %error, "cannot remove the failed-sync marker; the next startup will rewrite unsynced data again");
         }
     }
 
     /// Handles a failed write. A full disk and too many open files are transient, so they are only reported. Any other
     /// error takes the directory offline.
     pub(crate) fn write_failed(&self, attempt: &'static str, path: &Path, source: io::Error) -> LogError {
-        let passes = is_disk_full(&source) || is_out_of_files(&source);
+        let is_transient = is_disk_full(&source) || is_out_of_files(&source);
         let error = LogError::io(attempt, path, source);
-        if !passes {
+        if !is_transient {
             self.take_offline(&error);
         }
         error
@@ -254,7 +254,7 @@ impl LogDir {
 
     /// Handles a failed step of a truncation or segment swap. The log is left half changed, so the directory goes
     /// offline.
-    pub(crate) fn cut_failed(&self, attempt: &'static str, path: &Path, source: io::Error) -> LogError {
+    pub(crate) fn change_failed(&self, attempt: &'static str, path: &Path, source: io::Error) -> LogError {
         let error = LogError::io(attempt, path, source);
         self.take_offline(&error);
         error
@@ -267,9 +267,9 @@ impl LogDir {
     /// would succeed without writing them. So a marker file warns the next process. The marker needs no sync, because
     /// it matters only until the machine reboots.
     pub(crate) fn sync_failed(&self, path: &Path, source: io::Error) -> LogError {
-        let mark = self.path.join(names::SYNC_FAILED);
-        if let Err(error) = self.disk.open(&mark, OpenMode::Create) {
-            tracing::error!(path = %mark.display(), %error, "cannot create the failed-sync marker; reboot the machine before restarting the broker");
+        let marker = self.path.join(names::SYNC_FAILED);
+        if let Err(error) = self.disk.open(&marker, OpenMode::Create) {
+            tracing::error!(path = %marker.display(), %error, "cannot create the failed-sync marker; reboot the machine before restarting the broker");
         }
         let error = LogError::io("sync", path, source);
         self.take_offline(&error);
@@ -277,13 +277,13 @@ impl LogDir {
     }
 
     /// Whether [`sync_all`](Self::sync_all) is available and faster than syncing `file_count` files individually.
-    pub(crate) fn is_synced_together(&self, file_count: usize) -> bool {
-        self.can_sync_all() && SYNCED_TOGETHER_MIN <= file_count
+    pub(crate) fn prefers_file_system_sync(&self, file_count: usize) -> bool {
+        self.can_sync_all() && FILE_SYSTEM_SYNC_FILES_MIN <= file_count
     }
 
     /// Whether the file system can be synced as a whole.
     pub(crate) fn can_sync_all(&self) -> bool {
-        self.file_system.is_some() && !self.syncs_singly.load(Ordering::Acquire)
+        self.file_system.is_some() && !self.has_sync_all_failed.load(Ordering::Acquire)
     }
 
     /// Like [`sync_all`](Self::sync_all), but a failure only returns false, because it may concern another program's
@@ -291,7 +291,7 @@ impl LogDir {
     pub(crate) fn try_sync_all(&self) -> bool {
         add(&self.shared.counters.sync_count, 1);
         let is_synced = self.file_system.as_ref().is_some_and(|all| all.sync().is_ok());
-        self.syncs_singly.fetch_or(!is_synced, Ordering::AcqRel);
+        self.has_sync_all_failed.fetch_or(!is_synced, Ordering::AcqRel);
         is_synced
     }
 
@@ -313,23 +313,23 @@ impl LogDir {
     }
 
     /// Journals a change that is about to be made to a partition, and returns the journal's generation.
-    pub(crate) fn note(
+    pub(crate) fn write_journal_entry(
         &self,
         partition: &TopicPartition,
         topic_id: TopicId,
-        kind: NoteKind,
+        kind: JournalEntryKind,
         offset: i64,
     ) -> Result<u64, LogError> {
         if kind.is_synced() {
-            self.mark_synced_notes();
+            self.require_synced_checkpoint();
         }
         self.mark_changed();
         let (path, generation, file) = {
             let mut journal = self.journal.lock();
             let path = journal.path();
-            let noted = journal.note(&*self.disk, partition, topic_id, kind, offset);
-            let file = noted.map_err(|source| self.write_failed("write the journal", &path, source))?;
-            if kind == NoteKind::Delete {
+            let appended = journal.append(&*self.disk, partition, topic_id, kind, offset);
+            let file = appended.map_err(|source| self.write_failed("write the journal", &path, source))?;
+            if kind == JournalEntryKind::Delete {
                 // Set this under the journal's lock, so that `start_journal` knows that this journal must be synced.
                 self.has_unsynced_renames.store(true, Ordering::Release);
             }
@@ -344,11 +344,15 @@ impl LogDir {
 
     /// Copies a partition's entries from older journals before those are deleted. Call [`LogDir::sync_journal_now`]
     /// afterwards.
-    pub(crate) fn note_again(&self, partition: &TopicPartition, notes: &[Note]) -> Result<(), LogError> {
+    pub(crate) fn copy_journal_entries(
+        &self,
+        partition: &TopicPartition,
+        journal_entries: &[JournalEntry],
+    ) -> Result<(), LogError> {
         let mut journal = self.journal.lock();
         let path = journal.path();
-        for note in notes {
-            let written = journal.note(&*self.disk, partition, note.topic_id, note.kind, note.offset);
+        for entry in journal_entries {
+            let written = journal.append(&*self.disk, partition, entry.topic_id, entry.kind, entry.offset);
             written.map_err(|source| self.write_failed("write the journal", &path, source))?;
         }
         Ok(())
@@ -356,24 +360,25 @@ impl LogDir {
 
     /// Journals that a power loss has truncated a log. Many logs may be affected, so the entry is not synced here. Call
     /// [`sync_recovery`](Self::sync_recovery) before any append.
-    pub(crate) fn note_cut_in_recovery(
+    pub(crate) fn journal_recovery_truncation(
         &self,
         partition: &TopicPartition,
         topic_id: TopicId,
         offset: i64,
     ) -> Result<(), LogError> {
-        self.mark_synced_notes();
+        self.require_synced_checkpoint();
         self.mark_changed();
         let partition_name = partition.to_string();
-        let note = Note { kind: NoteKind::Cut, offset, topic_id, partition: partition_name };
-        self.note_again(partition, &[note])?;
-        self.has_unsynced_cuts.store(true, Ordering::Release);
+        let entry =
+            JournalEntry { kind: JournalEntryKind::Truncate, offset, topic_id, partition: partition_name };
+        self.copy_journal_entries(partition, &[entry])?;
+        self.has_unsynced_truncations.store(true, Ordering::Release);
         Ok(())
     }
 
     /// Syncs the journal entries that recovery has written. A failure takes the directory offline.
     pub(crate) fn sync_recovery(&self) {
-        if self.has_unsynced_cuts.swap(false, Ordering::AcqRel)
+        if self.has_unsynced_truncations.swap(false, Ordering::AcqRel)
             && let Err(error) = self.sync_journal_now()
         {
             tracing::error!(dir = %self.path.display(), %error, "cannot sync the journal");
@@ -382,74 +387,81 @@ impl LogDir {
 
     /// Journals a change that frees disk space. A full disk must not block such a change, so the entry is then
     /// deferred.
-    pub(crate) fn note_or_owe(
+    pub(crate) fn journal_or_defer(
         &self,
         partition: &TopicPartition,
         topic_id: TopicId,
-        kind: NoteKind,
+        kind: JournalEntryKind,
         offset: i64,
     ) -> Result<(), LogError> {
-        let is_owed = match self.note(partition, topic_id, kind, offset) {
+        let is_deferred = match self.write_journal_entry(partition, topic_id, kind, offset) {
             Ok(_) => false,
             Err(LogError::DiskFull { .. }) => true,
             Err(error) => return Err(error),
         };
-        let mut owed = self.owed_notes.lock();
-        if kind == NoteKind::Delete {
+        let mut deferred = self.deferred_entries.lock();
+        if kind == JournalEntryKind::Delete {
             // The deleted log's deferred entries are obsolete, and must not follow the entries of a new log with the
             // same name.
-            owed.retain(|(of, _)| of != partition);
+            deferred.retain(|(owner, _)| owner != partition);
         }
-        if is_owed {
-            owed.insert((partition.clone(), kind));
+        if is_deferred {
+            deferred.insert((partition.clone(), kind));
         }
         Ok(())
     }
 
     /// Writes the partition's deferred deletion entry, if any. Call this before creating a log with the same name.
-    pub(crate) fn pay_deletion(&self, partition: &TopicPartition) -> Result<(), LogError> {
-        self.pay(partition, TopicId::ZERO, NoteKind::Delete, 0)
+    pub(crate) fn write_deferred_deletion(&self, partition: &TopicPartition) -> Result<(), LogError> {
+        self.write_deferred(partition, TopicId::ZERO, JournalEntryKind::Delete, 0)
     }
 
     /// Writes the deferred log start entry, if any. The caller holds the log's `writer`, and the log is not closed.
-    pub(crate) fn pay_start(
+    pub(crate) fn write_deferred_start(
         &self,
         partition: &TopicPartition,
         topic_id: TopicId,
         start: i64,
     ) -> Result<(), LogError> {
-        self.pay(partition, topic_id, NoteKind::LogStart, start)
+        self.write_deferred(partition, topic_id, JournalEntryKind::LogStart, start)
     }
 
     /// Writes a deferred entry and dequeues it atomically. A duplicate deletion entry would apply to the partition's
     /// next log.
-    fn pay(
+    fn write_deferred(
         &self,
         partition: &TopicPartition,
         topic_id: TopicId,
-        kind: NoteKind,
+        kind: JournalEntryKind,
         offset: i64,
     ) -> Result<(), LogError> {
         let key = (partition.clone(), kind);
-        let mut owed = self.owed_notes.lock();
-        if owed.contains(&key) {
-            self.note(partition, topic_id, kind, offset)?;
-            if kind == NoteKind::Delete {
+        let mut deferred = self.deferred_entries.lock();
+        if deferred.contains(&key) {
+            self.write_journal_entry(partition, topic_id, kind, offset)?;
+            if kind == JournalEntryKind::Delete {
                 // Any sync of the renames since the deletion did not include this entry.
                 self.has_unsynced_renames.store(true, Ordering::Release);
             }
-            owed.remove(&key);
+            deferred.remove(&key);
         }
         Ok(())
     }
 
     /// Writes deferred entries until one fails. `write_deferred_start` makes a log write its own log start entry.
-    pub(crate) fn pay_notes(&self, pay_start: impl Fn(&TopicPartition) -> Result<(), LogError>) {
-        let owed: Vec<(TopicPartition, NoteKind)> = self.owed_notes.lock().iter().cloned().collect();
-        for (partition, kind) in owed {
-            let paid =
-                if kind == NoteKind::Delete { self.pay_deletion(&partition) } else { pay_start(&partition) };
-            if let Err(error) = paid {
+    pub(crate) fn write_deferred_entries(
+        &self,
+        write_deferred_start: impl Fn(&TopicPartition) -> Result<(), LogError>,
+    ) {
+        let deferred: Vec<(TopicPartition, JournalEntryKind)> =
+            self.deferred_entries.lock().iter().cloned().collect();
+        for (partition, kind) in deferred {
+            let written = if kind == JournalEntryKind::Delete {
+                self.write_deferred_deletion(&partition)
+            } else {
+                write_deferred_start(&partition)
+            };
+            if let Err(error) = written {
                 tracing::debug!(%partition, %error, "cannot write a deferred journal entry yet");
                 return;
             }
@@ -457,8 +469,8 @@ impl LogDir {
     }
 
     /// Syncs the journal, and makes the next checkpoint a synced one.
-    pub(crate) fn sync_notes(&self) -> Result<(), LogError> {
-        self.mark_synced_notes();
+    pub(crate) fn sync_journal_and_next_checkpoint(&self) -> Result<(), LogError> {
+        self.require_synced_checkpoint();
         self.sync_journal_now()
     }
 
@@ -499,13 +511,13 @@ impl LogDir {
     }
 
     /// Releases the space reserved by the journals of earlier processes.
-    pub(crate) fn take_room_of_older_journals(&self) {
-        self.journal.lock().take_room_of_older(&*self.disk);
+    pub(crate) fn release_older_journal_reservations(&self) {
+        self.journal.lock().release_older_reservations(&*self.disk);
     }
 
     /// Releases the journal's reserved space.
-    pub(crate) fn give_journal_room_back(&self) {
-        if let Err(error) = self.journal.lock().give_room_back() {
+    pub(crate) fn release_journal_reservation(&self) {
+        if let Err(error) = self.journal.lock().release_reservation() {
             tracing::debug!(dir = %self.path.display(), %error, "cannot release the journal's reserved disk space");
         }
     }
@@ -514,14 +526,14 @@ impl LogDir {
     /// new log with the same name.
     pub(crate) fn mark_renamed(&self) {
         self.has_unsynced_renames.store(true, Ordering::Release);
-        self.mark_synced_notes();
+        self.require_synced_checkpoint();
     }
 
     /// Makes directory renames and their deletion entries durable, before a new log reuses a name. Kafka's checkpoint
     /// files have no topic ids, so their offsets for a deleted log apply until a journal entry or a checkpoint
     /// overrides them.
     pub(crate) fn sync_renames(&self) -> Result<(), LogError> {
-        let _syncing = self.syncing_renames.lock();
+        let _sync_lock = self.syncing_renames.lock();
         let mut journals = {
             // Hold the lock: a concurrent `start_journal` would otherwise drop the journal that has the entry.
             let journal = self.journal.lock();
@@ -565,13 +577,13 @@ impl LogDir {
     }
 
     /// Makes the next checkpoint a synced one, because it replaces journal entries that must survive a power loss.
-    pub(crate) fn mark_synced_notes(&self) {
-        self.has_synced_notes.store(true, Ordering::Release);
+    pub(crate) fn require_synced_checkpoint(&self) {
+        self.has_durable_entries.store(true, Ordering::Release);
         self.mark_changed();
     }
 
-    pub(crate) fn take_synced_notes(&self) -> bool {
-        self.has_synced_notes.swap(false, Ordering::AcqRel)
+    pub(crate) fn take_synced_checkpoint_required(&self) -> bool {
+        self.has_durable_entries.swap(false, Ordering::AcqRel)
     }
 
     pub(crate) fn mark_cleaner_offsets_changed(&self) {

@@ -144,7 +144,7 @@ impl AppendError {
         match self {
             Self::Batch(error) => error.error_code(),
             Self::LargerThanSegment { .. } => ErrorCode::RecordListTooLarge,
-            Self::Records(refused) => refused.error_code(),
+            Self::Records(rejected) => rejected.error_code(),
             Self::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,
             Self::SequenceAhead { .. } => ErrorCode::LeaderNotAvailable,
             Self::TooManyProducers(reached) => reached.error_code(),
@@ -312,7 +312,7 @@ impl LogError {
     }
 
     /// Whether the operation may succeed later without a repair: the disk was full, or too many files were open.
-    pub(crate) fn passes(&self) -> bool {
+    pub(crate) fn is_transient(&self) -> bool {
         match self {
             Self::DiskFull { .. } => true,
             Self::Io { source, .. } => is_out_of_files(source),

@@ -119,7 +119,7 @@ impl FileCache {
     }
 
     /// Removes the files of one segment from the cache.
-    pub(crate) fn forget_segment(&self, log: u64, base_offset: i64) {
+    pub(crate) fn remove_segment(&self, log: u64, base_offset: i64) {
         let mut inner = self.inner.lock();
         for kind in [FileKind::Log, FileKind::Index, FileKind::TimeIndex, FileKind::TxnIndex] {
             inner.files.remove(&FileKey { log, base_offset, kind });
@@ -127,7 +127,7 @@ impl FileCache {
     }
 
     /// Removes all files of a log from the cache.
-    pub(crate) fn forget_log(&self, log: u64) {
+    pub(crate) fn remove_log(&self, log: u64) {
         let first = FileKey { log, base_offset: i64::MIN, kind: FileKind::Log };
         let mut inner = self.inner.lock();
         while let Some(key) =
@@ -172,7 +172,7 @@ mod tests {
         let mut pinned: Vec<_> = (0..1_000).filter_map(pin).collect();
         assert_eq!(pinned.len(), 4);
         assert!(pin(3).is_some(), "responses share a pinned file");
-        cache.forget_log(1);
+        cache.remove_log(1);
         assert!(cache.inner.lock().files.is_empty());
         assert!(pin(5_000).is_none(), "deleted files are still open");
         pinned.pop();

@@ -15,10 +15,10 @@ use parking_lot::Mutex;
 
 use crate::dir::{LogDir, Waker};
 use crate::error::is_out_of_files;
-use crate::identity::identify_all;
 use crate::index::{IndexEntry, encode_all};
 use crate::log::{Log, replace_unsynced};
 use crate::stats::add;
+use crate::topic_id_sync::sync_topic_ids;
 use crate::txn_index::AbortedTransaction;
 use crate::{LogError, names};
 
@@ -26,7 +26,7 @@ use crate::{LogError, names};
 pub type FlushDone = Box<dyn FnOnce(Result<Offset, LogError>) + Send>;
 
 /// Called when a log's topic id is durable, so that appends need no sync, or when syncing it has failed.
-pub type IdentifyDone = Box<dyn FnOnce(Result<(), LogError>) + Send>;
+pub type TopicIdSyncDone = Box<dyn FnOnce(Result<(), LogError>) + Send>;
 
 struct Request {
     log: Arc<Log>,
@@ -42,7 +42,7 @@ struct Request {
 pub struct FlushQueue {
     requests: Mutex<Vec<Request>>,
     /// Logs whose first batch is waiting for the topic id to be synced.
-    nameless: Mutex<Vec<(Arc<Log>, IdentifyDone)>>,
+    topic_id_requests: Mutex<Vec<(Arc<Log>, TopicIdSyncDone)>>,
     waker: OnceLock<Waker>,
 }
 
@@ -71,12 +71,12 @@ impl FlushQueue {
 
     /// Queues a sync of the log's topic id, which must precede its first batch. `done` runs on the flush thread. If no
     /// [waker is set](Self::set_waker), there is no flush thread, so the sync and `done` run on the calling thread.
-    pub fn identify(&self, log: &Arc<Log>, done: IdentifyDone) {
-        let Some(wake) = self.waker.get() else { return done(log.identify()) };
+    pub fn identify(&self, log: &Arc<Log>, done: TopicIdSyncDone) {
+        let Some(wake) = self.waker.get() else { return done(log.ensure_topic_id_durable()) };
         let was_empty = {
-            let mut nameless = self.nameless.lock();
-            nameless.push((Arc::clone(log), done));
-            nameless.len() == 1
+            let mut topic_id_requests = self.topic_id_requests.lock();
+            topic_id_requests.push((Arc::clone(log), done));
+            topic_id_requests.len() == 1
         };
         if was_empty {
             wake();
@@ -91,16 +91,16 @@ impl FlushQueue {
 
     /// Whether the queue is empty.
     pub fn is_empty(&self) -> bool {
-        self.requests.lock().is_empty() && self.nameless.lock().is_empty()
+        self.requests.lock().is_empty() && self.topic_id_requests.lock().is_empty()
     }
 
     /// Syncs all queued topic ids and then runs their callbacks.
     pub fn identify_queued(&self) {
-        let nameless = std::mem::take(&mut *self.nameless.lock());
-        let logs: Vec<Arc<Log>> = nameless.iter().map(|(log, _)| Arc::clone(log)).collect();
-        identify_all(&logs);
-        for (log, done) in nameless {
-            done(log.identify());
+        let topic_id_requests = std::mem::take(&mut *self.topic_id_requests.lock());
+        let logs: Vec<Arc<Log>> = topic_id_requests.iter().map(|(log, _)| Arc::clone(log)).collect();
+        sync_topic_ids(&logs);
+        for (log, done) in topic_id_requests {
+            done(log.ensure_topic_id_durable());
         }
     }
 
@@ -147,7 +147,7 @@ struct SyncPlan {
 
 /// Makes several logs of one directory durable with a single file system sync.
 pub(crate) fn sync_together(dir: &LogDir, logs: &[&Arc<Log>]) -> Result<(), LogError> {
-    let _syncing: Vec<_> = logs.iter().map(|log| log.syncing.lock()).collect();
+    let _sync_lock: Vec<_> = logs.iter().map(|log| log.sync_lock.lock()).collect();
     let plans: Vec<SyncPlan> = logs.iter().map(|log| log.plan_sync()).collect();
     dir.sync_all()?;
     for (log, plan) in logs.iter().zip(plans) {
@@ -160,7 +160,7 @@ pub(crate) fn sync_together(dir: &LogDir, logs: &[&Arc<Log>]) -> Result<(), LogE
 impl Log {
     /// Syncs the log at least up to `up_to`, and returns the new recovery point.
     pub fn sync_up_to(&self, up_to: Offset) -> Result<Offset, LogError> {
-        let _syncing = self.syncing.lock();
+        let _sync_lock = self.sync_lock.lock();
         self.check_usable()?;
         if up_to <= self.recovery_point() {
             return Ok(self.recovery_point());
@@ -207,8 +207,8 @@ impl Log {
         // Deleted records are below the recovery point even if they were never synced. A clean shutdown marks their
         // bytes as trusted too, so sync them.
         let end = self.log_end_offset();
-        let is_owed = end <= self.recovery_point() && !self.writer.lock().unsynced.is_empty();
-        self.sync_up_to(if is_owed { Offset(i64::MAX) } else { end })
+        let has_unsynced_deleted = end <= self.recovery_point() && !self.writer.lock().unsynced.is_empty();
+        self.sync_up_to(if has_unsynced_deleted { Offset(i64::MAX) } else { end })
     }
 
     fn plan_sync(&self) -> SyncPlan {

@@ -31,19 +31,19 @@ const PREFIX: &str = "chronik-journal-";
 
 /// The disk space to reserve beyond the end of the journal, if available. A truncation must be journaled even on a full
 /// disk, and a follower that cannot truncate never learns which records it may delete. An entry takes about 60 bytes.
-const ROOM_BYTES: u64 = 1 << 20;
-const ROOM_STEP_BYTES: u64 = 128 << 10;
+const RESERVED_BYTES: u64 = 1 << 20;
+const RESERVE_STEP_BYTES: u64 = 128 << 10;
 
 /// The change that is about to be made to a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
-pub(crate) enum NoteKind {
+pub(crate) enum JournalEntryKind {
     /// Batches are appended.
     Append = 1,
     /// The log is truncated to the entry's offset.
-    Cut = 2,
+    Truncate = 2,
     /// The log is emptied and restarts at the entry's offset.
-    Restart = 3,
+    TruncateFully = 3,
     /// The log start offset advances to the entry's offset.
     LogStart = 4,
     /// The partition is deleted.
@@ -56,14 +56,21 @@ pub(crate) enum NoteKind {
     Cleaned = 7,
 }
 
-impl NoteKind {
-    const ALL: [Self; 7] =
-        [Self::Append, Self::Cut, Self::Restart, Self::LogStart, Self::Delete, Self::Clean, Self::Cleaned];
+impl JournalEntryKind {
+    const ALL: [Self; 7] = [
+        Self::Append,
+        Self::Truncate,
+        Self::TruncateFully,
+        Self::LogStart,
+        Self::Delete,
+        Self::Clean,
+        Self::Cleaned,
+    ];
 
     /// Whether the entry must always survive a power loss.
     pub(crate) const fn is_synced(self) -> bool {
         match self {
-            Self::Cut | Self::Restart | Self::Clean | Self::Cleaned => true,
+            Self::Truncate | Self::TruncateFully | Self::Clean | Self::Cleaned => true,
             Self::Append | Self::LogStart | Self::Delete => false,
         }
     }
@@ -71,8 +78,8 @@ impl NoteKind {
 
 /// One entry of a journal.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Note {
-    pub(crate) kind: NoteKind,
+pub(crate) struct JournalEntry {
+    pub(crate) kind: JournalEntryKind,
     pub(crate) offset: i64,
     /// Zero for deletions and for logs without a topic id.
     pub(crate) topic_id: TopicId,
@@ -86,12 +93,18 @@ pub(crate) struct Journal {
     generation: u64,
     file: Option<Arc<dyn DiskFile>>,
     len_bytes: u64,
-    room: KeptRoom,
+    reservation: KeptRoom,
 }
 
 impl Journal {
     pub(crate) fn new(dir: PathBuf, generation: u64) -> Self {
-        Self { dir, generation, file: None, len_bytes: 0, room: KeptRoom::new(ROOM_BYTES, ROOM_STEP_BYTES) }
+        Self {
+            dir,
+            generation,
+            file: None,
+            len_bytes: 0,
+            reservation: KeptRoom::new(RESERVED_BYTES, RESERVE_STEP_BYTES),
+        }
     }
 
     pub(crate) fn generation(&self) -> u64 {
@@ -112,10 +125,10 @@ impl Journal {
             self.len_bytes = file.len_bytes()?;
             Arc::clone(self.file.insert(file))
         };
-        let mut kept = self.room.keep(&*file, self.len_bytes);
+        let mut kept = self.reservation.keep(&*file, self.len_bytes);
         if kept.is_err() && is_new {
-            self.take_room_of_older(disk);
-            kept = self.room.keep(&*file, self.len_bytes);
+            self.release_older_reservations(disk);
+            kept = self.reservation.keep(&*file, self.len_bytes);
         }
         if let Err(error) = kept {
             tracing::debug!(path = %self.path().display(), %error, "cannot reserve more disk space for the journal");
@@ -124,42 +137,43 @@ impl Journal {
     }
 
     /// Releases the reserved disk space.
-    pub(crate) fn give_room_back(&mut self) -> io::Result<()> {
-        self.file.as_ref().map_or(Ok(()), |file| self.room.lend(&**file, self.len_bytes, u64::MAX))
+    pub(crate) fn release_reservation(&mut self) -> io::Result<()> {
+        self.file.as_ref().map_or(Ok(()), |file| self.reservation.lend(&**file, self.len_bytes, u64::MAX))
     }
 
     /// Appends an entry and returns the file. The caller syncs the file if the entry must survive a power loss.
-    pub(crate) fn note(
+    pub(crate) fn append(
         &mut self,
         disk: &dyn Disk,
         partition: &TopicPartition,
         topic_id: TopicId,
-        kind: NoteKind,
+        kind: JournalEntryKind,
         offset: i64,
     ) -> io::Result<Arc<dyn DiskFile>> {
         let file = self.open(disk)?;
-        let mut note = vec![kind as u8];
-        put_i64(&mut note, offset);
-        put_u128(&mut note, topic_id.0);
-        put_str(&mut note, &partition.to_string());
-        let crc = crc32c::crc32c(&note);
-        put_u32(&mut note, crc);
-        file.write_all_at(&note, self.len_bytes)?;
-        self.len_bytes += note.len() as u64;
+        let mut entry = vec![kind as u8];
+        put_i64(&mut entry, offset);
+        put_u128(&mut entry, topic_id.0);
+        put_str(&mut entry, &partition.to_string());
+        let crc = crc32c::crc32c(&entry);
+        put_u32(&mut entry, crc);
+        file.write_all_at(&entry, self.len_bytes)?;
+        self.len_bytes += entry.len() as u64;
         Ok(file)
     }
 
     /// Releases the space reserved by older journals: those of earlier processes, and those left by checkpoints that
     /// failed on a full disk.
-    pub(crate) fn take_room_of_older(&self, disk: &dyn Disk) {
+    pub(crate) fn release_older_reservations(&self, disk: &dyn Disk) {
         let older =
             disk.read_dir(&self.dir).unwrap_or_default().into_iter().filter(|entry| {
                 parse_name(&entry.name).is_some_and(|generation| generation < self.generation)
             });
         for entry in older {
             let path = self.dir.join(&entry.name);
-            let cut = disk.open(&path, OpenMode::ReadWrite).and_then(|file| file.truncate(file.len_bytes()?));
-            if let Err(error) = cut {
+            let truncated =
+                disk.open(&path, OpenMode::ReadWrite).and_then(|file| file.truncate(file.len_bytes()?));
+            if let Err(error) = truncated {
                 tracing::debug!(path = %path.display(), %error, "cannot release the reserved disk space of an older journal");
             }
         }
@@ -183,21 +197,21 @@ pub(crate) fn parse_name(name: &str) -> Option<u64> {
 
 /// Decodes a journal's entries in order. The flag is false if the file ends in a corrupt entry. Recovery then detects
 /// the affected partition from its file sizes.
-pub(crate) fn read(contents: &[u8]) -> (Vec<Note>, bool) {
-    let mut notes = Vec::new();
+pub(crate) fn read(contents: &[u8]) -> (Vec<JournalEntry>, bool) {
+    let mut journal_entries = Vec::new();
     let mut rest = contents;
     while !rest.is_empty() {
-        let Some((note, after)) = read_note(rest) else { return (notes, false) };
-        notes.push(note);
+        let Some((entry, after)) = read_entry(rest) else { return (journal_entries, false) };
+        journal_entries.push(entry);
         rest = after;
     }
-    (notes, true)
+    (journal_entries, true)
 }
 
-fn read_note(bytes: &[u8]) -> Option<(Note, &[u8])> {
+fn read_entry(bytes: &[u8]) -> Option<(JournalEntry, &[u8])> {
     let mut reader = ByteReader::new(bytes);
     let code = *reader.read_bytes(1)?.first()?;
-    let kind = NoteKind::ALL.into_iter().find(|&kind| kind as u8 == code)?;
+    let kind = JournalEntryKind::ALL.into_iter().find(|&kind| kind as u8 == code)?;
     let offset = reader.read_i64()?;
     let topic_id = TopicId(reader.read_u128()?);
     let partition = reader.read_str()?.to_owned();
@@ -205,5 +219,5 @@ fn read_note(bytes: &[u8]) -> Option<(Note, &[u8])> {
     if reader.read_u32()? != crc32c::crc32c(covered) {
         return None;
     }
-    Some((Note { kind, offset, topic_id, partition }, reader.rest()))
+    Some((JournalEntry { kind, offset, topic_id, partition }, reader.rest()))
 }

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
-use chronik_disk::{DiskFile, OpenMode, write_new};
+use chronik_disk::{DiskFile, OpenMode, overwrite};
 use chronik_protocol::records::BatchHeader;
 use chronik_types::{
     LeaderEpoch, MonotonicMs, Now, Offset, ProducerEpoch, ProducerId, TopicId, TopicPartition,
@@ -28,12 +28,12 @@ use crate::active_files::ActiveFile;
 use crate::dir::LogDir;
 use crate::epoch_cache::EpochCache;
 use crate::file_cache::{FileKey, FileKind};
-use crate::identity::OwedIdentity;
-use crate::journal::NoteKind;
-use crate::open_transactions::{EndedTransaction, Undecided};
+use crate::journal::JournalEntryKind;
+use crate::open_transactions::{EndedTransaction, UnstableTransactions};
 use crate::producer_state::ProducerState;
 use crate::segment::Segment;
 use crate::tail_ring::TailRing;
+use crate::topic_id_sync::PendingTopicIdSync;
 use crate::{
     Admission, AppendError, AppendOrigin, LogConfig, LogError, ProducerSummary, ReadRequest, holes, names,
 };
@@ -57,24 +57,24 @@ pub struct Log {
     pub(crate) recovery_point: AtomicI64,
     /// The first offset of the earliest unstable transaction, or [`STABLE`]. Written only while `unstable` is locked.
     first_unstable_offset: AtomicI64,
-    undecided: Mutex<Undecided>,
+    unstable: Mutex<UnstableTransactions>,
     pub(crate) size_bytes: AtomicU64,
     closed: AtomicBool,
     /// See [`Log::is_unclaimed`].
     unclaimed: AtomicBool,
     /// The offset up to which the log was cleaned, or [`NEVER_CLEANED`].
     cleaned_up_to: AtomicI64,
-    pub(crate) owed_identity: OwedIdentity,
+    pub(crate) pending_topic_id_sync: PendingTopicIdSync,
     /// Whether the first segment had a future timestamp at the last retention check.
     pub(crate) is_ahead_of_clock: AtomicBool,
     /// See [`Log::hole`]; sorted. Locked after all others.
     holes: Mutex<Vec<i64>>,
     /// Held while segments are replaced or removed (by truncation, retention, compaction or closing the log), and while
     /// a checkpoint lists them. Taken before all other locks.
-    pub(crate) reshaping: Mutex<()>,
+    pub(crate) segments_lock: Mutex<()>,
     /// Held during a sync and during a truncation, so that the range being synced is not truncated. Taken before
     /// `writer`.
-    pub(crate) syncing: Mutex<()>,
+    pub(crate) sync_lock: Mutex<()>,
     pub(crate) writer: Mutex<Writer>,
     pub(crate) view: Mutex<View>,
 }
@@ -88,7 +88,7 @@ pub(crate) struct Writer {
     /// Offsets of the producer snapshots on disk.
     pub(crate) snapshots: BTreeSet<i64>,
     /// The generation of the last journal in which this log has an entry.
-    pub(crate) noted_generation: Option<u64>,
+    pub(crate) journal_generation: Option<u64>,
     /// The base offsets of the segments with unsynced data.
     pub(crate) unsynced: BTreeSet<i64>,
     /// Whether files were created or renamed since the directory was last synced.
@@ -112,9 +112,9 @@ pub(crate) struct Writer {
 pub(crate) struct View {
     /// Identifies this log's files in the file cache. It is unique across logs, and changes whenever the log discards
     /// segments whose file names may be reused.
-    pub(crate) file_number: u64,
+    pub(crate) file_generation: u64,
     /// The number of truncations so far.
-    pub(crate) cut_count: u64,
+    pub(crate) truncation_count: u64,
     /// The base offset of the cleaned segment whose files still have their `.swap` names, if any.
     pub(crate) swapping: Option<i64>,
     /// Sorted by base offset. The last one is the active segment.
@@ -145,7 +145,7 @@ pub(crate) struct LogParts {
     pub(crate) recovery_point: i64,
     /// `None` if the log was never cleaned.
     pub(crate) cleaned_up_to: Option<i64>,
-    pub(crate) owed_identity: OwedIdentity,
+    pub(crate) pending_topic_id_sync: PendingTopicIdSync,
     /// See [`Writer::epochs_unwritten`].
     pub(crate) epochs_unwritten: bool,
     /// See [`Log::hole`]; sorted.
@@ -160,7 +160,7 @@ impl Log {
         config: Arc<LogConfig>,
         parts: LogParts,
     ) -> Self {
-        let file_number = dir.shared.next_file_number();
+        let file_generation = dir.shared.next_file_generation();
         let size_bytes = parts.segments.iter().map(|segment| segment.size_bytes).sum();
         // Data above the recovery point is unsynced. Deleted records are below the recovery point, but may be unsynced
         // too.
@@ -184,16 +184,16 @@ impl Log {
             ),
             recovery_point: AtomicI64::new(parts.recovery_point.min(parts.log_end_offset)),
             first_unstable_offset: AtomicI64::new(STABLE),
-            undecided: Mutex::default(),
+            unstable: Mutex::default(),
             size_bytes: AtomicU64::new(size_bytes),
             closed: AtomicBool::new(false),
             unclaimed: AtomicBool::new(false),
             cleaned_up_to: AtomicI64::new(parts.cleaned_up_to.unwrap_or(NEVER_CLEANED)),
-            owed_identity: parts.owed_identity,
+            pending_topic_id_sync: parts.pending_topic_id_sync,
             is_ahead_of_clock: AtomicBool::new(false),
             holes: Mutex::new(parts.holes),
-            reshaping: Mutex::new(()),
-            syncing: Mutex::new(()),
+            segments_lock: Mutex::new(()),
+            sync_lock: Mutex::new(()),
             writer: Mutex::new(Writer {
                 producers: parts.producers,
                 snapshots: parts.snapshots,
@@ -205,15 +205,15 @@ impl Log {
                 ..Writer::default()
             }),
             view: Mutex::new(View {
-                file_number,
-                cut_count: 0,
+                file_generation,
+                truncation_count: 0,
                 swapping: None,
                 segments: parts.segments,
                 ring: None,
                 epochs: parts.epochs,
             }),
         };
-        log.renew_transactions(&log.writer.lock().producers);
+        log.reload_transactions(&log.writer.lock().producers);
         log
     }
 
@@ -269,7 +269,7 @@ impl Log {
         self.high_watermark.store(high_watermark.get().min(end).max(start), Ordering::Release);
         if self.first_unstable_offset.load(Ordering::Acquire) != STABLE {
             // A marker may have been committed.
-            self.publish_undecided(&mut self.undecided.lock());
+            self.publish_first_unstable_offset(&mut self.unstable.lock());
         }
     }
 
@@ -294,7 +294,7 @@ impl Log {
 
     /// Whether a producer has an open transaction in this epoch. Does not wait for appends.
     pub fn has_open_transaction(&self, producer_id: ProducerId, epoch: ProducerEpoch) -> bool {
-        self.undecided.lock().is_open(producer_id.get(), epoch.get())
+        self.unstable.lock().is_open(producer_id.get(), epoch.get())
     }
 
     /// Returns a guard if the batch would open a transaction, and so must be verified with the transaction coordinator
@@ -330,9 +330,9 @@ impl Log {
     /// meantime, the mark is gone and nothing is aborted.
     pub fn doubt_transaction(&self, producer_id: ProducerId, first_offset: Offset) -> bool {
         let mut writer = self.writer.lock();
-        let is_open = writer.producers.doubt(producer_id, first_offset);
+        let is_open = writer.producers.mark_possibly_hanging(producer_id, first_offset);
         if is_open {
-            self.renew_transactions(&writer.producers);
+            self.reload_transactions(&writer.producers);
         }
         is_open
     }
@@ -344,21 +344,21 @@ impl Log {
         producers: &[i64],
         ended: &[EndedTransaction],
     ) {
-        let mut undecided = self.undecided.lock();
-        undecided.appended(state, producers, ended);
-        self.publish_undecided(&mut undecided);
+        let mut unstable = self.unstable.lock();
+        unstable.appended(state, producers, ended);
+        self.publish_first_unstable_offset(&mut unstable);
         state.release_ended(self.high_watermark.load(Ordering::Acquire));
     }
 
     /// Rebuilds the published transactions after recovery or a truncation.
-    pub(crate) fn renew_transactions(&self, producers: &ProducerState) {
-        let mut undecided = self.undecided.lock();
-        *undecided = Undecided::new(producers);
-        self.publish_undecided(&mut undecided);
+    pub(crate) fn reload_transactions(&self, producers: &ProducerState) {
+        let mut unstable = self.unstable.lock();
+        *unstable = UnstableTransactions::new(producers);
+        self.publish_first_unstable_offset(&mut unstable);
     }
 
-    fn publish_undecided(&self, undecided: &mut Undecided) {
-        let first_offset = undecided.first_offset(self.high_watermark.load(Ordering::Acquire));
+    fn publish_first_unstable_offset(&self, unstable: &mut UnstableTransactions) {
+        let first_offset = unstable.first_offset(self.high_watermark.load(Ordering::Acquire));
         self.first_unstable_offset.store(first_offset.unwrap_or(STABLE), Ordering::Release);
     }
 
@@ -400,34 +400,34 @@ impl Log {
     }
 
     /// Removes the holes at or after `offset`, to which the log was truncated. The caller holds `segments_lock`.
-    pub(crate) fn close_hole(&self, offset: i64) -> Result<(), LogError> {
-        self.keep_holes(|hole| hole < offset)
+    pub(crate) fn remove_holes_from(&self, offset: i64) -> Result<(), LogError> {
+        self.retain_holes(|hole| hole < offset)
     }
 
     /// Removes all holes, accepting the log's contents as complete.
     pub fn forget_hole(&self) -> Result<(), LogError> {
-        self.forget_holes(|_| false)
+        self.clear_holes_except(|_| false)
     }
 
     /// Removes the holes below the log start offset, accepting that those records were deleted.
     pub fn forget_late_beginning(&self) -> Result<(), LogError> {
-        self.forget_holes(|hole| self.log_start_offset().get() <= hole)
+        self.clear_holes_except(|hole| self.log_start_offset().get() <= hole)
     }
 
-    fn forget_holes(&self, is_kept: impl Fn(i64) -> bool) -> Result<(), LogError> {
+    fn clear_holes_except(&self, is_kept: impl Fn(i64) -> bool) -> Result<(), LogError> {
         // Only recovery creates holes, so this check needs no lock. It keeps a new leader from waiting for the
         // cleaner's syncs.
         if self.hole().is_none() {
             return Ok(());
         }
-        let _reshaping = self.reshaping.lock();
+        let _segments_lock = self.segments_lock.lock();
         self.check_usable()?;
-        self.keep_holes(is_kept)
+        self.retain_holes(is_kept)
     }
 
     /// The caller holds `segments_lock` and has checked that the log is open. Otherwise the directory name may belong
     /// to another log.
-    fn keep_holes(&self, is_kept: impl Fn(i64) -> bool) -> Result<(), LogError> {
+    fn retain_holes(&self, is_kept: impl Fn(i64) -> bool) -> Result<(), LogError> {
         let mut holes = self.holes.lock();
         let kept: Vec<i64> = holes.iter().copied().filter(|&hole| is_kept(hole)).collect();
         if kept.len() == holes.len() {
@@ -436,7 +436,7 @@ impl Log {
         let path = self.path().join(names::HOLE);
         if kept.is_empty() {
             let removed = self.dir.disk.remove_file_if_there(&path);
-            removed.map_err(|source| self.dir.cut_failed("remove", &path, source))?;
+            removed.map_err(|source| self.dir.change_failed("remove", &path, source))?;
         } else {
             let written = self.dir.disk.replace_file(&path, holes::format(&kept).as_bytes());
             written.map_err(|source| self.dir.write_failed("write", &path, source))?;
@@ -446,16 +446,16 @@ impl Log {
     }
 
     /// Records that the log is clean below `offset`, unless it was truncated since `truncation_count` was read.
-    pub(crate) fn finish_clean(&self, cut_count: u64, offset: i64) {
-        let _reshaping = self.reshaping.lock();
-        if self.view.lock().cut_count == cut_count {
+    pub(crate) fn finish_clean(&self, truncation_count: u64, offset: i64) {
+        let _segments_lock = self.segments_lock.lock();
+        if self.view.lock().truncation_count == truncation_count {
             self.set_cleaned_up_to(Some(offset));
         }
     }
 
     /// Records a truncation, after which the log is dirty from `offset` on. The caller holds `segments_lock`.
-    pub(crate) fn note_cut(&self, view: &mut View, offset: i64) {
-        view.cut_count += 1;
+    pub(crate) fn record_truncation(&self, view: &mut View, offset: i64) {
+        view.truncation_count += 1;
         if self.cleaned_up_to.load(Ordering::Acquire) > offset {
             self.set_cleaned_up_to(Some(offset));
         }
@@ -558,19 +558,19 @@ impl Log {
     /// Closes the log permanently and releases its open files. Later calls fail.
     pub(crate) fn close(&self) {
         // Wait for a segment swap to finish: after the close, the directory name may belong to another log.
-        let _reshaping = self.reshaping.lock();
+        let _segments_lock = self.segments_lock.lock();
         let mut writer = self.writer.lock();
         self.closed.store(true, Ordering::Release);
         writer.active_file = None;
         let mut view = self.view.lock();
         view.ring = None;
-        self.renew_file_number(&mut view);
+        self.invalidate_cached_files(&mut view);
     }
 
     /// Invalidates the log's cached files, so that none is mistaken for a new file with the same name.
-    pub(crate) fn renew_file_number(&self, view: &mut View) {
-        self.dir.shared.files.forget_log(view.file_number);
-        view.file_number = self.dir.shared.next_file_number();
+    pub(crate) fn invalidate_cached_files(&self, view: &mut View) {
+        self.dir.shared.files.remove_log(view.file_generation);
+        view.file_generation = self.dir.shared.next_file_generation();
     }
 
     /// The partition's directory.
@@ -579,7 +579,7 @@ impl Log {
     }
 
     /// Syncs the partition's directory, which makes file creations, renames and removals durable.
-    pub(crate) fn sync_names(&self) -> Result<(), LogError> {
+    pub(crate) fn sync_partition_dir(&self) -> Result<(), LogError> {
         let path = self.path();
         self.dir.disk.sync_dir(&path).map_err(|source| self.dir.sync_failed(&path, source))
     }
@@ -592,7 +592,7 @@ impl Log {
     /// Opens a segment's file for reading, through the file cache. `file_generation` comes from the view.
     pub(crate) fn open_file(
         &self,
-        file_number: u64,
+        file_generation: u64,
         base_offset: i64,
         kind: FileKind,
     ) -> io::Result<Arc<dyn DiskFile>> {
@@ -602,11 +602,11 @@ impl Log {
             FileKind::TimeIndex => names::TIME_INDEX,
             FileKind::TxnIndex => names::TXN_INDEX,
         };
-        self.dir.shared.files.get(FileKey { log: file_number, base_offset, kind }, || {
+        self.dir.shared.files.get(FileKey { log: file_generation, base_offset, kind }, || {
             let path = self.file_path(base_offset, extension);
             let is_swapping = {
                 let view = self.view.lock();
-                view.file_number == file_number && view.swapping == Some(base_offset)
+                view.file_generation == file_generation && view.swapping == Some(base_offset)
             };
             if is_swapping {
                 match self.dir.open(&names::with_suffix(&path, names::SWAP), OpenMode::Read) {
@@ -621,26 +621,26 @@ impl Log {
 
     /// Prepares for an append: makes the topic id durable, writes pending leader epochs, and journals the append unless
     /// that was done since the last checkpoint.
-    pub(crate) fn note_append(&self, writer: &mut Writer) -> Result<(), LogError> {
-        self.identify()?;
+    pub(crate) fn journal_append(&self, writer: &mut Writer) -> Result<(), LogError> {
+        self.ensure_topic_id_durable()?;
         writer.epochs_unwritten |= writer.is_new_epoch_unwritten;
-        self.write_owed_epochs(writer)?;
-        if writer.noted_generation != Some(self.dir.generation()) {
-            writer.noted_generation = Some(self.note(NoteKind::Append, 0)?);
+        self.write_deferred_epochs(writer)?;
+        if writer.journal_generation != Some(self.dir.generation()) {
+            writer.journal_generation = Some(self.write_journal_entry(JournalEntryKind::Append, 0)?);
         }
         Ok(())
     }
 
     /// Journals a change that is about to be made to the log, and returns the journal's generation.
-    pub(crate) fn note(&self, kind: NoteKind, offset: i64) -> Result<u64, LogError> {
-        self.identify()?;
-        self.dir.note(&self.partition, self.topic_id(), kind, offset)
+    pub(crate) fn write_journal_entry(&self, kind: JournalEntryKind, offset: i64) -> Result<u64, LogError> {
+        self.ensure_topic_id_durable()?;
+        self.dir.write_journal_entry(&self.partition, self.topic_id(), kind, offset)
     }
 
     /// Journals the new log start offset, or defers the entry if the disk is full.
-    pub(crate) fn note_start(&self, offset: i64) -> Result<(), LogError> {
-        self.identify()?;
-        self.dir.note_or_owe(&self.partition, self.topic_id(), NoteKind::LogStart, offset)
+    pub(crate) fn journal_log_start(&self, offset: i64) -> Result<(), LogError> {
+        self.ensure_topic_id_durable()?;
+        self.dir.journal_or_defer(&self.partition, self.topic_id(), JournalEntryKind::LogStart, offset)
     }
 
     /// Starts an epoch. Writes the leader epoch file first, because the epoch must be there before its records are.
@@ -663,7 +663,7 @@ impl Log {
 
     /// Starts `epoch` at `start_offset` for the leader's next batch. Drops any empty epoch that this replica started at
     /// its log end offset while it led, because that is not part of the leader's history.
-    pub(crate) fn take_over_epoch(
+    pub(crate) fn adopt_leader_epoch(
         &self,
         writer: &mut Writer,
         epoch: i32,
@@ -695,13 +695,13 @@ impl Log {
     ///
     /// The file is then written before the next append. Until then, recovery learns of truncations from the journal and
     /// drops empty epochs.
-    pub(crate) fn store_or_owe_epochs(
+    pub(crate) fn store_or_defer_epochs(
         &self,
         writer: &mut Writer,
         epochs: EpochCache,
     ) -> Result<(), LogError> {
         match self.store_epochs(writer, epochs.clone()) {
-            Err(error) if error.passes() => {
+            Err(error) if error.is_transient() => {
                 writer.epochs_unwritten = true;
                 self.dir.mark_changed();
                 self.view.lock().epochs = epochs;
@@ -712,7 +712,7 @@ impl Log {
     }
 
     /// Writes the leader epoch file if it is out of date.
-    pub(crate) fn write_owed_epochs(&self, writer: &mut Writer) -> Result<(), LogError> {
+    pub(crate) fn write_deferred_epochs(&self, writer: &mut Writer) -> Result<(), LogError> {
         if writer.epochs_unwritten {
             let epochs = self.view.lock().epochs.clone();
             self.store_epochs(writer, epochs)?;
@@ -727,7 +727,7 @@ pub(crate) fn replace_unsynced(dir: &LogDir, path: &Path, contents: &[u8]) -> Re
     let temporary = names::with_suffix(path, names::TMP);
     let write = || {
         let file = dir.open(&temporary, OpenMode::Create)?;
-        write_new(&*file, contents)?;
+        overwrite(&*file, contents)?;
         dir.disk.rename(&temporary, path)
     };
     write().map_err(|source| dir.write_failed("write", path, source))

@@ -40,7 +40,7 @@ pub enum OffsetQuery {
 
 /// The minimum timestamp and offset of the record to find.
 #[derive(Clone, Copy)]
-struct Wanted {
+struct SearchTarget {
     timestamp: i64,
     min_offset: i64,
 }
@@ -48,7 +48,7 @@ struct Wanted {
 /// A segment to search, with the result from the in-memory part of its time index.
 #[derive(Clone, Copy)]
 struct Candidate {
-    file_number: u64,
+    file_generation: u64,
     base_offset: i64,
     next_offset: i64,
     size_bytes: u64,
@@ -67,18 +67,20 @@ impl Log {
                 leader_epoch: self.latest_epoch().unwrap_or(LeaderEpoch::NONE),
             })),
             OffsetQuery::LatestTiered => Ok(None),
-            OffsetQuery::MaxTimestamp => self.settled(Self::max_timestamp),
-            OffsetQuery::Timestamp(timestamp) => self.settled(|log| log.first_at_or_after(timestamp.get())),
+            OffsetQuery::MaxTimestamp => self.retry_if_replaced(Self::max_timestamp),
+            OffsetQuery::Timestamp(timestamp) => {
+                self.retry_if_replaced(|log| log.first_at_or_after(timestamp.get()))
+            }
         }
     }
 
     /// Runs a lookup, and retries it if a segment was replaced concurrently.
-    fn settled<T>(&self, lookup: impl Fn(&Self) -> Result<T, LogError>) -> Result<T, LogError> {
+    fn retry_if_replaced<T>(&self, lookup: impl Fn(&Self) -> Result<T, LogError>) -> Result<T, LogError> {
         let mut attempts_left = ATTEMPTS_MAX;
         loop {
-            let file_number = self.view.lock().file_number;
+            let file_generation = self.view.lock().file_generation;
             let found = lookup(self);
-            if attempts_left == 0 || self.view.lock().file_number == file_number {
+            if attempts_left == 0 || self.view.lock().file_generation == file_generation {
                 return found;
             }
             attempts_left -= 1;
@@ -101,18 +103,19 @@ impl Log {
             let segment = with_time.rev().max_by_key(|segment| segment.max_timestamp);
             segment.map(|segment| {
                 let candidate = Candidate {
-                    file_number: view.file_number,
+                    file_generation: view.file_generation,
                     base_offset: segment.base_offset,
                     next_offset: segment.next_offset,
                     size_bytes: segment.size_bytes,
                     time: Found::Nothing,
                 };
-                let wanted = Wanted { timestamp: segment.max_timestamp, min_offset: segment.base_offset };
-                (candidate, wanted, segment.offset_of_max_timestamp)
+                let target =
+                    SearchTarget { timestamp: segment.max_timestamp, min_offset: segment.base_offset };
+                (candidate, target, segment.offset_of_max_timestamp)
             })
         };
-        let Some((candidate, wanted, near_offset)) = found else { return Ok(None) };
-        self.search(candidate, wanted, near_offset)
+        let Some((candidate, target, near_offset)) = found else { return Ok(None) };
+        self.search(candidate, target, near_offset)
             .map_err(|error| self.read_failed(candidate.base_offset, error))
     }
 
@@ -126,7 +129,7 @@ impl Log {
                 .filter(|segment| min_offset < segment.next_offset && timestamp <= segment.max_timestamp);
             holds
                 .map(|segment| Candidate {
-                    file_number: view.file_number,
+                    file_generation: view.file_generation,
                     base_offset: segment.base_offset,
                     next_offset: segment.next_offset,
                     size_bytes: segment.size_bytes,
@@ -136,10 +139,10 @@ impl Log {
         };
         // The first candidate has the record, unless its matches are all below the log start offset.
         for candidate in candidates {
-            let wanted = Wanted { timestamp, min_offset };
+            let target = SearchTarget { timestamp, min_offset };
             let failed = |error| self.read_failed(candidate.base_offset, error);
             let near_offset = self.indexed_offset(candidate, timestamp).map_err(failed)?.max(min_offset);
-            if let Some(found) = self.search(candidate, wanted, near_offset).map_err(failed)? {
+            if let Some(found) = self.search(candidate, target, near_offset).map_err(failed)? {
                 return Ok(Some(found));
             }
         }
@@ -153,7 +156,7 @@ impl Log {
             Found::Nothing => None,
             Found::Entry(entry) => Some(entry),
             Found::OnDisk(count) => {
-                match self.open_file(candidate.file_number, candidate.base_offset, FileKind::TimeIndex) {
+                match self.open_file(candidate.file_generation, candidate.base_offset, FileKind::TimeIndex) {
                     Ok(index) => {
                         find_on_disk(&*index, count, |entry: &TimeEntry| entry.timestamp <= timestamp)?
                     }
@@ -179,9 +182,9 @@ impl Log {
 
     /// The batch that holds `offset`.
     fn batch_at(&self, candidate: Candidate, offset: i64) -> Result<Option<FoundBatch>, ScanError> {
-        let Candidate { file_number, base_offset, size_bytes, .. } = candidate;
-        let file = self.open_file(file_number, base_offset, FileKind::Log)?;
-        let from = self.position_before(file_number, base_offset, size_bytes, offset)?;
+        let Candidate { file_generation, base_offset, size_bytes, .. } = candidate;
+        let file = self.open_file(file_generation, base_offset, FileKind::Log)?;
+        let from = self.position_before(file_generation, base_offset, size_bytes, offset)?;
         let mut walker = BatchWalker::headers(&*file, from, size_bytes);
         while let Some(found) = walker.next_header()? {
             if offset <= found.last_offset() {
@@ -195,16 +198,16 @@ impl Log {
     fn search(
         &self,
         candidate: Candidate,
-        wanted: Wanted,
+        target: SearchTarget,
         near_offset: i64,
     ) -> Result<Option<TimestampAndOffset>, ScanError> {
-        let Candidate { file_number, base_offset, size_bytes, next_offset, .. } = candidate;
-        let file = self.open_file(file_number, base_offset, FileKind::Log)?;
+        let Candidate { file_generation, base_offset, size_bytes, next_offset, .. } = candidate;
+        let file = self.open_file(file_generation, base_offset, FileKind::Log)?;
         let from =
-            self.position_before(file_number, base_offset, size_bytes, near_offset.min(next_offset))?;
+            self.position_before(file_generation, base_offset, size_bytes, near_offset.min(next_offset))?;
         let mut walker = BatchWalker::headers(&*file, from, size_bytes);
         while let Some(found) = walker.next_header()? {
-            if found.header.max_timestamp.get() < wanted.timestamp || found.last_offset() < wanted.min_offset
+            if found.header.max_timestamp.get() < target.timestamp || found.last_offset() < target.min_offset
             {
                 continue;
             }
@@ -215,13 +218,13 @@ impl Log {
             check.map_err(|error| ScanError::Batch { position: found.position, error })?;
             // Unreadable batches are rejected on append, but an older log may contain one. So that it does not hide
             // later records, treat it as one record with the header's maximum timestamp.
-            let (timestamp, min_offset) = (TimestampMs(wanted.timestamp), Offset(wanted.min_offset));
+            let (timestamp, min_offset) = (TimestampMs(target.timestamp), Offset(target.min_offset));
             let record = find_record(&batch, timestamp, min_offset, RECORDS_INFLATED_BYTES_MAX)
                 .unwrap_or_else(|_| {
                     let header = &found.header;
-                    let is_wanted = wanted.timestamp <= header.max_timestamp.get();
+                    let is_wanted = target.timestamp <= header.max_timestamp.get();
                     is_wanted
-                        .then(|| (header.max_timestamp, header.base_offset.max(Offset(wanted.min_offset))))
+                        .then(|| (header.max_timestamp, header.base_offset.max(Offset(target.min_offset))))
                 });
             if let Some((timestamp, offset)) = record {
                 let leader_epoch = found.header.partition_leader_epoch;

@@ -25,13 +25,13 @@ const PASS_MS_MAX: u64 = 1_000;
 const SYNCED_FILES_MIN: usize = 4;
 
 /// The times at which the periodic tasks are next due.
-pub(crate) struct Due {
+pub(crate) struct Schedule {
     checkpoint: MonotonicMs,
     synced_checkpoint: MonotonicMs,
     retention: MonotonicMs,
 }
 
-impl Due {
+impl Schedule {
     pub(crate) fn first(options: &ManagerOptions, now: Now) -> Self {
         Self {
             checkpoint: now.monotonic.plus_ms(options.checkpoint_interval_ms),
@@ -51,32 +51,32 @@ pub(crate) fn run(manager: &LogManager, now: Now) -> MonotonicMs {
     if retention_is_due {
         due.retention = now.monotonic.plus_ms(options.retention_check_interval_ms);
     }
-    for home in &manager.dirs {
-        if home.dir.check_online().is_err() {
+    for managed_dir in &manager.dirs {
+        if managed_dir.dir.check_online().is_err() {
             continue;
         }
-        let starts_moved = home.dir.take_start_moved();
+        let starts_moved = managed_dir.dir.take_start_moved();
         if retention_is_due || starts_moved {
             // `DeleteRecords` on one log must not trigger time or size retention on the others.
-            delete_old_segments(&home.dir, &logs, retention_is_due, now);
+            delete_old_segments(&managed_dir.dir, &logs, retention_is_due, now);
         }
         if retention_is_due {
-            for log in logs.iter().filter(|log| Arc::ptr_eq(&log.dir, &home.dir)) {
+            for log in logs.iter().filter(|log| Arc::ptr_eq(&log.dir, &managed_dir.dir)) {
                 log.expire_producers(now);
             }
         }
-        home.dir.removals.remove_due(&*manager.disk, now.monotonic);
+        managed_dir.dir.removals.remove_due(&*manager.disk, now.monotonic);
         // Write deferred entries before anything else takes the freed space.
-        pay_notes(manager, home);
-        if due.checkpoint <= now.monotonic || home.dir.checkpoint_is_due() {
+        write_deferred_entries(manager, managed_dir);
+        if due.checkpoint <= now.monotonic || managed_dir.dir.checkpoint_is_due() {
             let synced = due.synced_checkpoint <= now.monotonic;
-            match write_checkpoint(manager, home, synced, None) {
+            match write_checkpoint(manager, managed_dir, synced, None) {
                 Ok(true) if synced => {
                     due.synced_checkpoint = now.monotonic.plus_ms(SYNCED_INTERVAL_MS);
                 }
                 Ok(_) => {}
                 Err(error) => {
-                    tracing::warn!(dir = %home.dir.path.display(), %error, "cannot write the checkpoint; will retry");
+                    tracing::warn!(dir = %managed_dir.dir.path.display(), %error, "cannot write the checkpoint; will retry");
                 }
             }
         }
@@ -92,27 +92,27 @@ pub(crate) fn run(manager: &LogManager, now: Now) -> MonotonicMs {
         next = next.min(due.retention);
     }
     for log in &logs {
-        match log.wants_sync(now) {
-            SyncWish::Now => {
+        match log.needs_flush(now) {
+            FlushDecision::Now => {
                 manager.flush_queue().request(log, log.log_end_offset(), None);
             }
-            SyncWish::At(at) => next = next.min(at),
-            SyncWish::None => {}
+            FlushDecision::At(at) => next = next.min(at),
+            FlushDecision::None => {}
         }
     }
-    let removal = manager.dirs.iter().filter_map(|home| home.dir.removals.next_due()).min();
+    let removal = manager.dirs.iter().filter_map(|managed_dir| managed_dir.dir.removals.next_due()).min();
     removal.map_or(next, |removal| next.min(removal.max(now.monotonic.plus_ms(1))))
 }
 
-fn pay_notes(manager: &LogManager, home: &ManagedDir) {
-    home.dir.pay_notes(|partition| {
-        let log = manager.get(partition).filter(|log| Arc::ptr_eq(&log.dir, &home.dir));
-        log.map_or(Ok(()), |log| log.pay_start())
+fn write_deferred_entries(manager: &LogManager, managed_dir: &ManagedDir) {
+    managed_dir.dir.write_deferred_entries(|partition| {
+        let log = manager.get(partition).filter(|log| Arc::ptr_eq(&log.dir, &managed_dir.dir));
+        log.map_or(Ok(()), |log| log.write_deferred_start())
     });
 }
 
 /// Whether a log needs a sync that no caller has requested.
-enum SyncWish {
+enum FlushDecision {
     None,
     Now,
     At(MonotonicMs),
@@ -121,23 +121,27 @@ enum SyncWish {
 impl Log {
     /// Decides when to sync the log. `flush.ms` limits the age of unsynced data. A rolled segment is always synced, so
     /// that recovery after a power loss need not scan it.
-    fn wants_sync(&self, now: Now) -> SyncWish {
+    fn needs_flush(&self, now: Now) -> FlushDecision {
         let flush_ms = self.config().flush_ms;
         let writer = self.writer.lock();
         if writer.unsynced.len() > 1 {
-            return SyncWish::Now;
+            return FlushDecision::Now;
         }
-        let (Some(flush_ms), Some(since)) = (flush_ms, writer.unsynced_since) else { return SyncWish::None };
+        let (Some(flush_ms), Some(since)) = (flush_ms, writer.unsynced_since) else {
+            return FlushDecision::None;
+        };
         let at = since.plus_ms(flush_ms);
-        if at <= now.monotonic { SyncWish::Now } else { SyncWish::At(at) }
+        if at <= now.monotonic { FlushDecision::Now } else { FlushDecision::At(at) }
     }
 
     /// Writes the log's deferred log start entry, if any. A closed log skips it, because the entry would apply to the
     /// next log with the same name.
-    fn pay_start(&self) -> Result<(), LogError> {
+    fn write_deferred_start(&self) -> Result<(), LogError> {
         let _writer = self.writer.lock();
         match self.check_usable() {
-            Ok(()) => self.dir.pay_start(&self.partition, self.topic_id(), self.log_start_offset().get()),
+            Ok(()) => {
+                self.dir.write_deferred_start(&self.partition, self.topic_id(), self.log_start_offset().get())
+            }
             Err(LogError::Closed) => Ok(()),
             Err(error) => Err(error),
         }
@@ -164,13 +168,13 @@ impl Log {
 
     /// Adds this log to a checkpoint, after writing its pending index entries so that a restart finds them.
     fn add_to_checkpoint(&self, checkpoint: &mut CheckpointWriter) -> Result<(), LogError> {
-        let _reshaping = self.reshaping.lock();
+        let _segments_lock = self.segments_lock.lock();
         let mut writer = self.writer.lock();
         if self.check_usable().is_err() {
             return Ok(());
         }
         // Recovery from a checkpoint would not notice that the leader epoch file is out of date.
-        self.write_owed_epochs(&mut writer)?;
+        self.write_deferred_epochs(&mut writer)?;
         let unwritten = {
             let view = self.view.lock();
             view.segments
@@ -204,7 +208,7 @@ impl Log {
     /// Persists all state that the next startup would otherwise have to rebuild.
     fn prepare_shutdown(&self) -> Result<(), LogError> {
         self.sync()?;
-        let Some(base_offset) = self.write_rest()? else { return Ok(()) };
+        let Some(base_offset) = self.write_pending_state()? else { return Ok(()) };
         for extension in [names::INDEX, names::TIME_INDEX, names::TXN_INDEX] {
             let path = self.file_path(base_offset, extension);
             let file = match self.dir.open(&path, OpenMode::ReadWrite) {
@@ -221,11 +225,11 @@ impl Log {
 
     /// Writes the state that exists only in memory, before a shutdown. Returns the base offset of the segment whose
     /// indexes need a sync, if any.
-    fn write_rest(&self) -> Result<Option<i64>, LogError> {
+    fn write_pending_state(&self) -> Result<Option<i64>, LogError> {
         let mut writer = self.writer.lock();
         self.check_usable()?;
         // Kafka reads this file if it is started on the directory.
-        self.write_owed_epochs(&mut writer)?;
+        self.write_deferred_epochs(&mut writer)?;
         let log_end_offset = self.log_end_offset().get();
         if !writer.producers.is_empty() && !writer.snapshots.contains(&log_end_offset) {
             self.take_snapshot(&mut writer, log_end_offset)?;
@@ -246,17 +250,22 @@ impl Log {
 
 /// Prepares all logs of a directory for shutdown with one file system sync, if enough of them are unsynced to make that
 /// faster. Fails only if the directory fails. Other errors surface when each log is prepared individually.
-fn prepare_together(manager: &LogManager, home: &ManagedDir, logs: &[Arc<Log>]) -> Result<(), LogError> {
-    let dir = &home.dir;
+fn prepare_together(
+    manager: &LogManager,
+    managed_dir: &ManagedDir,
+    logs: &[Arc<Log>],
+) -> Result<(), LogError> {
+    let dir = &managed_dir.dir;
     let is_unsynced = |log: &&Arc<Log>| Arc::ptr_eq(&log.dir, dir) && !log.writer.lock().unsynced.is_empty();
     let unsynced: Vec<&Arc<Log>> = logs.iter().filter(is_unsynced).collect();
     let file_count = unsynced.len().saturating_mul(SYNCED_FILES_MIN);
-    if !dir.is_synced_together(file_count) {
+    if !dir.prefers_file_system_sync(file_count) {
         return Ok(());
     }
-    let written: Vec<&Arc<Log>> = unsynced.into_iter().filter(|log| log.write_rest().is_ok()).collect();
+    let written: Vec<&Arc<Log>> =
+        unsynced.into_iter().filter(|log| log.write_pending_state().is_ok()).collect();
     // Write a checkpoint first, so that if the process is killed during the sync, the next one has nothing to scan.
-    if let Err(error) = write_checkpoint(manager, home, false, None) {
+    if let Err(error) = write_checkpoint(manager, managed_dir, false, None) {
         tracing::debug!(dir = %dir.path.display(), %error, "cannot write a checkpoint before the final sync");
     }
     sync_together(dir, &written)
@@ -266,21 +275,21 @@ fn prepare_together(manager: &LogManager, home: &ManagedDir, logs: &[Arc<Log>]) 
 /// `shutdown_logs` holds the prepared logs.
 fn write_checkpoint(
     manager: &LogManager,
-    home: &ManagedDir,
+    managed_dir: &ManagedDir,
     synced: bool,
-    ended: Option<&[Arc<Log>]>,
+    shutdown_logs: Option<&[Arc<Log>]>,
 ) -> Result<bool, LogError> {
-    let dir = &home.dir;
-    let clean = ended.is_some();
-    if let Some(error) = manager.why_checkpoint_stays(dir) {
+    let dir = &managed_dir.dir;
+    let clean = shutdown_logs.is_some();
+    if let Some(error) = manager.checkpoint_blocker(dir) {
         return if clean { Err(error) } else { Ok(false) };
     }
     if !dir.take_changed() && !clean {
         return Ok(false);
     }
-    if home.had_no_room.load(Ordering::Acquire)
+    if managed_dir.was_disk_full.load(Ordering::Acquire)
         && !clean
-        && let Err(error) = require_room(manager, home)
+        && let Err(error) = require_space(manager, managed_dir)
     {
         dir.mark_changed();
         return Err(error);
@@ -295,25 +304,25 @@ fn write_checkpoint(
         return Err(error);
     }
     // The old journal's truncations and compactions must survive a power loss.
-    let had_synced_notes = dir.take_synced_notes();
-    let synced = synced || had_synced_notes;
-    home.old_journals.lock().push(old_generation);
-    let logs = ended.map_or_else(|| manager.logs(), <[_]>::to_vec);
+    let had_durable_entries = dir.take_synced_checkpoint_required();
+    let synced = synced || had_durable_entries;
+    managed_dir.old_journals.lock().push(old_generation);
+    let logs = shutdown_logs.map_or_else(|| manager.logs(), <[_]>::to_vec);
     if clean {
         // No more entries will be written.
-        dir.give_journal_room_back();
+        dir.release_journal_reservation();
     }
-    let stored = store_checkpoint(manager, home, &logs, generation, synced, clean);
-    home.had_no_room.store(matches!(stored, Err(LogError::DiskFull { .. })), Ordering::Release);
+    let stored = store_checkpoint(manager, managed_dir, &logs, generation, synced, clean);
+    managed_dir.was_disk_full.store(matches!(stored, Err(LogError::DiskFull { .. })), Ordering::Release);
     if let Err(error) = stored {
         dir.mark_changed();
-        if had_synced_notes {
-            dir.mark_synced_notes();
+        if had_durable_entries {
+            dir.require_synced_checkpoint();
         }
         return Err(error);
     }
     add(&manager.shared.counters.checkpoint_count, 1);
-    for generation in std::mem::take(&mut *home.old_journals.lock()) {
+    for generation in std::mem::take(&mut *managed_dir.old_journals.lock()) {
         let path = journal::path(&dir.path, generation);
         if let Err(error) = manager.disk.remove_file_if_there(&path) {
             tracing::warn!(path = %path.display(), %error, "cannot remove an old journal");
@@ -324,34 +333,34 @@ fn write_checkpoint(
 
 /// Fails if the disk is still too full for a checkpoint. This avoids useless attempts, each of which starts a journal
 /// that stays until a checkpoint succeeds.
-fn require_room(manager: &LogManager, home: &ManagedDir) -> Result<(), LogError> {
-    for log in manager.logs().iter().filter(|log| Arc::ptr_eq(&log.dir, &home.dir)) {
+fn require_space(manager: &LogManager, managed_dir: &ManagedDir) -> Result<(), LogError> {
+    for log in manager.logs().iter().filter(|log| Arc::ptr_eq(&log.dir, &managed_dir.dir)) {
         let mut writer = log.writer.lock();
         if log.check_usable().is_ok() {
-            log.write_owed_epochs(&mut writer)?;
+            log.write_deferred_epochs(&mut writer)?;
         }
     }
-    let wanted_bytes = home.checkpoint_bytes.load(Ordering::Acquire);
-    checkpoint::require_room(&*manager.disk, &home.dir.path, wanted_bytes)
-        .map_err(|source| LogError::io("write the checkpoint of", &home.dir.path, source))
+    let wanted_bytes = managed_dir.checkpoint_bytes.load(Ordering::Acquire);
+    checkpoint::require_space(&*manager.disk, &managed_dir.dir.path, wanted_bytes)
+        .map_err(|source| LogError::io("write the checkpoint of", &managed_dir.dir.path, source))
 }
 
 fn store_checkpoint(
     manager: &LogManager,
-    home: &ManagedDir,
+    managed_dir: &ManagedDir,
     logs: &[Arc<Log>],
     generation: u64,
     synced: bool,
     clean: bool,
 ) -> Result<(), LogError> {
-    let dir = &home.dir;
+    let dir = &managed_dir.dir;
     let failed = manager.carry_failed(dir)?;
     // For logs that failed to recover, the next process must still see the reboot and the unclean shutdown. This costs
     // the other logs only recovery time.
-    let has_rebooted = failed.iter().any(|known| known.rebooted);
+    let has_rebooted = failed.iter().any(|prior| prior.rebooted);
     let boot_id = if has_rebooted { "" } else { &manager.shared.options.boot_id };
     let mut checkpoint = CheckpointWriter::new(generation, boot_id, clean && failed.is_empty());
-    for earlier in failed.iter().filter_map(|known| known.checkpoint.as_ref()) {
+    for earlier in failed.iter().filter_map(|prior| prior.checkpoint.as_ref()) {
         checkpoint.carry(earlier);
     }
     for log in logs.iter().filter(|log| Arc::ptr_eq(&log.dir, dir)) {
@@ -364,7 +373,7 @@ fn store_checkpoint(
     let contents = checkpoint.finish();
     // Write this before the journal, which records truncations, is deleted.
     manager.write_cleaner_offsets(dir)?;
-    home.checkpoint_bytes.store(contents.len() as u64, Ordering::Release);
+    managed_dir.checkpoint_bytes.store(contents.len() as u64, Ordering::Release);
     let stored = checkpoint::store(&*manager.disk, &dir.path, &contents, synced);
     stored.map_err(|source| LogError::io("write the checkpoint of", &dir.path, source))
 }
@@ -374,21 +383,21 @@ pub(crate) fn shut_down(manager: &LogManager, now: Now) -> Result<(), LogError> 
     let logs = manager.logs();
     // Complete the queued syncs first. Any failure surfaces again below.
     manager.flush_queue().sync_batch();
-    for home in &manager.dirs {
-        let dir = &home.dir;
-        let mut result = dir.check_online().and_then(|()| prepare_together(manager, home, &logs));
+    for managed_dir in &manager.dirs {
+        let dir = &managed_dir.dir;
+        let mut result = dir.check_online().and_then(|()| prepare_together(manager, managed_dir, &logs));
         for log in logs.iter().filter(|log| Arc::ptr_eq(&log.dir, dir)) {
             let prepared = log.prepare_shutdown();
             result = result.and(prepared);
         }
         dir.removals.remove_due(&*manager.disk, now.monotonic);
-        pay_notes(manager, home);
+        write_deferred_entries(manager, managed_dir);
         let result = result.and_then(|()| {
-            manager.why_checkpoint_stays(dir).map_or(Ok(()), Err)?;
+            manager.checkpoint_blocker(dir).map_or(Ok(()), Err)?;
             // Write these first: if they disagree with a clean checkpoint, the next startup assumes that Kafka wrote
             // them.
-            write_kafka_files(manager, home, &logs)?;
-            write_checkpoint(manager, home, true, Some(&logs)).map(|_| ())
+            write_kafka_files(manager, managed_dir, &logs)?;
+            write_checkpoint(manager, managed_dir, true, Some(&logs)).map(|_| ())
         });
         if let Err(error) = result {
             tracing::error!(dir = %dir.path.display(), %error, "cannot shut down the log directory cleanly");
@@ -397,14 +406,18 @@ pub(crate) fn shut_down(manager: &LogManager, now: Now) -> Result<(), LogError> 
         for log in logs.iter().filter(|log| Arc::ptr_eq(&log.dir, dir)) {
             log.close();
         }
-        drop(home.lock.lock().take());
+        drop(managed_dir.lock.lock().take());
     }
     first_error.map_or(Ok(()), Err)
 }
 
 /// Writes the checkpoint files and the clean-shutdown marker that Kafka expects in a log directory.
-fn write_kafka_files(manager: &LogManager, home: &ManagedDir, logs: &[Arc<Log>]) -> Result<(), LogError> {
-    let dir = &home.dir;
+fn write_kafka_files(
+    manager: &LogManager,
+    managed_dir: &ManagedDir,
+    logs: &[Arc<Log>],
+) -> Result<(), LogError> {
+    let dir = &managed_dir.dir;
     let offsets = |offset: fn(&Log) -> i64| -> BTreeMap<TopicPartition, i64> {
         logs.iter()
             .filter(|log| Arc::ptr_eq(&log.dir, dir))

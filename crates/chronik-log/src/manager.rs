@@ -12,12 +12,12 @@ use chronik_types::{MonotonicMs, Now, TopicId, TopicPartition};
 use parking_lot::{Mutex, RwLock};
 
 use crate::dir::{LogDir, Shared};
-use crate::identity::OwedIdentity;
-use crate::journal::NoteKind;
+use crate::journal::JournalEntryKind;
 use crate::log::{LogParts, replace_unsynced};
-use crate::recovery::Known;
+use crate::recovery::PriorState;
 use crate::startup::{FailedLog, Recovered, StartingLogManager};
 use crate::stats::LogStats;
+use crate::topic_id_sync::PendingTopicIdSync;
 use crate::{
     FlushQueue, Log, LogConfig, LogError, ManagerOptions, kafka_checkpoint, names, partition_metadata,
 };
@@ -46,7 +46,7 @@ pub struct LogManager {
     renamed_count: AtomicU64,
     /// See [`LogManager::hold_deletions`].
     holds_deletions: AtomicBool,
-    pub(crate) maintenance: Mutex<crate::maintenance::Due>,
+    pub(crate) maintenance: Mutex<crate::maintenance::Schedule>,
 }
 
 /// A log directory, with the state that only the manager uses.
@@ -57,7 +57,7 @@ pub(crate) struct ManagedDir {
     /// The generations of the journals to delete after the next checkpoint.
     pub(crate) old_journals: Mutex<Vec<u64>>,
     /// Whether the last checkpoint failed because the disk was full.
-    pub(crate) had_no_room: AtomicBool,
+    pub(crate) was_disk_full: AtomicBool,
     /// The size of the last checkpoint, whether or not it was written.
     pub(crate) checkpoint_bytes: AtomicU64,
 }
@@ -68,7 +68,7 @@ impl ManagedDir {
             dir,
             lock: Mutex::new(Some(lock)),
             old_journals: Mutex::new(journals),
-            had_no_room: AtomicBool::new(false),
+            was_disk_full: AtomicBool::new(false),
             checkpoint_bytes: AtomicU64::new(0),
         }
     }
@@ -109,8 +109,8 @@ impl LogManager {
         recovered: Recovered,
         now: Now,
     ) -> Self {
-        let maintenance = Mutex::new(crate::maintenance::Due::first(&shared.options, now));
-        let log_dirs = dirs.iter().map(|home| Arc::clone(&home.dir)).collect();
+        let maintenance = Mutex::new(crate::maintenance::Schedule::first(&shared.options, now));
+        let log_dirs = dirs.iter().map(|managed_dir| Arc::clone(&managed_dir.dir)).collect();
         Self {
             disk,
             shared,
@@ -166,9 +166,9 @@ impl LogManager {
         if let Some(failed) = self.failed.read().get(partition) {
             return Err(failed.error.clone());
         }
-        let is_online = |home: &&ManagedDir| home.dir.check_online().is_ok();
-        for home in self.dirs.iter().filter(is_online) {
-            home.dir.pay_deletion(partition)?;
+        let is_online = |managed_dir: &&ManagedDir| managed_dir.dir.check_online().is_ok();
+        for managed_dir in self.dirs.iter().filter(is_online) {
+            managed_dir.dir.write_deferred_deletion(partition)?;
         }
         let dir = self.choose_dir()?;
         let path = dir.partition_path(partition);
@@ -180,13 +180,13 @@ impl LogManager {
             .map_err(|source| dir.write_failed("create the directory", &path, source))?;
         let metadata = partition_metadata::format(topic_id);
         replace_unsynced(&dir, &path.join(names::PARTITION_METADATA), metadata.as_bytes())?;
-        let owed_identity = OwedIdentity::of_new(Arc::clone(&self.log_dirs));
-        let parts = LogParts { owed_identity, ..LogParts::default() };
+        let pending_topic_id_sync = PendingTopicIdSync::for_new_log(Arc::clone(&self.log_dirs));
+        let parts = LogParts { pending_topic_id_sync, ..LogParts::default() };
         let log = Log::new(Arc::clone(&dir), partition.clone(), topic_id, config, parts);
         let log = Arc::new(log);
         self.logs.write().insert(partition.clone(), Arc::clone(&log));
         // Recovery assumes that a log in the checkpoint has a durable topic id, so that checkpoint must be synced.
-        dir.mark_synced_notes();
+        dir.require_synced_checkpoint();
         Ok(log)
     }
 
@@ -198,8 +198,8 @@ impl LogManager {
             let path = log.path().join(names::PARTITION_METADATA);
             replace_unsynced(&log.dir, &path, partition_metadata::format(topic_id).as_bytes())?;
             log.adopt_topic_id(topic_id);
-            log.owe_identity();
-            log.dir.mark_synced_notes();
+            log.mark_topic_id_unsynced();
+            log.dir.require_synced_checkpoint();
         } else if found != topic_id {
             return Err(LogError::InconsistentTopicId { found, expected: topic_id });
         }
@@ -219,10 +219,10 @@ impl LogManager {
         for log in &logs {
             *counts.entry(&log.dir.path).or_default() += 1;
         }
-        let online = self.dirs.iter().filter(|home| home.dir.check_online().is_ok());
-        let least = online.min_by_key(|home| counts.get(&home.dir.path).copied().unwrap_or(0));
+        let online = self.dirs.iter().filter(|managed_dir| managed_dir.dir.check_online().is_ok());
+        let least = online.min_by_key(|managed_dir| counts.get(&managed_dir.dir.path).copied().unwrap_or(0));
         match (least, self.dirs.first()) {
-            (Some(home), _) => Ok(Arc::clone(&home.dir)),
+            (Some(managed_dir), _) => Ok(Arc::clone(&managed_dir.dir)),
             (None, Some(first)) => Err(first.dir.check_online().err().unwrap_or(LogError::Closed)),
             (None, None) => Err(LogError::Closed),
         }
@@ -242,7 +242,7 @@ impl LogManager {
     /// The caller holds `creating`.
     fn delete_now(&self, now: Now, partition: &TopicPartition) -> Result<bool, LogError> {
         let delay_ms = self.get(partition).map_or(0, |log| log.config().file_delete_delay_ms);
-        let Some((dir, path)) = self.rename_away(now, partition, names::DELETE_DIR)? else {
+        let Some((dir, path)) = self.rename_dir(now, partition, names::DELETE_DIR)? else {
             return Ok(false);
         };
         dir.removals.push_dir(now.monotonic.plus_ms(delay_ms), path);
@@ -256,13 +256,13 @@ impl LogManager {
         if let Some(failed) = self.failed.read().get(partition).filter(|log| log.is_being_recovered()) {
             return Err(failed.error.clone());
         }
-        let Some((_, path)) = self.rename_away(now, partition, names::STRAY_DIR)? else { return Ok(false) };
+        let Some((_, path)) = self.rename_dir(now, partition, names::STRAY_DIR)? else { return Ok(false) };
         tracing::warn!(%partition, path = %path.display(), "no topic owns this partition; renamed its directory as stray and kept the data");
         Ok(true)
     }
 
     /// The caller holds `creating`, and the log is not being recovered.
-    fn rename_away(
+    fn rename_dir(
         &self,
         now: Now,
         partition: &TopicPartition,
@@ -281,7 +281,7 @@ impl LogManager {
         };
         // Mark repeatedly: a concurrent checkpoint may clear the mark before or after the journal entry.
         dir.mark_renamed();
-        dir.note_or_owe(partition, TopicId::ZERO, NoteKind::Delete, 0)?;
+        dir.journal_or_defer(partition, TopicId::ZERO, JournalEntryKind::Delete, 0)?;
         let count = self.renamed_count.fetch_add(1, Ordering::Relaxed);
         let unique = (u128::from(now.wall.get().unsigned_abs()) << 64) | u128::from(count);
         let from = dir.partition_path(partition);
@@ -303,7 +303,7 @@ impl LogManager {
             return None;
         }
         let holds = |dir: &LogDir| dir.disk.exists(&dir.partition_path(partition)).unwrap_or(false);
-        self.dirs.iter().map(|home| &home.dir).find(|dir| holds(dir)).map(Arc::clone)
+        self.dirs.iter().map(|managed_dir| &managed_dir.dir).find(|dir| holds(dir)).map(Arc::clone)
     }
 
     /// All logs, sorted by partition.
@@ -326,9 +326,9 @@ impl LogManager {
     }
 
     /// Takes the next corruption report for the scrubber.
-    pub(crate) fn take_suspect(&self) -> Option<(Arc<Log>, i64)> {
+    pub(crate) fn take_corruption_report(&self) -> Option<(Arc<Log>, i64)> {
         loop {
-            let (partition, offset) = self.shared.take_suspect()?;
+            let (partition, offset) = self.shared.take_corruption_report()?;
             if let Some(log) = self.get(&partition) {
                 return Some((log, offset));
             }
@@ -352,7 +352,7 @@ impl LogManager {
     }
 
     /// Returns the recovery error that keeps a directory's checkpoint from being replaced, if any.
-    pub(crate) fn why_checkpoint_stays(&self, dir: &Arc<LogDir>) -> Option<LogError> {
+    pub(crate) fn checkpoint_blocker(&self, dir: &Arc<LogDir>) -> Option<LogError> {
         let failed = self.failed.read();
         let waiting =
             failed.values().find(|failed| failed.needs_checkpoint() && Arc::ptr_eq(failed.dir(), dir));
@@ -361,19 +361,22 @@ impl LogManager {
 
     /// Returns the prior state of a directory's failed logs for its next checkpoint, and copies their entries to the
     /// new journal. The copy is atomic with respect to deletions, whose entry comes before or after all copied entries.
-    pub(crate) fn carry_failed(&self, dir: &Arc<LogDir>) -> Result<Vec<Known>, LogError> {
+    pub(crate) fn carry_failed(&self, dir: &Arc<LogDir>) -> Result<Vec<PriorState>, LogError> {
         let mut carried = Vec::new();
         {
             let _creating = self.creating.lock();
             let failed = self.failed.read();
             for (partition, failed) in failed.iter().filter(|(_, failed)| Arc::ptr_eq(failed.dir(), dir)) {
-                dir.note_again(partition, &failed.known().notes)?;
-                carried.push(failed.known().clone());
+                dir.copy_journal_entries(partition, &failed.prior().journal_entries)?;
+                carried.push(failed.prior().clone());
             }
         }
         // Some of the entries may have been durable, so sync their copies. No lock is held, so this blocks no other
         // thread.
-        if carried.iter().any(|known| known.notes.iter().any(|note| note.kind != NoteKind::Append)) {
+        if carried
+            .iter()
+            .any(|prior| prior.journal_entries.iter().any(|entry| entry.kind != JournalEntryKind::Append))
+        {
             dir.sync_journal_now()?;
         }
         Ok(carried)
@@ -385,20 +388,24 @@ impl LogManager {
             return;
         }
         // Query the free space without holding a lock, because fetches read `failed` too.
-        let with_room: Vec<&Arc<LogDir>> =
-            self.dirs.iter().map(|home| &home.dir).filter(|dir| crate::startup::has_room(dir)).collect();
+        let with_space: Vec<&Arc<LogDir>> = self
+            .dirs
+            .iter()
+            .map(|managed_dir| &managed_dir.dir)
+            .filter(|dir| crate::startup::has_space(dir))
+            .collect();
         let due = |(partition, failed): (&TopicPartition, &mut FailedLog)| {
-            let has_room = with_room.iter().any(|dir| Arc::ptr_eq(dir, failed.dir()));
-            failed.is_due(now, has_room).then(|| partition.clone())
+            let has_space = with_space.iter().any(|dir| Arc::ptr_eq(dir, failed.dir()));
+            failed.is_due(now, has_space).then(|| partition.clone())
         };
         let due: Vec<TopicPartition> = self.failed.write().iter_mut().filter_map(due).collect();
         for partition in due {
-            self.recover_again(now, &partition);
+            self.retry_recovery(now, &partition);
         }
     }
 
     /// Retries the recovery of a log, or removes it if it was deleted during a recovery.
-    fn recover_again(&self, now: Now, partition: &TopicPartition) {
+    fn retry_recovery(&self, now: Now, partition: &TopicPartition) {
         let attempt = {
             let _creating = self.creating.lock();
             let mut failed = self.failed.write();
@@ -426,12 +433,12 @@ impl LogManager {
                 self.logs.write().insert(partition.clone(), Arc::clone(&log));
                 self.failed.write().remove(partition);
                 // The next checkpoint deletes the journal with this log's copied entries, which may have been durable.
-                log.dir.mark_synced_notes();
+                log.dir.require_synced_checkpoint();
             }
             Some(Err(error)) => {
                 tracing::debug!(%partition, %error, "cannot recover the partition yet");
                 if !matches!(error, LogError::DiskFull { .. }) {
-                    self.shared.note_loss();
+                    self.shared.report_data_loss();
                 }
                 if let Some(failed) = self.failed.write().get_mut(partition) {
                     failed.end_attempt(error);
@@ -453,15 +460,15 @@ impl LogManager {
         let is_first = self.shared.offline_listener.set(listener).is_ok();
         debug_assert!(is_first, "the offline listener is set only once");
         if !self.offline_dirs().is_empty() {
-            self.shared.tell_offline();
+            self.shared.notify_offline();
         }
     }
 
     /// Describes each directory and its partitions.
     pub fn describe_dirs(&self) -> Vec<LogDirDescription> {
         let logs = self.logs();
-        let describe = |home: &ManagedDir| {
-            let dir = &home.dir;
+        let describe = |managed_dir: &ManagedDir| {
+            let dir = &managed_dir.dir;
             let space = self.disk.space(&dir.path).ok();
             let bytes = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
             LogDirDescription {
@@ -481,13 +488,15 @@ impl LogManager {
 
     /// The disk space of the first online directory, if known.
     pub fn space(&self) -> Option<DiskSpace> {
-        let home = self.dirs.iter().find(|home| home.dir.offline_reason().is_none())?;
-        self.disk.space(&home.dir.path).ok()
+        let managed_dir = self.dirs.iter().find(|managed_dir| managed_dir.dir.offline_reason().is_none())?;
+        self.disk.space(&managed_dir.dir.path).ok()
     }
 
     /// The directories that can no longer be written to, with the reason.
     pub fn offline_dirs(&self) -> Vec<(PathBuf, Arc<str>)> {
-        let offline = |home: &ManagedDir| Some((home.dir.path.clone(), home.dir.offline_reason()?));
+        let offline = |managed_dir: &ManagedDir| {
+            Some((managed_dir.dir.path.clone(), managed_dir.dir.offline_reason()?))
+        };
         self.dirs.iter().filter_map(offline).collect()
     }
 
@@ -528,7 +537,7 @@ impl LogManager {
         let logs = self.logs();
         let of_failed = |(partition, failed): (&TopicPartition, &FailedLog)| {
             let is_here = Arc::ptr_eq(failed.dir(), dir);
-            Some((partition.clone(), failed.known().cleaned_up_to.filter(|_| is_here)?))
+            Some((partition.clone(), failed.prior().cleaned_up_to.filter(|_| is_here)?))
         };
         let failed: Vec<(TopicPartition, i64)> = self.failed.read().iter().filter_map(of_failed).collect();
         let offsets: BTreeMap<TopicPartition, i64> = logs

@@ -98,7 +98,7 @@ pub(crate) fn parse_partition_dir(name: &str) -> Option<TopicPartition> {
 }
 
 /// Whether `name` is a file that belongs in a partition directory, including temporary files.
-pub(crate) fn is_of_partition(name: &str) -> bool {
+pub(crate) fn is_partition_file(name: &str) -> bool {
     let named = [PARTITION_METADATA, LEADER_EPOCH_CHECKPOINT, HOLE];
     parse_file(name).is_some() || named.contains(&name.strip_suffix(TMP).unwrap_or(name))
 }
@@ -150,10 +150,10 @@ mod tests {
     #[test]
     fn partition_files_are_distinguished_from_other_files() {
         for own in ["00000000000000000042.log.deleted", PARTITION_METADATA, "leader-epoch-checkpoint.tmp"] {
-            assert!(is_of_partition(own), "{own}");
+            assert!(is_partition_file(own), "{own}");
         }
         for other in ["all.tar", "notes.tmp", "42.log", "log.1"] {
-            assert!(!is_of_partition(other), "{other}");
+            assert!(!is_partition_file(other), "{other}");
         }
     }
 

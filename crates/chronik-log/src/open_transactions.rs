@@ -98,14 +98,14 @@ impl OpenTransactions {
 
 /// A copy of the transaction state with its own lock, so that reads and high watermark updates do not wait for appends.
 #[derive(Debug, Default)]
-pub(crate) struct Undecided {
+pub(crate) struct UnstableTransactions {
     first_open: Option<i64>,
     ended: EndedTransactions,
     /// The epoch of each producer with an open transaction.
     producers: BTreeMap<i64, i16>,
 }
 
-impl Undecided {
+impl UnstableTransactions {
     /// Copies the current transaction state.
     pub(crate) fn new(producers: &ProducerState) -> Self {
         Self {

@@ -6,13 +6,13 @@ use crate::{FileRegion, Log};
 
 /// The number of bytes to evict before the region being read. Recently sent pages may still be in use by the socket, so
 /// one attempt may not evict them.
-const FORGOTTEN_BYTES: u64 = 16 << 20;
+const EVICT_BEHIND_BYTES: u64 = 16 << 20;
 /// The leader reads ahead this much, or twice the fetch size if that is larger. A network thread reads this range for
 /// the follower's next fetches.
 const READ_AHEAD_BYTES: u64 = 6 << 20;
 /// Advise the kernel only once per this many bytes read. Each call walks its whole range and interrupts the other
 /// cores.
-const ASK_EVERY_BYTES: u64 = 2 << 20;
+const ADVISE_INTERVAL_BYTES: u64 = 2 << 20;
 /// The largest page size in the page cache.
 const PAGE_BYTES_MAX: u64 = 2 << 20;
 
@@ -20,13 +20,14 @@ impl FileRegion {
     /// Advises the kernel that the file is being read once, sequentially: reads ahead of this region and evicts the
     /// data before it.
     pub fn copy_through(&self) {
-        if 0 < self.position && self.position % ASK_EVERY_BYTES + self.len_bytes < ASK_EVERY_BYTES {
+        if 0 < self.position && self.position % ADVISE_INTERVAL_BYTES + self.len_bytes < ADVISE_INTERVAL_BYTES
+        {
             return;
         }
         let ahead_bytes = READ_AHEAD_BYTES.max(self.len_bytes.saturating_mul(2));
         self.file.read_ahead(self.position.saturating_add(self.len_bytes), ahead_bytes);
-        let from = self.position.saturating_sub(FORGOTTEN_BYTES);
-        self.file.forget(from, self.position - from);
+        let from = self.position.saturating_sub(EVICT_BEHIND_BYTES);
+        self.file.evict_from_cache(from, self.position - from);
     }
 }
 
@@ -38,7 +39,7 @@ impl Log {
         let mut kept_bytes = kept_bytes.max(1);
         let mut left_bytes = len_bytes.saturating_add(PAGE_BYTES_MAX);
         let mut parts: Vec<(i64, u64, u64)> = Vec::new();
-        let file_number = {
+        let file_generation = {
             let view = self.view.lock();
             for segment in view.segments.iter().rev() {
                 let end = segment.size_bytes.saturating_sub(kept_bytes);
@@ -50,12 +51,12 @@ impl Log {
                     break;
                 }
             }
-            view.file_number
+            view.file_generation
         };
         for (base_offset, position, len_bytes) in parts {
             // Ignore a file that cannot be opened: its pages will not stay cached for long.
-            if let Ok(file) = self.open_file(file_number, base_offset, FileKind::Log) {
-                file.forget(position, len_bytes);
+            if let Ok(file) = self.open_file(file_generation, base_offset, FileKind::Log) {
+                file.evict_from_cache(position, len_bytes);
             }
         }
     }

@@ -88,7 +88,7 @@ pub(crate) struct ProducerEntry {
     /// The offset of the last marker, or an upper bound for it. `None` if this process has not seen a marker yet.
     marker_offset: Option<i64>,
     /// Whether the open transaction may be unknown to all coordinators; see [`crate::Log::doubt_transaction`].
-    is_doubted: bool,
+    is_possibly_hanging: bool,
     /// The [number](TransactionNumber::number) of the last transaction that this process has seen ended in the current
     /// coordinator epoch.
     ended_number: u64,
@@ -106,7 +106,7 @@ impl ProducerEntry {
         known_from: -1,
         marker_count: 0,
         marker_offset: None,
-        is_doubted: false,
+        is_possibly_hanging: false,
         ended_number: 0,
     };
 
@@ -228,7 +228,7 @@ impl ProducerEntry {
             timestamp: header.max_timestamp.get(),
         });
         self.last_timestamp = header.max_timestamp.get();
-        self.is_doubted = false;
+        self.is_possibly_hanging = false;
         if header.attributes.is_transactional() && self.current_txn_first_offset.is_none() {
             self.current_txn_first_offset = Some(base_offset);
         }
@@ -249,7 +249,7 @@ impl ProducerEntry {
             if coordinator_epoch == self.coordinator_epoch { self.ended_number.max(number) } else { number };
         self.coordinator_epoch = coordinator_epoch;
         self.last_timestamp = header.max_timestamp.get();
-        self.is_doubted = false;
+        self.is_possibly_hanging = false;
         self.current_txn_first_offset = None;
     }
 
@@ -345,7 +345,7 @@ impl ProducerState {
     }
 
     /// Builds the state from producer entries, without any ended transactions.
-    fn of(entries: BTreeMap<i64, ProducerEntry>) -> Self {
+    fn from_entries(entries: BTreeMap<i64, ProducerEntry>) -> Self {
         let mut open = OpenTransactions::default();
         for (&producer_id, entry) in &entries {
             open.change(producer_id, None, entry.current_txn_first_offset);
@@ -461,7 +461,7 @@ impl ProducerState {
                     current_epoch: current.coordinator_epoch,
                 });
             }
-            if origin == AppendOrigin::EndOfDoubted && !current.is_doubted {
+            if origin == AppendOrigin::EndOfDoubted && !current.is_possibly_hanging {
                 return Ok(Prepared::Ended { is_repeated: true });
             }
             if let Some(TransactionNumber { number, .. }) = ended {
@@ -478,7 +478,7 @@ impl ProducerState {
                 check_follows(current, header, origin)?;
             }
             let is_open = current.current_txn_first_offset.is_some()
-                && !current.is_doubted
+                && !current.is_possibly_hanging
                 && epoch == current.producer_epoch;
             if header.attributes.is_transactional()
                 && !is_open
@@ -502,7 +502,7 @@ impl ProducerState {
 
     /// Invalidates a producer's guards, because a transaction without records in this log has ended. Its late batches
     /// must not open it.
-    pub(crate) fn void_admissions(&mut self, producer_id: ProducerId, number: u64) {
+    pub(crate) fn invalidate_guards(&mut self, producer_id: ProducerId, number: u64) {
         if let Some(entry) = self.entries.get_mut(&producer_id.get()) {
             entry.marker_count = entry.marker_count.wrapping_add(1);
             entry.ended_number = entry.ended_number.max(number);
@@ -518,16 +518,16 @@ impl ProducerState {
 
     /// The epoch of a producer's open transaction, unless it is marked as possibly hanging.
     pub(crate) fn open_in(&self, producer_id: i64) -> Option<i16> {
-        let entry = self.entries.get(&producer_id).filter(|entry| !entry.is_doubted)?;
+        let entry = self.entries.get(&producer_id).filter(|entry| !entry.is_possibly_hanging)?;
         entry.current_txn_first_offset.map(|_| entry.producer_epoch)
     }
 
     /// Marks a transaction as possibly hanging. Returns false if it is no longer open.
-    pub(crate) fn doubt(&mut self, producer_id: ProducerId, first_offset: Offset) -> bool {
+    pub(crate) fn mark_possibly_hanging(&mut self, producer_id: ProducerId, first_offset: Offset) -> bool {
         let entry = self.entries.get_mut(&producer_id.get());
         let entry = entry.filter(|entry| entry.current_txn_first_offset == Some(first_offset.get()));
         entry.is_some_and(|entry| {
-            entry.is_doubted = true;
+            entry.is_possibly_hanging = true;
             true
         })
     }
@@ -658,7 +658,7 @@ impl ProducerState {
             put_i32(&mut body, entry.coordinator_epoch);
             put_i64(&mut body, entry.current_txn_first_offset.unwrap_or(-1));
         }
-        body.extend_from_slice(SNAPSHOT_REST);
+        body.extend_from_slice(SNAPSHOT_EXTENSION_MAGIC);
         self.encode(&mut body);
         self.ended.encode(&mut body);
         let mut file = Vec::with_capacity(6 + body.len());
@@ -695,15 +695,15 @@ impl ProducerState {
             }
             entries.insert(producer_id, entry);
         }
-        match reader.rest().strip_prefix(SNAPSHOT_REST) {
+        match reader.rest().strip_prefix(SNAPSHOT_EXTENSION_MAGIC) {
             Some(rest) => {
                 let mut reader = ByteReader::new(rest);
-                let mut state = Self::decode(&mut reader, Encoding::Whole)?;
+                let mut state = Self::decode(&mut reader, Encoding::Full)?;
                 // Earlier versions did not write ended transactions.
                 state.ended = EndedTransactions::decode(&mut reader).unwrap_or_default();
                 Some(state)
             }
-            None => Some(Self::of(entries)),
+            None => Some(Self::from_entries(entries)),
         }
     }
 
@@ -742,7 +742,7 @@ impl ProducerState {
                 ..ProducerEntry::UNKNOWN
             };
             let known_from = match encoding {
-                Encoding::Whole => Some(reader.read_i32()?),
+                Encoding::Full => Some(reader.read_i32()?),
                 Encoding::BatchesOnly => None,
             };
             let batch_count = reader.read_bytes(1)?.first().copied()?;
@@ -757,14 +757,14 @@ impl ProducerState {
             entry.known_from = known_from.unwrap_or(entry.known_from);
             entries.insert(producer_id, entry);
         }
-        Some(Self::of(entries))
+        Some(Self::from_entries(entries))
     }
 }
 
 const SNAPSHOT_VERSION: i16 = 1;
 const SNAPSHOT_ENTRY_BYTES: usize = 46;
 /// The magic that starts Chronik's extension of a snapshot.
-const SNAPSHOT_REST: &[u8] = b"CHRNKPS1";
+const SNAPSHOT_EXTENSION_MAGIC: &[u8] = b"CHRNKPS1";
 
 /// The format versions of [`ProducerState::encode`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -772,7 +772,7 @@ pub(crate) enum Encoding {
     /// The earlier format: only the last five batches of each producer.
     BatchesOnly,
     /// The current format, which adds the range of older sequence numbers.
-    Whole,
+    Full,
 }
 
 /// Whether `sequence` comes after `of`. Sequence numbers wrap, so the shorter distance decides.
@@ -948,7 +948,7 @@ mod tests {
         state.encode(&mut bytes);
         let decode =
             |bytes: &[u8], encoding| ProducerState::decode(&mut ByteReader::new(bytes), encoding).unwrap();
-        assert_eq!(decode(&bytes, Encoding::Whole), state);
+        assert_eq!(decode(&bytes, Encoding::Full), state);
         bytes.drain(34..38);
         let decoded = decode(&bytes, Encoding::BatchesOnly);
         let outcome =
@@ -973,12 +973,12 @@ mod tests {
         state.replay(&at(max - 9, max, 20), None);
         state.replay(&at(0, 9, 30), None);
         // The log is truncated to 30. Kafka's snapshot at 20 has only the last batch.
-        let mut cut = ProducerState::default();
-        cut.replay(&at(max - 19, max - 10, 10), None);
-        cut.replay(&at(max - 9, max, 20), None);
-        cut.remember(&state, 30);
+        let mut truncated = ProducerState::default();
+        truncated.replay(&at(max - 19, max - 10, 10), None);
+        truncated.replay(&at(max - 9, max, 20), None);
+        truncated.remember(&state, 30);
         let never_came =
-            cut.prepare(&at(max - 39, max - 30, 30), 30, None, AppendOrigin::Client, LeaderEpoch(0));
+            truncated.prepare(&at(max - 39, max - 30, 30), 30, None, AppendOrigin::Client, LeaderEpoch(0));
         assert!(matches!(never_came, Err(AppendError::OutOfOrderSequence { .. })), "{never_came:?}");
     }
 }

@@ -114,7 +114,7 @@ struct Target {
     next_offset: i64,
     size_bytes: u64,
     /// Distinguishes the segment's files from earlier ones with the same name.
-    file_number: u64,
+    file_generation: u64,
     /// The index entry at or before the requested offset.
     start: Found<OffsetEntry>,
     /// The index entry at or before the upper bound, if the segment reaches beyond the bound.
@@ -144,7 +144,7 @@ impl Log {
                 Plan::File(target) => target,
             };
             let found = self.read_file(&request, &target);
-            if self.view.lock().file_number != target.file_number && attempts_left > 0 {
+            if self.view.lock().file_generation != target.file_generation && attempts_left > 0 {
                 // The segment was replaced concurrently, so the result may come from a different file than planned.
                 attempts_left -= 1;
                 continue;
@@ -217,7 +217,7 @@ impl Log {
                 base_offset: segment.base_offset,
                 next_offset: segment.next_offset,
                 size_bytes: segment.size_bytes,
-                file_number: view.file_number,
+                file_generation: view.file_generation,
                 start: segment.find_offset(start_offset.get()),
                 end: (upper_bound.get() < segment.next_offset)
                     .then(|| segment.find_offset(upper_bound.get())),
@@ -228,26 +228,26 @@ impl Log {
     /// Finds the file region of the requested batches. Returns `None` if the segment ends before the offset.
     fn read_file(&self, request: &ReadRequest, target: &Target) -> Result<Option<ReadResult>, ScanError> {
         let base_offset = target.base_offset;
-        let file = self.open_file(target.file_number, base_offset, FileKind::Log)?;
+        let file = self.open_file(target.file_generation, base_offset, FileKind::Log)?;
         let start_offset = request.start_offset.get();
         let upper_bound = request.upper_bound_offset.get();
         let from = self.resolve(target, target.start, below_offset(target, start_offset))?;
         let mut walker = BatchWalker::headers(&*file, from, target.size_bytes);
         // The offset after the previous batch.
-        let mut behind = base_offset;
+        let mut previous_end = base_offset;
         let first = loop {
             match walker.next_header()? {
                 None => return Ok(None),
                 Some(found) if found.last_offset() < start_offset => {
-                    let claims_too_little = found.header.base_offset.get() < behind;
-                    if claims_too_little && !is_followed_by(&found, start_offset, &*file, target) {
+                    let overlaps_previous = found.header.base_offset.get() < previous_end;
+                    if overlaps_previous && !is_followed_by(&found, start_offset, &*file, target) {
                         // This is the requested batch, but its header is corrupt.
                         self.suspect(request.start_offset);
                         break found;
                     }
-                    behind = behind.max(found.last_offset().saturating_add(1));
+                    previous_end = previous_end.max(found.last_offset().saturating_add(1));
                 }
-                Some(found) if self.claims_too_much(&found, start_offset, &*file, target) => {}
+                Some(found) if self.overstates_last_offset(&found, start_offset, &*file, target) => {}
                 Some(found) => break found,
             }
         };
@@ -296,7 +296,7 @@ impl Log {
             }
         }
         let len_bytes = end_position - first.position;
-        let key = Some(FileKey { log: target.file_number, base_offset, kind: FileKind::Log });
+        let key = Some(FileKey { log: target.file_generation, base_offset, kind: FileKind::Log });
         result.data = ReadData::File(FileRegion { file, position: first.position, len_bytes, key });
         result.len_bytes = len_bytes;
         result.first_offset = first.header.base_offset;
@@ -308,16 +308,16 @@ impl Log {
     /// Whether a corrupt header claims that its batch reaches `start_offset`, although the next batch starts at or
     /// before that offset. This is checked only for batches that extend beyond the log end offset, and for those below
     /// the log start offset, which no other replica can repair.
-    fn claims_too_much(
+    fn overstates_last_offset(
         &self,
         found: &FoundBatch,
         start_offset: i64,
         file: &dyn DiskFile,
         target: &Target,
     ) -> bool {
-        let is_doubtful = self.log_end_offset().get() <= found.last_offset()
+        let is_suspicious = self.log_end_offset().get() <= found.last_offset()
             || found.header.base_offset < self.log_start_offset();
-        is_doubtful && is_followed_by(found, start_offset, file, target)
+        is_suspicious && is_followed_by(found, start_offset, file, target)
     }
 
     /// Resolves an index lookup to a batch position, searching the index file if needed. Returns 0 if there is no
@@ -335,13 +335,15 @@ impl Log {
         };
         let Some(entry) = entry else { return Ok(0) };
         let position = u64::from(entry.position);
-        let file = self.open_file(target.file_number, target.base_offset, FileKind::Log)?;
+        let file = self.open_file(target.file_generation, target.base_offset, FileKind::Log)?;
         let named = BatchWalker::headers(&*file, position, target.size_bytes).next_header();
         let offset = target.base_offset.saturating_add(i64::from(entry.relative_offset));
         match named {
             Ok(Some(batch)) if batch.last_offset() == offset => Ok(position),
             Err(ScanError::Io(error)) => Err(error.into()),
-            Ok(_) | Err(ScanError::Batch { .. }) if self.view.lock().file_number != target.file_number => {
+            Ok(_) | Err(ScanError::Batch { .. })
+                if self.view.lock().file_generation != target.file_generation =>
+            {
                 // The segment was replaced, so the caller retries.
                 Ok(0)
             }
@@ -356,17 +358,18 @@ impl Log {
     /// The position of a batch at or before the one that contains `offset`.
     pub(crate) fn position_before(
         &self,
-        file_number: u64,
+        file_generation: u64,
         base_offset: i64,
         size_bytes: u64,
         offset: i64,
     ) -> Result<u64, ScanError> {
         let start = {
             let view = self.view.lock();
-            find_segment(&view, file_number, base_offset)
+            find_segment(&view, file_generation, base_offset)
                 .map_or(Found::Nothing, |segment| segment.find_offset(offset))
         };
-        let target = Target { base_offset, next_offset: i64::MAX, size_bytes, file_number, start, end: None };
+        let target =
+            Target { base_offset, next_offset: i64::MAX, size_bytes, file_generation, start, end: None };
         self.resolve(&target, start, below_offset(&target, offset))
     }
 
@@ -379,7 +382,7 @@ impl Log {
         };
         let found = {
             let view = self.view.lock();
-            find_segment(&view, target.file_number, target.base_offset)
+            find_segment(&view, target.file_generation, target.base_offset)
                 .map_or(Found::Nothing, |segment| segment.find_position(limit))
         };
         let by_limit = self.resolve(target, found, |entry| u64::from(entry.position) <= limit)?;
@@ -392,7 +395,7 @@ impl Log {
         count: u32,
         at_or_below: impl Fn(&OffsetEntry) -> bool,
     ) -> io::Result<Option<OffsetEntry>> {
-        match self.open_file(target.file_number, target.base_offset, FileKind::Index) {
+        match self.open_file(target.file_generation, target.base_offset, FileKind::Index) {
             Ok(index) => find_on_disk(&*index, count, at_or_below),
             // Without an index, scan the segment from the start. The next startup rebuilds the index.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -408,8 +411,8 @@ fn is_followed_by(found: &FoundBatch, offset: i64, file: &dyn DiskFile, target: 
 }
 
 /// The segment with this base offset, unless the file generation has changed.
-fn find_segment(view: &View, file_number: u64, base_offset: i64) -> Option<&Segment> {
-    if view.file_number != file_number {
+fn find_segment(view: &View, file_generation: u64, base_offset: i64) -> Option<&Segment> {
+    if view.file_generation != file_generation {
         return None;
     }
     let at = view.segments.binary_search_by_key(&base_offset, |segment| segment.base_offset).ok()?;

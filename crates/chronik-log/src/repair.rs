@@ -9,7 +9,7 @@ use chronik_protocol::records::{Batch, BatchHeader, BatchIter, CRC_COVERS_FROM, 
 use chronik_types::Offset;
 
 use crate::scan::BatchWalker;
-use crate::scrub::{Damage, Stretch};
+use crate::scrub::{Damage, SegmentSnapshot};
 use crate::stats::add;
 use crate::{Log, LogError, names};
 
@@ -30,21 +30,22 @@ impl Log {
     /// [`Damage::offset`] on. Writes nothing unless the replacement is certain to be the original data.
     pub fn repair(&self, damage: &Damage, theirs: &[u8]) -> Result<Repair, LogError> {
         // Keep segments from being truncated or replaced during the repair.
-        let _reshaping = self.reshaping.lock();
+        let _segments_lock = self.segments_lock.lock();
         self.check_usable()?;
-        let place = damage.place;
-        let Some(stretch) =
-            self.stretch_at(place.segment).filter(|stretch| stretch.base_offset == place.segment)
+        let location = damage.location;
+        let Some(snapshot) = self
+            .segment_snapshot_at(location.segment)
+            .filter(|snapshot| snapshot.base_offset == location.segment)
         else {
             return Ok(Repair::Unfit);
         };
-        if !self.is_still(&place) {
+        if !self.is_unchanged(&location) {
             return Ok(Repair::Unfit);
         }
-        let path = self.file_path(place.segment, names::LOG);
+        let path = self.file_path(location.segment, names::LOG);
         let opened = self.dir.open(&path, OpenMode::ReadWrite);
         let file = opened.map_err(|source| LogError::io("open", &path, source))?;
-        let Some((position, batches)) = self.fitting(&stretch, damage, &*file, theirs) else {
+        let Some((position, batches)) = self.find_replacement(&snapshot, damage, &*file, theirs) else {
             return Ok(Repair::Unfit);
         };
         file.write_all_at(batches, position)
@@ -55,55 +56,56 @@ impl Log {
     }
 
     /// Returns the position to overwrite and the bytes of `theirs` that belong there, or `None` if no match is certain.
-    fn fitting<'a>(
+    fn find_replacement<'a>(
         &self,
-        stretch: &Stretch,
+        snapshot: &SegmentSnapshot,
         damage: &Damage,
         file: &dyn DiskFile,
         theirs: &'a [u8],
     ) -> Option<(u64, &'a [u8])> {
         let high_watermark = self.high_watermark();
         let expected = damage.offset.get();
-        let sound = BatchIter::new(theirs).map_while(Result::ok).take_while(|batch| {
+        let valid = BatchIter::new(theirs).map_while(Result::ok).take_while(|batch| {
             batch.header.check_crc(batch.bytes).is_ok()
-                && stretch.misfit(&batch.header, Some(expected)).is_none()
+                && snapshot.mismatch(&batch.header, Some(expected)).is_none()
                 && batch.header.last_offset().is_some_and(|last| last < high_watermark)
         });
-        let sound: Vec<Batch<'_>> = sound.collect();
-        match run_without_gaps(stretch, damage, file, &sound) {
-            Some(len_bytes) => theirs.get(..len_bytes).map(|batches| (damage.place.position, batches)),
-            None => what_was_there(stretch, damage, file, &sound),
+        let valid: Vec<Batch<'_>> = valid.collect();
+        match match_contiguous_run(snapshot, damage, file, &valid) {
+            Some(len_bytes) => theirs.get(..len_bytes).map(|batches| (damage.location.position, batches)),
+            None => match_by_content(snapshot, damage, file, &valid),
         }
     }
 }
 
 /// Returns the length of the batches that exactly fill the range from the last valid batch to the next valid one, or to
 /// the end of the segment. If their offsets have no gaps, they must be the original data.
-fn run_without_gaps(
-    stretch: &Stretch,
+fn match_contiguous_run(
+    snapshot: &SegmentSnapshot,
     damage: &Damage,
     file: &dyn DiskFile,
     theirs: &[Batch<'_>],
 ) -> Option<usize> {
-    let mut position = damage.place.position;
+    let mut position = damage.location.position;
     let mut expected = damage.offset;
     for batch in theirs {
         if batch.header.base_offset != expected {
             return None;
         }
-        position = position.checked_add(batch.bytes.len() as u64).filter(|end| *end <= stretch.size_bytes)?;
+        position =
+            position.checked_add(batch.bytes.len() as u64).filter(|end| *end <= snapshot.size_bytes)?;
         expected = batch.header.last_offset()?.next();
-        let next_offset = if position == stretch.size_bytes {
-            Some(stretch.next_offset)
+        let next_offset = if position == snapshot.size_bytes {
+            Some(snapshot.next_offset)
         } else {
-            let next = BatchWalker::headers(file, position, stretch.size_bytes).next_header();
+            let next = BatchWalker::headers(file, position, snapshot.size_bytes).next_header();
             next.ok().flatten().map(|next| next.header.base_offset.get())
         };
-        let is_sound = || {
-            let mut rest = BatchWalker::batches(file, position, stretch.size_bytes);
+        let is_valid = || {
+            let mut rest = BatchWalker::batches(file, position, snapshot.size_bytes);
             rest.next_batch().is_ok()
         };
-        if next_offset == Some(expected.get()) && is_sound() {
+        if next_offset == Some(expected.get()) && is_valid() {
             return Some(batch.position.saturating_add(batch.bytes.len()));
         }
     }
@@ -112,13 +114,13 @@ fn run_without_gaps(
 
 /// Identifies the corrupt batch by its remaining bytes, and returns its position and replacement. This is needed if
 /// compaction has left gaps, because the position then does not determine the offset.
-fn what_was_there<'a>(
-    stretch: &Stretch,
+fn match_by_content<'a>(
+    snapshot: &SegmentSnapshot,
     damage: &Damage,
     file: &dyn DiskFile,
     theirs: &[Batch<'a>],
 ) -> Option<(u64, &'a [u8])> {
-    let mut position = damage.place.position;
+    let mut position = damage.location.position;
     // The scrubber blames a batch that follows a gap if the next one is corrupt, so try both.
     for _ in 0..2 {
         let longest = theirs.iter().map(|batch| batch.bytes.len()).max()?;
@@ -129,15 +131,15 @@ fn what_was_there<'a>(
             position = position.checked_add(same.bytes.len() as u64)?;
             continue;
         }
-        let was_there = |batch: &&Batch<'_>| is_what_is_left(stretch, damage, &ours, batch, theirs);
-        return theirs.iter().find(was_there).map(|batch| (position, batch.bytes));
+        let is_original = |batch: &&Batch<'_>| is_corrupt_copy(snapshot, damage, &ours, batch, theirs);
+        return theirs.iter().find(is_original).map(|batch| (position, batch.bytes));
     }
     None
 }
 
 /// Whether `ours` starts with a corrupt copy of `batch`, which is one of `theirs`.
-fn is_what_is_left(
-    stretch: &Stretch,
+fn is_corrupt_copy(
+    snapshot: &SegmentSnapshot,
     damage: &Damage,
     ours: &[u8],
     batch: &Batch<'_>,
@@ -155,9 +157,9 @@ fn is_what_is_left(
     }
     // Identical records may have been written twice, and compaction may have kept only the later batch, whose offset is
     // then correct.
-    let told_offset = ours.first_chunk().map_or(-1, |offset| i64::from_be_bytes(*offset));
-    let is_impossible = told_offset < damage.offset.get() || stretch.next_offset <= told_offset;
+    let claimed_offset = ours.first_chunk().map_or(-1, |offset| i64::from_be_bytes(*offset));
+    let is_impossible = claimed_offset < damage.offset.get() || snapshot.next_offset <= claimed_offset;
     let reaches_there =
-        || theirs.last().and_then(|last| last.header.last_offset()) >= Some(Offset(told_offset));
-    told_offset == batch.header.base_offset.get() || is_impossible || reaches_there()
+        || theirs.last().and_then(|last| last.header.last_offset()) >= Some(Offset(claimed_offset));
+    claimed_offset == batch.header.base_offset.get() || is_impossible || reaches_there()
 }

@@ -14,42 +14,42 @@ use crate::{LogConfig, LogError};
 /// The maximum number of logs for which one run logs its deletions or warnings. A run may affect thousands.
 const LINES_MAX: usize = 256;
 
-/// Deletes the segments below the log start offset from a directory's logs. With `by_settings`, also applies time and
+/// Deletes the segments below the log start offset from a directory's logs. With `apply_retention`, also applies time and
 /// size retention. Only segments below the high watermark are deleted.
 ///
 /// This first advances every log's start offset, then syncs the journal once, and only then deletes the segments.
 /// Otherwise a power loss could leave an older log start offset, and recovery would report the missing segments as data
 /// loss.
-pub(crate) fn delete_old_segments(dir: &Arc<LogDir>, logs: &[Arc<Log>], by_settings: bool, now: Now) {
+pub(crate) fn delete_old_segments(dir: &Arc<LogDir>, logs: &[Arc<Log>], apply_retention: bool, now: Now) {
     let warn = |log: &Log, error: &LogError| {
         tracing::warn!(partition = %log.topic_partition(), %error, "cannot delete old segments");
     };
     let mut concerned = Vec::new();
     let mut warning_count = 0;
     for log in logs.iter().filter(|log| Arc::ptr_eq(&log.dir, dir)) {
-        match log.move_start_past_old_segments(by_settings, now) {
+        match log.move_start_past_old_segments(apply_retention, now) {
             Ok(Some(expired)) => concerned.push((log, expired)),
             Ok(None) => {}
             Err(error) => warn(log, &error),
         }
-        if by_settings && warning_count < LINES_MAX && log.warn_of_the_future(now) {
+        if apply_retention && warning_count < LINES_MAX && log.warn_of_future_timestamps(now) {
             warning_count += 1;
         }
     }
     if concerned.is_empty() {
         return;
     }
-    if let Err(error) = dir.sync_notes() {
+    if let Err(error) = dir.sync_journal_and_next_checkpoint() {
         tracing::warn!(dir = %dir.path.display(), %error, "cannot delete old segments");
         return;
     }
-    let mut untold = Deleted::default();
+    let mut unlogged = Deleted::default();
     for (at, (log, expired)) in concerned.iter().enumerate() {
         match log.delete_segments_below(now, expired.new_start) {
-            Ok(deleted) if at < LINES_MAX => expired.tell(log, &deleted),
+            Ok(deleted) if at < LINES_MAX => expired.log_deletion(log, &deleted),
             Ok(deleted) => {
-                untold.segment_count += deleted.segment_count;
-                untold.bytes += deleted.bytes;
+                unlogged.segment_count += deleted.segment_count;
+                unlogged.bytes += deleted.bytes;
             }
             Err(error) => warn(log, &error),
         }
@@ -57,8 +57,8 @@ pub(crate) fn delete_old_segments(dir: &Arc<LogDir>, logs: &[Arc<Log>], by_setti
     if LINES_MAX < concerned.len() {
         tracing::info!(
             "Deleted {} segments ({} bytes) of {} more partitions",
-            untold.segment_count,
-            untold.bytes,
+            unlogged.segment_count,
+            unlogged.bytes,
             concerned.len() - LINES_MAX
         );
     }
@@ -76,18 +76,18 @@ struct Deleted {
 #[derive(Clone, Copy, Default)]
 struct Reasons {
     below_start: usize,
-    too_much: usize,
-    too_old: usize,
+    over_size: usize,
+    over_age: usize,
 }
 
 impl Reasons {
     fn count(self) -> usize {
-        self.below_start + self.too_much + self.too_old
+        self.below_start + self.over_size + self.over_age
     }
 
     /// Excludes the last of the segments from the deletion.
     fn keep_last(&mut self) {
-        for count in [&mut self.too_old, &mut self.too_much, &mut self.below_start] {
+        for count in [&mut self.over_age, &mut self.over_size, &mut self.below_start] {
             if *count > 0 {
                 *count -= 1;
                 return;
@@ -104,13 +104,13 @@ struct Expired {
 }
 
 impl Expired {
-    fn tell(&self, log: &Log, deleted: &Deleted) {
-        let Reasons { below_start, too_much, too_old } = self.reasons;
+    fn log_deletion(&self, log: &Log, deleted: &Deleted) {
+        let Reasons { below_start, over_size, over_age } = self.reasons;
         let limit = |limit: Option<u64>| limit.map_or_else(|| "-1".to_owned(), |limit| limit.to_string());
         let reasons = [
             (below_start, "are below the log start offset".to_owned()),
-            (too_much, format!("exceed retention.bytes={}", limit(self.config.retention_bytes))),
-            (too_old, format!("are older than retention.ms={}", limit(self.config.retention_ms))),
+            (over_size, format!("exceed retention.bytes={}", limit(self.config.retention_bytes))),
+            (over_age, format!("are older than retention.ms={}", limit(self.config.retention_ms))),
         ];
         let reasons: Vec<String> = reasons
             .iter()
@@ -130,16 +130,20 @@ impl Expired {
 
 impl Log {
     /// Advances the log start offset past the deletable segments, and returns them if there are any.
-    fn move_start_past_old_segments(&self, by_settings: bool, now: Now) -> Result<Option<Expired>, LogError> {
+    fn move_start_past_old_segments(
+        &self,
+        apply_retention: bool,
+        now: Now,
+    ) -> Result<Option<Expired>, LogError> {
         let config = self.config();
         // Usually there is nothing to delete, so check without the writer lock first.
-        if self.is_unclaimed() || self.deletable(&config, by_settings, now).count() == 0 {
+        if self.is_unclaimed() || self.deletable(&config, apply_retention, now).count() == 0 {
             return Ok(None);
         }
-        let _reshaping = self.reshaping.lock();
+        let _segments_lock = self.segments_lock.lock();
         let mut writer = self.writer.lock();
         self.check_usable()?;
-        let mut reasons = self.deletable(&config, by_settings, now);
+        let mut reasons = self.deletable(&config, apply_retention, now);
         if reasons.count() > 0 && self.view.lock().segments.len() <= reasons.count() {
             // Roll, so that the active segment can be deleted too.
             match self.roll(&mut writer, now, self.log_end_offset().get()) {
@@ -153,7 +157,7 @@ impl Log {
         let Some(new_start) = new_start.filter(|_| count > 0) else { return Ok(None) };
         // A segment that was started after a gap may have a base offset beyond the log end offset.
         let new_start = new_start.min(self.log_end_offset().get());
-        self.note_start(new_start)?;
+        self.journal_log_start(new_start)?;
         self.move_start(&mut writer, new_start)?;
         Ok(Some(Expired { new_start, reasons, config }))
     }
@@ -161,21 +165,21 @@ impl Log {
     /// Deletes the segments below `offset`. If `DeleteRecords` has advanced the log start offset further, those
     /// segments wait for the next run, because that offset is not durable yet.
     fn delete_segments_below(&self, now: Now, offset: i64) -> Result<Deleted, LogError> {
-        let _reshaping = self.reshaping.lock();
+        let _segments_lock = self.segments_lock.lock();
         let mut writer = self.writer.lock();
         self.check_usable()?;
         let delay_ms = self.config().file_delete_delay_ms;
         // A concurrent truncation may have lowered the log start offset.
         let below = self.log_start_offset().get().min(offset);
-        let gone: Vec<Segment> = {
+        let removed: Vec<Segment> = {
             let mut view = self.view.lock();
             let after = view.segments.partition_point(|segment| segment.base_offset <= below);
             view.segments.drain(..after.saturating_sub(1)).collect()
         };
         let mut deleted = Deleted::default();
-        for segment in gone {
+        for segment in removed {
             self.retire_segment(&mut writer, now, segment.base_offset, delay_ms)?;
-            self.dir.shared.files.forget_segment(self.view.lock().file_number, segment.base_offset);
+            self.dir.shared.files.remove_segment(self.view.lock().file_generation, segment.base_offset);
             self.size_bytes.fetch_sub(segment.size_bytes, Ordering::Relaxed);
             add(&self.dir.shared.counters.deleted_segment_count, 1);
             deleted.segment_count += 1;
@@ -184,13 +188,13 @@ impl Log {
         Ok(deleted)
     }
 
-    fn deletable(&self, config: &LogConfig, by_settings: bool, now: Now) -> Reasons {
+    fn deletable(&self, config: &LogConfig, apply_retention: bool, now: Now) -> Reasons {
         let log_start_offset = self.log_start_offset().get();
         let high_watermark = self.high_watermark().get();
         let view = self.view.lock();
         let mut size_left = self.size_bytes();
         let mut reasons = Reasons::default();
-        let may_delete = by_settings && config.cleanup_policy.delete;
+        let may_delete = apply_retention && config.cleanup_policy.delete;
         for (at, segment) in view.segments.iter().enumerate() {
             let last_is_empty = segment.size_bytes == 0 && at + 1 == view.segments.len();
             if last_is_empty || high_watermark < segment.next_offset {
@@ -199,14 +203,14 @@ impl Log {
             // Use the next segment's base offset as the end. Compaction may leave the first segment empty, and the log
             // start offset must not jump over the gap after it.
             let end = view.segments.get(at + 1).map_or(segment.next_offset, |next| next.base_offset);
-            let is_too_much =
+            let exceeds_size =
                 |limit: u64| size_left.checked_sub(segment.size_bytes).is_some_and(|rest| limit <= rest);
             if end <= log_start_offset {
                 reasons.below_start += 1;
-            } else if may_delete && config.retention_bytes.is_some_and(is_too_much) {
-                reasons.too_much += 1;
+            } else if may_delete && config.retention_bytes.is_some_and(exceeds_size) {
+                reasons.over_size += 1;
             } else if may_delete && config.retention_ms.is_some_and(|limit| limit < age_ms(segment, now)) {
-                reasons.too_old += 1;
+                reasons.over_age += 1;
             } else {
                 break;
             }
@@ -217,13 +221,13 @@ impl Log {
 
     /// Warns once if future timestamps keep records for longer than `retention.ms`. Returns whether this call logged
     /// the warning.
-    fn warn_of_the_future(&self, now: Now) -> bool {
+    fn warn_of_future_timestamps(&self, now: Now) -> bool {
         let config = self.config();
         let newest = self.view.lock().segments.first().map_or(-1, |segment| segment.max_timestamp);
         let is_ahead =
             config.cleanup_policy.delete && config.retention_ms.is_some() && now.wall.get() < newest;
-        let is_news = self.is_ahead_of_clock.swap(is_ahead, Ordering::Relaxed) != is_ahead;
-        if is_ahead && is_news {
+        let has_changed = self.is_ahead_of_clock.swap(is_ahead, Ordering::Relaxed) != is_ahead;
+        if is_ahead && has_changed {
             tracing::warn!(
                 "{} has records with timestamps up to {newest}, {} ms in the future; they are retained until \
                  retention.ms after that timestamp",
@@ -231,7 +235,7 @@ impl Log {
                 newest - now.wall.get()
             );
         }
-        is_ahead && is_news
+        is_ahead && has_changed
     }
 }
 

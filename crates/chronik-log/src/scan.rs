@@ -11,7 +11,7 @@ const SCAN_BUFFER_BYTES: usize = 256 * 1024;
 const WALK_BUFFER_BYTES: usize = 4096;
 
 /// The maximum number of rereads of a header that differs on each read.
-const DOUBTFUL_READS_MAX: usize = 5;
+const HEADER_REREADS_MAX: usize = 5;
 
 /// One batch of a file.
 #[derive(Clone, Copy, Debug)]
@@ -104,14 +104,14 @@ impl<'a> BatchWalker<'a> {
 
     /// Returns the next batch's header, or `None` at the end. A truncated batch is an error.
     pub(crate) fn next_header(&mut self) -> Result<Option<FoundBatch>, ScanError> {
-        let Some(found) = self.peek_certain()? else { return Ok(None) };
+        let Some(found) = self.peek_confirmed()? else { return Ok(None) };
         self.position = found.end_position();
         Ok(Some(found))
     }
 
     /// Returns the next batch and its bytes, after verifying its CRC.
     pub(crate) fn next_batch(&mut self) -> Result<Option<(FoundBatch, &[u8])>, ScanError> {
-        let Some(found) = self.peek_certain()? else { return Ok(None) };
+        let Some(found) = self.peek_confirmed()? else { return Ok(None) };
         self.position = found.end_position();
         let bytes = self.bytes_at(found.position, found.header.size_bytes)?;
         if bytes.len() < found.header.size_bytes {
@@ -127,10 +127,10 @@ impl<'a> BatchWalker<'a> {
     }
 
     /// Peeks at the next header, and rereads it if it is not as [expected](Self::expect).
-    fn peek_certain(&mut self) -> Result<Option<FoundBatch>, ScanError> {
+    fn peek_confirmed(&mut self) -> Result<Option<FoundBatch>, ScanError> {
         let mut found = self.peek()?;
         let Some(expected) = self.expected.take() else { return Ok(found) };
-        for _ in 0..DOUBTFUL_READS_MAX {
+        for _ in 0..HEADER_REREADS_MAX {
             let Some(batch) = &found else { break };
             let is_expected = batch.header.base_offset.get() == expected.base_offset
                 && batch.header.partition_leader_epoch.get() == expected.epoch;

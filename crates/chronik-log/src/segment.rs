@@ -37,7 +37,7 @@ pub(crate) struct Segment {
 
 /// The fields of a batch that a segment needs for its metadata and indexes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct BatchFacts {
+pub(crate) struct BatchSummary {
     pub(crate) base_offset: i64,
     pub(crate) last_offset: i64,
     pub(crate) max_timestamp: i64,
@@ -66,7 +66,7 @@ impl Segment {
     /// `rolled_after_ms` is `segment.ms` minus this log's jitter.
     pub(crate) fn is_full_for(
         &self,
-        batch: BatchFacts,
+        batch: BatchSummary,
         pending_bytes: u64,
         config: &LogConfig,
         rolled_after_ms: u64,
@@ -86,7 +86,7 @@ impl Segment {
     }
 
     /// Whether the batch's offsets are at or above the base offset and fit into relative offsets.
-    fn can_hold(&self, batch: BatchFacts) -> bool {
+    fn can_hold(&self, batch: BatchSummary) -> bool {
         self.base_offset <= batch.base_offset
             && batch
                 .last_offset
@@ -111,7 +111,7 @@ impl Segment {
     }
 
     /// Accounts for a batch that was written to the file, and adds index entries if they are due.
-    pub(crate) fn add(&mut self, batch: BatchFacts, index_interval_bytes: u64) {
+    pub(crate) fn add(&mut self, batch: BatchSummary, index_interval_bytes: u64) {
         if self.size_bytes == 0 {
             self.first_timestamp = batch.max_timestamp;
         }

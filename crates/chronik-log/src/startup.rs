@@ -13,9 +13,9 @@ use parking_lot::Mutex;
 
 use crate::checkpoint::{self, Checkpoint, PartitionCheckpoint};
 use crate::dir::{LogDir, Shared};
-use crate::journal::{self, Note, NoteKind};
+use crate::journal::{self, JournalEntry, JournalEntryKind};
 use crate::manager::{ConfigSource, LogManager, ManagedDir};
-use crate::recovery::{Known, LastWriter, recover};
+use crate::recovery::{LastWriter, PriorState, recover};
 use crate::{Log, LogConfig, LogError, ManagerOptions, kafka_checkpoint, names};
 
 /// Log directories that are locked and listed, but whose partitions are not recovered yet.
@@ -35,7 +35,7 @@ pub struct StartingLogManager {
 struct Task {
     dir: Arc<LogDir>,
     partition: TopicPartition,
-    known: Known,
+    prior: PriorState,
 }
 
 #[derive(Default)]
@@ -48,28 +48,28 @@ pub(crate) struct Recovered {
 }
 
 /// The free space required to retry a recovery that failed on a full disk. It covers indexes and small files.
-const ROOM_TO_RECOVER_BYTES: u64 = 64 << 20;
+const RECOVERY_FREE_BYTES_MIN: u64 = 64 << 20;
 
 /// Whether the directory has enough free space for a recovery.
-pub(crate) fn has_room(dir: &LogDir) -> bool {
-    dir.disk.space(&dir.path).map_or(true, |space| ROOM_TO_RECOVER_BYTES <= space.usable_bytes)
+pub(crate) fn has_space(dir: &LogDir) -> bool {
+    dir.disk.space(&dir.path).map_or(true, |space| RECOVERY_FREE_BYTES_MIN <= space.usable_bytes)
 }
 
 /// The backoff after a recovery fails on a full disk, in milliseconds. An attempt reads the whole log, which can take
 /// minutes, and disk space is rarely freed within seconds.
-const RETRY_PAUSE_MS: u64 = 30_000;
+const RETRY_BACKOFF_MS: u64 = 30_000;
 
 /// The state of the next attempt to recover a failed log.
 #[derive(Clone, Copy)]
 enum Attempt {
     /// The attempt starts as soon as there is disk space.
-    WithRoom,
+    WhenSpaceIsFree,
     /// The last attempt failed. The backoff starts at the next check.
-    AfterPause,
+    AfterBackoff,
     /// The attempt starts after this time, as soon as there is disk space.
     NotBefore(MonotonicMs),
     /// An attempt is running and has exclusive use of the directory.
-    UnderWay,
+    InProgress,
     /// The log was deleted during an attempt. Its directory is removed when the attempt ends, and no other follows.
     Deleted,
 }
@@ -82,8 +82,8 @@ pub(crate) struct FailedLog {
     dir: Arc<LogDir>,
     /// The prior state, for the next attempt or the next process. Nothing else writes to the partition's directory, so
     /// this stays valid however other logs change.
-    known: Known,
-    waits: bool,
+    prior: PriorState,
+    is_waiting: bool,
     config: Arc<LogConfig>,
     now: Now,
     attempt: Attempt,
@@ -92,44 +92,44 @@ pub(crate) struct FailedLog {
 impl FailedLog {
     /// Whether maintenance has work for this log: retrying now that the disk is no longer full, or removing its deleted
     /// directory. Called in every maintenance run.
-    pub(crate) fn is_due(&mut self, now: Now, has_room: bool) -> bool {
+    pub(crate) fn is_due(&mut self, now: Now, has_space: bool) -> bool {
         let is_time = match self.attempt {
-            Attempt::WithRoom => true,
+            Attempt::WhenSpaceIsFree => true,
             Attempt::NotBefore(at) => at <= now.monotonic,
-            Attempt::AfterPause => {
-                self.attempt = Attempt::NotBefore(now.monotonic.plus_ms(RETRY_PAUSE_MS));
+            Attempt::AfterBackoff => {
+                self.attempt = Attempt::NotBefore(now.monotonic.plus_ms(RETRY_BACKOFF_MS));
                 false
             }
-            Attempt::UnderWay => false,
+            Attempt::InProgress => false,
             Attempt::Deleted => return true,
         };
-        is_time && matches!(self.error, LogError::DiskFull { .. }) && has_room
+        is_time && matches!(self.error, LogError::DiskFull { .. }) && has_space
     }
 
     /// Whether the recovery failed only for lack of disk space, so that any data loss is still unknown. While this is
     /// true, the directory's checkpoint is not replaced, so the next process starts from the same state.
     pub(crate) fn waits_for_room(&self) -> bool {
-        self.waits && matches!(self.error, LogError::DiskFull { .. })
+        self.is_waiting && matches!(self.error, LogError::DiskFull { .. })
     }
 
     /// Whether the directory's checkpoint, or its absence, must be preserved for the next process. That is the case
     /// while the log waits for disk space. It is also the case if Kafka wrote the log, because Kafka's checkpoints are
     /// ignored once Chronik has written one.
     pub(crate) fn needs_checkpoint(&self) -> bool {
-        self.waits_for_room() || self.known.last_writer != LastWriter::Chronik
+        self.waits_for_room() || self.prior.last_writer != LastWriter::Chronik
     }
 
     pub(crate) fn dir(&self) -> &Arc<LogDir> {
         &self.dir
     }
 
-    pub(crate) fn known(&self) -> &Known {
-        &self.known
+    pub(crate) fn prior(&self) -> &PriorState {
+        &self.prior
     }
 
     /// Whether a recovery attempt owns the directory.
     pub(crate) fn is_being_recovered(&self) -> bool {
-        matches!(self.attempt, Attempt::UnderWay | Attempt::Deleted)
+        matches!(self.attempt, Attempt::InProgress | Attempt::Deleted)
     }
 
     /// Records that the log was deleted during an attempt.
@@ -146,19 +146,19 @@ impl FailedLog {
         if self.is_deleted() {
             return None;
         }
-        self.attempt = Attempt::UnderWay;
+        self.attempt = Attempt::InProgress;
         Some(self.clone())
     }
 
     /// Records a failed attempt.
     pub(crate) fn end_attempt(&mut self, error: LogError) {
-        self.attempt = Attempt::AfterPause;
+        self.attempt = Attempt::AfterBackoff;
         self.error = error;
     }
 
     /// Recovers the log from its prior state, with the topic's configuration as of startup.
     pub(crate) fn recover(self, partition: &TopicPartition) -> Result<Log, LogError> {
-        recover(&self.dir, partition, self.known, self.config, self.now)
+        recover(&self.dir, partition, self.prior, self.config, self.now)
     }
 }
 
@@ -196,9 +196,9 @@ impl StartingLogManager {
         let is_first = self.shared.loss_listener.set(listener).is_ok();
         debug_assert!(is_first, "the loss listener is set only once");
         if self.shared.has_lost_records()
-            && let Some(tell) = self.shared.loss_listener.get()
+            && let Some(listener) = self.shared.loss_listener.get()
         {
-            tell();
+            listener();
         }
     }
 
@@ -211,11 +211,11 @@ impl StartingLogManager {
     pub fn recover_next(&self, now: Now) -> bool {
         let at = self.next_task.fetch_add(1, Ordering::Relaxed);
         let Some(task) = self.tasks.get(at).and_then(|task| task.lock().take()) else { return false };
-        let Task { dir, partition, known } = task;
+        let Task { dir, partition, prior } = task;
         let config = (self.config_for)(&partition.topic);
-        let had_room = has_room(&dir);
-        let kept = known.clone();
-        match recover(&dir, &partition, known, Arc::clone(&config), now) {
+        let had_space = has_space(&dir);
+        let kept = prior.clone();
+        match recover(&dir, &partition, prior, Arc::clone(&config), now) {
             Ok(log) => {
                 self.recovered.lock().logs.insert(partition, Arc::new(log));
             }
@@ -225,13 +225,13 @@ impl StartingLogManager {
             }
             Err(error) => {
                 tracing::error!(%partition, dir = %dir.path.display(), %error, "cannot recover the partition; its files are kept");
-                let waits = !had_room && matches!(error, LogError::DiskFull { .. });
-                if !waits {
-                    self.shared.note_loss();
+                let is_waiting = !had_space && matches!(error, LogError::DiskFull { .. });
+                if !is_waiting {
+                    self.shared.report_data_loss();
                 }
                 // If there seemed to be enough space, back off as after any other failed attempt.
-                let attempt = if waits { Attempt::WithRoom } else { Attempt::AfterPause };
-                let failed = FailedLog { error, dir, known: kept, waits, config, now, attempt };
+                let attempt = if is_waiting { Attempt::WhenSpaceIsFree } else { Attempt::AfterBackoff };
+                let failed = FailedLog { error, dir, prior: kept, is_waiting, config, now, attempt };
                 self.recovered.lock().failed.insert(partition, failed);
             }
         }
@@ -242,11 +242,11 @@ impl StartingLogManager {
     pub fn finish(self, now: Now) -> Arc<LogManager> {
         while self.recover_next(now) {}
         let recovered = self.recovered.into_inner();
-        for home in &self.dirs {
-            home.dir.sync_recovery();
+        for managed_dir in &self.dirs {
+            managed_dir.dir.sync_recovery();
             // Logs that failed to recover were not rewritten, so keep the marker for the next process.
-            if !recovered.failed.values().any(|failed| Arc::ptr_eq(&failed.dir, &home.dir)) {
-                home.dir.forget_failed_sync();
+            if !recovered.failed.values().any(|failed| Arc::ptr_eq(&failed.dir, &managed_dir.dir)) {
+                managed_dir.dir.clear_failed_sync_marker();
             }
         }
         Arc::new(LogManager::new(self.disk, self.shared, self.dirs, recovered, now))
@@ -262,12 +262,12 @@ impl StartingLogManager {
         let lock = lock_dir(&*disk, path)?;
         let entries = disk.read_dir(path).map_err(failed("list", path))?;
         let loaded = checkpoint::load(&*disk, path);
-        for damaged in &loaded.damaged {
-            tracing::warn!(path = %damaged.display(), "the checkpoint is corrupt; recovering its state from the logs");
+        for corrupt in &loaded.corrupt {
+            tracing::warn!(path = %corrupt.display(), "the checkpoint is corrupt; recovering its state from the logs");
         }
         // Without a checkpoint the logs' previous lengths are unknown, so assume data loss.
-        if loaded.checkpoint.is_none() && !loaded.damaged.is_empty() {
-            self.shared.note_loss();
+        if loaded.checkpoint.is_none() && !loaded.corrupt.is_empty() {
+            self.shared.report_data_loss();
         }
         let read_kafka = |name| {
             disk.read_file(&path.join(name))
@@ -281,14 +281,14 @@ impl StartingLogManager {
         let cleaned_up_to = read_kafka(names::CLEANER_CHECKPOINT);
         // Chronik also writes these files at shutdown, and they then match its checkpoint. If they are ahead of it,
         // Kafka has run on this directory since, and the checkpoint is stale.
-        let was_kafka_here = loaded.checkpoint.as_ref().is_some_and(|checkpoint| {
-            checkpoint.clean && knows_more(&kafka_log_start, &kafka_high_watermark, checkpoint)
+        let was_opened_by_kafka = loaded.checkpoint.as_ref().is_some_and(|checkpoint| {
+            checkpoint.clean && is_ahead_of_checkpoint(&kafka_log_start, &kafka_high_watermark, checkpoint)
         });
-        let is_first_here = loaded.checkpoint.is_none() && loaded.damaged.is_empty();
-        let has_kafkas_files = !kafka_high_watermark.is_empty()
+        let is_first_startup = loaded.checkpoint.is_none() && loaded.corrupt.is_empty();
+        let has_kafka_files = !kafka_high_watermark.is_empty()
             || entries.iter().any(|entry| entry.name == names::KAFKAS_PROPERTIES);
-        let is_kafkas = was_kafka_here || is_first_here && has_kafkas_files;
-        if !is_kafkas {
+        let is_written_by_kafka = was_opened_by_kafka || is_first_startup && has_kafka_files;
+        if !is_written_by_kafka {
             kafka_log_start.clear();
             kafka_high_watermark.clear();
         }
@@ -299,13 +299,13 @@ impl StartingLogManager {
             // Make the removal durable: the clean checkpoint must not be trusted again after a later power loss.
             disk.sync_dir(path).map_err(failed("sync", path))?;
         }
-        let last_writer = match (is_kafkas, has_clean_file) {
-            (true, true) => LastWriter::KafkaWhole,
+        let last_writer = match (is_written_by_kafka, has_clean_file) {
+            (true, true) => LastWriter::KafkaClean,
             (true, false) => LastWriter::Kafka,
             (false, _) => LastWriter::Chronik,
         };
         let mut generation = loaded.checkpoint.as_ref().map_or(0, |checkpoint| checkpoint.generation);
-        let checkpoint = loaded.checkpoint.filter(|_| !was_kafka_here).unwrap_or_default();
+        let checkpoint = loaded.checkpoint.filter(|_| !was_opened_by_kafka).unwrap_or_default();
         let boot_id = &self.shared.options.boot_id;
         let rebooted = boot_id.is_empty() || checkpoint.boot_id != *boot_id;
         // The marker is unnecessary after a reboot, but a reboot cannot always be distinguished from a first startup.
@@ -314,9 +314,9 @@ impl StartingLogManager {
             tracing::warn!(dir = %path.display(), "a sync failed before the restart; rewriting all data that may not be on disk");
         }
         let dir = Arc::new(LogDir::new(Arc::clone(&disk), path.to_owned(), Arc::clone(&self.shared)));
-        let mut known: BTreeMap<String, PartitionCheckpoint> =
+        let mut checkpointed: BTreeMap<String, PartitionCheckpoint> =
             checkpoint.partitions.into_iter().map(|entry| (entry.partition.to_string(), entry)).collect();
-        let mut notes: BTreeMap<String, Vec<Note>> = BTreeMap::new();
+        let mut journal_entries: BTreeMap<String, Vec<JournalEntry>> = BTreeMap::new();
         let mut journals = Vec::new();
         let known_generation = generation;
         for entry in &entries {
@@ -326,20 +326,20 @@ impl StartingLogManager {
         }
         journals.sort_unstable();
         for &found in journals.iter().filter(|&&found| known_generation <= found) {
-            read_journal(&*disk, path, found, &mut notes);
+            read_journal(&*disk, path, found, &mut journal_entries);
         }
         // Always start a new journal, so that entries are never appended after the torn end of an old one.
         dir.start_journal(generation + 1);
         // The old journals stay until the next checkpoint, which this process may not reach either.
-        dir.take_room_of_older_journals();
+        dir.release_older_journal_reservations();
         for entry in entries.iter().filter(|entry| entry.is_dir) {
             if entry.name.ends_with(names::DELETE_DIR) {
                 dir.removals.push_dir(now.monotonic, path.join(&entry.name));
             }
             let Some(partition) = names::parse_partition_dir(&entry.name) else { continue };
-            let known = Known {
-                checkpoint: known.remove(&entry.name),
-                notes: notes.remove(&entry.name).unwrap_or_default(),
+            let prior = PriorState {
+                checkpoint: checkpointed.remove(&entry.name),
+                journal_entries: journal_entries.remove(&entry.name).unwrap_or_default(),
                 rebooted,
                 has_failed_sync,
                 clean: checkpoint.clean && has_clean_file,
@@ -348,13 +348,14 @@ impl StartingLogManager {
                 kafka_high_watermark: kafka_high_watermark.get(&partition).copied(),
                 cleaned_up_to: cleaned_up_to.get(&partition).copied(),
             };
-            self.add_task(Task { dir: Arc::clone(&dir), partition, known });
+            self.add_task(Task { dir: Arc::clone(&dir), partition, prior });
         }
-        for (name, lost) in known {
-            let deleted =
-                notes.get(&name).is_some_and(|notes| notes.iter().any(|note| note.kind == NoteKind::Delete));
+        for (name, lost) in checkpointed {
+            let deleted = journal_entries.get(&name).is_some_and(|journal_entries| {
+                journal_entries.iter().any(|entry| entry.kind == JournalEntryKind::Delete)
+            });
             if !deleted && lost.log_end_offset > lost.log_start_offset {
-                self.shared.note_loss();
+                self.shared.report_data_loss();
                 tracing::warn!(dir = %path.display(), partition = %name, "data was lost: the directory of a non-empty partition is missing");
             }
         }
@@ -380,17 +381,17 @@ impl StartingLogManager {
 }
 
 /// Whether Kafka's checkpoint files are ahead of `checkpoint` for any partition.
-fn knows_more(
+fn is_ahead_of_checkpoint(
     log_starts: &BTreeMap<TopicPartition, i64>,
     high_watermarks: &BTreeMap<TopicPartition, i64>,
     checkpoint: &Checkpoint,
 ) -> bool {
-    let known: BTreeMap<&TopicPartition, &PartitionCheckpoint> =
+    let checkpointed: BTreeMap<&TopicPartition, &PartitionCheckpoint> =
         checkpoint.partitions.iter().map(|entry| (&entry.partition, entry)).collect();
     let is_beyond = |offsets: &BTreeMap<TopicPartition, i64>, offset: fn(&PartitionCheckpoint) -> i64| {
         offsets
             .iter()
-            .any(|(partition, found)| known.get(partition).is_none_or(|entry| offset(entry) < *found))
+            .any(|(partition, found)| checkpointed.get(partition).is_none_or(|entry| offset(entry) < *found))
     };
     is_beyond(log_starts, |entry| entry.log_start_offset)
         || is_beyond(high_watermarks, |entry| entry.high_watermark)
@@ -423,16 +424,21 @@ fn lock_dir(disk: &dyn Disk, path: &Path) -> Result<Box<dyn DiskLock>, LogError>
     })
 }
 
-fn read_journal(disk: &dyn Disk, dir: &Path, generation: u64, notes: &mut BTreeMap<String, Vec<Note>>) {
+fn read_journal(
+    disk: &dyn Disk,
+    dir: &Path,
+    generation: u64,
+    journal_entries: &mut BTreeMap<String, Vec<JournalEntry>>,
+) {
     let path = journal::path(dir, generation);
-    let (found, whole) = match disk.read_file(&path) {
+    let (found, is_complete) = match disk.read_file(&path) {
         Ok(contents) => journal::read(&contents),
         Err(_) => (Vec::new(), false),
     };
-    if !whole {
+    if !is_complete {
         tracing::warn!(path = %path.display(), "the journal ends in a corrupt entry; using the segment sizes to detect later changes");
     }
-    for note in found {
-        notes.entry(note.partition.clone()).or_default().push(note);
+    for entry in found {
+        journal_entries.entry(entry.partition.clone()).or_default().push(entry);
     }
 }

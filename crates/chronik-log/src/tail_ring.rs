@@ -47,7 +47,7 @@ impl MemoryBudget {
             .is_ok()
     }
 
-    pub(crate) fn give_back(&self, bytes: u64) {
+    pub(crate) fn release(&self, bytes: u64) {
         self.used_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 }
@@ -117,7 +117,7 @@ impl TailRing {
     fn release(&mut self, batch: &RingBatch) {
         let len = batch.bytes.len() as u64;
         self.bytes -= len;
-        self.budget.give_back(len + ENTRY_BYTES);
+        self.budget.release(len + ENTRY_BYTES);
         if self.bytes == 0 {
             self.block = BytesMut::new();
         }
@@ -133,7 +133,7 @@ impl TailRing {
     }
 
     /// Drops the batches that end below `offset`, after compaction has changed them on disk.
-    pub(crate) fn forget_below(&mut self, offset: i64) {
+    pub(crate) fn evict_below(&mut self, offset: i64) {
         while self.batches.front().is_some_and(|batch| batch.last_offset < offset) && self.pop_front() {}
     }
 
@@ -154,7 +154,7 @@ impl TailRing {
 
 impl Drop for TailRing {
     fn drop(&mut self) {
-        self.budget.give_back(self.bytes + self.batches.len() as u64 * ENTRY_BYTES);
+        self.budget.release(self.bytes + self.batches.len() as u64 * ENTRY_BYTES);
     }
 }
 
@@ -179,11 +179,11 @@ mod tests {
         assert_eq!(offsets(&ring, 70), Some(vec![70, 80, 90]));
         assert_eq!(offsets(&ring, 85), Some(vec![80, 90]));
         assert_eq!(offsets(&ring, 100), Some(vec![]));
-        ring.forget_below(79);
+        ring.evict_below(79);
         assert_eq!(offsets(&ring, 70), Some(vec![70, 80, 90]), "only whole batches are evicted");
         ring.truncate(90);
         assert_eq!(offsets(&ring, 70), Some(vec![70, 80]));
-        ring.forget_below(80);
+        ring.evict_below(80);
         ring.check();
         assert_eq!(offsets(&ring, 70), None);
         assert_eq!(offsets(&ring, 80), Some(vec![80]));

@@ -10,7 +10,7 @@ use chronik_protocol::records::BatchError;
 use chronik_types::{Now, Offset};
 
 use crate::index::{OffsetEntry, TimeEntry};
-use crate::journal::NoteKind;
+use crate::journal::JournalEntryKind;
 use crate::log::{Log, Writer};
 use crate::producer_state::ProducerState;
 use crate::recovery::rebuild_producers;
@@ -20,7 +20,7 @@ use crate::txn_index::AbortedTransaction;
 use crate::{LogError, names};
 
 /// The maximum number of rereads to get the same truncation point twice in a row.
-const CUT_READS_MAX: usize = 4;
+const TRUNCATION_READS_MAX: usize = 4;
 
 /// Where a log ends after a truncation.
 struct NewEnd {
@@ -35,8 +35,8 @@ impl Log {
     /// Truncates the log so that it ends at or before `offset`, and drops the leader epochs that start at or after the
     /// new end. Returns false if no records had to be removed.
     pub fn truncate_to(&self, now: Now, offset: Offset) -> Result<bool, LogError> {
-        let _reshaping = self.reshaping.lock();
-        let _syncing = self.syncing.lock();
+        let _segments_lock = self.segments_lock.lock();
+        let _sync_lock = self.sync_lock.lock();
         let mut writer = self.writer.lock();
         self.check_usable()?;
         if self.log_end_offset() <= offset {
@@ -48,7 +48,7 @@ impl Log {
                 }
             }
             // An earlier truncation may have failed to update the `hole` file.
-            self.close_hole(self.log_end_offset().get())?;
+            self.remove_holes_from(self.log_end_offset().get())?;
             return Ok(false);
         }
         let first = self.view.lock().segments.first().map(|segment| segment.base_offset);
@@ -56,7 +56,7 @@ impl Log {
         if offset <= log_start_offset || first.is_none_or(|first| offset.get() <= first) {
             self.clear(&mut writer, now, offset.get())?;
             // Keep earlier holes. The leader's log start offset shows whether those records are missing.
-            self.close_hole(offset.get())?;
+            self.remove_holes_from(offset.get())?;
             return Ok(true);
         }
         let Some(NewEnd { segment: mut last, file, end_bytes, end_offset }) =
@@ -64,67 +64,67 @@ impl Log {
         else {
             // No batch is left.
             self.clear(&mut writer, now, log_start_offset.get())?;
-            self.close_hole(log_start_offset.get())?;
+            self.remove_holes_from(log_start_offset.get())?;
             return Ok(true);
         };
         // Rebuild the producer state before changing anything. A truncated log with the old state would treat retries
         // of the removed batches as duplicates.
         let producers = self.producers_at(&mut writer, end_offset)?;
         // This entry also covers the appends after the truncation.
-        writer.noted_generation = Some(self.note(NoteKind::Cut, end_offset)?);
-        let gone = {
+        writer.journal_generation = Some(self.write_journal_entry(JournalEntryKind::Truncate, end_offset)?);
+        let removed_segments = {
             let mut view = self.view.lock();
-            self.note_cut(&mut view, end_offset);
+            self.record_truncation(&mut view, end_offset);
             if let Some(ring) = &mut view.ring {
                 ring.truncate(end_offset);
             }
             let keep = view.segments.partition_point(|segment| segment.base_offset <= last.base_offset);
-            let gone = view.segments.split_off(keep);
-            if !gone.is_empty() {
-                self.renew_file_number(&mut view);
+            let removed_segments = view.segments.split_off(keep);
+            if !removed_segments.is_empty() {
+                self.invalidate_cached_files(&mut view);
             }
-            gone
+            removed_segments
         };
         writer.active_file = self.dir.shared.active_files.keep(&file);
         let delay_ms = self.config().file_delete_delay_ms;
-        for segment in &gone {
+        for segment in &removed_segments {
             self.retire_segment(&mut writer, now, segment.base_offset, delay_ms)?;
         }
-        let are_snapshots_gone = self.remove_snapshots(&mut writer, |snapshot| end_offset < snapshot)?;
-        if !gone.is_empty() || are_snapshots_gone {
+        let removed_snapshots = self.remove_snapshots(&mut writer, |snapshot| end_offset < snapshot)?;
+        if !removed_segments.is_empty() || removed_snapshots {
             // Otherwise a power loss could bring back a removed segment or producer snapshot after new appends.
-            self.sync_names()?;
+            self.sync_partition_dir()?;
         }
-        self.cut_segment(&mut writer, &*file, &mut last, end_bytes, end_offset)?;
+        self.truncate_segment(&mut writer, &*file, &mut last, end_bytes, end_offset)?;
         if let Some(slot) = self.view.lock().segments.last_mut() {
             *slot = last;
         }
         self.end_at(&mut writer, end_offset)?;
-        self.renew_transactions(&producers);
+        self.reload_transactions(&producers);
         writer.producers = producers;
-        self.close_hole(end_offset)?;
+        self.remove_holes_from(end_offset)?;
         self.dir.mark_changed();
         Ok(true)
     }
 
     /// Deletes all data and restarts the log at `offset`.
     pub fn truncate_fully_and_start_at(&self, now: Now, offset: Offset) -> Result<(), LogError> {
-        let _reshaping = self.reshaping.lock();
-        let _syncing = self.syncing.lock();
+        let _segments_lock = self.segments_lock.lock();
+        let _sync_lock = self.sync_lock.lock();
         let mut writer = self.writer.lock();
         self.check_usable()?;
         self.clear(&mut writer, now, offset.get())?;
-        self.close_hole(i64::MIN)
+        self.remove_holes_from(i64::MIN)
     }
 
     fn clear(&self, writer: &mut Writer, now: Now, offset: i64) -> Result<(), LogError> {
-        writer.noted_generation = Some(self.note(NoteKind::Restart, offset)?);
-        let gone = {
+        writer.journal_generation = Some(self.write_journal_entry(JournalEntryKind::TruncateFully, offset)?);
+        let removed_segments = {
             let mut view = self.view.lock();
             view.ring = None;
-            view.cut_count += 1;
+            view.truncation_count += 1;
             self.set_cleaned_up_to(None);
-            self.renew_file_number(&mut view);
+            self.invalidate_cached_files(&mut view);
             self.log_start_offset.store(offset, Ordering::Release);
             self.log_end_offset.store(offset, Ordering::Release);
             self.high_watermark.store(offset, Ordering::Release);
@@ -133,19 +133,19 @@ impl Log {
         writer.active_file = None;
         self.size_bytes.store(0, Ordering::Relaxed);
         self.recovery_point.store(offset, Ordering::Release);
-        for segment in &gone {
+        for segment in &removed_segments {
             self.retire_segment(writer, now, segment.base_offset, 0)?;
         }
-        if self.remove_snapshots(writer, |_| true)? || !gone.is_empty() {
+        if self.remove_snapshots(writer, |_| true)? || !removed_segments.is_empty() {
             // Otherwise a power loss could bring back a removed file, and the log would start with it.
-            self.sync_names()?;
+            self.sync_partition_dir()?;
         }
         writer.unsynced.clear();
         writer.producers.clear();
-        self.renew_transactions(&writer.producers);
+        self.reload_transactions(&writer.producers);
         let mut epochs = self.view.lock().epochs.clone();
         epochs.clear();
-        self.store_or_owe_epochs(writer, epochs)
+        self.store_or_defer_epochs(writer, epochs)
     }
 
     /// Advances the log start offset to `offset` (KIP-107), which must not exceed the high watermark, and returns the
@@ -161,7 +161,7 @@ impl Log {
             return Ok(log_start_offset);
         }
         // Journal the offset before responding, unless the disk is full, so that deleted records do not reappear.
-        self.note_start(offset.get())?;
+        self.journal_log_start(offset.get())?;
         self.move_start(&mut writer, offset.get())?;
         self.dir.mark_start_moved();
         Ok(offset)
@@ -176,7 +176,7 @@ impl Log {
         let epoch_count = epochs.entries().len();
         epochs.truncate_from_start(offset);
         if epochs.entries().len() < epoch_count {
-            self.store_or_owe_epochs(writer, epochs)?;
+            self.store_or_defer_epochs(writer, epochs)?;
         } else {
             // Skip rewriting the file, which could block appends on the disk. It may say that epoch 3 starts at 0 while
             // the log starts at 500, because every recovery truncates the epochs to the log start offset.
@@ -209,9 +209,9 @@ impl Log {
                 // Even a rename can need disk space. If there is none, remove the file immediately.
                 Err(error) if is_disk_full(&error) => {
                     let removed = self.dir.disk.remove_file(&path);
-                    removed.map_err(|source| self.dir.cut_failed("remove", &path, source))?;
+                    removed.map_err(|source| self.dir.change_failed("remove", &path, source))?;
                 }
-                Err(error) => return Err(self.dir.cut_failed("rename", &path, error)),
+                Err(error) => return Err(self.dir.change_failed("rename", &path, error)),
             }
         }
         Ok(())
@@ -236,7 +236,7 @@ impl Log {
             let path = self.file_path(segment.base_offset, names::LOG);
             let opened = self.dir.open(&path, OpenMode::ReadWrite);
             let file = opened.map_err(|source| LogError::io("open", &path, source))?;
-            let (end_bytes, end_offset) = self.find_cut(&*file, &segment, below)?;
+            let (end_bytes, end_offset) = self.find_truncation_point(&*file, &segment, below)?;
             below = segment.base_offset;
             let found = NewEnd { segment, file, end_bytes, end_offset };
             if 0 < end_bytes {
@@ -251,18 +251,27 @@ impl Log {
     ///
     /// This reads headers without a CRC check. A bit that flips during a read must not determine the truncation point,
     /// so two consecutive reads must agree.
-    fn find_cut(&self, file: &dyn DiskFile, segment: &Segment, offset: i64) -> Result<(u64, i64), LogError> {
+    fn find_truncation_point(
+        &self,
+        file: &dyn DiskFile,
+        segment: &Segment,
+        offset: i64,
+    ) -> Result<(u64, i64), LogError> {
         let base_offset = segment.base_offset;
         let failed = |error| self.read_failed(base_offset, error);
-        let file_number = self.view.lock().file_number;
+        let file_generation = self.view.lock().file_generation;
         let find = || {
             // Include the batch before the first removed one, because its end becomes the log end offset.
-            let from =
-                self.position_before(file_number, base_offset, segment.size_bytes, offset.saturating_sub(1))?;
+            let from = self.position_before(
+                file_generation,
+                base_offset,
+                segment.size_bytes,
+                offset.saturating_sub(1),
+            )?;
             find_end(file, from, segment, offset)
         };
         let mut found = find().map_err(failed)?;
-        for _ in 0..CUT_READS_MAX {
+        for _ in 0..TRUNCATION_READS_MAX {
             let before = std::mem::replace(&mut found, find().map_err(failed)?);
             if before == found {
                 return Ok(found);
@@ -273,7 +282,7 @@ impl Log {
     }
 
     /// Truncates the segment that becomes the active one, and its indexes.
-    fn cut_segment(
+    fn truncate_segment(
         &self,
         writer: &mut Writer,
         file: &dyn DiskFile,
@@ -284,12 +293,12 @@ impl Log {
         let base_offset = segment.base_offset;
         let path = self.file_path(base_offset, names::LOG);
         if end_bytes < segment.size_bytes {
-            file.truncate(end_bytes).map_err(|source| self.dir.cut_failed("truncate", &path, source))?;
+            file.truncate(end_bytes).map_err(|source| self.dir.change_failed("truncate", &path, source))?;
             // Sync, so that a power loss cannot bring back truncated batches after or between new ones.
             file.sync_data().map_err(|source| self.dir.sync_failed(&path, source))?;
         }
         let relative = segment.relative(end_offset).unwrap_or(0);
-        self.cut_indexes(segment, relative)?;
+        self.truncate_indexes(segment, relative)?;
         segment.size_bytes = end_bytes;
         segment.next_offset = end_offset;
         refresh_max_timestamp(segment, file).map_err(|error| {
@@ -302,26 +311,26 @@ impl Log {
         Ok(())
     }
 
-    fn cut_indexes(&self, segment: &mut Segment, relative_end: u32) -> Result<(), LogError> {
+    fn truncate_indexes(&self, segment: &mut Segment, relative_end: u32) -> Result<(), LogError> {
         let path = self.file_path(segment.base_offset, names::INDEX);
         let index = self.open_index(&path, segment.offset_index.on_disk_count())?;
         segment
             .offset_index
             .truncate(index.as_deref(), |entry: &OffsetEntry| entry.relative_offset < relative_end)
-            .map_err(|source| self.dir.cut_failed("truncate", &path, source))?;
+            .map_err(|source| self.dir.change_failed("truncate", &path, source))?;
         let path = self.file_path(segment.base_offset, names::TIME_INDEX);
         let index = self.open_index(&path, segment.time_index.on_disk_count())?;
         segment
             .time_index
             .truncate(index.as_deref(), |entry: &TimeEntry| entry.relative_offset < relative_end)
-            .map_err(|source| self.dir.cut_failed("truncate", &path, source))?;
+            .map_err(|source| self.dir.change_failed("truncate", &path, source))?;
         let path = self.file_path(segment.base_offset, names::TXN_INDEX);
         let index = self.open_index(&path, segment.txn_index.on_disk_count())?;
         let end_offset = segment.base_offset.saturating_add(i64::from(relative_end));
         segment
             .txn_index
             .truncate(index.as_deref(), |entry: &AbortedTransaction| entry.marker_offset.get() < end_offset)
-            .map_err(|source| self.dir.cut_failed("truncate", &path, source))
+            .map_err(|source| self.dir.change_failed("truncate", &path, source))
     }
 
     fn open_index(
@@ -335,7 +344,7 @@ impl Log {
         match self.dir.open(path, OpenMode::ReadWrite) {
             Ok(file) => Ok(Some(file)),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-            Err(source) => Err(self.dir.cut_failed("open", path, source)),
+            Err(source) => Err(self.dir.change_failed("open", path, source)),
         }
     }
 
@@ -352,7 +361,7 @@ impl Log {
         self.high_watermark.fetch_min(end_offset, Ordering::AcqRel);
         self.recovery_point.fetch_min(end_offset, Ordering::AcqRel);
         if epochs.truncate_from_end(end_offset) {
-            self.store_or_owe_epochs(writer, epochs)?;
+            self.store_or_defer_epochs(writer, epochs)?;
         }
         Ok(())
     }
@@ -361,10 +370,10 @@ impl Log {
     fn producers_at(&self, writer: &mut Writer, end_offset: i64) -> Result<ProducerState, LogError> {
         let mut segments = self.view.lock().segments.clone();
         segments.retain(|segment| segment.base_offset < end_offset);
-        let (mut producers, damaged) =
+        let (mut producers, corrupt) =
             rebuild_producers(&self.dir, &self.partition, &segments, &writer.snapshots, end_offset)?;
         producers.remember(&writer.producers, end_offset);
-        for snapshot in damaged {
+        for snapshot in corrupt {
             writer.snapshots.remove(&snapshot);
         }
         Ok(producers)
@@ -374,17 +383,17 @@ impl Log {
     pub(crate) fn remove_snapshots(
         &self,
         writer: &mut Writer,
-        gone: impl Fn(i64) -> bool,
+        is_removed: impl Fn(i64) -> bool,
     ) -> Result<bool, LogError> {
         let (remove, keep): (BTreeSet<i64>, BTreeSet<i64>) =
-            writer.snapshots.iter().partition(|&&snapshot| gone(snapshot));
+            writer.snapshots.iter().partition(|&&snapshot| is_removed(snapshot));
         writer.snapshots = keep;
         // Recovery would trust snapshots that a power loss brought back.
         writer.dir_unsynced |= !remove.is_empty();
         for &snapshot in &remove {
             let path = self.file_path(snapshot, names::SNAPSHOT);
             let removed = self.dir.disk.remove_file_if_there(&path);
-            removed.map_err(|source| self.dir.cut_failed("remove", &path, source))?;
+            removed.map_err(|source| self.dir.change_failed("remove", &path, source))?;
         }
         Ok(!remove.is_empty())
     }
@@ -394,14 +403,14 @@ impl Log {
 /// offset gap, so the follower refetches that range from the leader.
 fn find_end(file: &dyn DiskFile, from: u64, segment: &Segment, offset: i64) -> Result<(u64, i64), ScanError> {
     let mut walker = BatchWalker::headers(file, from, segment.size_bytes);
-    let mut behind = (from == 0).then_some(segment.base_offset);
+    let mut previous_end = (from == 0).then_some(segment.base_offset);
     while let Some(found) = walker.next_header()? {
         if offset <= found.last_offset() {
-            return Ok((found.position, behind.unwrap_or(offset).min(found.header.base_offset.get())));
+            return Ok((found.position, previous_end.unwrap_or(offset).min(found.header.base_offset.get())));
         }
-        behind = Some(found.last_offset().saturating_add(1));
+        previous_end = Some(found.last_offset().saturating_add(1));
     }
-    Ok((segment.size_bytes, behind.unwrap_or(offset)))
+    Ok((segment.size_bytes, previous_end.unwrap_or(offset)))
 }
 
 /// Recomputes the largest timestamp of a truncated segment from the last time index entry and the batches after it.

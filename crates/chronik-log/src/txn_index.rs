@@ -76,7 +76,7 @@ pub(crate) fn read_entries(file: &dyn DiskFile, range: Range<u32>) -> io::Result
 }
 
 /// A snapshot of one segment's index, so that a search can continue without the view lock.
-struct Part {
+struct SegmentIndex {
     base_offset: i64,
     on_disk_count: u32,
     tail: Vec<AbortedTransaction>,
@@ -122,14 +122,14 @@ impl Log {
     ) -> Result<(ReadResult, Vec<AbortedTransaction>), LogError> {
         let mut attempts_left = ATTEMPTS_MAX;
         loop {
-            let file_number = self.view.lock().file_number;
+            let file_generation = self.view.lock().file_generation;
             let result = self.read_from(request, source)?;
             if result.len_bytes == 0 {
                 return Ok((result, Vec::new()));
             }
-            let found = self.aborted_between(file_number, request.start_offset, result.next_offset);
+            let found = self.aborted_between(file_generation, request.start_offset, result.next_offset);
             // Concurrent compaction may have removed index entries for records that were just read.
-            let is_current = self.view.lock().file_number == file_number;
+            let is_current = self.view.lock().file_generation == file_generation;
             match found {
                 Ok(aborted) if is_current => return Ok((result, aborted)),
                 Err(error) if is_current && error.kind() != io::ErrorKind::NotFound || attempts_left == 0 => {
@@ -146,14 +146,14 @@ impl Log {
 
     pub(crate) fn aborted_between(
         &self,
-        file_number: u64,
+        file_generation: u64,
         from: Offset,
         to: Offset,
     ) -> io::Result<Vec<AbortedTransaction>> {
         let mut search = Search { from, to, found: Vec::new() };
-        for Part { base_offset, on_disk_count, tail } in self.parts_from(from) {
+        for SegmentIndex { base_offset, on_disk_count, tail } in self.indexes_from(from) {
             if on_disk_count > 0 {
-                let file = self.open_file(file_number, base_offset, FileKind::TxnIndex)?;
+                let file = self.open_file(file_generation, base_offset, FileKind::TxnIndex)?;
                 let is_before = |entry: &AbortedTransaction| entry.marker_offset < from;
                 let mut at = partition_point_on_disk(&*file, on_disk_count, is_before)?;
                 while at < on_disk_count {
@@ -176,13 +176,13 @@ impl Log {
     }
 
     /// The non-empty indexes, starting with the segment that contains `from`. Usually there are none.
-    fn parts_from(&self, from: Offset) -> Vec<Part> {
+    fn indexes_from(&self, from: Offset) -> Vec<SegmentIndex> {
         let view = self.view.lock();
         let first = view.segments.partition_point(|segment| segment.next_offset <= from.get());
         let segments = view.segments.get(first..).unwrap_or_default().iter();
         segments
             .filter(|segment| segment.txn_index.len() > 0)
-            .map(|segment| Part {
+            .map(|segment| SegmentIndex {
                 base_offset: segment.base_offset,
                 on_disk_count: segment.txn_index.on_disk_count(),
                 tail: segment.txn_index.unwritten().to_vec(),

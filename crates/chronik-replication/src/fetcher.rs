@@ -41,7 +41,7 @@ pub struct FetchPlan<K> {
 struct Slot {
     position: FetchPosition,
     /// The position last sent to the leader's session.
-    told: Option<FetchPosition>,
+    sent: Option<FetchPosition>,
     /// The end of the partition's backoff.
     resume_at: Option<MonotonicMs>,
 }
@@ -57,7 +57,7 @@ pub struct Fetcher<K> {
     is_in_flight: bool,
     /// The partition that advanced last. The leader fills a response in request order, so a full request starts after
     /// this partition. That keeps fetching fair even without a session.
-    last_moved: Option<K>,
+    last_advanced: Option<K>,
 }
 
 impl<K> Default for Fetcher<K> {
@@ -68,7 +68,7 @@ impl<K> Default for Fetcher<K> {
             session_id: 0,
             session_epoch: INITIAL_EPOCH,
             is_in_flight: false,
-            last_moved: None,
+            last_advanced: None,
         }
     }
 }
@@ -82,13 +82,13 @@ impl<K: Ord + Clone> Fetcher<K> {
     /// Starts following a partition, or resets its position.
     pub fn follow(&mut self, key: K, position: FetchPosition) {
         self.to_forget.remove(&key);
-        let told = self.partitions.get(&key).and_then(|slot| slot.told);
-        self.partitions.insert(key, Slot { position, told, resume_at: None });
+        let sent = self.partitions.get(&key).and_then(|slot| slot.sent);
+        self.partitions.insert(key, Slot { position, sent, resume_at: None });
     }
 
     /// Stops following a partition.
     pub fn stop(&mut self, key: &K) {
-        if self.partitions.remove(key).is_some_and(|slot| slot.told.is_some()) {
+        if self.partitions.remove(key).is_some_and(|slot| slot.sent.is_some()) {
             self.to_forget.insert(key.clone());
         }
     }
@@ -107,7 +107,7 @@ impl<K: Ord + Clone> Fetcher<K> {
 
     /// The position last sent to the leader, to which its response refers.
     pub fn told(&self, key: &K) -> Option<FetchPosition> {
-        self.partitions.get(key).and_then(|slot| slot.told)
+        self.partitions.get(key).and_then(|slot| slot.sent)
     }
 
     /// Updates a partition's position. Ignored if the partition is now followed in another leader epoch.
@@ -116,7 +116,7 @@ impl<K: Ord + Clone> Fetcher<K> {
             && slot.position.current_leader_epoch == position.current_leader_epoch
         {
             if slot.position != position {
-                self.last_moved = Some(key.clone());
+                self.last_advanced = Some(key.clone());
             }
             slot.position = position;
         }
@@ -126,7 +126,7 @@ impl<K: Ord + Clone> Fetcher<K> {
     pub fn asked(&self) -> impl Iterator<Item = K> + '_ {
         self.partitions
             .iter()
-            .filter(|(_, slot)| slot.told == Some(slot.position))
+            .filter(|(_, slot)| slot.sent == Some(slot.position))
             .map(|(key, _)| key.clone())
     }
 
@@ -174,15 +174,15 @@ impl<K: Ord + Clone> Fetcher<K> {
         }
         for (key, slot) in &mut self.partitions {
             if slot.resume_at.is_some() {
-                if slot.told.take().is_some() && !is_full {
+                if slot.sent.take().is_some() && !is_full {
                     plan.forget.push(key.clone());
                 }
-            } else if is_full || slot.told != Some(slot.position) {
-                slot.told = Some(slot.position);
+            } else if is_full || slot.sent != Some(slot.position) {
+                slot.sent = Some(slot.position);
                 plan.fetch.push((key.clone(), slot.position));
             }
         }
-        if let Some(last) = self.last_moved.as_ref().filter(|_| is_full) {
+        if let Some(last) = self.last_advanced.as_ref().filter(|_| is_full) {
             let next = plan.fetch.partition_point(|(key, _)| key <= last);
             plan.fetch.rotate_left(next);
         }
@@ -194,7 +194,7 @@ impl<K: Ord + Clone> Fetcher<K> {
     pub fn answered(&mut self, session_id: i32) {
         self.is_in_flight = false;
         if session_id == 0 {
-            self.begin_anew();
+            self.reset_session();
             return;
         }
         self.session_epoch = if self.session_id == session_id {
@@ -208,15 +208,15 @@ impl<K: Ord + Clone> Fetcher<K> {
     /// Handles a failed request or an unknown session. The next request opens a new session.
     pub fn failed(&mut self) {
         self.is_in_flight = false;
-        self.begin_anew();
+        self.reset_session();
     }
 
-    fn begin_anew(&mut self) {
+    fn reset_session(&mut self) {
         self.session_id = 0;
         self.session_epoch = INITIAL_EPOCH;
         self.to_forget.clear();
         for slot in self.partitions.values_mut() {
-            slot.told = None;
+            slot.sent = None;
         }
     }
 }
@@ -239,7 +239,7 @@ mod tests {
         }
     }
 
-    fn ask(fetcher: &mut Fetcher<u8>, now_ms: u64) -> (i32, i32, Vec<(u8, i64)>, Vec<u8>) {
+    fn request(fetcher: &mut Fetcher<u8>, now_ms: u64) -> (i32, i32, Vec<(u8, i64)>, Vec<u8>) {
         let plan = fetcher.next_request(MonotonicMs(now_ms)).expect("a request is due");
         let fetch = plan.fetch.iter().map(|(key, position)| (*key, position.fetch_offset.get())).collect();
         (plan.session_id, plan.session_epoch, fetch, plan.forget)
@@ -252,23 +252,23 @@ mod tests {
         for key in [1, 2, 3] {
             fetcher.follow(key, at(0));
         }
-        assert_eq!(ask(&mut fetcher, 0), (0, 0, vec![(1, 0), (2, 0), (3, 0)], vec![]));
+        assert_eq!(request(&mut fetcher, 0), (0, 0, vec![(1, 0), (2, 0), (3, 0)], vec![]));
         assert_eq!(fetcher.next_request(MonotonicMs(0)), None, "one at a time");
         fetcher.answered(7);
         fetcher.follow(2, at(5));
-        assert_eq!(ask(&mut fetcher, 0), (7, 1, vec![(2, 5)], vec![]));
+        assert_eq!(request(&mut fetcher, 0), (7, 1, vec![(2, 5)], vec![]));
         fetcher.answered(7);
         fetcher.stop(&1);
         fetcher.delay(&3, MonotonicMs(10));
-        assert_eq!(ask(&mut fetcher, 9), (7, 2, vec![], vec![1, 3]));
+        assert_eq!(request(&mut fetcher, 9), (7, 2, vec![], vec![1, 3]));
         fetcher.answered(7);
         assert_eq!(fetcher.next_resume(), Some(MonotonicMs(10)));
         fetcher.follow(1, at(2));
-        assert_eq!(ask(&mut fetcher, 10), (7, 3, vec![(1, 2), (3, 0)], vec![]));
+        assert_eq!(request(&mut fetcher, 10), (7, 3, vec![(1, 2), (3, 0)], vec![]));
         fetcher.failed();
-        assert_eq!(ask(&mut fetcher, 10), (0, 0, vec![(1, 2), (2, 5), (3, 0)], vec![]));
+        assert_eq!(request(&mut fetcher, 10), (0, 0, vec![(1, 2), (2, 5), (3, 0)], vec![]));
         fetcher.answered(0);
-        assert_eq!(ask(&mut fetcher, 10).1, 0, "without a session every request is a full fetch");
+        assert_eq!(request(&mut fetcher, 10).1, 0, "without a session every request is a full fetch");
     }
 
     #[test]
@@ -276,16 +276,16 @@ mod tests {
         let mut fetcher = Fetcher::new();
         fetcher.follow(1, at(3));
         fetcher.follow(2, at(3));
-        ask(&mut fetcher, 0);
+        request(&mut fetcher, 0);
         fetcher.answered(7);
         fetcher.stop(&1);
         fetcher.follow(1, at(3));
-        assert_eq!(ask(&mut fetcher, 0), (7, 1, vec![(1, 3)], vec![]));
+        assert_eq!(request(&mut fetcher, 0), (7, 1, vec![(1, 3)], vec![]));
         fetcher.answered(7);
         fetcher.delay(&1, MonotonicMs(5));
         fetcher.delay(&2, MonotonicMs(6));
         assert_eq!(fetcher.next_request(MonotonicMs(4)), None, "all partitions are paused");
-        assert_eq!(ask(&mut fetcher, 5), (7, 2, vec![], vec![2]));
+        assert_eq!(request(&mut fetcher, 5), (7, 2, vec![], vec![2]));
     }
 
     #[test]
@@ -296,7 +296,7 @@ mod tests {
         }
         // Each response has space for only the first two partitions of the request.
         let mut serve = || {
-            let (_, _, fetch, _) = ask(&mut fetcher, 0);
+            let (_, _, fetch, _) = request(&mut fetcher, 0);
             for (key, offset) in &fetch[..2] {
                 fetcher.moved(key, at(offset + 1));
             }
@@ -310,7 +310,7 @@ mod tests {
         assert_eq!(serve(), [3, 4, 1, 2]);
         assert_eq!(serve(), [1, 2, 3, 4]);
         fetcher.stop(&2);
-        assert_eq!(ask(&mut fetcher, 0).2, [(3, 1), (4, 1), (1, 2)]);
+        assert_eq!(request(&mut fetcher, 0).2, [(3, 1), (4, 1), (1, 2)]);
     }
 
     #[test]

@@ -8,7 +8,7 @@ pub const BACKOFF_MS: u64 = 100;
 
 /// The backoff if the leader does not know the follower's leader epoch yet. It is short because all nodes learn of a
 /// new leader at about the same time, usually within a millisecond, and producers wait until the followers fetch.
-pub const NEWS_BACKOFF_MS: u64 = 2;
+pub const UNKNOWN_EPOCH_BACKOFF_MS: u64 = 2;
 
 /// The backoff after a storage error on the leader or the follower.
 pub const STORAGE_BACKOFF_MS: u64 = 1_000;
@@ -66,38 +66,38 @@ pub enum Step {
 
 /// Decides how to handle the response to a fetch from `fetched_from`. If that is no longer the log end offset, the
 /// response is stale and is ignored.
-pub fn next_step(log: &dyn OwnLog, fetched_from: Offset, answer: &Answer) -> Step {
+pub fn next_step(log: &dyn OwnLog, fetched_from: Offset, response: &Answer) -> Step {
     let end = log.log_end_offset();
     if fetched_from != end {
         return Step::Wait { delay_ms: 0 };
     }
-    if answer.error == ErrorCode::OffsetOutOfRange {
+    if response.error == ErrorCode::OffsetOutOfRange {
         // The leader compares epochs first. So either its log starts beyond the end of this one, or this one is empty
         // and starts beyond the leader's end.
-        if answer.log_start_offset < Offset::ZERO || answer.log_start_offset == end {
+        if response.log_start_offset < Offset::ZERO || response.log_start_offset == end {
             return Step::Wait { delay_ms: BACKOFF_MS };
         }
-        if end < answer.log_start_offset || log.log_start_offset() == end {
-            return Step::StartAt(answer.log_start_offset);
+        if end < response.log_start_offset || log.log_start_offset() == end {
+            return Step::StartAt(response.log_start_offset);
         }
         // Otherwise the leader does not know the last fetched epoch, because no leader ever had it. Records of earlier
         // epochs may still be valid.
         let before = log.last_record_epoch().and_then(|epoch| epoch.get().checked_sub(1)).map(LeaderEpoch);
         return match before.and_then(|epoch| log.epoch_end(epoch)) {
             Some(before) if log.log_start_offset() < before.end_offset => Step::TruncateTo(before.end_offset),
-            Some(_) | None => Step::StartAt(answer.log_start_offset),
+            Some(_) | None => Step::StartAt(response.log_start_offset),
         };
     }
-    if matches!(answer.error, ErrorCode::KafkaStorageError | ErrorCode::CorruptMessage) {
+    if matches!(response.error, ErrorCode::KafkaStorageError | ErrorCode::CorruptMessage) {
         return Step::Wait { delay_ms: STORAGE_BACKOFF_MS };
     }
-    if answer.error == ErrorCode::UnknownLeaderEpoch {
-        return Step::Wait { delay_ms: NEWS_BACKOFF_MS };
+    if response.error == ErrorCode::UnknownLeaderEpoch {
+        return Step::Wait { delay_ms: UNKNOWN_EPOCH_BACKOFF_MS };
     }
-    if !answer.error.is_none() {
+    if !response.error.is_none() {
         return Step::Wait { delay_ms: BACKOFF_MS };
     }
-    let Some(theirs) = answer.diverging else { return Step::Append };
+    let Some(theirs) = response.diverging else { return Step::Append };
     // KIP-279: find the largest epoch that both logs have, and truncate to the smaller of its end offsets. Repeat until
     // the logs agree. This log may have skipped an epoch, so one round is not always enough.
     let target = match log.epoch_end(theirs.leader_epoch) {

@@ -130,42 +130,43 @@ struct Progress {
     /// The broker epoch in the last fetch.
     broker_epoch: Option<BrokerEpoch>,
     /// Whether the last fetch had [`INELIGIBLE_EPOCH`].
-    has_withdrawn: bool,
+    is_self_excluded: bool,
     /// The broker's epoch in the metadata image, while it is active.
     live_epoch: Option<BrokerEpoch>,
     caught_up_at: Option<MonotonicMs>,
     /// The time of the last fetch. If the next fetch starts at `leader_end_at_last_fetch`, the follower was caught up
     /// at this time, however much has been appended since.
     fetched_at: MonotonicMs,
-    leader_end_then: Offset,
+    leader_end_at_last_fetch: Offset,
 }
 
 impl Progress {
     /// The state of a replica that has not fetched yet.
-    fn of(now: MonotonicMs, is_in_sync: bool) -> Self {
+    fn new(now: MonotonicMs, is_in_sync: bool) -> Self {
         Self {
             log_end_offset: None,
             log_start_offset: None,
             broker_epoch: None,
-            has_withdrawn: false,
+            is_self_excluded: false,
             live_epoch: None,
             caught_up_at: is_in_sync.then_some(now),
             fetched_at: now,
-            leader_end_then: Offset(i64::MAX),
+            leader_end_at_last_fetch: Offset(i64::MAX),
         }
     }
 
     /// Whether the replica fetches with the epoch of its broker's active registration. A replica must not join the ISR
     /// if it is fenced, is shutting down, or fetches for an earlier incarnation of its broker (KIP-841, KIP-903).
     fn is_eligible(&self) -> bool {
-        !self.has_withdrawn
-            && self.live_epoch.is_some_and(|live| self.broker_epoch.is_none_or(|told| told == live))
+        !self.is_self_excluded
+            && self.live_epoch.is_some_and(|live| self.broker_epoch.is_none_or(|reported| reported == live))
     }
 
     /// Whether a fetch comes from an earlier incarnation of the broker than the latest known one. Later incarnations
     /// have larger epochs.
     fn is_before(&self, broker_epoch: Option<BrokerEpoch>) -> bool {
-        broker_epoch.is_some_and(|told| told < self.broker_epoch.max(self.live_epoch).unwrap_or(told))
+        broker_epoch
+            .is_some_and(|reported| reported < self.broker_epoch.max(self.live_epoch).unwrap_or(reported))
     }
 }
 
@@ -205,7 +206,7 @@ impl Leader {
         let others = term.replicas.iter().filter(|replica| **replica != node);
         let followers = others
             .map(|replica| {
-                let mut progress = Progress::of(now, term.isr.contains(replica));
+                let mut progress = Progress::new(now, term.isr.contains(replica));
                 progress.live_epoch = membership.live_epoch(*replica);
                 (*replica, progress)
             })
@@ -282,7 +283,7 @@ impl Leader {
     }
 
     /// Whether a proposal is in flight.
-    pub fn is_changing(&self) -> bool {
+    pub fn has_pending_proposal(&self) -> bool {
         self.pending.is_some()
     }
 
@@ -326,8 +327,8 @@ impl Leader {
     /// Applies new settings.
     pub fn configure(&mut self, now: MonotonicMs, settings: LeaderSettings) -> Effects {
         self.settings = settings;
-        let propose = self.settle();
-        Effects { propose, ..self.advanced(now) }
+        let propose = self.propose_if_due();
+        Effects { propose, ..self.advance_high_watermark(now) }
     }
 
     /// Handles brokers that became active or inactive.
@@ -338,17 +339,17 @@ impl Leader {
                 // However briefly the broker was offline, it may lack records that were committed in that time. Do not
                 // wait for it until it has caught up again.
                 progress.caught_up_at = None;
-                progress.leader_end_then = Offset(i64::MAX);
+                progress.leader_end_at_last_fetch = Offset(i64::MAX);
             }
             progress.live_epoch = live_epoch;
         }
-        self.advanced(now)
+        self.advance_high_watermark(now)
     }
 
     /// Handles an append to the leader's log. If the topic requires a sync, call this after the sync.
     pub fn appended(&mut self, now: MonotonicMs, log_end_offset: Offset) -> Effects {
         self.log_end_offset = self.log_end_offset.max(log_end_offset);
-        self.advanced(now)
+        self.advance_high_watermark(now)
     }
 
     /// Handles a follower's fetch. Ignores a fetch from a node that is not a replica. Also ignores a delayed fetch from
@@ -358,36 +359,36 @@ impl Leader {
         let Some(progress) = self.followers.get_mut(&fetch.node) else { return Effects::default() };
         if fetch.broker_epoch == Some(INELIGIBLE_EPOCH) {
             // The fetch names no incarnation, so it acknowledges nothing. DeleteRecords still waits for this replica's log start.
-            progress.has_withdrawn = true;
+            progress.is_self_excluded = true;
             progress.caught_up_at = None;
-            progress.leader_end_then = Offset(i64::MAX);
+            progress.leader_end_at_last_fetch = Offset(i64::MAX);
             progress.log_start_offset = Some(fetch.log_start_offset);
-            return self.advanced(now);
+            return self.advance_high_watermark(now);
         }
         if progress.is_before(fetch.broker_epoch) {
             return Effects::default();
         }
-        progress.has_withdrawn = false;
+        progress.is_self_excluded = false;
         if fetch.fetch_offset >= leader_end {
             progress.caught_up_at = progress.caught_up_at.max(Some(now));
-        } else if fetch.fetch_offset >= progress.leader_end_then {
+        } else if fetch.fetch_offset >= progress.leader_end_at_last_fetch {
             progress.caught_up_at = progress.caught_up_at.max(Some(progress.fetched_at));
         }
         progress.log_end_offset = Some(fetch.fetch_offset);
         progress.log_start_offset = Some(fetch.log_start_offset);
         progress.broker_epoch = fetch.broker_epoch;
         progress.fetched_at = now;
-        progress.leader_end_then = leader_end;
+        progress.leader_end_at_last_fetch = leader_end;
         let propose = self.expand(fetch.node);
-        Effects { propose, ..self.advanced(now) }
+        Effects { propose, ..self.advance_high_watermark(now) }
     }
 
     /// Proposes to remove lagging replicas from the ISR, or repeats a proposal that is still needed. Call this at least
     /// twice per `replica.lag.time.max.ms`.
     pub fn check(&mut self, now: MonotonicMs) -> Effects {
-        let mut effects = self.advanced(now);
+        let mut effects = self.advance_high_watermark(now);
         if self.pending.is_none() {
-            effects.propose = self.shrink(now).or_else(|| self.settle());
+            effects.propose = self.shrink(now).or_else(|| self.propose_if_due());
         }
         effects
     }
@@ -399,20 +400,20 @@ impl Leader {
             return Effects::default();
         }
         self.partition_epoch = term.partition_epoch;
-        self.take_replicas(now, term);
+        self.update_replicas(now, term);
         self.isr = in_order(&self.replicas, &term.isr);
         self.elr = in_order(&self.replicas, &term.elr);
         self.is_recovering = term.is_recovering;
         // A pending proposal expected an older partition epoch. So it either was this change or can never take effect.
         self.pending = None;
         // The controller may have filled the ELR based on a larger minimum ISR.
-        let propose = self.settle();
-        Effects { propose, ..self.advanced(now) }
+        let propose = self.propose_if_due();
+        Effects { propose, ..self.advance_high_watermark(now) }
     }
 
     /// Applies a change to the set or order of replicas. Keeps the progress of the remaining replicas; that of new ones
     /// is unknown.
-    fn take_replicas(&mut self, now: MonotonicMs, term: &LeaderTerm) {
+    fn update_replicas(&mut self, now: MonotonicMs, term: &LeaderTerm) {
         self.copying.clone_from(&term.copying);
         if self.replicas == term.replicas {
             return;
@@ -420,7 +421,7 @@ impl Leader {
         self.replicas.clone_from(&term.replicas);
         self.followers.retain(|node, _| term.replicas.contains(node));
         for node in term.replicas.iter().filter(|node| **node != self.node) {
-            self.followers.entry(*node).or_insert_with(|| Progress::of(now, term.isr.contains(node)));
+            self.followers.entry(*node).or_insert_with(|| Progress::new(now, term.isr.contains(node)));
         }
     }
 
@@ -429,7 +430,7 @@ impl Leader {
     pub fn refused(&mut self, now: MonotonicMs, partition_epoch: PartitionEpoch) -> Effects {
         if self.pending.as_ref().is_some_and(|pending| pending.partition_epoch == partition_epoch) {
             self.pending = None;
-            return self.advanced(now);
+            return self.advance_high_watermark(now);
         }
         Effects::default()
     }
@@ -441,7 +442,11 @@ impl Leader {
     }
 
     fn expand(&mut self, node: NodeId) -> Option<IsrProposal> {
-        if self.pending.is_some() || self.is_recovering || self.isr.contains(&node) || !self.may_enter(node) {
+        if self.pending.is_some()
+            || self.is_recovering
+            || self.isr.contains(&node)
+            || !self.may_join_isr(node)
+        {
             return None;
         }
         let mut isr = self.isr.clone();
@@ -450,7 +455,7 @@ impl Leader {
     }
 
     /// A replica may join the ISR once it has all records committed by this leader and earlier ones.
-    fn may_enter(&self, node: NodeId) -> bool {
+    fn may_join_isr(&self, node: NodeId) -> bool {
         self.followers.get(&node).is_some_and(|progress| {
             progress.is_eligible()
                 && progress
@@ -477,7 +482,7 @@ impl Leader {
 
     /// Proposes to end the recovery, or to clear the ELR once the ISR meets the minimum. No replica joins the ISR until
     /// the metadata log has the former, and the high watermark does not advance until it has the latter.
-    fn settle(&mut self) -> Option<IsrProposal> {
+    fn propose_if_due(&mut self) -> Option<IsrProposal> {
         if self.is_recovering && self.pending.is_none() {
             return Some(self.propose(self.isr.clone(), IsrCause::Recovered));
         }
@@ -512,7 +517,7 @@ impl Leader {
     }
 
     /// Advances the high watermark as far as possible.
-    fn advanced(&mut self, now: MonotonicMs) -> Effects {
+    fn advance_high_watermark(&mut self, now: MonotonicMs) -> Effects {
         // KIP-966: members of the ELR have only the records that were committed when they left the ISR.
         if !self.has_enough_in_sync() || !self.elr.is_empty() {
             return Effects::default();

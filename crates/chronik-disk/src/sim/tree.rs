@@ -196,8 +196,8 @@ impl Tree {
     }
 
     /// Simulates a failed `syncfs`; see [`File::clear_dirty`].
-    pub(super) fn forget_dirty(&mut self) {
-        self.files_mut().for_each(File::forget_dirty);
+    pub(super) fn clear_dirty(&mut self) {
+        self.files_mut().for_each(File::clear_dirty);
     }
 
     fn files_mut(&mut self) -> impl Iterator<Item = &mut File> {
@@ -245,7 +245,7 @@ impl Tree {
     }
 
     /// Frees the inodes that are unreachable both now and after a power loss.
-    pub(super) fn forget_unreachable(&mut self) {
+    pub(super) fn free_unreachable(&mut self) {
         let mut reachable = BTreeSet::from([ROOT]);
         let mut todo = vec![ROOT];
         while let Some(id) = todo.pop() {
@@ -272,7 +272,7 @@ impl Tree {
         while let Some(id) = todo.pop() {
             match self.inodes.get(&id) {
                 Some(Inode::Dir(names)) => todo.extend(names.values()),
-                Some(Inode::File(file)) => used_bytes += file.held_bytes(),
+                Some(Inode::File(file)) => used_bytes += file.allocated_bytes(),
                 None => {}
             }
         }
@@ -280,7 +280,7 @@ impl Tree {
     }
 
     /// Releases all reserved space.
-    pub(super) fn forget_reserved(&mut self) {
+    pub(super) fn release_reservations(&mut self) {
         for inode in self.inodes.values_mut() {
             if let Inode::File(file) = inode {
                 (file.reserved_bytes, file.durable_reserved_bytes) = (0, 0);
@@ -289,17 +289,17 @@ impl Tree {
     }
 
     /// Undoes all reversible corruption.
-    pub(super) fn restore(&mut self) {
+    pub(super) fn revert_corruption(&mut self) {
         for inode in self.inodes.values_mut() {
             if let Inode::File(file) = inode {
-                file.rot.clear();
+                file.flipped_bits.clear();
             }
         }
     }
 
     /// Whether any file has reversible corruption, including deleted files that a power loss could bring back.
-    pub(super) fn is_rotten(&self) -> bool {
-        self.inodes.values().any(|inode| matches!(inode, Inode::File(file) if !file.rot.is_empty()))
+    pub(super) fn has_reversible_corruption(&self) -> bool {
+        self.inodes.values().any(|inode| matches!(inode, Inode::File(file) if !file.flipped_bits.is_empty()))
     }
 
     fn add(&mut self, inode: Inode) -> InodeId {
@@ -367,7 +367,7 @@ pub(super) struct File {
     /// The sectors that the next sync will make durable.
     dirty: BTreeSet<usize>,
     /// Bit masks by position. Reads return these bits flipped until the byte is rewritten.
-    rot: BTreeMap<usize, u8>,
+    flipped_bits: BTreeMap<usize, u8>,
     /// The length up to which space is reserved. It matters only if it exceeds the file's length.
     reserved_bytes: u64,
     /// The reservation that is guaranteed to survive a power loss.
@@ -380,7 +380,7 @@ impl File {
     }
 
     /// The disk space that the file occupies, including its reservation.
-    pub(super) fn held_bytes(&self) -> u64 {
+    pub(super) fn allocated_bytes(&self) -> u64 {
         self.reserved_bytes.max(self.contents.len() as u64)
     }
 
@@ -396,7 +396,7 @@ impl File {
         for (target, source) in buffer.iter_mut().zip(available) {
             *target = *source;
         }
-        for (position, mask) in self.rot.range(start..start.saturating_add(count)) {
+        for (position, mask) in self.flipped_bits.range(start..start.saturating_add(count)) {
             if let Some(byte) = buffer.get_mut(position - start) {
                 *byte ^= mask;
             }
@@ -417,7 +417,7 @@ impl File {
         if let Some(target) = self.contents.get_mut(start..end) {
             target.copy_from_slice(bytes);
         }
-        self.rot.retain(|position, _| !(start..end).contains(position));
+        self.flipped_bits.retain(|position, _| !(start..end).contains(position));
         // A gap between the old end and the write is dirty too.
         self.mark_dirty(start.min(old_len), end);
         Ok(())
@@ -432,7 +432,7 @@ impl File {
         if len <= old_len {
             self.reserved_bytes = 0;
         }
-        self.rot.retain(|position, _| *position < len);
+        self.flipped_bits.retain(|position, _| *position < len);
         self.mark_dirty(len.min(old_len), len.max(old_len));
         Ok(())
     }
@@ -446,7 +446,7 @@ impl File {
     }
 
     /// Simulates a failed sync: reads still return the data, but no later sync writes it.
-    pub(super) fn forget_dirty(&mut self) {
+    pub(super) fn clear_dirty(&mut self) {
         self.dirty.clear();
     }
 
@@ -469,7 +469,7 @@ impl File {
             }
         }
         self.contents = self.durable.clone();
-        self.rot.retain(|position, _| *position < len);
+        self.flipped_bits.retain(|position, _| *position < len);
         if self.reserved_bytes != self.durable_reserved_bytes && random.chance(2) {
             self.reserved_bytes = self.durable_reserved_bytes;
         }
@@ -485,11 +485,11 @@ impl File {
         Ok(())
     }
 
-    pub(super) fn rot(&mut self, position: usize, mask: u8) -> io::Result<()> {
+    pub(super) fn corrupt_reversibly(&mut self, position: usize, mask: u8) -> io::Result<()> {
         if self.contents.len() <= position {
             return Err(io::ErrorKind::InvalidInput.into());
         }
-        self.rot.insert(position, mask);
+        self.flipped_bits.insert(position, mask);
         Ok(())
     }
 

@@ -8,7 +8,7 @@ use crate::{LogConfig, LogError};
 
 /// The range of a log that can be cleaned now.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Dirt {
+pub(super) struct CleanableRange {
     /// The offset below which the log is already clean.
     pub(super) first_dirty_offset: i64,
     /// The base offset of the first segment that may not be cleaned yet.
@@ -24,7 +24,7 @@ pub(super) struct Dirt {
     pub(super) is_unfinished: bool,
 }
 
-impl Dirt {
+impl CleanableRange {
     /// Whether the log needs cleaning.
     pub(super) fn is_due(&self, config: &LogConfig) -> bool {
         (self.is_overdue && self.dirty_bytes > 0)
@@ -35,7 +35,7 @@ impl Dirt {
 
 impl Log {
     /// Computes the cleanable range. Returns `None` if no segment can be cleaned.
-    pub(super) fn dirt(&self, config: &LogConfig, now: Now) -> Option<Dirt> {
+    pub(super) fn cleanable_range(&self, config: &LogConfig, now: Now) -> Option<CleanableRange> {
         let first_dirty_offset = self.first_dirty_offset(config);
         let stable = self.first_unstable_offset().map_or(i64::MAX, chronik_types::Offset::get);
         let stable = stable.min(self.high_watermark().get());
@@ -69,7 +69,7 @@ impl Log {
         });
         let is_unfinished = self.log_start_offset().get() < first_dirty_offset
             && cleanable().find(is_dirty).is_some_and(|segment| segment.base_offset < first_dirty_offset);
-        (total_bytes > 0).then(|| Dirt {
+        (total_bytes > 0).then(|| CleanableRange {
             first_dirty_offset,
             upper_bound,
             dirty_bytes,
@@ -120,8 +120,8 @@ impl Log {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "the ratio does not need full precision")]
-fn ratio(part: u64, whole: u64) -> f64 {
-    part as f64 / whole as f64
+fn ratio(part: u64, is_complete: u64) -> f64 {
+    part as f64 / is_complete as f64
 }
 
 /// The maximum number of segments merged into one in a pass. This keeps the swap short; later passes merge further.

@@ -45,7 +45,7 @@ pub(super) enum Filtered {
     /// The batch is replaced by this one.
     Rewritten(BytesMut),
     /// The batch is removed.
-    Gone,
+    Removed,
 }
 
 /// The state of a pass that batches are filtered against.
@@ -90,9 +90,9 @@ impl Filter<'_> {
         let mut kept = Vec::new();
         let mut has_tombstones = false;
         while let Some(record) = records.next_record()? {
-            let stays = is_control || self.stays(&record, is_due);
-            has_tombstones |= stays && record.value.is_none();
-            kept.push(stays);
+            let is_retained = is_control || self.is_retained(&record, is_due);
+            has_tombstones |= is_retained && record.value.is_none();
+            kept.push(is_retained);
         }
         if !kept.contains(&true) {
             return Ok(self.without_records(header));
@@ -114,16 +114,16 @@ impl Filter<'_> {
         }
         let mut builder = BatchBuilder::with_capacity(options, batch.len());
         let mut records = RecordIter::new(batch, INFLATED_BYTES_MAX)?;
-        for stays in kept {
+        for is_retained in kept {
             let Some(record) = records.next_record()? else { break };
-            if stays {
+            if is_retained {
                 builder.append_record(&record)?;
             }
         }
         Ok(Filtered::Rewritten(builder.finish_at(last_offset)?))
     }
 
-    fn stays(&self, record: &Record<'_>, horizon_is_due: bool) -> bool {
+    fn is_retained(&self, record: &Record<'_>, horizon_is_due: bool) -> bool {
         let offset = record.offset.get();
         if self.latest_offset < offset {
             return true;
@@ -136,7 +136,7 @@ impl Filter<'_> {
 
     fn without_records(&self, header: &BatchHeader) -> Filtered {
         if !self.keeps_empty(header) {
-            return Filtered::Gone;
+            return Filtered::Removed;
         }
         if header.record_count == 0 { Filtered::Verbatim } else { Filtered::Rewritten(empty_batch(header)) }
     }

@@ -36,7 +36,7 @@ impl KeyMap {
         // At least one slot stays empty, so that every probe terminates.
         let len_max = usize::try_from(len_max).unwrap_or(usize::MAX);
         let len_max = len_max.min(portion(slots_max, load_factor).min(slots_max - 1)).max(1);
-        let slot_count = stretched(len_max, load_factor).clamp(len_max + 1, slots_max.max(len_max + 1));
+        let slot_count = slots_for(len_max, load_factor).clamp(len_max + 1, slots_max.max(len_max + 1));
         Self { words: vec![0; slot_count * WORDS], slot_count, len: 0, len_max, secret }
     }
 
@@ -112,7 +112,7 @@ fn portion(count: usize, share: f64) -> usize {
     clippy::cast_sign_loss,
     reason = "the result is rounded anyway"
 )]
-fn stretched(len: usize, load_factor: f64) -> usize {
+fn slots_for(len: usize, load_factor: f64) -> usize {
     (len as f64 / load_factor.clamp(0.01, 1.0)).ceil() as usize
 }
 

@@ -34,7 +34,7 @@ use parking_lot::{Mutex, RwLock};
 use crate::stats::add;
 use crate::throttle::Throttle;
 use crate::{Log, LogError, LogManager};
-use choose::Dirt;
+use choose::CleanableRange;
 use pass::{CleanError, Pass};
 pub use replicas::{CompactedOffsetDone, OtherReplicas};
 use replicas::{QUERY_WAIT_MS, RemovalBound, Retained};
@@ -203,7 +203,7 @@ impl Cleaner {
     }
 
     /// Selects the dirtiest log that needs cleaning, and marks it as in progress.
-    fn choose(&self, now: Now) -> Option<(Arc<Log>, Dirt)> {
+    fn choose(&self, now: Now) -> Option<(Arc<Log>, CleanableRange)> {
         let logs = self.manager.logs();
         let mut state = self.state.lock();
         state.deferred.retain(|_, until| now.monotonic < *until);
@@ -213,31 +213,33 @@ impl Cleaner {
         let counters = &self.manager.shared.counters;
         counters.uncleanable_count.store(state.uncleanable.len() as u64, Ordering::Relaxed);
         counters.retaining_count.store(state.retained.len() as u64, Ordering::Relaxed);
-        let mut dirtiest: Option<(Arc<Log>, Dirt)> = None;
+        let mut dirtiest: Option<(Arc<Log>, CleanableRange)> = None;
         for log in logs {
             let config = log.config();
             let partition = log.topic_partition();
-            let is_left_alone = !config.cleanup_policy.compact
+            let is_skipped = !config.cleanup_policy.compact
                 || log.is_unclaimed()
                 || log.check_usable().is_err()
                 || state.in_progress.contains(partition)
                 || state.deferred.contains_key(partition);
-            if is_left_alone {
+            if is_skipped {
                 continue;
             }
             if let Err(error) = log.roll_overdue(&config, now) {
                 tracing::warn!(%partition, %error, "cannot roll the active segment for compaction");
             }
-            let is_removable = |dirt: &Dirt| {
+            let is_removable = |cleanable_range: &CleanableRange| {
                 state.retained.get(partition).is_some_and(|retained| {
                     let bound = retained.bound.as_ref().map_or(0, RemovalBound::offset);
-                    retained.offset < bound.min(dirt.upper_bound)
+                    retained.offset < bound.min(cleanable_range.upper_bound)
                 })
             };
-            let due = log.dirt(&config, now).filter(|dirt| dirt.is_due(&config) || is_removable(dirt));
-            let Some(dirt) = due else { continue };
-            if dirtiest.as_ref().is_none_or(|(_, best)| best.ratio < dirt.ratio) {
-                dirtiest = Some((log, dirt));
+            let due = log
+                .cleanable_range(&config, now)
+                .filter(|cleanable_range| cleanable_range.is_due(&config) || is_removable(cleanable_range));
+            let Some(cleanable_range) = due else { continue };
+            if dirtiest.as_ref().is_none_or(|(_, best)| best.ratio < cleanable_range.ratio) {
+                dirtiest = Some((log, cleanable_range));
             }
         }
         if let Some((log, _)) = &dirtiest {
@@ -286,7 +288,7 @@ impl Cleaner {
     }
 
     /// Records the first expired tombstone or marker that a completed pass retained for another replica.
-    fn note_retained(&self, log: &Log, first_retained: Option<i64>) {
+    fn record_retained(&self, log: &Log, first_retained: Option<i64>) {
         let partition = log.topic_partition();
         let mut state = self.state.lock();
         let Some(offset) = first_retained else {
@@ -370,10 +372,10 @@ impl CleanerWorker {
         if self.cleaner.manager.holds_deletions() {
             return false;
         }
-        let Some((log, dirt)) = self.cleaner.choose(now) else { return false };
+        let Some((log, cleanable_range)) = self.cleaner.choose(now) else { return false };
         let config = log.config();
         let bound = self.cleaner.removal_bound(&log, now.monotonic);
-        match Pass::begin(Arc::clone(&log), config, dirt, bound, options, now) {
+        match Pass::begin(Arc::clone(&log), config, cleanable_range, bound, options, now) {
             Ok(pass) => self.pass = Some(pass),
             Err(error) => self.cleaner.release(&log, now, Err(&error)),
         }
@@ -383,7 +385,7 @@ impl CleanerWorker {
     /// Completes a pass by persisting the offset up to which the log is clean.
     fn finish(&self, pass: &Pass, now: Now) {
         let log = &pass.log;
-        log.finish_clean(pass.cut_count, pass.end_offset());
+        log.finish_clean(pass.truncation_count, pass.end_offset());
         let written = self.cleaner.manager.write_cleaner_offsets(&log.dir);
         if let Err(error) = written {
             tracing::warn!(partition = %log.topic_partition(), %error, "cannot write the cleaner checkpoint; will retry");
@@ -396,7 +398,7 @@ impl CleanerWorker {
             freed_bytes = pass.replaced_bytes,
             "cleaned the log"
         );
-        self.cleaner.note_retained(log, pass.first_retained);
+        self.cleaner.record_retained(log, pass.first_retained);
         self.cleaner.release(log, now, Ok(()));
     }
 }

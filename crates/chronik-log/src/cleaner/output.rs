@@ -7,7 +7,7 @@ use chronik_protocol::records::BatchHeader;
 
 use crate::index::encode_all;
 use crate::log::Log;
-use crate::segment::{BatchFacts, SEGMENT_BYTES_MAX, Segment};
+use crate::segment::{BatchSummary, SEGMENT_BYTES_MAX, Segment};
 use crate::{LogError, names};
 
 /// The size of the write buffer.
@@ -35,7 +35,7 @@ impl Output {
     /// Creates the segment that will replace `first` and the rest of its group.
     pub(super) fn create(log: &Log, first: &Segment, index_interval_bytes: u64) -> Result<Self, LogError> {
         // Keep the log from being closed: after that, its directory name may belong to another log.
-        let _reshaping = log.reshaping.lock();
+        let _segments_lock = log.segments_lock.lock();
         log.check_usable()?;
         let path = cleaned_path(log, first.base_offset, names::LOG);
         let create = || {
@@ -63,7 +63,7 @@ impl Output {
         header: &BatchHeader,
         batch: &[u8],
     ) -> Result<Option<u64>, LogError> {
-        let facts = BatchFacts {
+        let facts = BatchSummary {
             base_offset: header.base_offset.get(),
             last_offset: header.last_offset().map_or(i64::MAX, chronik_types::Offset::get),
             max_timestamp: header.max_timestamp.get(),
@@ -130,7 +130,7 @@ impl Output {
 
 fn write_index(log: &Log, base_offset: i64, extension: &str, entries: &[u8]) -> Result<(), LogError> {
     // As in `create`.
-    let _reshaping = log.reshaping.lock();
+    let _segments_lock = log.segments_lock.lock();
     log.check_usable()?;
     let path = cleaned_path(log, base_offset, extension);
     let write = || {
@@ -148,7 +148,7 @@ pub(super) fn cleaned_path(log: &Log, base_offset: i64, extension: &str) -> std:
 
 /// Removes the files of an abandoned cleaned segment.
 pub(super) fn discard(log: &Log, base_offset: i64) {
-    let _reshaping = log.reshaping.lock();
+    let _segments_lock = log.segments_lock.lock();
     if log.check_usable().is_err() {
         return;
     }

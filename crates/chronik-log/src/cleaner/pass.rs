@@ -15,12 +15,12 @@ use chronik_protocol::records::{BatchError, BatchHeader, RecordIter};
 use chronik_types::{Now, Offset};
 
 use super::CleanerOptions;
-use super::choose::{Dirt, group};
+use super::choose::{CleanableRange, group};
 use super::filter::{Filter, FilterError, Filtered, INFLATED_BYTES_MAX};
 use super::key_map::KeyMap;
 use super::output::{Output, discard};
 use super::replicas::RemovalBound;
-use super::transactions::{AbortedTransactions, ExpectedMarkers, MetTransactions, control_type};
+use super::transactions::{AbortedTransactions, ExpectedMarkers, SeenTransactions, control_type};
 use crate::log::Log;
 use crate::producer_state::LastBatches;
 use crate::scan::{BatchWalker, SavedWalk, ScanError};
@@ -88,8 +88,8 @@ pub(super) struct Pass {
     pub(super) log: Arc<Log>,
     config: Arc<LogConfig>,
     started: Now,
-    dirt: Dirt,
-    pub(super) cut_count: u64,
+    cleanable_range: CleanableRange,
+    pub(super) truncation_count: u64,
     /// The segments below the upper bound, as they were when the pass began.
     segments: Vec<Segment>,
     /// The segment that is being read.
@@ -101,7 +101,7 @@ pub(super) struct Pass {
     reader: Option<Reader>,
     map: KeyMap,
     expected_markers: ExpectedMarkers,
-    met_transactions: MetTransactions,
+    seen_transactions: SeenTransactions,
     /// The last offset that the map covers.
     latest_offset: i64,
     removal_bound: RemovalBound,
@@ -120,24 +120,28 @@ impl Pass {
     pub(super) fn begin(
         log: Arc<Log>,
         config: Arc<LogConfig>,
-        dirt: Dirt,
+        cleanable_range: CleanableRange,
         removal_bound: RemovalBound,
         options: &CleanerOptions,
         now: Now,
     ) -> Result<Self, CleanError> {
-        log.sync_up_to(Offset(dirt.upper_bound).max(log.high_watermark()))?;
-        let (cut_count, segments): (u64, Vec<Segment>) = {
+        log.sync_up_to(Offset(cleanable_range.upper_bound).max(log.high_watermark()))?;
+        let (truncation_count, segments): (u64, Vec<Segment>) = {
             let view = log.view.lock();
-            let below = view.segments.iter().take_while(|segment| segment.base_offset < dirt.upper_bound);
-            (view.cut_count, below.cloned().collect())
+            let below =
+                view.segments.iter().take_while(|segment| segment.base_offset < cleanable_range.upper_bound);
+            (view.truncation_count, below.cloned().collect())
         };
-        let at = segments.partition_point(|segment| segment.next_offset <= dirt.first_dirty_offset);
+        let at =
+            segments.partition_point(|segment| segment.next_offset <= cleanable_range.first_dirty_offset);
         // The number of offsets bounds the number of keys.
         let offset_count: u64 = segments
             .iter()
             .skip(at)
             .map(|segment| {
-                segment.next_offset.saturating_sub(segment.base_offset.max(dirt.first_dirty_offset))
+                segment
+                    .next_offset
+                    .saturating_sub(segment.base_offset.max(cleanable_range.first_dirty_offset))
             })
             .map(|count| u64::try_from(count).unwrap_or(0))
             .sum();
@@ -151,17 +155,17 @@ impl Pass {
             log,
             config,
             started: now,
-            dirt,
-            cut_count,
+            cleanable_range,
+            truncation_count,
             segments,
             at,
             first_unwritten: 0,
-            next_offset: dirt.first_dirty_offset,
+            next_offset: cleanable_range.first_dirty_offset,
             reader: None,
             map,
             expected_markers: ExpectedMarkers::default(),
-            met_transactions: MetTransactions::default(),
-            latest_offset: dirt.upper_bound.saturating_sub(1),
+            seen_transactions: SeenTransactions::default(),
+            latest_offset: cleanable_range.upper_bound.saturating_sub(1),
             removal_bound,
             first_retained: None,
             phase: Phase::Index,
@@ -173,7 +177,7 @@ impl Pass {
 
     /// The offset up to which the log is clean once the pass is done.
     pub(super) fn end_offset(&self) -> i64 {
-        self.latest_offset.saturating_add(1).max(self.dirt.first_dirty_offset)
+        self.latest_offset.saturating_add(1).max(self.cleanable_range.first_dirty_offset)
     }
 
     /// Bytes of the key map.
@@ -239,7 +243,7 @@ impl Pass {
     fn check_unchanged(&self) -> Result<(), CleanError> {
         let unchanged = self.log.check_usable().is_ok()
             && self.log.config().cleanup_policy.compact
-            && self.log.view.lock().cut_count == self.cut_count;
+            && self.log.view.lock().truncation_count == self.truncation_count;
         if unchanged { Ok(()) } else { Err(CleanError::Changed) }
     }
 
@@ -275,8 +279,8 @@ impl Pass {
                 let is_aborted = reader.aborted.contains(header);
                 self.expected_markers.data(header, is_aborted);
                 if !is_aborted {
-                    full_at =
-                        index_keys(&mut self.map, batch, self.dirt.first_dirty_offset).map_err(failed)?;
+                    full_at = index_keys(&mut self.map, batch, self.cleanable_range.first_dirty_offset)
+                        .map_err(failed)?;
                 }
             }
             self.next_offset = found.last_offset().saturating_add(1);
@@ -310,14 +314,14 @@ impl Pass {
         }
         groups.reverse();
         self.reader = None;
-        self.met_transactions = MetTransactions::default();
+        self.seen_transactions = SeenTransactions::default();
         self.first_retained = None;
         self.phase = Phase::Rewrite { groups, current: None };
     }
 
     /// The base offset of the segment at `at`, or of the first one that is not cleaned.
     fn next_base(&self, at: usize) -> i64 {
-        self.segments.get(at).map_or(self.dirt.upper_bound, |segment| segment.base_offset)
+        self.segments.get(at).map_or(self.cleanable_range.upper_bound, |segment| segment.base_offset)
     }
 
     /// Continues the rewrite. Returns true once all groups are written and swapped in.
@@ -335,7 +339,7 @@ impl Pass {
             return Ok(false);
         };
         if self.at == rewriting.range.end {
-            self.put_in_place(now, *rewriting)?;
+            self.swap_in(now, *rewriting)?;
             self.first_unwritten = self.at;
             return Ok(false);
         }
@@ -356,7 +360,7 @@ impl Pass {
         let mut filter = Filter {
             map: &self.map,
             latest_offset: self.latest_offset,
-            upper_bound: self.dirt.upper_bound,
+            upper_bound: self.cleanable_range.upper_bound,
             now_ms: self.started.wall.get(),
             delete_retention_ms: self.config.delete_retention_ms,
             last_batches: &rewriting.last_batches,
@@ -377,9 +381,9 @@ impl Pass {
             let failed = |source| batch_failed(log, base_offset, found.position, source);
             let is_discardable = if header.attributes.is_control() {
                 let control_type = control_type(batch).map_err(|error| failed(error.into()))?;
-                self.met_transactions.control(header, control_type)
+                self.seen_transactions.control(header, control_type)
             } else {
-                self.met_transactions.data(header);
+                self.seen_transactions.data(header);
                 reader.aborted.contains(header)
             };
             if !is_discardable && let Some(abort) = reader.aborted.ended_by(header) {
@@ -393,7 +397,7 @@ impl Pass {
                     let header = BatchHeader::parse(&batch).map_err(|error| failed(error.into()))?;
                     rewriting.output.push(&self.log, &header, &batch)?
                 }
-                Filtered::Gone => {
+                Filtered::Removed => {
                     rewriting.output.changed = true;
                     Some(0)
                 }
@@ -416,7 +420,7 @@ impl Pass {
     }
 
     /// Finishes a group and swaps its cleaned segment in.
-    fn put_in_place(&mut self, now: Now, rewriting: Rewriting) -> Result<(), CleanError> {
+    fn swap_in(&mut self, now: Now, rewriting: Rewriting) -> Result<(), CleanError> {
         let Rewriting { range, output, .. } = rewriting;
         let base_offset = output.segment.base_offset;
         let replaced = self.segments.get(range.clone()).unwrap_or_default();
@@ -429,7 +433,8 @@ impl Pass {
         let end_offset = self.next_base(range.end);
         let outcome = output.finish(&self.log, last).and_then(|(cleaned, bytes)| {
             let after = cleaned.size_bytes;
-            let replaced = self.log.replace_segments(now, self.cut_count, replaced, cleaned, end_offset)?;
+            let replaced =
+                self.log.replace_segments(now, self.truncation_count, replaced, cleaned, end_offset)?;
             Ok((replaced, after, bytes))
         });
         match outcome {
@@ -453,22 +458,22 @@ impl Pass {
         let path = self.log.file_path(segment.base_offset, names::LOG);
         let file =
             self.log.dir.open(&path, OpenMode::Read).map_err(|source| CleanError::Read { path, source })?;
-        let file_number = self.log.view.lock().file_number;
+        let file_generation = self.log.view.lock().file_generation;
         let aborted = self
             .log
-            .aborted_between(file_number, Offset(segment.base_offset), Offset(segment.next_offset))
+            .aborted_between(file_generation, Offset(segment.base_offset), Offset(segment.next_offset))
             .map_err(|source| LogError::io("read the transaction index of", &self.log.path(), source))?;
         Ok(Reader { file, walk: SavedWalk::at(position), aborted: AbortedTransactions::new(aborted) })
     }
 
     /// A position in the segment at or before the first dirty offset.
     fn first_dirty_position(&self, base_offset: i64, size_bytes: u64) -> u64 {
-        if self.dirt.first_dirty_offset <= base_offset {
+        if self.cleanable_range.first_dirty_offset <= base_offset {
             return 0;
         }
-        let file_number = self.log.view.lock().file_number;
-        let offset = self.dirt.first_dirty_offset;
-        self.log.position_before(file_number, base_offset, size_bytes, offset).unwrap_or(0)
+        let file_generation = self.log.view.lock().file_generation;
+        let offset = self.cleanable_range.first_dirty_offset;
+        self.log.position_before(file_generation, base_offset, size_bytes, offset).unwrap_or(0)
     }
 }
 

@@ -21,7 +21,7 @@ use std::sync::atomic::Ordering;
 use chronik_types::Now;
 
 use super::output::{EXTENSIONS, cleaned_path};
-use crate::journal::NoteKind;
+use crate::journal::JournalEntryKind;
 use crate::log::{Log, View};
 use crate::segment::Segment;
 use crate::{LogError, names};
@@ -33,41 +33,46 @@ impl Log {
     pub(super) fn replace_segments(
         &self,
         now: Now,
-        cut_count: u64,
+        truncation_count: u64,
         replaced: &[Segment],
         cleaned: Segment,
         end_offset: i64,
     ) -> Result<bool, LogError> {
-        let _reshaping = self.reshaping.lock();
+        let _segments_lock = self.segments_lock.lock();
         self.check_usable()?;
-        if find(&self.view.lock(), cut_count, replaced).is_none() {
+        if find(&self.view.lock(), truncation_count, replaced).is_none() {
             return Ok(false);
         }
         let base_offset = cleaned.base_offset;
-        self.identify()?;
-        self.dir.note(&self.partition, self.topic_id(), NoteKind::Clean, end_offset)?;
-        self.name_swap(base_offset)?;
+        self.ensure_topic_id_durable()?;
+        self.dir.write_journal_entry(
+            &self.partition,
+            self.topic_id(),
+            JournalEntryKind::Clean,
+            end_offset,
+        )?;
+        self.rename_to_swap(base_offset)?;
         // The swap is now committed: after a crash, recovery completes it.
         {
             let mut view = self.view.lock();
-            let Some(at) = find(&view, cut_count, replaced) else { return Err(LogError::Closed) };
+            let Some(at) = find(&view, truncation_count, replaced) else { return Err(LogError::Closed) };
             let before: u64 = replaced.iter().map(|segment| segment.size_bytes).sum();
             let after = cleaned.size_bytes;
             view.segments.splice(at..at + replaced.len(), [cleaned]);
             view.swapping = Some(base_offset);
             // Otherwise readers would keep seeing removed records in the tail ring until new batches displace them.
             if let Some(ring) = &mut view.ring {
-                ring.forget_below(end_offset);
+                ring.evict_below(end_offset);
             }
-            self.renew_file_number(&mut view);
+            self.invalidate_cached_files(&mut view);
             self.size_bytes.fetch_sub(before, Ordering::Relaxed);
             self.size_bytes.fetch_add(after, Ordering::Relaxed);
         }
-        self.take_names(now, replaced)?;
-        self.sync_names()?;
-        self.name_finally(base_offset)?;
+        self.retire_replaced(now, replaced)?;
+        self.sync_partition_dir()?;
+        self.rename_to_final(base_offset)?;
         self.view.lock().swapping = None;
-        self.sync_names()?;
+        self.sync_partition_dir()?;
         let mut writer = self.writer.lock();
         for segment in replaced {
             writer.unsynced.remove(&segment.base_offset);
@@ -76,7 +81,12 @@ impl Log {
             }
         }
         drop(writer);
-        match self.dir.note(&self.partition, self.topic_id(), NoteKind::Cleaned, base_offset) {
+        match self.dir.write_journal_entry(
+            &self.partition,
+            self.topic_id(),
+            JournalEntryKind::Cleaned,
+            base_offset,
+        ) {
             // Without this entry, recovery merely cannot detect a lost segment until the next checkpoint.
             Ok(_) | Err(LogError::DiskFull { .. }) => Ok(true),
             Err(error) => Err(error),
@@ -85,19 +95,19 @@ impl Log {
 
     /// Renames the `.cleaned` files to `.swap`, so that recovery completes the swap. The data file comes last, because
     /// its rename is the commit point.
-    fn name_swap(&self, base_offset: i64) -> Result<(), LogError> {
+    fn rename_to_swap(&self, base_offset: i64) -> Result<(), LogError> {
         for extension in EXTENSIONS {
             let from = cleaned_path(self, base_offset, extension);
             let to = names::with_suffix(&self.file_path(base_offset, extension), names::SWAP);
             // On a full disk the old segments stay, and the caller discards the renamed files.
-            let renamed = rename_if_there(self, extension, &from, &to);
+            let renamed = rename_if_exists(self, extension, &from, &to);
             renamed.map_err(|source| self.dir.write_failed("rename", &from, source))?;
         }
-        self.sync_names()
+        self.sync_partition_dir()
     }
 
     /// Renames the old files and schedules their removal. Readers that have one open can continue.
-    fn take_names(&self, now: Now, replaced: &[Segment]) -> Result<(), LogError> {
+    fn retire_replaced(&self, now: Now, replaced: &[Segment]) -> Result<(), LogError> {
         let due = now.monotonic.plus_ms(self.config().file_delete_delay_ms);
         let first = replaced.first().map(|segment| segment.base_offset);
         for segment in replaced {
@@ -115,7 +125,7 @@ impl Log {
                 match self.dir.disk.rename(&path, &retired) {
                     Ok(()) => self.dir.removals.push_file(due, retired),
                     Err(error) if error.kind() == ErrorKind::NotFound => {}
-                    Err(error) => return Err(self.dir.cut_failed("rename", &path, error)),
+                    Err(error) => return Err(self.dir.change_failed("rename", &path, error)),
                 }
             }
         }
@@ -124,19 +134,19 @@ impl Log {
 
     /// Gives the new segment its final names. The data file comes last: until it is renamed, recovery redoes the whole
     /// swap.
-    fn name_finally(&self, base_offset: i64) -> Result<(), LogError> {
+    fn rename_to_final(&self, base_offset: i64) -> Result<(), LogError> {
         for extension in EXTENSIONS {
             let to = self.file_path(base_offset, extension);
             let from = names::with_suffix(&to, names::SWAP);
-            let renamed = rename_if_there(self, extension, &from, &to);
-            renamed.map_err(|source| self.dir.cut_failed("rename", &from, source))?;
+            let renamed = rename_if_exists(self, extension, &from, &to);
+            renamed.map_err(|source| self.dir.change_failed("rename", &from, source))?;
         }
         Ok(())
     }
 }
 
 /// Renames a segment file. Only the transaction index may be missing.
-fn rename_if_there(log: &Log, extension: &str, from: &Path, to: &Path) -> io::Result<()> {
+fn rename_if_exists(log: &Log, extension: &str, from: &Path, to: &Path) -> io::Result<()> {
     match log.dir.disk.rename(from, to) {
         Err(error) if error.kind() == ErrorKind::NotFound && extension == names::TXN_INDEX => Ok(()),
         renamed => renamed,
@@ -144,9 +154,9 @@ fn rename_if_there(log: &Log, extension: &str, from: &Path, to: &Path) -> io::Re
 }
 
 /// The index of `replaced` in the view, or `None` if those segments have changed.
-fn find(view: &View, cut_count: u64, replaced: &[Segment]) -> Option<usize> {
+fn find(view: &View, truncation_count: u64, replaced: &[Segment]) -> Option<usize> {
     let first = replaced.first()?;
-    if view.cut_count != cut_count {
+    if view.truncation_count != truncation_count {
         return None;
     }
     let at = view.segments.binary_search_by_key(&first.base_offset, |segment| segment.base_offset).ok()?;

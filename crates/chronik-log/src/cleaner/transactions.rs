@@ -74,11 +74,11 @@ impl ExpectedMarkers {
 
 /// The transactions whose data has been seen while rewriting a log from its start.
 #[derive(Debug, Default)]
-pub(super) struct MetTransactions {
+pub(super) struct SeenTransactions {
     producers: BTreeSet<i64>,
 }
 
-impl MetTransactions {
+impl SeenTransactions {
     /// Records a data batch, whether or not it is retained.
     pub(super) fn data(&mut self, header: &BatchHeader) {
         if header.attributes.is_transactional() {

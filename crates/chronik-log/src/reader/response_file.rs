@@ -33,10 +33,10 @@ impl ReopenedFile {
         let replaced =
             || io::Error::other("the segment was deleted or replaced before the client had read it");
         let log = self.log.upgrade().ok_or_else(replaced)?;
-        let FileKey { log: file_number, base_offset, kind } = self.key;
-        let file = log.open_file(file_number, base_offset, kind);
+        let FileKey { log: file_generation, base_offset, kind } = self.key;
+        let file = log.open_file(file_generation, base_offset, kind);
         // Check after opening, because the path may now refer to another file.
-        let is_current = log.view.lock().file_number == file_number;
+        let is_current = log.view.lock().file_generation == file_generation;
         if is_current { file } else { Err(replaced()) }
     }
 }

@@ -17,13 +17,13 @@ use crate::{LogError, names};
 
 impl Recovery<'_> {
     pub(super) fn load_epochs(&mut self, entries: &[DirEntry], has_segments: bool) {
-        let there = entries.iter().any(|entry| entry.name == names::LEADER_EPOCH_CHECKPOINT);
+        let exists = entries.iter().any(|entry| entry.name == names::LEADER_EPOCH_CHECKPOINT);
         let path = self.path.join(names::LEADER_EPOCH_CHECKPOINT);
-        if let Some(checkpoint) = &self.known.checkpoint {
+        if let Some(checkpoint) = &self.prior.checkpoint {
             self.epochs = checkpoint.epochs.clone();
-            if self.was_cut() {
-                self.cut_epochs();
-            } else if !there && !self.epochs.entries().is_empty() {
+            if self.was_truncated() {
+                self.truncate_epochs();
+            } else if !exists && !self.epochs.entries().is_empty() {
                 tracing::warn!(path = %path.display(), "the leader epoch file is missing; restoring it from the checkpoint");
                 self.epochs_changed = true;
             }
@@ -33,9 +33,9 @@ impl Recovery<'_> {
             Some(epochs) => {
                 self.epochs = epochs;
                 // A full disk may have prevented rewriting the file after a truncation.
-                self.cut_epochs();
+                self.truncate_epochs();
             }
-            None if there || has_segments => {
+            None if exists || has_segments => {
                 tracing::warn!(path = %path.display(), "the leader epoch file is missing or corrupt; rebuilding it from the batches");
                 self.epochs_changed = true;
             }
@@ -45,10 +45,10 @@ impl Recovery<'_> {
 
     /// Drops the epochs from the truncation offset on. Later batches are rescanned, which restores their epochs.
     /// Cleaned segments are not rescanned, so their epochs come from the file.
-    fn cut_epochs(&mut self) {
-        if let Some(cut_offset) = self.cut_offset() {
-            self.epochs.truncate_from_end(cut_offset);
-            if cut_offset < self.cleaned_end() {
+    fn truncate_epochs(&mut self) {
+        if let Some(truncation_offset) = self.truncation_offset() {
+            self.epochs.truncate_from_end(truncation_offset);
+            if truncation_offset < self.cleaned_end() {
                 self.add_later_epochs();
             }
         }
@@ -62,7 +62,7 @@ impl Recovery<'_> {
 
     /// Whether the next recovery would derive the same epochs from the unchanged file. That is the case if its only
     /// extra epochs are empty or belong to deleted records.
-    pub(super) fn epochs_file_tells_the_same(&self, offsets: &Offsets) -> bool {
+    pub(super) fn epoch_file_is_equivalent(&self, offsets: &Offsets) -> bool {
         self.read_epochs().is_some_and(|mut epochs| {
             epochs.truncate_from_end(offsets.log_end);
             epochs.truncate_from_start(offsets.log_start);

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use chronik_disk::{DirEntry, OpenMode};
 
 use super::Recovery;
-use crate::journal::NoteKind;
+use crate::journal::JournalEntryKind;
 use crate::scan::BatchWalker;
 use crate::segment::Segment;
 use crate::{LogError, names};
@@ -65,7 +65,7 @@ impl Recovery<'_> {
         for &base_offset in &swapped {
             let target = names::file(base_offset, names::LOG);
             self.rename(&format!("{target}{}", names::SWAP), &target)?;
-            self.put_in_place.insert(base_offset);
+            self.swapped_in.insert(base_offset);
             changed = true;
         }
         if !changed {
@@ -73,7 +73,7 @@ impl Recovery<'_> {
         }
         if !swapped.is_empty() {
             // Sync now, because the next checkpoint deletes the journal entry that says which segments were replaced.
-            self.sync_names()?;
+            self.sync_partition_dir()?;
         }
         self.dir.disk.read_dir(&self.path).map_err(|source| LogError::io("list", &self.path, source))
     }
@@ -91,7 +91,7 @@ impl Recovery<'_> {
     fn empty_deleted(&mut self, base_offset: i64, entry: &DirEntry) -> Result<(), LogError> {
         if self.deleted.is_empty() {
             // Otherwise a power loss could undo the rename and leave an empty live segment.
-            self.sync_names()?;
+            self.sync_partition_dir()?;
         }
         self.deleted.insert(base_offset);
         if entry.len_bytes > 0 {
@@ -104,19 +104,24 @@ impl Recovery<'_> {
 
     /// Journals the deletions that only `.deleted` files show, and removes those files. If the disk is too full for the
     /// entry, the files stay for `file.delete.delay.ms`.
-    pub(super) fn settle_deleted(&mut self, log_start: i64) -> Result<(), LogError> {
+    pub(super) fn finish_deletions(&mut self, log_start: i64) -> Result<(), LogError> {
         if self.deleted.is_empty() {
             return Ok(());
         }
-        let noted = self.dir.note(&self.partition, self.topic_id, NoteKind::LogStart, log_start);
-        let is_noted = match noted.and_then(|_| self.dir.sync_notes()) {
+        let journaled = self.dir.write_journal_entry(
+            &self.partition,
+            self.topic_id,
+            JournalEntryKind::LogStart,
+            log_start,
+        );
+        let is_journaled = match journaled.and_then(|_| self.dir.sync_journal_and_next_checkpoint()) {
             Ok(()) => true,
             Err(LogError::DiskFull { .. }) => false,
             Err(error) => return Err(error),
         };
         for base_offset in std::mem::take(&mut self.deleted) {
             let name = format!("{}{}", names::file(base_offset, names::LOG), names::DELETED);
-            if is_noted {
+            if is_journaled {
                 self.remove(&name)?;
             } else {
                 let due = self.now.monotonic.plus_ms(self.config.file_delete_delay_ms);
@@ -140,9 +145,10 @@ impl Recovery<'_> {
     /// Removes the segments that a cleaned segment replaces. The journal gives the end of the range. In a directory
     /// that Kafka wrote, the cleaned segment's last offset does.
     fn remove_replaced(&self, base_offset: i64) -> Result<(), LogError> {
-        let noted = self.known.notes.iter().rev().find(|note| note.kind == NoteKind::Clean);
-        let end_offset = match noted.filter(|note| base_offset < note.offset) {
-            Some(note) => note.offset,
+        let journaled =
+            self.prior.journal_entries.iter().rev().find(|entry| entry.kind == JournalEntryKind::Clean);
+        let end_offset = match journaled.filter(|entry| base_offset < entry.offset) {
+            Some(entry) => entry.offset,
             None => self.end_of_swapped(base_offset)?,
         };
         let entries = self.dir.disk.read_dir(&self.path);
@@ -175,11 +181,11 @@ impl Recovery<'_> {
         for &base_offset in base_offsets.iter().rev() {
             self.remove_segment_files(base_offset)?;
         }
-        if base_offsets.is_empty() { Ok(()) } else { self.sync_names() }
+        if base_offsets.is_empty() { Ok(()) } else { self.sync_partition_dir() }
     }
 
     /// Syncs the partition directory, so that a power loss cannot bring removed files back after new appends.
-    pub(super) fn sync_names(&self) -> Result<(), LogError> {
+    pub(super) fn sync_partition_dir(&self) -> Result<(), LogError> {
         let synced = self.dir.disk.sync_dir(&self.path);
         synced.map_err(|source| self.dir.sync_failed(&self.path, source))
     }

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use chronik_disk::DirEntry;
 
 use super::{LastWriter, Offsets, Recovery};
-use crate::journal::NoteKind;
+use crate::journal::JournalEntryKind;
 use crate::segment::Segment;
 use crate::{LogError, holes, names};
 use chronik_types::TopicId;
@@ -19,26 +19,27 @@ use chronik_types::TopicId;
 impl Recovery<'_> {
     /// Returns and persists the log's holes: those that this recovery found, and unresolved ones from earlier
     /// recoveries. All are kept, because the leader's log start offset may explain the first one but not the others.
-    pub(super) fn settle_holes(
+    pub(super) fn recover_holes(
         &mut self,
         segments: &[Segment],
         offsets: &Offsets,
     ) -> Result<Vec<i64>, LogError> {
         // If the file is corrupt, assume holes both before and at the log start offset.
         let anywhere = || vec![0, offsets.log_start];
-        let noted = self.hole_file.as_deref().map(|contents| holes::parse(contents).unwrap_or_else(anywhere));
-        let noted: BTreeSet<i64> = noted.into_iter().flatten().collect();
+        let recorded =
+            self.hole_file.as_deref().map(|contents| holes::parse(contents).unwrap_or_else(anywhere));
+        let recorded: BTreeSet<i64> = recorded.into_iter().flatten().collect();
         let mut found = std::mem::take(&mut self.lost_from);
         for offset in self.missing_segments(segments) {
             self.warn(offset, names::LOG, "the segment is missing, but later segments exist");
-            self.dir.shared.note_loss();
+            self.dir.shared.report_data_loss();
             // Force a checkpoint without the missing segment, so that the loss is reported only once.
             self.dir.mark_changed();
             found.insert(offset);
         }
-        if let Some(offset) = self.missing_beginning(segments)
+        if let Some(offset) = self.missing_start(segments)
             && found.insert(offset)
-            && !noted.contains(&offset)
+            && !recorded.contains(&offset)
         {
             self.warn(
                 offset,
@@ -46,11 +47,11 @@ impl Recovery<'_> {
                 "the log now starts after its recorded start offset; its first segments were lost or deleted",
             );
         }
-        let news = found.first().copied();
-        found.extend(noted);
+        let first_new_hole = found.first().copied();
+        found.extend(recorded);
         // A hole that is not new already existed at the checkpoint, whose producer state accounts for it.
-        self.producers_doubtful_from =
-            if self.known.checkpoint.is_some() { news } else { found.first().copied() };
+        self.producers_invalid_from =
+            if self.prior.checkpoint.is_some() { first_new_hole } else { found.first().copied() };
         let holes: Vec<i64> = found.range(..offsets.log_end).copied().collect();
         self.write_hole_file(&holes)?;
         Ok(holes)
@@ -67,14 +68,14 @@ impl Recovery<'_> {
 
     /// Persists the holes found so far. Call this before changing the evidence, because this recovery may be
     /// interrupted.
-    pub(super) fn keep_lost(&mut self) -> Result<(), LogError> {
-        let noted = match self.hole_file.as_deref().map(holes::parse) {
+    pub(super) fn persist_holes(&mut self) -> Result<(), LogError> {
+        let recorded = match self.hole_file.as_deref().map(holes::parse) {
             None => Vec::new(),
-            Some(Some(noted)) => noted,
+            Some(Some(recorded)) => recorded,
             // A corrupt file already means that holes may be anywhere.
             Some(None) => return Ok(()),
         };
-        let holes: BTreeSet<i64> = noted.into_iter().chain(self.lost_from.iter().copied()).collect();
+        let holes: BTreeSet<i64> = recorded.into_iter().chain(self.lost_from.iter().copied()).collect();
         self.write_hole_file(&holes.into_iter().collect::<Vec<_>>())
     }
 
@@ -95,19 +96,19 @@ impl Recovery<'_> {
     /// Records a hole if a closed segment has fewer records than the checkpoint lists. A scan alone misses that if the
     /// file ends at a batch boundary.
     pub(super) fn compare_with_known(&mut self, found: &Segment, known: &Segment) {
-        let Some(checkpoint) = &self.known.checkpoint else { return };
-        let synced_end = if self.known.rebooted { checkpoint.recovery_point } else { i64::MAX };
-        let certain_end = known.next_offset.min(self.cut_offset().unwrap_or(i64::MAX)).min(synced_end);
+        let Some(checkpoint) = &self.prior.checkpoint else { return };
+        let synced_end = if self.prior.rebooted { checkpoint.recovery_point } else { i64::MAX };
+        let certain_end = known.next_offset.min(self.truncation_offset().unwrap_or(i64::MAX)).min(synced_end);
         if found.next_offset < certain_end && self.known_start() < certain_end {
-            self.dir.shared.note_loss();
-            self.note_lost(found.next_offset, certain_end);
+            self.dir.shared.report_data_loss();
+            self.record_hole(found.next_offset, certain_end);
         }
     }
 
     /// Records a hole at `offset`, after which the log resumes at `next` or later. The hole is clamped to the log start
     /// offset. Earlier records are deleted anyway, and a hole there would be mistaken for a prefix that the leader has
     /// deleted too.
-    pub(super) fn note_lost(&mut self, offset: i64, next: i64) {
+    pub(super) fn record_hole(&mut self, offset: i64, next: i64) {
         let start = self.known_start();
         if start < next {
             self.lost_from.insert(offset.max(start));
@@ -117,12 +118,12 @@ impl Recovery<'_> {
     /// Returns the recorded log start offset if, after a power loss, the first segment starts later. Either the first
     /// segments were lost, or they were deleted and the journal entry was lost. The leader's log start offset shows
     /// which. This does not apply to Kafka's directories, whose files do not always give the log start offset.
-    fn missing_beginning(&self, segments: &[Segment]) -> Option<i64> {
-        if !self.known.rebooted || self.known.last_writer != LastWriter::Chronik {
+    fn missing_start(&self, segments: &[Segment]) -> Option<i64> {
+        if !self.prior.rebooted || self.prior.last_writer != LastWriter::Chronik {
             return None;
         }
-        let checkpoint = self.known.checkpoint.as_ref();
-        let start = self.noted_start(checkpoint.map_or(0, |checkpoint| checkpoint.log_start_offset));
+        let checkpoint = self.prior.checkpoint.as_ref();
+        let start = self.journaled_start(checkpoint.map_or(0, |checkpoint| checkpoint.log_start_offset));
         (start < segments.first()?.base_offset).then_some(start)
     }
 
@@ -150,7 +151,7 @@ impl Recovery<'_> {
     /// offset. Empty segments are omitted, because they may be missing. Without a checkpoint, the journal gives only
     /// the cleaned segments, and other losses show as offset gaps.
     pub(super) fn expected_segments(&self) -> BTreeMap<i64, i64> {
-        let checkpoint = self.known.checkpoint.as_ref();
+        let checkpoint = self.prior.checkpoint.as_ref();
         let known = checkpoint.into_iter().flat_map(|checkpoint| &checkpoint.segments);
         let known = known.filter(|known| known.size_bytes > 0);
         let mut expected: BTreeMap<i64, i64> =
@@ -161,21 +162,21 @@ impl Recovery<'_> {
         // An earlier topic with this name may have left entries.
         let is_of_another =
             |id: TopicId| id != TopicId::ZERO && self.topic_id != TopicId::ZERO && id != self.topic_id;
-        for note in self.known.notes.iter().filter(|note| !is_of_another(note.topic_id)) {
-            match note.kind {
-                NoteKind::Clean => {
-                    let before = announced.replace(note.offset);
+        for entry in self.prior.journal_entries.iter().filter(|entry| !is_of_another(entry.topic_id)) {
+            match entry.kind {
+                JournalEntryKind::Clean => {
+                    let before = announced.replace(entry.offset);
                     unknown_below = unknown_below.max(before.unwrap_or(i64::MIN));
                 }
-                NoteKind::Cleaned => {
+                JournalEntryKind::Cleaned => {
                     if let Some(end) = announced.take() {
-                        expected.retain(|base_offset, _| !(note.offset..end).contains(base_offset));
-                        expected.insert(note.offset, end);
+                        expected.retain(|base_offset, _| !(entry.offset..end).contains(base_offset));
+                        expected.insert(entry.offset, end);
                     }
                 }
-                NoteKind::Cut => expected.retain(|_, next_offset| *next_offset <= note.offset),
-                NoteKind::Restart => expected.clear(),
-                NoteKind::Append | NoteKind::LogStart | NoteKind::Delete => {}
+                JournalEntryKind::Truncate => expected.retain(|_, next_offset| *next_offset <= entry.offset),
+                JournalEntryKind::TruncateFully => expected.clear(),
+                JournalEntryKind::Append | JournalEntryKind::LogStart | JournalEntryKind::Delete => {}
             }
         }
         unknown_below = unknown_below.max(announced.unwrap_or(i64::MIN));

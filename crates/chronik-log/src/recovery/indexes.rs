@@ -8,12 +8,12 @@ use chronik_disk::OpenMode;
 use super::Recovery;
 use crate::index::{Index, IndexEntry, OffsetEntry, TimeEntry, encode_all, read_entry};
 use crate::scan::{BatchWalker, ScanError};
-use crate::segment::{BatchFacts, Segment};
+use crate::segment::{BatchSummary, Segment};
 use crate::{LogError, names};
 
 impl Recovery<'_> {
     /// Whether a segment's index files have all entries that the checkpoint lists. Truncates any extra bytes.
-    pub(super) fn indexes_are_whole(&self, segment: &Segment) -> Result<bool, LogError> {
+    pub(super) fn indexes_are_complete(&self, segment: &Segment) -> Result<bool, LogError> {
         let base_offset = segment.base_offset;
         let wanted = [
             (names::INDEX, u64::from(segment.offset_index.on_disk_count()) * OffsetEntry::BYTES as u64),
@@ -26,16 +26,16 @@ impl Recovery<'_> {
                 return Ok(false);
             }
             if wanted_bytes < len {
-                self.cut_file(base_offset, extension, wanted_bytes)?;
+                self.truncate_file(base_offset, extension, wanted_bytes)?;
             }
         }
         Ok(true)
     }
 
-    pub(super) fn cut_file(&self, offset: i64, extension: &str, len: u64) -> Result<(), LogError> {
+    pub(super) fn truncate_file(&self, offset: i64, extension: &str, len: u64) -> Result<(), LogError> {
         let path = self.dir.file_path(&self.partition, offset, extension);
-        let cut = self.dir.open(&path, OpenMode::ReadWrite).and_then(|file| file.truncate(len));
-        cut.map_err(|source| self.dir.write_failed("truncate", &path, source))
+        let truncated = self.dir.open(&path, OpenMode::ReadWrite).and_then(|file| file.truncate(len));
+        truncated.map_err(|source| self.dir.write_failed("truncate", &path, source))
     }
 
     /// Rebuilds a segment's indexes from its batch headers.
@@ -46,7 +46,7 @@ impl Recovery<'_> {
             let file = self.dir.open(&path, OpenMode::Read)?;
             let mut walker = BatchWalker::headers(&*file, 0, segment.size_bytes);
             while let Some(found) = walker.next_header()? {
-                let facts = BatchFacts {
+                let facts = BatchSummary {
                     base_offset: found.header.base_offset.get(),
                     last_offset: found.last_offset(),
                     max_timestamp: found.header.max_timestamp.get(),
@@ -99,7 +99,7 @@ impl Recovery<'_> {
     /// Recovers a closed, synced segment that is not in the checkpoint by validating only its tail. The last index
     /// entry must point at intact batches that end no later than the next segment starts. Returns `None` if the segment
     /// needs a full scan.
-    pub(super) fn take_by_tail(
+    pub(super) fn recover_from_tail(
         &mut self,
         base_offset: i64,
         len: u64,
@@ -116,9 +116,9 @@ impl Recovery<'_> {
         else {
             return Ok(None);
         };
-        let whole = index_len.is_multiple_of(8) && time_len.is_multiple_of(12);
+        let is_complete = index_len.is_multiple_of(8) && time_len.is_multiple_of(12);
         let (Some(last_at), Some(last_time_at), true) =
-            (offset_count.checked_sub(1), time_count.checked_sub(1), whole)
+            (offset_count.checked_sub(1), time_count.checked_sub(1), is_complete)
         else {
             return Ok(None);
         };

@@ -35,12 +35,12 @@ use chronik_types::{Now, TopicId, TopicPartition};
 use crate::checkpoint::PartitionCheckpoint;
 use crate::dir::LogDir;
 use crate::epoch_cache::EpochCache;
-use crate::identity::OwedIdentity;
-use crate::journal::{Note, NoteKind};
+use crate::journal::{JournalEntry, JournalEntryKind};
 use crate::log::{Log, LogParts, replace_unsynced};
 use crate::partition_metadata;
 use crate::producer_state::ProducerState;
 use crate::segment::Segment;
+use crate::topic_id_sync::PendingTopicIdSync;
 use crate::{LogConfig, LogError, names};
 
 pub(crate) use producers::rebuild_producers;
@@ -53,16 +53,16 @@ pub(crate) enum LastWriter {
     /// Kafka. Data that merely appears to follow a loss must not be removed.
     Kafka,
     /// Kafka, with a clean shutdown, so all data was synced.
-    KafkaWhole,
+    KafkaClean,
 }
 
 /// The state of a partition according to the checkpoints and journals, before its directory is read.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Known {
+pub(crate) struct PriorState {
     /// The partition's entry in the last checkpoint.
     pub(crate) checkpoint: Option<PartitionCheckpoint>,
     /// The journal entries since the checkpoint, in order.
-    pub(crate) notes: Vec<Note>,
+    pub(crate) journal_entries: Vec<JournalEntry>,
     /// Whether the machine has rebooted since the checkpoint.
     pub(crate) rebooted: bool,
     /// Whether a sync has failed since the machine booted. Data may then exist only in page cache pages that are marked
@@ -86,7 +86,7 @@ struct Recovery<'a> {
     path: PathBuf,
     /// The log's topic id, or zero if it is unknown.
     topic_id: TopicId,
-    known: Known,
+    prior: PriorState,
     config: Arc<LogConfig>,
     now: Now,
     /// The sizes of the existing segment and index files, by offset and extension.
@@ -98,15 +98,15 @@ struct Recovery<'a> {
     producers_end: Option<i64>,
     /// The first offset of the lost records. Producer state and snapshots beyond it may still include lost batches, so
     /// a retry of one would be mistaken for a duplicate.
-    producers_doubtful_from: Option<i64>,
+    producers_invalid_from: Option<i64>,
     snapshots: BTreeSet<i64>,
     /// The base offsets of segments whose transaction index is incomplete.
     unindexed_aborts: BTreeSet<i64>,
     /// The base offsets of the cleaned segments that this recovery swapped in.
-    put_in_place: BTreeSet<i64>,
+    swapped_in: BTreeSet<i64>,
     /// Whether a corrupt batch was found. Without a power loss, only the last, unacknowledged write can be torn. The
     /// data after a corrupt batch must be fetched again along with it.
-    is_damaged: bool,
+    found_corruption: bool,
     /// The base offsets of segments whose `.deleted` file is the only evidence of their deletion.
     deleted: BTreeSet<i64>,
     /// The holes that this recovery has found.
@@ -115,16 +115,19 @@ struct Recovery<'a> {
     hole_file: Option<Vec<u8>>,
 }
 
-impl Known {
+impl PriorState {
     /// Discards all state from before the partition's last deletion, because it belongs to an earlier log.
-    fn forget_deleted(&mut self) {
-        let Some(at) = self.notes.iter().rposition(|note| note.kind == NoteKind::Delete) else { return };
-        self.notes.drain(..=at);
-        self.forget_log();
+    fn discard_before_deletion(&mut self) {
+        let Some(at) = self.journal_entries.iter().rposition(|entry| entry.kind == JournalEntryKind::Delete)
+        else {
+            return;
+        };
+        self.journal_entries.drain(..=at);
+        self.discard_checkpoint();
     }
 
     /// Discards the checkpointed state, which belongs to a different log than the one on disk.
-    fn forget_log(&mut self) {
+    fn discard_checkpoint(&mut self) {
         self.checkpoint = None;
         self.clean = false;
         self.cleaned_up_to = None;
@@ -138,11 +141,11 @@ impl Known {
 pub(crate) fn recover(
     dir: &Arc<LogDir>,
     partition: &TopicPartition,
-    mut known: Known,
+    mut prior: PriorState,
     config: Arc<LogConfig>,
     now: Now,
 ) -> Result<Log, LogError> {
-    known.forget_deleted();
+    prior.discard_before_deletion();
     let path = dir.partition_path(partition);
     let entries = dir.disk.read_dir(&path).map_err(|source| LogError::io("list", &path, source))?;
     let mut recovery = Recovery {
@@ -150,7 +153,7 @@ pub(crate) fn recover(
         partition: partition.clone(),
         path,
         topic_id: TopicId::ZERO,
-        known,
+        prior,
         config,
         now,
         files: BTreeMap::new(),
@@ -158,24 +161,24 @@ pub(crate) fn recover(
         epochs_changed: false,
         producers: ProducerState::default(),
         producers_end: None,
-        producers_doubtful_from: None,
+        producers_invalid_from: None,
         snapshots: BTreeSet::new(),
         unindexed_aborts: BTreeSet::new(),
-        put_in_place: BTreeSet::new(),
-        is_damaged: false,
+        swapped_in: BTreeSet::new(),
+        found_corruption: false,
         lost_from: BTreeSet::new(),
         hole_file: None,
         deleted: BTreeSet::new(),
     };
-    let is_of_partition = |entry: &DirEntry| !entry.is_dir && names::is_of_partition(&entry.name);
-    if !entries.is_empty() && !entries.iter().any(is_of_partition) {
+    let is_partition_file = |entry: &DirEntry| !entry.is_dir && names::is_partition_file(&entry.name);
+    if !entries.is_empty() && !entries.iter().any(is_partition_file) {
         return Err(LogError::NotAPartition(recovery.path));
     }
-    recovery.refuse_old_formats(&entries)?;
+    recovery.reject_old_formats(&entries)?;
     recovery.topic_id = recovery.find_topic_id(&entries)?;
-    recovery.forget_others_notes();
+    recovery.discard_foreign_entries();
     let entries = recovery.finish_interrupted(entries)?;
-    recovery.take_files(&entries);
+    recovery.record_files(&entries);
     recovery.run(&entries)
 }
 
@@ -194,7 +197,7 @@ impl Recovery<'_> {
         let mut segments = Vec::new();
         let mut lost = Vec::new();
         for (at, &(base_offset, len)) in bases.iter().enumerate() {
-            if self.is_beyond_damage() || self.is_beyond_a_hole(&segments, base_offset) {
+            if self.follows_corruption() || self.follows_lost_data(&segments, base_offset) {
                 self.warn(
                     base_offset,
                     names::LOG,
@@ -203,13 +206,13 @@ impl Recovery<'_> {
                 lost.extend(bases.iter().skip(at).map(|(base_offset, _)| *base_offset));
                 break;
             }
-            let lacking_from = self.may_lack_some(&segments, base_offset);
-            if let Some(offset) = lacking_from {
-                self.note_lost(offset, base_offset);
+            let possible_loss = self.possible_loss_before(&segments, base_offset);
+            if let Some(offset) = possible_loss {
+                self.record_hole(offset, base_offset);
             }
             let next_base = bases.get(at + 1).map(|&(next, _)| next);
             let segment = self.recover_segment(base_offset, len, next_base)?;
-            if lacking_from.is_some() && next_base.is_none() && segment.size_bytes == 0 {
+            if possible_loss.is_some() && next_base.is_none() && segment.size_bytes == 0 {
                 // The empty segment would only set a log end offset that no follower could ever reach.
                 lost.push(base_offset);
                 break;
@@ -221,29 +224,29 @@ impl Recovery<'_> {
             if let Some(next_base) = next_base.filter(|_| segment.size_bytes == 0 && !was_emptied) {
                 self.warn(base_offset, names::LOG, "the segment contains no readable batch; removing it");
                 lost.push(base_offset);
-                if self.known.rebooted || had_records {
-                    self.note_lost(base_offset, next_base);
+                if self.prior.rebooted || had_records {
+                    self.record_hole(base_offset, next_base);
                 }
                 // A power loss has emptied a segment that is not the last. Without this flag the log would start or
                 // continue at the next segment, as if the lost records had been deleted.
-                self.is_damaged |= self.known.rebooted;
+                self.found_corruption |= self.prior.rebooted;
             } else {
                 segments.push(segment);
             }
         }
         if !lost.is_empty() {
-            self.keep_lost()?;
+            self.persist_holes()?;
         }
         self.remove_segments(&lost)?;
-        let offsets = self.settle_offsets(&mut segments)?;
+        let offsets = self.recover_offsets(&mut segments)?;
         self.complete_epochs(&segments, offsets.log_start)?;
-        let holes = self.settle_holes(&segments, &offsets)?;
+        let holes = self.recover_holes(&segments, &offsets)?;
         self.remove_orphans(&segments)?;
-        let producers = self.settle_producers(&segments, offsets.log_end)?;
+        let producers = self.recover_producers(&segments, offsets.log_end)?;
         self.index_aborts(&mut segments)?;
         let cleaned_up_to = self.cleaned_up_to();
-        self.epochs_changed |= self.known.has_failed_sync && !self.epochs.entries().is_empty();
-        self.epochs_changed |= self.was_cut();
+        self.epochs_changed |= self.prior.has_failed_sync && !self.epochs.entries().is_empty();
+        self.epochs_changed |= self.was_truncated();
         self.epochs_changed |= self.epochs.truncate_from_end(offsets.log_end);
         self.epochs_changed |= self.epochs.truncate_from_start(offsets.log_start);
         let mut epochs_unwritten = false;
@@ -251,13 +254,13 @@ impl Recovery<'_> {
             let path = self.path.join(names::LEADER_EPOCH_CHECKPOINT);
             let contents = self.epochs.to_file();
             // Usually the file is already correct, and only the checkpoint is older.
-            if self.known.has_failed_sync {
+            if self.prior.has_failed_sync {
                 let written = self.dir.disk.replace_file(&path, contents.as_bytes());
                 written.map_err(|source| self.dir.write_failed("write", &path, source))?;
             } else if self.dir.disk.read_file(&path).ok().as_deref() != Some(contents.as_bytes()) {
                 match replace_unsynced(self.dir, &path, contents.as_bytes()) {
                     // The file is written before the next append.
-                    Err(LogError::DiskFull { .. }) if self.epochs_file_tells_the_same(&offsets) => {
+                    Err(LogError::DiskFull { .. }) if self.epoch_file_is_equivalent(&offsets) => {
                         epochs_unwritten = true;
                     }
                     written => written?,
@@ -265,9 +268,9 @@ impl Recovery<'_> {
             }
             self.dir.mark_changed();
         }
-        self.settle_deleted(offsets.log_start)?;
+        self.finish_deletions(offsets.log_start)?;
         let is_in_checkpoint =
-            self.known.checkpoint.as_ref().is_some_and(|checkpoint| checkpoint.topic_id == topic_id);
+            self.prior.checkpoint.as_ref().is_some_and(|checkpoint| checkpoint.topic_id == topic_id);
         let parts = LogParts {
             segments,
             epochs: self.epochs,
@@ -280,7 +283,9 @@ impl Recovery<'_> {
             cleaned_up_to,
             // An id in the checkpoint is durable, because the first checkpoint after a new id is synced. A log without
             // an id gets one written when a topic claims it.
-            owed_identity: OwedIdentity::of_recovered(topic_id != TopicId::ZERO && !is_in_checkpoint),
+            pending_topic_id_sync: PendingTopicIdSync::for_recovered_log(
+                topic_id != TopicId::ZERO && !is_in_checkpoint,
+            ),
             epochs_unwritten,
             holes,
         };
@@ -302,17 +307,17 @@ impl Recovery<'_> {
     ///
     /// Without a checkpoint the expected segments are unknown. Gaps are then accepted only in logs that may be
     /// compacted, and in those that Kafka wrote, which have Kafka's checkpoints.
-    fn is_beyond_a_hole(&self, before: &[Segment], base_offset: i64) -> bool {
+    fn follows_lost_data(&self, before: &[Segment], base_offset: i64) -> bool {
         let Some(before) = before.last() else { return false };
-        if !self.known.rebooted || self.followed_at_the_checkpoint(before, base_offset) {
+        if !self.prior.rebooted || self.were_adjacent_at_checkpoint(before, base_offset) {
             return false;
         }
-        let kept_below = match &self.known.checkpoint {
+        let kept_below = match &self.prior.checkpoint {
             Some(checkpoint) => {
                 // A truncation lowers the recovery point.
-                checkpoint.recovery_point.min(self.cut_offset().unwrap_or(i64::MAX))
+                checkpoint.recovery_point.min(self.truncation_offset().unwrap_or(i64::MAX))
             }
-            None if self.may_be_compacted() || self.known.last_writer != LastWriter::Chronik => {
+            None if self.may_be_compacted() || self.prior.last_writer != LastWriter::Chronik => {
                 return false;
             }
             None => self.cleaned_up_to().unwrap_or(i64::MIN),
@@ -323,10 +328,10 @@ impl Recovery<'_> {
     /// Returns the start of a gap between two segments of a compacted log, if a power loss may have caused it. That is
     /// possible if no checkpoint has survived since the log was created, and nothing shows that it was cleaned or
     /// synced up to there. The later segments are kept, and the leader determines whether records were lost.
-    fn may_lack_some(&self, before: &[Segment], base_offset: i64) -> Option<i64> {
-        let is_unknown = self.known.rebooted
-            && self.known.checkpoint.is_none()
-            && self.known.last_writer == LastWriter::Chronik
+    fn possible_loss_before(&self, before: &[Segment], base_offset: i64) -> Option<i64> {
+        let is_unknown = self.prior.rebooted
+            && self.prior.checkpoint.is_none()
+            && self.prior.last_writer == LastWriter::Chronik
             && self.may_be_compacted();
         let kept_below = self.cleaned_end().max(self.cleaned_up_to().unwrap_or(i64::MIN));
         let before = before.last().filter(|_| is_unknown && kept_below < base_offset)?;
@@ -334,12 +339,12 @@ impl Recovery<'_> {
     }
 
     /// Whether two segments were adjacent at the checkpoint, and the first is still complete.
-    fn followed_at_the_checkpoint(&self, before: &Segment, base_offset: i64) -> bool {
-        let Some(checkpoint) = &self.known.checkpoint else { return false };
+    fn were_adjacent_at_checkpoint(&self, before: &Segment, base_offset: i64) -> bool {
+        let Some(checkpoint) = &self.prior.checkpoint else { return false };
         let mut known = checkpoint.segments.iter().rev().skip_while(|known| known.base_offset != base_offset);
         // After a truncation, new segments may have started at other offsets.
         known.next().is_some()
-            && self.cut_offset().is_none_or(|cut_offset| base_offset < cut_offset)
+            && self.truncation_offset().is_none_or(|truncation_offset| base_offset < truncation_offset)
             && known.next().is_some_and(|known| known.next_offset <= before.next_offset)
     }
 
@@ -358,40 +363,43 @@ impl Recovery<'_> {
     /// Whether the checkpoint lists records in a segment that has not been cleaned or truncated since.
     fn had_records(&self, base_offset: i64) -> bool {
         self.cleaned_end() <= base_offset
-            && !self.was_cut()
+            && !self.was_truncated()
             && self.known_segment(base_offset).is_some_and(|known| known.size_bytes > 0)
     }
 
     /// The checkpoint's entry for a segment.
     fn known_segment(&self, base_offset: i64) -> Option<&Segment> {
-        let segments = &self.known.checkpoint.as_ref()?.segments;
+        let segments = &self.prior.checkpoint.as_ref()?.segments;
         segments.iter().find(|segment| segment.base_offset == base_offset)
     }
 
     /// Whether an earlier segment is corrupt and the following data is not known to be synced.
-    fn is_beyond_damage(&self) -> bool {
-        let may_be_synced = self.known.rebooted && !self.known.clean && self.known.checkpoint.is_some();
-        self.is_damaged && !may_be_synced && !self.may_be_compacted()
+    fn follows_corruption(&self) -> bool {
+        let may_be_synced = self.prior.rebooted && !self.prior.clean && self.prior.checkpoint.is_some();
+        self.found_corruption && !may_be_synced && !self.may_be_compacted()
     }
 
     /// The offset below which segments may have been replaced by cleaned ones since the checkpoint. All data below it
     /// was synced before the first swap.
     fn cleaned_end(&self) -> i64 {
-        self.known.notes.iter().fold(i64::MIN, |end, note| match note.kind {
-            NoteKind::Clean => end.max(note.offset),
-            NoteKind::Cut => end.min(note.offset),
-            NoteKind::Restart => i64::MIN,
-            NoteKind::Append | NoteKind::LogStart | NoteKind::Delete | NoteKind::Cleaned => end,
+        self.prior.journal_entries.iter().fold(i64::MIN, |end, entry| match entry.kind {
+            JournalEntryKind::Clean => end.max(entry.offset),
+            JournalEntryKind::Truncate => end.min(entry.offset),
+            JournalEntryKind::TruncateFully => i64::MIN,
+            JournalEntryKind::Append
+            | JournalEntryKind::LogStart
+            | JournalEntryKind::Delete
+            | JournalEntryKind::Cleaned => end,
         })
     }
 
     /// The offset up to which the log is clean. Data appended after a truncation is dirty.
     fn cleaned_up_to(&self) -> Option<i64> {
-        if self.noted(NoteKind::Restart) {
+        if self.has_journal_entry(JournalEntryKind::TruncateFully) {
             return None;
         }
-        let cut_offset = self.cut_offset().unwrap_or(i64::MAX);
-        self.known.cleaned_up_to.map(|offset| offset.min(cut_offset)).filter(|&offset| offset >= 0)
+        let truncation_offset = self.truncation_offset().unwrap_or(i64::MAX);
+        self.prior.cleaned_up_to.map(|offset| offset.min(truncation_offset)).filter(|&offset| offset >= 0)
     }
 
     fn warn(&self, offset: i64, extension: &str, what: &str) {
@@ -399,7 +407,7 @@ impl Recovery<'_> {
         tracing::warn!(path = %path.display(), "{what}");
     }
 
-    fn take_files(&mut self, entries: &[DirEntry]) {
+    fn record_files(&mut self, entries: &[DirEntry]) {
         for entry in entries.iter().filter(|entry| !entry.is_dir) {
             if let Some((offset, extension)) = names::parse_file(&entry.name) {
                 if extension == names::SNAPSHOT {
@@ -418,26 +426,26 @@ impl Recovery<'_> {
     /// Determines the log's topic id. The checkpoint may be older than the directory and describe a deleted topic with
     /// the same name, in which case it is discarded.
     fn find_topic_id(&mut self, entries: &[DirEntry]) -> Result<TopicId, LogError> {
-        let there =
+        let exists =
             entries.iter().any(|entry| entry.name == names::PARTITION_METADATA && entry.len_bytes > 0);
         // If the log had no id at the checkpoint, a topic may have claimed it since.
-        let from_checkpoint = self.known.checkpoint.as_ref().map(|checkpoint| checkpoint.topic_id);
+        let from_checkpoint = self.prior.checkpoint.as_ref().map(|checkpoint| checkpoint.topic_id);
         let from_checkpoint = from_checkpoint.filter(|topic_id| *topic_id != TopicId::ZERO);
         // The journal records deletions, and only a power loss drops journal entries.
-        let is_certain = self.known.clean || !self.known.rebooted;
+        let is_certain = self.prior.clean || !self.prior.rebooted;
         let path = self.path.join(names::PARTITION_METADATA);
-        if let (true, true, Some(topic_id)) = (there, is_certain, from_checkpoint) {
-            self.write_topic_id_again(&path, topic_id)?;
+        if let (true, true, Some(topic_id)) = (exists, is_certain, from_checkpoint) {
+            self.rewrite_topic_id(&path, topic_id)?;
             return Ok(topic_id);
         }
-        if there
+        if exists
             && let Some(topic_id) =
                 self.dir.disk.read_file(&path).ok().as_deref().and_then(partition_metadata::parse)
         {
             if from_checkpoint.is_some_and(|known| known != topic_id) {
-                self.known.forget_log();
+                self.prior.discard_checkpoint();
             }
-            self.write_topic_id_again(&path, topic_id)?;
+            self.rewrite_topic_id(&path, topic_id)?;
             return Ok(topic_id);
         }
         let topic_id = from_checkpoint.unwrap_or(TopicId::ZERO);
@@ -452,16 +460,18 @@ impl Recovery<'_> {
 
     /// Discards the journal entries of other topic ids. A power loss may drop a deletion entry and keep earlier entries
     /// of the deleted log. A log's id is durable before its first entry, so a log that has lost its id has no entries.
-    fn forget_others_notes(&mut self) {
+    fn discard_foreign_entries(&mut self) {
         let topic_id = self.topic_id;
-        if topic_id != TopicId::ZERO || self.known.rebooted {
-            self.known.notes.retain(|note| note.topic_id == TopicId::ZERO || note.topic_id == topic_id);
+        if topic_id != TopicId::ZERO || self.prior.rebooted {
+            self.prior
+                .journal_entries
+                .retain(|entry| entry.topic_id == TopicId::ZERO || entry.topic_id == topic_id);
         }
     }
 
     /// Rewrites the topic id after a failed sync, because the kernel may wrongly consider it written.
-    fn write_topic_id_again(&self, path: &Path, topic_id: TopicId) -> Result<(), LogError> {
-        if self.known.has_failed_sync {
+    fn rewrite_topic_id(&self, path: &Path, topic_id: TopicId) -> Result<(), LogError> {
+        if self.prior.has_failed_sync {
             let contents = partition_metadata::format(topic_id);
             let file = self.dir.open(path, OpenMode::ReadWrite);
             let written = file.and_then(|file| file.write_all_at(contents.as_bytes(), 0).map(|()| file));
@@ -472,76 +482,83 @@ impl Recovery<'_> {
     }
 
     fn load_producers(&mut self) {
-        let was_cut = self.was_cut();
-        if let Some(checkpoint) = &mut self.known.checkpoint
+        let was_truncated = self.was_truncated();
+        if let Some(checkpoint) = &mut self.prior.checkpoint
             && let Some(producers) = checkpoint.producers.take()
         {
-            self.producers_end = (!was_cut).then_some(checkpoint.log_end_offset);
+            self.producers_end = (!was_truncated).then_some(checkpoint.log_end_offset);
             self.producers = producers;
         }
     }
 
-    fn noted(&self, kind: NoteKind) -> bool {
-        self.known.notes.iter().any(|note| note.kind == kind)
+    fn has_journal_entry(&self, kind: JournalEntryKind) -> bool {
+        self.prior.journal_entries.iter().any(|entry| entry.kind == kind)
     }
 
-    fn was_cut(&self) -> bool {
-        self.cut_offset().is_some()
+    fn was_truncated(&self) -> bool {
+        self.truncation_offset().is_some()
     }
 
     /// The lowest offset to which the log was truncated since the checkpoint. The data below it still matches the
     /// checkpoint.
-    fn cut_offset(&self) -> Option<i64> {
-        let notes = self.known.notes.iter();
-        notes
-            .filter_map(|note| match note.kind {
-                NoteKind::Cut => Some(note.offset),
-                NoteKind::Restart => Some(i64::MIN),
-                NoteKind::Append
-                | NoteKind::LogStart
-                | NoteKind::Delete
-                | NoteKind::Clean
-                | NoteKind::Cleaned => None,
+    fn truncation_offset(&self) -> Option<i64> {
+        let journal_entries = self.prior.journal_entries.iter();
+        journal_entries
+            .filter_map(|entry| match entry.kind {
+                JournalEntryKind::Truncate => Some(entry.offset),
+                JournalEntryKind::TruncateFully => Some(i64::MIN),
+                JournalEntryKind::Append
+                | JournalEntryKind::LogStart
+                | JournalEntryKind::Delete
+                | JournalEntryKind::Clean
+                | JournalEntryKind::Cleaned => None,
             })
             .min()
     }
 
     /// Applies the journal to `start`, the log start offset at the checkpoint.
-    fn noted_start(&self, start: i64) -> i64 {
-        self.known.notes.iter().fold(start, |start, note| match note.kind {
-            NoteKind::Restart => note.offset,
-            NoteKind::LogStart => start.max(note.offset),
-            NoteKind::Append | NoteKind::Cut | NoteKind::Delete | NoteKind::Clean | NoteKind::Cleaned => {
-                start
-            }
+    fn journaled_start(&self, start: i64) -> i64 {
+        self.prior.journal_entries.iter().fold(start, |start, entry| match entry.kind {
+            JournalEntryKind::TruncateFully => entry.offset,
+            JournalEntryKind::LogStart => start.max(entry.offset),
+            JournalEntryKind::Append
+            | JournalEntryKind::Truncate
+            | JournalEntryKind::Delete
+            | JournalEntryKind::Clean
+            | JournalEntryKind::Cleaned => start,
         })
     }
 
     /// The log start offset according to the checkpoints and the journal, without reading the segments.
     fn known_start(&self) -> i64 {
-        self.noted_start(match &self.known.checkpoint {
+        self.journaled_start(match &self.prior.checkpoint {
             Some(checkpoint) => checkpoint.log_start_offset,
-            None => self.known.kafka_log_start.unwrap_or(0),
+            None => self.prior.kafka_log_start.unwrap_or(0),
         })
     }
 
-    fn settle_offsets(&mut self, segments: &mut Vec<Segment>) -> Result<Offsets, LogError> {
-        let restart = self.known.notes.iter().rev().find(|note| note.kind == NoteKind::Restart);
+    fn recover_offsets(&mut self, segments: &mut Vec<Segment>) -> Result<Offsets, LogError> {
+        let restart = self
+            .prior
+            .journal_entries
+            .iter()
+            .rev()
+            .find(|entry| entry.kind == JournalEntryKind::TruncateFully);
         let mut offsets = Offsets::default();
         let mut checkpoint_end = 0;
-        if let Some(checkpoint) = &self.known.checkpoint {
+        if let Some(checkpoint) = &self.prior.checkpoint {
             offsets.high_watermark = checkpoint.high_watermark;
             offsets.recovery_point = checkpoint.recovery_point;
             checkpoint_end = checkpoint.log_end_offset;
         } else {
-            offsets.high_watermark = self.known.kafka_high_watermark.unwrap_or(0);
+            offsets.high_watermark = self.prior.kafka_high_watermark.unwrap_or(0);
         }
-        if let Some(note) = restart {
-            offsets.recovery_point = note.offset;
-            checkpoint_end = note.offset;
+        if let Some(entry) = restart {
+            offsets.recovery_point = entry.offset;
+            checkpoint_end = entry.offset;
         }
-        if let Some(cut_offset) = self.cut_offset() {
-            offsets.recovery_point = offsets.recovery_point.min(cut_offset);
+        if let Some(truncation_offset) = self.truncation_offset() {
+            offsets.recovery_point = offsets.recovery_point.min(truncation_offset);
         }
         offsets.log_start = self.known_start();
         if let Some(first) = segments.first() {
@@ -550,22 +567,22 @@ impl Recovery<'_> {
         let found_end = segments.last().map_or(offsets.log_start, |segment| segment.next_offset);
         offsets.log_end = found_end;
         // Synced data that was not truncated must survive a power loss.
-        if self.known.rebooted && found_end < offsets.recovery_point {
-            self.dir.shared.note_loss();
+        if self.prior.rebooted && found_end < offsets.recovery_point {
+            self.dir.shared.report_data_loss();
         }
-        if self.known.rebooted && found_end < checkpoint_end.max(offsets.recovery_point) {
+        if self.prior.rebooted && found_end < checkpoint_end.max(offsets.recovery_point) {
             // New appends will differ from the data that the checkpoint describes at these offsets.
-            self.dir.note_cut_in_recovery(&self.partition, self.topic_id, found_end)?;
+            self.dir.journal_recovery_truncation(&self.partition, self.topic_id, found_end)?;
         }
-        let certain_end = checkpoint_end.min(self.cut_offset().unwrap_or(i64::MAX));
-        if found_end < certain_end && !self.known.rebooted {
+        let certain_end = checkpoint_end.min(self.truncation_offset().unwrap_or(i64::MAX));
+        if found_end < certain_end && !self.prior.rebooted {
             tracing::warn!(
                 path = %self.path.display(), found_end, certain_end,
                 "data was lost: the log ends before its checkpointed end offset"
             );
-            self.dir.shared.note_loss();
+            self.dir.shared.report_data_loss();
             let lost_file =
-                self.known.checkpoint.as_ref().and_then(|c| c.segments.last()).is_some_and(|last| {
+                self.prior.checkpoint.as_ref().and_then(|c| c.segments.last()).is_some_and(|last| {
                     segments.binary_search_by_key(&last.base_offset, |segment| segment.base_offset).is_err()
                 });
             if lost_file {
@@ -575,7 +592,12 @@ impl Recovery<'_> {
             } else {
                 // Journal a truncation, so that the next process does not trust the checkpoint once the log has grown
                 // again.
-                self.dir.note(&self.partition, self.topic_id, NoteKind::Cut, found_end)?;
+                self.dir.write_journal_entry(
+                    &self.partition,
+                    self.topic_id,
+                    JournalEntryKind::Truncate,
+                    found_end,
+                )?;
             }
         }
         if offsets.log_end < offsets.log_start {
@@ -598,8 +620,8 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    fn settle_producers(&mut self, segments: &[Segment], log_end: i64) -> Result<ProducerState, LogError> {
-        let right_up_to = self.producers_doubtful_from.unwrap_or(i64::MAX);
+    fn recover_producers(&mut self, segments: &[Segment], log_end: i64) -> Result<ProducerState, LogError> {
+        let right_up_to = self.producers_invalid_from.unwrap_or(i64::MAX);
         let last = right_up_to.min(log_end);
         let beyond: Vec<i64> = self.snapshots.iter().copied().filter(|&offset| last < offset).collect();
         for &offset in &beyond {
@@ -607,22 +629,24 @@ impl Recovery<'_> {
             self.remove_file(offset, names::SNAPSHOT)?;
         }
         if !beyond.is_empty() {
-            self.sync_names()?;
+            self.sync_partition_dir()?;
         }
         // If segments with batches after the checkpoint have been deleted, the checkpoint's producer state is stale
         // even after the replay. It would reject producers that have advanced since.
         let first_base = segments.first().map_or(log_end, |segment| segment.base_offset);
-        let checkpoint = self.known.checkpoint.as_ref();
+        let checkpoint = self.prior.checkpoint.as_ref();
         let is_followed = checkpoint.is_some_and(|checkpoint| first_base <= checkpoint.log_end_offset);
         if is_followed && self.producers_end.is_some_and(|end| end <= last) {
             return Ok(std::mem::take(&mut self.producers));
         }
-        let (mut producers, damaged) =
+        let (mut producers, corrupt) =
             rebuild_producers(self.dir, &self.partition, segments, &self.snapshots, log_end)?;
-        if let Some(cut_offset) = self.cut_offset().into_iter().chain(self.producers_doubtful_from).min() {
-            producers.remember(&self.producers, cut_offset);
+        if let Some(truncation_offset) =
+            self.truncation_offset().into_iter().chain(self.producers_invalid_from).min()
+        {
+            producers.remember(&self.producers, truncation_offset);
         }
-        for offset in damaged {
+        for offset in corrupt {
             self.snapshots.remove(&offset);
         }
         Ok(producers)

@@ -23,8 +23,8 @@ const CHUNK_BYTES: usize = 64 * 1024;
 impl Recovery<'_> {
     /// Fails if any segment starts with an old-format message. Call this before modifying the directory. If the log has
     /// a checkpoint, an earlier recovery has already checked it.
-    pub(super) fn refuse_old_formats(&self, entries: &[DirEntry]) -> Result<(), LogError> {
-        if self.known.checkpoint.is_some() {
+    pub(super) fn reject_old_formats(&self, entries: &[DirEntry]) -> Result<(), LogError> {
+        if self.prior.checkpoint.is_some() {
             return Ok(());
         }
         for entry in entries.iter().filter(|entry| entry.len_bytes > 0) {
@@ -32,13 +32,13 @@ impl Recovery<'_> {
             let path = self.dir.file_path(&self.partition, base_offset, names::LOG);
             let file = self.dir.open(&path, OpenMode::Read);
             let file = file.map_err(|source| LogError::io("open", &path, source))?;
-            self.refuse_old_format(&*file, base_offset, 0, entry.len_bytes)?;
+            self.reject_old_format(&*file, base_offset, 0, entry.len_bytes)?;
         }
         Ok(())
     }
 
     /// Fails if a segment has an old-format message at `position`.
-    pub(super) fn refuse_old_format(
+    pub(super) fn reject_old_format(
         &self,
         file: &dyn DiskFile,
         base_offset: i64,
@@ -47,8 +47,8 @@ impl Recovery<'_> {
     ) -> Result<(), LogError> {
         let path = || self.dir.file_path(&self.partition, base_offset, names::LOG);
         // Skip the CRC check for data that Kafka wrote, and leave even corrupt messages for Kafka to handle.
-        let is_kafkas = self.known.last_writer != LastWriter::Chronik;
-        match old_format_at(file, position, end, is_kafkas) {
+        let is_written_by_kafka = self.prior.last_writer != LastWriter::Chronik;
+        match old_format_at(file, position, end, is_written_by_kafka) {
             Ok(None) => Ok(()),
             Ok(Some(magic)) => Err(LogError::OldFormat { path: path(), position, magic }),
             Err(source) => Err(LogError::io("read", &path(), source)),
@@ -75,9 +75,9 @@ fn old_format_at(file: &dyn DiskFile, position: u64, end: u64, without_crc: bool
     if without_crc {
         return Ok(Some(magic));
     }
-    let is_whole =
+    let is_intact =
         message_end <= end && crc32(file, covered_from, message_end)? == u32::from_be_bytes([c0, c1, c2, c3]);
-    Ok(is_whole.then_some(magic))
+    Ok(is_intact.then_some(magic))
 }
 
 /// The CRC-32 of a file range, as in Ethernet and gzip. This is not the CRC-32C of v2 batches.

@@ -40,7 +40,7 @@ pub(crate) fn rebuild_producers(
     snapshots: &BTreeSet<i64>,
     end_offset: i64,
 ) -> Result<(ProducerState, Vec<i64>), LogError> {
-    let mut damaged = Vec::new();
+    let mut corrupt = Vec::new();
     let mut producers = ProducerState::default();
     let mut from_offset = i64::MIN;
     let first_base = segments.first().map_or(end_offset, |segment| segment.base_offset);
@@ -53,7 +53,7 @@ pub(crate) fn rebuild_producers(
             break;
         }
         tracing::warn!(path = %path.display(), "the producer snapshot is corrupt; falling back to an earlier one");
-        damaged.push(offset);
+        corrupt.push(offset);
         let removed = dir.disk.remove_file_if_there(&path);
         removed.map_err(|source| dir.write_failed("remove", &path, source))?;
     }
@@ -80,5 +80,5 @@ pub(crate) fn rebuild_producers(
             }
         })?;
     }
-    Ok((producers, damaged))
+    Ok((producers, corrupt))
 }

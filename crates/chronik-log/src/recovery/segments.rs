@@ -8,10 +8,10 @@ use chronik_protocol::records::{BatchError, ControlType, EndTxnMarker};
 
 use super::producers::read_marker;
 use super::{LastWriter, Recovery};
-use crate::journal::NoteKind;
+use crate::journal::JournalEntryKind;
 use crate::marker::marker_of;
 use crate::scan::{BatchWalker, FoundBatch, ScanError};
-use crate::segment::{BatchFacts, Segment};
+use crate::segment::{BatchSummary, Segment};
 use crate::{LogError, names};
 
 /// The maximum number of scans to get the same first invalid batch twice in a row.
@@ -24,39 +24,39 @@ impl Recovery<'_> {
         len: u64,
         next_base: Option<i64>,
     ) -> Result<Segment, LogError> {
-        let cut_offset = self.cut_offset().unwrap_or(i64::MAX);
-        let (is_last_known, recovery_point) = match &self.known.checkpoint {
+        let truncation_offset = self.truncation_offset().unwrap_or(i64::MAX);
+        let (is_last_known, recovery_point) = match &self.prior.checkpoint {
             None => (false, 0),
             Some(checkpoint) => {
                 let last = checkpoint.segments.last().map(|s| s.base_offset);
                 (last == Some(base_offset), checkpoint.recovery_point)
             }
         };
-        if base_offset < self.cleaned_end() || self.put_in_place.contains(&base_offset) {
+        if base_offset < self.cleaned_end() || self.swapped_in.contains(&base_offset) {
             return self.recover_cleaned(base_offset, len, next_base);
         }
         let Some(mut segment) = self.known_segment(base_offset).cloned() else {
-            if self.known.checkpoint.is_none()
-                && self.known.last_writer == LastWriter::KafkaWhole
+            if self.prior.checkpoint.is_none()
+                && self.prior.last_writer == LastWriter::KafkaClean
                 && let Some(next_base) = next_base
-                && let Some(mut segment) = self.take_by_tail(base_offset, len, next_base)?
+                && let Some(mut segment) = self.recover_from_tail(base_offset, len, next_base)?
             {
-                self.take_txn_index(&mut segment, None)?;
+                self.load_txn_index(&mut segment, None)?;
                 return Ok(segment);
             }
             return self.rescan(base_offset, len, next_base, base_offset);
         };
-        let cut = cut_offset < segment.next_offset;
+        let truncated = truncation_offset < segment.next_offset;
         // After a reboot, only synced data is trusted. The last segment's indexes are synced only by a clean shutdown,
         // so its headers are rescanned otherwise.
-        let undisturbed = self.known.clean && self.known.notes.is_empty();
+        let undisturbed = self.prior.clean && self.prior.journal_entries.is_empty();
         let is_closed = next_base.is_some() && !is_last_known;
         let synced = segment.next_offset <= recovery_point && (is_closed || undisturbed);
         // Data below the recovery point may have been deleted without ever being synced. So after a failed sync,
         // validate all of it.
         let check_from =
-            if self.known.has_failed_sync { base_offset } else { recovery_point.min(cut_offset) };
-        if cut || ((self.known.rebooted || self.known.has_failed_sync) && !synced) {
+            if self.prior.has_failed_sync { base_offset } else { recovery_point.min(truncation_offset) };
+        if truncated || ((self.prior.rebooted || self.prior.has_failed_sync) && !synced) {
             return self.rescan_known(&segment, len, next_base, check_from);
         }
         let checked_bytes = segment.size_bytes;
@@ -66,17 +66,17 @@ impl Recovery<'_> {
             );
             self.warn(base_offset, names::LOG, &what);
             if len < checked_bytes {
-                self.dir.shared.note_loss();
+                self.dir.shared.report_data_loss();
             }
             return self.rescan_known(&segment, len, next_base, base_offset);
         }
-        if !self.indexes_are_whole(&segment)? {
+        if !self.indexes_are_complete(&segment)? {
             self.rebuild_indexes(&mut segment)?;
         }
         let known_count = segment.txn_index.on_disk_count();
-        self.take_txn_index(&mut segment, Some(known_count))?;
+        self.load_txn_index(&mut segment, Some(known_count))?;
         if checked_bytes < len {
-            if !self.noted(NoteKind::Append) && !self.known.rebooted {
+            if !self.has_journal_entry(JournalEntryKind::Append) && !self.prior.rebooted {
                 self.warn(
                     base_offset,
                     names::LOG,
@@ -99,9 +99,9 @@ impl Recovery<'_> {
     ) -> Result<Segment, LogError> {
         let cleaned_end = self.cleaned_end();
         let Some(next_base) = next_base else { return self.rescan(base_offset, len, None, cleaned_end) };
-        let is_all_synced = next_base <= cleaned_end || self.put_in_place.contains(&base_offset);
-        if is_all_synced && let Some(mut segment) = self.take_by_tail(base_offset, len, next_base)? {
-            self.take_txn_index(&mut segment, None)?;
+        let is_all_synced = next_base <= cleaned_end || self.swapped_in.contains(&base_offset);
+        if is_all_synced && let Some(mut segment) = self.recover_from_tail(base_offset, len, next_base)? {
+            self.load_txn_index(&mut segment, None)?;
             // The segment's batches were not replayed, so the producer state must come from a later snapshot.
             if self.producers_end.is_some_and(|end| end < segment.next_offset) {
                 self.producers_end = None;
@@ -152,7 +152,7 @@ impl Recovery<'_> {
         let mut segment = Segment::new(base_offset, self.now.wall.get());
         for extension in [names::INDEX, names::TIME_INDEX] {
             if self.file_len(base_offset, extension).is_some_and(|len| len > 0) {
-                self.cut_file(base_offset, extension, 0)?;
+                self.truncate_file(base_offset, extension, 0)?;
             }
         }
         self.remove_txn_index(base_offset)?;
@@ -177,23 +177,23 @@ impl Recovery<'_> {
         if let Some((position, error)) =
             self.find_bad_batch(&*file, &path, segment, len, next_base, check_from)?
         {
-            self.refuse_old_format(&*file, base_offset, position, len)?;
+            self.reject_old_format(&*file, base_offset, position, len)?;
             let lost_bytes = len.saturating_sub(segment.size_bytes);
             // A crash during an append leaves a partial batch at the end of the log, which is not data loss.
             let was_being_appended =
-                matches!(error, BatchError::Truncated { .. }) && next_base.is_none() && !self.known.clean;
+                matches!(error, BatchError::Truncated { .. }) && next_base.is_none() && !self.prior.clean;
             if !was_being_appended {
-                self.dir.shared.note_loss();
-                self.is_damaged = true;
+                self.dir.shared.report_data_loss();
+                self.found_corruption = true;
                 if let Some(next_base) = next_base {
-                    self.note_lost(segment.next_offset, next_base);
+                    self.record_hole(segment.next_offset, next_base);
                 }
             }
             tracing::warn!(path = %path.display(), position, lost_bytes, reason = %error, "truncating the segment at its first incomplete or corrupt batch");
         }
         if segment.size_bytes < len {
             if next_base.is_some() {
-                self.keep_lost()?;
+                self.persist_holes()?;
             }
             file.truncate(segment.size_bytes).map_err(|e| self.dir.write_failed("truncate", &path, e))?;
         }
@@ -257,7 +257,7 @@ impl Recovery<'_> {
                 break;
             }
             let marker = read_marker(file, &found)?;
-            self.take_batch(segment, &found, marker, next_base)?;
+            self.apply_batch(segment, &found, marker, next_base)?;
             next_unchecked = found.end_position();
         }
         let mut batches = BatchWalker::batches(file, next_unchecked, len);
@@ -265,8 +265,8 @@ impl Recovery<'_> {
             batches.expect(segment.next_offset, self.epoch_at(segment.next_offset));
             let Some((found, bytes)) = batches.next_batch()? else { return Ok(()) };
             let marker = marker_of(&found.header, bytes);
-            self.take_batch(segment, &found, marker, next_base)?;
-            if self.known.has_failed_sync {
+            self.apply_batch(segment, &found, marker, next_base)?;
+            if self.prior.has_failed_sync {
                 file.write_all_at(bytes, found.position).map_err(|source| {
                     let path = self.dir.file_path(&self.partition, segment.base_offset, names::LOG);
                     io::Error::other(self.dir.write_failed("rewrite", &path, source))
@@ -280,7 +280,7 @@ impl Recovery<'_> {
     }
 
     /// Adds a batch to the segment if its offsets and epoch are consistent with the earlier batches.
-    pub(super) fn take_batch(
+    pub(super) fn apply_batch(
         &mut self,
         segment: &mut Segment,
         found: &FoundBatch,
@@ -299,7 +299,7 @@ impl Recovery<'_> {
             || self.may_be_compacted()
             || self.cleaned_up_to().is_some()
             || base_offset < self.cleaned_end()
-            || self.known.last_writer != LastWriter::Chronik;
+            || self.prior.last_writer != LastWriter::Chronik;
         if base_offset < segment.next_offset || (!gap_is_normal && segment.next_offset < base_offset) {
             return Err(bad("the base offset does not follow the previous batch"));
         }
@@ -330,7 +330,7 @@ impl Recovery<'_> {
             // The transaction's first offset is not known yet.
             self.unindexed_aborts.insert(segment.base_offset);
         }
-        let facts = BatchFacts {
+        let facts = BatchSummary {
             base_offset,
             last_offset,
             max_timestamp: header.max_timestamp.get(),

@@ -16,7 +16,7 @@ impl Recovery<'_> {
     ///
     /// `known_count` is the number of entries that the checkpoint lists. It is also 0 in checkpoints of earlier
     /// versions, which did not use this index and left Kafka's files unchanged.
-    pub(super) fn take_txn_index(
+    pub(super) fn load_txn_index(
         &mut self,
         segment: &mut Segment,
         known_count: Option<u32>,
@@ -37,7 +37,7 @@ impl Recovery<'_> {
         }
         let len_bytes = u64::from(count) * AbortedTransaction::BYTES as u64;
         if len_bytes < len {
-            self.cut_file(base_offset, names::TXN_INDEX, len_bytes)?;
+            self.truncate_file(base_offset, names::TXN_INDEX, len_bytes)?;
         }
         segment.txn_index = Index::on_disk(count, entries.last().copied());
         Ok(())
@@ -55,11 +55,11 @@ impl Recovery<'_> {
             .open(&path, OpenMode::Read)
             .and_then(|file| read_entries(&*file, 0..count))
             .map_err(|source| LogError::io("read", &path, source))?;
-        let mut behind = segment.base_offset;
+        let mut previous_end = segment.base_offset;
         let is_in_order = |entry: &AbortedTransaction| {
             let marker_offset = entry.marker_offset.get();
-            let follows = behind <= marker_offset && marker_offset < segment.next_offset;
-            behind = marker_offset.saturating_add(1);
+            let follows = previous_end <= marker_offset && marker_offset < segment.next_offset;
+            previous_end = marker_offset.saturating_add(1);
             follows
         };
         let count = entries.iter().map(is_in_order).take_while(|follows| *follows).count();
@@ -76,9 +76,9 @@ impl Recovery<'_> {
             };
             let (before, rest) = segments.split_at_mut(at);
             let Some(segment) = rest.first_mut() else { continue };
-            let (mut producers, damaged) =
+            let (mut producers, corrupt) =
                 rebuild_producers(self.dir, &self.partition, before, &self.snapshots, base_offset)?;
-            for offset in damaged {
+            for offset in corrupt {
                 self.snapshots.remove(&offset);
             }
             let path = self.dir.file_path(&self.partition, base_offset, names::LOG);
@@ -112,7 +112,7 @@ impl Recovery<'_> {
     }
 
     pub(super) fn remove_txn_index(&mut self, base_offset: i64) -> Result<(), LogError> {
-        let is_there = self.file_len(base_offset, names::TXN_INDEX).is_some();
-        if is_there { self.remove_file(base_offset, names::TXN_INDEX) } else { Ok(()) }
+        let exists = self.file_len(base_offset, names::TXN_INDEX).is_some();
+        if exists { self.remove_file(base_offset, names::TXN_INDEX) } else { Ok(()) }
     }
 }

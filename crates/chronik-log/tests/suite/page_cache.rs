@@ -42,7 +42,7 @@ impl FileLayer for NotingFile {
         &*self.0
     }
 
-    fn forget(&self, offset_bytes: u64, len_bytes: u64) {
+    fn evict_from_cache(&self, offset_bytes: u64, len_bytes: u64) {
         self.1.lock().push(Wish::Forget(offset_bytes..offset_bytes + len_bytes));
     }
 

@@ -46,7 +46,7 @@ fn failed(error: ErrorCode, log_start_offset: i64) -> Answer {
 #[test]
 fn kip_101_the_log_is_truncated_at_the_diverging_epoch_not_at_the_high_watermark() {
     let log = model(&[(1, 0), (2, 10)], 20);
-    let step = |answer| next_step(&log, Offset(20), &answer);
+    let step = |response| next_step(&log, Offset(20), &response);
     assert_eq!(step(diverging(2, 15)), Step::TruncateTo(Offset(15)));
     assert_eq!(step(diverging(1, 12)), Step::TruncateTo(Offset(10)), "the follower's epoch 1 ends sooner");
     assert_eq!(step(diverging(1, 7)), Step::TruncateTo(Offset(7)));
@@ -82,13 +82,13 @@ fn a_follower_outside_the_leaders_range_restarts_at_its_log_start() {
 /// Such an epoch can come from a corrupt read.
 #[test]
 fn only_the_epoch_unknown_to_the_leader_is_truncated() {
-    let answer = failed(ErrorCode::OffsetOutOfRange, 0);
+    let response = failed(ErrorCode::OffsetOutOfRange, 0);
     let log = model(&[(1, 0), (3, 4), (1 << 20, 5)], 7);
-    assert_eq!(next_step(&log, Offset(7), &answer), Step::TruncateTo(Offset(5)));
+    assert_eq!(next_step(&log, Offset(7), &response), Step::TruncateTo(Offset(5)));
     let log = model(&[(1 << 20, 0)], 7);
-    assert_eq!(next_step(&log, Offset(7), &answer), Step::StartAt(Offset(0)));
+    assert_eq!(next_step(&log, Offset(7), &response), Step::StartAt(Offset(0)));
     let empty = Model { epochs: vec![], start: 7, end: 7 };
-    assert_eq!(next_step(&empty, Offset(7), &answer), Step::StartAt(Offset(0)));
+    assert_eq!(next_step(&empty, Offset(7), &response), Step::StartAt(Offset(0)));
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn stale_responses_and_errors_change_nothing() {
         assert_eq!(next_step(&log, Offset(5), &failed(error, -1)), Step::Wait { delay_ms: BACKOFF_MS });
     }
     let early = failed(ErrorCode::UnknownLeaderEpoch, -1);
-    assert_eq!(next_step(&log, Offset(5), &early), Step::Wait { delay_ms: NEWS_BACKOFF_MS });
+    assert_eq!(next_step(&log, Offset(5), &early), Step::Wait { delay_ms: UNKNOWN_EPOCH_BACKOFF_MS });
     let storage = failed(ErrorCode::KafkaStorageError, -1);
     assert_eq!(next_step(&log, Offset(5), &storage), Step::Wait { delay_ms: STORAGE_BACKOFF_MS });
 }

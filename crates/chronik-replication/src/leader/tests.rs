@@ -101,9 +101,9 @@ fn kip_497_a_proposed_isr_member_counts_before_the_change_is_committed() {
     assert_eq!(fetch(&mut leader, 3, 2, 20), Effects::default(), "replica 3 may be in the ISR already");
     assert_eq!(fetch(&mut leader, 4, 3, 20), moved(20));
     assert_eq!(leader.again(PartitionEpoch(7)).map(|proposal| proposal.isr), Some(nodes(&[1, 2, 3])));
-    assert!(leader.is_changing());
+    assert!(leader.has_pending_proposal());
     leader.refused(at(5), PartitionEpoch(7));
-    assert!(!leader.is_changing());
+    assert!(!leader.has_pending_proposal());
 }
 
 #[test]
@@ -155,31 +155,31 @@ fn kip_841_and_903_a_fenced_or_restarted_replica_does_not_join_the_isr() {
 /// A delayed fetch must not acknowledge records for the broker's next incarnation, which may have lost them.
 #[test]
 fn kip_903_a_fetch_from_an_earlier_incarnation_acknowledges_nothing() {
-    let reborn =
+    let restarted =
         |node: NodeId| all(node).map(|epoch| if node == NodeId(2) { BrokerEpoch(25) } else { epoch });
     let mut leader = leader(&[1, 2, 3], 10, 10, 1);
     leader.appended(at(1), Offset(20));
     fetch(&mut leader, 1, 3, 20);
-    let of_new_life = FollowerFetch {
+    let of_new_incarnation = FollowerFetch {
         node: NodeId(2),
         broker_epoch: Some(BrokerEpoch(25)),
         fetch_offset: Offset(10),
         log_start_offset: Offset(0),
     };
     // The metadata image may show the new incarnation before or after its first fetch.
-    for is_told_first in [true, false] {
+    for is_image_first in [true, false] {
         let mut leader = leader.clone();
-        if is_told_first {
-            leader.membership_changed(at(2), &reborn);
+        if is_image_first {
+            leader.membership_changed(at(2), &restarted);
         }
-        leader.fetched(at(2), of_new_life);
+        leader.fetched(at(2), of_new_incarnation);
         assert_eq!(fetch(&mut leader, 3, 2, 20), Effects::default(), "replica 2 has lost these");
-        leader.membership_changed(at(3), &reborn);
+        leader.membership_changed(at(3), &restarted);
         assert_eq!(leader.high_watermark(), Offset(10));
-        let caught_up = FollowerFetch { fetch_offset: Offset(20), ..of_new_life };
+        let caught_up = FollowerFetch { fetch_offset: Offset(20), ..of_new_incarnation };
         assert_eq!(leader.fetched(at(4), caught_up), moved(20));
     }
-    leader.membership_changed(at(2), &reborn);
+    leader.membership_changed(at(2), &restarted);
     assert_eq!(fetch(&mut leader, 3, 2, 20), Effects::default(), "before the new incarnation has fetched");
     assert_eq!(leader.high_watermark(), Offset(10));
 }
@@ -357,13 +357,13 @@ fn kip_704_no_replica_joins_the_isr_until_the_leader_has_recovered() {
     };
     let settings = LeaderSettings { min_insync: 1, lag_ms_max: LAG_MS };
     let mut leader = Leader::new(at(0), NodeId(1), &term, &all, Offset(10), Offset(4), settings);
-    let said = leader.configure(at(0), settings).propose.expect("the leader reports its recovery");
-    assert_eq!((said.isr, said.cause), (nodes(&[1]), IsrCause::Recovered));
+    let proposal = leader.configure(at(0), settings).propose.expect("the leader reports its recovery");
+    assert_eq!((proposal.isr, proposal.cause), (nodes(&[1]), IsrCause::Recovered));
     assert_eq!(fetch(&mut leader, 1, 2, 10).propose, None, "one change at a time");
     leader.refused(at(2), PartitionEpoch(7));
     assert_eq!(fetch(&mut leader, 3, 2, 10).propose, None, "the metadata log does not have the recovery yet");
     assert_eq!(
-        leader.check(at(4)).propose.map(|said| said.cause),
+        leader.check(at(4)).propose.map(|proposal| proposal.cause),
         Some(IsrCause::Recovered),
         "proposed again"
     );

@@ -21,26 +21,26 @@ use crate::{LogError, names};
 
 /// With at least this many logs, the file system is synced instead of each log's files. That also waits for other
 /// programs' data, possibly gigabytes, but syncing 500 logs individually takes about 3 s.
-const IDENTIFIED_TOGETHER_MIN: usize = 500;
+const FILE_SYSTEM_SYNC_LOGS_MIN: usize = 500;
 
 /// The syncs that are still required before a log's first batch.
 #[derive(Default)]
-pub(crate) struct OwedIdentity {
+pub(crate) struct PendingTopicIdSync {
     /// The number of writes to `partition.metadata` that no sync has covered yet.
     write_count: AtomicU64,
     /// The directories where an earlier log of the same name may have been deleted.
     deleted_in: Arc<[Arc<LogDir>]>,
 }
 
-impl OwedIdentity {
+impl PendingTopicIdSync {
     /// The state of a newly created log.
-    pub(crate) fn of_new(log_dirs: Arc<[Arc<LogDir>]>) -> Self {
+    pub(crate) fn for_new_log(log_dirs: Arc<[Arc<LogDir>]>) -> Self {
         Self { write_count: AtomicU64::new(1), deleted_in: log_dirs }
     }
 
     /// The state of a log that was recovered at startup.
-    pub(crate) fn of_recovered(is_owed: bool) -> Self {
-        Self { write_count: AtomicU64::new(u64::from(is_owed)), deleted_in: Arc::default() }
+    pub(crate) fn for_recovered_log(is_pending: bool) -> Self {
+        Self { write_count: AtomicU64::new(u64::from(is_pending)), deleted_in: Arc::default() }
     }
 
     fn sync_deletions(&self) -> Result<(), LogError> {
@@ -50,7 +50,7 @@ impl OwedIdentity {
 
     /// Marks the first `write_count` writes as durable. If there was another write in the meantime, returns false and
     /// leaves everything pending for the next sync.
-    fn settle(&self, write_count: u64) -> bool {
+    fn mark_synced(&self, write_count: u64) -> bool {
         self.write_count.compare_exchange(write_count, 0, Ordering::AcqRel, Ordering::Acquire).is_ok()
     }
 }
@@ -58,23 +58,23 @@ impl OwedIdentity {
 impl Log {
     /// Whether the topic id is durable, so that an append does not have to sync it.
     pub fn is_identified(&self) -> bool {
-        self.owed_identity.write_count.load(Ordering::Acquire) == 0
+        self.pending_topic_id_sync.write_count.load(Ordering::Acquire) == 0
     }
 
     /// Records that `partition.metadata` was rewritten.
-    pub(crate) fn owe_identity(&self) {
-        self.owed_identity.write_count.fetch_add(1, Ordering::AcqRel);
+    pub(crate) fn mark_topic_id_unsynced(&self) {
+        self.pending_topic_id_sync.write_count.fetch_add(1, Ordering::AcqRel);
     }
 
     /// Makes the topic id durable if it is not yet. Takes none of the log's locks, so other threads can keep using the
     /// log.
-    pub(crate) fn identify(&self) -> Result<(), LogError> {
+    pub(crate) fn ensure_topic_id_durable(&self) -> Result<(), LogError> {
         // This terminates, because a log without an id is assigned one only once.
         while !self.is_identified() {
-            let write_count = self.owed_identity.write_count.load(Ordering::Acquire);
-            self.owed_identity.sync_deletions()?;
+            let write_count = self.pending_topic_id_sync.write_count.load(Ordering::Acquire);
+            self.pending_topic_id_sync.sync_deletions()?;
             self.sync_id()?;
-            self.owed_identity.settle(write_count);
+            self.pending_topic_id_sync.mark_synced(write_count);
         }
         Ok(())
     }
@@ -93,7 +93,7 @@ impl Log {
 
 /// Like [`Log::ensure_topic_id_durable`], for many logs with one sync per directory. Skips the logs of a directory if
 /// that would not be faster, or if the sync fails.
-pub(crate) fn identify_all(logs: &[Arc<Log>]) {
+pub(crate) fn sync_topic_ids(logs: &[Arc<Log>]) {
     let mut rest: Vec<&Arc<Log>> = logs.iter().filter(|log| !log.is_identified()).collect();
     while let Some(first) = rest.first() {
         let dir = Arc::clone(&first.dir);
@@ -101,14 +101,14 @@ pub(crate) fn identify_all(logs: &[Arc<Log>]) {
             rest.into_iter().partition(|log| Arc::ptr_eq(&log.dir, &dir));
         rest = elsewhere;
         let write_counts: Vec<u64> =
-            here.iter().map(|log| log.owed_identity.write_count.load(Ordering::Acquire)).collect();
-        if !dir.can_sync_all() || here.len() < IDENTIFIED_TOGETHER_MIN {
+            here.iter().map(|log| log.pending_topic_id_sync.write_count.load(Ordering::Acquire)).collect();
+        if !dir.can_sync_all() || here.len() < FILE_SYSTEM_SYNC_LOGS_MIN {
             continue;
         }
-        let deletions = here.iter().try_for_each(|log| log.owed_identity.sync_deletions());
+        let deletions = here.iter().try_for_each(|log| log.pending_topic_id_sync.sync_deletions());
         if deletions.is_ok() && dir.try_sync_all() {
             for (log, write_count) in here.into_iter().zip(write_counts) {
-                log.owed_identity.settle(write_count);
+                log.pending_topic_id_sync.mark_synced(write_count);
             }
         }
     }
