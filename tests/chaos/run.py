@@ -144,7 +144,7 @@ class Run:
                     found.extend(node for node in self.cluster.nodes if node.node_id == named)
             return bool(found)
 
-        eventually("some node names a leader", is_named, RECOVERY_TIMEOUT_S)
+        eventually("some node reports a leader", is_named, RECOVERY_TIMEOUT_S)
         return found[0]
 
     def await_recovery(self) -> None:

@@ -1,6 +1,6 @@
 """Benchmarks of three nodes on this machine: startup, controller failover, and many partitions.
 
-    figures.py --binary target/release/chronik-server [--kafka DIRECTORY-OF-KAFKA-JARS]
+    cluster_figures.py --binary target/release/chronik-server [--kafka DIRECTORY-OF-KAFKA-JARS]
 
 With `--kafka` it runs the comparable benchmarks on three combined nodes of Apache Kafka.
 

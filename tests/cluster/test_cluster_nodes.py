@@ -525,29 +525,31 @@ def test_topics_are_created_and_extended_while_a_node_is_offline(cluster: Cluste
     offline.kill()
     eventually("fenced", lambda: all(offline.node_id not in node.in_service() for node in cluster.running()))
     with cluster.nodes[0].connect() as connection:
-        created = create_topics(connection, {"meanwhile": (9, 3), "wide": (1, 4)})
-        expect("created", {name: code for name, (code, _) in created.items()}, {"meanwhile": 0, "wide": INVALID_FACTOR})
-        expect("extended", grow_topic(connection, "meanwhile", 12), 0)
+        created = create_topics(connection, {"during-outage": (9, 3), "wide": (1, 4)})
+        expect(
+            "created", {name: code for name, (code, _) in created.items()}, {"during-outage": 0, "wide": INVALID_FACTOR}
+        )
+        expect("extended", grow_topic(connection, "during-outage", 12), 0)
         metadata(connection, ["auto"])
         connection.ask(wire.FIND_COORDINATOR, 1, wire.string("group") + wire.i8(0))
         found = metadata(connection, None).topics
-    for topic, count in (("meanwhile", 12), ("auto", 3), ("__consumer_offsets", 50)):
+    for topic, count in (("during-outage", 12), ("auto", 3), ("__consumer_offsets", 50)):
         replicas = [(sorted(state.replicas), sorted(state.isr)) for state in found[topic]]
         expect(f"replicas and ISRs of {topic}", replicas, [([1, 2, 3], [1, 3])] * count)
         led = [state.leader == next(node for node in state.replicas if node != 2) for state in found[topic]]
         expect(f"the first unfenced replica leads {topic}", led, [True] * count)
     offline.spawn()
     cluster.wait_until_ready()
-    await_on_all_nodes(cluster, "meanwhile", expected_partitions((ROUND_ROBIN * 2)[:12]))
+    await_on_all_nodes(cluster, "during-outage", expected_partitions((ROUND_ROBIN * 2)[:12]))
     await_on_all_nodes(cluster, "auto", expected_partitions(ROUND_ROBIN[:3]))
     # Topics that were created meanwhile survive the loss of another node.
     cluster.nodes[2].kill()
     records = wire.batch(b"value").encode()
 
     def is_written() -> bool:
-        leader = offline.metadata(["meanwhile"]).topics["meanwhile"][2].leader
+        leader = offline.metadata(["during-outage"]).topics["during-outage"][2].leader
         with cluster.nodes[leader - 1].connect() as connection:
-            return wire.produce(connection, "meanwhile", records, partition=2)[0] == 0
+            return wire.produce(connection, "during-outage", records, partition=2)[0] == 0
 
     eventually("the partition of the lost node is written to", is_written)
 
@@ -644,7 +646,7 @@ def test_paused_controller_is_replaced(cluster: Cluster) -> None:
     with leader.connect() as connection:
         expect("CreateTopics on the resumed node", create_topics(connection, {"awake": (3, 3)})["awake"], (0, None))
     eventually("the resumed node has all topics", lambda: has_same_topics(leader, first))
-    expect("another leads", cluster.leader() is not leader, True)
+    expect("another node is elected", cluster.leader() is not leader, True)
 
 
 def test_broker_is_fenced_and_unfenced_once_per_outage(cluster: Cluster) -> None:
@@ -786,7 +788,7 @@ def test_node_follows_the_metadata_log_with_a_full_disk(binary: Path) -> None:
         fill(node.data_dir)
         with cluster.nodes[0].connect() as connection:
             for number in range(30):
-                name = f"meanwhile-{number}"
+                name = f"during-outage-{number}"
                 expect("CreateTopics on another node", create_topics(connection, {name: (3, 2)})[name][0], 0)
         eventually("the full node has all topics", lambda: has_same_topics(node, cluster.nodes[0]))
         with node.connect() as connection:
@@ -858,7 +860,7 @@ def test_replica_killed_with_a_full_disk_rejoins_the_isr(binary: Path) -> None:
             node.kill()
             fill(node.data_dir)
             for number in range(30):
-                name = f"meanwhile-{number}"
+                name = f"during-outage-{number}"
                 expect("CreateTopics on another node", create_topics(connection, {name: (3, 2)})[name][0], 0)
             node.settings |= DELETE_SETTINGS
             node.spawn()

@@ -236,7 +236,7 @@ def test_dead_node_is_unregistered_and_rejected_when_it_returns(cluster: Cluster
     expect("unregistering a running node", (code, "cluster.nodes.leaving" in text), (INVALID_REQUEST, True))
     expect("unregistering an unknown node", unregister(cluster.nodes[0], 9)[0], NOT_REGISTERED)
     fourth.kill()
-    eventually("it is unregistered", lambda: unregister(cluster.nodes[1], 4)[0] in (0, NOT_REGISTERED))
+    eventually("the node is unregistered", lambda: unregister(cluster.nodes[1], 4)[0] in (0, NOT_REGISTERED))
     eventually("the node is no longer a member", lambda: sorted(members(cluster)) == [1, 2, 3])
     fourth.spawn()
     await_removed(fourth)

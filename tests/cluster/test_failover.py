@@ -229,7 +229,7 @@ class Application:
     """Latencies and errors of librdkafka producers with default settings, over several rounds.
 
     Each round has its own producer: after repeated connection failures within seconds, librdkafka backs off from that
-    broker for up to 10 s, whatever the cluster does.
+    broker for up to 10 s, regardless of the cluster's state.
     """
 
     def __init__(self) -> None:

@@ -480,7 +480,7 @@ def admit_without_starting(cluster: Cluster, node_id: int) -> None:
         with listener.accept()[0] as probe:
             probe.recv(4096)
             probe.sendall(handshake(wire.i8(0) + disk_id + text("")))
-        eventually("it is admitted", lambda: re.search(rf"Node {node_id} at \S+ joins", cluster.leader().log()))
+        eventually("the node is admitted", lambda: re.search(rf"Node {node_id} at \S+ joins", cluster.leader().log()))
 
 
 def test_node_that_never_starts_blocks_no_join_or_removal(cluster: Cluster) -> None:

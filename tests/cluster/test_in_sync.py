@@ -211,7 +211,7 @@ def test_isr_below_the_minimum_rejects_only_acks_all(binary: Path) -> None:
             # Same connection, so this follows the request without a response. Rejected records have no offsets.
             accepted = wire.produce(connection, "few", wire.batch(b"value").encode(), acks=1)
         expect("acks=0 and acks=1 are accepted", accepted, (0, COMMITTED_COUNT + 1))
-        # KIP-966: below the minimum nothing is committed, whatever the acks.
+        # KIP-966: below the minimum nothing is committed, regardless of `acks`.
         expect("committed records are readable", replica_set.read(), (0, COMMITTED_COUNT, True))
         replica_set.assert_consumer_reads(COMMITTED_COUNT)
         back = replica_set.followers[0]

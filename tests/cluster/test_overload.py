@@ -236,7 +236,7 @@ def serve_beside_slow_consumers(
         expect("responses are still unsent", metric(node, "chronik_response_memory_bytes") > 0, True)
         expect("a slow consumer", consumers.finish_first(MB), Counter(intact=partitions))
     eventually("the memory is released", lambda: metric(node, "chronik_response_memory_bytes") == 0)
-    print(f"# peak RSS {node.memory_bytes() // MIB} MiB beside {count} slow consumers", flush=True)
+    print(f"# peak RSS {node.memory_bytes() // MIB} MiB with {count} slow consumers", flush=True)
 
 
 def test_slow_consumers_block_no_other_client(binary: Path, is_long: bool) -> None:

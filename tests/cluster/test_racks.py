@@ -130,7 +130,7 @@ def test_consumer_fetches_from_its_rack_and_survives_the_loss_of_that_replica(bi
         write_one(cluster, number)
         eventually("the last record is read without a later one", lambda: len(reader.records) == number + 1, READ_S)
         print(f"# a single record is read after {(time.monotonic() - began) * 1000:.0f} ms", flush=True)
-        expect("it came from the replica in the rack", bytes_out(near) > before[0], True)
+        expect("the record came from the replica in the rack", bytes_out(near) > before[0], True)
         expect("bytes sent by the other follower", (before[1], bytes_out(far)), (0, 0))
 
         reader.stopping.set()

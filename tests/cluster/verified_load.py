@@ -122,7 +122,7 @@ class Load:
         expect("sends that have failed", self.failed_count, 0)
         expect("acknowledged records are at their offsets", dict(list(wrong.items())[:5]), {})
         expect("distinct records", len(set(found.values())), len(found))
-        expect("something was acknowledged", len(self.acknowledged) > 100, True)
+        expect("more than 100 records were acknowledged", len(self.acknowledged) > 100, True)
         print(
             f"# {len(self.acknowledged)} acknowledged, {self.failed_count} failed, "
             f"slowest response {self.slowest_s * 1000:.0f} ms",
