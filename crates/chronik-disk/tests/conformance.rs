@@ -1,4 +1,4 @@
-//! What every disk promises, checked on the real one and on the one in memory by the same code.
+//! The contract of the `Disk` trait. Each test runs against both the real and the simulated disk.
 
 use std::io::{ErrorKind, IoSlice};
 use std::path::Path;
@@ -15,7 +15,7 @@ fn check(expectation: impl Fn(&dyn Disk, &Path)) {
 }
 
 #[test]
-fn modes_open_what_they_say() {
+fn open_modes_control_creation_and_write_access() {
     check(|disk, root| {
         let path = root.join("file");
         for mode in [OpenMode::Read, OpenMode::ReadWrite] {
@@ -36,7 +36,7 @@ fn modes_open_what_they_say() {
 }
 
 #[test]
-fn reads_and_writes_say_where() {
+fn reads_and_writes_are_positional() {
     check(|disk, root| {
         let file = disk.open(&root.join("file"), OpenMode::Create).unwrap();
         file.write_all_at(b"world", 6).unwrap();
@@ -56,7 +56,7 @@ fn reads_and_writes_say_where() {
 }
 
 #[test]
-fn room_is_kept_without_a_change_of_the_file() {
+fn reserving_space_does_not_change_the_file() {
     check(|disk, root| {
         let file = disk.open(&root.join("file"), OpenMode::Create).unwrap();
         file.write_all_at(b"hello", 0).unwrap();
@@ -75,7 +75,7 @@ fn room_is_kept_without_a_change_of_the_file() {
 fn vectored_writes_join_their_slices() {
     check(|disk, root| {
         let file = disk.open(&root.join("file"), OpenMode::Create).unwrap();
-        // More slices than one system call takes, some of them empty.
+        // More slices than one system call accepts, some of them empty.
         let parts: Vec<Vec<u8>> =
             (0..2500_usize).map(|i| vec![u8::try_from(i % 251).unwrap(); i % 4]).collect();
         let mut slices: Vec<IoSlice<'_>> = parts.iter().map(|part| IoSlice::new(part)).collect();
@@ -125,7 +125,7 @@ fn directories_list_rename_and_remove() {
 }
 
 #[test]
-fn an_open_file_outlives_its_name() {
+fn an_open_file_stays_readable_after_removal() {
     check(|disk, root| {
         let path = root.join("file");
         let file = disk.open(&path, OpenMode::Create).unwrap();
@@ -139,7 +139,7 @@ fn an_open_file_outlives_its_name() {
 }
 
 #[test]
-fn files_are_replaced_whole() {
+fn replace_file_replaces_the_whole_contents() {
     check(|disk, root| {
         let path = root.join("checkpoint");
         disk.replace_file(&path, b"a longer first text").unwrap();
@@ -150,7 +150,7 @@ fn files_are_replaced_whole() {
 }
 
 #[test]
-fn a_lock_is_held_once_and_given_back() {
+fn a_lock_is_exclusive_until_it_is_dropped() {
     check(|disk, root| {
         let path = root.join(".lock");
         let held = disk.lock(&path).unwrap();
@@ -163,7 +163,7 @@ fn a_lock_is_held_once_and_given_back() {
 }
 
 #[test]
-fn space_is_told() {
+fn space_reports_usable_and_total_bytes() {
     check(|disk, root| {
         let space = disk.space(root).unwrap();
         assert!(0 < space.usable_bytes && space.usable_bytes <= space.total_bytes);

@@ -1,5 +1,5 @@
-//! Locks against other processes: those that lock as Kafka does, with `fcntl`, and those that use `flock`.
-#![expect(clippy::unwrap_used, reason = "a test's helpers fail the test")]
+//! File locks against other processes, which use either `fcntl` (like Kafka) or `flock`.
+#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
 use std::fs::OpenOptions;
 use std::io::{BufRead as _, BufReader, ErrorKind, Write as _};
@@ -9,14 +9,15 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use chronik_disk::{Disk, LockHolder, RealDisk};
 use rustix::fs::{FlockOperation, fcntl_lock, flock};
 
-/// Set in a process that tries to lock a file: which one.
+/// The variable that gives the child process the file to lock.
 const FILE: &str = "FILE_TO_LOCK";
-/// How it does that.
+/// The variable that gives the child process the kind of lock.
 const KIND: &str = "KIND_OF_LOCK";
-/// What begins the line with which it says how that went.
+/// The prefix of the line on which the child process reports the outcome.
 const OUTCOME: &str = "outcome:";
 
-/// Not a test of its own: another program, which locks a file, says whether it could, and holds it until it is told to end.
+/// Not a real test: the child process. It locks a file, reports whether that worked, and holds the lock until it reads
+/// a line.
 #[test]
 fn other_program() {
     let (Ok(path), Ok(kind)) = (std::env::var(FILE), std::env::var(KIND)) else { return };
@@ -47,7 +48,7 @@ impl Other {
         let mut line = String::new();
         while !line.starts_with(OUTCOME) {
             line.clear();
-            assert!(output.read_line(&mut line).unwrap() > 0, "the other program has ended");
+            assert!(output.read_line(&mut line).unwrap() > 0, "the child process has exited");
         }
         Self { process, output, has_locked: line.trim_end().ends_with("true") }
     }
@@ -72,18 +73,18 @@ fn a_file_that_another_program_has_locked_is_in_use() {
         assert_eq!(error.kind(), ErrorKind::WouldBlock, "{kind}");
         other.end();
         assert_eq!(RealDisk.lock_holder(&path), None, "{kind}");
-        drop(RealDisk.lock(&path).expect("the other program has ended"));
+        drop(RealDisk.lock(&path).expect("the child process has exited"));
     }
 }
 
 #[test]
-fn a_locked_file_is_in_use_for_other_programs_also_after_a_look_at_its_lock() {
+fn a_lock_still_excludes_other_programs_after_its_holder_is_queried() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join(".lock");
     assert_eq!(RealDisk.lock_holder(&path), None);
-    assert!(!path.exists(), "a look makes no file");
+    assert!(!path.exists(), "querying the holder creates no file");
     let held = RealDisk.lock(&path).unwrap();
-    // Both would open the file and close it again, and with that end a lock of `fcntl`.
+    // If either call opened and closed the file, it would release the `fcntl` lock.
     let own = LockHolder { process: Some(std::process::id()) };
     assert_eq!(RealDisk.lock_holder(&path), Some(own));
     assert!(RealDisk.lock(&path).is_err());

@@ -1,6 +1,6 @@
-//! What the disk in memory loses, refuses and spoils, and what it must not.
+//! The simulated disk's crashes and faults, and the data that must survive them.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot set its scene up has failed")]
+#![expect(clippy::unwrap_used, reason = "test setup may panic")]
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -33,7 +33,7 @@ fn a_process_crash_keeps_every_written_byte() {
     disk.crash(Crash::Process);
     assert_eq!(contents(&disk), b"unsynced");
     assert!(disk.exists(Path::new("/d/new")).unwrap());
-    assert!(file.write_all_at(b"x", 0).is_err(), "handles die with their process");
+    assert!(file.write_all_at(b"x", 0).is_err(), "a crash invalidates handles");
     assert!(file.read_at(&mut [0], 0).is_err());
 }
 
@@ -47,13 +47,13 @@ fn synced_bytes_survive_every_power_loss() {
         disk.crash(Crash::PowerLoss { seed });
         let found = contents(&disk);
         assert!((3000..=6000).contains(&found.len()), "seed {seed}: {} bytes", found.len());
-        // The sector across the old end may be old or new, and the synced bytes are the same in both.
+        // The sector that spans the old end may be old or new. The synced bytes are the same either way.
         assert_eq!(found[..3000], [7; 3000], "seed {seed}");
     }
 }
 
 #[test]
-fn power_losses_lose_everything_something_and_nothing_by_sectors() {
+fn a_power_loss_drops_random_unsynced_sectors() {
     let mut lengths = BTreeSet::new();
     let mut mixed_count = 0;
     for seed in 0..300 {
@@ -79,7 +79,7 @@ fn power_losses_lose_everything_something_and_nothing_by_sectors() {
 }
 
 #[test]
-fn a_seed_decides_what_is_lost() {
+fn the_seed_determines_the_lost_data() {
     let run = |seed| {
         let (disk, file) = with_file();
         file.write_all_at(&[3; 9999], 0).unwrap();
@@ -91,7 +91,7 @@ fn a_seed_decides_what_is_lost() {
 }
 
 #[test]
-fn names_need_a_sync_of_their_directory() {
+fn a_rename_is_durable_only_after_a_directory_sync() {
     let (mut kept_count, mut lost_count) = (0, 0);
     for seed in 0..100 {
         let (disk, file) = with_file();
@@ -102,7 +102,7 @@ fn names_need_a_sync_of_their_directory() {
         next.sync_data().unwrap();
         disk.rename(Path::new("/d/next"), Path::new(FILE)).unwrap();
         disk.crash(Crash::PowerLoss { seed });
-        // The rename is atomic: the old or the new contents, never none.
+        // The rename is atomic: the file has either the old or the new contents.
         match contents(&disk).as_slice() {
             b"new" => kept_count += 1,
             b"old" => lost_count += 1,
@@ -136,7 +136,7 @@ fn syncing_one_directory_leaves_another_unsynced() {
 }
 
 #[test]
-fn a_failed_sync_loses_its_bytes_for_good() {
+fn a_failed_sync_loses_its_data_permanently() {
     for seed in 0..50 {
         let (disk, file) = with_file();
         file.write_all_at(&[1; 512], 0).unwrap();
@@ -144,7 +144,7 @@ fn a_failed_sync_loses_its_bytes_for_good() {
         file.write_all_at(&[2; 512], 0).unwrap();
         disk.inject(FaultRule::once(Operation::Sync, "file", Fault::Io));
         assert_eq!(file.sync_data().unwrap_err().raw_os_error(), Some(5));
-        file.sync_data().expect("the kernel calls the pages clean");
+        file.sync_data().expect("the kernel has marked the pages clean");
         assert_eq!(contents(&disk), [2; 512], "the page cache still has them");
         disk.crash(Crash::PowerLoss { seed });
         assert_eq!(contents(&disk), [1; 512], "seed {seed}");
@@ -162,19 +162,19 @@ fn a_synced_file_system_survives_every_power_loss() {
         disk.crash(Crash::PowerLoss { seed });
         assert_eq!(contents(&disk), [7; 3000], "seed {seed}");
         assert_eq!(disk.read_file(Path::new("/d/new")).unwrap(), b"abc", "seed {seed}");
-        assert!(file_system.sync().is_err(), "it dies with its process");
+        assert!(file_system.sync().is_err(), "a crash invalidates the handle");
     }
     let (disk, file) = with_file();
     file.write_all_at(b"abc", 0).unwrap();
     disk.inject(FaultRule::once(Operation::SyncAll, "", Fault::Io));
     disk.file_system(Path::new("/d")).unwrap().sync().unwrap_err();
     disk.file_system(Path::new("/d")).unwrap().sync().unwrap();
-    // The length of the file is a matter of its directory's system, and the bytes are gone.
-    assert_eq!(contents(&disk.durable_copy()), [0; 3], "what a failed sync has dropped no other one writes");
+    // The file's length is metadata and gets synced, but its data is lost.
+    assert_eq!(contents(&disk.durable_copy()), [0; 3], "a later sync does not write the data that a failed sync dropped");
 }
 
 #[test]
-fn faults_strike_the_nth_matching_operation() {
+fn a_fault_applies_to_the_nth_matching_operation() {
     let (disk, file) = with_file();
     let other = disk.open(Path::new("/d/other"), OpenMode::Create).unwrap();
     disk.inject(FaultRule::once(Operation::Write, "file", Fault::Io).after(2));
@@ -204,14 +204,14 @@ fn writes_tear_and_bits_flip() {
     assert_eq!(contents(&disk), b"acc");
     disk.inject(FaultRule::once(Operation::Read, "", Fault::FlipBit { position_bytes: 2, bit: 5 }));
     assert_eq!(contents(&disk), b"acC");
-    assert_eq!(contents(&disk), b"acc", "the flip was on the way, not at rest");
+    assert_eq!(contents(&disk), b"acc", "the flip affected the read, not the stored data");
     disk.corrupt(Path::new(FILE), 0, 0xff).unwrap();
     assert_eq!(contents(&disk)[0], !b'a');
     assert!(disk.corrupt(Path::new(FILE), 3, 1).is_err());
 }
 
 #[test]
-fn rot_stays_until_it_is_written_over_or_restored() {
+fn reversible_corruption_lasts_until_it_is_overwritten_or_reverted() {
     let (disk, file) = with_file();
     file.write_all_at(b"abcdef", 0).unwrap();
     file.sync_data().unwrap();
@@ -230,7 +230,7 @@ fn rot_stays_until_it_is_written_over_or_restored() {
     file.write_all_at(b"f", 5).unwrap();
     file.sync_data().unwrap();
     disk.crash(Crash::PowerLoss { seed: 1 });
-    assert_eq!(contents(&disk), b"axcDef", "what lies on the disk does not care for its power");
+    assert_eq!(contents(&disk), b"axcDef", "corruption survives a power loss");
     assert!(disk.is_rotten());
     disk.restore();
     assert_eq!(contents(&disk), b"axcdef");
@@ -238,14 +238,14 @@ fn rot_stays_until_it_is_written_over_or_restored() {
 }
 
 #[test]
-fn a_full_disk_takes_what_fits_and_heals() {
+fn a_full_disk_stores_what_fits_and_recovers_when_space_is_freed() {
     let (disk, file) = with_file();
     disk.set_capacity_bytes(Some(100));
     file.write_all_at(&[1; 80], 0).unwrap();
     let error = file.write_all_at(&[2; 80], 80).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::StorageFull);
-    assert_eq!(file.len_bytes().unwrap(), 100, "the part that fitted is there");
-    file.write_all_at(&[3; 100], 0).expect("overwriting takes no room");
+    assert_eq!(file.len_bytes().unwrap(), 100, "the part that fit was written");
+    file.write_all_at(&[3; 100], 0).expect("overwriting needs no space");
     assert_eq!(disk.space(Path::new("/d")).unwrap().usable_bytes, 0);
     file.truncate(10).unwrap();
     file.write_all_at(&[4; 90], 10).unwrap();
@@ -255,7 +255,7 @@ fn a_full_disk_takes_what_fits_and_heals() {
 }
 
 #[test]
-fn a_file_grows_on_a_full_disk_as_far_as_room_is_kept_for_it() {
+fn a_file_grows_into_its_reservation_on_a_full_disk() {
     let (disk, file) = with_file();
     let other = disk.open(Path::new("/d/other"), OpenMode::Create).unwrap();
     disk.set_capacity_bytes(Some(1_000));
@@ -268,18 +268,18 @@ fn a_file_grows_on_a_full_disk_as_far_as_room_is_kept_for_it() {
     is_full(other.write_all_at(&[1; 500], 0));
     file.write_all_at(&[2; 500], 0).unwrap();
     is_full(file.write_all_at(&[2; 200], 500));
-    assert_eq!(file.len_bytes().unwrap(), 600, "the part that fitted is there");
+    assert_eq!(file.len_bytes().unwrap(), 600, "the part that fit was written");
     file.truncate(500).unwrap();
-    other.write_all_at(&[1; 100], 400).expect("what was kept is given back");
+    other.write_all_at(&[1; 100], 400).expect("truncation released the reservation");
     is_full(file.write_all_at(&[2; 1], 500));
     disk.set_capacity_bytes(None);
     disk.reserve_nothing();
-    file.reserve(5_000).expect("a file system that keeps no room does not fail");
+    file.reserve(5_000).expect("reserve succeeds without file system support");
     assert_eq!(disk.used_bytes(), 1_000);
 }
 
 #[test]
-fn a_file_system_that_cannot_keep_room_gives_back_what_was_kept() {
+fn disabling_reservations_releases_existing_ones() {
     let (disk, file) = with_file();
     file.reserve(600).unwrap();
     disk.reserve_nothing();
@@ -287,7 +287,7 @@ fn a_file_system_that_cannot_keep_room_gives_back_what_was_kept() {
 }
 
 #[test]
-fn a_power_loss_may_take_room_that_is_kept_until_the_file_is_synced() {
+fn a_power_loss_may_drop_an_unsynced_reservation() {
     let mut found = BTreeSet::new();
     for seed in 0..20 {
         let (disk, file) = with_file();
@@ -302,7 +302,7 @@ fn a_power_loss_may_take_room_that_is_kept_until_the_file_is_synced() {
 }
 
 #[test]
-fn a_stopped_machine_does_nothing_until_it_starts_again() {
+fn a_stopped_disk_fails_all_operations_until_the_restart() {
     let (disk, file) = with_file();
     let before = disk.operation_count();
     disk.stop_after(2);
@@ -322,13 +322,13 @@ fn a_stopped_machine_does_nothing_until_it_starts_again() {
 }
 
 #[test]
-fn locks_end_with_the_process() {
+fn a_crash_releases_locks() {
     let (disk, _file) = with_file();
     let held = disk.lock(Path::new("/d/lock")).unwrap();
     disk.crash(Crash::Process);
     let next = disk.lock(Path::new("/d/lock")).unwrap();
     drop(held);
-    assert!(disk.lock(Path::new("/d/lock")).is_err(), "a dead process gives back no one else's lock");
+    assert!(disk.lock(Path::new("/d/lock")).is_err(), "a guard from before the crash does not release the new lock");
     drop(next);
 }
 
@@ -349,7 +349,7 @@ fn truncated_bytes_do_not_come_back_into_a_synced_file() {
 }
 
 #[test]
-fn half_of_a_removed_directory_may_be_left() {
+fn a_power_loss_may_leave_part_of_a_removed_directory() {
     let mut left = BTreeSet::new();
     for seed in 0..100 {
         let disk = SimDisk::new();
@@ -368,7 +368,7 @@ fn half_of_a_removed_directory_may_be_left() {
 }
 
 #[test]
-fn a_durable_copy_has_what_is_synced_and_no_more() {
+fn a_durable_copy_has_only_synced_state() {
     let (disk, file) = with_file();
     file.write_all_at(&[1; 700], 0).unwrap();
     file.sync_data().unwrap();
@@ -378,5 +378,5 @@ fn a_durable_copy_has_what_is_synced_and_no_more() {
     assert_eq!(contents(&copy), [1; 700]);
     assert!(!copy.exists(Path::new("/d/new")).unwrap());
     copy.remove_file(Path::new(FILE)).unwrap();
-    assert_eq!(contents(&disk), [2; 700], "they are two disks");
+    assert_eq!(contents(&disk), [2; 700], "the copy is independent");
 }

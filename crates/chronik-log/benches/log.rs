@@ -1,13 +1,14 @@
-//! What the log costs on a real disk: appends, reads, idle partitions, a restart after the process died, compaction.
+//! Benchmarks the log on a real disk: appends, reads, idle partitions, restart after a crash, and compaction.
 //!
-//! `cargo bench -p chronik-log --bench log [-- [--compaction] [DIRECTORY]]`. The figures are for reading; nothing is asserted.
+//! Run `cargo bench -p chronik-log --bench log [-- [--compaction] [DIRECTORY]]`. It only prints results and enforces no
+//! thresholds.
 #![expect(
     clippy::disallowed_methods,
     reason = "a benchmark reads the clock and the process's own statistics"
 )]
-#![expect(clippy::print_stdout, reason = "a benchmark prints its figures")]
-#![expect(clippy::cast_precision_loss, reason = "figures are rounded for reading anyway")]
-#![expect(clippy::unwrap_used, reason = "what fails ends the benchmark")]
+#![expect(clippy::print_stdout, reason = "a benchmark prints its results")]
+#![expect(clippy::cast_precision_loss, reason = "results are rounded for display anyway")]
+#![expect(clippy::unwrap_used, reason = "any failure aborts the benchmark")]
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -99,7 +100,7 @@ fn appends(path: &Path) {
     drop(manager);
 }
 
-/// Finds regions; what is done with them costs the same everywhere.
+/// Measures only locating file regions, not sending them.
 fn cold_reads(log: &Log, bytes: usize) {
     let end = log.log_end_offset().get();
     let count = 20_000;
@@ -126,9 +127,9 @@ fn partitions(path: &Path) {
     for partition in 0..PARTITIONS {
         create(&manager, "idle", partition);
     }
-    println!("{:<44} {:>8.0} ms", "make 10,000 partitions", since.elapsed().as_secs_f64() * 1e3);
+    println!("{:<44} {:>8.0} ms", "create 10,000 partitions", since.elapsed().as_secs_f64() * 1e3);
     let each = resident_bytes().saturating_sub(before) / PARTITIONS.unsigned_abs() as usize;
-    println!("{:<44} {each:>8} bytes", "memory of one that was never written");
+    println!("{:<44} {each:>8} bytes", "memory per unwritten partition");
     for checkpoint in [false, true] {
         if checkpoint {
             manager.maintain(Now { monotonic: MonotonicMs(10_000), ..now() });
@@ -139,15 +140,15 @@ fn partitions(path: &Path) {
     for log in manager.logs() {
         log.append(now(), template.clone(), AppendOrigin::Client, LeaderEpoch(0)).unwrap();
     }
-    restart(&dir, "each with a batch behind the checkpoint");
+    restart(&dir, "each with a batch since the checkpoint");
     manager.maintain(Now { monotonic: MonotonicMs(100_000), ..now() });
     restart(&dir, "each with a batch, after a checkpoint");
     drop(manager);
 }
 
-/// Starts over the same directory as after a kill: from a copy of the lock's name, so that the first manager lives on.
+/// Opens the same directory as if after a kill, while the first manager keeps running.
 fn restart(dir: &Path, what: &str) {
-    // The lock belongs to an open file; without its name the next start makes another.
+    // The lock belongs to the open file. Once that is unlinked, the next startup creates a new one.
     std::fs::remove_file(dir.join(".lock")).unwrap();
     let before = resident_bytes();
     let since = Instant::now();
@@ -158,7 +159,7 @@ fn restart(dir: &Path, what: &str) {
     assert_eq!(manager.logs().len(), PARTITIONS.unsigned_abs() as usize);
 }
 
-/// Cleans a log of which a tenth is left.
+/// Measures compacting a log to about a tenth of its size.
 fn compaction(path: &Path) {
     let manager = open(&path.join("compaction"));
     let config = Arc::new(LogConfig {
@@ -189,7 +190,7 @@ fn compaction(path: &Path) {
         while worker.step(now()) <= now().monotonic || worker.is_busy() {}
         let seconds = start.elapsed().as_secs_f64();
         println!(
-            "{:<44} {:>8.0} MB/s  {} MB become {} MB",
+            "{:<44} {:>8.0} MB/s  {} MB to {} MB",
             format!("compact, 120 B values, {codec:?}"),
             before as f64 / seconds / 1e6,
             before / 1_000_000,
@@ -204,7 +205,7 @@ fn main() {
     if std::env::args().any(|argument| argument == "--compaction") {
         return compaction(temp.path());
     }
-    // Partitions first, as their memory is measured by the process's growth.
+    // Run this first, because it measures memory by the growth of the process.
     partitions(temp.path());
     appends(temp.path());
     compaction(temp.path());

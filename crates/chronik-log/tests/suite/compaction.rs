@@ -1,4 +1,4 @@
-//! Compaction against a model: whatever is appended, and however it is cleaned, what can be read is what must be.
+//! Verifies compaction against a model, with random appends and cleaner settings.
 
 use crate::common::compaction::*;
 use crate::common::*;
@@ -28,7 +28,7 @@ const SHAPE: Shape = Shape {
     codec_count: 5,
 };
 
-/// Where a record with a timestamp is found must be where it is read.
+/// Verifies that lookups by timestamp agree with the readable records.
 fn check_lookups(log: &chronik_log::Log, found: &[(i64, Seen)], at: &str) {
     for timestamp in found.iter().step_by(17).map(|(_, record)| record.timestamp) {
         let expected =
@@ -43,7 +43,7 @@ fn check_lookups(log: &chronik_log::Log, found: &[(i64, Seen)], at: &str) {
 }
 
 #[test]
-fn random_logs_hold_what_the_model_says() {
+fn random_logs_match_the_model_after_compaction() {
     for seed in (0..60).step_by(each(6)) {
         let mut rng = Rng(seed);
         let config = LogConfig {
@@ -94,7 +94,7 @@ fn random_logs_hold_what_the_model_says() {
 }
 
 #[test]
-fn a_log_says_by_itself_what_its_producers_sent_last() {
+fn producer_state_is_rebuilt_from_a_compacted_log_alone() {
     for seed in 0..10 {
         let mut rng = Rng(1_000 + seed);
         let node = filed(LogConfig { delete_retention_ms: 0, ..config() });
@@ -120,7 +120,7 @@ fn a_log_says_by_itself_what_its_producers_sent_last() {
         node.manager.maintain(now_at(100_000));
         drop(log);
         node.disk.crash(Crash::Process);
-        // Without checkpoint, journal and snapshots there is only the log to tell.
+        // Remove the checkpoint, journal and snapshots, so that only the segments are left.
         for entry in node.disk.read_dir(&dir()).unwrap().iter().filter(|entry| !entry.is_dir) {
             if entry.name.starts_with("chronik-") {
                 node.disk.remove_file(&dir().join(&entry.name)).unwrap();
@@ -136,10 +136,10 @@ fn a_log_says_by_itself_what_its_producers_sent_last() {
     }
 }
 
-/// Nothing is left of what a producer has written, and it has had no answer yet. A replica that was copied after that knows
-/// what it sends again, as its leader does.
+/// Compaction has removed all records of a producer that is still waiting for its responses. A replica created
+/// afterwards must recognize its retries, as the leader does.
 #[test]
-fn a_copy_of_a_cleaned_log_knows_the_last_five_batches_of_each_producer() {
+fn a_replica_of_a_compacted_log_knows_each_producers_last_five_batches() {
     let keyed = |producer: i64, sequence: i32| {
         let options = BatchOptions {
             producer_id: ProducerId(producer),
@@ -174,7 +174,7 @@ fn a_copy_of_a_cleaned_log_knows_the_last_five_batches_of_each_producer() {
 }
 
 #[test]
-fn a_second_clean_changes_nothing() {
+fn a_second_pass_changes_nothing() {
     let mut rng = Rng(7);
     let node = filed(LogConfig { delete_retention_ms: 1 << 40, ..config() });
     let log = node.log();
@@ -186,7 +186,7 @@ fn a_second_clean_changes_nothing() {
     clean(&mut worker(&node.manager, small_steps()), now_at(1_000));
     let batches = all_batches(&log, 5_000);
     let segments = log.segment_count();
-    // The same once more, of all of it: as if nobody had noted the first.
+    // Remove the cleaner checkpoint, so that the whole log is cleaned again.
     let written = node.disk.operation_count();
     node.disk.remove_file(&dir().join("cleaner-offset-checkpoint")).unwrap();
     drop(log);
@@ -201,7 +201,7 @@ fn a_second_clean_changes_nothing() {
 }
 
 #[test]
-fn what_was_cleaned_is_not_read_from_memory() {
+fn removed_records_are_not_served_from_the_tail_ring() {
     let mut rng = Rng(5);
     // The tail ring holds all of it.
     let node = Node::with_options(SimDisk::new(), config(), options("boot"));
@@ -217,9 +217,9 @@ fn what_was_cleaned_is_not_read_from_memory() {
     history.check(&all_seen(&log, 5_000), cleaned_up_to, "from memory and file");
 }
 
-/// A topic may be compacted no more by now, which a node that has just started does not know yet.
+/// A node that has just started does not know yet whether the topic is still compacted.
 #[test]
-fn nothing_is_cleaned_while_deletions_are_held() {
+fn nothing_is_cleaned_while_deletions_are_paused() {
     let mut rng = Rng(5);
     let node = filed(config());
     let log = node.log();
@@ -237,7 +237,7 @@ fn nothing_is_cleaned_while_deletions_are_held() {
 }
 
 #[test]
-fn what_is_kept_whole_is_kept_byte_for_byte() {
+fn fully_retained_batches_are_byte_identical() {
     let node = filed(LogConfig { segment_bytes: 600, ..config() });
     let log = node.log();
     let mut history = History::default();
@@ -269,7 +269,7 @@ fn what_is_kept_whole_is_kept_byte_for_byte() {
 }
 
 #[test]
-fn nothing_above_the_high_watermark_nor_young_nor_active_is_touched() {
+fn uncommitted_young_and_active_segments_are_not_cleaned() {
     let node = filed(LogConfig { min_compaction_lag_ms: 10_000, segment_bytes: 700, ..config() });
     let log = node.log();
     let mut history = History::default();
@@ -296,7 +296,7 @@ fn nothing_above_the_high_watermark_nor_young_nor_active_is_touched() {
 }
 
 #[test]
-fn tombstones_go_when_their_time_has_come() {
+fn tombstones_are_removed_after_delete_retention_ms() {
     let node = filed(LogConfig { delete_retention_ms: 1_000, ..config() });
     let log = node.log();
     let put = |key: &[u8], value: Option<&[u8]>| {
@@ -325,7 +325,7 @@ fn tombstones_go_when_their_time_has_come() {
     put(b"gone", None);
     fill(20);
     clean(&mut worker, now_at(10_000));
-    // The value goes at once, the tombstone stays and says until when.
+    // The value is removed immediately. The tombstone stays and gets a delete horizon.
     assert_eq!(has(b"gone"), [None]);
     let horizon = all_batches(&log, 4_000).iter().find_map(|batch| {
         let header = chronik_protocol::records::BatchHeader::parse(batch).unwrap();
@@ -371,7 +371,7 @@ fn memory_is_bounded_and_many_keys_take_many_passes() {
 }
 
 #[test]
-fn a_broken_batch_stops_its_own_log_only() {
+fn a_corrupt_batch_makes_only_its_own_log_uncleanable() {
     let node = filed(config());
     let broken = node.log();
     let other_name = chronik_types::TopicPartition::new("whole", 0);
@@ -396,7 +396,7 @@ fn a_broken_batch_stops_its_own_log_only() {
     assert_eq!((broken.cleaned_up_to(), node.manager.stats().uncleanable_count), (None, 1));
     history.check(&all_seen(&other, 900), other.cleaned_up_to().unwrap().get(), "the other");
     assert!(node.disk.read_dir(&partition_dir()).unwrap().iter().all(|e| !e.name.ends_with(".cleaned")));
-    // A log of that name which is made anew is cleaned again.
+    // Deleting the log clears the mark, so that a new log with the same name is cleaned.
     node.manager.delete(now_at(2_000), &partition()).unwrap();
     clean(&mut worker, now_at(3_000));
     assert_eq!(cleaner.uncleanable(), []);

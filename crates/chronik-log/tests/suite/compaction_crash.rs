@@ -1,4 +1,4 @@
-//! A process that dies, and a machine that stops, at every operation of the disk while logs are cleaned.
+//! Simulates a process crash or a power loss at every disk operation during compaction.
 
 use std::sync::Arc;
 
@@ -18,8 +18,7 @@ const SHAPE: Shape = Shape {
     codec_count: 2,
 };
 
-/// The first offsets are 0, and the times of the rounds are far apart, so that tombstones of one round are due in the
-/// next.
+/// The time between rounds, which is long enough for one round's tombstones to expire by the next.
 const ROUND_MS: u64 = 100_000;
 const ROUNDS: u64 = 2;
 
@@ -36,13 +35,13 @@ fn config() -> LogConfig {
     }
 }
 
-/// What was done before everything stopped.
+/// The progress of the workload before the crash.
 #[derive(Default)]
 struct Done {
     history: History,
-    /// Appends below this were told to be durable.
+    /// Appends below this offset were reported as durable.
     synced: i64,
-    /// Whether a step of the cleaner has not come to its end.
+    /// Whether the crash interrupted a cleaner step.
     is_cleaning: bool,
 }
 
@@ -54,8 +53,7 @@ fn open(disk: &SimDisk, boot_id: &str, now_ms: u64) -> Option<Node> {
     Some(Node { disk: disk.clone(), manager, config })
 }
 
-/// Appends, cleans, deletes old files and writes checkpoints until something fails. `checkpoints` says whether between
-/// the rounds a checkpoint is written, or only one that is not synced, or none.
+/// Appends, cleans, removes old files and writes checkpoints until an operation fails.
 fn work(node: &Node, done: &mut Done, rounds: std::ops::Range<u64>) -> Option<()> {
     let log = node.manager.get_or_create(&partition(), TOPIC_ID, Arc::clone(&node.config)).ok()?;
     for round in rounds {
@@ -67,7 +65,7 @@ fn work(node: &Node, done: &mut Done, rounds: std::ops::Range<u64>) -> Option<()
         }
         log.set_high_watermark(log.log_end_offset());
         done.synced = log.sync().ok()?.get();
-        // Not before each round, so that the restart finds checkpoints of different ages.
+        // Skip the first round, so that restarts find checkpoints of different ages.
         if round != 0 {
             node.manager.maintain(now_at(round * ROUND_MS + 6_000));
         }
@@ -101,17 +99,17 @@ fn check(node: &Node, done: &Done, promised_below: i64, at: &str) {
     let log = node.log();
     let end = log.log_end_offset().get();
     assert!(promised_below <= end, "{at}: the log ends at {end}");
-    // What was not promised may be gone, from the end.
+    // Records at the end that were not guaranteed may be lost.
     let mut history = done.history.clone();
     history.records.retain(|&offset, _| offset < end);
     let found = all_seen(&log, 700);
     history.check_true(&found, at);
     let cleaned_up_to = log.cleaned_up_to().map_or(0, Offset::get);
-    // What the log says to be clean is.
+    // The range that the log reports as clean must be clean.
     history.check_clean_below(&found, cleaned_up_to, at);
 }
 
-/// A restart leaves no file of a clean that did not come to its end.
+/// Verifies that a restart leaves no files of an interrupted pass.
 fn check_files(node: &Node, at: &str) {
     let leftovers: Vec<String> = node
         .disk
@@ -124,14 +122,14 @@ fn check_files(node: &Node, at: &str) {
     assert_eq!(leftovers, Vec::<String>::new(), "{at}");
 }
 
-/// What follows goes on as if nothing had happened.
+/// Verifies that the workload continues normally after the restart.
 fn go_on(node: &Node, done: &mut Done, at: &str) {
     let end = node.log().log_end_offset().get();
     done.history.records.retain(|&offset, _| offset < end);
-    // The producers begin anew, as whoever waits for an answer does that never comes.
+    // The producers resume from the log's state, as they would after a lost response.
     done.history.resume_producers(&node.log());
-    work(node, done, ROUNDS..ROUNDS + 1).unwrap_or_else(|| panic!("{at}: the log does not go on"));
-    check(node, done, node.log().log_end_offset().get(), &format!("{at}, then went on"));
+    work(node, done, ROUNDS..ROUNDS + 1).unwrap_or_else(|| panic!("{at}: the log does not continue"));
+    check(node, done, node.log().log_end_offset().get(), &format!("{at}, after continuing"));
     assert!(node.log().cleaned_up_to().is_some(), "{at}: no clean after the restart");
 }
 
@@ -139,7 +137,7 @@ fn operations() -> u64 {
     let disk = SimDisk::new();
     let node = open(&disk, "boot-1", 0).unwrap();
     let mut done = Done::default();
-    work(&node, &mut done, 0..ROUNDS).expect("without faults the work is done");
+    work(&node, &mut done, 0..ROUNDS).expect("the workload succeeds without faults");
     check(&node, &done, done.synced, "without faults");
     assert!(node.manager.stats().clean_count >= ROUNDS, "{:?}", node.manager.stats());
     disk.operation_count()
@@ -156,7 +154,7 @@ fn run_until(stop: u64) -> (SimDisk, Done) {
 }
 
 #[test]
-fn a_process_that_dies_anywhere_in_a_clean_leaves_what_must_be_readable() {
+fn a_process_crash_at_any_point_of_compaction_loses_no_records() {
     let operations = operations();
     for stop in (0..operations).step_by(each(13)) {
         let (disk, mut done) = run_until(stop);
@@ -177,7 +175,7 @@ fn a_process_that_dies_anywhere_in_a_clean_leaves_what_must_be_readable() {
 }
 
 #[test]
-fn a_machine_that_stops_anywhere_in_a_clean_leaves_what_must_be_readable() {
+fn a_power_loss_at_any_point_of_compaction_loses_no_synced_records() {
     let operations = operations();
     for stop in (0..operations).step_by(each(13)) {
         for seed in 0..2 {
@@ -185,7 +183,7 @@ fn a_machine_that_stops_anywhere_in_a_clean_leaves_what_must_be_readable() {
             let at = format!("power lost after {stop} operations, seed {seed}");
             disk.crash(Crash::PowerLoss { seed: stop * 2 + seed });
             if !disk.exists(&dir().join("chronik-checkpoint")).unwrap() {
-                // Before the first checkpoint a hole in what was never synced is not told from one that compaction left.
+                // Before the first checkpoint, lost unsynced data cannot be distinguished from a compaction gap.
                 continue;
             }
             let node = open(&disk, "boot-2", ROUNDS * ROUND_MS).unwrap();
@@ -201,17 +199,17 @@ fn a_machine_that_stops_anywhere_in_a_clean_leaves_what_must_be_readable() {
     }
 }
 
-/// The disk loses a whole segment with the power, at any time after or between cleans. The log says that it lacks records, and
-/// where: who follows a leader fetches them again.
+/// A power loss destroys a whole segment, after or between passes. The log must report where records are missing, so
+/// that a follower fetches them again.
 #[test]
-fn a_segment_that_is_gone_is_missed_whether_it_was_cleaned_or_not() {
+fn a_lost_segment_is_detected_whether_or_not_it_was_cleaned() {
     let operations = operations();
     let (mut cleaned_count, mut whole_count) = (0, 0);
     for stop in (0..operations).step_by(3) {
         let (whole, done) = run_until(stop);
         let stopped = |disk: &SimDisk| disk.crash(Crash::PowerLoss { seed: stop });
         stopped(&whole);
-        // While segments are replaced nobody can tell which of them should be there.
+        // During a swap, recovery cannot know which segments to expect.
         if done.is_cleaning || !whole.exists(&dir().join("chronik-checkpoint")).unwrap() {
             continue;
         }
@@ -246,8 +244,8 @@ fn a_segment_that_is_gone_is_missed_whether_it_was_cleaned_or_not() {
     assert!(cleaned_count > 0 && whole_count > 0, "{cleaned_count}, {whole_count}");
 }
 
-/// A follower is cut to its high watermark, which is where its cleaned segments end, and appends to the last of them. The checkpoint
-/// knows that segment as it was before the clean, with `known_count` batches.
+/// A follower truncates to its high watermark, which is the end of its cleaned segments, and appends to the last of
+/// them. The checkpoint describes that segment before compaction, with `known_count` batches.
 fn cut_behind_a_clean(known_count: u64, appended_count: u64, next_epoch: i32) -> Node {
     let node = filed(config());
     let (log, mut history, mut rng) = (node.log(), History::default(), Rng(known_count));
@@ -269,9 +267,9 @@ fn cut_behind_a_clean(known_count: u64, appended_count: u64, next_epoch: i32) ->
 }
 
 #[test]
-fn a_process_that_dies_after_a_cut_to_a_cleaned_segment_keeps_all_records() {
+fn a_crash_after_truncating_into_a_cleaned_segment_keeps_all_records() {
     for (known_count, appended_count) in (1..12).flat_map(|known| [0, 1, 2, 9].map(|more| (known, more))) {
-        let at = format!("{known_count} batches in the checkpoint, {appended_count} after the cut");
+        let at = format!("{known_count} batches in the checkpoint, {appended_count} after the truncation");
         let node = cut_behind_a_clean(known_count, appended_count, 1);
         let found = all_seen(&node.log(), 700);
         let node = restart(node, Crash::Process, "boot-1");
@@ -280,13 +278,13 @@ fn a_process_that_dies_after_a_cut_to_a_cleaned_segment_keeps_all_records() {
     }
 }
 
-/// The gaps that compaction has left in the last segment are no damage, whatever the topic's policy is by now.
+/// Compaction gaps in the last segment are not corruption, whatever the topic's current policy is.
 #[test]
-fn a_cleaned_segment_that_is_the_last_one_is_read_whole_when_compaction_is_off() {
+fn a_cleaned_active_segment_is_fully_recovered_after_compaction_is_disabled() {
     for known_count in 1..40 {
         let node = cut_behind_a_clean(known_count, 1, 1);
         let found = all_seen(&node.log(), 700);
-        // The process dies before the cleaner has written down how far it is.
+        // The process crashes before the cleaner writes its checkpoint.
         node.disk.remove_file_if_there(&dir().join("cleaner-offset-checkpoint")).unwrap();
         let config = Arc::new(LogConfig { cleanup_policy: CleanupPolicy::DELETE, ..config() });
         let node = restart(Node { config, ..node }, Crash::Process, "boot-1");
@@ -294,9 +292,10 @@ fn a_cleaned_segment_that_is_the_last_one_is_read_whole_when_compaction_is_off()
     }
 }
 
-/// What was appended to the cleaned segment was never synced, so its last batches do not vouch for those before them.
+/// The appends to the cleaned segment were never synced, so a valid tail does not prove that earlier batches are
+/// intact.
 #[test]
-fn a_batch_that_the_power_tears_in_a_cleaned_segment_is_found() {
+fn a_torn_batch_in_a_cleaned_segment_is_detected_after_a_power_loss() {
     let mut torn_count = 0;
     for known_count in 1..40 {
         let cut = cut_behind_a_clean(known_count, 0, 0);
@@ -306,7 +305,7 @@ fn a_batch_that_the_power_tears_in_a_cleaned_segment_is_found() {
         let node = cut_behind_a_clean(known_count, 9, 0);
         node.log().sync().unwrap();
         let mut bytes = node.disk.read_file(&segment(base, "log")).unwrap();
-        // The first record of the first batch after the cut.
+        // Corrupt the first record of the first batch after the truncation.
         let Some(byte) = bytes.get_mut(cleaned_bytes + 62) else { continue };
         *byte ^= 0xff;
         node.disk.replace_file(&segment(base, "log"), &bytes).unwrap();
@@ -319,7 +318,8 @@ fn a_batch_that_the_power_tears_in_a_cleaned_segment_is_found() {
     assert!(0 < torn_count);
 }
 
-/// Appends records of an epoch until the log ends at `end`. Only offsets 0 and 1 have the same key, so that a clean replaces a segment.
+/// Appends records of an epoch until the log ends at `end`. Only offsets 0 and 1 have the same key, so that a pass
+/// replaces a segment.
 fn append_keys(log: &Log, end: i64, epoch: i32) {
     for offset in log.log_end_offset().get()..end {
         let mut batch = BatchBuilder::new(BatchOptions::default());
@@ -329,9 +329,9 @@ fn append_keys(log: &Log, end: i64, epoch: i32) {
     }
 }
 
-/// Offsets 4 to 14 were synced before the cut, and are not when they have come again.
+/// Offsets 4 to 14 were synced before the truncation, but are unsynced once they are appended again.
 #[test]
-fn what_the_power_takes_behind_a_cut_is_no_gap_of_compaction() {
+fn data_lost_after_a_truncation_is_not_mistaken_for_a_compaction_gap() {
     for seed in 0..100 {
         let node = filed(config());
         let log = node.log();
@@ -347,7 +347,7 @@ fn what_the_power_takes_behind_a_cut_is_no_gap_of_compaction() {
 }
 
 #[test]
-fn an_epoch_that_began_between_the_checkpoint_and_a_cut_is_known_after_a_clean() {
+fn an_epoch_that_started_between_a_checkpoint_and_a_truncation_survives_compaction() {
     let node = filed(config());
     let log = node.log();
     append_keys(&log, 3, 0);

@@ -107,7 +107,7 @@ fn a_batch_with_more_keys_than_the_buffer_holds_is_compacted_at_the_default_dirt
 }
 
 #[test]
-fn a_pass_completes_although_retention_deletes_segments_meanwhile() {
+fn a_pass_completes_while_retention_deletes_segments() {
     for steps in 1..40 {
         let policy = CleanupPolicy { compact: true, delete: true };
         let node = filed(LogConfig { cleanup_policy: policy, ..config() });

@@ -1,4 +1,4 @@
-//! What happens to a log while it is cleaned: appends, reads, cuts, deletion, transactions that end late.
+//! Operations on a log during compaction: appends, reads, truncation, deletion, and transactions that end late.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ fn fill(log: &Log, history: &mut History, seed: u64, count: u64) {
 }
 
 #[test]
-fn appends_and_reads_go_on_while_segments_are_replaced() {
+fn appends_and_reads_continue_while_segments_are_replaced() {
     let temp = tempfile::tempdir().unwrap();
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let options = ManagerOptions { tail_ring_bytes_max: 0, open_files_max: 4, ..options("boot") };
@@ -60,7 +60,7 @@ fn appends_and_reads_go_on_while_segments_are_replaced() {
                     let found = all_seen(log, max_bytes);
                     assert!(found.is_sorted_by(|a, b| a.0 < b.0), "LOG-1: offsets do not increase");
                     if let Some((offset, record)) = found.get(rng.index(found.len().max(1))) {
-                        // A value that was read may be gone by now; whatever is found instead comes later.
+                        // The record may have been removed by now, in which case the lookup finds a later one.
                         let query = OffsetQuery::Timestamp(TimestampMs(record.timestamp));
                         assert!(log.offset_for(query).is_ok(), "offset {offset}");
                     }
@@ -76,7 +76,7 @@ fn appends_and_reads_go_on_while_segments_are_replaced() {
                 now_ms += 1;
                 worker.step(now_at(now_ms));
                 if now_ms % 50 == 0 {
-                    // Old files are removed at once.
+                    // Old files are removed immediately.
                     manager.maintain(now_at(now_ms));
                 }
             }
@@ -92,7 +92,7 @@ fn appends_and_reads_go_on_while_segments_are_replaced() {
     history.check(&all_seen(&log, 4_000), log.cleaned_up_to().unwrap().get(), "in the end");
 }
 
-/// Runs so many steps of a clean, then does something to the log.
+/// Runs `steps` cleaner steps, and then applies an operation to the log.
 fn interrupted(steps: usize, what: impl Fn(&Node, &Log)) -> (Node, History, chronik_log::CleanerWorker) {
     let node = filed(config());
     let log = node.log();
@@ -107,7 +107,7 @@ fn interrupted(steps: usize, what: impl Fn(&Node, &Log)) -> (Node, History, chro
 }
 
 #[test]
-fn a_cut_in_the_middle_of_a_clean_ends_it() {
+fn truncation_during_a_pass_aborts_the_pass() {
     for steps in (0..120).step_by(each(7)) {
         let at = format!("after {steps} steps");
         let (node, mut history, mut worker) = interrupted(steps, |_, log| {
@@ -116,8 +116,8 @@ fn a_cut_in_the_middle_of_a_clean_ends_it() {
         let log = node.log();
         let end = log.log_end_offset().get();
         assert!(log.cleaned_up_to().is_none_or(|offset| offset.get() <= end), "{at}");
-        // What was superseded by a record that the cut took may be gone: as in Kafka, only what lies above the high
-        // watermark is cut, and that is not cleaned. So only what is left is looked at.
+        // Records superseded by truncated ones may be gone. That cannot happen in production: as in Kafka, only data
+        // above the high watermark is truncated, and that is never cleaned. So verify only the remaining records.
         let left = all_seen(&log, 900);
         history.records = left.into_iter().collect();
         history.resume_producers(&log);
@@ -129,12 +129,12 @@ fn a_cut_in_the_middle_of_a_clean_ends_it() {
 }
 
 #[test]
-fn a_topic_that_is_deleted_in_the_middle_of_a_clean_harms_nobody() {
+fn deleting_a_topic_during_a_pass_does_not_affect_its_successor() {
     for steps in (0..120).step_by(each(5) * 3) {
         let (node, _, mut worker) = interrupted(steps, |node, _| {
             node.manager.delete(now_at(10_000), &partition()).unwrap();
         });
-        // Another topic of that name.
+        // A new topic with the same name.
         let log = node.log();
         let mut history = History::default();
         fill(&log, &mut history, 3, 60);
@@ -147,14 +147,14 @@ fn a_topic_that_is_deleted_in_the_middle_of_a_clean_harms_nobody() {
 }
 
 #[test]
-fn a_policy_that_changes_is_followed_at_once() {
+fn a_cleanup_policy_change_takes_effect_immediately() {
     let (node, history, mut worker) = interrupted(5, |_, log| {
         log.update_config(Arc::new(LogConfig { cleanup_policy: CleanupPolicy::DELETE, ..config() }));
     });
     assert!(worker.is_busy());
     clean(&mut worker, now_at(20_000));
     let log = node.log();
-    // Opening the log again has given it its old settings.
+    // Getting the log again has restored its original settings.
     log.update_config(Arc::new(LogConfig { cleanup_policy: CleanupPolicy::DELETE, ..config() }));
     clean(&mut worker, now_at(20_000));
     assert!(!worker.is_busy() && log.cleaned_up_to().is_none());
@@ -165,7 +165,7 @@ fn a_policy_that_changes_is_followed_at_once() {
 }
 
 #[test]
-fn work_is_bounded_in_time() {
+fn the_cleaner_respects_its_io_rate_limit() {
     let node = filed(config());
     let log = node.log();
     let mut history = History::default();
@@ -182,13 +182,13 @@ fn work_is_bounded_in_time() {
         now_ms = next.0;
     }
     assert!(log.cleaned_up_to().is_some());
-    // It reads the dirty part twice and writes less than that.
+    // The cleaner reads the dirty range twice and writes less than its size.
     assert!((now_ms - start) >= bytes, "{bytes} bytes in {} ms at 1 byte a ms", now_ms - start);
     assert!((now_ms - start) <= bytes * 4, "{bytes} bytes in {} ms at 1 byte a ms", now_ms - start);
 }
 
 #[test]
-fn the_longest_lag_closes_a_segment_that_nobody_appends_to() {
+fn max_compaction_lag_rolls_an_idle_active_segment() {
     let node =
         filed(LogConfig { max_compaction_lag_ms: Some(5_000), min_cleanable_dirty_ratio: 1.0, ..config() });
     let log = node.log();
@@ -203,7 +203,7 @@ fn the_longest_lag_closes_a_segment_that_nobody_appends_to() {
 }
 
 #[test]
-fn an_aborted_record_replaces_nothing_and_its_marker_goes_in_the_end() {
+fn an_aborted_record_replaces_nothing_and_its_marker_is_eventually_removed() {
     let node = filed(LogConfig { delete_retention_ms: 1_000, ..config() });
     let log = node.log();
     let put = |key: &[u8], value: &[u8], producer: Option<i64>| {
@@ -274,8 +274,8 @@ fn an_aborted_record_replaces_nothing_and_its_marker_goes_in_the_end() {
     clean(&mut worker, now_at(20_000));
     let seen = data();
     assert_eq!((&seen[&b"a"[..]][..], &seen[&b"c"[..]][..]), (&b"old"[..], &b"new"[..]));
-    assert_eq!(markers(), [1, 2, 3], "a marker outlives what it ended by one clean at least");
-    // A producer's last batch keeps its marker, even without records, until the producer is forgotten.
+    assert_eq!(markers(), [1, 2, 3], "a marker outlives its transaction's records by at least one pass");
+    // A producer's last batch keeps its marker, even if it is empty, until the producer expires.
     fill(b'z');
     let later = 200_000_000;
     node.manager.maintain(now_at(later));
@@ -283,8 +283,8 @@ fn an_aborted_record_replaces_nothing_and_its_marker_goes_in_the_end() {
     assert_eq!(markers(), [1, 2, 3]);
     fill(b'v');
     clean(&mut worker, now_at(later + 10_000));
-    assert_eq!(markers(), [1, 2, 3], "it has delete.retention.ms from when nothing is left");
+    assert_eq!(markers(), [1, 2, 3], "delete.retention.ms starts once the transaction has no records left");
     fill(b'w');
     clean(&mut worker, now_at(later + 20_000));
-    assert_eq!(markers(), [2, 3], "what a transaction has left keeps its marker");
+    assert_eq!(markers(), [2, 3], "a transaction with remaining records keeps its marker");
 }

@@ -1,5 +1,5 @@
-//! Replicas of a compacted log are cleaned each in its own time: what one gives for a damaged batch of another may be what that one
-//! has long thrown out.
+//! Repairs of compacted logs. Replicas are compacted independently, so the batches that one offers for a repair may be
+//! ones that the other has already removed.
 
 use crate::common::compaction::*;
 use crate::common::scrubbing::{pass, scrubbing};
@@ -27,11 +27,11 @@ fn keyed(log: &Log, key: &str, value: &str) {
     log.append(now_at(0), batch, AppendOrigin::Client, LeaderEpoch(0)).unwrap();
 }
 
-/// A key goes on, off and on again within a millisecond, at offsets 8, 9 and 10, of which compaction leaves the last. The record
-/// behind it has rotted. The first one, which another replica still has, says the same as the last, at an offset of which one
-/// bit differs.
+/// A key is set to on, off and on within a millisecond, at offsets 8, 9 and 10, and compaction keeps the last. The
+/// record after it is corrupt. Another replica still has offset 8, which has the same contents as 10 and an offset that
+/// differs in one bit.
 #[test]
-fn an_older_record_that_says_the_same_does_not_take_the_place_of_a_sound_one() {
+fn an_older_identical_record_does_not_overwrite_a_valid_one() {
     let (node, other) = (filed(compacted()), filed(compacted()));
     for node in [&node, &other] {
         let log = node.log();
@@ -54,8 +54,8 @@ fn an_older_record_that_says_the_same_does_not_take_the_place_of_a_sound_one() {
     assert_eq!(offsets(), before);
 }
 
-/// One replica has cleaned its log, the other has not yet. Records are of one size, each a batch of its own. `rotten` counts
-/// the batches of the cleaned one.
+/// One replica has compacted its log and the other has not. All batches have one record of the same size.
+/// `corrupt_index` is the index of the batch to corrupt in the compacted log.
 fn repaired_from_one_that_is_not_cleaned(rotten: u64) {
     let (node, other) = (filed(compacted()), filed(compacted()));
     for node in [&node, &other] {
@@ -82,22 +82,21 @@ fn repaired_from_one_that_is_not_cleaned(rotten: u64) {
     if repaired != Repair::Unfit {
         let after: Vec<i64> = all_seen(&node.log(), 1_000).iter().map(|(offset, _)| *offset).collect();
         let before: Vec<i64> = before.iter().map(|(offset, _)| *offset).collect();
-        assert_eq!(after, before, "{repaired:?}: acknowledged records are gone, and old ones are back");
+        assert_eq!(after, before, "{repaired:?}: the repair replaced acknowledged records with superseded ones");
     }
 }
 
 #[test]
-fn a_superseded_record_does_not_take_the_place_of_the_last_one() {
+fn a_superseded_record_does_not_overwrite_the_latest_one() {
     repaired_from_one_that_is_not_cleaned(1);
 }
 
 #[test]
-fn superseded_records_do_not_take_the_place_of_a_sound_one() {
+fn superseded_records_do_not_overwrite_a_valid_one() {
     repaired_from_one_that_is_not_cleaned(2);
 }
 
-/// Two replicas of a compacted log, cleaned at different times. Whatever is written over a damaged place, a reader ends up
-/// with what was appended.
+/// Two replicas are compacted at different times. After any repair, a consumer must still get the appended values.
 #[test]
 fn repairs_of_compacted_logs_lose_nothing() {
     let (mut done, mut unfit) = (0, 0);
@@ -112,7 +111,7 @@ fn repairs_of_compacted_logs_lose_nothing() {
             delete_retention_ms: 1 << 40,
             ..LogConfig::default()
         };
-        // Of few lengths, so that much fits by chance.
+        // Use few distinct lengths, so that wrong batches often fit by chance.
         let shape = Shape {
             key_count: 8,
             producer_count: 2,
@@ -140,7 +139,7 @@ fn repairs_of_compacted_logs_lose_nothing() {
         let [node, other] = &nodes;
         assert!(
             pass(&mut Scrubber::new(node.manager.clone(), scrubbing()), &mut 0).is_empty(),
-            "seed {seed}: nothing has rotted"
+            "seed {seed}: nothing is corrupt yet"
         );
         let bases = bases(&node.disk);
         let path = segment(bases[rng.index(bases.len())], "log");
@@ -167,7 +166,7 @@ fn repairs_of_compacted_logs_lose_nothing() {
                     let uncleaned =
                         before.iter().filter(|offset| node.log().cleaned_up_to().unwrap().get() <= **offset);
                     for offset in uncleaned {
-                        assert!(after.iter().any(|(there, _)| there == offset), "{at}: {offset} is gone");
+                        assert!(after.iter().any(|(there, _)| there == offset), "{at}: {offset} is missing");
                     }
                 }
             }

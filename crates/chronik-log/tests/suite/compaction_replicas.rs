@@ -83,7 +83,7 @@ fn write_history(log: &Log) {
 }
 
 #[test]
-fn tombstones_and_markers_stay_for_a_lagging_replica_and_go_without_further_writes() {
+fn tombstones_and_markers_are_retained_for_a_lagging_replica_and_removed_without_new_writes() {
     for others in [Some(1), None] {
         let mut replica = Replica::new(others);
         write_history(&replica.node.log());
@@ -91,7 +91,7 @@ fn tombstones_and_markers_stay_for_a_lagging_replica_and_go_without_further_writ
         replica.now_ms = 200_000_000;
         replica.node.manager.maintain(now_at(replica.now_ms));
         replica.run_passes();
-        assert_eq!(replica.offsets(), [1, 3, 5, 6], "older values are compacted away all the same");
+        assert_eq!(replica.offsets(), [1, 3, 5, 6], "older values are still compacted");
         let pass_count = replica.node.manager.stats().clean_count;
         replica.run();
         assert_eq!(replica.node.manager.stats().clean_count, pass_count, "waiting costs no passes");

@@ -11,7 +11,7 @@ const APPENDERS: usize = 2;
 const BATCHES_EACH: usize = 300;
 
 #[test]
-fn readers_see_whole_batches_in_order_while_everything_else_goes_on() {
+fn readers_see_complete_batches_in_order_during_appends_and_maintenance() {
     let config = LogConfig { segment_bytes: 3_000, index_interval_bytes: 200, ..LogConfig::default() };
     let options = ManagerOptions {
         tail_ring_bytes_max: 1_000,

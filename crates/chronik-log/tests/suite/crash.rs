@@ -1,4 +1,4 @@
-//! A process that dies, and a machine that stops, at every operation of the disk.
+//! Simulates a process crash or a power loss at every disk operation.
 
 use std::collections::BTreeMap;
 
@@ -11,20 +11,20 @@ fn config() -> LogConfig {
     LogConfig { segment_bytes: 700, index_interval_bytes: 100, ..LogConfig::default() }
 }
 
-/// What a client was told.
+/// The guarantees that the log has given to clients.
 #[derive(Default)]
 struct Told {
     /// Acknowledged records by offset.
     acknowledged: BTreeMap<i64, Vec<u8>>,
     /// Records below this were acknowledged as synced.
     synced: i64,
-    /// The start that `DeleteRecords` answered.
+    /// The log start offset that `DeleteRecords` returned.
     start: i64,
-    /// A cut that was begun; records from here on may be gone.
+    /// The offset of a truncation in progress. Records from here on may be gone.
     cut: Option<i64>,
 }
 
-/// Appends, rolls, syncs, checkpoints, deletes and cuts until something fails.
+/// Appends, rolls, syncs, checkpoints, deletes and truncates until an operation fails.
 fn work(node: &Node, told: &mut Told) -> Option<()> {
     let log = node.manager.get_or_create(&partition(), TOPIC_ID, std::sync::Arc::clone(&node.config)).ok()?;
     let mut now_ms = 0;
@@ -42,7 +42,7 @@ fn work(node: &Node, told: &mut Told) -> Option<()> {
         match round {
             5 | 11 | 20 => told.synced = log.sync().ok()?.get(),
             8 => {
-                // Both outcomes are right until it has answered.
+                // Either log start offset is correct until the call returns.
                 told.start = told.start.max(0);
                 told.start = log.delete_records(Offset(5)).ok()?.get();
             }
@@ -65,7 +65,7 @@ fn work(node: &Node, told: &mut Told) -> Option<()> {
     Some(())
 }
 
-/// The cut took the producer's last batches with it; it sends them again.
+/// Resends the producer's last batches, which the truncation removed.
 fn return_sequences(log: &chronik_log::Log, now: chronik_types::Now, told: &mut Told) -> Option<()> {
     for round in 14..16_i32 {
         let value = format!("again {round}");
@@ -87,12 +87,12 @@ fn operations_of_the_work() -> u64 {
     let disk = SimDisk::new();
     let node = fresh(&disk);
     let mut told = Told::default();
-    work(&node, &mut told).expect("without faults the work is done");
+    work(&node, &mut told).expect("the workload succeeds without faults");
     assert!(node.disk.operation_count() > 150);
     disk.operation_count()
 }
 
-/// The log after the restart holds what was promised, and goes on.
+/// Verifies that the restarted log has all guaranteed records and accepts appends.
 fn check(node: &Node, told: &Told, promised_below: i64, at: &str) {
     let log = node.log();
     let (start, end) = (log.log_start_offset().get(), log.log_end_offset().get());
@@ -103,7 +103,7 @@ fn check(node: &Node, told: &Told, promised_below: i64, at: &str) {
     let found = all_records(&log, start, 300);
     assert_eq!(i64::try_from(found.len()).unwrap(), end - start, "{at}: a gap");
     for offset in told.acknowledged.range(start..promised_below.max(start)).map(|(offset, _)| offset) {
-        assert!(found.iter().any(|(at, _)| at == offset), "{at}: offset {offset} is gone");
+        assert!(found.iter().any(|(at, _)| at == offset), "{at}: offset {offset} is missing");
     }
     for (offset, value) in &found {
         if *offset < promised_below
@@ -119,7 +119,7 @@ fn check(node: &Node, told: &Told, promised_below: i64, at: &str) {
 }
 
 #[test]
-fn a_process_that_dies_anywhere_loses_nothing_that_was_acknowledged() {
+fn a_process_crash_at_any_point_loses_no_acknowledged_records() {
     let operations = operations_of_the_work();
     for stop in 0..operations {
         let disk = SimDisk::new();
@@ -127,7 +127,7 @@ fn a_process_that_dies_anywhere_loses_nothing_that_was_acknowledged() {
         disk.stop_after(stop);
         let as_disk: std::sync::Arc<dyn Disk> = std::sync::Arc::new(disk.clone());
         let config_arc = std::sync::Arc::new(config());
-        // The start itself may be what dies.
+        // The crash may happen during startup.
         if let Ok(manager) = open_manager(&as_disk, &dir(), options("boot-1"), &config_arc, now_at(0)) {
             let node = Node { disk: disk.clone(), manager, config: config_arc };
             work(&node, &mut told);
@@ -135,9 +135,9 @@ fn a_process_that_dies_anywhere_loses_nothing_that_was_acknowledged() {
         disk.crash(Crash::Process);
         let node = fresh(&disk);
         check(&node, &told, i64::MAX, &format!("stopped after {stop} operations"));
-        // Or brokers that are killed would have to catch up as if their disks had been lost (KIP-966).
+        // Otherwise a killed broker would have to catch up as if it had lost its disk (KIP-966).
         assert!(!node.manager.has_lost_records(), "stopped after {stop} operations");
-        // A second restart finds the same.
+        // A second restart gives the same result.
         let end = node.log().log_end_offset();
         let node = node.restart(Crash::Process, "boot-1");
         assert!(!node.manager.has_lost_records(), "stopped after {stop} operations, started twice");
@@ -146,7 +146,7 @@ fn a_process_that_dies_anywhere_loses_nothing_that_was_acknowledged() {
 }
 
 #[test]
-fn a_machine_that_stops_anywhere_loses_nothing_that_was_synced() {
+fn a_power_loss_at_any_point_loses_no_synced_records() {
     let operations = operations_of_the_work();
     for stop in 0..operations {
         let disk = SimDisk::new();
@@ -168,7 +168,7 @@ fn a_machine_that_stops_anywhere_loses_nothing_that_was_synced() {
 }
 
 #[test]
-fn a_producers_last_five_batches_are_known_after_the_process_died() {
+fn a_producers_last_five_batches_survive_a_process_crash() {
     for checkpoint in [false, true] {
         let node = Node::new(LogConfig::default());
         let log = node.log();
@@ -187,20 +187,20 @@ fn a_producers_last_five_batches_are_known_after_the_process_died() {
             assert_eq!(again.first_offset, Offset(i64::from(sequence)));
         }
         let older = append(&log, idempotent(1, 0, 2, &[b"x"])).unwrap();
-        assert_eq!(older.first_offset, UNKNOWN_OFFSET, "it is in the log all the same (ADR 12)");
+        assert_eq!(older.first_offset, UNKNOWN_OFFSET, "an older batch is still a duplicate (ADR 12)");
         assert!(!append(&log, idempotent(1, 0, 8, &[b"x"])).unwrap().is_duplicate);
     }
 }
 
-/// The last sequence of the one producer that is known, if it is known.
+/// The last sequence number of the log's only producer, if it is known.
 fn last_sequence(node: &Node) -> Option<i32> {
     node.log().active_producers().first().map(|producer| producer.last_sequence)
 }
 
-/// A producer's records are deleted with their segments after the last checkpoint, and what is left of the log is of
-/// others. What is known of the producer from before that is out of date: its next record would be refused.
+/// After the last checkpoint, a producer's segments are deleted and only other records remain. The checkpoint's state
+/// for the producer is stale, and would reject its next batch.
 #[test]
-fn the_producers_of_before_deleted_records_are_not_those_of_what_is_left() {
+fn stale_producer_state_is_not_recovered_after_its_records_are_deleted() {
     let config = LogConfig { segment_bytes: 100, file_delete_delay_ms: 0, ..LogConfig::default() };
     let snapshot = |offset: i64| partition_dir().join(format!("{offset:020}.snapshot"));
     let deleted = |is_synced: bool| {
@@ -228,13 +228,14 @@ fn the_producers_of_before_deleted_records_are_not_those_of_what_is_left() {
         assert!(!append(&node.log(), idempotent(1, 0, 10, &[b"v"])).unwrap().is_duplicate, "{at}");
     };
 
-    // The segment that the log begins with has its snapshot.
+    // The first remaining segment has a snapshot.
     check(&deleted(false).0.restart(Crash::Process, "boot-1"), Some(9), "the process died");
     for seed in 0..40 {
         let node = deleted(true).0.restart(Crash::PowerLoss { seed }, "boot-2");
         check(&node, Some(9), &format!("power lost, seed {seed}"));
     }
-    // Without it nothing is known, and any sequence is taken. A power loss may bring one back that went with its segment.
+    // Without that snapshot the producer is unknown, and any sequence is accepted. A power loss may bring back the
+    // snapshot of a deleted segment.
     for is_old_one_back in [false, true] {
         let (node, old_snapshot) = deleted(true);
         for offset in 12..16 {
@@ -248,12 +249,12 @@ fn the_producers_of_before_deleted_records_are_not_those_of_what_is_left() {
     }
 }
 
-/// The checkpoint that knew of the new start is lost with the power, and an older one says that the log begins at 0.
+/// A power loss drops the checkpoint with the new log start offset, and the older one says that the log starts at 0.
 #[test]
-fn what_was_deleted_from_the_start_is_not_taken_for_lost() {
+fn deleted_leading_segments_are_not_mistaken_for_lost_data() {
     let config = LogConfig { segment_bytes: 300, file_delete_delay_ms: 0, ..LogConfig::default() };
     let mut deleted_count = 0;
-    // The power goes after so many operations of the deletion and the checkpoint behind it.
+    // The power fails after `stop` operations of the deletion and the following checkpoint.
     for stop in (0..60).step_by(4) {
         for seed in (0..100).step_by(each(7)) {
             let node = Node::new(config.clone());
@@ -279,9 +280,9 @@ fn what_was_deleted_from_the_start_is_not_taken_for_lost() {
     assert!(deleted_count > 1_000 / each(7));
 }
 
-/// A process that ended before a sync was due leaves records in the page cache, which its successor acknowledges.
+/// A process that crashed before a sync was due leaves records in the page cache, which the next process acknowledges.
 #[test]
-fn what_is_found_after_a_restart_is_synced_where_records_are_synced_before_they_count() {
+fn recovery_syncs_the_log_if_flush_messages_is_set() {
     for (flush_messages, synced) in [(Some(1), 3), (Some(1_000), 3), (None, 0)] {
         let node = Node::new(LogConfig { flush_messages, ..LogConfig::default() });
         for _ in 0..3 {
@@ -294,9 +295,9 @@ fn what_is_found_after_a_restart_is_synced_where_records_are_synced_before_they_
     }
 }
 
-/// Sectors in the middle of a segment that was closed and not synced yet may be gone while its end is there.
+/// A closed, unsynced segment may lose sectors in the middle while its end is intact.
 #[test]
-fn closed_segments_are_read_where_no_checkpoint_vouches_for_them() {
+fn closed_segments_are_scanned_if_no_checkpoint_covers_them() {
     let config = LogConfig { segment_bytes: 4_000, index_interval_bytes: 100, ..LogConfig::default() };
     for seed in (0..400).step_by(each(7)) {
         let node = Node::new(config.clone());
@@ -310,7 +311,7 @@ fn closed_segments_are_read_where_no_checkpoint_vouches_for_them() {
         let log = node.log();
         let end = log.log_end_offset().get();
         assert_eq!(i64::try_from(all_records(&log, 0, 1_000).len()).unwrap(), end, "seed {seed}");
-        // What the recovery has removed may be half there after another power loss.
+        // A second power loss may partly undo the removals of the first recovery.
         drop(log);
         let node = node.restart(Crash::PowerLoss { seed: !seed }, "boot-3");
         let log = node.log();
@@ -320,12 +321,12 @@ fn closed_segments_are_read_where_no_checkpoint_vouches_for_them() {
     }
 }
 
-/// The older of two checkpoints speaks of what was cut off since; the newer one is not synced and may be lost with the
-/// power, and the journal that told of the cut went when it was written.
+/// The older checkpoint describes data that has since been truncated. The newer one could be lost in a power failure if
+/// it were unsynced, and writing it deleted the journal with the truncation.
 #[test]
-fn what_was_cut_is_not_believed_by_an_older_checkpoint() {
+fn an_older_checkpoint_is_not_trusted_for_truncated_data() {
     let (long, short) = ([b'l'; 900], [b's'; 90]);
-    // What is appended after the cut fills the segment, so that it is closed and believed by its size.
+    // The appends after the truncation fill the segment, so that it is closed and trusted by its size.
     let config = LogConfig { segment_bytes: 2_500, ..LogConfig::default() };
     for dies_after_the_cut in [false, true] {
         for seed in 0..40 {
@@ -344,14 +345,14 @@ fn what_was_cut_is_not_believed_by_an_older_checkpoint() {
             assert_eq!(node.log().sync().unwrap(), Offset(22));
             let node = node.restart(Crash::PowerLoss { seed }, "boot-2");
             let found = all_records(&node.log(), 0, 100);
-            assert_eq!(found.len(), 22, "died after the cut: {dies_after_the_cut}, seed {seed}");
+            assert_eq!(found.len(), 22, "crashed after the truncation: {dies_after_the_cut}, seed {seed}");
         }
     }
 }
 
-/// Replication point 2.
+/// A leader epoch must be in the leader epoch file before any of its records are in the log.
 #[test]
-fn an_epoch_is_in_its_file_before_a_record_of_it_is_in_the_log() {
+fn an_epoch_is_written_before_its_first_record() {
     for follows in [false, true] {
         for stop in 0.. {
             let node = fresh(&SimDisk::new());
@@ -372,16 +373,17 @@ fn an_epoch_is_in_its_file_before_a_record_of_it_is_in_the_log() {
             let is_noted = epochs.ends_with(b"\n1 3\n");
             assert!(is_noted || length() == before, "follows: {follows}, stopped after {stop}");
             if is_appended {
-                assert!(before < length() && 1 < stop, "it is stopped in between too");
+                assert!(before < length() && 1 < stop, "the test also crashed between the two writes");
                 break;
             }
         }
     }
 }
 
-/// A closed segment is believed with its indexes after a loss of power, also where all of it was synced before it was closed.
+/// After a power loss, a closed segment is trusted together with its indexes, even if all its data was synced before
+/// the roll.
 #[test]
-fn the_indexes_of_a_segment_that_was_synced_before_it_was_closed_outlast_the_power() {
+fn the_indexes_of_a_segment_synced_before_its_roll_survive_a_power_loss() {
     for seed in 0..20 {
         let node = fresh(&SimDisk::new());
         let log = node.log();

@@ -1,11 +1,11 @@
-//! What was deleted need not have been on the disk.
+//! Records that `DeleteRecords` removes may never have been synced.
 
 use crate::common::compaction::*;
 use crate::common::*;
 use chronik_disk::{Crash, Fault, FaultRule, Operation, SimDisk};
 use chronik_types::Offset;
 
-/// What happens between the deletion and the loss of power.
+/// The events between the deletion and the power loss.
 #[derive(Clone, Copy, Debug)]
 struct Before {
     is_killed: bool,
@@ -14,9 +14,10 @@ struct Before {
     ends_well: bool,
 }
 
-/// Followers move their start after each retention of the leader, on the thread whose fetches producers wait for.
+/// Followers advance their log start offset after each retention run of the leader, on the fetcher thread that
+/// producers wait for.
 #[test]
-fn a_start_that_moves_within_an_epoch_replaces_no_file() {
+fn advancing_the_log_start_within_an_epoch_rewrites_no_file() {
     let node = filed_on(SimDisk::new(), small_segments(), "boot 0");
     let log = node.log();
     append_values(&log, 60);
@@ -30,10 +31,10 @@ fn a_start_that_moves_within_an_epoch_replaces_no_file() {
     assert_eq!((log.log_start_offset(), all_records(&log, 50, 1000).len()), (Offset(50), 10));
 }
 
-/// Records are deleted before their segments were ever synced, and before these are gone the process may be killed. What its
-/// successor syncs, checkpoints or leaves in good order says of them that they are on the disk.
+/// Records are deleted before their segments were ever synced, and the process may be killed before the segments are
+/// removed. A sync, checkpoint or clean shutdown by the next process marks them as durable.
 #[test]
-fn a_log_is_recovered_whose_deleted_segments_were_never_synced() {
+fn a_log_whose_deleted_segments_were_never_synced_is_recovered() {
     let nothing = Before { is_killed: false, checkpoint_count: 0, is_synced: false, ends_well: false };
     let cases = [
         Before { ends_well: true, ..nothing },

@@ -13,8 +13,8 @@ use chronik_log::{AppendOrigin, LogConfig};
 use chronik_protocol::records::{BatchOptions, Compression, TimestampType};
 use chronik_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicPartition};
 
-/// What the tool prints about a fault. Of offsets that do not follow each other it says which "is followed by" which;
-/// it says so of the first record of every segment too, with −1 before it, whoever wrote the segment.
+/// The strings that indicate a fault in the tool's output. It reports non-consecutive offsets with "is followed by". It
+/// also prints that for the first record of every segment, with −1 as the predecessor, even for Kafka's own segments.
 const FAULTS: [&str; 9] = [
     "Mismatches",
     "is followed by",
@@ -74,7 +74,7 @@ fn kafkas_tool_finds_nothing_wrong() {
             ..LogConfig::default()
         })
     };
-    // Once killed, once more killed after a checkpoint, then ended cleanly.
+    // The first round ends with a kill, the second with a checkpoint and a kill, and the third with a clean shutdown.
     for round in 0..3_u64 {
         let manager =
             open_manager(&disk, temp.path(), options("boot"), &config(TimestampType::CreateTime), now_at(0))
@@ -112,7 +112,7 @@ fn kafkas_tool_finds_nothing_wrong() {
             assert_eq!(faults(&libs, &dirs, &[extra]), Vec::<String>::new(), "{extra} in round {round}");
         }
     }
-    // The tool does see a fault where there is one.
+    // Check that the tool does report a real fault.
     let index = dirs[0].join("00000000000000000000.index");
     RealDisk.open(&index, OpenMode::ReadWrite).unwrap().write_all_at(&[0, 0, 0, 9], 0).unwrap();
     assert_ne!(faults(&libs, &dirs, &["--verify-index-only"]), Vec::<String>::new());

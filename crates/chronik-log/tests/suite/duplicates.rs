@@ -1,4 +1,5 @@
-//! What passes for a duplicate is acknowledged, and so has to be in the log, whatever has happened to that.
+//! A batch that is treated as a duplicate is acknowledged, so it must really be in the log, after any crash or
+//! truncation.
 
 use crate::common::compaction::*;
 use crate::common::*;
@@ -6,8 +7,8 @@ use chronik_disk::{Crash, Disk};
 use chronik_log::{Scrubber, ScrubberOptions};
 use chronik_types::{LeaderEpoch, Offset};
 
-/// A segment's file is gone after a crash (`from_last` is 1 for the last one). A batch that was in it comes again: its
-/// producer has had no answer yet.
+/// Removes a segment's file after a crash (`from_last` is 1 for the last segment). The producer then retries a batch
+/// from that segment.
 fn sent_again(from_last: usize, crash: Crash, boot_id: &str) {
     let node = Node::new(small_segments());
     append_values(&node.log(), 40);
@@ -31,21 +32,22 @@ fn sent_again(from_last: usize, crash: Crash, boot_id: &str) {
 }
 
 #[test]
-fn what_was_lost_with_the_last_segment_is_no_duplicate() {
+fn a_batch_lost_with_the_last_segment_is_not_a_duplicate() {
     sent_again(1, Crash::Process, "boot-1");
 }
 
 #[test]
-fn what_was_lost_further_back_is_no_old_duplicate() {
+fn a_batch_lost_with_an_earlier_segment_is_not_an_old_duplicate() {
     sent_again(2, Crash::Process, "boot-1");
 }
 
 #[test]
-fn what_was_lost_further_back_is_no_old_duplicate_after_a_loss_of_power() {
+fn a_batch_lost_with_an_earlier_segment_is_not_an_old_duplicate_after_a_power_loss() {
     sent_again(2, Crash::PowerLoss { seed: 1 }, "boot-2");
 }
 
-/// Whatever happens to a log whose disk forgets nothing that was synced: what it calls a duplicate, it has.
+/// Runs random operations on a disk that never loses synced data. Every batch reported as a duplicate must be in the
+/// log.
 #[test]
 fn duplicates_are_in_the_log() {
     let (mut duplicates, mut old_duplicates) = (0, 0);
@@ -66,12 +68,12 @@ fn duplicates_are_in_the_log() {
                     let cut = i64::try_from(rng.below(u64::try_from(end).unwrap())).unwrap();
                     let cut = if rng.one_in(2) { cut.max(end - 15) } else { cut };
                     log.truncate_to(now_at(now_ms), Offset(cut)).unwrap();
-                    story.push(format!("cut to {cut}"));
+                    story.push(format!("truncated to {cut}"));
                 }
                 1 => {
                     let start = log.log_end_offset().get() + i64::from(rng.one_in(2));
                     log.truncate_fully_and_start_at(now_at(now_ms), Offset(start)).unwrap();
-                    story.push(format!("begun anew at {start}"));
+                    story.push(format!("restarted at {start}"));
                 }
                 2 | 3 => {
                     node.manager.maintain(now_at(now_ms));
@@ -93,7 +95,7 @@ fn duplicates_are_in_the_log() {
                     for _ in 0..60 {
                         let damage = scrubber.step(now_at(now_ms)).damage;
                         let told = damage.map(|damage| (damage.offset, damage.reason));
-                        assert_eq!(told, None, "seed {seed} step {step}: nothing has rotted: {story:#?}");
+                        assert_eq!(told, None, "seed {seed} step {step}: nothing is corrupt: {story:#?}");
                     }
                 }
                 5 | 6 => {
@@ -101,7 +103,7 @@ fn duplicates_are_in_the_log() {
                     let power = rng.one_in(2);
                     let crash = if power { Crash::PowerLoss { seed: rng.next() } } else { Crash::Process };
                     boot += u64::from(power);
-                    // A broker that has begun anew leads in another epoch.
+                    // A restarted broker leads in a new epoch.
                     epoch += 1;
                     if rng.one_in(4) {
                         node.manager.shutdown(now_at(now_ms)).unwrap();
@@ -149,9 +151,9 @@ fn duplicates_are_in_the_log() {
     );
 }
 
-/// All records are deleted before anything was synced; then the power fails, after an orderly end or without one.
+/// All records are deleted before any sync. The power then fails, with or without a clean shutdown first.
 #[test]
-fn a_log_whose_records_are_all_deleted_is_recovered_after_a_loss_of_power() {
+fn a_log_whose_records_are_all_deleted_is_recovered_after_a_power_loss() {
     let mut failed = Vec::new();
     for ends_well in [false, true] {
         for seed in 0..50 {
@@ -166,17 +168,17 @@ fn a_log_whose_records_are_all_deleted_is_recovered_after_a_loss_of_power() {
             }
             let node = restart(node, Crash::PowerLoss { seed }, "boot 1");
             if let Some((_, error)) = node.manager.failed().first() {
-                failed.push(format!("ended well: {ends_well}, seed {seed}: {error}"));
+                failed.push(format!("clean shutdown: {ends_well}, seed {seed}: {error}"));
             }
         }
     }
     assert!(failed.is_empty(), "{} of 100 are not recovered: {}", failed.len(), failed[0]);
 }
 
-/// A loss of power takes the end of a log, others append there, the log is cut, and the process dies before its first
-/// checkpoint. The last one is of the history before the loss of power.
+/// A power loss drops the end of a log. Other producers append there, the log is truncated, and the process crashes
+/// before its first checkpoint. The last checkpoint still describes the log before the power loss.
 #[test]
-fn a_checkpoint_of_a_lost_history_makes_no_duplicates() {
+fn a_checkpoint_from_before_a_power_loss_causes_no_false_duplicates() {
     for seed in 0..200 {
         let node = filed_on(chronik_disk::SimDisk::new(), small_segments(), "boot 0");
         append(&node.log(), idempotent(2, 0, 0, &[b"synced"])).unwrap();
@@ -202,5 +204,5 @@ fn a_checkpoint_of_a_lost_history_makes_no_duplicates() {
         );
         return;
     }
-    panic!("no loss of power was of that kind");
+    panic!("no seed produced the required power loss");
 }

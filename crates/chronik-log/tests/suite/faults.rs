@@ -1,4 +1,4 @@
-//! Disks that fail, and files that are damaged while the broker is down.
+//! Disk failures, and files that are corrupted while the broker is down.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use chronik_protocol::records::BatchIter;
 use chronik_types::{ErrorCode, LeaderEpoch, Offset, TimestampMs, TopicId};
 
 #[test]
-fn a_torn_tail_is_cut_off_at_every_byte() {
+fn a_torn_tail_of_any_length_is_truncated() {
     let node = Node::new(LogConfig::default());
     let log = node.log();
     append(&log, batch(BASE_MS, &[b"first"])).unwrap();
@@ -31,7 +31,7 @@ fn a_torn_tail_is_cut_off_at_every_byte() {
         open.truncate(len).unwrap();
         let node = node.restart(Crash::Process, "boot-1");
         let log = node.log();
-        assert_eq!(log.log_end_offset(), Offset(1), "cut to {len} bytes");
+        assert_eq!(log.log_end_offset(), Offset(1), "truncated to {len} bytes");
         assert_eq!(
             node.disk.read_file(&segment(0, "log")).unwrap(),
             contents[..usize::try_from(whole).unwrap()]
@@ -41,13 +41,13 @@ fn a_torn_tail_is_cut_off_at_every_byte() {
 }
 
 #[test]
-fn a_flipped_bit_behind_the_checkpoint_ends_the_log_there() {
+fn a_flipped_bit_after_the_checkpoint_truncates_the_log_there() {
     let node = Node::new(LogConfig::default());
     let log = node.log();
     append(&log, batch(BASE_MS, &[b"first"])).unwrap();
     let whole = log.size_bytes();
     drop(log);
-    // Base offset and length, CRC, attributes, a timestamp, a record: nothing of it goes unseen.
+    // Flip a bit in the base offset, length, CRC, attributes, a timestamp and a record. Each must be detected.
     for at in [7, 3, 8, 11, 16, 17, 22, 30, 59, 63, 66] {
         let node = Node::new(LogConfig::default());
         let log = node.log();
@@ -63,7 +63,7 @@ fn a_flipped_bit_behind_the_checkpoint_ends_the_log_there() {
 }
 
 #[test]
-fn a_damaged_segment_ends_the_log_and_is_told_though_only_the_process_has_ended() {
+fn a_corrupt_segment_is_truncated_and_reported_after_a_process_crash() {
     let node = Node::new(small_segments());
     let log = node.log();
     append_values(&log, 40);
@@ -79,11 +79,11 @@ fn a_damaged_segment_ends_the_log_and_is_told_though_only_the_process_has_ended(
     let log = node.log();
     assert!(log.log_end_offset() < Offset(20), "a log has no holes: {}", log.log_end_offset());
     assert_eq!(log.segment_count(), 1);
-    assert!(node.manager.has_lost_records(), "others have what is missing");
+    assert!(node.manager.has_lost_records(), "other replicas have the missing records");
 }
 
-/// Three batches of one record each, and where they begin. The process was killed, and has made a checkpoint of them if
-/// they `are_known`.
+/// Returns a disk with three single-record batches after a process kill, and their positions. With `is_checkpointed`, a
+/// checkpoint covers them.
 fn killed_with_three_batches(are_known: bool) -> (SimDisk, [u64; 3]) {
     let node = Node::new(LogConfig::default());
     let log = node.log();
@@ -100,7 +100,7 @@ fn killed_with_three_batches(are_known: bool) -> (SimDisk, [u64; 3]) {
     (node.disk, starts)
 }
 
-/// One flipped bit in the next reads of a segment, one for each place.
+/// Flips one bit in each of the next reads of a segment, at the given positions.
 fn misread(disk: &SimDisk, places: &[u64]) {
     for &at in places {
         let fault = Fault::FlipBit { position_bytes: usize::try_from(at).unwrap(), bit: 4 };
@@ -108,9 +108,9 @@ fn misread(disk: &SimDisk, places: &[u64]) {
     }
 }
 
-/// Where it is the last in sync, a log that was cut for a wrong reading would lead, and the others be cut as well.
+/// If the last in-sync replica truncated its log after a bad read, it would lead and make the others truncate too.
 #[test]
-fn what_a_recovery_reads_wrongly_once_is_neither_cut_nor_told_as_lost() {
+fn a_transient_read_error_in_recovery_causes_no_truncation_or_reported_loss() {
     let check = |disk: SimDisk, boot_id: &str, what: &str| {
         let node = Node::on(disk, LogConfig::default(), boot_id);
         assert!(!node.manager.has_lost_records(), "{what}");
@@ -127,7 +127,7 @@ fn what_a_recovery_reads_wrongly_once_is_neither_cut_nor_told_as_lost() {
             check(disk, "boot-1", &format!("byte {at} of the batch at {start}"));
         }
     }
-    // After a reboot only the headers of what was synced are read, and a wrong one leads to a place where no batch is.
+    // After a reboot only the headers of synced data are read, and a bad header points at a position without a batch.
     for start in &starts[..2] {
         for at in [3, 8, 10, 11, 14, 16, 24, 25] {
             let (disk, _) = killed_with_three_batches(true);
@@ -137,18 +137,18 @@ fn what_a_recovery_reads_wrongly_once_is_neither_cut_nor_told_as_lost() {
     }
     let (disk, starts) = killed_with_three_batches(false);
     misread(&disk, &[starts[2] + 63, 11, starts[1] + 66]);
-    check(disk, "boot-1", "each reading is wrong elsewhere");
+    check(disk, "boot-1", "each read has a different error");
 }
 
 #[test]
-fn a_log_that_is_read_differently_each_time_stays_as_it_is() {
+fn a_log_that_reads_differently_each_time_is_left_unchanged() {
     let (disk, starts) = killed_with_three_batches(false);
     let before = disk.read_file(&segment(0, "log")).unwrap();
-    // Wherever a reading begins, a batch is wrong in it, and not in the way in which it was the last time.
+    // Every read returns a corrupt batch, with a different error than the previous read.
     let places: Vec<u64> = (0..64).map(|at| starts[1] + 61 + at % 7).collect();
     misread(&disk, &places);
     let node = Node::on(disk, LogConfig::default(), "boot-1");
-    assert!(node.manager.has_lost_records(), "nobody is to count on it");
+    assert!(node.manager.has_lost_records(), "the replica must not be trusted");
     let opened = node.manager.get_or_create(&partition(), TOPIC_ID, Arc::clone(&node.config));
     assert!(matches!(opened, Err(LogError::Corrupt { .. })), "{:?}", opened.err());
     node.disk.clear_faults();
@@ -157,7 +157,7 @@ fn a_log_that_is_read_differently_each_time_stays_as_it_is() {
     assert_eq!(node.log().log_end_offset(), Offset(3));
 }
 
-/// Damages a file, starts, and expects all records and a log that goes on.
+/// Corrupts a file and restarts. Expects all records to be readable and appends to work.
 fn check_repaired(clean: bool, what: &str, damage: impl FnOnce(&SimDisk)) {
     let (disk, records) = written(clean);
     damage(&disk);
@@ -178,10 +178,10 @@ fn check_repaired(clean: bool, what: &str, damage: impl FnOnce(&SimDisk)) {
     assert_eq!(node.log().log_end_offset(), Offset(41), "{what}, once more");
 }
 
-/// A log that is damaged before its end ends where it did, so that no offset is given out twice. It says where it lacks
-/// something, over restarts, until a follower has cut it there.
+/// A log that is corrupt before its end keeps its end offset, so that no offset is assigned twice. It reports the hole,
+/// across restarts, until a follower truncates it there.
 #[test]
-fn a_log_says_where_it_lacks_records_until_it_is_cut_there() {
+fn a_hole_is_reported_until_the_log_is_truncated_there() {
     for clean in [false, true] {
         let check = |what: &str, damage: &dyn Fn(&SimDisk, &[i64]) -> i64| {
             let (disk, _) = written(clean);
@@ -197,7 +197,7 @@ fn a_log_says_where_it_lacks_records_until_it_is_cut_there() {
                 drop(log);
                 node = node.restart(Crash::Process, "boot-1");
             }
-            assert!(!node.manager.has_lost_records(), "{what}: it is told once");
+            assert!(!node.manager.has_lost_records(), "{what}: the loss is reported once");
             assert!(node.log().truncate_to(now_at(50_000), Offset(expected)).unwrap());
             for boot in ["boot-1", "boot-2"] {
                 let log = node.log();
@@ -206,11 +206,11 @@ fn a_log_says_where_it_lacks_records_until_it_is_cut_there() {
                 node = node.restart(Crash::Process, boot);
             }
         };
-        check("a segment that is gone", &|disk, bases| {
+        check("a missing segment", &|disk, bases| {
             disk.remove_file(&segment(bases[1], "log")).unwrap();
             bases[1]
         });
-        check("the first segment is gone", &|disk, bases| {
+        check("a missing first segment", &|disk, bases| {
             disk.remove_file(&segment(bases[0], "log")).unwrap();
             bases[0]
         });
@@ -234,8 +234,8 @@ fn a_log_says_where_it_lacks_records_until_it_is_cut_there() {
     }
 }
 
-/// Starts on what a process left, and gives whether the start says that records are gone. Where it does, it must have been
-/// told before any file was changed (replication point 6).
+/// Starts a manager on the disk and returns whether it reports data loss. The report must come before any file is
+/// changed, so that the broker leaves the ISR first.
 fn has_lost(disk: &SimDisk, boot_id: &str) -> bool {
     let told_at = Arc::new(AtomicUsize::new(usize::MAX));
     let sizes = |disk: &SimDisk| -> usize {
@@ -257,12 +257,12 @@ fn has_lost(disk: &SimDisk, boot_id: &str) -> bool {
     let manager = starting.finish(now_at(30_000));
     let told_at = told_at.load(Ordering::SeqCst);
     assert_eq!(manager.has_lost_records(), told_at != usize::MAX);
-    assert!(told_at == usize::MAX || told_at == before, "told when {told_at} of {before} bytes were left");
+    assert!(told_at == usize::MAX || told_at == before, "reported when {told_at} of {before} bytes were left");
     manager.has_lost_records()
 }
 
 #[test]
-fn kip_966_a_start_says_whether_records_are_gone() {
+fn kip_966_startup_reports_whether_records_were_lost() {
     for clean in [false, true] {
         let check = |expected: bool, what: &str, damage: &dyn Fn(&SimDisk)| {
             let (disk, _) = written(clean);
@@ -282,12 +282,12 @@ fn kip_966_a_start_says_whether_records_are_gone() {
         check(false, "an index", &|disk| disk.remove_file(&segment(0, "index")).unwrap());
         check(clean, "a torn tail", &|disk| cut(disk, &last(disk), 5));
         check(true, "a short segment", &|disk| cut(disk, &segment(0, "log"), 5));
-        // One that was begun since the checkpoint leaves no trace.
+        // A segment created since the checkpoint can be lost without a trace.
         check(clean, "the last segment", &|disk| disk.remove_file(&last(disk)).unwrap());
         check(true, "the directory", &|disk| {
             disk.rename(&partition_dir(), &dir().join("elsewhere")).unwrap();
         });
-        check(!clean, "a flipped bit behind the checkpoint", &|disk| {
+        check(!clean, "a flipped bit after the checkpoint", &|disk| {
             disk.corrupt(&last(disk), 70, 0x10).unwrap();
         });
         check(true, "both checkpoints", &|disk| {
@@ -301,7 +301,7 @@ fn kip_966_a_start_says_whether_records_are_gone() {
 }
 
 #[test]
-fn every_kind_of_file_may_be_missing_or_damaged() {
+fn every_auxiliary_file_is_rebuilt_if_missing_or_corrupt() {
     for clean in [false, true] {
         for extension in ["index", "timeindex"] {
             check_repaired(clean, extension, |disk| disk.remove_file(&segment(0, extension)).unwrap());
@@ -362,7 +362,7 @@ fn every_kind_of_file_may_be_missing_or_damaged() {
 }
 
 #[test]
-fn a_damaged_snapshot_gives_way_to_an_earlier_one() {
+fn a_corrupt_snapshot_falls_back_to_an_earlier_one() {
     for clean in [false, true] {
         let (disk, records) = written(clean);
         for entry in disk.read_dir(&dir()).unwrap() {
@@ -390,13 +390,13 @@ fn a_damaged_snapshot_gives_way_to_an_earlier_one() {
 }
 
 #[test]
-fn a_segment_that_is_gone_takes_only_its_own_records() {
+fn a_missing_segment_loses_only_its_own_records() {
     for clean in [false, true] {
         let (disk, records) = written(clean);
         let bases = bases(&disk);
-        // One in the middle.
+        // Remove a segment in the middle.
         disk.remove_file(&segment(bases[1], "log")).unwrap();
-        // The last one, with records that were acknowledged.
+        // Remove the last segment, which has acknowledged records.
         let last = *bases.last().unwrap();
         disk.remove_file(&segment(last, "log")).unwrap();
         let node = Node::on(disk, small_segments(), "boot-1");
@@ -417,7 +417,7 @@ fn a_segment_that_is_gone_takes_only_its_own_records() {
         }
         assert_eq!(found, left, "clean {clean}");
         if clean {
-            // The checkpoint knows where the log ended: offsets that were given out are not given out again.
+            // The checkpoint has the log end offset, so assigned offsets are not reused.
             assert_eq!(log.log_end_offset(), Offset(40));
         }
     }
@@ -431,7 +431,7 @@ fn a_failed_write_takes_the_directory_offline() {
     node.disk.inject(FaultRule::once(Operation::Write, ".log", Fault::Io));
     let error = append(&log, batch(BASE_MS, &[b"b"])).unwrap_err();
     assert_eq!(error.error_code(), ErrorCode::KafkaStorageError);
-    // It is not tried again, though it would succeed now.
+    // The write is not retried, although it would succeed now.
     let error = append(&log, batch(BASE_MS, &[b"b"])).unwrap_err();
     assert!(matches!(error, AppendError::Log(LogError::Offline { .. })), "{error}");
     assert!(node.manager.describe_dirs()[0].offline_reason.is_some());
@@ -444,7 +444,7 @@ fn a_failed_write_takes_the_directory_offline() {
 }
 
 #[test]
-fn a_failed_sync_is_never_taken_for_success() {
+fn a_failed_sync_is_never_reported_as_a_success() {
     let node = Node::new(LogConfig::default());
     let log = node.log();
     append(&log, batch(BASE_MS, &[b"a"])).unwrap();
@@ -467,16 +467,16 @@ fn a_failed_sync_is_never_taken_for_success() {
     assert_eq!(node.manager.flush_queue().sync_batch().failed_count, 1);
     assert_eq!(failures.load(Ordering::Relaxed), 1);
     assert_eq!(log.recovery_point(), Offset(0));
-    assert!(log.sync().is_err(), "LOG-3: the second sync would succeed and mean nothing");
+    assert!(log.sync().is_err(), "LOG-3: a second sync would succeed without writing the data");
     assert!(append(&log, batch(BASE_MS, &[b"b"])).is_err());
     assert!(node.manager.shutdown(now_at(0)).is_err());
-    assert_eq!(told.load(Ordering::Relaxed), 1, "whoever listens is told once");
+    assert_eq!(told.load(Ordering::Relaxed), 1, "the listener is called once");
 }
 
-/// After a failed sync the system takes what it could not write for written. A process that starts then reads all of it,
-/// and its own syncs mean nothing before it has written it again.
+/// After a failed sync the kernel marks the unwritten pages clean. The next process can read all the data, but its
+/// syncs have no effect until it has rewritten it.
 #[test]
-fn what_a_failed_sync_left_in_memory_is_written_again_by_the_next_process() {
+fn data_of_a_failed_sync_is_rewritten_by_the_next_process() {
     for (failing, seed) in [".log", ".index", "leader-epoch-checkpoint", "partition.metadata"]
         .into_iter()
         .flat_map(|failing| (0..10).map(move |seed| (failing, seed)))
@@ -490,28 +490,28 @@ fn what_a_failed_sync_left_in_memory_is_written_again_by_the_next_process() {
         drop(log);
         let node = node.restart(Crash::Process, "boot-1");
         assert_eq!(node.log().log_end_offset(), Offset(written), "{failing}");
-        assert!(!node.manager.has_lost_records(), "{failing}: the process has it all");
+        assert!(!node.manager.has_lost_records(), "{failing}: the page cache has all records");
         append(&node.log(), batch(BASE_MS, &[b"after"])).unwrap();
         node.log().sync().unwrap();
         if seed % 2 == 0 {
-            // The next process believes what this one says is synced.
+            // The next process trusts the recovery point in this checkpoint.
             node.manager.maintain(now_at(10_000));
         }
         let mark = dir().join(".chronik_sync_failed");
-        assert!(!node.disk.exists(&mark).unwrap(), "{failing}: once is enough");
+        assert!(!node.disk.exists(&mark).unwrap(), "{failing}: the marker is removed after the rewrite");
         let node = node.restart(Crash::PowerLoss { seed }, "boot-2");
         let other = node.manager.get_or_create(&partition(), TopicId(7), Arc::clone(&node.config));
-        assert!(other.is_err(), "{failing}, power loss {seed}: it is known whose log this is");
+        assert!(other.is_err(), "{failing}, power loss {seed}: the topic id survived");
         assert_eq!(node.log().latest_epoch(), Some(LeaderEpoch(0)), "{failing}, power loss {seed}");
         assert_eq!(node.log().log_end_offset(), Offset(written + 1), "{failing}, power loss {seed}");
         assert_eq!(all_records(&node.log(), 0, 1_000).len(), usize::try_from(written).unwrap() + 1);
     }
 }
 
-/// Offsets and epochs lie outside the CRC, and where compaction has been any gap is normal. What decides where the log
-/// ends is therefore read twice where it is not what an append would have written.
+/// The CRC does not cover offsets and epochs, and any gap is valid in a compacted log. So a header that does not
+/// continue the previous batch is read twice before it determines the log end offset.
 #[test]
-fn a_bit_that_flips_on_its_way_from_the_disk_does_not_change_a_log() {
+fn a_bit_flip_during_a_read_does_not_change_the_log() {
     let config = LogConfig { cleanup_policy: CleanupPolicy::COMPACT, ..LogConfig::default() };
     let killed = || {
         let node = Node::new(LogConfig::default());
@@ -542,7 +542,7 @@ fn a_bit_that_flips_on_its_way_from_the_disk_does_not_change_a_log() {
 }
 
 #[test]
-fn a_directory_is_used_by_one_process() {
+fn a_second_process_cannot_open_a_locked_directory() {
     let node = Node::new(LogConfig::default());
     let disk: Arc<dyn Disk> = Arc::new(node.disk.clone());
     let second = open_manager(&disk, &dir(), options("boot-1"), &node.config, now_at(0));
@@ -562,9 +562,9 @@ fn a_partition_that_cannot_be_read_is_not_replaced_by_an_empty_one() {
     assert!(matches!(log, Err(LogError::Io { .. })));
 }
 
-/// A process that ended while it made the log may have left it without its topic id.
+/// A process that crashed while creating a log may have left it without a topic id.
 #[test]
-fn who_claims_a_log_that_was_nobodys_at_the_checkpoint_owns_it_after_a_restart() {
+fn a_topic_that_claims_a_log_without_an_id_still_owns_it_after_a_restart() {
     let (disk, records) = written(false);
     disk.remove_file(&file("partition.metadata")).unwrap();
     for name in ["chronik-checkpoint", "chronik-checkpoint.recent"] {

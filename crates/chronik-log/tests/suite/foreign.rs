@@ -1,5 +1,5 @@
-//! What Chronik has not written: records in formats that it does not read, gaps that a compacted leader has left, and
-//! directories that are called like partitions.
+//! Data that Chronik did not write itself: old message formats, gaps from a compacted leader, and unrelated directories
+//! that are named like partitions.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -37,17 +37,17 @@ fn write(disk: &SimDisk, path: &Path, contents: &[u8]) {
     disk.replace_file(path, contents).unwrap();
 }
 
-/// Batches of one record each at these offsets, as they follow each other in a file.
+/// The contents of a segment with single-record batches at these offsets.
 fn batches_at(offsets: &[i64]) -> Vec<u8> {
     offsets.iter().flat_map(|&offset| copied(batch(BASE_MS, &[b"some value"]), offset, 0).to_vec()).collect()
 }
 
 #[test]
-fn records_of_old_formats_are_never_cut() {
+fn old_format_records_are_never_truncated() {
     for (magic, message) in OLD_MESSAGES.iter().enumerate() {
         let message = from_hex(message);
         for is_kafkas in [false, true] {
-            // Before batches of today in the same segment, behind some, and alone.
+            // The old message comes before v2 batches in the same segment, after them, or alone.
             for (before, after) in [(&[][..], &[1, 2][..]), (&[0, 1], &[]), (&[], &[])] {
                 let disk = SimDisk::new();
                 let position = batches_at(before).len() as u64;
@@ -81,9 +81,9 @@ fn records_of_old_formats_are_never_cut() {
     }
 }
 
-/// A bit that flips in a batch makes no record of an old format of it.
+/// A bit flip in the magic must not make a batch look like an old-format message.
 #[test]
-fn a_damaged_batch_is_not_taken_for_an_old_format() {
+fn a_corrupt_batch_is_not_mistaken_for_an_old_format() {
     let mut bytes = batches_at(&[0, 1, 2]);
     let second = bytes.len() / 3;
     bytes[second + 16] = 0;
@@ -93,10 +93,10 @@ fn a_damaged_batch_is_not_taken_for_an_old_format() {
     assert_eq!(node.log().log_end_offset(), Offset(1));
 }
 
-/// A replica that copies a compacted log has gaps in the segment that it appends to. Where nobody can say that the topic is none
-/// of that kind, they stay: records 0, 5 and 9 are what there is between 0 and 10.
+/// A follower of a compacted log has gaps in its active segment. If the topic may be compacted, recovery accepts them:
+/// offsets 0, 5 and 9 are then all the records below 10.
 #[test]
-fn gaps_between_batches_are_normal_where_the_log_may_come_from_a_compacted_one() {
+fn gaps_between_batches_are_accepted_if_the_log_may_be_compacted() {
     let offsets = [0, 5, 9];
     let check = |is_kafkas: bool, is_topic_unknown: bool, expected_end: i64| {
         let disk = SimDisk::new();
@@ -115,13 +115,13 @@ fn gaps_between_batches_are_normal_where_the_log_may_come_from_a_compacted_one()
     };
     check(true, false, 10);
     check(false, true, 10);
-    // What Chronik has written under `delete` has none, and lacks something.
+    // A log that Chronik wrote with `cleanup.policy=delete` has no gaps, so this is data loss.
     check(false, false, 1);
 }
 
-/// A node has lost its metadata, and with it the policy of the topics whose logs it finds.
+/// A node has lost its metadata, so it does not know the cleanup policy of its logs.
 #[test]
-fn a_copied_log_with_gaps_outlasts_the_loss_of_the_metadata() {
+fn a_replicated_log_with_gaps_survives_the_loss_of_the_metadata() {
     let node =
         Node::new(LogConfig { cleanup_policy: chronik_log::CleanupPolicy::COMPACT, ..LogConfig::default() });
     for offset in [0, 5, 9] {
@@ -136,7 +136,7 @@ fn a_copied_log_with_gaps_outlasts_the_loss_of_the_metadata() {
 }
 
 #[test]
-fn a_directory_that_is_only_called_like_a_partition_is_left_as_it_is() {
+fn an_unrelated_directory_named_like_a_partition_is_left_unchanged() {
     let disk = SimDisk::new();
     let backup = dir().join("backup-2024");
     for name in ["all.tar", "notes.tmp", "old.deleted"] {
@@ -156,9 +156,9 @@ fn a_directory_that_is_only_called_like_a_partition_is_left_as_it_is() {
     assert_eq!(contents(&node.disk, &backup), found);
 }
 
-/// Nobody can say by which settings its records would go.
+/// The retention settings of an unclaimed log are unknown.
 #[test]
-fn nothing_goes_of_a_log_that_is_left_alone() {
+fn retention_skips_an_unclaimed_log() {
     let node = Node::new(LogConfig { retention_ms: Some(1_000), ..small_segments() });
     let log = node.log();
     append_values(&log, 40);
@@ -166,7 +166,7 @@ fn nothing_goes_of_a_log_that_is_left_alone() {
     assert!(log.leave_alone() && !log.leave_alone());
     node.manager.maintain(now_at(10_000_000));
     assert_eq!(log.log_start_offset(), Offset(0));
-    // Its own topic is found after all.
+    // The log's topic claims it after all.
     assert!(!node.log().is_unclaimed());
     node.manager.maintain(now_at(20_000_000));
     assert_eq!(log.log_start_offset(), Offset(40));

@@ -1,5 +1,5 @@
-//! What a full disk refuses, and what it does not take the word of: while a log that waits for room keeps checkpoints from
-//! being written, and when a log is cut.
+//! Appends, deletions and truncations on a full disk, including while a log that waits for disk space blocks
+//! checkpoints.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use chronik_log::{AppendError, Log, LogConfig, LogError, LogManager};
 use chronik_types::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId, TopicPartition};
 
 const OTHER: TopicId = TopicId(9);
-/// Room for a few records, and too little for the log that waits.
+/// Enough space for a few records, but too little to recover the waiting log.
 const LITTLE_BYTES: u64 = 100_000;
 
 fn config() -> LogConfig {
@@ -25,7 +25,7 @@ fn other() -> TopicPartition {
     TopicPartition::new("other", 0)
 }
 
-/// A log that a full disk keeps from being recovered, beside another one of 40 records.
+/// A node with one log that cannot be recovered because the disk is full, and another log with 40 records.
 fn with_one_that_waits() -> Node {
     let node = Node::new(LogConfig { retention_ms: None, ..config() });
     let waiting = node.log();
@@ -54,9 +54,9 @@ fn little_room(disk: &SimDisk) {
     disk.set_capacity_bytes(Some(disk.used_bytes() + LITTLE_BYTES));
 }
 
-/// The deletion of a log is known before there is another one of its name.
+/// A log's deletion must be journaled before another log with its name exists.
 #[test]
-fn a_deletion_that_a_full_disk_did_not_take_is_noted_before_the_name_is_used_again() {
+fn a_deletion_on_a_full_disk_is_journaled_before_the_name_is_reused() {
     for is_remade in [true, false] {
         let node = with_one_that_waits();
         assert!(node.manager.delete(now_at(20_000), &other()).unwrap());
@@ -65,7 +65,7 @@ fn a_deletion_that_a_full_disk_did_not_take_is_noted_before_the_name_is_used_aga
         if is_remade {
             assert!(
                 matches!(open(), Err(LogError::DiskFull { .. })),
-                "nothing says yet that the other one is gone"
+                "the deletion is not journaled yet"
             );
         }
         little_room(&node.disk);
@@ -87,9 +87,9 @@ fn a_deletion_that_a_full_disk_did_not_take_is_noted_before_the_name_is_used_aga
     }
 }
 
-/// A full disk keeps nobody from deleting records, and the journal has it once there is room.
+/// A full disk does not block `DeleteRecords`. The journal entry is written once there is space.
 #[test]
-fn records_that_were_deleted_on_a_full_disk_do_not_come_back() {
+fn records_deleted_on_a_full_disk_do_not_reappear() {
     let node = with_one_that_waits();
     let log = node.manager.get(&other()).unwrap();
     log.set_high_watermark(log.log_end_offset());
@@ -102,13 +102,13 @@ fn records_that_were_deleted_on_a_full_disk_do_not_come_back() {
     assert!(Offset(30) <= node.manager.get(&other()).unwrap().log_start_offset());
 }
 
-/// Retention makes room on a full disk. What it has deleted is not missed after a crash.
+/// Retention frees space on a full disk. After a crash, the deleted segments must not count as lost.
 #[test]
-fn what_retention_deletes_on_a_full_disk_is_not_taken_for_lost() {
+fn segments_deleted_by_retention_on_a_full_disk_are_not_reported_as_lost() {
     let node = with_one_that_waits();
     let log = node.manager.get(&other()).unwrap();
     log.set_high_watermark(log.log_end_offset());
-    // Retention looks every five minutes, and files go a minute later.
+    // Retention runs every five minutes, and files are removed a minute later.
     let mut now_ms = 400_000;
     node.manager.maintain(now_at(now_ms));
     assert!(Offset(0) < log.log_start_offset(), "old segments are deleted");
@@ -138,10 +138,10 @@ fn two_epochs() -> (Node, Arc<Log>) {
     (node, log)
 }
 
-/// A cut needs no room. What its producer sends again afterwards is in the log once more, also after a restart, and the
-/// epoch that was cut off is forgotten.
+/// Truncation needs no disk space. Afterwards the truncated epoch is gone, and a retry of the truncated batch is
+/// appended again and survives a restart.
 #[test]
-fn a_cut_on_a_full_disk_leaves_nothing_of_what_it_took() {
+fn truncation_on_a_full_disk_discards_the_epoch_and_the_producer_state() {
     for (has_checkpoint, epoch) in [(true, 1), (false, 1), (true, 3), (false, 3)] {
         let what = format!("checkpoint {has_checkpoint}, epoch {epoch}");
         let (node, log) = two_epochs();
@@ -168,9 +168,9 @@ fn a_cut_on_a_full_disk_leaves_nothing_of_what_it_took() {
     }
 }
 
-/// The process may end before the list of epochs is written, and the list has one then that was cut off.
+/// The process may crash before the leader epoch file is rewritten, so the file still has a truncated epoch.
 #[test]
-fn a_list_of_epochs_from_before_a_cut_is_not_believed_beyond_it() {
+fn a_stale_epoch_file_is_ignored_beyond_the_truncation_offset() {
     let (node, log) = two_epochs();
     node.disk.inject(FaultRule::always(Operation::Write, EPOCHS, Fault::NoSpace));
     assert!(log.truncate_to(now_at(1), Offset(1)).unwrap());
@@ -192,10 +192,10 @@ fn a_log_that_is_emptied_on_a_full_disk_has_no_epochs() {
     assert_eq!(node.disk.read_file(&file(EPOCHS)).unwrap(), b"0\n1\n1 100\n");
 }
 
-/// A cut that a read error keeps from its end has not begun, or has taken its directory offline: there is no log whose
-/// producers are known by batches that it does not have.
+/// A truncation that fails on a read error has either changed nothing or taken the directory offline. The producer
+/// state never includes batches that the log lacks.
 #[test]
-fn a_cut_that_a_read_error_stops_changes_nothing() {
+fn a_truncation_that_fails_on_a_read_error_changes_nothing() {
     let mut stopped_count = 0;
     for skip_count in 0..20 {
         let (node, log) = two_epochs();
@@ -216,9 +216,9 @@ fn a_cut_that_a_read_error_stops_changes_nothing() {
     assert!(stopped_count > 2);
 }
 
-/// Whoever cuts a log at a hole tries again until there is room, and the hole is closed then.
+/// A follower retries the truncation to a hole until there is disk space, which then removes the hole.
 #[test]
-fn a_hole_is_closed_by_a_cut_that_is_tried_again() {
+fn a_retried_truncation_removes_the_hole() {
     for (full_file, close_second) in [(EPOCHS, true), (EPOCHS, false), ("hole", true)] {
         let node = Node::new(small_segments());
         let log = node.log();
@@ -249,9 +249,9 @@ fn a_hole_is_closed_by_a_cut_that_is_tried_again() {
     }
 }
 
-/// What was deleted in a directory that is offline by now does not keep others from anything.
+/// A deferred deletion entry in a directory that is now offline must not block the other directories.
 #[test]
-fn a_deletion_that_an_offline_directory_did_not_take_keeps_no_name_from_use() {
+fn a_deferred_deletion_in_an_offline_directory_does_not_block_the_name() {
     let disk = SimDisk::new();
     let as_disk: Arc<dyn Disk> = Arc::new(disk.clone());
     let config = Arc::new(config());
@@ -268,7 +268,7 @@ fn a_deletion_that_an_offline_directory_did_not_take_keeps_no_name_from_use() {
     append(&second, batch(BASE_MS, &[b"a"])).unwrap();
     full(&disk);
     assert!(manager.delete(now_at(1), &other()).unwrap());
-    // Its directory fails.
+    // The deleted log's directory fails.
     let failing = TopicPartition::new("failing", 0);
     disk.set_capacity_bytes(None);
     let of_first = first.log_dir().to_owned();
@@ -287,7 +287,7 @@ fn a_deletion_that_an_offline_directory_did_not_take_keeps_no_name_from_use() {
 }
 
 #[test]
-fn a_full_disk_refuses_and_heals() {
+fn a_full_disk_rejects_appends_until_space_is_available() {
     let node = Node::new(small_segments());
     let log = node.log();
     append(&log, idempotent(1, 0, 0, &[b"a"])).unwrap();
@@ -299,7 +299,7 @@ fn a_full_disk_refuses_and_heals() {
     }
     assert_eq!(log.log_end_offset(), Offset(1));
     assert_eq!(all_records(&log, 0, 1000).len(), 1);
-    // Nothing of the failed batch is left behind, and the checkpoint may fail too.
+    // The failed batch leaves no bytes behind. The checkpoint may fail too.
     assert_eq!(node.disk.read_file(&segment(0, "log")).unwrap().len() as u64, log.size_bytes());
     node.manager.maintain(now_at(10_000));
     node.disk.set_capacity_bytes(None);
@@ -311,7 +311,7 @@ fn a_full_disk_refuses_and_heals() {
 }
 
 #[test]
-fn a_full_disk_is_survived_wherever_it_strikes() {
+fn the_log_survives_the_disk_filling_up_at_any_point() {
     for room in (0..3000).step_by(37) {
         let node = Node::new(small_segments());
         let log = node.log();
@@ -328,7 +328,7 @@ fn a_full_disk_is_survived_wherever_it_strikes() {
             }
         }
         assert_eq!(all_records(&log, 0, 1000).len(), acknowledged);
-        // Deleting works without room.
+        // Deleting records needs no disk space.
         log.set_high_watermark(log.log_end_offset());
         assert_eq!(log.delete_records(log.log_end_offset()).unwrap(), log.log_end_offset());
         node.manager.maintain(now_at(11_000));
@@ -343,10 +343,10 @@ fn a_full_disk_is_survived_wherever_it_strikes() {
     }
 }
 
-/// A replica of a compacted log begins a segment behind a gap, finds no room for its first batch, and what comes instead, from
-/// another leader or from its own clients, lies before it.
+/// A follower of a compacted log starts a segment after a gap, and the disk is too full for its first batch. The next
+/// batch, from another leader or from its own producers, has a lower offset.
 #[test]
-fn a_segment_that_was_begun_behind_a_gap_makes_way() {
+fn an_empty_segment_after_a_gap_is_replaced_for_lower_offsets() {
     let node = Node::new(LogConfig { segment_bytes: 300, ..LogConfig::default() });
     let log = node.log();
     let value = vec![b'v'; 100];
@@ -360,12 +360,12 @@ fn a_segment_that_was_begun_behind_a_gap_makes_way() {
     // The last segment is full.
     copy(log.log_end_offset().get(), &value[..60]).unwrap();
     let (end, count) = (log.log_end_offset(), log.segment_count());
-    // Too far for the offsets of one segment: what is nearer begins where the last one ends.
+    // The gap must overflow the relative offsets. After a smaller gap, the segment would start where the last one ends.
     let behind = end.get() + i64::from(i32::MAX) + 2;
     node.disk.inject(FaultRule::once(Operation::Write, format!("{behind:020}.log"), Fault::NoSpace));
     copy(behind, &value).unwrap_err();
     assert_eq!((log.log_end_offset(), log.segment_count()), (end, count + 1));
-    // It leads.
+    // The replica becomes the leader.
     log.begin_epoch(LeaderEpoch(1)).unwrap();
     for at in 0..6 {
         append_in(&log, 1, batch(BASE_MS, &[format!("own {at}").as_bytes()])).unwrap();

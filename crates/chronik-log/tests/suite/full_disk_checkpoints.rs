@@ -7,9 +7,9 @@ use chronik_disk::{Crash, Disk};
 use chronik_log::{Log, LogConfig};
 use chronik_types::{LeaderEpoch, Offset, TopicPartition};
 
-/// A leader is elected while the disk is full, so that its epoch is owed, and it stays full for an hour and a half.
+/// A leader is elected while the disk is full, so its epoch is not written. The disk stays full for about 80 minutes.
 #[test]
-fn checkpoints_that_find_no_room_leave_no_journal_each_time() {
+fn checkpoints_that_fail_on_a_full_disk_do_not_accumulate_journals() {
     let node = Node::new(LogConfig::default());
     let log = node.log();
     node.manager.maintain(now_at(100_000));
@@ -27,20 +27,20 @@ fn checkpoints_that_find_no_room_leave_no_journal_each_time() {
     assert_eq!(node.log().latest_epoch(), None, "an epoch without records");
 }
 
-/// Producers write whatever fits.
+/// Appends until the disk is full.
 fn fill(log: &Log, sequence: &mut i32) {
     while append(log, idempotent(9, 0, *sequence, &[b"x"])).is_ok() {
         *sequence += 1;
     }
 }
 
-/// The journal's room is for what must be noted before a log is cut, which a follower cannot do without.
+/// The journal reserves space for the entry that precedes a truncation, which a follower must always be able to do.
 #[test]
-fn a_log_is_cut_on_a_disk_that_was_full_for_long() {
+fn truncation_works_after_the_disk_was_full_for_a_long_time() {
     for checkpoint_count in [1, 10, 200] {
         let node = Node::new(LogConfig::default());
         let log = node.log();
-        // So many that a checkpoint takes some kilobytes.
+        // Enough producers for a checkpoint of several kilobytes.
         for producer in 100..600 {
             append(&log, idempotent(producer, 0, 0, &[b"a"])).unwrap();
         }
@@ -60,9 +60,9 @@ fn a_log_is_cut_on_a_disk_that_was_full_for_long() {
     }
 }
 
-/// A checkpoint of more than the journal keeps, as ten partitions with a thousand producers each have it.
+/// Ten partitions with 1,000 producers each make the checkpoint larger than the journal's reservation.
 #[test]
-fn a_checkpoint_that_does_not_fit_takes_no_room_of_the_journal() {
+fn an_oversized_checkpoint_does_not_consume_the_journals_reservation() {
     let node = Node::new(LogConfig::default());
     let open = |at| {
         let partition = TopicPartition::new("orders", at);
@@ -84,9 +84,9 @@ fn a_checkpoint_that_does_not_fit_takes_no_room_of_the_journal() {
     logs[1].truncate_to(now_at(200_001), Offset(end - 1)).unwrap();
 }
 
-/// Journals stay until there is a checkpoint, and keep no room meanwhile.
+/// Old journals stay until the next checkpoint, but release their reserved space.
 #[test]
-fn starts_that_come_to_no_checkpoint_do_not_fill_the_disk() {
+fn restarts_without_a_checkpoint_do_not_fill_the_disk() {
     let mut node = Node::new(LogConfig::default());
     append(&node.log(), idempotent(1, 0, 0, &[b"a"])).unwrap();
     let before = node.disk.used_bytes();

@@ -1,4 +1,4 @@
-//! What a replica does while its disk is full, and what becomes of it.
+//! Replication and leader epoch changes on a full disk, and recovery afterwards.
 
 use std::sync::Arc;
 
@@ -8,9 +8,10 @@ use chronik_log::LogConfig;
 use chronik_protocol::records::patch_append;
 use chronik_types::{LeaderEpoch, Offset};
 
-/// A leader without records of its own is in a checkpoint, and what it takes over afterwards is of an earlier epoch.
+/// A checkpoint is written while the replica leads an empty epoch. The replica then follows and appends a batch of an
+/// earlier epoch.
 #[test]
-fn an_epoch_without_records_in_a_checkpoint_takes_no_record_of_an_earlier_one() {
+fn a_checkpointed_empty_epoch_does_not_invalidate_records_of_an_earlier_epoch() {
     for is_full in [false, true] {
         for crash in [Crash::Process, Crash::PowerLoss { seed: 1 }] {
             let node = Node::new(small_segments());
@@ -38,10 +39,10 @@ fn an_epoch_without_records_in_a_checkpoint_takes_no_record_of_an_earlier_one() 
     }
 }
 
-/// With `flush.messages=1`, a follower's next fetch tells its leader that all below the log's end is on its disk. What was taken
-/// before the disk was full is in the log, and nobody is asked to sync it.
+/// With `flush.messages=1`, a follower's next fetch acknowledges its whole log as durable. Batches appended before the
+/// disk filled up are in the log, but the failed call requests no sync for them.
 #[test]
-fn what_was_appended_before_a_full_disk_is_synced_where_that_is_asked_for() {
+fn batches_appended_before_a_disk_full_error_are_synced_if_flush_messages_is_set() {
     let node = Node::new(LogConfig { flush_messages: Some(1), ..LogConfig::default() });
     let log = node.log();
     append_in(&log, 1, batch(BASE_MS, &[b"a"])).unwrap();
@@ -55,14 +56,15 @@ fn what_was_appended_before_a_full_disk_is_synced_where_that_is_asked_for() {
     node.disk.set_capacity_bytes(Some(node.disk.used_bytes() + first.len() as u64));
     let records = [first, stamped(2, 2)].concat().into();
     let told = log.append_as_follower(now_at(1), records, LeaderEpoch(2));
-    assert!(told.is_err(), "there is no room for the file of the leader epochs");
+    assert!(told.is_err(), "the leader epoch file does not fit");
     node.manager.flush_queue().sync_batch();
-    assert_eq!(log.recovery_point(), log.log_end_offset(), "what its next fetch says is on the disk");
+    assert_eq!(log.recovery_point(), log.log_end_offset(), "the next fetch acknowledges only durable records");
 }
 
-/// Replicas whose disks fill up at different records have different ends, and one that leads makes others cut theirs.
+/// Replicas whose disks fill up at different points have different log end offsets, so some must truncate to match the
+/// leader.
 #[test]
-fn a_log_is_cut_on_a_full_disk() {
+fn truncation_works_on_a_full_disk() {
     let node = Node::new(LogConfig::default());
     let log = node.log();
     append_values(&log, 2);
@@ -71,8 +73,8 @@ fn a_log_is_cut_on_a_full_disk() {
     assert!(log.truncate_to(now_at(100_001), Offset(1)).unwrap());
 }
 
-/// The next process of a log that was cut back into epoch 1 before a checkpoint, and follows on from there. The disk may have had no
-/// room for the file of the epochs.
+/// Truncates a log back into epoch 1, writes a checkpoint, restarts, and appends as a follower. With `is_full`, the
+/// leader epoch file cannot be written before the restart.
 fn cut_before_a_checkpoint(is_full: bool) -> Node {
     let node = Node::new(LogConfig::default());
     let log = node.log();
@@ -93,7 +95,7 @@ fn cut_before_a_checkpoint(is_full: bool) -> Node {
 
 /// Kafka reads the file after a shutdown, and so does a recovery without a checkpoint.
 #[test]
-fn a_list_of_epochs_that_was_behind_at_a_checkpoint_is_written_by_the_next_process() {
+fn an_epoch_file_that_was_stale_at_a_checkpoint_is_rewritten_after_a_restart() {
     let node = cut_before_a_checkpoint(true);
     node.manager.shutdown(now_at(3)).unwrap();
     assert_eq!(node.disk.read_file(&file("leader-epoch-checkpoint")).unwrap(), b"0\n1\n1 0\n");
@@ -101,7 +103,7 @@ fn a_list_of_epochs_that_was_behind_at_a_checkpoint_is_written_by_the_next_proce
 
 /// The disk may stay full for days.
 #[test]
-fn owed_epochs_are_not_tried_for_every_log_with_every_checkpoint() {
+fn deferred_epoch_files_are_not_retried_for_every_log_at_every_checkpoint() {
     let node = Node::new(LogConfig::default());
     let logs: Vec<_> = (0..100)
         .map(|at| {
@@ -122,9 +124,9 @@ fn owed_epochs_are_not_tried_for_every_log_with_every_checkpoint() {
     assert!(tried < 500, "{tried} operations in 50 s, and a warning for each log every 5 s");
 }
 
-/// The same, where the next process is killed and its checkpoint cannot be read.
+/// The second process is killed too, and its checkpoint is lost.
 #[test]
-fn a_list_of_epochs_that_was_behind_at_a_checkpoint_costs_no_record() {
+fn an_epoch_file_that_was_stale_at_a_checkpoint_loses_no_records() {
     for is_full in [false, true] {
         goes_on_without_a_checkpoint(is_full);
     }

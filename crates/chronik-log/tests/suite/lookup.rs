@@ -1,4 +1,4 @@
-//! Finding offsets by time, with every codec; timestamps that are refused or stamped.
+//! Lookups by timestamp with every codec, timestamp validation, and log append time.
 
 use crate::common::*;
 use chronik_log::{AppendOrigin, LogConfig, OffsetQuery};
@@ -54,7 +54,7 @@ fn the_largest_timestamp_need_not_be_the_last() {
 }
 
 #[test]
-fn timestamps_outside_the_limits_are_refused() {
+fn timestamps_outside_the_limits_are_rejected() {
     let node = Node::new(LogConfig {
         message_timestamp_before_max_ms: Some(1000),
         message_timestamp_after_max_ms: Some(500),
@@ -73,7 +73,7 @@ fn timestamps_outside_the_limits_are_refused() {
 }
 
 #[test]
-fn the_brokers_time_is_stamped_where_the_topic_wants_it() {
+fn log_append_time_is_set_if_the_topic_requires_it() {
     let node =
         Node::new(LogConfig { message_timestamp_type: TimestampType::LogAppendTime, ..LogConfig::default() });
     let log = node.log();
@@ -91,7 +91,7 @@ fn the_brokers_time_is_stamped_where_the_topic_wants_it() {
 }
 
 #[test]
-fn batches_over_the_limits_are_refused() {
+fn batches_over_the_size_limits_are_rejected() {
     let node = Node::new(LogConfig { max_message_bytes: 200, segment_bytes: 150, ..LogConfig::default() });
     let log = node.log();
     let code = |len: usize| append(&log, batch(BASE_MS, &[&vec![0; len]])).map_err(|e| e.error_code());
@@ -103,14 +103,14 @@ fn batches_over_the_limits_are_refused() {
 }
 
 #[test]
-fn a_batch_that_cannot_be_read_stands_as_one_record() {
+fn an_unreadable_batch_counts_as_one_record() {
     let node = Node::new(LogConfig::default());
     let log = node.log();
     append(&log, batch(BASE_MS, &[b"before"])).unwrap();
     let mut garbage = batch(BASE_MS + 10, &[b"not compressed", b"whatever the header says"]);
     garbage[22] |= 1;
     patch_max_timestamp(&mut garbage, TimestampType::CreateTime, TimestampMs(BASE_MS + 10));
-    // A producer could not write this; a log that an earlier version wrote may hold it.
+    // A producer could not append this batch, but a log from an earlier version may contain one.
     log.append(now_at(0), garbage, AppendOrigin::Coordinator, LeaderEpoch(0)).unwrap();
     append(&log, batch(BASE_MS + 20, &[b"behind"])).unwrap();
     let find = |ms: i64| {

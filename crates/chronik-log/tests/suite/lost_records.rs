@@ -1,5 +1,5 @@
-//! Recoveries after which nothing may be missing that was acknowledged: what a log's start, its leader epochs and the places
-//! where it lacks records are taken from when one of their sources is damaged, older than the log, or gone.
+//! Recovery must not lose acknowledged records. These tests cover how it determines the log start offset, the leader
+//! epochs and the holes if one of their sources is corrupt, stale or missing.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use chronik_log::{AppendOrigin, Cleaner, CleanerOptions, CleanupPolicy, Log, Log
 use chronik_protocol::records::{BatchBuilder, BatchIter, BatchOptions};
 use chronik_types::{LeaderEpoch, Offset, TimestampMs, TopicId, TopicPartition};
 
-/// After this a retention pass is due, whatever ran before.
+/// A time by which retention is due, regardless of earlier runs.
 const RETENTION_MS: u64 = 700_000;
 
 /// Appends records under a leader epoch until the log ends at `end`.
@@ -23,8 +23,8 @@ fn append_up_to(log: &Log, end: i64, epoch: i32) {
 
 const EPOCHS: &str = "leader-epoch-checkpoint";
 
-/// A synced log of some segments that a checkpoint knows, of epoch 3; what it had of epoch 4 was cut off since, which wrote
-/// the file of the epochs anew. Gives where it ends.
+/// Returns a synced, checkpointed log of several segments in epoch 3, and its end offset. Its epoch 4 was truncated
+/// after the checkpoint, which rewrote the leader epoch file.
 fn cut_since_the_checkpoint() -> (Node, i64) {
     let node = Node::new(small_segments());
     let log = node.log();
@@ -42,7 +42,7 @@ fn cut_since_the_checkpoint() -> (Node, i64) {
     (node, end)
 }
 
-/// Nothing of a log from 0 to `end` is missing, also once retention has had its turn.
+/// Verifies that the log has all records from 0 to `end`, before and after retention runs.
 fn check_whole(node: &Node, end: i64, what: &str) {
     for life in ["before", "after"] {
         let log = node.log();
@@ -55,10 +55,10 @@ fn check_whole(node: &Node, end: i64, what: &str) {
     }
 }
 
-/// Replication point 2, LOG-3. A replica that led without getting a record forgets that epoch when it follows a leader of
-/// another history. The checkpoint was made before.
+/// LOG-3. A replica that led an epoch without records drops that epoch when it follows a leader with a different
+/// history. The checkpoint predates that.
 #[test]
-fn an_epoch_without_records_that_a_checkpoint_saw_takes_no_records() {
+fn a_checkpointed_empty_epoch_causes_no_loss_of_records() {
     let crashes = (0..50).map(|seed| Crash::PowerLoss { seed });
     for crash in crashes.chain([Crash::Process]) {
         for is_cut in [false, true] {
@@ -79,7 +79,7 @@ fn an_epoch_without_records_that_a_checkpoint_saw_takes_no_records() {
             }
             follow_up_to(20);
             log.sync().unwrap();
-            let what = format!("{crash:?}, cut: {is_cut}");
+            let what = format!("{crash:?}, truncated: {is_cut}");
             drop(log);
             let boot_id = if matches!(crash, Crash::Process) { "boot-1" } else { "boot-2" };
             let node = node.restart(crash, boot_id);
@@ -89,17 +89,17 @@ fn an_epoch_without_records_that_a_checkpoint_saw_takes_no_records() {
     }
 }
 
-/// The file of the leader epochs is not synced when the log is cut, and has no checksum. What a loss of power leaves of it
-/// says nothing of where the log begins.
+/// The leader epoch file has no checksum and is not synced on truncation. So its contents after a power loss must not
+/// determine the log start offset.
 #[test]
-fn the_records_before_a_cut_stay_whatever_is_left_of_the_file_of_the_epochs() {
+fn records_before_a_truncation_survive_any_state_of_the_epoch_file() {
     let damages: [(&str, Option<&[u8]>); 6] = [
         ("gone", None),
         ("empty", Some(b"")),
         ("torn", Some(b"0\n1\n3 ")),
-        ("not to be read", Some(b"\xff\xff\n")),
+        ("unreadable", Some(b"\xff\xff\n")),
         ("another start", Some(b"0\n1\n3 20\n")),
-        ("from before the cut", Some(b"0\n2\n3 0\n4 42\n")),
+        ("from before the truncation", Some(b"0\n2\n3 0\n4 42\n")),
     ];
     for (what, contents) in damages {
         for is_killed_before in [false, true] {
@@ -128,9 +128,9 @@ fn the_records_before_a_cut_stay_whatever_is_left_of_the_file_of_the_epochs() {
     }
 }
 
-/// Earlier versions could write a list of epochs to the file and the checkpoint that lacked its beginning.
+/// Earlier versions could omit the first epochs from both the file and the checkpoint.
 #[test]
-fn epochs_that_a_list_lacks_are_read_from_the_batches() {
+fn missing_leading_epochs_are_read_from_the_batches() {
     for is_in_checkpoint in [false, true] {
         let node = Node::new(small_segments());
         let log = node.log();
@@ -166,7 +166,7 @@ fn epochs_that_a_list_lacks_are_read_from_the_batches() {
     }
 }
 
-/// A checkpoint with other leader epochs in it.
+/// Replaces the leader epochs in a checkpoint.
 fn with_epochs(checkpoint: &[u8], from: &[(i32, i64)], to: &[(i32, i64)]) -> Vec<u8> {
     let encode = |epochs: &[(i32, i64)]| {
         let mut bytes = u32::try_from(epochs.len()).unwrap().to_be_bytes().to_vec();
@@ -177,19 +177,19 @@ fn with_epochs(checkpoint: &[u8], from: &[(i32, i64)], to: &[(i32, i64)]) -> Vec
         bytes
     };
     let (from, to) = (encode(from), encode(to));
-    let at = checkpoint.windows(from.len()).position(|window| window == from).expect("it is there");
+    let at = checkpoint.windows(from.len()).position(|window| window == from).expect("the checkpoint has these epochs");
     let mut changed = [&checkpoint[..at], &to, &checkpoint[at + from.len()..checkpoint.len() - 4]].concat();
     changed.extend(crc32c::crc32c(&changed).to_be_bytes());
     changed
 }
 
-/// What a leader has at an offset, as its follower appends it.
+/// Appends the leader's batch at `offset`, as a follower.
 fn follow(log: &Log, offset: i64) {
     let records = batch(BASE_MS, &[format!("value {offset}").as_bytes()]);
     log.append_as_follower(now_at(0), copied(records, offset, 0), LeaderEpoch(0)).unwrap();
 }
 
-/// The offsets of the records from an offset on, with gaps between them.
+/// The offsets of the records from `from` on. They may have gaps.
 fn offsets_of(log: &Log, from: i64) -> Vec<i64> {
     let mut found: Vec<i64> = Vec::new();
     let mut next = from;
@@ -202,7 +202,7 @@ fn offsets_of(log: &Log, from: i64) -> Vec<i64> {
     found
 }
 
-/// The system has written everything to the disk by itself; the log does not know.
+/// Simulates kernel writeback: all data becomes durable without the log knowing.
 fn written_by_the_system(disk: &SimDisk) {
     for entry in disk.read_dir(&partition_dir()).unwrap() {
         disk.open(&file(&entry.name), OpenMode::ReadWrite).unwrap().sync_data().unwrap();
@@ -211,10 +211,10 @@ fn written_by_the_system(disk: &SimDisk) {
     disk.sync_dir(&dir()).unwrap();
 }
 
-/// Cleaning leaves logs that begin behind their start, and gaps between segments in what follows them from there. A replica
-/// that the checkpoint knows to begin so has lost nothing.
+/// A follower of a compacted log may have its first record after the log start offset, and gaps between segments. If
+/// the checkpoint shows that, no data was lost.
 #[test]
-fn a_replica_of_a_compacted_log_begins_where_it_did_after_a_loss_of_power() {
+fn a_replica_of_a_compacted_log_keeps_its_start_after_a_power_loss() {
     let config = |cleanup_policy| LogConfig { cleanup_policy, ..small_segments() };
     for (policy, later, gap) in [
         (CleanupPolicy::COMPACT, CleanupPolicy::COMPACT, 3),
@@ -254,10 +254,10 @@ fn a_replica_of_a_compacted_log_begins_where_it_did_after_a_loss_of_power() {
     }
 }
 
-/// A log that follows a compacted one may have nothing at its start. Its first segment tells that nothing is missing there,
-/// before a checkpoint does.
+/// A follower of a compacted log may have no record at its log start offset. Even before the first checkpoint, the
+/// first segment's base offset shows that nothing is missing.
 #[test]
-fn a_log_with_nothing_at_its_start_lacks_nothing_after_a_loss_of_power() {
+fn a_gap_at_the_log_start_is_not_a_hole_after_a_power_loss() {
     let check = |policy: CleanupPolicy, start: i64, has_checkpoint: bool| {
         let what = format!("{policy:?}, {start}, checkpoint {has_checkpoint}");
         let node = Node::new(LogConfig { cleanup_policy: policy, ..small_segments() });
@@ -288,9 +288,9 @@ fn a_log_with_nothing_at_its_start_lacks_nothing_after_a_loss_of_power() {
     }
 }
 
-/// A compacted leader has gaps, and what is copied from it has them between any two segments. No checkpoint knows the latest.
+/// A follower of a compacted leader has gaps between all its segments. The latest segments are not in any checkpoint.
 #[test]
-fn what_was_copied_with_gaps_and_synced_is_there_after_a_loss_of_power() {
+fn synced_batches_with_gaps_survive_a_power_loss() {
     let node = Node::new(LogConfig { cleanup_policy: CleanupPolicy::COMPACT, ..small_segments() });
     let log = node.log();
     follow(&log, 0);
@@ -306,10 +306,10 @@ fn what_was_copied_with_gaps_and_synced_is_there_after_a_loss_of_power() {
     assert_eq!(offsets_of(&node.log(), 0), offsets);
 }
 
-/// A machine loses its power before a checkpoint has come through. Nothing tells whether compaction has left out what is missing
-/// between two segments, or that loss.
+/// The power fails before the first checkpoint. A gap between two segments may then come from either compaction or the
+/// power loss.
 #[test]
-fn a_young_compacted_log_asks_for_what_is_missing_between_its_segments() {
+fn a_compacted_log_without_a_checkpoint_reports_a_gap_between_segments_as_a_hole() {
     for is_damaged in [false, true] {
         let node = Node::new(LogConfig { cleanup_policy: CleanupPolicy::COMPACT, ..small_segments() });
         let log = node.log();
@@ -335,18 +335,17 @@ fn a_young_compacted_log_asks_for_what_is_missing_between_its_segments() {
     }
 }
 
-/// The same machine, and the power has taken all that the last segment held too. Whoever leads with such a log has nothing for
-/// others between its last record and its end: they never get there, and with `min.insync.replicas` nobody can write what
-/// would help them over it.
+/// The power loss also emptied the last segment. If the log kept that end offset, followers could never reach it, and
+/// `min.insync.replicas` would block the writes that could take them past the gap.
 #[test]
-fn a_young_compacted_log_ends_where_its_records_do() {
+fn a_compacted_log_without_a_checkpoint_ends_after_its_last_record() {
     let node = Node::new(LogConfig { cleanup_policy: CleanupPolicy::COMPACT, ..small_segments() });
     let log = node.log();
     for offset in 0..37 {
         follow(&log, offset);
     }
     written_by_the_system(&node.disk);
-    let [.., closed, last] = bases(&node.disk)[..] else { panic!("there are several") };
+    let [.., closed, last] = bases(&node.disk)[..] else { panic!("the log has several segments") };
     let bytes = node.disk.read_file(&segment(closed, "log")).unwrap();
     let cut = BatchIter::new(&bytes).map(Result::unwrap).last().unwrap();
     for (base_offset, len) in [(closed, bytes.len() - cut.bytes.len()), (last, 0)] {
@@ -359,13 +358,13 @@ fn a_young_compacted_log_ends_where_its_records_do() {
     let log = node.log();
     log.forget_hole().unwrap();
     log.begin_epoch(LeaderEpoch(1)).unwrap();
-    assert_eq!(log.log_end_offset(), cut.header.base_offset, "its last record is just before");
+    assert_eq!(log.log_end_offset(), cut.header.base_offset, "the log ends after its last record");
 }
 
-/// On a full disk the journal may not take the note of a new start, and the segments' files that wait for their removal are
-/// all that tells of it. They tell it until something else does.
+/// On a full disk, the new log start offset may not be journaled. The `.deleted` files are then the only evidence, and
+/// must stay until it is recorded elsewhere.
 #[test]
-fn what_was_deleted_on_a_full_disk_is_not_taken_for_lost_by_any_later_start() {
+fn segments_deleted_on_a_full_disk_are_never_reported_as_lost() {
     let deleted_on_a_full_disk = || {
         let node = Node::new(small_segments());
         node.disk.reserve_nothing();
@@ -390,7 +389,7 @@ fn what_was_deleted_on_a_full_disk_is_not_taken_for_lost_by_any_later_start() {
         let range = (log.hole(), log.log_start_offset(), log.log_end_offset());
         assert_eq!(range, (None, Offset(start), Offset(40)), "{what}");
     };
-    // The recovery has no room itself, and is done again; processes end before a checkpoint.
+    // The recovery itself fails on the full disk and is retried. Processes are killed before a checkpoint.
     for kill_count in [0, 1, 2] {
         let (disk, start) = deleted_on_a_full_disk();
         disk.remove_file(&file("leader-epoch-checkpoint")).unwrap();
@@ -415,9 +414,9 @@ fn what_was_deleted_on_a_full_disk_is_not_taken_for_lost_by_any_later_start() {
         }
         let before = disk.used_bytes();
         let mut node = Node::on(disk, small_segments(), "boot-1");
-        assert!(node.disk.used_bytes() < before, "what was deleted gives its room back");
+        assert!(node.disk.used_bytes() < before, "the deleted segments' space is freed");
         for kill in 0..3 {
-            check(&node, start, &format!("room {has_room}, kill {kill}"));
+            check(&node, start, &format!("space {has_room}, kill {kill}"));
             node = node.restart(Crash::Process, "boot-1");
         }
         node.disk.set_capacity_bytes(None);
@@ -430,7 +429,7 @@ fn what_was_deleted_on_a_full_disk_is_not_taken_for_lost_by_any_later_start() {
     }
 }
 
-/// A compacted log of several segments that has been cleaned. What that has replaced waits for its removal.
+/// A node with a compacted log of several segments that has been cleaned. The replaced files await removal.
 fn cleaned() -> Node {
     cleaned_after(true)
 }
@@ -462,9 +461,9 @@ fn cleaned_after(checkpoint: bool) -> Node {
     node
 }
 
-/// The same, and the segment that goes was cleaned since the checkpoint.
+/// The segment that is deleted on the full disk was cleaned since the checkpoint.
 #[test]
-fn a_cleaned_segment_that_was_deleted_on_a_full_disk_is_not_taken_for_lost() {
+fn a_cleaned_segment_deleted_on_a_full_disk_is_not_reported_as_lost() {
     let node = cleaned();
     let bases = bases(&node.disk);
     assert!(bases.len() > 2, "{bases:?}");
@@ -479,9 +478,9 @@ fn a_cleaned_segment_that_was_deleted_on_a_full_disk_is_not_taken_for_lost() {
     assert_eq!((node.log().hole(), node.manager.has_lost_records()), (None, false));
 }
 
-/// A node has ended in good order, and its disk has lost the first segment, which was cleaned a moment before.
+/// After a clean shutdown, the disk loses the first segment, which was cleaned just before.
 #[test]
-fn a_cleaned_segment_that_is_gone_is_not_taken_for_deleted() {
+fn a_lost_cleaned_segment_is_not_mistaken_for_a_deleted_one() {
     let node = cleaned();
     node.manager.shutdown(now_at(11_000)).unwrap();
     let first = bases(&node.disk)[0];
@@ -492,9 +491,9 @@ fn a_cleaned_segment_that_is_gone_is_not_taken_for_deleted() {
     assert_eq!((node.log().hole(), node.manager.has_lost_records()), (Some(Offset(first)), true));
 }
 
-/// A machine has lost its power before there was a checkpoint, and its disk has lost a segment that was cleaned.
+/// The power fails before the first checkpoint, and the disk loses a cleaned segment.
 #[test]
-fn a_cleaned_segment_that_is_gone_before_the_first_checkpoint_is_missed() {
+fn a_cleaned_segment_lost_before_the_first_checkpoint_is_detected() {
     let node = cleaned_after(false);
     let gone = bases(&node.disk)[1];
     let (disk, config) = (node.disk.clone(), LogConfig::clone(&node.config));
@@ -505,7 +504,7 @@ fn a_cleaned_segment_that_is_gone_before_the_first_checkpoint_is_missed() {
     assert_eq!((node.log().hole(), node.manager.has_lost_records()), (Some(Offset(gone)), true));
 }
 
-/// A log of some segments, all of it synced, and where these begin.
+/// A node with a fully synced log of several segments, and their base offsets.
 fn synced() -> (Node, Vec<i64>) {
     let node = Node::new(small_segments());
     append_up_to(&node.log(), 70, 0);
@@ -517,9 +516,9 @@ fn synced() -> (Node, Vec<i64>) {
     (node, bases)
 }
 
-/// The leader's start may tell that nothing is missing at the beginning. It says nothing of what is missing further on.
+/// The leader's log start offset may explain a hole at the start, but not the later ones.
 #[test]
-fn a_log_that_lacks_its_beginning_says_too_what_it_lacks_further_on() {
+fn a_log_with_a_missing_start_also_reports_later_holes() {
     let lose = |disk: &SimDisk, base: i64| disk.remove_file(&segment(base, "log")).unwrap();
     let damage = |disk: &SimDisk, base: i64| {
         disk.open(&segment(base, "log"), OpenMode::ReadWrite).unwrap().truncate(0).unwrap();
@@ -553,7 +552,7 @@ fn a_log_that_lacks_its_beginning_says_too_what_it_lacks_further_on() {
         let node = node.restart(Crash::Process, "boot-3");
         let log = node.log();
         assert_eq!((log.hole(), log.hole_within()), (Some(second), Some(second)), "{what}");
-        // The start moves past it; what is missing behind it is missing still.
+        // The log start offset passes the second hole. The third remains.
         log.delete_records(Offset(bases[3])).unwrap();
         assert_eq!((log.hole(), log.hole_within()), (Some(second), Some(third)), "{what}");
         log.truncate_to(now_at(30_000), third).unwrap();
@@ -564,9 +563,9 @@ fn a_log_that_lacks_its_beginning_says_too_what_it_lacks_further_on() {
     }
 }
 
-/// What is cut tells nothing of what is missing before it: a leader that has the beginning has more to give.
+/// Truncation does not resolve earlier holes: a leader may still have those records.
 #[test]
-fn a_log_that_is_cut_at_its_start_still_lacks_its_beginning() {
+fn a_log_truncated_to_its_start_keeps_the_hole_before_it() {
     let (node, bases) = synced();
     for lost in [bases[0], bases[2]] {
         node.disk.remove_file(&segment(lost, "log")).unwrap();
@@ -588,9 +587,9 @@ fn a_log_that_is_cut_at_its_start_still_lacks_its_beginning() {
     assert_eq!((log.hole(), log.log_start_offset(), log.log_end_offset()), (None, Offset(0), Offset(0)));
 }
 
-/// The file of one offset is that of earlier versions. One that is damaged may have said anything.
+/// Earlier versions wrote only one offset. A corrupt file could have listed any offset.
 #[test]
-fn the_file_of_holes_is_read_in_its_old_form_and_believed_in_none_that_is_damaged() {
+fn the_hole_file_is_read_in_the_old_format_and_assumed_worst_case_if_corrupt() {
     for (contents, hole, within) in [
         ("15\n", Some(15), Some(15)),
         ("3\n", Some(3), None),
@@ -614,16 +613,16 @@ fn the_file_of_holes_is_read_in_its_old_form_and_believed_in_none_that_is_damage
     }
 }
 
-/// How a segment is damaged that holds the log's start, which lies behind the fourth of its batches.
+/// Ways to corrupt the segment that contains the log start offset, which is after the fourth batch.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Damage {
-    /// It ends with its fourth batch.
+    /// The file ends after the fourth batch.
     EndsAtBatch,
-    /// It ends within its fifth batch.
+    /// The file ends within the fifth batch.
     EndsInBatch,
-    /// A byte of its fifth batch is another one.
+    /// A byte of the fifth batch is changed.
     Byte,
-    /// Nothing is left of it.
+    /// The file is empty.
     Empty,
 }
 
@@ -646,10 +645,10 @@ impl Damage {
     }
 }
 
-/// The log's start may lie within a segment. Where that is damaged before the start, the records from the start on are
-/// missing too, and a leader that begins with the same start has them.
+/// The log start offset may be within a segment. If the segment is corrupt before that offset, the records from there
+/// on are lost too, and a leader with the same log start offset has them.
 #[test]
-fn damage_before_the_logs_start_is_a_hole_from_the_start_on() {
+fn corruption_before_the_log_start_is_a_hole_at_the_log_start() {
     let power_loss = Crash::PowerLoss { seed: 1 };
     for (damage, crash, has_checkpoint) in [
         (Damage::EndsAtBatch, Crash::Process, true),
@@ -678,7 +677,7 @@ fn damage_before_the_logs_start_is_a_hole_from_the_start_on() {
         damage.strike(&disk, 0);
         disk.crash(crash);
         let boot = if crash == Crash::Process { "boot-1" } else { "boot-2" };
-        // Of a compacted log, what lies behind the damage is kept whatever the checkpoint knows.
+        // A compacted log keeps the data after the corruption, regardless of the checkpoint.
         let config = LogConfig { cleanup_policy: CleanupPolicy::COMPACT, ..small_segments() };
         let node = Node::on(disk, config, boot);
         let log = node.log();
@@ -687,7 +686,7 @@ fn damage_before_the_logs_start_is_a_hole_from_the_start_on() {
         assert_eq!(range, (Offset(start), Offset(60)), "{what}");
         assert_eq!(log.hole(), Some(Offset(6)), "{what}");
         if damage != Damage::Empty {
-            // What a follower does whose leader has told it that nothing is missing at the beginning.
+            // A follower does this once its leader's log start offset shows that nothing is missing at the start.
             log.forget_late_beginning().unwrap();
             assert_eq!(log.hole_within(), Some(Offset(6)), "{what}");
         }
@@ -697,9 +696,9 @@ fn damage_before_the_logs_start_is_a_hole_from_the_start_on() {
     }
 }
 
-/// What was deleted is not missing, however damaged it is.
+/// Deleted records do not count as lost, even if they are corrupt.
 #[test]
-fn damage_in_a_segment_of_deleted_records_is_no_hole() {
+fn corruption_in_a_fully_deleted_segment_is_not_a_hole() {
     for damage in [Damage::EndsAtBatch, Damage::EndsInBatch, Damage::Byte] {
         let node = Node::new(small_segments());
         let log = node.log();
@@ -720,8 +719,8 @@ fn damage_in_a_segment_of_deleted_records_is_no_hole() {
     }
 }
 
-/// A log that led with a gap, whose records before offset 5 are deleted, and which has grown since its checkpoint. Gives
-/// where its first segment ends, and the gap behind it.
+/// Returns a disk whose log has led with a gap, starts at offset 5, and has grown since its checkpoint. Also returns
+/// the start and end of the gap.
 fn with_a_gap_and_a_start() -> (SimDisk, i64, i64) {
     let node = Node::new(small_segments());
     append_up_to(&node.log(), 60, 0);
@@ -750,10 +749,10 @@ fn with_a_gap_and_a_start() -> (SimDisk, i64, i64) {
     (disk, gap, behind)
 }
 
-/// A recovery that has failed is done again with what was known the first time: by this process once there is room, or by
-/// the next one, however many checkpoints others have made meanwhile.
+/// A failed recovery is retried with the same prior state: by this process once there is space, or by the next one,
+/// however many checkpoints were written in between.
 #[test]
-fn a_log_that_could_not_be_recovered_is_recovered_later_as_it_would_have_been() {
+fn a_retried_recovery_gives_the_same_result_as_an_immediate_one() {
     for (fault, retried_here, is_shut_down) in [
         (Fault::NoSpace, true, false),
         (Fault::NoSpace, false, false),
@@ -762,7 +761,7 @@ fn a_log_that_could_not_be_recovered_is_recovered_later_as_it_would_have_been() 
     ] {
         for life_count in if retried_here { 1..=1 } else { 1..=2 } {
             let what =
-                format!("{fault:?}, here {retried_here}, shut down {is_shut_down}, {life_count} lives");
+                format!("{fault:?}, here {retried_here}, shut down {is_shut_down}, {life_count} runs");
             let (disk, gap, behind) = with_a_gap_and_a_start();
             let mut node = None;
             for _ in 0..life_count {
@@ -802,9 +801,10 @@ fn a_log_that_could_not_be_recovered_is_recovered_later_as_it_would_have_been() 
     }
 }
 
-/// A process that could not recover a log ends, and the next one on the same boot has to know that the machine had stopped.
+/// A process fails to recover a log after a reboot, and exits. The next process on the same boot must still know about
+/// the reboot.
 #[test]
-fn a_log_that_could_not_be_recovered_after_a_loss_of_power_is_not_believed_by_the_next_process() {
+fn a_log_that_failed_to_recover_after_a_power_loss_is_not_trusted_by_the_next_process() {
     let config = || LogConfig { flush_messages: None, ..small_segments() };
     for is_shut_down in [false, true] {
         let node = Node::new(config());
@@ -820,7 +820,7 @@ fn a_log_that_could_not_be_recovered_after_a_loss_of_power_is_not_believed_by_th
         drop(node);
         written_by_the_system(&disk);
         disk.crash(Crash::PowerLoss { seed: 1 });
-        // What was not synced is not what it was, though it is as long.
+        // Unsynced data is corrupt, but has the same length.
         let lost = bases.iter().copied().find(|&base| synced.get() < base).unwrap();
         disk.corrupt(&segment(lost, "log"), 100, 0xff).unwrap();
         disk.inject(FaultRule::once(Operation::Open, ".log", Fault::Io));
@@ -843,9 +843,9 @@ fn a_log_that_could_not_be_recovered_after_a_loss_of_power_is_not_believed_by_th
     }
 }
 
-/// A recovery cuts a damaged segment, and may not come to its end. The next one finds nothing wrong with that segment.
+/// A recovery truncates a corrupt segment and is then interrupted. To the next recovery, that segment looks valid.
 #[test]
-fn a_recovery_that_is_interrupted_keeps_the_hole_that_it_has_made() {
+fn an_interrupted_recovery_keeps_the_hole_that_it_created() {
     let config = LogConfig { cleanup_policy: CleanupPolicy::COMPACT, ..small_segments() };
     for base_at in [0, 1] {
         let mut stop = 0;
@@ -872,13 +872,14 @@ fn a_recovery_that_is_interrupted_keeps_the_hole_that_it_has_made() {
             }
             stop += 1;
         }
-        assert!(stop > 3, "it was stopped within the recovery");
+        assert!(stop > 3, "the recovery was interrupted at several points");
     }
 }
 
-/// A segment is begun, and the disk has no room for its first batch. What the next process syncs in it has to have a name.
+/// A segment is created, but the disk is too full for its first batch. When the next process syncs data in it, it must
+/// sync the directory entry too.
 #[test]
-fn the_name_of_a_segment_that_the_last_process_began_is_synced_with_what_is_in_it() {
+fn a_segment_created_by_the_previous_process_gets_its_directory_entry_synced() {
     let node = Node::new(small_segments());
     append_up_to(&node.log(), 40, 0);
     let third = bases(&node.disk)[2];
@@ -909,9 +910,9 @@ fn the_name_of_a_segment_that_the_last_process_began_is_synced_with_what_is_in_i
     }
 }
 
-/// The checkpoint's size of a segment is that of a file which is not there any more, however long the next one becomes.
+/// The checkpoint's size for the segment no longer applies, however long the file grows again.
 #[test]
-fn a_log_that_was_found_shorter_is_not_believed_by_its_old_size() {
+fn a_segment_found_shorter_is_not_trusted_by_its_checkpointed_size() {
     let node = Node::new(LogConfig::default());
     let log = node.log();
     append_up_to(&log, 20, 3);
@@ -924,7 +925,7 @@ fn a_log_that_was_found_shorter_is_not_believed_by_its_old_size() {
     let log = node.log();
     let cut = log.log_end_offset().get();
     assert!(node.manager.has_lost_records() && 0 < cut && cut < 20);
-    // Batches of another size, so that none begins where the checkpoint says that the segment ends.
+    // Use a different batch size, so that no batch starts at the checkpointed end of the segment.
     while log.log_end_offset().get() < 40 {
         let another = batch(BASE_MS, &[b"another value"]);
         log.append(now_at(0), another, AppendOrigin::Client, LeaderEpoch(3)).unwrap();
@@ -935,10 +936,10 @@ fn a_log_that_was_found_shorter_is_not_believed_by_its_old_size() {
     assert!(found.iter().copied().eq(0..40), "{found:?}");
 }
 
-/// The log's only segment is gone after a kill. It ended at 16, behind its checkpoint at 12, and may have been cut since. What is
-/// written from then on is acknowledged and synced, and is there after the next kill.
+/// The log's only segment is lost after a kill. It ended at 16, after a checkpoint at 12, and may have been truncated
+/// in between. Later appends are acknowledged and synced, and must survive the next kill.
 #[test]
-fn a_log_that_was_cut_and_has_lost_its_segment_gives_no_offset_out_again() {
+fn a_log_that_lost_its_only_segment_does_not_reuse_checkpointed_offsets() {
     for (cut_offset, expected) in [(None, 12), (Some(16), 12), (Some(5), 5)] {
         let node = Node::new(LogConfig::default());
         let log = node.log();
@@ -956,12 +957,12 @@ fn a_log_that_was_cut_and_has_lost_its_segment_gives_no_offset_out_again() {
         disk.remove_file(&segment(0, "log")).unwrap();
         let node = Node::on(disk, (*config).clone(), "boot-1");
         let log = node.log();
-        assert_eq!(log.log_end_offset(), Offset(expected), "cut at {cut_offset:?}");
+        assert_eq!(log.log_end_offset(), Offset(expected), "truncated to {cut_offset:?}");
         append_up_to(&log, 50, 0);
         log.sync().unwrap();
         drop(log);
         let node = node.restart(Crash::Process, "boot-1");
-        assert!(node.manager.failed().is_empty(), "cut at {cut_offset:?}: {:?}", node.manager.failed());
-        assert_eq!(node.log().log_end_offset(), Offset(50), "cut at {cut_offset:?}");
+        assert!(node.manager.failed().is_empty(), "truncated to {cut_offset:?}: {:?}", node.manager.failed());
+        assert_eq!(node.log().log_end_offset(), Offset(50), "truncated to {cut_offset:?}");
     }
 }

@@ -1,5 +1,6 @@
-//! The log through its public interface: one binary, since linking one for each file took longer than running them.
-#![expect(clippy::unwrap_used, reason = "what cannot be had fails its test")]
+//! Tests of the log through its public interface. They share one binary, because linking one per file takes longer than
+//! running them.
+#![expect(clippy::unwrap_used, reason = "test setup may panic")]
 
 mod common;
 mod compaction;

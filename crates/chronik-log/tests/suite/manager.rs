@@ -44,14 +44,14 @@ fn retention_by_time_empties_the_log_and_keeps_its_offsets() {
     assert_eq!(node.log().log_end_offset(), Offset(21));
 }
 
-/// Until a node has heard from its cluster, a topic may keep more than the node knows.
+/// Until a node has current metadata, a topic's retention may be longer than the node knows.
 #[test]
-fn nothing_goes_while_deletions_are_held() {
+fn retention_deletes_nothing_while_deletions_are_paused() {
     let (node, log) = filled(&LogConfig { retention_ms: Some(HOUR_MS), ..LogConfig::default() }, BASE_MS);
     node.manager.hold_deletions();
     for hour in 1..5 {
         let next = node.manager.maintain(now_at(hour * HOUR_MS));
-        assert!(now_at(hour * HOUR_MS).monotonic < next, "nor does it look again at once");
+        assert!(now_at(hour * HOUR_MS).monotonic < next, "maintenance does not spin");
     }
     assert_eq!(log.log_start_offset(), Offset(0));
     node.manager.allow_deletions();
@@ -59,9 +59,9 @@ fn nothing_goes_while_deletions_are_held() {
     assert_eq!(log.log_start_offset(), Offset(20));
 }
 
-/// As on Kafka, which looks at the largest timestamp alone.
+/// As in Kafka, only the largest timestamp counts.
 #[test]
-fn records_from_the_future_stay_until_they_are_old() {
+fn records_with_future_timestamps_are_retained_until_they_expire() {
     let config = LogConfig {
         retention_ms: Some(HOUR_MS),
         message_timestamp_after_max_ms: None,
@@ -86,9 +86,9 @@ fn records_without_timestamps_are_as_old_as_the_last_append() {
     assert_eq!(log.log_start_offset(), Offset(20));
 }
 
-/// Records that are old by their timestamps stay until retention looks at all logs, every five minutes.
+/// Expired records stay until the periodic retention run, every five minutes.
 #[test]
-fn deleting_records_of_one_log_takes_nothing_of_the_others() {
+fn delete_records_on_one_log_does_not_trigger_retention_on_others() {
     let (node, log) = filled(&LogConfig { retention_ms: Some(HOUR_MS), ..LogConfig::default() }, BASE_MS);
     let other = TopicPartition::new("other", 0);
     let other = node.manager.get_or_create(&other, TopicId(3), node.config.clone()).unwrap();
@@ -100,7 +100,7 @@ fn deleting_records_of_one_log_takes_nothing_of_the_others() {
     log.delete_records(Offset(13)).unwrap();
     let before = log.segment_count();
     node.manager.maintain(now_at(HOUR_MS + 1_000));
-    assert!(log.segment_count() < before, "what lies below its start is gone");
+    assert!(log.segment_count() < before, "the segments below the log start offset are deleted");
     assert_eq!((log.log_start_offset(), other.log_start_offset()), (Offset(13), Offset(0)));
     node.manager.maintain(now_at(2 * HOUR_MS));
     assert_eq!((log.log_start_offset(), other.log_start_offset()), (Offset(20), Offset(20)));
@@ -116,7 +116,7 @@ fn retention_stops_at_the_high_watermark() {
 }
 
 #[test]
-fn retention_by_size_keeps_at_least_that_much() {
+fn retention_by_size_keeps_at_least_retention_bytes() {
     let (node, log) = filled(
         &LogConfig { retention_bytes: Some(700), retention_ms: None, ..LogConfig::default() },
         BASE_MS,
@@ -130,7 +130,7 @@ fn retention_by_size_keeps_at_least_that_much() {
 fn a_compacted_log_is_not_deleted_by_age() {
     let compact = CleanupPolicy { delete: false, compact: true };
     let config = LogConfig { retention_ms: Some(HOUR_MS), cleanup_policy: compact, ..LogConfig::default() };
-    // Records without keys come in before the topic is compacted.
+    // Append the records, which have no keys, before the topic is compacted.
     let (node, log) = filled(&LogConfig::default(), BASE_MS);
     log.update_config(Arc::new(LogConfig { segment_bytes: 300, ..config }));
     node.manager.maintain(now_at(2 * HOUR_MS));
@@ -138,11 +138,11 @@ fn a_compacted_log_is_not_deleted_by_age() {
     log.delete_records(Offset(15)).unwrap();
     let before = log.segment_count();
     node.manager.maintain(now_at(2 * HOUR_MS + 1));
-    assert!(log.segment_count() < before, "what lies below the log's start goes all the same");
+    assert!(log.segment_count() < before, "segments below the log start offset are still deleted");
 }
 
 #[test]
-fn deleted_records_do_not_come_back_and_their_files_go() {
+fn deleted_records_do_not_reappear_and_their_files_are_removed() {
     let (node, log) = filled(&LogConfig::default(), BASE_MS);
     assert!(matches!(log.delete_records(Offset(21)), Err(LogError::OffsetOutOfRange { .. })));
     assert_eq!(log.delete_records(Offset(13)).unwrap(), Offset(13));
@@ -156,12 +156,12 @@ fn deleted_records_do_not_come_back_and_their_files_go() {
     };
     assert!(log.read(request).is_err());
     drop(log);
-    // At once: no checkpoint was written.
+    // Crash immediately, before any checkpoint.
     let node = node.restart(Crash::Process, "boot-1");
     let log = node.log();
     assert_eq!(log.log_start_offset(), Offset(13));
     log.set_high_watermark(Offset(20));
-    // A reader keeps the file that it has.
+    // A reader can keep using a file that it has open.
     let held = read_from(&log, 13, 10_000);
     assert!(matches!(held.data, ReadData::File(_)));
     log.delete_records(Offset(20)).unwrap();
@@ -174,9 +174,9 @@ fn deleted_records_do_not_come_back_and_their_files_go() {
     assert!(!records_of(&bytes_of(&held)).is_empty());
 }
 
-/// Replication point 16.
+/// KIP-516: the topic id is on disk, and a stray directory is renamed and never served.
 #[test]
-fn a_topic_id_guards_its_directory() {
+fn a_directory_with_a_different_topic_id_is_rejected_and_kept_as_stray() {
     let node = Node::new(LogConfig::default());
     append(&node.log(), batch(BASE_MS, &[b"old"])).unwrap();
     let node = node.restart(Crash::Process, "boot-1");
@@ -194,7 +194,7 @@ fn a_topic_id_guards_its_directory() {
 }
 
 #[test]
-fn a_deleted_partition_is_gone_at_once_and_its_directory_later() {
+fn a_deleted_partition_disappears_immediately_and_its_directory_later() {
     let node = Node::new(LogConfig::default());
     let log = node.log();
     append(&log, batch(BASE_MS, &[b"old"])).unwrap();
@@ -226,7 +226,7 @@ fn a_deleted_partition_is_gone_at_once_and_its_directory_later() {
     assert!(!names(&node).iter().any(|name| name.ends_with("-delete")));
 }
 
-/// The topic that takes the place of [`TOPIC_ID`].
+/// The id of the recreated topic that replaces [`TOPIC_ID`].
 const ANEW: TopicId = TopicId(77);
 
 fn append_old(log: &Log) {
@@ -235,7 +235,7 @@ fn append_old(log: &Log) {
     }
 }
 
-/// Deletes the partition and makes another of its name, with one record.
+/// Deletes the partition and recreates it with one record.
 fn make_anew(node: &Node, now_ms: u64) -> Arc<Log> {
     assert!(node.manager.delete(now_at(now_ms), &partition()).unwrap());
     let log = node.manager.get_or_create(&partition(), ANEW, Arc::clone(&node.config)).unwrap();
@@ -244,14 +244,14 @@ fn make_anew(node: &Node, now_ms: u64) -> Arc<Log> {
 }
 
 #[test]
-fn a_topic_that_was_made_anew_is_not_taken_for_the_one_before_after_a_power_loss() {
+fn a_recreated_topic_is_not_mistaken_for_its_predecessor_after_a_power_loss() {
     for seed in 0..200 {
         let node = Node::new(LogConfig::default());
         node.disk.sync_dir(Path::new("/")).unwrap();
         let log = node.log();
         append_old(&log);
         log.sync().unwrap();
-        // A checkpoint that a power loss leaves.
+        // This checkpoint survives a power loss.
         node.manager.maintain(now_at(5_000));
         drop(log);
         make_anew(&node, 5_000).sync().unwrap();
@@ -262,10 +262,9 @@ fn a_topic_that_was_made_anew_is_not_taken_for_the_one_before_after_a_power_loss
     }
 }
 
-/// The topic id of the log that takes a deleted one's place is lost with the power; then nothing of the deleted one may
-/// be there for it.
+/// Even if a power loss drops the topic id of a recreated log, none of the deleted log's records may appear in it.
 #[test]
-fn a_deleted_log_does_not_come_back_in_another_ones_place() {
+fn a_deleted_log_does_not_reappear_as_its_successor() {
     for seed in 0..60 {
         let node = Node::new(LogConfig::default());
         node.disk.sync_dir(Path::new("/")).unwrap();
@@ -281,9 +280,9 @@ fn a_deleted_log_does_not_come_back_in_another_ones_place() {
     }
 }
 
-/// Replication point 16. A topic may be deleted, and another made by its name, while a node is away.
+/// KIP-516: a topic may be deleted and recreated while a node is offline.
 #[test]
-fn a_log_with_records_knows_whose_it_is_whatever_the_power_takes() {
+fn a_log_with_records_keeps_its_topic_id_after_any_power_loss() {
     for dies_first in [false, true] {
         for seed in 0..60 {
             let node = Node::new(LogConfig::default());
@@ -300,9 +299,9 @@ fn a_log_with_records_knows_whose_it_is_whatever_the_power_takes() {
     }
 }
 
-/// The checkpoint of a clean shutdown is all that the power leaves of what was known, and others have written since.
+/// A power loss leaves only the checkpoint of a clean shutdown, although a later process has written to the directory.
 #[test]
-fn what_a_clean_shutdown_knew_is_not_certain_once_a_process_has_run_since() {
+fn a_clean_checkpoint_is_not_trusted_once_another_process_has_run() {
     for seed in 0..60 {
         let node = Node::new(LogConfig::default());
         append_old(&node.log());
@@ -316,7 +315,7 @@ fn what_a_clean_shutdown_knew_is_not_certain_once_a_process_has_run_since() {
 }
 
 #[test]
-fn what_a_clean_shutdown_knew_of_a_deleted_log_is_not_believed_of_the_next_one() {
+fn a_clean_checkpoint_of_a_deleted_log_is_not_applied_to_its_successor() {
     for same_topic in [false, true] {
         let node = Node::new(LogConfig::default());
         for _ in 0..20 {
@@ -343,7 +342,7 @@ fn what_a_clean_shutdown_knew_of_a_deleted_log_is_not_believed_of_the_next_one()
 }
 
 #[test]
-fn a_directory_on_its_way_out_is_removed_at_the_next_start() {
+fn a_deleted_directory_is_removed_at_the_next_startup() {
     let node = Node::new(LogConfig::default());
     append(&node.log(), batch(BASE_MS, &[b"old"])).unwrap();
     node.manager.delete(now_at(0), &partition()).unwrap();
@@ -354,7 +353,7 @@ fn a_directory_on_its_way_out_is_removed_at_the_next_start() {
 }
 
 #[test]
-fn flush_messages_asks_for_a_sync_that_moves_the_recovery_point() {
+fn flush_messages_requests_a_sync_that_advances_the_recovery_point() {
     let node = Node::new(LogConfig { flush_messages: Some(3), ..LogConfig::default() });
     let log = node.log();
     assert_eq!(append(&log, batch(BASE_MS, &[b"a", b"b"])).unwrap().sync_up_to, None);
@@ -371,7 +370,7 @@ fn flush_messages_asks_for_a_sync_that_moves_the_recovery_point() {
     assert_eq!(node.manager.flush_queue().sync_batch().log_count, 1);
     assert_eq!(synced.load(Ordering::Relaxed), 3);
     assert_eq!(log.recovery_point(), Offset(3));
-    // Three that wait share one pass: the segment, and once the epochs and the topic id.
+    // The three requests share one sync of the segment, plus the first syncs of the leader epochs and the topic id.
     assert_eq!(node.manager.stats().sync_count - before, 3);
     drop(log);
     let node = node.restart(Crash::PowerLoss { seed: 3 }, "boot-2");
@@ -379,7 +378,7 @@ fn flush_messages_asks_for_a_sync_that_moves_the_recovery_point() {
 }
 
 #[test]
-fn a_new_log_is_identified_between_the_syncs_of_one_batch() {
+fn a_new_topic_id_is_synced_between_the_logs_of_one_sync_batch() {
     let node = Arc::new(Node::new(LogConfig::default()));
     let open = |name: &str, id| {
         let partition = TopicPartition::new(name, 0);
@@ -413,9 +412,9 @@ fn flush_ms_syncs_old_data() {
     assert_eq!(log.recovery_point(), Offset(1));
 }
 
-/// Replication point 2.
+/// KIP-101: the leader epoch cache is truncated together with the log.
 #[test]
-fn epochs_are_kept_across_restarts_and_cut_with_the_log() {
+fn epochs_survive_restarts_and_are_truncated_with_the_log() {
     let node = Node::new(LogConfig::default());
     let log = node.log();
     for epoch in [1, 1, 4, 4, 6] {
@@ -453,7 +452,7 @@ fn a_directory_that_kafka_wrote_is_taken_over() {
     log.delete_records(Offset(2)).unwrap();
     drop(log);
     node.manager.shutdown(now_at(0)).unwrap();
-    // What is Chronik's own is not there in Kafka's directory.
+    // Remove the files that Kafka would not have written.
     for entry in node.disk.read_dir(&dir()).unwrap() {
         if entry.name.starts_with("chronik-") {
             node.disk.remove_file(&dir().join(entry.name)).unwrap();
@@ -469,14 +468,14 @@ fn a_directory_that_kafka_wrote_is_taken_over() {
 }
 
 #[test]
-fn what_kafka_has_done_since_counts_and_not_what_chronik_knew() {
+fn changes_that_kafka_made_override_an_older_chronik_checkpoint() {
     let config = LogConfig { segment_bytes: 300, ..LogConfig::default() };
     let (mut node, log) = filled(&config, BASE_MS);
     let (end, segment_count) = (log.log_end_offset(), log.segment_count());
     assert!(segment_count > 4);
     drop(log);
     node.manager.shutdown(now_at(0)).unwrap();
-    // Kafka has deleted the oldest segments, and has ended in good order.
+    // Kafka deletes the oldest segments and shuts down cleanly.
     let mut logs = node.disk.read_dir(&partition_dir()).unwrap();
     logs.retain(|entry| Path::new(&entry.name).extension().is_some_and(|found| found == "log"));
     for entry in &logs[..segment_count - 2] {
@@ -489,7 +488,7 @@ fn what_kafka_has_done_since_counts_and_not_what_chronik_knew() {
         let contents = format!("0\n1\norders 0 {offset}\n");
         node.disk.replace_file(&dir().join(name), contents.as_bytes()).unwrap();
     }
-    // Also where the first start after that comes to nothing, and where Kafka was killed.
+    // Repeat for a first startup that writes no checkpoint, and for a Kafka that was killed.
     for kafka_ends_well in [true, true, false] {
         let clean_file = dir().join(".kafka_cleanshutdown");
         if kafka_ends_well {
@@ -506,7 +505,7 @@ fn what_kafka_has_done_since_counts_and_not_what_chronik_knew() {
 }
 
 #[test]
-fn a_segment_that_compaction_has_emptied_outlasts_the_policy() {
+fn a_segment_emptied_by_compaction_survives_a_policy_change() {
     let deleting = LogConfig { segment_bytes: 300, ..LogConfig::default() };
     let compacting = LogConfig { cleanup_policy: CleanupPolicy::COMPACT, ..deleting.clone() };
     let (node, log) = filled(&deleting, BASE_MS);
@@ -517,7 +516,7 @@ fn a_segment_that_compaction_has_emptied_outlasts_the_policy() {
     drop(node);
     let mut logs = disk.read_dir(&partition_dir()).unwrap();
     logs.retain(|entry| Path::new(&entry.name).extension().is_some_and(|found| found == "log"));
-    // What a clean leaves where nothing of a segment is the newest of its key.
+    // Compaction leaves empty files if all records of a segment are superseded.
     for extension in ["log", "index", "timeindex"] {
         let path = partition_dir().join(logs[1].name.replace("log", extension));
         disk.open(&path, OpenMode::ReadWrite).unwrap().truncate(0).unwrap();
@@ -531,7 +530,7 @@ fn a_segment_that_compaction_has_emptied_outlasts_the_policy() {
 }
 
 #[test]
-fn a_segment_that_compaction_had_ready_takes_its_place() {
+fn an_interrupted_segment_swap_is_completed() {
     let (node, log) = filled(&LogConfig::default(), BASE_MS);
     drop(log);
     let from = partition_dir().join(format!("{:020}.log", 0));
@@ -563,7 +562,7 @@ fn many_partitions_are_listed_in_order() {
 
 type Meanwhile = Arc<Mutex<Option<Box<dyn FnOnce() + Send>>>>;
 
-/// A disk on which something happens, once, while a segment is synced.
+/// A disk that runs a callback once, during the sync of a segment.
 struct SlowSync {
     disk: SimDisk,
     meanwhile: Meanwhile,
@@ -602,9 +601,10 @@ impl FileLayer for SlowFile {
     }
 }
 
-/// A deletion does not wait for a sync, which may take seconds. That the directory is gone then is no failure of the disk.
+/// A deletion does not wait for a sync, which may take seconds. The sync then finds the directory missing, which is not
+/// a disk failure.
 #[test]
-fn a_topic_that_is_deleted_while_its_log_is_synced_takes_no_directory_offline() {
+fn deleting_a_topic_during_its_sync_keeps_the_directory_online() {
     let disk = SimDisk::new();
     let meanwhile = Meanwhile::default();
     let config = Arc::new(small_segments());
@@ -623,14 +623,14 @@ fn a_topic_that_is_deleted_while_its_log_is_synced_takes_no_directory_offline() 
             }
         }));
         assert_eq!(log.sync().is_err(), !is_made_anew);
-        assert!(manager.offline_dirs().is_empty(), "made anew: {is_made_anew}");
+        assert!(manager.offline_dirs().is_empty(), "recreated: {is_made_anew}");
     }
 }
 
-/// What Kafka's checkpoints say of a deleted log names no topic, and must not be believed of the next one of its name.
+/// Kafka's checkpoints have no topic ids, so their offsets for a deleted log must not be applied to its successor.
 #[test]
-fn a_log_start_of_kafkas_is_not_that_of_the_next_topic() {
-    // A log of Kafka's that cannot be read keeps our own checkpoint from being written.
+fn kafkas_log_start_offset_is_not_applied_to_a_recreated_topic() {
+    // An unreadable log that Kafka wrote keeps Chronik's checkpoint from being written.
     for is_beside_a_failed_log in [false, true] {
         for seed in 0..40 {
             let disk = SimDisk::new();
@@ -652,7 +652,7 @@ fn a_log_start_of_kafkas_is_not_that_of_the_next_topic() {
 }
 
 #[test]
-fn what_a_client_deletes_lets_nothing_go_by_age_while_deletions_are_held() {
+fn delete_records_does_not_trigger_time_retention_while_deletions_are_paused() {
     let (node, log) = filled(&LogConfig { retention_ms: Some(HOUR_MS), ..LogConfig::default() }, BASE_MS);
     node.manager.hold_deletions();
     log.delete_records(Offset(1)).unwrap();
@@ -663,7 +663,8 @@ fn what_a_client_deletes_lets_nothing_go_by_age_while_deletions_are_held() {
     assert!(Offset(1) < log.log_start_offset());
 }
 
-/// A directory of Kafka's, whose checkpoints know the start of a log that is deleted, and of no topic id.
+/// A directory from Kafka whose checkpoints, which have no topic ids, give the log start offset of a log that the test
+/// deletes.
 fn kafka_knows_a_start(disk: SimDisk) -> Node {
     disk.create_dir_all(&partition_dir()).unwrap();
     let metadata = format!("version: 0\ntopic_id: {TOPIC_ID}\n");
@@ -678,7 +679,7 @@ fn kafka_knows_a_start(disk: SimDisk) -> Node {
     node
 }
 
-/// The next topic of the name gets records that are synced, and loses none of them with the power.
+/// Recreates the topic, syncs some records, and verifies that they survive a power loss.
 fn the_next_topic_keeps_its_records(node: Node, seed: u64) {
     let next = TopicId(77);
     let log = node.manager.get_or_create(&partition(), next, Arc::clone(&node.config)).unwrap();
@@ -693,12 +694,12 @@ fn the_next_topic_keeps_its_records(node: Node, seed: u64) {
 }
 
 #[test]
-fn a_deletion_that_was_noted_late_outlasts_the_power_before_the_next_topic_does() {
+fn a_deferred_deletion_entry_is_durable_before_the_recreated_topic_is() {
     for seed in 0..60 {
         let node = kafka_knows_a_start(SimDisk::new());
         node.disk.inject(FaultRule::always(Operation::Write, "chronik-journal", Fault::NoSpace));
         assert!(node.manager.delete(now_at(1), &partition()).unwrap());
-        // Whatever it makes durable, the note is not among it.
+        // Any sync that this causes does not include the deletion entry.
         let other = TopicPartition::new("other", 0);
         node.manager.get_or_create(&other, TopicId(3), Arc::clone(&node.config)).unwrap();
         node.disk.clear_faults();
@@ -707,7 +708,7 @@ fn a_deletion_that_was_noted_late_outlasts_the_power_before_the_next_topic_does(
 }
 
 #[test]
-fn a_deletion_before_a_checkpoint_that_fails_outlasts_the_power_before_the_next_topic_does() {
+fn a_deletion_before_a_failed_checkpoint_is_durable_before_the_recreated_topic_is() {
     for seed in 0..60 {
         let node = kafka_knows_a_start(SimDisk::new());
         assert!(node.manager.delete(now_at(1), &partition()).unwrap());

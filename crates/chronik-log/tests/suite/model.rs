@@ -1,6 +1,6 @@
-//! Random histories of one log, held against a list of records in memory.
+//! Runs random operations on one log and verifies it against an in-memory list of records.
 //!
-//! Every history comes from a seed, which a failure names.
+//! Each history comes from a seed, which a failure reports.
 
 use crate::common::*;
 use bytes::{Bytes, BytesMut};
@@ -56,7 +56,7 @@ impl Model {
     }
 
     fn truncate(&mut self, offset: i64) {
-        // A batch is cut as a whole.
+        // Truncation removes whole batches.
         let cut = self
             .records
             .iter()
@@ -158,7 +158,7 @@ impl History {
             self.note_appended(base, values);
         }
         let whole = records.len();
-        // What a fetch cuts off is ignored.
+        // A partial batch at the end of a fetch is ignored.
         let (torn, _) = self.some_batch();
         self.next_value += 1;
         records.extend_from_slice(&torn[..torn.len() / 2]);
@@ -196,7 +196,7 @@ impl History {
         for record in found.iter().filter(|(offset, _)| *offset >= self.model.start) {
             assert!(expected.contains(record));
         }
-        // Not less than it could have been: the next batch either reaches the bound or does not fit.
+        // The read returned as much as possible: the next batch either reaches the bound or does not fit.
         if result.next_offset.get() < bound && !bytes.is_empty() && bytes.len() < max_bytes {
             let next = read_from(&self.log(), result.next_offset.get(), 1);
             let crosses_segment = matches!(result.data, chronik_log::ReadData::File(_));
@@ -233,13 +233,13 @@ impl History {
     fn truncate(&mut self) {
         let log = self.log();
         let offset = self.random.offset(self.model.start, self.model.end);
-        // Few records at a time, or the log never grows.
+        // Truncate only a few records, or the log would never grow.
         let offset = offset.max(self.model.end - 8);
         assert_eq!(log.truncate_to(self.now(), Offset(offset)).unwrap(), offset < self.model.end);
         if offset < self.model.end {
             self.model.truncate(offset);
             if log.log_start_offset().get() != self.model.start {
-                // A cut below the first segment empties the log.
+                // Truncating below the first segment empties the log.
                 assert_eq!(log.log_start_offset().get(), offset);
                 self.model.start = offset;
             }
@@ -326,7 +326,7 @@ fn histories_agree_with_the_model() {
 }
 
 #[test]
-fn a_follower_refuses_what_does_not_continue_its_log() {
+fn a_follower_rejects_batches_that_do_not_continue_its_log() {
     let node = Node::new(LogConfig::default());
     let log = node.log();
     let mut first = batch(BASE_MS, &[b"a", b"b"]);
@@ -352,7 +352,7 @@ fn a_follower_refuses_what_does_not_continue_its_log() {
 }
 
 #[test]
-fn only_a_leader_keeps_what_it_appends_in_memory() {
+fn only_a_leader_keeps_appended_batches_in_memory() {
     let node = Node::new(LogConfig::default());
     let log = node.log();
     append(&log, batch(BASE_MS, &[b"a"])).unwrap();
@@ -370,11 +370,11 @@ fn only_a_leader_keeps_what_it_appends_in_memory() {
     }
 }
 
-/// Replication point 2. Where offsets are missing at the end, as behind a base offset that was read wrongly, a cut ends the
-/// log behind its last batch: what follows is the leader's to tell.
+/// If offsets are missing before the truncation offset, for example after a misread base offset, the log ends after its
+/// last remaining batch. The follower fetches the rest from the leader.
 #[test]
-fn a_cut_ends_where_the_batches_end() {
-    // Every batch is in the index, or none; the batch that goes is in the middle of a segment, or the first of one.
+fn truncation_ends_the_log_after_its_last_remaining_batch() {
+    // Either every batch is indexed or none is. The first removed batch is in the middle or at the start of a segment.
     for (index_interval_bytes, segment_bytes) in [(1, 1 << 20), (1 << 20, 1 << 20), (1, 150), (1 << 20, 150)]
     {
         let cleanup_policy = CleanupPolicy::COMPACT;
@@ -390,7 +390,7 @@ fn a_cut_ends_where_the_batches_end() {
                 log.append_as_follower(now_at(0), bytes.freeze(), LeaderEpoch(i32::MAX)).unwrap();
             }
             assert!(log.truncate_to(now_at(0), Offset(to)).unwrap());
-            let at = format!("cut at {to}, segments of {segment_bytes} bytes, index {index_interval_bytes}");
+            let at = format!("truncated to {to}, segments of {segment_bytes} bytes, index {index_interval_bytes}");
             assert_eq!(log.log_end_offset(), Offset(end), "{at}");
             drop(log);
             let node = node.restart(Crash::Process, "boot-1");
@@ -399,9 +399,9 @@ fn a_cut_ends_where_the_batches_end() {
     }
 }
 
-/// A consumer may stand where compaction has left nothing, and would be told that its offset is out of range.
+/// Otherwise a consumer positioned in the initial compaction gap would get an out-of-range error.
 #[test]
-fn a_replica_of_a_compacted_log_begins_where_its_leader_does() {
+fn a_replica_of_a_compacted_log_starts_where_its_leader_does() {
     for (first_offset, start) in [(27, 0), (27, 10), (i64::from(i32::MAX) + 27, 0)] {
         for crash in [Crash::Process, Crash::PowerLoss { seed: 1 }] {
             let node =
@@ -417,8 +417,9 @@ fn a_replica_of_a_compacted_log_begins_where_its_leader_does() {
             drop(log);
             let node = node.restart(crash, "boot-2");
             let log = node.log();
-            let at = format!("{first_offset} behind {start}, {crash:?}");
-            // Two segments are too far apart for one, and the leader is asked whether there was something between them.
+            let at = format!("{first_offset} after {start}, {crash:?}");
+            // The gap is too large for one segment. It is reported as a hole, so that the leader is asked whether
+            // records are missing.
             let hole = (i64::from(i32::MAX) < first_offset).then_some(Offset(start));
             assert_eq!((log.log_start_offset().get(), log.hole()), (start, hole), "{at}");
             assert_eq!(all_records(&log, start, 1_000), [(first_offset, b"v".to_vec())], "{at}");
@@ -426,9 +427,9 @@ fn a_replica_of_a_compacted_log_begins_where_its_leader_does() {
     }
 }
 
-/// Replication point 2: a leader whose log a power loss has cut begins its epoch earlier than its followers know it.
+/// A leader that lost records in a power failure starts its epoch at a lower offset than its followers expect.
 #[test]
-fn an_epoch_without_records_gives_way_to_the_leaders_history() {
+fn an_empty_epoch_is_replaced_by_the_leaders_history() {
     let node = Node::new(LogConfig::default());
     let log = node.log();
     let follow = |base_offset, epoch| {
@@ -444,11 +445,11 @@ fn an_epoch_without_records_gives_way_to_the_leaders_history() {
     assert_eq!((log.latest_epoch(), log.last_record_epoch()), (Some(LeaderEpoch(1)), None));
     follow(0, 0).unwrap();
     log.begin_epoch(LeaderEpoch(3)).unwrap();
-    assert_eq!(log.last_record_epoch(), Some(LeaderEpoch(0)), "where a follower goes on from");
+    assert_eq!(log.last_record_epoch(), Some(LeaderEpoch(0)), "the epoch that a follower fetches with");
     follow(1, 0).unwrap();
     assert_eq!((log.latest_epoch(), end(0)), (Some(LeaderEpoch(0)), (0, 2)));
     log.begin_epoch(LeaderEpoch(3)).unwrap();
     follow(2, 2).unwrap();
-    assert_eq!((end(0), end(2)), ((0, 2), (2, 3)), "the epoch before begins where it did");
+    assert_eq!((end(0), end(2)), ((0, 2), (2, 3)), "the earlier epoch keeps its range");
     assert!(follow(3, 1).is_err(), "epochs of records never decrease");
 }

@@ -6,7 +6,7 @@ use chronik_log::{AppendOrigin, LogConfig, LogError, ManagerOptions, ReadData, R
 use chronik_types::{ErrorCode, LeaderEpoch, Offset};
 
 #[test]
-fn what_is_appended_is_read_back() {
+fn appended_records_are_read_back() {
     let node = Node::new(LogConfig::default());
     let log = node.log();
     for at in 0..10_i64 {

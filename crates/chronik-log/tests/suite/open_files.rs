@@ -1,4 +1,4 @@
-//! Files are few: how many the logs hold open, and what happens where the system gives no more.
+//! The limit on files that logs keep open, and the behaviour when file descriptors run out.
 
 use std::io;
 use std::path::Path;
@@ -14,7 +14,7 @@ use crate::common::*;
 /// The error of a process that has too many files open.
 const EMFILE: i32 = 24;
 
-/// A disk of which only so many files can be open at once.
+/// A disk that limits the number of open files.
 struct FewFiles {
     disk: SimDisk,
     open_count: Arc<AtomicUsize>,
@@ -85,14 +85,14 @@ fn more_logs_are_written_to_than_files_are_kept_open() {
         assert_eq!(log.sync().unwrap(), Offset(3));
         assert_eq!(all_records(log, 0, 1 << 20).len(), 3);
     }
-    // Those that rest make room, with the memory of their newest records.
+    // Idle logs close their files when they free their tail rings.
     manager.maintain(now_at(2 * idle_ms));
     assert!(disk.open_count.load(Ordering::SeqCst) <= before + 1);
 }
 
-/// Where no file can be opened for a sync, the file system is synced, which is open already.
+/// If a sync cannot open a file, it syncs the file system, which is already open.
 #[test]
-fn a_sync_that_finds_no_file_to_open_syncs_all() {
+fn a_sync_without_free_descriptors_syncs_the_file_system() {
     let (disk, manager, logs) = hundred_logs(ManagerOptions { active_files_max: 0, ..options("boot") });
     let log = &logs[0];
     append(log, batch(BASE_MS, &[b"a"])).unwrap();
@@ -103,7 +103,7 @@ fn a_sync_that_finds_no_file_to_open_syncs_all() {
     assert!(manager.offline_dirs().is_empty());
     assert_eq!(append(log, batch(BASE_MS, &[b"c"])).unwrap().first_offset, Offset(1));
     assert_eq!(log.sync().unwrap(), Offset(2));
-    // What is durable survives the loss of power.
+    // The synced records survive a power loss.
     drop((manager, logs));
     disk.disk.crash(Crash::PowerLoss { seed: 1 });
     let node = Node::on(disk.disk.clone(), LogConfig::default(), "boot-2");

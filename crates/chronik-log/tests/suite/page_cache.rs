@@ -1,4 +1,4 @@
-//! What a log that is copied has the system read ahead and forget.
+//! The page cache advice given during the initial sync of a replica.
 
 use std::io;
 use std::ops::Range;
@@ -14,7 +14,7 @@ use crate::common::*;
 
 const MIB: u64 = 1 << 20;
 
-/// What the system was asked for, of any file.
+/// Advice given to the kernel, for any file.
 #[derive(Debug, PartialEq, Eq)]
 enum Wish {
     Forget(Range<u64>),
@@ -52,7 +52,7 @@ impl FileLayer for NotingFile {
 }
 
 #[test]
-fn the_page_that_the_next_append_goes_into_is_forgotten_with_the_next_piece() {
+fn the_last_page_stays_cached_until_the_next_eviction() {
     let wishes = Wishes::default();
     let disk: Arc<dyn Disk> = Arc::new(NotingDisk(SimDisk::new(), Arc::clone(&wishes)));
     let config = Arc::new(LogConfig::default());
@@ -64,7 +64,7 @@ fn the_page_that_the_next_append_goes_into_is_forgotten_with_the_next_piece() {
         append(&log, piece.clone()).unwrap();
     }
     log.forget_end(piece_bytes, 0);
-    // A page has 2 MiB at most.
+    // A page is at most 2 MiB.
     assert_eq!(*wishes.lock(), [Wish::Forget(3 * piece_bytes - 2 * MIB - 1..4 * piece_bytes - 1)]);
     log.forget_end(piece_bytes, piece_bytes);
     assert_eq!(
@@ -75,7 +75,7 @@ fn the_page_that_the_next_append_goes_into_is_forgotten_with_the_next_piece() {
 }
 
 #[test]
-fn a_copy_has_the_next_megabytes_read_ahead_and_the_last_ones_forgotten() {
+fn a_sequential_read_prefetches_ahead_and_evicts_behind() {
     let wishes = Wishes::default();
     let disk = NotingDisk(SimDisk::new(), Arc::clone(&wishes));
     let file = Disk::open(&disk, Path::new("/segment"), OpenMode::Create).unwrap();

@@ -1,13 +1,13 @@
-//! What a loss of power takes of a log, and what the next start makes of what is left.
+//! Recovery after a power loss has dropped parts of a log.
 
 use crate::common::*;
 use chronik_disk::{Crash, Disk, Fault, FaultRule, OpenMode, Operation, SimDisk};
 use chronik_log::{AppendOrigin, LogConfig};
 use chronik_types::{LeaderEpoch, Offset, TopicId, TopicPartition};
 
-/// Before the first checkpoint nothing but the segments behind it tells that a log's first one is gone.
+/// Before the first checkpoint, only the later segments show that a log's first segment is missing.
 #[test]
-fn a_log_that_begins_further_on_after_a_loss_of_power_says_where_it_began() {
+fn a_log_that_lost_its_first_segment_reports_its_former_start() {
     let started = |damage: &dyn Fn(&SimDisk, &chronik_log::Log, &[i64])| {
         let node = Node::new(small_segments());
         let log = node.log();
@@ -38,7 +38,7 @@ fn a_log_that_begins_further_on_after_a_loss_of_power_says_where_it_began() {
     let log = node.log();
     assert_eq!((log.hole(), log.log_start_offset(), log.log_end_offset()), (None, Offset(0), Offset(0)));
 
-    // Whoever leads with it takes it for all there is.
+    // A replica that becomes leader accepts the log as complete.
     let (node, bases) = started(&lose_first);
     let node = node.restart(Crash::PowerLoss { seed: 1 }, "boot-2");
     node.log().forget_hole().unwrap();
@@ -51,7 +51,7 @@ fn a_log_that_begins_further_on_after_a_loss_of_power_says_where_it_began() {
         "the checkpoint has its start"
     );
 
-    // What was deleted is not missing.
+    // Deleted records do not count as lost.
     let (node, bases) = started(&|_, log, bases| {
         log.delete_records(Offset(bases[2])).unwrap();
     });
@@ -60,10 +60,10 @@ fn a_log_that_begins_further_on_after_a_loss_of_power_says_where_it_began() {
     assert_eq!((log.hole(), log.log_start_offset()), (None, Offset(bases[2])));
 }
 
-/// What is appended where a power loss took synced records is not what the checkpoint says was synced, also where the log
-/// was cut further on since.
+/// After a power loss drops synced records, new appends at those offsets are not covered by the checkpoint's recovery
+/// point. This also holds if the log was truncated at a later offset.
 #[test]
-fn a_log_that_ends_below_its_recovery_point_is_read_again_after_the_next_loss() {
+fn a_log_that_ended_below_its_recovery_point_is_rescanned_after_the_next_power_loss() {
     for was_cut in [false, true] {
         let node = Node::new(small_segments());
         let log = node.log();
@@ -83,9 +83,9 @@ fn a_log_that_ends_below_its_recovery_point_is_read_again_after_the_next_loss() 
         }
         node.disk.sync_dir(&partition_dir()).unwrap();
         let node = node.restart(Crash::PowerLoss { seed: 1 }, "boot-2");
-        assert!(node.manager.has_lost_records(), "cut {was_cut}");
+        assert!(node.manager.has_lost_records(), "truncated {was_cut}");
         let log = node.log();
-        assert_eq!(log.log_end_offset(), Offset(bases[1]), "cut {was_cut}");
+        assert_eq!(log.log_end_offset(), Offset(bases[1]), "truncated {was_cut}");
         for at in bases[1]..40 {
             append(&log, idempotent(6, 0, i32::try_from(at).unwrap(), &[format!("other {at}").as_bytes()]))
                 .unwrap();
@@ -94,13 +94,13 @@ fn a_log_that_ends_below_its_recovery_point_is_read_again_after_the_next_loss() 
         node.disk.crash(Crash::Process);
         node.disk.corrupt(&segment(bases[1], "log"), 70, 1).unwrap();
         let node = node.restart(Crash::Process, "boot-3");
-        assert_eq!(node.log().log_end_offset(), Offset(bases[1]), "nobody has synced it, cut {was_cut}");
+        assert_eq!(node.log().log_end_offset(), Offset(bases[1]), "the new data was never synced, truncated {was_cut}");
     }
 }
 
-/// A segment that is gone counts as gone though another that began at the same offset was cut off before.
+/// A missing segment counts as lost, even if an earlier segment with the same base offset was truncated.
 #[test]
-fn what_was_cut_off_before_is_not_taken_for_what_is_gone_now() {
+fn a_truncated_segments_files_do_not_hide_the_loss_of_its_successor() {
     let node = Node::new(small_segments());
     let write = |node: &Node, producer: i64| {
         let log = node.log();
@@ -123,10 +123,10 @@ fn what_was_cut_off_before_is_not_taken_for_what_is_gone_now() {
     assert!(node.manager.has_lost_records());
 }
 
-/// The leader epochs of deleted records are gone with them, and may stay away when a power loss brings the records back.
-/// Without them a follower that has others there would not be cut.
+/// Deleting records drops their leader epochs, and a power loss may bring back the records but not the epochs. Without
+/// the epochs, a follower that diverges there would not truncate.
 #[test]
-fn deleted_records_that_come_back_with_the_power_have_their_leader_epochs() {
+fn deleted_records_restored_by_a_power_loss_get_their_leader_epochs_back() {
     let node = Node::new(LogConfig::default());
     let log = node.log();
     for (epoch, at) in [(0, 0), (0, 1), (1, 2), (1, 3), (1, 4)] {
@@ -136,7 +136,7 @@ fn deleted_records_that_come_back_with_the_power_have_their_leader_epochs() {
     log.set_high_watermark(log.log_end_offset());
     log.sync().unwrap();
     drop(log);
-    // The file of the epochs has outlived what said that the log begins at 3.
+    // The leader epoch file survives, but the record of the log start offset 3 is lost.
     let disk = node.disk.clone();
     disk.replace_file(&file("leader-epoch-checkpoint"), b"0\n1\n1 3\n").unwrap();
     drop(node);
@@ -151,9 +151,9 @@ fn deleted_records_that_come_back_with_the_power_have_their_leader_epochs() {
     assert_eq!(log.epoch_before(Offset(5)), Some(LeaderEpoch(1)));
 }
 
-/// What was made since the last checkpoint is as if it had never been written where a power loss took its beginning.
+/// If a power loss drops the start of the data written since the last checkpoint, all of that data is discarded.
 #[test]
-fn a_log_does_not_begin_after_a_segment_whose_contents_a_power_loss_took() {
+fn a_log_does_not_start_after_a_segment_emptied_by_a_power_loss() {
     let node = Node::new(small_segments());
     let log = node.log();
     append_values(&log, 40);
@@ -166,9 +166,9 @@ fn a_log_does_not_begin_after_a_segment_whose_contents_a_power_loss_took() {
     assert_eq!(append(&log, batch(BASE_MS, &[b"again"])).unwrap().first_offset, Offset(0));
 }
 
-/// A snapshot of what producers had sent before a cut must not come back with the power.
+/// A power loss must not bring back a producer snapshot from before a truncation.
 #[test]
-fn what_producers_had_sent_before_a_cut_is_forgotten_for_good() {
+fn producer_state_from_before_a_truncation_is_discarded_permanently() {
     let mut whole_count = 0;
     for seed in (0..300).step_by(each(7)) {
         let node = Node::new(LogConfig::default());
@@ -182,7 +182,7 @@ fn what_producers_had_sent_before_a_cut_is_forgotten_for_good() {
         node.disk.open(&segment(10, "snapshot"), OpenMode::ReadWrite).unwrap().sync_data().unwrap();
         let node = node.restart(Crash::Process, "boot-2");
         let log = node.log();
-        // Its records from 5 on were never committed; the leader has another producer's there.
+        // The records from 5 on were never committed. The leader has another producer's records there.
         if seed % 2 == 0 {
             log.truncate_fully_and_start_at(now_at(10), Offset(5)).unwrap();
         } else {
@@ -199,7 +199,7 @@ fn what_producers_had_sent_before_a_cut_is_forgotten_for_good() {
             continue;
         }
         whole_count += 1;
-        // It leads, and the other producer sends again what it has never been told of.
+        // The replica becomes leader, and the first producer retries an unacknowledged batch.
         let again =
             log.append(now_at(0), idempotent(5, 0, 9, &[b"old"]), AppendOrigin::Client, LeaderEpoch(2));
         assert!(!again.is_ok_and(|sent| sent.is_duplicate), "seed {seed}");
@@ -207,9 +207,10 @@ fn what_producers_had_sent_before_a_cut_is_forgotten_for_good() {
     assert!(whole_count > 30 / each(7), "{whole_count}");
 }
 
-/// What was noted of a log that could not be recovered is carried from checkpoint to checkpoint, and once more when it is.
+/// The journal entries of a log that failed to recover are carried across checkpoints, and made durable once more when
+/// it recovers.
 #[test]
-fn a_cut_of_a_log_that_is_recovered_later_outlasts_the_power() {
+fn the_truncation_of_a_log_with_a_delayed_recovery_survives_a_power_loss() {
     for seed in (0..400).step_by(each(11)) {
         let node = Node::new(LogConfig::default());
         let log = node.log();
@@ -242,7 +243,7 @@ fn a_cut_of_a_log_that_is_recovered_later_outlasts_the_power() {
         node.manager.maintain(now_at(50_000));
         drop((log, other));
         let node = node.restart(Crash::PowerLoss { seed }, "boot-2");
-        // Each batch is held against its checksum.
+        // Reading verifies each batch's CRC.
         let log = node.log();
         let records = all_records(&log, 0, 500);
         assert_eq!(Offset(i64::try_from(records.len()).unwrap()), log.log_end_offset(), "seed {seed}");

@@ -1,6 +1,8 @@
-//! What a log knows of its producers through random histories: three of them send batches, some of them again, while the log is
-//! cut, its records are deleted, its process is killed and its machine loses power, also in the middle of a recovery, and files
-//! of it vanish. An answer is held against what the log has.
+//! Verifies producer state in random histories. Three producers send and retry batches, and each result is checked
+//! against the log's contents.
+//!
+//! In between, the log is truncated, records are deleted, and segment files are lost. The process is killed and the
+//! machine loses power, also during recovery.
 
 use std::sync::Arc;
 
@@ -10,7 +12,7 @@ use chronik_disk::{Crash, Disk, SimDisk};
 use chronik_log::{AppendError, Log};
 use chronik_types::Offset;
 
-/// What may happen beside kills and losses of power.
+/// The events that may occur in addition to kills and power losses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Event {
     Cut,
@@ -19,7 +21,7 @@ enum Event {
     LostFile,
 }
 
-/// The sequence numbers that the log holds of a producer, in its order.
+/// A producer's sequence numbers in the log, in log order.
 fn held(log: &Log, producer: usize) -> Vec<i32> {
     let own = |text: &str| {
         let (sender, sequence) = text.split_once(' ').unwrap();
@@ -36,7 +38,7 @@ struct History {
     now_ms: u64,
     boot: u32,
     epoch: i32,
-    /// What each producer has to send next.
+    /// The next sequence number of each producer.
     next: [i32; 3],
     told: Vec<String>,
 }
@@ -69,7 +71,7 @@ impl History {
                 let most = if self.rng.one_in(2) { end } else { 15 };
                 let offset = (end - self.below(most)).max(0);
                 log.truncate_to(now_at(self.now_ms), Offset(offset)).unwrap();
-                self.told.push(format!("cut at {offset}"));
+                self.told.push(format!("truncated to {offset}"));
             }
             1 if self.has(Event::Deletion) => {
                 log.set_high_watermark(log.log_end_offset());
@@ -105,7 +107,7 @@ impl History {
         let Node { disk, config, manager } = self.node.take().unwrap();
         if self.rng.one_in(5) {
             manager.shutdown(now_at(self.now_ms)).unwrap();
-            self.told.push("an orderly end".to_owned());
+            self.told.push("clean shutdown".to_owned());
         }
         self.crash(&disk);
         drop(manager);
@@ -130,7 +132,7 @@ impl History {
         self.epoch += 1;
     }
 
-    /// Sends a batch, the next one or an earlier one again.
+    /// Sends a producer's next batch or retries an earlier one.
     fn send(&mut self, log: &Log) {
         let producer = self.rng.index(3);
         let back = if self.rng.one_in(2) { 0 } else { self.below(20) };
@@ -142,7 +144,7 @@ impl History {
         let batch = idempotent(i64::try_from(producer).unwrap(), 0, first, &values);
         let answer = append_in(log, self.epoch, batch);
         let is_wrong = match &answer {
-            // What was deleted cannot be looked up.
+            // Deleted records cannot be verified.
             Ok(appended) if appended.is_duplicate => {
                 log.log_start_offset() == Offset(0) && !sequences.clone().all(|at| before.contains(&at))
             }
@@ -170,21 +172,21 @@ fn histories(events: &'static [Event]) {
 }
 
 #[test]
-fn producers_are_known_after_kills_and_losses_of_power() {
+fn producer_state_survives_kills_and_power_losses() {
     histories(&[]);
 }
 
 #[test]
-fn producers_are_known_where_logs_are_cut_and_records_deleted() {
+fn producer_state_survives_truncation_and_record_deletion() {
     histories(&[Event::Cut, Event::Deletion]);
 }
 
 #[test]
-fn producers_are_known_where_recoveries_are_cut_short() {
+fn producer_state_survives_interrupted_recoveries() {
     histories(&[Event::Cut, Event::Deletion, Event::EndInRecovery]);
 }
 
 #[test]
-fn producers_are_known_where_segments_are_lost() {
+fn producer_state_survives_lost_segments() {
     histories(&[Event::Cut, Event::LostFile, Event::EndInRecovery]);
 }

@@ -1,4 +1,4 @@
-//! Idempotent producers (KIP-98): which sequence is taken, which is a duplicate, which is refused.
+//! Idempotent producers (KIP-98): which sequence numbers are accepted, treated as duplicates or rejected.
 
 use crate::common::*;
 use chronik_disk::{Crash, Disk};
@@ -6,7 +6,7 @@ use chronik_log::{AppendOrigin, LogConfig, PendingBatch, UNKNOWN_OFFSET};
 use chronik_protocol::records::BatchOptions;
 use chronik_types::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
-/// What an append gave: the base offset, with "dup" for a duplicate, or the error.
+/// Appends a batch and describes the result: the base offset, prefixed with "dup" for a duplicate, or the error.
 fn outcome(log: &chronik_log::Log, epoch: i16, sequence: i32, count: usize) -> String {
     let values: Vec<&[u8]> = vec![b"v"; count];
     match append(log, idempotent(1, epoch, sequence, &values)) {
@@ -33,11 +33,11 @@ fn check(steps: &[(i16, i32, usize, &str)]) {
 }
 
 #[test]
-fn sequences_follow_each_other() {
+fn sequence_numbers_must_be_consecutive() {
     let out_of_order = "OUT_OF_ORDER_SEQUENCE_NUMBER";
     check(&[(0, 0, 1, "0"), (0, 1, 2, "1"), (0, 3, 1, "3")]);
     check(&[(0, 0, 1, "0"), (0, 2, 1, out_of_order), (0, 1, 1, "1")]);
-    // A producer that nothing is known of may begin anywhere.
+    // An unknown producer may start at any sequence number.
     check(&[(0, 17, 1, "0"), (0, 18, 1, "1")]);
     check(&[(5, 3, 1, "0")]);
     // A new epoch begins at 0.
@@ -45,7 +45,7 @@ fn sequences_follow_each_other() {
     check(&[(1, 0, 1, "0"), (0, 1, 1, "INVALID_PRODUCER_EPOCH"), (0, 0, 1, "INVALID_PRODUCER_EPOCH")]);
 }
 
-/// Replication point 11.
+/// The log remembers each producer's last five batches, and a duplicate gets the original's offset.
 #[test]
 fn the_last_five_batches_are_duplicates() {
     let out_of_order = "OUT_OF_ORDER_SEQUENCE_NUMBER";
@@ -63,18 +63,19 @@ fn the_last_five_batches_are_duplicates() {
         (0, 3, 1, "dup 3"),
         (0, 7, 1, "7"),
         (0, 1, 2, "old dup 2"),
-        // Other batches than those that were sent, of the same records.
+        // The same records in different batches than the original ones.
         (0, 0, 3, "old dup 2"),
         (0, 0, 4, out_of_order),
         (0, 8, 1, "8"),
     ]);
-    // A new epoch forgets the old one's batches.
+    // A new epoch discards the batches of the old one.
     check(&[(0, 0, 1, "0"), (1, 0, 1, "1"), (1, 0, 1, "dup 1"), (0, 0, 1, "INVALID_PRODUCER_EPOCH")]);
 }
 
-/// A new leader may have taken many batches before the retries of those reach it that the old one did not answer (ADR 12).
+/// A new leader may accept many batches before it receives the retries of those that the old leader did not acknowledge
+/// (ADR 12).
 #[test]
-fn older_duplicates_are_told_from_what_was_never_appended() {
+fn old_duplicates_are_distinguished_from_batches_that_were_never_appended() {
     let out_of_order = "OUT_OF_ORDER_SEQUENCE_NUMBER";
     let then = |first: (i16, i32), last: &[(i16, i32, usize, &'static str)]| {
         let mut steps = vec![(first.0, first.1, 1, "0")];
@@ -84,16 +85,16 @@ fn older_duplicates_are_told_from_what_was_never_appended() {
         check(&steps);
     };
     then((0, 0), &[(0, 0, 1, "old dup 2"), (0, 2, 1, "old dup 2"), (0, 0, 3, "old dup 2")]);
-    // Where numbers do not begin at 0 those before may never have come here: to call them duplicates would lose them.
+    // If the first sequence is not 0, earlier ones may never have arrived. Treating them as duplicates would lose them.
     then(
         (0, 10),
         &[(0, 9, 1, out_of_order), (0, 9, 2, out_of_order), (0, 10, 1, "old dup 2"), (0, 0, 1, out_of_order)],
     );
-    // Of a newer epoch nothing is known from the older one.
+    // The old epoch's sequence numbers do not apply to a new epoch.
     then((0, 0), &[(1, 0, 1, "8"), (1, 0, 1, "dup 8"), (1, 1, 5, "9"), (0, 0, 1, "INVALID_PRODUCER_EPOCH")]);
-    // What is ahead is no duplicate.
+    // A sequence ahead of the last one is not a duplicate.
     then((0, 0), &[(0, 9, 1, out_of_order), (0, 7, 2, out_of_order), (0, 8, 1, "8")]);
-    // Before a wrap numbers are higher, and were not sent yet again.
+    // After a wrap, the higher numbers from before it have not been sent again yet.
     let max = i32::MAX;
     then(
         (0, max - 7),
@@ -105,7 +106,7 @@ fn older_duplicates_are_told_from_what_was_never_appended() {
     );
 }
 
-/// Replication point 11.
+/// Sequence numbers wrap from `i32::MAX` to 0.
 #[test]
 fn sequences_wrap() {
     check(&[(0, i32::MAX, 1, "0"), (0, 0, 1, "1"), (0, i32::MAX, 1, "dup 0"), (0, 1, 1, "2")]);
@@ -117,9 +118,9 @@ fn sequences_wrap() {
     ]);
 }
 
-/// Replication point 11.
+/// A duplicate is not appended again, and its response describes the original.
 #[test]
-fn a_duplicate_is_answered_with_the_first_ones_offset_and_timestamp() {
+fn a_duplicate_returns_the_originals_offset_and_timestamp() {
     let node = Node::new(LogConfig::default());
     let log = node.log();
     append(&log, batch(BASE_MS, &[b"other"])).unwrap();
@@ -173,7 +174,7 @@ fn batches_of_one_call_are_checked_against_each_other() {
 }
 
 #[test]
-fn a_failed_write_takes_the_producers_back_with_it() {
+fn a_failed_write_rolls_back_the_producer_state() {
     let node = Node::new(LogConfig::default());
     let log = node.log();
     append(&log, idempotent(1, 0, 0, &[b"a"])).unwrap();
@@ -187,9 +188,9 @@ fn a_failed_write_takes_the_producers_back_with_it() {
     assert!(results.iter().all(|result| result.as_ref().is_ok_and(|appended| !appended.is_duplicate)));
 }
 
-/// Replication point 11.
+/// The producer state must always match the batches that remain in the log.
 #[test]
-fn a_cut_takes_the_producers_back() {
+fn truncation_rolls_back_the_producer_state() {
     let node = Node::new(LogConfig { segment_bytes: 400, ..LogConfig::default() });
     let log = node.log();
     for sequence in 0..10 {
@@ -210,11 +211,11 @@ fn a_cut_takes_the_producers_back() {
     assert_eq!(node.log().log_end_offset(), Offset(20));
 }
 
-/// Replication point 11. A producer sends batches again whose answers were lost, though the log has the ones after them; what
-/// the broker knows of them may come from a snapshot alone: of a disk that had no room for a checkpoint, or of a directory
-/// that it was moved from.
+/// A producer retries batches whose responses were lost, although the log has later ones. The snapshot may be the only
+/// source of its state: the disk may have been too full for a checkpoint, or the partition may have been moved from
+/// another directory.
 #[test]
-fn a_snapshot_knows_what_a_producer_may_send_again() {
+fn a_snapshot_has_all_batches_that_a_producer_may_retry() {
     let node = Node::new(LogConfig::default());
     for sequence in 3..10 {
         append(&node.log(), idempotent(1, 0, sequence, &[b"v"])).unwrap();
@@ -236,9 +237,9 @@ fn a_snapshot_knows_what_a_producer_may_send_again() {
     assert!(!append(10).unwrap().is_duplicate);
 }
 
-/// Replication point 11.
+/// After a truncation, the log must still recognize each producer's last five batches.
 #[test]
-fn a_cut_back_to_a_snapshot_keeps_what_is_known_of_the_batches_before_it() {
+fn truncation_to_a_snapshot_keeps_the_state_of_earlier_batches() {
     let node = Node::new(LogConfig::default());
     for sequence in 0..10 {
         append(&node.log(), idempotent(1, 0, sequence, &[b"v"])).unwrap();
@@ -271,9 +272,9 @@ fn a_cut_back_to_a_snapshot_keeps_what_is_known_of_the_batches_before_it() {
     assert!(append(&node.log(), idempotent(1, 0, 11, &[b"v"])).unwrap().is_duplicate);
 }
 
-/// ADR 14: what a producer sent to the leader before may come after what it sends to this one.
+/// ADR 14: batches sent to the previous leader may be retried after later ones reach this leader.
 #[test]
-fn after_an_election_batches_wait_for_those_before_them() {
+fn after_an_election_a_sequence_gap_gets_a_retriable_error() {
     let node = Node::new(LogConfig::default());
     let log = node.log();
     let append_at = |at_ms: u64, (producer, epoch): (i64, i16), sequence: i32| {
@@ -283,13 +284,13 @@ fn after_an_election_batches_wait_for_those_before_them() {
     };
     let wait = Err(ErrorCode::LeaderNotAvailable);
     assert_eq!(append_at(0, (1, 0), 0), Ok(false));
-    assert_eq!(append_at(0, (1, 0), 2), Err(ErrorCode::OutOfOrderSequenceNumber), "nobody else has led");
+    assert_eq!(append_at(0, (1, 0), 2), Err(ErrorCode::OutOfOrderSequenceNumber), "there was no earlier leader");
     log.note_election(now_at(1_000));
     assert_eq!(append_at(1_000, (1, 0), 2), wait);
     assert_eq!(append_at(1_000, (1, 0), 1), Ok(false));
     assert_eq!(append_at(1_000, (1, 0), 2), Ok(false));
     assert_eq!(append_at(1_000, (1, 0), 1), Ok(true));
-    // Numbers wrap: what is remembered from before that is not ahead, and what comes after it is.
+    // Sequence numbers wrap, but for an unknown producer even the largest one leaves a gap.
     assert_eq!(append_at(1_000, (3, 0), i32::MAX), wait);
     assert_eq!(append_at(1_000, (1, 1), 1), wait, "the first batch of an epoch");
     assert_eq!(append_at(1_000, (1, 1), 0), Ok(false));
@@ -297,11 +298,11 @@ fn after_an_election_batches_wait_for_those_before_them() {
     assert_eq!(append_at(60_999, (1, 1), 9), wait);
     assert_eq!(append_at(61_000, (1, 1), 9), Err(ErrorCode::OutOfOrderSequenceNumber));
     log.note_election(now_at(70_000));
-    assert_eq!(append_at(129_999, (2, 0), 3), wait, "a producer of which nothing is known");
+    assert_eq!(append_at(129_999, (2, 0), 3), wait, "an unknown producer");
     assert_eq!(append_at(130_000, (2, 0), 3), Ok(false));
     assert_eq!(append_at(130_000, (1, 1), 1), Ok(true));
     assert_eq!(append_at(130_000, (1, 0), 9), Err(ErrorCode::InvalidProducerEpoch));
-    // Where records have been deleted, the producer's may be among them.
+    // If records have been deleted, the producer's may be among them.
     log.set_high_watermark(log.log_end_offset());
     log.delete_records(Offset(1)).unwrap();
     log.note_election(now_at(140_000));
@@ -311,7 +312,7 @@ fn after_an_election_batches_wait_for_those_before_them() {
 
 /// ADR 14.
 #[test]
-fn after_an_election_numbers_that_wrap_are_told_apart() {
+fn after_an_election_gaps_are_detected_across_a_sequence_wrap() {
     let node = Node::new(LogConfig::default());
     let log = node.log();
     let append = |sequence: i32| {

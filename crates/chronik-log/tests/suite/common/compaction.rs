@@ -1,4 +1,4 @@
-//! What the tests of compaction share: random batches, a model of what must be readable, a cleaner that is driven.
+//! Helpers for compaction tests: random batches, a model of the expected records, and a driver for the cleaner.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use super::*;
 pub(crate) const CODECS: [Compression; 5] =
     [Compression::None, Compression::Zstd, Compression::Lz4, Compression::Snappy, Compression::Gzip];
 
-/// `SplitMix64`: small, and good enough to choose what a test does.
+/// `SplitMix64`: small, and good enough for random test decisions.
 pub(crate) struct Rng(pub(crate) u64);
 
 impl Rng {
@@ -49,7 +49,7 @@ pub(crate) struct Seen {
     pub(crate) timestamp: i64,
 }
 
-/// Everything that was appended, by offset, or that may have been.
+/// All records that were or may have been appended, by offset.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct History {
     pub(crate) records: BTreeMap<i64, Seen>,
@@ -59,7 +59,7 @@ pub(crate) struct History {
     pub(crate) sequences: BTreeMap<i64, i32>,
 }
 
-/// What random batches are like.
+/// The parameters of random batches.
 #[derive(Clone, Copy)]
 pub(crate) struct Shape {
     pub(crate) key_count: u64,
@@ -72,13 +72,13 @@ pub(crate) struct Shape {
 }
 
 impl History {
-    /// Each producer goes on behind its last batch that the log has.
+    /// Sets each producer's next sequence to follow its last batch in the log.
     pub(crate) fn resume_producers(&mut self, log: &Log) {
         let known = log.active_producers();
         self.sequences = known.iter().map(|it| (it.producer_id.get(), it.last_sequence + 1)).collect();
     }
 
-    /// Appends a random batch. `None` when the log does not take it, because the disk has stopped.
+    /// Appends a random batch. Returns `None` if the append fails because the disk has stopped.
     pub(crate) fn append(
         &mut self,
         log: &Log,
@@ -108,12 +108,12 @@ impl History {
             records.push(record);
         }
         let count = i32::try_from(records.len()).unwrap();
-        // An append that is not acknowledged may be found later all the same.
+        // Record it first: an unacknowledged append may still be in the log later.
         let first_offset = log.log_end_offset().get();
         for (offset, record) in (first_offset..).zip(records) {
             self.records.insert(offset, record);
         }
-        // Records without a key are there from before the topic was compacted; now a client's would be refused.
+        // Records without a key stand for data from before the topic was compacted. A client append would reject them.
         let origin = AppendOrigin::Coordinator;
         let appended = log.append(now, builder.finish().unwrap(), origin, leader_epoch).ok()?;
         assert_eq!(appended.first_offset.get(), first_offset);
@@ -124,7 +124,7 @@ impl History {
         Some(())
     }
 
-    /// Holds what can be read against what must be, where all below `cleaned_up_to` was cleaned.
+    /// Verifies the readable records against the model, given that the log is clean below `cleaned_up_to`.
     pub(crate) fn check(&self, found: &[(i64, Seen)], cleaned_up_to: i64, at: &str) {
         self.check_true(found, at);
         self.check_clean_below(found, cleaned_up_to, at);
@@ -135,17 +135,17 @@ impl History {
             let there = found.binary_search_by_key(&offset, |(offset, _)| *offset).is_ok();
             assert!(
                 there,
-                "{at}: offset {offset} is gone and {cleaned_up_to} is how far the log was cleaned"
+                "{at}: offset {offset} is missing; the log is clean up to {cleaned_up_to}"
             );
         }
     }
 
-    /// Nothing that is superseded is left below `cleaned_up_to`.
+    /// Verifies that no superseded record remains below `cleaned_up_to`.
     pub(crate) fn check_clean_below(&self, found: &[(i64, Seen)], cleaned_up_to: i64, at: &str) {
         let last = self.last_below(cleaned_up_to);
         for (offset, record) in found.iter().take_while(|(offset, _)| *offset < cleaned_up_to) {
             let is_last = record.key.as_ref().is_some_and(|key| last[key] == *offset);
-            assert!(is_last, "{at}: offset {offset} is superseded and still there");
+            assert!(is_last, "{at}: offset {offset} is superseded but still present");
         }
     }
 
@@ -155,8 +155,8 @@ impl History {
         below.filter_map(|(&offset, record)| Some((record.key.clone()?, offset))).collect()
     }
 
-    /// Holds what can be read against what must hold at any time: nothing but what was appended, in order; and whoever
-    /// reads everything ends up with the last value of each key.
+    /// Verifies the invariants that always hold: the log has only appended records, in order, and a consumer that reads
+    /// all of them gets the last value of each key.
     pub(crate) fn check_true(&self, found: &[(i64, Seen)], at: &str) {
         assert!(found.is_sorted_by(|a, b| a.0 < b.0), "{at}: LOG-1: offsets do not increase");
         let mut state = BTreeMap::new();
@@ -166,7 +166,7 @@ impl History {
                 state.insert(key.clone(), record.value.clone());
             }
         }
-        assert_eq!(live(state), self.state(), "{at}: what a reader ends up with");
+        assert_eq!(live(state), self.state(), "{at}: a consumer's final state");
     }
 
     /// The last value of each key that has one.
@@ -242,7 +242,7 @@ pub(crate) fn all_seen(log: &Log, max_bytes: usize) -> Vec<(i64, Seen)> {
     found
 }
 
-/// A node that keeps nothing in memory, so that what is read is what the files hold.
+/// A node without a tail ring, so that all reads come from the files.
 pub(crate) fn filed_on(disk: SimDisk, config: LogConfig, boot_id: &str) -> Node {
     Node::with_options(disk, config, ManagerOptions { tail_ring_bytes_max: 0, ..options(boot_id) })
 }
@@ -251,7 +251,7 @@ pub(crate) fn filed(config: LogConfig) -> Node {
     filed_on(SimDisk::new(), config, "boot-1")
 }
 
-/// Lets the process die and starts it again.
+/// Simulates a crash and restarts the node.
 pub(crate) fn restart(node: Node, crash: Crash, boot_id: &str) -> Node {
     node.disk.crash(crash);
     let Node { disk, config, manager } = node;
@@ -263,19 +263,19 @@ pub(crate) fn worker(manager: &Arc<LogManager>, options: CleanerOptions) -> Clea
     Cleaner::new(Arc::clone(manager), options).worker()
 }
 
-/// Small steps, so that a clean takes many.
+/// Options with a small step size, so that a pass takes many steps.
 pub(crate) fn small_steps() -> CleanerOptions {
     CleanerOptions { io_buffer_bytes: 256, hash_secret: [1, 2], ..CleanerOptions::default() }
 }
 
-/// Cleans until nothing is to be cleaned any more; gives the number of steps.
+/// Runs the cleaner until it is idle, and returns the number of steps.
 pub(crate) fn clean(worker: &mut CleanerWorker, now: Now) -> usize {
     for step in 0..1_000_000 {
         if worker.step(now) > now.monotonic && !worker.is_busy() {
             return step;
         }
     }
-    panic!("the cleaner never comes to an end");
+    panic!("the cleaner never finishes");
 }
 
 pub(crate) fn control_batch(options: BatchOptions, timestamp: i64, commit: bool) -> BytesMut {

@@ -1,4 +1,4 @@
-//! What the log's tests share: batches, a disk, a manager over it.
+//! Helpers for all log tests: batch builders, and a log manager on a simulated disk.
 
 pub(crate) mod compaction;
 pub(crate) mod scrubbing;
@@ -22,7 +22,7 @@ use chronik_types::{
 pub(crate) const TOPIC_ID: TopicId = TopicId(0x1234_5678);
 pub(crate) const BASE_MS: i64 = 1_700_000_000_000;
 
-/// Of many cases, each so manieth one is tried: all of them where `scripts/test --long` asks for it, else this one.
+/// The step for sampling test cases: 1 under `scripts/test --long`, and `short` otherwise.
 pub(crate) fn each(short: usize) -> usize {
     if std::env::var_os("CHRONIK_EVERY_CASE").is_some() { 1 } else { short }
 }
@@ -43,7 +43,7 @@ pub(crate) fn partition_dir() -> PathBuf {
     dir().join("orders-0")
 }
 
-/// Segments of some twenty small batches, with several index entries each.
+/// A configuration for small segments with several index entries each.
 pub(crate) fn small_segments() -> LogConfig {
     LogConfig { segment_bytes: 1000, index_interval_bytes: 150, ..LogConfig::default() }
 }
@@ -53,7 +53,7 @@ pub(crate) fn file(name: &str) -> PathBuf {
     partition_dir().join(name)
 }
 
-/// A file of one of its segments.
+/// The path of a segment's file.
 pub(crate) fn segment(base_offset: i64, extension: &str) -> PathBuf {
     file(&format!("{base_offset:020}.{extension}"))
 }
@@ -130,7 +130,7 @@ impl Node {
         self.manager.get_or_create(&partition(), TOPIC_ID, Arc::clone(&self.config)).unwrap()
     }
 
-    /// Lets the process die and starts it again.
+    /// Simulates a crash and restarts the node.
     pub(crate) fn restart(self, crash: Crash, boot_id: &str) -> Self {
         self.disk.crash(crash);
         let Self { disk, config, manager } = self;
@@ -147,20 +147,20 @@ pub(crate) fn append_in(log: &Log, epoch: i32, batch: BytesMut) -> Result<Append
     log.append(now_at(0), batch, AppendOrigin::Client, LeaderEpoch(epoch))
 }
 
-/// Appends a producer's records, each a batch of its own, from the log's end up to `end`.
+/// Appends single-record batches of one producer until the log end offset is `end`.
 pub(crate) fn append_values(log: &Log, end: i32) {
     for at in i32::try_from(log.log_end_offset().get()).unwrap()..end {
         append(log, idempotent(5, 0, at, &[format!("value {at}").as_bytes()])).unwrap();
     }
 }
 
-/// A batch as a leader of `epoch` has it at an offset.
+/// Sets a batch's offset and epoch as its leader would.
 pub(crate) fn copied(mut batch: BytesMut, offset: i64, epoch: i32) -> Bytes {
     patch_append(&mut batch, Offset(offset), LeaderEpoch(epoch));
     batch.freeze()
 }
 
-/// The base offsets of the segments that are there.
+/// The base offsets of the segments on disk.
 pub(crate) fn bases(disk: &SimDisk) -> Vec<i64> {
     let entries = disk.read_dir(&partition_dir()).unwrap();
     entries.iter().filter_map(|entry| entry.name.strip_suffix(".log")?.parse().ok()).collect()
@@ -176,7 +176,7 @@ pub(crate) fn read_from(log: &Log, offset: i64, max_bytes: usize) -> ReadResult 
     .unwrap()
 }
 
-/// The bytes of what a read gave.
+/// The bytes that a read returned.
 pub(crate) fn bytes_of(result: &ReadResult) -> Vec<u8> {
     let bytes: Vec<u8> = match &result.data {
         ReadData::Empty => Vec::new(),
@@ -223,7 +223,7 @@ pub(crate) fn all_records(log: &Log, from: i64, max_bytes: usize) -> Vec<(i64, V
     records
 }
 
-/// A log with some segments, as a clean or unclean end left it.
+/// A disk with a log of several segments after a clean or unclean shutdown, and the log's records.
 pub(crate) fn written(clean: bool) -> (SimDisk, Vec<(i64, Vec<u8>)>) {
     let node = Node::new(small_segments());
     let log = node.log();

@@ -1,4 +1,4 @@
-//! Driving a scrubber.
+//! Helpers for driving a scrubber.
 
 use chronik_log::{Damage, Scrubber, ScrubberOptions};
 
@@ -8,7 +8,7 @@ pub(crate) fn scrubbing() -> ScrubberOptions {
     ScrubberOptions { max_bytes_per_second: f64::MAX, interval_ms: 1_000 }
 }
 
-/// Looks through everything once, and gives what is damaged.
+/// Runs one scrubber pass and returns the corruption that it found.
 pub(crate) fn pass(scrubber: &mut Scrubber, now_ms: &mut u64) -> Vec<Damage> {
     let mut found = Vec::new();
     let end = *now_ms + 1_000;
