@@ -330,13 +330,13 @@ fn after_an_election_gaps_are_detected_across_a_sequence_wrap() {
     assert_eq!(
         append(max - 2),
         Err(ErrorCode::OutOfOrderSequenceNumber),
-        "it lies before, and is not remembered"
+        "an earlier sequence that is not remembered"
     );
 }
 
-/// Replication point 11.
+/// Producer state expires after `producer.id.expiration.ms`, which defaults to 24 hours.
 #[test]
-fn silent_producers_are_forgotten() {
+fn idle_producers_expire() {
     let node = Node::new(LogConfig { retention_ms: None, ..LogConfig::default() });
     let log = node.log();
     append(&log, idempotent(1, 0, 0, &[b"v"])).unwrap();
@@ -344,12 +344,12 @@ fn silent_producers_are_forgotten() {
     assert_eq!(log.active_producers().len(), 1);
     node.manager.maintain(now_at(25 * 3_600_000));
     assert!(log.active_producers().is_empty());
-    // It may go on where it was, or anywhere else.
+    // The expired producer may continue with any sequence number.
     append(&log, idempotent(1, 0, 5, &[b"v"])).unwrap();
 }
 
 #[test]
-fn an_open_transaction_is_known_and_ends_with_its_marker() {
+fn an_open_transaction_is_unstable_until_its_marker_is_committed() {
     use chronik_protocol::records::{BatchBuilder, ControlType, EndTxnMarker};
     let node = Node::new(LogConfig::default());
     let log = node.log();
@@ -377,10 +377,10 @@ fn an_open_transaction_is_known_and_ends_with_its_marker() {
     builder.append_marker(chronik_types::TimestampMs(BASE_MS), end).unwrap();
     let marker = builder.finish().unwrap();
     log.append(now_at(0), marker.clone(), AppendOrigin::Coordinator, LeaderEpoch(0)).unwrap();
-    assert_eq!(log.first_unstable_offset(), Some(Offset(1)), "its marker may yet be lost");
+    assert_eq!(log.first_unstable_offset(), Some(Offset(1)), "the marker is not committed yet");
     log.set_high_watermark(Offset(3));
     assert_eq!(log.first_unstable_offset(), None);
     assert_eq!(log.active_producers()[0].coordinator_epoch, 4);
-    // A client cannot write one.
+    // A client cannot append a marker.
     assert_eq!(append(&log, marker).unwrap_err().error_code(), ErrorCode::InvalidRecord);
 }

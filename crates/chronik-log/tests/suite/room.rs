@@ -1,4 +1,4 @@
-//! Logs that wait for room on a full disk, and are recovered while everything else goes on.
+//! Logs whose recovery waits for disk space, and is retried while other operations continue.
 
 use std::io;
 use std::path::Path;
@@ -15,10 +15,10 @@ use chronik_log::{LogConfig, LogError};
 use chronik_types::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use parking_lot::{Condvar, Mutex};
 
-/// Longer than any machine takes for what does not wait.
+/// A timeout that no non-blocking operation reaches on any machine.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Where the reads of the log under test, or the writes of the journal, are held up.
+/// Blocks the reads of the log under test, or the writes of the journal.
 #[derive(Default)]
 struct Gate {
     state: Mutex<GateState>,
@@ -53,11 +53,11 @@ impl Gate {
         state.waiting_count -= 1;
     }
 
-    /// Waits until somebody stands before it.
+    /// Waits until a thread is blocked at the gate.
     fn wait_for_reader(&self) {
         let mut state = self.state.lock();
         while state.waiting_count == 0 {
-            assert!(!self.changed.wait_for(&mut state, PATIENCE).timed_out(), "nobody reads the log");
+            assert!(!self.changed.wait_for(&mut state, PATIENCE).timed_out(), "no thread reached the gate");
         }
     }
 
@@ -116,8 +116,8 @@ fn other(index: i32) -> TopicPartition {
     TopicPartition::new("other", index)
 }
 
-/// A node whose log of 40 records waits for room, beside one that does not, and how its reads are held up. There is room
-/// by now.
+/// A node with a log of 40 records whose recovery is waiting for disk space, and another log that is not. The disk has
+/// space again. Also returns the gate for the waiting log's reads.
 fn waiting() -> (Node, Arc<Gate>) {
     let node = Node::new(LogConfig { segment_bytes: 1_000, ..LogConfig::default() });
     append_values(&node.log(), 40);
@@ -137,7 +137,7 @@ fn waiting() -> (Node, Arc<Gate>) {
     (Node { disk, manager, config }, gate)
 }
 
-/// Runs `meanwhile` while the recovery of the log stands still in the middle of a read.
+/// Runs `callback` while the log's recovery is blocked in a read.
 fn while_recovering(node: &Node, gate: &Arc<Gate>, meanwhile: impl FnOnce(&Node) + Send + 'static) {
     gate.shut();
     let maintained = Arc::clone(&node.manager);
@@ -156,7 +156,7 @@ fn while_recovering(node: &Node, gate: &Arc<Gate>, meanwhile: impl FnOnce(&Node)
     let is_done = done.recv_timeout(PATIENCE);
     gate.open();
     maintenance.join().unwrap();
-    assert_ne!(is_done, Err(mpsc::RecvTimeoutError::Timeout), "it waits for the recovery");
+    assert_ne!(is_done, Err(mpsc::RecvTimeoutError::Timeout), "the callback blocked on the recovery");
     doing.join().unwrap();
 }
 
@@ -164,9 +164,9 @@ fn names(node: &Node) -> Vec<String> {
     node.disk.read_dir(&dir()).unwrap().into_iter().map(|entry| entry.name).collect()
 }
 
-/// Whoever deletes or opens a log may be the thread of the metadata log, which has to vote and to append meanwhile.
+/// The metadata thread deletes and opens logs, and must stay free to vote and append.
 #[test]
-fn nobody_waits_for_the_recovery_of_another_log() {
+fn a_recovery_does_not_block_operations_on_other_logs() {
     let (node, gate) = waiting();
     while_recovering(&node, &gate, |node| {
         assert!(node.manager.delete(now_at(10_000), &other(0)).unwrap());
@@ -182,9 +182,9 @@ fn nobody_waits_for_the_recovery_of_another_log() {
     assert_eq!(all_records(&node.log(), 0, 1_000).len(), 40);
 }
 
-/// Nor does whoever opens the log itself read it.
+/// Opening the log must not read it either.
 #[test]
-fn a_log_that_waits_for_room_is_recovered_by_maintenance_only() {
+fn a_log_that_waits_for_space_is_recovered_only_by_maintenance() {
     let (node, gate) = waiting();
     let read_count = gate.read_count();
     let open = || node.manager.get_or_create(&partition(), TOPIC_ID, Arc::clone(&node.config));
@@ -194,9 +194,9 @@ fn a_log_that_waits_for_room_is_recovered_by_maintenance_only() {
     assert_eq!(open().unwrap().log_end_offset(), Offset(40));
 }
 
-/// Replication point 17.
+/// A deletion must not wait for the recovery, and the next topic with the same name gets a new directory.
 #[test]
-fn a_log_that_is_deleted_while_it_is_recovered_is_gone_when_that_has_ended() {
+fn a_log_deleted_during_its_recovery_is_removed_afterwards() {
     for fails in [false, true] {
         let (node, gate) = waiting();
         if fails {
@@ -207,14 +207,14 @@ fn a_log_that_is_deleted_while_it_is_recovered_is_gone_when_that_has_ended() {
             for _ in 0..2 {
                 assert!(node.manager.delete(now_at(10_000), &partition()).unwrap());
             }
-            // The next topic of its name has to wait for the directory.
+            // The next topic with the same name must wait for the directory.
             let next = node.manager.get_or_create(&partition(), TopicId(8), Arc::clone(&node.config));
             assert!(matches!(next, Err(LogError::DiskFull { .. })));
             assert!(matches!(
                 node.manager.retire_stray(now_at(10_000), &partition()),
                 Err(LogError::DiskFull { .. })
             ));
-            assert!(node.disk.exists(&partition_dir()).unwrap(), "somebody writes to it");
+            assert!(node.disk.exists(&partition_dir()).unwrap(), "the recovery still uses the directory");
         });
         assert!(node.manager.get(&partition()).is_none(), "{fails}");
         assert!(node.manager.failed().is_empty() && !node.manager.has_lost_records(), "{fails}");
@@ -226,9 +226,9 @@ fn a_log_that_is_deleted_while_it_is_recovered_is_gone_when_that_has_ended() {
     }
 }
 
-/// Its directory may be kept from getting another name for a while.
+/// Renaming the directory may fail temporarily.
 #[test]
-fn a_deleted_log_that_cannot_be_renamed_after_its_recovery_is_not_served_and_goes_later() {
+fn a_deleted_log_that_cannot_be_renamed_is_not_served_and_is_removed_later() {
     let (node, gate) = waiting();
     while_recovering(&node, &gate, |node| {
         assert!(node.manager.delete(now_at(10_000), &partition()).unwrap());
@@ -240,13 +240,13 @@ fn a_deleted_log_that_cannot_be_renamed_after_its_recovery_is_not_served_and_goe
     node.disk.clear_faults();
     let read_count = gate.read_count();
     node.manager.maintain(now_at(11_000));
-    assert_eq!(gate.read_count(), read_count, "it is not recovered for that");
+    assert_eq!(gate.read_count(), read_count, "the deleted log is not recovered again");
     assert_eq!(next().unwrap().log_end_offset(), Offset(0));
 }
 
-/// An attempt reads all of the log, which may take minutes; the pause begins after that.
+/// An attempt reads the whole log, which may take minutes. The backoff starts after it ends.
 #[test]
-fn a_recovery_that_finds_the_disk_full_is_tried_again_after_a_pause() {
+fn a_recovery_that_fails_on_a_full_disk_is_retried_after_a_backoff() {
     let (node, gate) = waiting();
     node.disk.inject(FaultRule::always(Operation::Open, "leader-epoch-checkpoint", Fault::NoSpace));
     node.manager.maintain(now_at(1_000));
@@ -263,10 +263,10 @@ fn a_recovery_that_finds_the_disk_full_is_tried_again_after_a_pause() {
     assert_eq!(node.log().log_end_offset(), Offset(40));
 }
 
-/// A log's new start is noted late where the disk was full, and the log may be deleted at that moment. The note is not one
-/// of the log that is made next under its name.
+/// A log start entry is deferred on a full disk, and the log may be deleted just as it is written. The entry must not
+/// apply to the next log with the same name.
 #[test]
-fn what_a_deleted_log_owed_the_journal_is_not_noted_for_the_next_one() {
+fn a_deleted_logs_deferred_entry_does_not_apply_to_its_successor() {
     let config = Arc::new(LogConfig::default());
     let disk = SimDisk::new();
     let journal_gate = Arc::new(Gate::default());
@@ -287,7 +287,7 @@ fn what_a_deleted_log_owed_the_journal_is_not_noted_for_the_next_one() {
     journal_gate.shut();
     let deleting = Arc::clone(&manager);
     let deletion = thread::spawn(move || deleting.delete(now_at(1), &partition()).unwrap());
-    // It is about to note that the log is deleted.
+    // The deletion is about to write its journal entry.
     journal_gate.wait_for_reader();
     let maintained = Arc::clone(&manager);
     let (sender, done) = mpsc::channel();
@@ -295,7 +295,7 @@ fn what_a_deleted_log_owed_the_journal_is_not_noted_for_the_next_one() {
         maintained.maintain(now_at(1));
         sender.send(()).unwrap();
     });
-    // Either it leaves the start alone, or it stands behind the deletion with it.
+    // Maintenance either skips the log start entry, or blocks behind the deletion.
     let _is_done = done.recv_timeout(Duration::from_millis(300));
     journal_gate.open();
     assert!(deletion.join().unwrap());
@@ -311,10 +311,10 @@ fn what_a_deleted_log_owed_the_journal_is_not_noted_for_the_next_one() {
     assert_eq!((log.log_start_offset(), log.log_end_offset()), (Offset(0), Offset(10)));
 }
 
-/// A start on a full disk leaves partitions out that it would have to write to. They come back when there is room, and not
-/// only with the next start.
+/// Startup on a full disk skips the partitions whose recovery must write. They are recovered once there is space,
+/// without another restart.
 #[test]
-fn what_a_full_disk_kept_from_being_recovered_is_recovered_once_there_is_room() {
+fn a_recovery_that_failed_on_a_full_disk_succeeds_once_there_is_space() {
     let node = Node::new(small_segments());
     append_values(&node.log(), 40);
     let records = all_records(&node.log(), 0, 1_000);
@@ -329,7 +329,7 @@ fn what_a_full_disk_kept_from_being_recovered_is_recovered_once_there_is_room() 
     for _ in 0..2 {
         assert!(matches!(open(), Err(LogError::DiskFull { .. })));
         assert_eq!(node.manager.failed().len(), 1);
-        assert!(node.manager.waits_for_room() && !node.manager.has_lost_records(), "nobody can say yet");
+        assert!(node.manager.waits_for_room() && !node.manager.has_lost_records(), "any data loss is still unknown");
     }
     node.disk.set_capacity_bytes(None);
     node.manager.maintain(now_at(1_000));
@@ -343,15 +343,15 @@ fn what_a_full_disk_kept_from_being_recovered_is_recovered_once_there_is_room() 
     assert_eq!(node.log().log_end_offset(), Offset(41));
 }
 
-/// Every log of a cluster that nobody has written to, such as that of `__meta`, has a leader who has begun an epoch there.
+/// Every log that was never written, such as that of `__meta`, has a leader with an empty epoch.
 #[test]
-fn a_leader_who_has_written_nothing_keeps_no_log_from_being_recovered_on_a_full_disk() {
+fn an_empty_epoch_does_not_block_recovery_on_a_full_disk() {
     for record_count in [0, 40] {
         let node = Node::new(small_segments());
         append_values(&node.log(), record_count);
         node.log().begin_epoch(LeaderEpoch(3)).unwrap();
         node.disk.set_capacity_bytes(Some(node.disk.used_bytes()));
-        node.log().begin_epoch(LeaderEpoch(4)).expect("nobody is kept from leading");
+        node.log().begin_epoch(LeaderEpoch(4)).expect("a full disk does not prevent becoming leader");
         let node = node.restart(Crash::Process, "boot-1").restart(Crash::Process, "boot-1");
         assert!(node.manager.failed().is_empty(), "{:?}", node.manager.failed());
         let log = node.log();
@@ -364,10 +364,10 @@ fn a_leader_who_has_written_nothing_keeps_no_log_from_being_recovered_on_a_full_
     }
 }
 
-/// Whether a log has lost something is known once it is recovered. What tells that outlasts the processes that had no room
-/// for it, even such as have room for everything else.
+/// Data loss is known only once the log is recovered. The evidence must survive processes that lacked the space to
+/// recover it, even if they had enough for everything else.
 #[test]
-fn a_log_that_waits_for_room_is_told_as_lost_when_it_is_recovered_and_only_if_it_is() {
+fn a_delayed_recovery_reports_data_loss_if_and_only_if_there_was_any() {
     for is_damaged in [false, true] {
         let (disk, records) = written(false);
         disk.remove_file(&file("partition.metadata")).unwrap();
@@ -382,16 +382,16 @@ fn a_log_that_waits_for_room_is_told_as_lost_when_it_is_recovered_and_only_if_it
             assert_eq!(
                 (waiting.manager.waits_for_room(), waiting.manager.has_lost_records()),
                 (true, false),
-                "life {life}, {is_damaged}: {:?}",
+                "run {life}, {is_damaged}: {:?}",
                 waiting.manager.failed()
             );
-            // Others find room again, which is too little for this one.
+            // Free enough space for other logs, but not for this recovery.
             disk.set_capacity_bytes(Some(disk.used_bytes() + 100_000));
             let other = TopicPartition::new("other", 0);
             let log = waiting.manager.get_or_create(&other, TopicId(9), Arc::clone(&waiting.config)).unwrap();
             append(&log, batch(BASE_MS, &[b"more"])).unwrap();
             waiting.manager.maintain(now_at(40_000 + life * 20_000));
-            assert!(waiting.manager.waits_for_room(), "life {life}");
+            assert!(waiting.manager.waits_for_room(), "run {life}");
             if life == 1 {
                 assert!(matches!(waiting.manager.shutdown(now_at(70_000)), Err(LogError::DiskFull { .. })));
             }

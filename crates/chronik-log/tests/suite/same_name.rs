@@ -1,4 +1,4 @@
-//! A topic that is made anew under the name of a deleted one has nothing of that one, whatever the power takes.
+//! A topic that is recreated with the name of a deleted one inherits nothing from it, after any power loss.
 
 use crate::common::*;
 use chronik_disk::{Crash, Disk, OpenMode};
@@ -6,7 +6,7 @@ use chronik_log::{LogConfig, LogError};
 use chronik_types::{Offset, TopicId, TopicPartition};
 
 const NEXT_TOPIC: TopicId = TopicId(0x9abc);
-/// Each takes another part of what is not synced.
+/// Each seed loses a different part of the unsynced data.
 const SEEDS: u64 = 200;
 const NEXT_END: i64 = 5;
 
@@ -16,7 +16,7 @@ fn append_up_to(log: &chronik_log::Log, end: i64) {
     }
 }
 
-/// A log whose records were deleted in part, or that was cut or emptied, was deleted; another one of its name has synced records.
+/// Applies `change` to a log and deletes it. Then recreates the topic and syncs some records.
 fn made_anew(change: impl Fn(&chronik_log::Log)) -> Node {
     let node = Node::new(small_segments());
     let log = node.log();
@@ -37,7 +37,7 @@ fn check(change: impl Fn(&chronik_log::Log) + Copy, what: &str) {
         let log = match node.manager.get_or_create(&partition(), NEXT_TOPIC, node.config.clone()) {
             Ok(log) => log,
             Err(LogError::InconsistentTopicId { .. }) => {
-                panic!("{what}, seed {seed}: it is the deleted one's")
+                panic!("{what}, seed {seed}: the directory has the deleted topic's id")
             }
             Err(error) => panic!("{what}, seed {seed}: {error}"),
         };
@@ -50,23 +50,23 @@ fn check(change: impl Fn(&chronik_log::Log) + Copy, what: &str) {
 }
 
 #[test]
-fn the_deleted_ones_start_is_not_its_start() {
+fn a_recreated_topic_does_not_inherit_the_log_start_offset() {
     check(|log| assert_eq!(log.delete_records(Offset(30)).unwrap(), Offset(30)), "records were deleted");
 }
 
 #[test]
-fn what_was_cut_off_the_deleted_one_is_not_cut_off_it() {
-    check(|log| assert!(log.truncate_to(now_at(5), Offset(2)).unwrap()), "it was cut");
+fn a_recreated_topic_does_not_inherit_a_truncation() {
+    check(|log| assert!(log.truncate_to(now_at(5), Offset(2)).unwrap()), "it was truncated");
 }
 
 #[test]
-fn it_does_not_begin_where_the_deleted_one_was_emptied_to() {
+fn a_recreated_topic_does_not_inherit_a_full_truncation() {
     check(|log| log.truncate_fully_and_start_at(now_at(5), Offset(70)).unwrap(), "it was emptied");
 }
 
-/// An attempt to write the id that did not come to its end leaves a file behind.
+/// An interrupted attempt to write the id leaves a temporary file.
 #[test]
-fn a_log_that_has_lost_its_id_takes_it_from_the_checkpoint() {
+fn a_lost_topic_id_is_restored_from_the_checkpoint() {
     let node = Node::new(small_segments());
     let log = node.log();
     append_up_to(&log, NEXT_END);
@@ -80,9 +80,10 @@ fn a_log_that_has_lost_its_id_takes_it_from_the_checkpoint() {
     append_up_to(&log, NEXT_END + 1);
 }
 
-/// A replica that begins where its leader does has nothing but the journal's word for that until it has a checkpoint.
+/// Until the first checkpoint, only the journal records that a follower restarted its log at the leader's log start
+/// offset.
 #[test]
-fn a_log_that_was_emptied_before_its_first_batch_begins_there() {
+fn a_log_restarted_before_its_first_batch_keeps_its_start_offset() {
     for seed in (0..SEEDS).step_by(each(7)) {
         let node = Node::new(small_segments());
         node.log().truncate_fully_and_start_at(now_at(5), Offset(50)).unwrap();
@@ -92,9 +93,10 @@ fn a_log_that_was_emptied_before_its_first_batch_begins_there() {
     }
 }
 
-/// A process that ends takes nothing, and the next one believes the id of a log by a checkpoint: it must be on the disk.
+/// After a process crash, the next process trusts the checkpoint and assumes that the topic id is durable. So it must
+/// be.
 #[test]
-fn the_id_of_a_log_that_a_checkpoint_knows_outlasts_the_power() {
+fn the_topic_id_of_a_checkpointed_log_survives_a_power_loss() {
     for seed in (0..SEEDS * 2).step_by(each(7)) {
         let node = Node::new(LogConfig::default());
         let other = TopicPartition::new("other", 0);
@@ -104,7 +106,7 @@ fn the_id_of_a_log_that_a_checkpoint_knows_outlasts_the_power() {
         node.manager.maintain(now_at(20_000));
         let node = node.restart(Crash::Process, "boot-1");
         append_up_to(&node.log(), 5);
-        // The topic is deleted and made anew while this machine is away.
+        // The topic is deleted and recreated while this node is offline.
         let node = node.restart(Crash::PowerLoss { seed }, "boot-2");
         match node.manager.get_or_create(&partition(), NEXT_TOPIC, node.config.clone()) {
             Ok(log) => assert_eq!(log.log_end_offset(), Offset(0), "seed {seed}"),

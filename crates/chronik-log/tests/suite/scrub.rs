@@ -1,4 +1,4 @@
-//! What has rotted on a disk is found, and repaired with what another replica has.
+//! The scrubber finds corruption on disk, and another replica's batches repair it.
 
 use std::path::Path;
 
@@ -11,13 +11,13 @@ use chronik_log::{
 use chronik_protocol::records::BatchIter;
 use chronik_types::Offset;
 
-/// Segments of a few batches each.
+/// Enough batches for several segments.
 const BATCH_COUNT: i32 = 40;
 
 /// A log of small batches that are all committed.
 fn replica() -> Node {
     let config = LogConfig { segment_bytes: 1_000, ..LogConfig::default() };
-    // Readers are given what is on the disk.
+    // Without a tail ring, all reads come from the disk.
     let options = ManagerOptions { tail_ring_bytes_max: 0, ..crate::common::options("boot-1") };
     let node = Node::with_options(SimDisk::new(), config, options);
     for at in 0..BATCH_COUNT {
@@ -27,12 +27,12 @@ fn replica() -> Node {
     node
 }
 
-/// The bytes of all batches from an offset on, as another replica gives them.
+/// The batches from an offset on, as another replica returns them.
 fn theirs(other: &Node, offset: Offset) -> Vec<u8> {
     bytes_of(&read_from(&other.log(), offset.get(), 2_000))
 }
 
-/// Where the batches of a segment begin, and its length.
+/// The positions of a segment's batches, followed by its length.
 fn starts(node: &Node, path: &Path) -> Vec<u64> {
     let bytes = node.disk.read_file(path).unwrap();
     let mut starts = vec![0];
@@ -43,7 +43,7 @@ fn starts(node: &Node, path: &Path) -> Vec<u64> {
     starts
 }
 
-/// Whatever byte of a batch has rotted, it is found there, and a replica's bytes take its place.
+/// Corruption in any byte of a batch is found at that batch and repaired from another replica.
 #[test]
 fn every_byte_of_a_batch_is_repaired() {
     let (node, other) = (replica(), replica());
@@ -60,11 +60,11 @@ fn every_byte_of_a_batch_is_repaired() {
         assert_ne!(node.disk.read_file(&path).unwrap(), before);
         let found = pass(&mut scrubber, &mut now_ms);
         let at = position - starts[2];
-        let damage = found.first().unwrap_or_else(|| panic!("byte {at} is not missed"));
+        let damage = found.first().unwrap_or_else(|| panic!("corruption of byte {at} was not found"));
         assert_eq!(damage.offset, Offset(offset), "byte {at}: {}", damage.reason);
         assert!(
             (1..).zip(&found[1..]).all(|(attempt, again)| again.attempt == attempt),
-            "it is told until it is sound"
+            "the corruption is reported until it is repaired"
         );
         let repaired = node.log().repair(damage, &theirs(&other, damage.offset)).unwrap();
         assert_eq!(repaired, Repair::Done { len_bytes: starts[3] - starts[2] }, "byte {at}");
@@ -73,12 +73,12 @@ fn every_byte_of_a_batch_is_repaired() {
         assert!(pass(&mut scrubber, &mut now_ms).is_empty(), "byte {at}");
     }
     let synced = node.disk.durable_copy();
-    assert_eq!(synced.read_file(&path).unwrap(), before, "it is on the disk");
+    assert_eq!(synced.read_file(&path).unwrap(), before, "the repair is durable");
 }
 
-/// A sector holds several batches, or the end of one and the beginning of the next.
+/// A sector holds several batches, or the end of one and the start of the next.
 #[test]
-fn neighbours_are_repaired_together() {
+fn adjacent_corrupt_batches_are_repaired_together() {
     for (first, last) in [(0, 1), (1, 3), (0, usize::MAX)] {
         let (node, other) = (replica(), replica());
         let path = segment(bases(&node.disk)[1], "log");
@@ -99,9 +99,9 @@ fn neighbours_are_repaired_together() {
     }
 }
 
-/// What does not check, is of another place, or leaves the next batch without its beginning, is not written.
+/// A replacement is rejected if it is corrupt, has other offsets, or does not end where the next batch starts.
 #[test]
-fn nothing_that_does_not_fit_is_written() {
+fn a_mismatched_replacement_is_not_written() {
     let (node, other) = (replica(), replica());
     let path = segment(bases(&node.disk)[1], "log");
     let starts = starts(&node, &path);
@@ -123,7 +123,7 @@ fn nothing_that_does_not_fit_is_written() {
     };
     let cases = [
         ("nothing", Vec::new()),
-        ("rotten as well", rotten),
+        ("also corrupt", rotten),
         ("the next batch", theirs(&other, damage.offset.next())),
         ("the one before", theirs(&other, Offset(damage.offset.get() - 1))),
         ("half a batch", good[..50].to_vec()),
@@ -134,12 +134,12 @@ fn nothing_that_does_not_fit_is_written() {
     }
     assert_eq!(node.disk.read_file(&path).unwrap(), before);
     log.truncate_to(now_at(0), Offset(35)).unwrap();
-    assert_eq!(log.repair(damage, &good).unwrap(), Repair::Unfit, "the log was cut since");
+    assert_eq!(log.repair(damage, &good).unwrap(), Repair::Unfit, "the log was truncated since");
 }
 
-/// A bit that flips on its way from the disk is no damage, and what is not committed is none of the scrubber's business.
+/// A bit flip during a read is not corruption, and the scrubber ignores uncommitted data.
 #[test]
-fn what_is_read_rightly_at_last_is_sound() {
+fn transient_read_errors_and_uncommitted_data_are_not_reported() {
     let node = replica();
     let path = segment(bases(&node.disk)[1], "log");
     let mut scrubber = Scrubber::new(node.manager.clone(), scrubbing());
@@ -151,9 +151,9 @@ fn what_is_read_rightly_at_last_is_sound() {
     assert!(pass(&mut scrubber, &mut 10_000).is_empty());
 }
 
-/// Without its index a segment is read from the beginning, also by whoever has come far already.
+/// Without index entries a segment is read from its start, even for a range near its end.
 #[test]
-fn a_segment_whose_index_leads_nowhere_is_looked_through_to_its_end() {
+fn a_segment_without_index_entries_is_scrubbed_to_its_end() {
     let config = LogConfig { index_interval_bytes: u64::MAX, ..LogConfig::default() };
     let options_of_log = ManagerOptions { tail_ring_bytes_max: 0, ..crate::common::options("boot-1") };
     let node = Node::with_options(SimDisk::new(), config, options_of_log);
@@ -174,7 +174,7 @@ fn a_segment_whose_index_leads_nowhere_is_looked_through_to_its_end() {
     node.disk.rot(&path, starts(&node, &path)[90] + 100, 1).unwrap();
     node.log().suspect(Offset(89));
     assert_eq!(found_by(&mut scrubber), Some(Offset(90)));
-    // Another offset shows by the next batch, which the next look may begin with.
+    // A corrupt offset shows only at the next batch, which may be the first of the next step.
     for batch in 20..32 {
         node.disk.restore();
         node.disk.rot(&path, starts(&node, &path)[batch] + 7, 32).unwrap();
@@ -182,25 +182,25 @@ fn a_segment_whose_index_leads_nowhere_is_looked_through_to_its_end() {
         let mut now_ms = 0;
         let found = pass(&mut scrubber, &mut now_ms);
         let is_it = |damage: &Damage| damage.offset == Offset(i64::try_from(batch).unwrap());
-        assert!(found.len() > 1 && found.iter().all(is_it), "batch {batch} is told until it is sound");
+        assert!(found.len() > 1 && found.iter().all(is_it), "batch {batch} is reported until it is repaired");
         node.disk.restore();
-        assert!(pass(&mut scrubber, &mut now_ms).is_empty(), "batch {batch} is sound");
+        assert!(pass(&mut scrubber, &mut now_ms).is_empty(), "batch {batch} is valid");
     }
 }
 
-/// A reader that fails has the place looked at out of turn; one that has doubts can say so.
+/// A failed read triggers an early check. A reader can also report suspected corruption itself.
 #[test]
-fn readers_that_stumble_are_heard_at_once() {
+fn corruption_reports_from_readers_are_checked_immediately() {
     let node = replica();
     let mut scrubber =
         Scrubber::new(node.manager.clone(), ScrubberOptions { interval_ms: 1 << 40, ..scrubbing() });
     let mut now_ms = 0;
     assert!(pass(&mut scrubber, &mut now_ms).is_empty());
     let (first, second) = (bases(&node.disk)[1], bases(&node.disk)[2]);
-    // A length that is none keeps a batch from being found, and wrong records do not.
+    // An invalid length makes a read fail, but corrupt records do not.
     node.disk.rot(&segment(first, "log"), 8, 0x80).unwrap();
     node.disk.rot(&segment(second, "log"), 70, 1).unwrap();
-    assert!(pass(&mut scrubber, &mut now_ms).is_empty(), "there is no pass soon");
+    assert!(pass(&mut scrubber, &mut now_ms).is_empty(), "no regular pass is due");
     let read = |offset: i64| {
         node.log().read(ReadRequest {
             start_offset: Offset(offset),
@@ -215,7 +215,7 @@ fn readers_that_stumble_are_heard_at_once() {
     node.log().suspect(Offset(second));
     let found = pass(&mut scrubber, &mut now_ms);
     assert!(found.iter().any(|damage| damage.offset == Offset(second)));
-    // It is news once, however many stumble over it.
+    // The corruption counts as new only once, however many readers report it.
     for _ in 0..5 {
         node.log().suspect(Offset(second));
         let found = pass(&mut scrubber, &mut now_ms);
@@ -224,9 +224,9 @@ fn readers_that_stumble_are_heard_at_once() {
     }
 }
 
-/// Records are deleted up to the middle of a batch, on all replicas. What is left of the batch is read by clients.
+/// Records are deleted up to the middle of a batch on all replicas. Clients still read the rest of that batch.
 #[test]
-fn a_batch_in_which_the_log_begins_is_repaired() {
+fn a_batch_that_contains_the_log_start_offset_can_be_fetched_for_repair() {
     let replica = || {
         let manager_options = ManagerOptions { tail_ring_bytes_max: 0, ..crate::common::options("boot-1") };
         let node = Node::with_options(SimDisk::new(), LogConfig::default(), manager_options);
@@ -251,13 +251,13 @@ fn a_batch_in_which_the_log_begins_is_repaired() {
     let theirs = other.log().read(asked);
     assert!(
         theirs.is_ok(),
-        "records 12 to 14 are there for clients, and no replica can be asked: {theirs:?}"
+        "clients can read records 12 to 14, but no replica can provide them: {theirs:?}"
     );
 }
 
-/// A batch of deleted records, before the log's start, has rotted; so has one that clients read, in the same segment.
+/// One segment has two corrupt batches: one below the log start offset, and one that clients read.
 #[test]
-fn what_is_deleted_does_not_hide_what_is_not() {
+fn corruption_in_deleted_records_does_not_hide_later_corruption() {
     let manager_options = ManagerOptions { tail_ring_bytes_max: 0, ..crate::common::options("boot-1") };
     let node = Node::with_options(SimDisk::new(), LogConfig::default(), manager_options);
     for at in 0..100 {
@@ -274,19 +274,19 @@ fn what_is_deleted_does_not_hide_what_is_not() {
     for round in 0..20 {
         found.extend(pass(&mut scrubber, &mut (round * 1_000)).iter().map(|damage| damage.offset));
     }
-    // Nobody has offset 5 any more.
+    // No replica has offset 5 any more.
     assert!(
         found.contains(&Offset(50)),
-        "in twenty passes only {:?} is told, {} times",
+        "twenty passes reported only {:?}, {} times",
         found[0],
         found.len()
     );
 }
 
-/// A header that has rotted may claim all that follows. Where its batch is deleted nobody can repair it, and what follows is to be
-/// read all the same.
+/// A corrupt header may claim all following offsets. If its batch is deleted it cannot be repaired, but the following
+/// batches must stay readable.
 #[test]
-fn a_header_that_claims_too_much_hides_nothing_behind_it() {
+fn a_header_that_overstates_its_offsets_does_not_hide_later_batches() {
     // The base offset, and the offset of the last record.
     for position_bytes in [2, 23] {
         for (rotten, start) in [(0, 1), (2, 0), (2, 2)] {
@@ -309,10 +309,10 @@ fn a_header_that_claims_too_much_hides_nothing_behind_it() {
     }
 }
 
-/// A header that has rotted may claim to end before its batch begins. Whoever asks for that batch must not be given the next one
-/// as if it had been compacted away.
+/// A corrupt header may claim to end before its batch starts. A read of that batch must not skip to the next one as if
+/// it had been compacted.
 #[test]
-fn a_header_that_claims_too_little_is_not_passed_over() {
+fn a_header_that_understates_its_offsets_is_not_skipped() {
     let node = Node::new(LogConfig::default());
     append_values(&node.log(), 6);
     node.log().set_high_watermark(Offset(6));
@@ -323,5 +323,5 @@ fn a_header_that_claims_too_little_is_not_passed_over() {
     let read = read_from(&node.log(), 2, 1);
     let told = (read.first_offset, read.next_offset, read.is_held_back);
     assert!(read.first_offset < Offset(3), "{told:?}");
-    assert!(Offset(2) < read.next_offset, "who goes on from there gets on: {told:?}");
+    assert!(Offset(2) < read.next_offset, "the reader must advance: {told:?}");
 }

@@ -1,4 +1,4 @@
-//! What a scrubber looks at first, and how much of it.
+//! How the scrubber schedules and throttles its regular pass, rechecks and readers' reports.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,9 +9,9 @@ use chronik_disk::{Disk, SimDisk};
 use chronik_log::{LogConfig, ManagerOptions, Scrubber, ScrubberOptions};
 use chronik_types::Offset;
 
-/// Batches larger than a step.
+/// The batches are larger than a scrubber step.
 #[test]
-fn large_batches_are_not_news_again_and_again() {
+fn a_large_corrupt_batch_counts_as_new_only_once() {
     let manager_options = ManagerOptions { tail_ring_bytes_max: 0, ..options("boot-1") };
     let node = Node::with_options(SimDisk::new(), LogConfig::default(), manager_options);
     let value = vec![7; 300_000];
@@ -35,12 +35,12 @@ fn large_batches_are_not_news_again_and_again() {
     assert_eq!(
         news,
         1,
-        "within ten seconds one damaged place is news once, of {} times told",
+        "of {} reports within ten seconds, exactly one is new",
         attempts.len()
     );
 }
 
-/// A log of 20 MB in one segment, of which the batch at offset 5 has rotted.
+/// A log of 20 MB in one segment, with a corrupt batch at offset 5.
 fn damaged() -> Node {
     let manager_options = ManagerOptions { tail_ring_bytes_max: 0, ..options("boot-1") };
     let node = Node::with_options(SimDisk::new(), LogConfig::default(), manager_options);
@@ -55,8 +55,8 @@ fn damaged() -> Node {
     node
 }
 
-/// A minute of steps at 16 MB/s, with a sound place suspected before each: two consumers read the same old records, one behind
-/// the other. Gives when damage was told.
+/// Runs a minute of steps at 16 MB/s, with a false report before each, as when two consumers read the same old records
+/// one after the other. Returns the time and attempt of each finding.
 fn minute_of_doubts(node: &Node, scrubber: &mut Scrubber, mut now_ms: u64) -> Vec<(u64, u32)> {
     let mut told = Vec::new();
     for at in 0..60_000 / 31 {
@@ -69,31 +69,31 @@ fn minute_of_doubts(node: &Node, scrubber: &mut Scrubber, mut now_ms: u64) -> Ve
 }
 
 #[test]
-fn a_pass_begins_though_readers_have_doubts() {
+fn the_regular_pass_progresses_despite_constant_reports() {
     let node = damaged();
     let mut scrubber = Scrubber::new(node.manager.clone(), scrubbing());
     assert!(
         !minute_of_doubts(&node, &mut scrubber, 0).is_empty(),
-        "20 MB are not looked through in a minute"
+        "20 MB were not scrubbed in a minute"
     );
 }
 
 #[test]
-fn damage_is_looked_at_again_though_readers_have_doubts() {
+fn corruption_is_rechecked_despite_constant_reports() {
     let node = damaged();
     let mut scrubber =
         Scrubber::new(node.manager.clone(), ScrubberOptions { interval_ms: 1 << 40, ..scrubbing() });
     let mut now_ms = 0;
     assert!(!pass(&mut scrubber, &mut now_ms).is_empty());
-    // The replica that was asked could not help. The next one is only asked when the place is told again.
+    // The first replica could not help. The next one is tried only when the corruption is reported again.
     let told = minute_of_doubts(&node, &mut scrubber, now_ms);
-    assert!(told.len() > 2, "it is told {} times in a minute", told.len());
+    assert!(told.len() > 2, "reported only {} times in a minute", told.len());
 }
 
-/// Two followers catch up at once, 100 MB/s of records that are on the disk: each asks for what the other was given. The
-/// scrubber's thread runs when it is woken, and when it has said that it wants to.
+/// Two followers catch up at 100 MB/s from disk, and each fetches the data that the other just got. The scrubber's
+/// thread runs when it is woken and at the time that it requested.
 #[test]
-fn what_is_read_out_of_turn_counts_too() {
+fn reads_for_reports_count_toward_the_rate_limit() {
     let node = damaged();
     node.disk.restore();
     let woken = Arc::new(AtomicBool::new(false));

@@ -1,4 +1,5 @@
-//! Transactions in a log: up to where everything is decided, and which of them a reader has to pass over.
+//! Transactions in a log: the last stable offset, the aborted transactions that consumers skip, markers and
+//! verification.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,8 +37,7 @@ fn end(log: &Log, producer: i64, is_committed: bool) -> i64 {
     put(log, control_batch(of(producer), BASE_MS, is_committed))
 }
 
-/// Reads like a consumer that wants decided records only; gives the transactions that it is to pass over as producer, first offset
-/// and marker, and where it reads next.
+/// Reads like a `read_committed` consumer. Returns the aborted transactions to skip and the next offset.
 fn read_decided(log: &Log, from: i64, max_bytes: usize) -> (Vec<AbortedTransaction>, i64) {
     let (read, aborted) = log
         .read_decided(ReadRequest {
@@ -57,7 +57,7 @@ fn brief(aborted: &[AbortedTransaction]) -> Vec<(i64, i64, i64)> {
     aborted.iter().map(brief).collect()
 }
 
-/// All that a reader of the whole log is told of.
+/// All aborted transactions that a consumer of the whole log receives.
 fn all_aborted(log: &Log) -> Vec<(i64, i64, i64)> {
     let mut found = std::collections::BTreeSet::new();
     let mut offset = log.log_start_offset().get();
@@ -69,15 +69,15 @@ fn all_aborted(log: &Log) -> Vec<(i64, i64, i64)> {
     found.into_iter().collect()
 }
 
-/// What a log should tell of its transactions.
+/// A model of the log's transactions.
 #[derive(Default)]
 struct Model {
-    /// By offset: whose transaction's data it is, or how whose transaction ends there.
+    /// Maps each offset to its producer and, for a marker, whether it commits.
     log: BTreeMap<i64, (i64, Option<bool>)>,
 }
 
 impl Model {
-    /// Every aborted transaction, and by first offset the markers of those that have ended; of the others nothing.
+    /// Returns the aborted transactions, and a map from each transaction's first offset to its marker, if it has one.
     fn transactions(&self) -> (Vec<AbortedTransaction>, BTreeMap<i64, Option<i64>>) {
         let (mut open, mut aborted, mut all) = (BTreeMap::new(), Vec::new(), BTreeMap::new());
         for (&offset, &(producer, end)) in &self.log {
@@ -100,7 +100,7 @@ impl Model {
         (aborted, all)
     }
 
-    /// The first offset that is undecided, where only what lies from `start` on counts.
+    /// The last stable offset, considering only the records from `start` on.
     fn first_undecided(&self, start: i64, high_watermark: i64) -> i64 {
         let model = Self { log: self.log.range(start..).map(|(offset, what)| (*offset, *what)).collect() };
         let all = model.transactions().1;
@@ -112,11 +112,12 @@ impl Model {
         let (start, end) = (log.log_start_offset().get(), log.log_end_offset().get());
         let high_watermark = log.high_watermark().get();
         let found = log.last_stable_offset(log.high_watermark()).get();
-        // Of a transaction whose records are all deleted a power loss may take what was known.
+        // A power loss may drop the state of a transaction whose records are all deleted.
         let expected = [start, 0].map(|from| self.first_undecided(from, high_watermark).max(start));
         assert!(
             expected.contains(&found),
-            "{at}: {found} is stable, and not {expected:?} of {high_watermark}"
+            "{at}: the last stable offset is {found}, expected one of {expected:?} at high watermark \
+             {high_watermark}"
         );
         let aborted = self.transactions().0;
         let from_start = |found: AbortedTransaction| AbortedTransaction {
@@ -132,14 +133,15 @@ impl Model {
             };
             let expected: Vec<_> = aborted.iter().filter(is_met).copied().map(from_start).collect();
             let found: Vec<_> = found.into_iter().map(from_start).collect();
-            assert_eq!(found, expected, "{at}: what was aborted from {from} to {to}");
+            assert_eq!(found, expected, "{at}: aborted transactions from {from} to {to}");
         }
     }
 }
 
-/// Points 31 to 35 of the design: whatever happens to a log, it tells the same as a reader would find out from its beginning.
+/// After any truncation, deletion or crash, the last stable offset and the aborted transactions must match a scan of
+/// the log from its start.
 #[test]
-fn random_logs_tell_what_their_batches_say() {
+fn the_transaction_state_of_random_logs_matches_their_batches() {
     for seed in (0..120).step_by(each(4)) {
         let mut rng = Rng(seed);
         let mut node = filed_on(SimDisk::new(), small_segments(), "boot 0");
@@ -157,10 +159,10 @@ fn random_logs_tell_what_their_batches_say() {
                     log.truncate_to(now, Offset(offset)).unwrap();
                     drop(model.log.split_off(&offset));
                     if offset <= log.log_start_offset().get() {
-                        // Nothing is left, and nothing of it is known.
+                        // The log is empty and has no producer state.
                         model.log.clear();
                     }
-                    told.push(format!("cut at {offset}"));
+                    told.push(format!("truncated to {offset}"));
                 }
                 1 => {
                     let start = log.high_watermark().get() - i64::try_from(rng.below(20)).unwrap();
@@ -170,7 +172,7 @@ fn random_logs_tell_what_their_batches_say() {
                 2 | 3 => {
                     let crash = [Crash::Process, Crash::PowerLoss { seed }][rng.index(2)];
                     if crash != Crash::Process {
-                        // What lies behind it may be lost.
+                        // The records after this sync may be lost.
                         log.sync().unwrap();
                         for producer in [producer, 1, 2] {
                             let offset = put(&log, within(producer, b"k"));
@@ -186,7 +188,7 @@ fn random_logs_tell_what_their_batches_say() {
                     drop(log);
                     node = restart(node, crash, &format!("boot {step}"));
                     let log = node.log();
-                    // As its leader would tell.
+                    // Restore the high watermark, as the leader would.
                     log.set_high_watermark(high_watermark);
                     drop(model.log.split_off(&log.log_end_offset().get()));
                     told.push(format!("{crash:?}, ends at {}", log.log_end_offset()));
@@ -219,9 +221,9 @@ fn random_logs_tell_what_their_batches_say() {
     }
 }
 
-/// A replica copies batches and nothing else.
+/// A follower receives only batches, and derives its transaction state from them.
 #[test]
-fn a_replica_tells_the_same_as_its_leader() {
+fn a_follower_has_the_same_transaction_state_as_its_leader() {
     let (leader, replica) = (Node::new(small_segments()), Node::new(small_segments()));
     let (from, to) = (leader.log(), replica.log());
     for round in 0..40 {
@@ -235,7 +237,7 @@ fn a_replica_tells_the_same_as_its_leader() {
     }
     assert_eq!(to.first_unstable_offset(), Some(Offset(0)), "nothing is committed yet");
     to.set_high_watermark(Offset(120));
-    assert_eq!(to.first_unstable_offset(), Some(Offset(1)), "the long one has its marker at 120");
+    assert_eq!(to.first_unstable_offset(), Some(Offset(1)), "the long transaction has its marker at 120");
     to.set_high_watermark(Offset(121));
     assert_eq!(to.first_unstable_offset(), None);
     for offset in 0..121 {
@@ -244,9 +246,9 @@ fn a_replica_tells_the_same_as_its_leader() {
     assert_eq!(brief(&read_decided(&to, 119, 1).0), [(0, 117, 119), (7, 1, 120)]);
 }
 
-/// What is lost of an index is made anew from the batches, or a consumer would take what was aborted for committed.
+/// A lost transaction index is rebuilt from the batches. Otherwise consumers would treat aborted records as committed.
 #[test]
-fn a_lost_index_is_made_anew() {
+fn a_lost_transaction_index_is_rebuilt() {
     let node = filed(small_segments());
     let log = node.log();
     for round in 0..40 {
@@ -272,10 +274,10 @@ fn a_lost_index_is_made_anew() {
     assert_eq!(all_aborted(&node.log()), expected);
 }
 
-/// Point 37: compaction goes no further than the first transaction that is undecided, drops what was aborted, and keeps the marker
-/// and what tells of it for as long as anything of the transaction is there.
+/// Compaction stops at the first unstable transaction and drops aborted records. It keeps a marker and its index entry
+/// while any batch of the transaction remains.
 #[test]
-fn compaction_knows_what_was_aborted() {
+fn compaction_drops_aborted_records_and_keeps_needed_markers() {
     let config = LogConfig {
         cleanup_policy: CleanupPolicy::COMPACT,
         min_cleanable_dirty_ratio: 0.0,
@@ -309,11 +311,11 @@ fn compaction_knows_what_was_aborted() {
     fill(&log, 30);
     log.set_high_watermark(log.log_end_offset());
     clean(&mut worker, now_at(10_000));
-    assert_eq!(keys(&log), [kept, open], "{dropped} was aborted, and {open} may yet be");
+    assert_eq!(keys(&log), [kept, open], "{dropped} was aborted, and {open} is still open");
     assert!(log.cleaned_up_to().unwrap().get() <= open);
     let open_marker = end(&log, 3, false);
     fill(&log, 30);
-    // The marker is there, and may be lost.
+    // The marker is written but not committed.
     log.set_high_watermark(Offset(open_marker));
     clean(&mut worker, now_at(20_000));
     assert_eq!(keys(&log), [kept, open]);
@@ -322,7 +324,7 @@ fn compaction_knows_what_was_aborted() {
     clean(&mut worker, now_at(30_000));
     assert_eq!(keys(&log), [kept]);
     assert_eq!(all_aborted(&log), [(2, dropped, marker), (3, open, open_marker)]);
-    // While a producer is known its last batches stay, without records, and with them their markers.
+    // Until a producer expires, its last batches stay as empty batches, and so do their markers.
     let days = |count: u64| now_at(count * 24 * 60 * 60 * 1_000);
     node.manager.maintain(days(2));
     for round in 3..6 {
@@ -346,7 +348,7 @@ fn sent(epoch: i16, sequence: i32) -> bytes::BytesMut {
     batch_with(options, BASE_MS, &[b"v"])
 }
 
-/// Appends it once the coordinator has been asked, if that is needed; says whether it was, and the offset or the error.
+/// Appends a batch, with verification if needed. Returns whether it was needed, and the offset or the error.
 fn send(log: &Log, epoch: i16, sequence: i32) -> (bool, Result<i64, ErrorCode>) {
     let batch = sent(epoch, sequence);
     let admission = log.needs_admission(&BatchHeader::parse(&batch).unwrap(), LeaderEpoch(0));
@@ -359,7 +361,7 @@ fn outcome(appended: Result<chronik_log::Appended, AppendError>) -> Result<i64, 
     appended.map(|appended| appended.first_offset.get()).map_err(|error| error.error_code())
 }
 
-/// Ends the producer's transaction as a coordinator does; says whether a marker was written.
+/// Ends the producer's transaction as a coordinator does. Returns whether a marker was written.
 fn tell_end(
     log: &Log,
     epoch: i16,
@@ -389,10 +391,9 @@ fn append_end(
     log.append(now_at(0), builder.finish().unwrap(), origin, LeaderEpoch(0))
 }
 
-/// Else a coordinator would never hear that a transaction has ended in a log that others write to all the time, and whose followers
-/// are slow.
+/// Otherwise the coordinator's request would never complete on a busy log with slow followers.
 #[test]
-fn who_tells_again_of_an_end_waits_for_the_marker_and_for_nothing_after_it() {
+fn a_repeated_marker_waits_only_for_the_original_marker() {
     let node = Node::new(LogConfig::default());
     let log = node.log();
     let ended_at = |log: &Log, number| {
@@ -407,7 +408,7 @@ fn who_tells_again_of_an_end_waits_for_the_marker_and_for_nothing_after_it() {
         others_write(&log);
         assert_eq!(ended_at(&log, 1), (true, 1));
     }
-    // With the next transaction open too.
+    // The same holds while the next transaction is open.
     assert_eq!(send(&log, 0, 1), (true, Ok(4)));
     assert_eq!(ended_at(&log, 1), (true, 1));
     assert_eq!(ended_at(&log, 2), (false, 5));
@@ -415,14 +416,14 @@ fn who_tells_again_of_an_end_waits_for_the_marker_and_for_nothing_after_it() {
     node.manager.shutdown(now_at(0)).unwrap();
     let node = node.restart(Crash::Process, "boot-1");
     let log = node.log();
-    // Nobody knows where the marker lies: it is somewhere up to here.
+    // After a restart the marker's offset is unknown, so the log uses its current last offset.
     others_write(&log);
     assert_eq!(ended_at(&log, 2), (true, 6));
     others_write(&log);
     assert_eq!(ended_at(&log, 2), (true, 6));
 }
 
-/// Points 16 to 18 of the design.
+/// A duplicate or late marker, or one from a fenced coordinator, must not end the producer's next transaction.
 #[test]
 fn a_marker_ends_one_transaction_and_no_other() {
     let node = Node::new(LogConfig::default());
@@ -432,7 +433,7 @@ fn a_marker_ends_one_transaction_and_no_other() {
     assert_eq!(tell_end(&log, 0, 5, numbered(1)), Ok(true));
     assert_eq!(tell_end(&log, 0, 5, numbered(1)), Ok(false), "nothing is open");
     assert_eq!(send(&log, 0, 1), (true, Ok(2)));
-    // It comes again when the next transaction is open.
+    // The marker is repeated while the next transaction is open.
     assert_eq!(tell_end(&log, 0, 5, numbered(1)), Ok(false));
     assert_eq!(log.first_unstable_offset(), Some(Offset(0)), "nothing is committed yet");
     log.set_high_watermark(Offset(3));
@@ -440,7 +441,7 @@ fn a_marker_ends_one_transaction_and_no_other() {
     let fenced = Err(ErrorCode::TransactionCoordinatorFenced);
     assert_eq!(tell_end(&log, 0, 4, numbered(9)), fenced);
     assert_eq!(tell_end(&log, 0, 5, numbered(2)), Ok(true));
-    // A later coordinator is known from then on, whatever there was to end.
+    // A marker with a later coordinator epoch is written even if no transaction is open.
     assert_eq!(tell_end(&log, 0, 6, numbered(1)), Ok(true));
     assert_eq!(tell_end(&log, 0, 5, numbered(3)), fenced);
     drop(log);
@@ -448,7 +449,8 @@ fn a_marker_ends_one_transaction_and_no_other() {
     let node = node.restart(Crash::Process, "boot-1");
     let log = node.log();
     assert_eq!(tell_end(&log, 0, 5, numbered(3)), fenced, "after a restart too");
-    // Where the epoch rises with each transaction one that has not risen is late. Kafka's Admin raises none.
+    // If the epoch is bumped with each transaction, a marker without a bump is stale. Markers from Kafka's admin client
+    // never bump it.
     let raising = TransactionNumber { number: 0, raises_epoch: true };
     assert_eq!(send(&log, 1, 0), (true, Ok(5)));
     assert_eq!(tell_end(&log, 1, 6, raising), Err(ErrorCode::InvalidProducerEpoch));
@@ -459,20 +461,21 @@ fn a_marker_ends_one_transaction_and_no_other() {
     assert_eq!(send(&log, 1, 2), (false, Err(ErrorCode::InvalidProducerEpoch)));
 }
 
-/// Points 21 to 24 of the design.
+/// KIP-890: a transaction's first batch must be verified with the coordinator, and any marker in between invalidates
+/// the verification.
 #[test]
-fn a_batch_opens_a_transaction_only_if_its_coordinator_knows() {
+fn a_batch_opens_a_transaction_only_after_verification() {
     let node = Node::new(LogConfig::default());
     let log = node.log();
     let header = |epoch, sequence| BatchHeader::parse(&sent(epoch, sequence)).unwrap();
     let refused = || outcome(append(&log, sent(0, 0)));
     assert_eq!(refused(), Err(ErrorCode::NotEnoughReplicas));
     let early = log.needs_admission(&header(0, 0), LeaderEpoch(0)).unwrap();
-    // The transaction ends before the batch is here.
+    // The transaction ends before the batch is appended.
     assert_eq!(tell_end(&log, 0, 0, TransactionNumber::default()), Ok(true));
     let late = log.append(now_at(0), sent(0, 0), AppendOrigin::Admitted(early), LeaderEpoch(0));
     assert_eq!(outcome(late), Err(ErrorCode::NotEnoughReplicas));
-    // A marker that is written no more ends it as well.
+    // A marker invalidates the guard even if it is not written.
     let early = log.needs_admission(&header(0, 0), LeaderEpoch(0)).unwrap();
     assert_eq!(tell_end(&log, 0, 0, TransactionNumber::default()), Ok(false));
     let late = log.append(now_at(0), sent(0, 0), AppendOrigin::Admitted(early), LeaderEpoch(0));
@@ -482,14 +485,14 @@ fn a_batch_opens_a_transaction_only_if_its_coordinator_knows() {
     assert_eq!(send(&log, 0, 1), (false, Ok(2)));
     assert_eq!(tell_end(&log, 0, 0, TransactionNumber::default()), Ok(true));
     assert!(!log.has_open_transaction(ProducerId(1), ProducerEpoch(0)));
-    // What is there already needs nobody's leave, and what is refused anyhow neither.
+    // Duplicates and batches that will be rejected need no verification.
     assert_eq!(send(&log, 0, 1), (false, Ok(2)));
     assert_eq!(send(&log, 0, 7), (false, Err(ErrorCode::OutOfOrderSequenceNumber)));
-    // Whoever has led in between may have ended it.
+    // Another leader may have ended the transaction in between.
     let earlier = log.needs_admission(&header(0, 2), LeaderEpoch(0)).unwrap();
     let later = log.append(now_at(0), sent(0, 2), AppendOrigin::Admitted(earlier), LeaderEpoch(2));
     assert_eq!(outcome(later), Err(ErrorCode::NotEnoughReplicas));
-    // Of an unknown producer any sequence is taken, unless its numbers begin anew with each transaction.
+    // An unknown producer may start at any sequence, unless its sequence restarts with each transaction.
     let of_other = || {
         let options = BatchOptions { base_sequence: 3, is_transactional: true, ..of(2) };
         batch_with(options, BASE_MS, &[b"v"])
@@ -502,10 +505,10 @@ fn a_batch_opens_a_transaction_only_if_its_coordinator_knows() {
     assert_eq!(outcome(appended), Ok(4));
 }
 
-/// Point 43 of the design: what an unclean election has lost of a marker holds nobody up for ever, and a transaction that goes on is not
-/// aborted by mistake.
+/// A marker lost in an unclean election must not block consumers forever, and a live transaction must not be aborted by
+/// mistake.
 #[test]
-fn a_transaction_that_nobody_knows_can_be_ended() {
+fn a_hanging_transaction_is_aborted_unless_its_producer_continues() {
     let node = Node::new(LogConfig::default());
     let log = node.log();
     let abort = || {
@@ -516,7 +519,7 @@ fn a_transaction_that_nobody_knows_can_be_ended() {
     assert_eq!(log.open_transactions(), []);
     assert_eq!(send(&log, 0, 0), (true, Ok(0)));
     assert_eq!(log.open_transactions()[0].current_txn_start_offset, Some(Offset(0)));
-    assert!(abort().is_duplicate, "nobody has doubts");
+    assert!(abort().is_duplicate, "the transaction is not marked as possibly hanging");
     assert!(!log.doubt_transaction(ProducerId(1), Offset(7)));
     assert!(log.doubt_transaction(ProducerId(1), Offset(0)));
     assert_eq!(log.first_unstable_offset(), Some(Offset(0)));

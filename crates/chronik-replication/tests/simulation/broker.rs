@@ -1,4 +1,4 @@
-//! A broker as leader and as follower, around the code under test, as in `chronik-broker/src/partition/replication.rs`.
+//! A simulated broker that drives the code under test as leader and follower, like the real broker's partitions do.
 
 use chronik_replication::follower::{Answer, EpochEnd, OwnLog, Step, high_watermark, next_step};
 use chronik_replication::{Effects, FollowerFetch, IsrProposal, Leader, LeaderTerm};
@@ -9,7 +9,7 @@ use crate::mutation::Mutation;
 use crate::network::{Fetch, Message};
 use crate::world::World;
 
-/// The most records that one answer carries.
+/// The maximum number of records in one fetch response.
 const RECORDS_PER_ANSWER_MAX: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub(crate) struct Waiting {
 pub(crate) struct Node {
     pub(crate) is_up: bool,
     pub(crate) log: Vec<Entry>,
-    /// What a power loss leaves.
+    /// The number of records that survive a power loss.
     pub(crate) synced: usize,
     pub(crate) hw: i64,
     pub(crate) cuts: u64,
@@ -37,7 +37,7 @@ pub(crate) struct Node {
     pub(crate) broker_epoch: i64,
     pub(crate) leader: Option<Leader>,
     pub(crate) told: Told,
-    /// The leader takes no records before this time.
+    /// The leader accepts no records before this time.
     pub(crate) held_until: u64,
     pub(crate) follows: Option<(i32, i32)>,
     pub(crate) waiting: Vec<Waiting>,
@@ -45,7 +45,7 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// KIP-101: the waiting producers of a deposed leader are failed.
+    /// A deposed leader fails its waiting producers.
     pub(crate) fn give_up_role(&mut self) {
         self.leader = None;
         self.follows = None;
@@ -92,7 +92,7 @@ impl World {
         }
     }
 
-    /// The node acts on the image that it has applied.
+    /// Takes the role that the node's current metadata image assigns.
     pub(crate) fn take_role(&mut self, id: i32) {
         let node = self.nodes.get_mut(&id).expect("known");
         let image = &self.images[node.image_version];
@@ -125,7 +125,7 @@ impl World {
         }
     }
 
-    /// Takes the lead, or takes up a change within the leader epoch.
+    /// Becomes the leader, or applies a change within the leader epoch.
     fn lead(&mut self, id: i32) {
         let now = MonotonicMs(self.now);
         let node = self.nodes.get_mut(&id).expect("known");
@@ -161,7 +161,7 @@ impl World {
         self.check_copies(id);
     }
 
-    /// Does what a leader's event asks for.
+    /// Carries out the effects of a leader event.
     fn follow_up(&mut self, id: i32, effects: Effects) {
         if let Some(hw) = effects.high_watermark {
             self.advance(id, hw.get());
@@ -201,7 +201,7 @@ impl World {
                 }
             }
         }
-        // Point 8: the minimum is looked at again when the records are there.
+        // `min.insync.replicas` is checked again when the records are committed, not only before the append.
         for Waiting { offset, value } in done.into_iter().filter(|_| enough) {
             self.tally.acknowledged += 1;
             if let Some(other) = self.acknowledged.insert(offset, value) {
@@ -234,7 +234,7 @@ impl World {
         let (now, mutation) = (MonotonicMs(self.now), self.mutation);
         let node = self.node(id);
         let Some(leader) = &mut node.leader else { return };
-        // A proposal without an answer is made again.
+        // Retry a proposal that has no response.
         let again = node.proposed.and_then(|epoch| leader.again(epoch));
         let mut effects = leader.check(now);
         if let Some(again) = again {
@@ -249,13 +249,14 @@ impl World {
         self.check_copies(id);
     }
 
-    /// `MetadataLog::propose` answers once, so that a refusal never meets a later proposal of its partition epoch.
+    /// `MetadataLog::propose` responds once, so a rejection never applies to a later proposal with the same partition
+    /// epoch.
     pub(crate) fn take_refusal(&mut self, id: i32, proposal: &IsrProposal) {
         let now = MonotonicMs(self.now);
         let Some(leader) = &mut self.node(id).leader else { return };
         if leader.again(proposal.partition_epoch).as_ref() == Some(proposal) {
             let effects = leader.refused(now, proposal.partition_epoch);
-            self.note(format_args!("node {id} is refused"));
+            self.note(format_args!("the proposal of node {id} is rejected"));
             self.follow_up(id, effects);
         }
     }
@@ -326,7 +327,8 @@ impl World {
     ) {
         let id = fetch.from;
         let node = self.node(id);
-        // `Fetcher` has one request under way, so that no answer outlives a crash, or the cut that another has caused.
+        // `Fetcher` has one request in flight, so no response outlives a crash or a truncation caused by another
+        // response.
         if node.follows.is_none_or(|(_, epoch)| epoch != fetch.leader_epoch) || fetch.cuts != node.cuts {
             return;
         }
@@ -341,7 +343,7 @@ impl World {
             Step::TruncateTo(offset) | Step::StartAt(offset) => {
                 node.cuts += 1;
                 node.truncate(usize::try_from(offset.get()).expect("small"));
-                self.note(format_args!("node {id} cut to {offset}"));
+                self.note(format_args!("node {id} truncates to {offset}"));
             }
             Step::Wait { .. } => {}
         }

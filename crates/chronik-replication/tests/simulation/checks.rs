@@ -1,4 +1,4 @@
-//! The rules that every history must keep.
+//! The invariants that every history must satisfy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use crate::broker::Node;
 use crate::image::Image;
 use crate::world::World;
 
-/// What a leader has been told of its followers in its leader epoch, recorded apart from the code under test.
+/// The follower progress that a leader has seen in its epoch, recorded independently of the code under test.
 #[derive(Default)]
 pub(crate) struct Told {
     furthest_fetch_offsets: BTreeMap<i32, i64>,
@@ -28,7 +28,7 @@ impl Told {
 }
 
 impl World {
-    /// MOVE-1 and MOVE-2, of the newest image.
+    /// Checks MOVE-1 and MOVE-2 on the newest image.
     pub(crate) fn check_image(&mut self) {
         let image = self.newest();
         let is_replica = |node: &i32| image.replicas.contains(node);
@@ -53,8 +53,8 @@ impl World {
         }
     }
 
-    /// A finish leaves the partition to new replicas that hold all committed records, and takes no ISR below the
-    /// minimum that was not below it before (KAFKA-15665).
+    /// When a reassignment finishes, the new replicas must have all committed records. It must not take the ISR below
+    /// the minimum, unless it was already below (KAFKA-15665).
     pub(crate) fn check_finish(&mut self, after: &Image) {
         let lacks = |id: &&i32| !self.last_origin.contains(id) && !self.holds_committed(**id);
         let needed = self.settings.min_insync.min(after.replicas.len()).min(self.newest().isr.len());
@@ -65,8 +65,8 @@ impl World {
         }
     }
 
-    /// MOVE-4, of a leader that has just looked at its high watermark: a replica that is being copied is no part of
-    /// the minimum, and is not waited for while it is far behind.
+    /// Checks MOVE-4 on a leader that has just updated its high watermark: a replica in its initial sync does not count
+    /// toward the minimum ISR, and is not awaited while it is far behind.
     pub(crate) fn check_copies(&mut self, id: i32) {
         let node = &self.nodes[&id];
         let Some(leader) = &node.leader else { return };
@@ -98,8 +98,8 @@ impl World {
         }
     }
 
-    /// Whether a follower has not been in the ISR of this leader epoch, and has not fetched or lacks a record that is
-    /// older than the lag allowed.
+    /// Whether a follower was never in the ISR in this leader epoch, and either has not fetched or lacks a record older
+    /// than the maximum lag.
     fn is_far_behind(&self, leader: &Node, follower: i32) -> bool {
         let lacks_old_record = |offset: &i64| {
             let next = leader.log.get(usize::try_from(*offset).expect("small"));
@@ -113,7 +113,8 @@ impl World {
         self.nodes[&id].log.starts_with(&self.committed)
     }
 
-    /// Whether no move is under way, all nodes know that, and all replicas are in sync and have committed one log.
+    /// Whether no reassignment is in progress, all nodes know that, and all replicas are in sync with the same
+    /// committed log.
     pub(crate) fn has_converged(&self) -> bool {
         let image = self.newest();
         let Some(leader) = image.leader.map(|id| &self.nodes[&id]) else { return false };
@@ -127,7 +128,8 @@ impl World {
                 .all(|node| node.log == leader.log && node.hw == node.log_end_offset().get())
     }
 
-    /// After healing the replicas are the last target, they alone hold logs, and these have what was acknowledged.
+    /// After the faults stop, the replicas must be the last target, have all acknowledged records, and be the only
+    /// nodes with a log.
     pub(crate) fn check_end(&mut self) {
         let image = self.newest().clone();
         if !self.has_converged() {
@@ -138,7 +140,7 @@ impl World {
         }
         let is_stray = |id: &&i32| !image.replicas.contains(id) && !self.nodes[id].log.is_empty();
         if let Some(id) = self.nodes.keys().find(is_stray) {
-            self.violate(format!("node {id} is no replica, and holds a log"));
+            self.violate(format!("node {id} is not a replica but has a log"));
         }
         let log = self.nodes[&image.replicas[0]].log.clone();
         for (offset, value) in self.acknowledged.clone() {

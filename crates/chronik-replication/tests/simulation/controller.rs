@@ -13,7 +13,7 @@ impl World {
         self.images.last().expect("there is a first image")
     }
 
-    /// The controller takes a change of the ISR if it meets the epochs that it was decided in.
+    /// Accepts an ISR change if its leader, partition and broker epochs are current.
     pub(crate) fn decide(&mut self, from: i32, proposal: &IsrProposal) {
         let image = self.newest();
         let is_live = proposal.isr.iter().zip(&proposal.broker_epochs).all(|(node, told)| {
@@ -39,7 +39,7 @@ impl World {
         self.publish(image);
     }
 
-    /// Writes an entry of the metadata log, with the election that the entry calls for.
+    /// Appends a change to the metadata log, together with any election that it requires.
     pub(crate) fn publish(&mut self, mut image: Image) {
         self.elect(&mut image);
         if image != *self.newest() {
@@ -55,7 +55,7 @@ impl World {
         self.publish(image);
     }
 
-    /// Point 6: a broker that has lost records leaves the ISR before it does anything else.
+    /// A broker that has lost records leaves the ISR and ELR before it does anything else.
     pub(crate) fn fence_after_loss(&mut self, id: i32) {
         let mut image = self.newest().clone();
         image.live.remove(&id);
@@ -63,7 +63,7 @@ impl World {
         self.publish(image);
     }
 
-    /// Takes a broker into service, and gives its new broker epoch.
+    /// Registers a broker and returns its new broker epoch.
     pub(crate) fn register(&mut self, id: i32) -> i64 {
         self.next_broker_epoch += 1;
         let mut image = self.newest().clone();

@@ -1,4 +1,4 @@
-//! The events of a history: work, faults and an operator's requests at random, then healing.
+//! Generates a history: random work, faults and operator requests, followed by a fault-free phase.
 
 use rand::RngExt;
 
@@ -47,7 +47,7 @@ impl World {
             104..106 => self.operate(),
             106 => self.crash(id),
             107..109 => {
-                // A node that is up is fenced in a pause or a partition.
+                // A running node can be fenced after a pause or a network partition.
                 if !self.nodes[&id].is_up || self.chance(30) {
                     self.fence(id);
                 }
@@ -64,7 +64,7 @@ impl World {
         nodes[self.rng.random_range(0..nodes.len())]
     }
 
-    /// The operator's next request. Most moves are left the time to finish.
+    /// Makes the operator's next request. Most reassignments get time to finish.
     fn operate(&mut self) {
         if !self.has_moves {
             return;
@@ -82,14 +82,15 @@ impl World {
         }
     }
 
-    /// A process that merely died stays in service until the controller fences it.
+    /// Crashes a node. If it loses no records, it stays unfenced until the controller fences it.
     fn crash(&mut self, id: i32) {
         let node = &self.nodes[&id];
         if !node.is_up {
             return;
         }
         let (synced, len) = (node.synced, node.log.len());
-        // One replica loses its memory at a time, and never the last in sync: the other copies are what saves the data.
+        // Only one replica loses unsynced data at a time, and never the last in-sync one, because durability relies on
+        // the other replicas.
         let image = self.newest();
         let may_lose = image.isr.len() > 1 && image.replicas.iter().all(|id| self.nodes[id].is_up);
         let kept = if may_lose && self.chance(60) { self.rng.random_range(synced..=len) } else { len };
@@ -118,9 +119,9 @@ impl World {
         self.take_role(id);
     }
 
-    /// All nodes run, and the network delivers every message.
+    /// Runs the fault-free phase: all nodes are up, and the network delivers every message.
     fn heal(&mut self) {
-        self.note(format_args!("healing"));
+        self.note(format_args!("faults stop"));
         for id in NODES {
             self.restart(id);
         }

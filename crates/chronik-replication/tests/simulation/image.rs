@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-/// A move that is under way.
+/// A reassignment in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Reassignment {
     pub(crate) origin: Vec<i32>,
@@ -18,9 +18,9 @@ pub(crate) struct Image {
     pub(crate) isr: Vec<i32>,
     pub(crate) elr: Vec<i32>,
     pub(crate) moving: Option<Reassignment>,
-    /// The nodes that were taken out of the replicas in this leader epoch.
+    /// The nodes that were removed from the replicas in this leader epoch.
     pub(crate) dropped: Vec<i32>,
-    /// The brokers in service, with their broker epochs.
+    /// The active brokers, with their broker epochs.
     pub(crate) live: BTreeMap<i32, i64>,
 }
 
@@ -35,7 +35,7 @@ impl Image {
         self.isr.contains(&node) || self.elr.contains(&node)
     }
 
-    /// The replicas for which `PartitionImage::is_copying` holds.
+    /// The new replicas that are still in their initial sync.
     pub(crate) fn copying(&self) -> Vec<i32> {
         let Some(moving) = &self.moving else { return Vec::new() };
         those(&self.replicas, |node| !moving.origin.contains(node) && !self.may_lead(*node))
@@ -49,7 +49,7 @@ impl Image {
         those(&self.replicas, |node| self.may_lead(*node) && !isr.contains(node))
     }
 
-    /// `SetPartitionLeader`. A leader from outside the ISR is all of the ISR.
+    /// `SetPartitionLeader`. A leader from outside the ISR becomes its only member.
     pub(crate) fn set_leader(&mut self, leader: Option<i32>) {
         if let Some(leader) = leader.filter(|leader| !self.isr.contains(leader)) {
             let is_eligible = self.elr.contains(&leader);
@@ -83,7 +83,7 @@ impl Image {
         self.partition_epoch += 1;
     }
 
-    /// A replica that has lost records leaves the ISR and the ELR. It is not the last of the ISR.
+    /// Removes a replica that has lost records from the ISR and the ELR. It must not be the last ISR member.
     pub(crate) fn lose_replica(&mut self, id: i32) {
         if self.leader == Some(id) {
             self.set_leader(None);

@@ -1,7 +1,8 @@
-//! One partition that moves among five brokers, over a network that loses, delays, repeats and reorders, with brokers
-//! that crash, lose their unsynced tail, and hear of the metadata late. What was acknowledged with `acks=all` must stay.
+//! Simulates one partition that is reassigned among five brokers. The network loses, delays, duplicates and reorders
+//! messages. Brokers crash, lose unsynced records and receive metadata late. Records acknowledged with `acks=all` must
+//! never be lost.
 //!
-//! `CHRONIK_SIM_SEED=n` runs one seed and prints its trace; `CHRONIK_SIM_SEEDS=n` says how many seeds to run.
+//! `CHRONIK_SIM_SEED=n` runs one seed and prints its trace. `CHRONIK_SIM_SEEDS=n` sets the number of seeds.
 
 mod broker;
 mod checks;
@@ -16,9 +17,9 @@ mod world;
 use crate::mutation::Mutation;
 use crate::world::{Tally, World};
 
-/// Seeds in an ordinary run; `scripts/test --long` has 3,000.
+/// The default number of seeds. `scripts/test --long` runs 3,000.
 const SEEDS: u64 = 500;
-/// Seeds in which a broken rule must show.
+/// The number of seeds within which a planted bug must be detected.
 const MUTATED_SEEDS_MAX: u64 = 30_000;
 
 fn setting(name: &str) -> Option<u64> {
@@ -26,7 +27,7 @@ fn setting(name: &str) -> Option<u64> {
 }
 
 #[test]
-fn what_was_acknowledged_stays() {
+fn acknowledged_records_are_never_lost() {
     if let Some(seed) = setting("CHRONIK_SIM_SEED") {
         let world = World::new(seed, Mutation::None).traced().run();
         println!("{}", world.trace.unwrap_or_default());
@@ -37,7 +38,7 @@ fn what_was_acknowledged_stays() {
     let mut tallies = Vec::new();
     for seed in 0..seeds {
         let world = World::new(seed, Mutation::None).run();
-        assert_eq!(world.violation, None, "CHRONIK_SIM_SEED={seed} shows how");
+        assert_eq!(world.violation, None, "replay with CHRONIK_SIM_SEED={seed}");
         tallies.push(world.tally);
     }
     let expect = |what: &str, per_100_seeds: u64, count: fn(&Tally) -> u64| {
@@ -46,18 +47,18 @@ fn what_was_acknowledged_stays() {
         assert!(total >= per_100_seeds * seeds / 100, "{seeds} seeds have only {total} {what}");
     };
     expect("records acknowledged", 300, |tally| tally.acknowledged);
-    expect("histories without moves", 20, |tally| u64::from(tally.requests == 0));
-    expect("moves finished", 30, |tally| tally.finished);
+    expect("histories without reassignments", 20, |tally| u64::from(tally.requests == 0));
+    expect("reassignments finished", 30, |tally| tally.finished);
     expect("finishes with another leader", 10, |tally| tally.handed_over);
     expect("second targets", 50, |tally| tally.retargeted);
-    expect("moves cancelled", 50, |tally| tally.cancelled);
+    expect("reassignments cancelled", 50, |tally| tally.cancelled);
     expect("returns in the leader epoch of the drop", 20, |tally| tally.returned);
     expect("logs deleted", 50, |tally| tally.deleted_logs);
     expect("fetches of deleted logs", 50, |tally| tally.fetches_of_deleted_logs);
 }
 
 #[test]
-fn a_seed_runs_the_same_twice() {
+fn a_seed_is_deterministic() {
     for seed in 0..50 {
         let trace = || World::new(seed, Mutation::None).traced().run().trace;
         assert_eq!(trace(), trace());
@@ -65,7 +66,7 @@ fn a_seed_runs_the_same_twice() {
 }
 
 #[test]
-fn every_broken_rule_is_found() {
+fn every_planted_bug_is_detected() {
     let mutations = [
         Mutation::CommitAlone,
         Mutation::TruncateToHighWatermark,
@@ -83,7 +84,7 @@ fn every_broken_rule_is_found() {
         let found = (0..MUTATED_SEEDS_MAX)
             .find_map(|seed| World::new(seed, mutation).run().violation.map(|what| (seed, what)));
         println!("{mutation:?}: {found:?}");
-        let Some((seed, _)) = found else { panic!("{mutation:?} is never noticed") };
+        let Some((seed, _)) = found else { panic!("{mutation:?} is never detected") };
         let unbroken = World::new(seed, Mutation::None).run();
         assert_eq!(unbroken.violation, None, "seed {seed} fails without {mutation:?}");
     }

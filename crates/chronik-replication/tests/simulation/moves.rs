@@ -1,5 +1,4 @@
-//! How a move begins, gets another target, is cancelled and finishes, as in `chronik-controller/src/reassignment.rs`
-//! and `chronik-broker/src/controller/moves.rs`.
+//! Starts, retargets, cancels and finishes reassignments, like the real controller does.
 
 use chronik_replication::follower::OwnLog as _;
 
@@ -8,20 +7,20 @@ use crate::mutation::Mutation;
 use crate::network::Message;
 use crate::world::World;
 
-/// How long a leader that is to go takes no records, so that its followers get what they lack.
+/// How long a departing leader stops accepting records, so that its followers can catch up.
 const HELD_MS: u64 = 50;
 
-/// The end of a move, planned on one image.
+/// The completion of a reassignment, planned on one image.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Finish {
     partition_epoch: i32,
-    /// The next leader, where the target lacks the present one.
+    /// The next leader, if the target does not include the current one.
     successor: Option<i32>,
 }
 
 impl World {
-    /// Begins a move, or gives the move under way another target. Requests are planned on the newest image, as
-    /// behind a barrier.
+    /// Starts a reassignment, or retargets the one in progress. Requests are planned on the newest image, as they are
+    /// after a read barrier.
     pub(crate) fn reassign(&mut self, target: Vec<i32>) {
         self.note(format_args!("reassign to {target:?}"));
         self.tally.requests += 1;
@@ -36,7 +35,7 @@ impl World {
         self.set_out(&Reassignment { origin, target });
     }
 
-    /// A cancel is a move to the origin. It is refused while no replica of the origin is in sync.
+    /// Cancels a reassignment by retargeting it to its origin. Does nothing while no replica of the origin is in sync.
     pub(crate) fn cancel(&mut self) {
         let image = self.newest();
         let Some(Reassignment { origin, target }) = image.moving.clone() else { return };
@@ -49,8 +48,8 @@ impl World {
         self.set_out(&Reassignment { target: origin.clone(), origin });
     }
 
-    /// A replica that neither end needs goes at once, unless it may lead. A move that is due and keeps its leader is
-    /// finished in the same entry.
+    /// Publishes a new target. A replica in neither the origin nor the target is removed immediately, unless it is
+    /// eligible to lead. A reassignment that is already complete and keeps its leader finishes in the same entry.
     fn set_out(&mut self, moving: &Reassignment) {
         let mut image = self.newest().clone();
         let mut others = those(&image.replicas, |node| {
@@ -71,7 +70,7 @@ impl World {
         self.publish(image);
     }
 
-    /// The leader proposes the finish by the image that it has applied.
+    /// The leader proposes to finish the reassignment, based on its own metadata image.
     pub(crate) fn propose_finish(&mut self, id: i32) {
         let node = &self.nodes[&id];
         if node.leader.is_none() {
@@ -88,7 +87,7 @@ impl World {
         self.network.push(Message::Finish(finish));
     }
 
-    /// The controller takes a finish that meets the partition epoch in which it was planned.
+    /// The controller accepts a finish if its partition epoch is still current.
     pub(crate) fn decide_finish(&mut self, finish: Finish) {
         let image = self.newest();
         if image.partition_epoch == finish.partition_epoch {
@@ -125,7 +124,8 @@ impl World {
         Some(Finish { partition_epoch: image.partition_epoch, successor })
     }
 
-    /// The new replicas are in sync, all of a shorter target is, and the ISR keeps its minimum.
+    /// Whether the reassignment can finish: the new replicas are in sync, a smaller target is fully in sync, and the
+    /// ISR keeps its minimum.
     fn is_due(&self, Reassignment { origin, target }: &Reassignment, isr: &[i32]) -> bool {
         let staying_count = target.iter().filter(|node| isr.contains(node)).count();
         let are_new_in_sync = target.iter().all(|node| origin.contains(node) || isr.contains(node));

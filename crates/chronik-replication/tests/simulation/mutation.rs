@@ -1,29 +1,29 @@
-//! Rules that are broken on purpose.
+//! Planted bugs, which verify that the checks detect violations.
 
-/// A rule that is broken on purpose, to see that the checks find it.
+/// A planted bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mutation {
     None,
-    /// The leader's own log end is taken for the high watermark.
+    /// The leader uses its own log end offset as the high watermark.
     CommitAlone,
-    /// A follower cuts its log to its high watermark when the leader changes (what KIP-101 mended).
+    /// A follower truncates to its high watermark when the leader changes (the bug that KIP-101 fixed).
     TruncateToHighWatermark,
     /// The controller prefers a live replica that is not in sync.
     ElectAnyone,
-    /// A replica that lost data is let back without looking at its registration (what KIP-903 mended).
+    /// A replica that lost data rejoins the ISR without a broker epoch check (the bug that KIP-903 fixed).
     IgnoreBrokerEpochs,
-    /// A proposal whose outcome is unknown is taken for refused.
+    /// A proposal with an unknown outcome is treated as rejected.
     ForgetProposals,
-    /// A broker that lost its tail keeps its place in the ISR.
+    /// A broker that lost unsynced records stays in the ISR.
     TrustUncleanRestart,
-    /// A node comes back in the leader epoch in which it was dropped, and that epoch stays (MOVE-3).
+    /// A removed replica is added again without a new leader epoch (MOVE-3).
     KeepEpochOnReturn,
-    /// A move finishes before its new replicas are in sync.
+    /// A reassignment finishes before its new replicas are in sync.
     FinishBeforeInSync,
     /// A finish may take the ISR below its minimum (KAFKA-15665).
     FinishBelowMinimum,
-    /// A replica that is being copied counts in the minimum (MOVE-4).
+    /// A replica in its initial sync counts toward the minimum ISR (MOVE-4).
     CountCopies,
-    /// A follower that is not in the target deletes its log when it hears of the move.
+    /// A follower that is not in the target deletes its log as soon as it learns of the reassignment.
     DeleteBeforeFinish,
 }

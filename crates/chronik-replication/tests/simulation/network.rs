@@ -16,7 +16,7 @@ pub(crate) struct Fetch {
     pub(crate) offset: i64,
     pub(crate) last_epoch: i32,
     pub(crate) broker_epoch: i64,
-    /// How often the sender had crashed, or cut its log after an answer.
+    /// How many times the sender had crashed or truncated its log.
     pub(crate) cuts: u64,
     /// How many logs the sender had deleted. Only the tally reads it.
     pub(crate) deleted_logs: u64,
@@ -45,13 +45,13 @@ impl World {
             return;
         }
         if self.chance(8) {
-            // The message will come once more.
+            // Duplicate the message.
             self.network.push(message.clone());
         }
         self.deliver(message);
     }
 
-    /// Delivers a fetch that may be older than a move. Half of them stay, to come again.
+    /// Delivers a delayed fetch, which may predate a reassignment. Half of them stay queued for another delivery.
     pub(crate) fn some_straggler(&mut self) {
         if self.stragglers.is_empty() {
             return;
@@ -70,7 +70,7 @@ impl World {
             }
             Message::Propose { from, proposal } => self.decide(from, &proposal),
             Message::Refused { to, proposal, image_version } => {
-                // `MetadataLog::propose`: a node hears of a refusal after it has applied the entries before it.
+                // As with `MetadataLog::propose`, a node applies all earlier entries before it sees a rejection.
                 for _ in self.nodes[&to].image_version..image_version {
                     self.catch_up_with_metadata(to);
                 }

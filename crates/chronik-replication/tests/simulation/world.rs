@@ -15,18 +15,18 @@ use crate::network::Message;
 
 pub(crate) const NODES: [i32; 5] = [1, 2, 3, 4, 5];
 const LAG_MS_MAX: u64 = 200;
-/// One seed in this many has no moves.
+/// One in this many seeds has no reassignments.
 const SEEDS_PER_STILL_HISTORY: u64 = 4;
 
-/// What histories got done.
+/// Counts the events of a history, to verify coverage.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Tally {
     pub(crate) acknowledged: u64,
-    /// Targets that the operator named.
+    /// Reassignment requests.
     pub(crate) requests: u64,
-    /// Moves that a leader finished, without the cancelled ones.
+    /// Reassignments that a leader finished, excluding cancelled ones.
     pub(crate) finished: u64,
-    /// Finishes with another leader.
+    /// Finished reassignments that changed the leader.
     pub(crate) handed_over: u64,
     pub(crate) retargeted: u64,
     pub(crate) cancelled: u64,
@@ -46,14 +46,14 @@ pub(crate) struct World {
     pub(crate) images: Vec<Image>,
     pub(crate) nodes: BTreeMap<i32, Node>,
     pub(crate) network: Vec<Message>,
-    /// Copies of fetches that the network holds back for long.
+    /// Copies of fetches that the network delays for a long time.
     pub(crate) stragglers: Vec<Message>,
     pub(crate) next_value: u64,
     pub(crate) next_broker_epoch: i64,
-    /// Where the operator last sent the partition, and where it was before that move began.
+    /// The operator's last target, and the replicas before that reassignment began.
     pub(crate) last_target: Vec<i32>,
     pub(crate) last_origin: Vec<i32>,
-    /// What clients were told, and what was ever committed.
+    /// The records acknowledged to clients, and all records ever committed.
     pub(crate) acknowledged: BTreeMap<i64, u64>,
     pub(crate) committed: Vec<Entry>,
     pub(crate) tally: Tally,
@@ -73,7 +73,7 @@ impl World {
     pub(crate) fn new(seed: u64, mutation: Mutation) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         let replicas = any_replicas(&mut rng);
-        // Only a minimum above the number of replicas shows whether copies count.
+        // Only a minimum above the replica count shows whether replicas in their initial sync count.
         let min_insync = [1, 2, 2, 2, 3][rng.random_range(0..5)];
         let image = Image {
             leader: Some(replicas[0]),
@@ -125,7 +125,7 @@ impl World {
 
     pub(crate) fn note(&mut self, line: Arguments<'_>) {
         if let Some(trace) = &mut self.trace {
-            writeln!(trace, "{:>6} {line}", self.now).expect("a String takes everything");
+            writeln!(trace, "{:>6} {line}", self.now).expect("writing to a String cannot fail");
         }
     }
 
