@@ -178,8 +178,8 @@ fn disks_are_shared_between_threads() {
             for thread in 0..4_u8 {
                 let file = Arc::clone(&file);
                 scope.spawn(move || {
-                    for place in 0..64_u64 {
-                        file.write_all_at(&[thread; 16], (u64::from(thread) * 64 + place) * 16).unwrap();
+                    for slot in 0..64_u64 {
+                        file.write_all_at(&[thread; 16], (u64::from(thread) * 64 + slot) * 16).unwrap();
                     }
                 });
             }

@@ -170,7 +170,11 @@ fn a_synced_file_system_survives_every_power_loss() {
     disk.file_system(Path::new("/d")).unwrap().sync().unwrap_err();
     disk.file_system(Path::new("/d")).unwrap().sync().unwrap();
     // The file's length is metadata and gets synced, but its data is lost.
-    assert_eq!(contents(&disk.durable_copy()), [0; 3], "a later sync does not write the data that a failed sync dropped");
+    assert_eq!(
+        contents(&disk.durable_copy()),
+        [0; 3],
+        "a later sync does not write the data that a failed sync dropped"
+    );
 }
 
 #[test]
@@ -328,7 +332,10 @@ fn a_crash_releases_locks() {
     disk.crash(Crash::Process);
     let next = disk.lock(Path::new("/d/lock")).unwrap();
     drop(held);
-    assert!(disk.lock(Path::new("/d/lock")).is_err(), "a guard from before the crash does not release the new lock");
+    assert!(
+        disk.lock(Path::new("/d/lock")).is_err(),
+        "a guard from before the crash does not release the new lock"
+    );
     drop(next);
 }
 

@@ -24,11 +24,11 @@ pub(crate) fn delete_old_segments(dir: &Arc<LogDir>, logs: &[Arc<Log>], apply_re
     let warn = |log: &Log, error: &LogError| {
         tracing::warn!(partition = %log.topic_partition(), %error, "cannot delete old segments");
     };
-    let mut concerned = Vec::new();
+    let mut affected = Vec::new();
     let mut warning_count = 0;
     for log in logs.iter().filter(|log| Arc::ptr_eq(&log.dir, dir)) {
         match log.move_start_past_old_segments(apply_retention, now) {
-            Ok(Some(expired)) => concerned.push((log, expired)),
+            Ok(Some(expired)) => affected.push((log, expired)),
             Ok(None) => {}
             Err(error) => warn(log, &error),
         }
@@ -36,7 +36,7 @@ pub(crate) fn delete_old_segments(dir: &Arc<LogDir>, logs: &[Arc<Log>], apply_re
             warning_count += 1;
         }
     }
-    if concerned.is_empty() {
+    if affected.is_empty() {
         return;
     }
     if let Err(error) = dir.sync_journal_and_next_checkpoint() {
@@ -44,7 +44,7 @@ pub(crate) fn delete_old_segments(dir: &Arc<LogDir>, logs: &[Arc<Log>], apply_re
         return;
     }
     let mut unlogged = Deleted::default();
-    for (at, (log, expired)) in concerned.iter().enumerate() {
+    for (at, (log, expired)) in affected.iter().enumerate() {
         match log.delete_segments_below(now, expired.new_start) {
             Ok(deleted) if at < LINES_MAX => expired.log_deletion(log, &deleted),
             Ok(deleted) => {
@@ -54,12 +54,12 @@ pub(crate) fn delete_old_segments(dir: &Arc<LogDir>, logs: &[Arc<Log>], apply_re
             Err(error) => warn(log, &error),
         }
     }
-    if LINES_MAX < concerned.len() {
+    if LINES_MAX < affected.len() {
         tracing::info!(
             "Deleted {} segments ({} bytes) of {} more partitions",
             unlogged.segment_count,
             unlogged.bytes,
-            concerned.len() - LINES_MAX
+            affected.len() - LINES_MAX
         );
     }
 }

@@ -29,7 +29,7 @@ const SHAPE: Shape = Shape {
 };
 
 /// Verifies that lookups by timestamp agree with the readable records.
-fn check_lookups(log: &chronik_log::Log, found: &[(i64, Seen)], at: &str) {
+fn check_lookups(log: &chronik_log::Log, found: &[(i64, ConsumedRecord)], at: &str) {
     for timestamp in found.iter().step_by(17).map(|(_, record)| record.timestamp) {
         let expected =
             found.iter().find(|(_, record)| timestamp <= record.timestamp).map(|(offset, _)| *offset);
@@ -44,7 +44,7 @@ fn check_lookups(log: &chronik_log::Log, found: &[(i64, Seen)], at: &str) {
 
 #[test]
 fn random_logs_match_the_model_after_compaction() {
-    for seed in (0..60).step_by(each(6)) {
+    for seed in (0..60).step_by(sample_step(6)) {
         let mut rng = Rng(seed);
         let config = LogConfig {
             segment_bytes: 1_500 + rng.below(6_000),
@@ -60,7 +60,7 @@ fn random_logs_match_the_model_after_compaction() {
             dedupe_buffer_bytes: [24 * 8, 24 * 30, 1 << 20][rng.index(3)],
             ..small_steps()
         };
-        let mut node = filed(config);
+        let mut node = file_backed(config);
         let mut history = History::default();
         let mut now_ms = 0;
         for round in 0..5 {
@@ -75,7 +75,7 @@ fn random_logs_match_the_model_after_compaction() {
             now_ms += rng.below(10_000);
             clean(&mut worker(&node.manager, options.clone()), now_at(now_ms));
             let cleaned_up_to = log.cleaned_up_to().map_or(0, Offset::get);
-            let found = all_seen(&log, 700);
+            let found = all_consumed(&log, 700);
             history.check(&found, cleaned_up_to, &at);
             check_lookups(&log, &found, &at);
             let producers = log.active_producers();
@@ -84,7 +84,7 @@ fn random_logs_match_the_model_after_compaction() {
                 let boot = format!("boot {}", rng.below(2));
                 node = restart(node, Crash::Process, &boot);
                 let log = node.log();
-                assert_eq!(all_seen(&log, 900), found, "{at}: after a restart");
+                assert_eq!(all_consumed(&log, 900), found, "{at}: after a restart");
                 assert_eq!(log.active_producers(), producers, "{at}");
                 assert_eq!(log.cleaned_up_to().map_or(0, Offset::get), cleaned_up_to, "{at}");
             }
@@ -97,7 +97,7 @@ fn random_logs_match_the_model_after_compaction() {
 fn producer_state_is_rebuilt_from_a_compacted_log_alone() {
     for seed in 0..10 {
         let mut rng = Rng(1_000 + seed);
-        let node = filed(LogConfig { delete_retention_ms: 0, ..config() });
+        let node = file_backed(LogConfig { delete_retention_ms: 0, ..config() });
         let log = node.log();
         let mut history = History::default();
         // Few keys, so that most producers lose all of their records.
@@ -112,10 +112,10 @@ fn producer_state_is_rebuilt_from_a_compacted_log_alone() {
         log.set_high_watermark(log.log_end_offset());
         clean(&mut worker(&node.manager, small_steps()), now_at(1_000));
         assert!(log.cleaned_up_to().unwrap().get() > 100);
-        let told = |log: &chronik_log::Log| -> Vec<(i64, i32)> {
+        let last_sequences = |log: &chronik_log::Log| -> Vec<(i64, i32)> {
             log.active_producers().iter().map(|p| (p.producer_id.get(), p.last_sequence)).collect()
         };
-        let before = told(&log);
+        let before = last_sequences(&log);
         assert!(before.len() > 3);
         node.manager.maintain(now_at(100_000));
         drop(log);
@@ -131,8 +131,8 @@ fn producer_state_is_rebuilt_from_a_compacted_log_alone() {
                 node.disk.remove_file(&partition_dir().join(&entry.name)).unwrap();
             }
         }
-        let node = filed_on(node.disk.clone(), (*node.config).clone(), "boot-1");
-        assert_eq!(told(&node.log()), before, "seed {seed}");
+        let node = file_backed_on(node.disk.clone(), (*node.config).clone(), "boot-1");
+        assert_eq!(last_sequences(&node.log()), before, "seed {seed}");
     }
 }
 
@@ -151,7 +151,7 @@ fn a_replica_of_a_compacted_log_knows_each_producers_last_five_batches() {
         builder.append(TimestampMs(1_000_000), Some(b"the only key"), Some(&[0; 100]), &[]).unwrap();
         builder.finish().unwrap()
     };
-    let leader = filed(config());
+    let leader = file_backed(config());
     for (producer, count) in [(5, 8), (6, 60)] {
         for sequence in 0..count {
             append(&leader.log(), keyed(producer, sequence)).unwrap();
@@ -160,8 +160,8 @@ fn a_replica_of_a_compacted_log_knows_each_producers_last_five_batches() {
     let log = leader.log();
     log.set_high_watermark(log.log_end_offset());
     clean(&mut worker(&leader.manager, small_steps()), now_at(1_000));
-    assert!(all_seen(&log, 1_000)[0].0 > 8, "nothing is left of producer 5");
-    let copy = filed(config());
+    assert!(all_consumed(&log, 1_000)[0].0 > 8, "nothing is left of producer 5");
+    let copy = file_backed(config());
     for batch in all_batches(&log, 1_000) {
         copy.log().append_as_follower(now_at(0), batch.into(), LeaderEpoch(0)).unwrap();
     }
@@ -176,7 +176,7 @@ fn a_replica_of_a_compacted_log_knows_each_producers_last_five_batches() {
 #[test]
 fn a_second_pass_changes_nothing() {
     let mut rng = Rng(7);
-    let node = filed(LogConfig { delete_retention_ms: 1 << 40, ..config() });
+    let node = file_backed(LogConfig { delete_retention_ms: 1 << 40, ..config() });
     let log = node.log();
     let mut history = History::default();
     for at in 0..200 {
@@ -214,14 +214,14 @@ fn removed_records_are_not_served_from_the_tail_ring() {
     clean(&mut worker(&node.manager, small_steps()), now_at(1_000));
     let cleaned_up_to = log.cleaned_up_to().unwrap().get();
     assert!(cleaned_up_to > history.records.len().try_into().unwrap_or(i64::MAX) / 2);
-    history.check(&all_seen(&log, 5_000), cleaned_up_to, "from memory and file");
+    history.check(&all_consumed(&log, 5_000), cleaned_up_to, "from memory and file");
 }
 
 /// A node that has just started does not know yet whether the topic is still compacted.
 #[test]
 fn nothing_is_cleaned_while_deletions_are_paused() {
     let mut rng = Rng(5);
-    let node = filed(config());
+    let node = file_backed(config());
     let log = node.log();
     let mut history = History::default();
     for at in 0..200 {
@@ -238,7 +238,7 @@ fn nothing_is_cleaned_while_deletions_are_paused() {
 
 #[test]
 fn fully_retained_batches_are_byte_identical() {
-    let node = filed(LogConfig { segment_bytes: 600, ..config() });
+    let node = file_backed(LogConfig { segment_bytes: 600, ..config() });
     let log = node.log();
     let mut history = History::default();
     let mut rng = Rng(3);
@@ -260,7 +260,7 @@ fn fully_retained_batches_are_byte_identical() {
         }
         log.append(now_at(0), builder.finish().unwrap(), AppendOrigin::Client, LeaderEpoch(2)).unwrap();
     }
-    history.records = all_seen(&log, 10_000).into_iter().collect();
+    history.records = all_consumed(&log, 10_000).into_iter().collect();
     let before = all_batches(&log, 10_000);
     log.set_high_watermark(log.log_end_offset());
     clean(&mut worker(&node.manager, small_steps()), now_at(1_000));
@@ -270,7 +270,7 @@ fn fully_retained_batches_are_byte_identical() {
 
 #[test]
 fn uncommitted_young_and_active_segments_are_not_cleaned() {
-    let node = filed(LogConfig { min_compaction_lag_ms: 10_000, segment_bytes: 700, ..config() });
+    let node = file_backed(LogConfig { min_compaction_lag_ms: 10_000, segment_bytes: 700, ..config() });
     let log = node.log();
     let mut history = History::default();
     let mut rng = Rng(11);
@@ -279,7 +279,7 @@ fn uncommitted_young_and_active_segments_are_not_cleaned() {
         history.append(&log, &mut rng, shape, now_at(at), LeaderEpoch(0)).unwrap();
     }
     let mut worker = worker(&node.manager, small_steps());
-    let untouched = |history: &History| assert_eq!(all_seen(&log, 900).len(), history.records.len());
+    let untouched = |history: &History| assert_eq!(all_consumed(&log, 900).len(), history.records.len());
     clean(&mut worker, now_at(100_000));
     untouched(&history);
     log.set_high_watermark(log.log_end_offset());
@@ -288,16 +288,16 @@ fn uncommitted_young_and_active_segments_are_not_cleaned() {
     log.set_high_watermark(Offset(40));
     clean(&mut worker, now_at(100_000));
     assert!(log.cleaned_up_to().unwrap().get() <= 40);
-    history.check(&all_seen(&log, 900), log.cleaned_up_to().unwrap().get(), "low high watermark");
+    history.check(&all_consumed(&log, 900), log.cleaned_up_to().unwrap().get(), "low high watermark");
     log.set_high_watermark(log.log_end_offset());
     clean(&mut worker, now_at(100_000));
     assert!(log.cleaned_up_to().unwrap().get() > 40);
-    history.check(&all_seen(&log, 900), log.cleaned_up_to().unwrap().get(), "all");
+    history.check(&all_consumed(&log, 900), log.cleaned_up_to().unwrap().get(), "all");
 }
 
 #[test]
 fn tombstones_are_removed_after_delete_retention_ms() {
-    let node = filed(LogConfig { delete_retention_ms: 1_000, ..config() });
+    let node = file_backed(LogConfig { delete_retention_ms: 1_000, ..config() });
     let log = node.log();
     let put = |key: &[u8], value: Option<&[u8]>| {
         let mut builder = BatchBuilder::new(BatchOptions::default());
@@ -314,7 +314,7 @@ fn tombstones_are_removed_after_delete_retention_ms() {
         log.set_high_watermark(log.log_end_offset());
     };
     let has = |key: &[u8]| -> Vec<Option<Vec<u8>>> {
-        all_seen(&log, 4_000)
+        all_consumed(&log, 4_000)
             .into_iter()
             .filter(|(_, record)| record.key.as_deref() == Some(key))
             .map(|(_, record)| record.value)
@@ -333,7 +333,9 @@ fn tombstones_are_removed_after_delete_retention_ms() {
     });
     assert_eq!(horizon, Some(TimestampMs(BASE_MS + 11_000)));
     assert!(
-        all_seen(&log, 4_000).iter().any(|(offset, record)| *offset == 3 && record.timestamp == BASE_MS + 5)
+        all_consumed(&log, 4_000)
+            .iter()
+            .any(|(offset, record)| *offset == 3 && record.timestamp == BASE_MS + 5)
     );
     fill(20);
     clean(&mut worker, now_at(10_999));
@@ -346,7 +348,7 @@ fn tombstones_are_removed_after_delete_retention_ms() {
 
 #[test]
 fn memory_is_bounded_and_many_keys_take_many_passes() {
-    let node = filed(LogConfig { segment_bytes: 20_000, ..config() });
+    let node = file_backed(LogConfig { segment_bytes: 20_000, ..config() });
     let log = node.log();
     let mut history = History::default();
     let mut rng = Rng(5);
@@ -366,13 +368,13 @@ fn memory_is_bounded_and_many_keys_take_many_passes() {
     }
     let cleaned_up_to = log.cleaned_up_to().unwrap().get();
     assert!(node.manager.stats().clean_count > 3);
-    history.check(&all_seen(&log, 4_000), cleaned_up_to, "after all passes");
+    history.check(&all_consumed(&log, 4_000), cleaned_up_to, "after all passes");
     assert!(cleaned_up_to > 2_000, "{cleaned_up_to}");
 }
 
 #[test]
 fn a_corrupt_batch_makes_only_its_own_log_uncleanable() {
-    let node = filed(config());
+    let node = file_backed(config());
     let broken = node.log();
     let other_name = chronik_types::TopicPartition::new("whole", 0);
     let other = node
@@ -394,7 +396,7 @@ fn a_corrupt_batch_makes_only_its_own_log_uncleanable() {
     clean(&mut worker, now_at(1_000));
     assert_eq!(cleaner.uncleanable(), [partition()]);
     assert_eq!((broken.cleaned_up_to(), node.manager.stats().uncleanable_count), (None, 1));
-    history.check(&all_seen(&other, 900), other.cleaned_up_to().unwrap().get(), "the other");
+    history.check(&all_consumed(&other, 900), other.cleaned_up_to().unwrap().get(), "the other");
     assert!(node.disk.read_dir(&partition_dir()).unwrap().iter().all(|e| !e.name.ends_with(".cleaned")));
     // Deleting the log clears the mark, so that a new log with the same name is cleaned.
     node.manager.delete(now_at(2_000), &partition()).unwrap();

@@ -37,7 +37,7 @@ fn config() -> LogConfig {
 
 /// The progress of the workload before the crash.
 #[derive(Default)]
-struct Done {
+struct Progress {
     history: History,
     /// Appends below this offset were reported as durable.
     synced: i64,
@@ -54,17 +54,17 @@ fn open(disk: &SimDisk, boot_id: &str, now_ms: u64) -> Option<Node> {
 }
 
 /// Appends, cleans, removes old files and writes checkpoints until an operation fails.
-fn work(node: &Node, done: &mut Done, rounds: std::ops::Range<u64>) -> Option<()> {
+fn work(node: &Node, progress: &mut Progress, rounds: std::ops::Range<u64>) -> Option<()> {
     let log = node.manager.get_or_create(&partition(), TOPIC_ID, Arc::clone(&node.config)).ok()?;
     for round in rounds {
         let mut rng = Rng(round);
         for at in 0..16 {
             let now = now_at(round * ROUND_MS + at);
             let epoch = LeaderEpoch(i32::try_from(round).unwrap());
-            done.history.append(&log, &mut rng, SHAPE, now, epoch)?;
+            progress.history.append(&log, &mut rng, SHAPE, now, epoch)?;
         }
         log.set_high_watermark(log.log_end_offset());
-        done.synced = log.sync().ok()?.get();
+        progress.synced = log.sync().ok()?.get();
         // Skip the first round, so that restarts find checkpoints of different ages.
         if round != 0 {
             node.manager.maintain(now_at(round * ROUND_MS + 6_000));
@@ -77,11 +77,11 @@ fn work(node: &Node, done: &mut Done, rounds: std::ops::Range<u64>) -> Option<()
         let mut worker = worker(&node.manager, options);
         let now = now_at(round * ROUND_MS + 10_000);
         for step in 0..100_000_u64 {
-            done.is_cleaning = true;
+            progress.is_cleaning = true;
             let next = worker.step(now);
             // The disk has stopped.
             node.disk.exists(&dir()).ok()?;
-            done.is_cleaning = false;
+            progress.is_cleaning = false;
             if next > now.monotonic && !worker.is_busy() {
                 break;
             }
@@ -95,15 +95,15 @@ fn work(node: &Node, done: &mut Done, rounds: std::ops::Range<u64>) -> Option<()
     Some(())
 }
 
-fn check(node: &Node, done: &Done, promised_below: i64, at: &str) {
+fn check(node: &Node, progress: &Progress, guaranteed_below: i64, at: &str) {
     let log = node.log();
     let end = log.log_end_offset().get();
-    assert!(promised_below <= end, "{at}: the log ends at {end}");
+    assert!(guaranteed_below <= end, "{at}: the log ends at {end}");
     // Records at the end that were not guaranteed may be lost.
-    let mut history = done.history.clone();
+    let mut history = progress.history.clone();
     history.records.retain(|&offset, _| offset < end);
-    let found = all_seen(&log, 700);
-    history.check_true(&found, at);
+    let found = all_consumed(&log, 700);
+    history.check_invariants(&found, at);
     let cleaned_up_to = log.cleaned_up_to().map_or(0, Offset::get);
     // The range that the log reports as clean must be clean.
     history.check_clean_below(&found, cleaned_up_to, at);
@@ -123,53 +123,53 @@ fn check_files(node: &Node, at: &str) {
 }
 
 /// Verifies that the workload continues normally after the restart.
-fn go_on(node: &Node, done: &mut Done, at: &str) {
+fn check_workload_continues(node: &Node, progress: &mut Progress, at: &str) {
     let end = node.log().log_end_offset().get();
-    done.history.records.retain(|&offset, _| offset < end);
+    progress.history.records.retain(|&offset, _| offset < end);
     // The producers resume from the log's state, as they would after a lost response.
-    done.history.resume_producers(&node.log());
-    work(node, done, ROUNDS..ROUNDS + 1).unwrap_or_else(|| panic!("{at}: the log does not continue"));
-    check(node, done, node.log().log_end_offset().get(), &format!("{at}, after continuing"));
+    progress.history.resume_producers(&node.log());
+    work(node, progress, ROUNDS..ROUNDS + 1).unwrap_or_else(|| panic!("{at}: the log does not continue"));
+    check(node, progress, node.log().log_end_offset().get(), &format!("{at}, after continuing"));
     assert!(node.log().cleaned_up_to().is_some(), "{at}: no clean after the restart");
 }
 
 fn operations() -> u64 {
     let disk = SimDisk::new();
     let node = open(&disk, "boot-1", 0).unwrap();
-    let mut done = Done::default();
-    work(&node, &mut done, 0..ROUNDS).expect("the workload succeeds without faults");
-    check(&node, &done, done.synced, "without faults");
+    let mut progress = Progress::default();
+    work(&node, &mut progress, 0..ROUNDS).expect("the workload succeeds without faults");
+    check(&node, &progress, progress.synced, "without faults");
     assert!(node.manager.stats().clean_count >= ROUNDS, "{:?}", node.manager.stats());
     disk.operation_count()
 }
 
-fn run_until(stop: u64) -> (SimDisk, Done) {
+fn run_until(stop: u64) -> (SimDisk, Progress) {
     let disk = SimDisk::new();
-    let mut done = Done::default();
+    let mut progress = Progress::default();
     disk.stop_after(stop);
     if let Some(node) = open(&disk, "boot-1", 0) {
-        work(&node, &mut done, 0..ROUNDS);
+        work(&node, &mut progress, 0..ROUNDS);
     }
-    (disk, done)
+    (disk, progress)
 }
 
 #[test]
 fn a_process_crash_at_any_point_of_compaction_loses_no_records() {
     let operations = operations();
-    for stop in (0..operations).step_by(each(13)) {
-        let (disk, mut done) = run_until(stop);
+    for stop in (0..operations).step_by(sample_step(13)) {
+        let (disk, mut progress) = run_until(stop);
         let at = format!("stopped after {stop} operations");
         disk.crash(Crash::Process);
         let node = open(&disk, "boot-1", ROUNDS * ROUND_MS).unwrap();
         assert!(!node.manager.has_lost_records(), "{at}");
-        check(&node, &done, done.history.acknowledged, &at);
+        check(&node, &progress, progress.history.acknowledged, &at);
         check_files(&node, &at);
         let (found, producers) = (all_batches(&node.log(), 700), node.log().active_producers());
         let node = restart(node, Crash::Process, "boot-1");
         assert_eq!(all_batches(&node.log(), 700), found, "{at}, started twice");
         assert_eq!(node.log().active_producers(), producers, "{at}, started twice");
         if stop % 4 == 0 {
-            go_on(&node, &mut done, &at);
+            check_workload_continues(&node, &mut progress, &at);
         }
     }
 }
@@ -177,9 +177,9 @@ fn a_process_crash_at_any_point_of_compaction_loses_no_records() {
 #[test]
 fn a_power_loss_at_any_point_of_compaction_loses_no_synced_records() {
     let operations = operations();
-    for stop in (0..operations).step_by(each(13)) {
+    for stop in (0..operations).step_by(sample_step(13)) {
         for seed in 0..2 {
-            let (disk, mut done) = run_until(stop);
+            let (disk, mut progress) = run_until(stop);
             let at = format!("power lost after {stop} operations, seed {seed}");
             disk.crash(Crash::PowerLoss { seed: stop * 2 + seed });
             if !disk.exists(&dir().join("chronik-checkpoint")).unwrap() {
@@ -187,13 +187,13 @@ fn a_power_loss_at_any_point_of_compaction_loses_no_synced_records() {
                 continue;
             }
             let node = open(&disk, "boot-2", ROUNDS * ROUND_MS).unwrap();
-            check(&node, &done, done.synced, &at);
+            check(&node, &progress, progress.synced, &at);
             check_files(&node, &at);
             let found = all_batches(&node.log(), 700);
             let node = restart(node, Crash::PowerLoss { seed: stop }, "boot-3");
             assert_eq!(all_batches(&node.log(), 700), found, "{at}, started twice");
             if (stop + seed) % 8 == 0 {
-                go_on(&node, &mut done, &at);
+                check_workload_continues(&node, &mut progress, &at);
             }
         }
     }
@@ -204,21 +204,21 @@ fn a_power_loss_at_any_point_of_compaction_loses_no_synced_records() {
 #[test]
 fn a_lost_segment_is_detected_whether_or_not_it_was_cleaned() {
     let operations = operations();
-    let (mut cleaned_count, mut whole_count) = (0, 0);
+    let (mut cleaned_count, mut intact_count) = (0, 0);
     for stop in (0..operations).step_by(3) {
-        let (whole, done) = run_until(stop);
+        let (intact, progress) = run_until(stop);
         let stopped = |disk: &SimDisk| disk.crash(Crash::PowerLoss { seed: stop });
-        stopped(&whole);
+        stopped(&intact);
         // During a swap, recovery cannot know which segments to expect.
-        if done.is_cleaning || !whole.exists(&dir().join("chronik-checkpoint")).unwrap() {
+        if progress.is_cleaning || !intact.exists(&dir().join("chronik-checkpoint")).unwrap() {
             continue;
         }
         let at = |base: i64| format!("power lost after {stop} operations, and the segment {base}");
-        let log_bases = bases(&whole);
+        let log_bases = bases(&intact);
         let found = {
-            let node = open(&whole, "boot-2", ROUNDS * ROUND_MS).unwrap();
+            let node = open(&intact, "boot-2", ROUNDS * ROUND_MS).unwrap();
             assert_eq!(node.log().hole(), None, "power lost after {stop} operations");
-            all_seen(&node.log(), 700)
+            all_consumed(&node.log(), 700)
         };
         for (index, &base) in log_bases.iter().enumerate() {
             let Some(&next_base) = log_bases.get(index + 1) else { break };
@@ -231,23 +231,23 @@ fn a_lost_segment_is_detected_whether_or_not_it_was_cleaned() {
             disk.sync_dir(&partition_dir()).unwrap();
             let node = open(&disk, "boot-2", ROUNDS * ROUND_MS).unwrap();
             let log = node.log();
-            let is_told =
+            let is_reported =
                 log.log_end_offset() <= Offset(base) || log.hole().is_some_and(|hole| hole <= Offset(base));
-            assert!(is_told, "{}: {:?}, ends at {}", at(base), log.hole(), log.log_end_offset());
+            assert!(is_reported, "{}: {:?}, ends at {}", at(base), log.hole(), log.log_end_offset());
             if log.cleaned_up_to().is_some_and(|end| Offset(base) < end) {
                 cleaned_count += 1;
             } else {
-                whole_count += 1;
+                intact_count += 1;
             }
         }
     }
-    assert!(cleaned_count > 0 && whole_count > 0, "{cleaned_count}, {whole_count}");
+    assert!(cleaned_count > 0 && intact_count > 0, "{cleaned_count}, {intact_count}");
 }
 
 /// A follower truncates to its high watermark, which is the end of its cleaned segments, and appends to the last of
 /// them. The checkpoint describes that segment before compaction, with `known_count` batches.
-fn cut_behind_a_clean(known_count: u64, appended_count: u64, next_epoch: i32) -> Node {
-    let node = filed(config());
+fn truncated_after_compaction(known_count: u64, appended_count: u64, next_epoch: i32) -> Node {
+    let node = file_backed(config());
     let (log, mut history, mut rng) = (node.log(), History::default(), Rng(known_count));
     let mut fill = |count: u64, epoch: i32| {
         history.resume_producers(&log);
@@ -270,11 +270,11 @@ fn cut_behind_a_clean(known_count: u64, appended_count: u64, next_epoch: i32) ->
 fn a_crash_after_truncating_into_a_cleaned_segment_keeps_all_records() {
     for (known_count, appended_count) in (1..12).flat_map(|known| [0, 1, 2, 9].map(|more| (known, more))) {
         let at = format!("{known_count} batches in the checkpoint, {appended_count} after the truncation");
-        let node = cut_behind_a_clean(known_count, appended_count, 1);
-        let found = all_seen(&node.log(), 700);
+        let node = truncated_after_compaction(known_count, appended_count, 1);
+        let found = all_consumed(&node.log(), 700);
         let node = restart(node, Crash::Process, "boot-1");
         assert!(!node.manager.has_lost_records(), "{at}");
-        assert_eq!(all_seen(&node.log(), 700), found, "{at}");
+        assert_eq!(all_consumed(&node.log(), 700), found, "{at}");
     }
 }
 
@@ -282,13 +282,13 @@ fn a_crash_after_truncating_into_a_cleaned_segment_keeps_all_records() {
 #[test]
 fn a_cleaned_active_segment_is_fully_recovered_after_compaction_is_disabled() {
     for known_count in 1..40 {
-        let node = cut_behind_a_clean(known_count, 1, 1);
-        let found = all_seen(&node.log(), 700);
+        let node = truncated_after_compaction(known_count, 1, 1);
+        let found = all_consumed(&node.log(), 700);
         // The process crashes before the cleaner writes its checkpoint.
         node.disk.remove_file_if_there(&dir().join("cleaner-offset-checkpoint")).unwrap();
         let config = Arc::new(LogConfig { cleanup_policy: CleanupPolicy::DELETE, ..config() });
         let node = restart(Node { config, ..node }, Crash::Process, "boot-1");
-        assert_eq!(all_seen(&node.log(), 700), found, "{known_count} batches in the checkpoint");
+        assert_eq!(all_consumed(&node.log(), 700), found, "{known_count} batches in the checkpoint");
     }
 }
 
@@ -298,11 +298,11 @@ fn a_cleaned_active_segment_is_fully_recovered_after_compaction_is_disabled() {
 fn a_torn_batch_in_a_cleaned_segment_is_detected_after_a_power_loss() {
     let mut torn_count = 0;
     for known_count in 1..40 {
-        let cut = cut_behind_a_clean(known_count, 0, 0);
-        let base = *bases(&cut.disk).last().unwrap();
-        let cleaned_bytes = cut.disk.read_file(&segment(base, "log")).unwrap().len();
-        let kept = all_seen(&cut.log(), 700);
-        let node = cut_behind_a_clean(known_count, 9, 0);
+        let truncated = truncated_after_compaction(known_count, 0, 0);
+        let base = *bases(&truncated.disk).last().unwrap();
+        let cleaned_bytes = truncated.disk.read_file(&segment(base, "log")).unwrap().len();
+        let kept = all_consumed(&truncated.log(), 700);
+        let node = truncated_after_compaction(known_count, 9, 0);
         node.log().sync().unwrap();
         let mut bytes = node.disk.read_file(&segment(base, "log")).unwrap();
         // Corrupt the first record of the first batch after the truncation.
@@ -313,7 +313,7 @@ fn a_torn_batch_in_a_cleaned_segment_is_detected_after_a_power_loss() {
         let node = restart(node, Crash::PowerLoss { seed: known_count }, "boot-2");
         let at = format!("{known_count} batches in the checkpoint");
         assert_eq!(node.disk.read_file(&segment(base, "log")).unwrap().len(), cleaned_bytes, "{at}");
-        assert!(all_seen(&node.log(), 700).starts_with(&kept), "{at}");
+        assert!(all_consumed(&node.log(), 700).starts_with(&kept), "{at}");
     }
     assert!(0 < torn_count);
 }
@@ -333,7 +333,7 @@ fn append_keys(log: &Log, end: i64, epoch: i32) {
 #[test]
 fn data_lost_after_a_truncation_is_not_mistaken_for_a_compaction_gap() {
     for seed in 0..100 {
-        let node = filed(config());
+        let node = file_backed(config());
         let log = node.log();
         append_keys(&log, 15, 0);
         log.sync().unwrap();
@@ -341,14 +341,14 @@ fn data_lost_after_a_truncation_is_not_mistaken_for_a_compaction_gap() {
         assert!(log.truncate_to(now_at(ROUND_MS + 1), Offset(4)).unwrap());
         append_keys(&log, 15, 1);
         let node = restart(node, Crash::PowerLoss { seed }, "boot-2");
-        let offsets: Vec<i64> = all_seen(&node.log(), 700).iter().map(|(offset, _)| *offset).collect();
+        let offsets: Vec<i64> = all_consumed(&node.log(), 700).iter().map(|(offset, _)| *offset).collect();
         assert_eq!(offsets, (0..node.log().log_end_offset().get()).collect::<Vec<_>>(), "seed {seed}");
     }
 }
 
 #[test]
 fn an_epoch_that_started_between_a_checkpoint_and_a_truncation_survives_compaction() {
-    let node = filed(config());
+    let node = file_backed(config());
     let log = node.log();
     append_keys(&log, 3, 0);
     node.manager.maintain(now_at(ROUND_MS));

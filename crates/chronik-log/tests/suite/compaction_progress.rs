@@ -31,7 +31,7 @@ fn keys(count: usize) -> Vec<String> {
 /// The values in the log, by key. Markers and filler records are left out.
 fn values(log: &Log) -> BTreeMap<String, Vec<String>> {
     let mut values = BTreeMap::<String, Vec<String>>::new();
-    for (_, record) in all_seen(log, 4_000) {
+    for (_, record) in all_consumed(log, 4_000) {
         if let (Some(key), Some(value)) = (record.key.filter(|key| key.starts_with(b"key")), record.value) {
             values
                 .entry(String::from_utf8(key).unwrap())
@@ -49,7 +49,7 @@ fn assert_only(log: &Log, keys: &[String], value: &str) {
 
 #[test]
 fn a_transaction_with_many_updates_of_few_keys_is_compacted_in_one_pass() {
-    let node = filed(config());
+    let node = file_backed(config());
     let (log, keys) = (node.log(), keys(10));
     for round in 0..100 {
         append_keyed(&log, Some(7), &keys, Some(&round.to_string()));
@@ -64,7 +64,7 @@ fn a_transaction_with_many_updates_of_few_keys_is_compacted_in_one_pass() {
 #[test]
 fn a_transaction_with_more_keys_than_the_buffer_holds_is_compacted() {
     for (commits, expected) in [(true, "second"), (false, "before")] {
-        let node = filed(config());
+        let node = file_backed(config());
         let (log, keys) = (node.log(), keys(60));
         append_keyed(&log, None, &keys, Some("before"));
         append_keyed(&log, Some(7), &keys, Some("first"));
@@ -79,7 +79,7 @@ fn a_transaction_with_more_keys_than_the_buffer_holds_is_compacted() {
 #[test]
 fn a_transaction_whose_marker_is_in_the_active_segment_is_compacted_and_survives_power_loss() {
     for (commits, expected) in [(true, "update"), (false, "before")] {
-        let node = filed(config());
+        let node = file_backed(config());
         let (log, keys) = (node.log(), keys(10));
         append_keyed(&log, None, &keys, Some("before"));
         append_keyed(&log, Some(7), &keys, Some("update"));
@@ -97,7 +97,7 @@ fn a_transaction_whose_marker_is_in_the_active_segment_is_compacted_and_survives
 /// After a partial pass the segment counts as both clean and dirty, so its dirty ratio never exceeds the default of 0.5.
 #[test]
 fn a_batch_with_more_keys_than_the_buffer_holds_is_compacted_at_the_default_dirty_ratio() {
-    let node = filed(LogConfig { min_cleanable_dirty_ratio: 0.5, segment_bytes: 3_000, ..config() });
+    let node = file_backed(LogConfig { min_cleanable_dirty_ratio: 0.5, segment_bytes: 3_000, ..config() });
     let (log, keys) = (node.log(), keys(50));
     append_keyed(&log, None, &keys, Some("old"));
     append_keyed(&log, None, &keys, Some("new"));
@@ -110,7 +110,7 @@ fn a_batch_with_more_keys_than_the_buffer_holds_is_compacted_at_the_default_dirt
 fn a_pass_completes_while_retention_deletes_segments() {
     for steps in 1..40 {
         let policy = CleanupPolicy { compact: true, delete: true };
-        let node = filed(LogConfig { cleanup_policy: policy, ..config() });
+        let node = file_backed(LogConfig { cleanup_policy: policy, ..config() });
         let (log, keys) = (node.log(), keys(10));
         for round in 0..40 {
             append_keyed(&log, None, &keys, Some(&round.to_string()));
@@ -134,7 +134,7 @@ fn a_pass_completes_while_retention_deletes_segments() {
 
 #[test]
 fn compaction_resumes_after_a_corrupt_batch_is_repaired() {
-    let node = filed(config());
+    let node = file_backed(config());
     let (log, keys) = (node.log(), keys(10));
     for round in 0..20 {
         append_keyed(&log, None, &keys, Some(&round.to_string()));
@@ -156,7 +156,7 @@ fn compaction_resumes_after_a_corrupt_batch_is_repaired() {
 
 #[test]
 fn an_abort_that_the_transaction_index_misses_replaces_no_committed_value() {
-    let node = filed(config());
+    let node = file_backed(config());
     let (log, keys) = (node.log(), keys(1));
     append_keyed(&log, None, &keys, Some("committed"));
     append_keyed(&log, Some(7), &keys, Some("aborted"));
@@ -182,9 +182,9 @@ fn every_offset_of_a_truncated_compacted_log_is_followed_by_a_batch() {
         without_key: false,
         codec_count: 1,
     };
-    for seed in (0..200).step_by(each(5)) {
+    for seed in (0..200).step_by(sample_step(5)) {
         let mut rng = Rng(seed);
-        let mut node = filed(LogConfig { segment_bytes: 700, index_interval_bytes: 100, ..config() });
+        let mut node = file_backed(LogConfig { segment_bytes: 700, index_interval_bytes: 100, ..config() });
         let mut history = History::default();
         for round in 0..4 {
             let log = node.log();

@@ -57,7 +57,7 @@ fn appends_and_reads_continue_while_segments_are_replaced() {
                 let mut rng = Rng(reader);
                 while !is_done.load(Ordering::Acquire) {
                     let max_bytes = 100 + rng.index(3_000);
-                    let found = all_seen(log, max_bytes);
+                    let found = all_consumed(log, max_bytes);
                     assert!(found.is_sorted_by(|a, b| a.0 < b.0), "LOG-1: offsets do not increase");
                     if let Some((offset, record)) = found.get(rng.index(found.len().max(1))) {
                         // The record may have been removed by now, in which case the lookup finds a later one.
@@ -89,12 +89,12 @@ fn appends_and_reads_continue_while_segments_are_replaced() {
         is_done.store(true, Ordering::Release);
     });
     assert!(manager.stats().clean_count > 1, "{:?}", manager.stats());
-    history.check(&all_seen(&log, 4_000), log.cleaned_up_to().unwrap().get(), "in the end");
+    history.check(&all_consumed(&log, 4_000), log.cleaned_up_to().unwrap().get(), "in the end");
 }
 
 /// Runs `steps` cleaner steps, and then applies an operation to the log.
 fn interrupted(steps: usize, what: impl Fn(&Node, &Log)) -> (Node, History, chronik_log::CleanerWorker) {
-    let node = filed(config());
+    let node = file_backed(config());
     let log = node.log();
     let mut history = History::default();
     fill(&log, &mut history, 1, 60);
@@ -108,7 +108,7 @@ fn interrupted(steps: usize, what: impl Fn(&Node, &Log)) -> (Node, History, chro
 
 #[test]
 fn truncation_during_a_pass_aborts_the_pass() {
-    for steps in (0..120).step_by(each(7)) {
+    for steps in (0..120).step_by(sample_step(7)) {
         let at = format!("after {steps} steps");
         let (node, mut history, mut worker) = interrupted(steps, |_, log| {
             log.truncate_to(now_at(10_000), Offset(60)).unwrap();
@@ -118,19 +118,19 @@ fn truncation_during_a_pass_aborts_the_pass() {
         assert!(log.cleaned_up_to().is_none_or(|offset| offset.get() <= end), "{at}");
         // Records superseded by truncated ones may be gone. That cannot happen in production: as in Kafka, only data
         // above the high watermark is truncated, and that is never cleaned. So verify only the remaining records.
-        let left = all_seen(&log, 900);
+        let left = all_consumed(&log, 900);
         history.records = left.into_iter().collect();
         history.resume_producers(&log);
         fill(&log, &mut history, 2, 60);
         clean(&mut worker, now_at(20_000));
-        history.check(&all_seen(&log, 900), log.cleaned_up_to().unwrap().get(), &at);
+        history.check(&all_consumed(&log, 900), log.cleaned_up_to().unwrap().get(), &at);
         assert!(node.disk.read_dir(&partition_dir()).unwrap().iter().all(|e| !e.name.ends_with(".cleaned")));
     }
 }
 
 #[test]
 fn deleting_a_topic_during_a_pass_does_not_affect_its_successor() {
-    for steps in (0..120).step_by(each(5) * 3) {
+    for steps in (0..120).step_by(sample_step(5) * 3) {
         let (node, _, mut worker) = interrupted(steps, |node, _| {
             node.manager.delete(now_at(10_000), &partition()).unwrap();
         });
@@ -138,10 +138,10 @@ fn deleting_a_topic_during_a_pass_does_not_affect_its_successor() {
         let log = node.log();
         let mut history = History::default();
         fill(&log, &mut history, 3, 60);
-        assert_eq!(all_seen(&log, 900).len(), history.records.len());
+        assert_eq!(all_consumed(&log, 900).len(), history.records.len());
         clean(&mut worker, now_at(20_000));
         let at = format!("deleted after {steps} steps");
-        history.check(&all_seen(&log, 900), log.cleaned_up_to().unwrap().get(), &at);
+        history.check(&all_consumed(&log, 900), log.cleaned_up_to().unwrap().get(), &at);
         assert!(node.manager.describe_dirs().iter().all(|dir| dir.offline_reason.is_none()), "{at}");
     }
 }
@@ -158,7 +158,7 @@ fn a_cleanup_policy_change_takes_effect_immediately() {
     log.update_config(Arc::new(LogConfig { cleanup_policy: CleanupPolicy::DELETE, ..config() }));
     clean(&mut worker, now_at(20_000));
     assert!(!worker.is_busy() && log.cleaned_up_to().is_none());
-    assert_eq!(all_seen(&log, 900).len(), history.records.len());
+    assert_eq!(all_consumed(&log, 900).len(), history.records.len());
     log.update_config(Arc::new(config()));
     clean(&mut worker, now_at(30_000));
     assert!(log.cleaned_up_to().is_some());
@@ -166,7 +166,7 @@ fn a_cleanup_policy_change_takes_effect_immediately() {
 
 #[test]
 fn the_cleaner_respects_its_io_rate_limit() {
-    let node = filed(config());
+    let node = file_backed(config());
     let log = node.log();
     let mut history = History::default();
     fill(&log, &mut history, 1, 100);
@@ -189,8 +189,11 @@ fn the_cleaner_respects_its_io_rate_limit() {
 
 #[test]
 fn max_compaction_lag_rolls_an_idle_active_segment() {
-    let node =
-        filed(LogConfig { max_compaction_lag_ms: Some(5_000), min_cleanable_dirty_ratio: 1.0, ..config() });
+    let node = file_backed(LogConfig {
+        max_compaction_lag_ms: Some(5_000),
+        min_cleanable_dirty_ratio: 1.0,
+        ..config()
+    });
     let log = node.log();
     let mut history = History::default();
     fill(&log, &mut history, 0, 6);
@@ -199,12 +202,12 @@ fn max_compaction_lag_rolls_an_idle_active_segment() {
     assert_eq!((log.segment_count(), log.cleaned_up_to()), (1, None));
     clean(&mut worker, now_at(10_000));
     assert_eq!(log.cleaned_up_to(), Some(log.log_end_offset()));
-    history.check(&all_seen(&log, 900), log.log_end_offset().get(), "overdue");
+    history.check(&all_consumed(&log, 900), log.log_end_offset().get(), "overdue");
 }
 
 #[test]
 fn an_aborted_record_replaces_nothing_and_its_marker_is_eventually_removed() {
-    let node = filed(LogConfig { delete_retention_ms: 1_000, ..config() });
+    let node = file_backed(LogConfig { delete_retention_ms: 1_000, ..config() });
     let log = node.log();
     let put = |key: &[u8], value: &[u8], producer: Option<i64>| {
         let options = BatchOptions {

@@ -32,7 +32,7 @@ fn keyed(log: &Log, key: &str, value: &str) {
 /// differs in one bit.
 #[test]
 fn an_older_identical_record_does_not_overwrite_a_valid_one() {
-    let (node, other) = (filed(compacted()), filed(compacted()));
+    let (node, other) = (file_backed(compacted()), file_backed(compacted()));
     for node in [&node, &other] {
         let log = node.log();
         for at in 0..32_u8 {
@@ -42,7 +42,7 @@ fn an_older_identical_record_does_not_overwrite_a_valid_one() {
         log.set_high_watermark(log.log_end_offset());
     }
     clean(&mut worker(&node.manager, small_steps()), now_at(1_000));
-    let offsets = || all_seen(&node.log(), 1_000).iter().map(|(offset, _)| *offset).collect::<Vec<_>>();
+    let offsets = || all_consumed(&node.log(), 1_000).iter().map(|(offset, _)| *offset).collect::<Vec<_>>();
     let before = offsets();
     assert_eq!(before.get(7..10), Some(&[7, 10, 11][..]));
     let batch_bytes = u64::try_from(all_batches(&node.log(), 1_000)[0].len()).unwrap();
@@ -56,8 +56,8 @@ fn an_older_identical_record_does_not_overwrite_a_valid_one() {
 
 /// One replica has compacted its log and the other has not. All batches have one record of the same size.
 /// `corrupt_index` is the index of the batch to corrupt in the compacted log.
-fn repaired_from_one_that_is_not_cleaned(rotten: u64) {
-    let (node, other) = (filed(compacted()), filed(compacted()));
+fn check_repair_from_uncompacted_replica(corrupt_index: u64) {
+    let (node, other) = (file_backed(compacted()), file_backed(compacted()));
     for node in [&node, &other] {
         let log = node.log();
         keyed(&log, "a", "a0");
@@ -70,37 +70,40 @@ fn repaired_from_one_that_is_not_cleaned(rotten: u64) {
         log.set_high_watermark(log.log_end_offset());
     }
     clean(&mut worker(&node.manager, small_steps()), now_at(1_000));
-    let before = all_seen(&node.log(), 1_000);
+    let before = all_consumed(&node.log(), 1_000);
     let offsets: Vec<i64> = before.iter().map(|(offset, _)| *offset).take(3).collect();
     assert_eq!(offsets, [0, 3, 4], "1 and 2 are superseded by 3");
     let path = segment(0, "log");
     let first_len = u64::try_from(all_batches(&node.log(), 1_000)[0].len()).unwrap();
-    node.disk.rot(&path, first_len * rotten + 70, 1).unwrap();
+    node.disk.rot(&path, first_len * corrupt_index + 70, 1).unwrap();
     let found = pass(&mut Scrubber::new(node.manager.clone(), scrubbing()), &mut 0);
     let theirs = bytes_of(&read_from(&other.log(), found[0].offset.get(), 1 << 20));
     let repaired = node.log().repair(&found[0], &theirs).unwrap();
     if repaired != Repair::Unfit {
-        let after: Vec<i64> = all_seen(&node.log(), 1_000).iter().map(|(offset, _)| *offset).collect();
+        let after: Vec<i64> = all_consumed(&node.log(), 1_000).iter().map(|(offset, _)| *offset).collect();
         let before: Vec<i64> = before.iter().map(|(offset, _)| *offset).collect();
-        assert_eq!(after, before, "{repaired:?}: the repair replaced acknowledged records with superseded ones");
+        assert_eq!(
+            after, before,
+            "{repaired:?}: the repair replaced acknowledged records with superseded ones"
+        );
     }
 }
 
 #[test]
 fn a_superseded_record_does_not_overwrite_the_latest_one() {
-    repaired_from_one_that_is_not_cleaned(1);
+    check_repair_from_uncompacted_replica(1);
 }
 
 #[test]
 fn superseded_records_do_not_overwrite_a_valid_one() {
-    repaired_from_one_that_is_not_cleaned(2);
+    check_repair_from_uncompacted_replica(2);
 }
 
 /// Two replicas are compacted at different times. After any repair, a consumer must still get the appended values.
 #[test]
 fn repairs_of_compacted_logs_lose_nothing() {
-    let (mut done, mut unfit) = (0, 0);
-    for seed in (0..1_500).step_by(each(11)) {
+    let (mut done, mut mismatched) = (0, 0);
+    for seed in (0..1_500).step_by(sample_step(11)) {
         let config = LogConfig {
             segment_bytes: 1_500,
             index_interval_bytes: 200,
@@ -120,7 +123,7 @@ fn repairs_of_compacted_logs_lose_nothing() {
             without_key: false,
             codec_count: 1,
         };
-        let nodes = [filed(config.clone()), filed(config)];
+        let nodes = [file_backed(config.clone()), file_backed(config)];
         let mut histories = [History::default(), History::default()];
         let mut rng = Rng(seed);
         let cleaned_at = [20 + rng.below(60), 20 + rng.below(60)];
@@ -147,13 +150,13 @@ fn repairs_of_compacted_logs_lose_nothing() {
         if len == 0 {
             continue;
         }
-        let before: Vec<i64> = all_seen(&node.log(), 1_000).iter().map(|(offset, _)| *offset).collect();
+        let before: Vec<i64> = all_consumed(&node.log(), 1_000).iter().map(|(offset, _)| *offset).collect();
         node.disk.rot(&path, rng.below(len), 1 << rng.below(8)).unwrap();
         let found = pass(&mut Scrubber::new(node.manager.clone(), scrubbing()), &mut 0);
         let Some(damage) = found.first() else { continue };
         let theirs = bytes_of(&read_from(&other.log(), damage.offset.get(), 1 << 20));
         match node.log().repair(damage, &theirs).unwrap() {
-            Repair::Unfit => unfit += 1,
+            Repair::Unfit => mismatched += 1,
             Repair::Done { .. } => {
                 done += 1;
                 if pass(&mut Scrubber::new(node.manager.clone(), scrubbing()), &mut 0).is_empty() {
@@ -161,16 +164,19 @@ fn repairs_of_compacted_logs_lose_nothing() {
                         "seed {seed}, cleaned at {cleaned_at:?}, offset {} of {before:?}",
                         damage.offset
                     );
-                    let after = all_seen(&node.log(), 1_000);
-                    histories[0].check_true(&after, &at);
+                    let after = all_consumed(&node.log(), 1_000);
+                    histories[0].check_invariants(&after, &at);
                     let uncleaned =
                         before.iter().filter(|offset| node.log().cleaned_up_to().unwrap().get() <= **offset);
                     for offset in uncleaned {
-                        assert!(after.iter().any(|(there, _)| there == offset), "{at}: {offset} is missing");
+                        assert!(
+                            after.iter().any(|(present, _)| present == offset),
+                            "{at}: {offset} is missing"
+                        );
                     }
                 }
             }
         }
     }
-    assert!(done > 100 / each(11), "{done} repaired, {unfit} not");
+    assert!(done > 100 / sample_step(11), "{done} repaired, {mismatched} not");
 }

@@ -32,7 +32,7 @@ struct Replica {
 
 impl Replica {
     fn new(others: Option<i64>) -> Self {
-        let node = filed(LogConfig {
+        let node = file_backed(LogConfig {
             segment_bytes: 2_000,
             cleanup_policy: CleanupPolicy::COMPACT,
             min_cleanable_dirty_ratio: 0.0,
@@ -63,7 +63,7 @@ impl Replica {
     }
 
     fn offsets(&self) -> Vec<i64> {
-        let records = all_seen(&self.node.log(), 4_000).into_iter();
+        let records = all_consumed(&self.node.log(), 4_000).into_iter();
         records
             .filter(|(_, record)| record.key.as_deref() != Some(b"filler"))
             .map(|(offset, _)| offset)

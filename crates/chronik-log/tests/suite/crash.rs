@@ -13,7 +13,7 @@ fn config() -> LogConfig {
 
 /// The guarantees that the log has given to clients.
 #[derive(Default)]
-struct Told {
+struct Guarantees {
     /// Acknowledged records by offset.
     acknowledged: BTreeMap<i64, Vec<u8>>,
     /// Records below this were acknowledged as synced.
@@ -21,11 +21,11 @@ struct Told {
     /// The log start offset that `DeleteRecords` returned.
     start: i64,
     /// The offset of a truncation in progress. Records from here on may be gone.
-    cut: Option<i64>,
+    truncation: Option<i64>,
 }
 
 /// Appends, rolls, syncs, checkpoints, deletes and truncates until an operation fails.
-fn work(node: &Node, told: &mut Told) -> Option<()> {
+fn work(node: &Node, guarantees: &mut Guarantees) -> Option<()> {
     let log = node.manager.get_or_create(&partition(), TOPIC_ID, std::sync::Arc::clone(&node.config)).ok()?;
     let mut now_ms = 0;
     for round in 0..24_i32 {
@@ -36,24 +36,24 @@ fn work(node: &Node, told: &mut Told) -> Option<()> {
         let epoch = LeaderEpoch(round / 10);
         let appended = log.append(now, batch, AppendOrigin::Client, epoch).ok()?;
         let first = appended.first_offset.get();
-        told.acknowledged.insert(first, value.into_bytes());
-        told.acknowledged.insert(first + 1, b"second".to_vec());
+        guarantees.acknowledged.insert(first, value.into_bytes());
+        guarantees.acknowledged.insert(first + 1, b"second".to_vec());
         log.set_high_watermark(log.log_end_offset());
         match round {
-            5 | 11 | 20 => told.synced = log.sync().ok()?.get(),
+            5 | 11 | 20 => guarantees.synced = log.sync().ok()?.get(),
             8 => {
                 // Either log start offset is correct until the call returns.
-                told.start = told.start.max(0);
-                told.start = log.delete_records(Offset(5)).ok()?.get();
+                guarantees.start = guarantees.start.max(0);
+                guarantees.start = log.delete_records(Offset(5)).ok()?.get();
             }
             15 => {
-                let cut = log.log_end_offset().get() - 4;
-                told.cut = Some(cut);
-                told.synced = told.synced.min(cut);
-                log.truncate_to(now, Offset(cut)).ok()?;
-                told.acknowledged.retain(|&offset, _| offset < cut);
-                told.cut = None;
-                return_sequences(&log, now, told)?;
+                let truncation = log.log_end_offset().get() - 4;
+                guarantees.truncation = Some(truncation);
+                guarantees.synced = guarantees.synced.min(truncation);
+                log.truncate_to(now, Offset(truncation)).ok()?;
+                guarantees.acknowledged.retain(|&offset, _| offset < truncation);
+                guarantees.truncation = None;
+                resend_truncated_batches(&log, now, guarantees)?;
             }
             _ => {}
         }
@@ -61,19 +61,23 @@ fn work(node: &Node, told: &mut Told) -> Option<()> {
         node.manager.flush_queue().sync_batch();
     }
     node.manager.shutdown(now_at(now_ms)).ok()?;
-    told.synced = log.log_end_offset().get();
+    guarantees.synced = log.log_end_offset().get();
     Some(())
 }
 
 /// Resends the producer's last batches, which the truncation removed.
-fn return_sequences(log: &chronik_log::Log, now: chronik_types::Now, told: &mut Told) -> Option<()> {
+fn resend_truncated_batches(
+    log: &chronik_log::Log,
+    now: chronik_types::Now,
+    guarantees: &mut Guarantees,
+) -> Option<()> {
     for round in 14..16_i32 {
         let value = format!("again {round}");
         let batch = idempotent(7, 0, round * 2, &[value.as_bytes(), b"second"]);
         let appended = log.append(now, batch, AppendOrigin::Client, LeaderEpoch(1)).ok()?;
         let first = appended.first_offset.get();
-        told.acknowledged.insert(first, value.into_bytes());
-        told.acknowledged.insert(first + 1, b"second".to_vec());
+        guarantees.acknowledged.insert(first, value.into_bytes());
+        guarantees.acknowledged.insert(first + 1, b"second".to_vec());
     }
     Some(())
 }
@@ -83,31 +87,34 @@ fn fresh(disk: &SimDisk) -> Node {
     Node::with_options(disk.clone(), config(), options)
 }
 
-fn operations_of_the_work() -> u64 {
+fn workload_operation_count() -> u64 {
     let disk = SimDisk::new();
     let node = fresh(&disk);
-    let mut told = Told::default();
-    work(&node, &mut told).expect("the workload succeeds without faults");
+    let mut guarantees = Guarantees::default();
+    work(&node, &mut guarantees).expect("the workload succeeds without faults");
     assert!(node.disk.operation_count() > 150);
     disk.operation_count()
 }
 
 /// Verifies that the restarted log has all guaranteed records and accepts appends.
-fn check(node: &Node, told: &Told, promised_below: i64, at: &str) {
+fn check(node: &Node, guarantees: &Guarantees, guaranteed_below: i64, at: &str) {
     let log = node.log();
     let (start, end) = (log.log_start_offset().get(), log.log_end_offset().get());
-    assert!(told.start <= start && start <= 48, "{at}: start {start}");
-    let promised_below = told.cut.map_or(promised_below, |cut| promised_below.min(cut));
-    let last = told.acknowledged.range(..promised_below).next_back().map_or(0, |(offset, _)| offset + 1);
+    assert!(guarantees.start <= start && start <= 48, "{at}: start {start}");
+    let guaranteed_below =
+        guarantees.truncation.map_or(guaranteed_below, |truncation| guaranteed_below.min(truncation));
+    let last =
+        guarantees.acknowledged.range(..guaranteed_below).next_back().map_or(0, |(offset, _)| offset + 1);
     assert!(last <= end, "{at}: the log ends at {end} and {last} was promised");
     let found = all_records(&log, start, 300);
     assert_eq!(i64::try_from(found.len()).unwrap(), end - start, "{at}: a gap");
-    for offset in told.acknowledged.range(start..promised_below.max(start)).map(|(offset, _)| offset) {
+    for offset in guarantees.acknowledged.range(start..guaranteed_below.max(start)).map(|(offset, _)| offset)
+    {
         assert!(found.iter().any(|(at, _)| at == offset), "{at}: offset {offset} is missing");
     }
     for (offset, value) in &found {
-        if *offset < promised_below
-            && let Some(expected) = told.acknowledged.get(offset)
+        if *offset < guaranteed_below
+            && let Some(expected) = guarantees.acknowledged.get(offset)
         {
             assert_eq!(value, expected, "{at}: offset {offset}");
         }
@@ -120,21 +127,21 @@ fn check(node: &Node, told: &Told, promised_below: i64, at: &str) {
 
 #[test]
 fn a_process_crash_at_any_point_loses_no_acknowledged_records() {
-    let operations = operations_of_the_work();
+    let operations = workload_operation_count();
     for stop in 0..operations {
         let disk = SimDisk::new();
-        let mut told = Told::default();
+        let mut guarantees = Guarantees::default();
         disk.stop_after(stop);
         let as_disk: std::sync::Arc<dyn Disk> = std::sync::Arc::new(disk.clone());
         let config_arc = std::sync::Arc::new(config());
         // The crash may happen during startup.
         if let Ok(manager) = open_manager(&as_disk, &dir(), options("boot-1"), &config_arc, now_at(0)) {
             let node = Node { disk: disk.clone(), manager, config: config_arc };
-            work(&node, &mut told);
+            work(&node, &mut guarantees);
         }
         disk.crash(Crash::Process);
         let node = fresh(&disk);
-        check(&node, &told, i64::MAX, &format!("stopped after {stop} operations"));
+        check(&node, &guarantees, i64::MAX, &format!("stopped after {stop} operations"));
         // Otherwise a killed broker would have to catch up as if it had lost its disk (KIP-966).
         assert!(!node.manager.has_lost_records(), "stopped after {stop} operations");
         // A second restart gives the same result.
@@ -147,23 +154,23 @@ fn a_process_crash_at_any_point_loses_no_acknowledged_records() {
 
 #[test]
 fn a_power_loss_at_any_point_loses_no_synced_records() {
-    let operations = operations_of_the_work();
+    let operations = workload_operation_count();
     for stop in 0..operations {
         let disk = SimDisk::new();
-        let mut told = Told::default();
+        let mut guarantees = Guarantees::default();
         disk.stop_after(stop);
         let as_disk: std::sync::Arc<dyn Disk> = std::sync::Arc::new(disk.clone());
         let config_arc = std::sync::Arc::new(config());
         if let Ok(manager) = open_manager(&as_disk, &dir(), options("boot-1"), &config_arc, now_at(0)) {
             let node = Node { disk: disk.clone(), manager, config: config_arc };
-            work(&node, &mut told);
+            work(&node, &mut guarantees);
         }
         disk.crash(Crash::PowerLoss { seed: stop });
         // `DeleteRecords` is not synced; its records may come back after a power loss, as in Kafka.
-        told.start = 0;
-        let synced = told.synced;
+        guarantees.start = 0;
+        let synced = guarantees.synced;
         let node = Node::on(disk, config(), "boot-2");
-        check(&node, &told, synced, &format!("power lost after {stop} operations"));
+        check(&node, &guarantees, synced, &format!("power lost after {stop} operations"));
     }
 }
 
@@ -256,7 +263,7 @@ fn deleted_leading_segments_are_not_mistaken_for_lost_data() {
     let mut deleted_count = 0;
     // The power fails after `stop` operations of the deletion and the following checkpoint.
     for stop in (0..60).step_by(4) {
-        for seed in (0..100).step_by(each(7)) {
+        for seed in (0..100).step_by(sample_step(7)) {
             let node = Node::new(config.clone());
             append(&node.log(), batch(BASE_MS, &[b"first"])).unwrap();
             node.manager.maintain(now_at(10_000));
@@ -277,7 +284,7 @@ fn deleted_leading_segments_are_not_mistaken_for_lost_data() {
             assert_eq!(all_records(&log, 10, 100).len(), 11, "{at}");
         }
     }
-    assert!(deleted_count > 1_000 / each(7));
+    assert!(deleted_count > 1_000 / sample_step(7));
 }
 
 /// A process that crashed before a sync was due leaves records in the page cache, which the next process acknowledges.
@@ -299,7 +306,7 @@ fn recovery_syncs_the_log_if_flush_messages_is_set() {
 #[test]
 fn closed_segments_are_scanned_if_no_checkpoint_covers_them() {
     let config = LogConfig { segment_bytes: 4_000, index_interval_bytes: 100, ..LogConfig::default() };
-    for seed in (0..400).step_by(each(7)) {
+    for seed in (0..400).step_by(sample_step(7)) {
         let node = Node::new(config.clone());
         for at in 0..60 {
             append(&node.log(), batch(BASE_MS + at, &[&[b'v'; 90]])).unwrap();
@@ -328,7 +335,7 @@ fn an_older_checkpoint_is_not_trusted_for_truncated_data() {
     let (long, short) = ([b'l'; 900], [b's'; 90]);
     // The appends after the truncation fill the segment, so that it is closed and trusted by its size.
     let config = LogConfig { segment_bytes: 2_500, ..LogConfig::default() };
-    for dies_after_the_cut in [false, true] {
+    for crashes_after_truncation in [false, true] {
         for seed in 0..40 {
             let node = Node::new(config.clone());
             append(&node.log(), batch(BASE_MS, &[b"stays"])).unwrap();
@@ -336,7 +343,7 @@ fn an_older_checkpoint_is_not_trusted_for_truncated_data() {
             node.log().sync().unwrap();
             node.manager.maintain(now_at(10_000));
             node.log().truncate_to(now_at(10_000), Offset(1)).unwrap();
-            let node = if dies_after_the_cut { node.restart(Crash::Process, "boot-1") } else { node };
+            let node = if crashes_after_truncation { node.restart(Crash::Process, "boot-1") } else { node };
             append(&node.log(), batch(BASE_MS, &[&short])).unwrap();
             node.manager.maintain(now_at(20_000));
             for _ in 0..20 {
@@ -345,7 +352,11 @@ fn an_older_checkpoint_is_not_trusted_for_truncated_data() {
             assert_eq!(node.log().sync().unwrap(), Offset(22));
             let node = node.restart(Crash::PowerLoss { seed }, "boot-2");
             let found = all_records(&node.log(), 0, 100);
-            assert_eq!(found.len(), 22, "crashed after the truncation: {dies_after_the_cut}, seed {seed}");
+            assert_eq!(
+                found.len(),
+                22,
+                "crashed after the truncation: {crashes_after_truncation}, seed {seed}"
+            );
         }
     }
 }
@@ -370,8 +381,8 @@ fn an_epoch_is_written_before_its_first_record() {
             };
             node.disk.crash(Crash::Process);
             let epochs = node.disk.read_file(&file("leader-epoch-checkpoint")).unwrap();
-            let is_noted = epochs.ends_with(b"\n1 3\n");
-            assert!(is_noted || length() == before, "follows: {follows}, stopped after {stop}");
+            let is_epoch_written = epochs.ends_with(b"\n1 3\n");
+            assert!(is_epoch_written || length() == before, "follows: {follows}, stopped after {stop}");
             if is_appended {
                 assert!(before < length() && 1 < stop, "the test also crashed between the two writes");
                 break;

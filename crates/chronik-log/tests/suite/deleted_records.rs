@@ -11,14 +11,14 @@ struct Before {
     is_killed: bool,
     checkpoint_count: u64,
     is_synced: bool,
-    ends_well: bool,
+    is_clean_shutdown: bool,
 }
 
 /// Followers advance their log start offset after each retention run of the leader, on the fetcher thread that
 /// producers wait for.
 #[test]
 fn advancing_the_log_start_within_an_epoch_rewrites_no_file() {
-    let node = filed_on(SimDisk::new(), small_segments(), "boot 0");
+    let node = file_backed_on(SimDisk::new(), small_segments(), "boot 0");
     let log = node.log();
     append_values(&log, 60);
     log.set_high_watermark(log.log_end_offset());
@@ -35,21 +35,22 @@ fn advancing_the_log_start_within_an_epoch_rewrites_no_file() {
 /// removed. A sync, checkpoint or clean shutdown by the next process marks them as durable.
 #[test]
 fn a_log_whose_deleted_segments_were_never_synced_is_recovered() {
-    let nothing = Before { is_killed: false, checkpoint_count: 0, is_synced: false, ends_well: false };
+    let nothing =
+        Before { is_killed: false, checkpoint_count: 0, is_synced: false, is_clean_shutdown: false };
     let cases = [
-        Before { ends_well: true, ..nothing },
+        Before { is_clean_shutdown: true, ..nothing },
         Before { checkpoint_count: 1, ..nothing },
-        Before { checkpoint_count: 2, ends_well: true, ..nothing },
+        Before { checkpoint_count: 2, is_clean_shutdown: true, ..nothing },
         Before { checkpoint_count: 2, is_synced: true, ..nothing },
         Before { is_killed: true, ..nothing },
-        Before { is_killed: true, ends_well: true, ..nothing },
+        Before { is_killed: true, is_clean_shutdown: true, ..nothing },
         Before { is_killed: true, checkpoint_count: 2, ..nothing },
         Before { is_killed: true, checkpoint_count: 2, is_synced: true, ..nothing },
-        Before { is_killed: true, checkpoint_count: 2, ends_well: true, ..nothing },
+        Before { is_killed: true, checkpoint_count: 2, is_clean_shutdown: true, ..nothing },
     ];
     for (start, before) in [50, 60].into_iter().flat_map(|start| cases.map(|before| (start, before))) {
         for seed in 0..50 {
-            let node = filed_on(SimDisk::new(), small_segments(), "boot 0");
+            let node = file_backed_on(SimDisk::new(), small_segments(), "boot 0");
             let log = node.log();
             append_values(&log, 60);
             log.set_high_watermark(log.log_end_offset());
@@ -62,7 +63,7 @@ fn a_log_whose_deleted_segments_were_never_synced_is_recovered() {
                     node.manager.flush_queue().sync_batch();
                 }
             }
-            if before.ends_well {
+            if before.is_clean_shutdown {
                 node.manager.shutdown(now_at(20_000)).unwrap();
             }
             let node = restart(node, Crash::PowerLoss { seed }, "boot 1");

@@ -15,12 +15,12 @@ fn a_torn_tail_of_any_length_is_truncated() {
     let node = Node::new(LogConfig::default());
     let log = node.log();
     append(&log, batch(BASE_MS, &[b"first"])).unwrap();
-    let whole = log.size_bytes();
+    let intact = log.size_bytes();
     node.manager.maintain(now_at(10_000));
     append(&log, batch(BASE_MS, &[b"second", b"third"])).unwrap();
     let all = log.size_bytes();
     let contents = node.disk.read_file(&segment(0, "log")).unwrap();
-    for len in whole..all {
+    for len in intact..all {
         let node = Node::new(LogConfig::default());
         let log = node.log();
         append(&log, batch(BASE_MS, &[b"first"])).unwrap();
@@ -34,7 +34,7 @@ fn a_torn_tail_of_any_length_is_truncated() {
         assert_eq!(log.log_end_offset(), Offset(1), "truncated to {len} bytes");
         assert_eq!(
             node.disk.read_file(&segment(0, "log")).unwrap(),
-            contents[..usize::try_from(whole).unwrap()]
+            contents[..usize::try_from(intact).unwrap()]
         );
         assert_eq!(append(&log, batch(BASE_MS, &[b"again"])).unwrap().first_offset, Offset(1));
     }
@@ -45,7 +45,7 @@ fn a_flipped_bit_after_the_checkpoint_truncates_the_log_there() {
     let node = Node::new(LogConfig::default());
     let log = node.log();
     append(&log, batch(BASE_MS, &[b"first"])).unwrap();
-    let whole = log.size_bytes();
+    let intact = log.size_bytes();
     drop(log);
     // Flip a bit in the base offset, length, CRC, attributes, a timestamp and a record. Each must be detected.
     for at in [7, 3, 8, 11, 16, 17, 22, 30, 59, 63, 66] {
@@ -55,7 +55,7 @@ fn a_flipped_bit_after_the_checkpoint_truncates_the_log_there() {
         append(&log, batch(BASE_MS, &[b"second"])).unwrap();
         append(&log, batch(BASE_MS, &[b"third"])).unwrap();
         drop(log);
-        node.disk.corrupt(&segment(0, "log"), whole + at, 0x10).unwrap();
+        node.disk.corrupt(&segment(0, "log"), intact + at, 0x10).unwrap();
         let node = node.restart(Crash::Process, "boot-1");
         assert_eq!(node.log().log_end_offset(), Offset(1), "byte {at}");
         assert_eq!(all_records(&node.log(), 0, 1000), vec![(0, b"first".to_vec())]);
@@ -69,9 +69,9 @@ fn a_corrupt_segment_is_truncated_and_reported_after_a_process_crash() {
     append_values(&log, 40);
     assert!(log.segment_count() > 3);
     drop(log);
-    let whole = node.restart(Crash::Process, "boot-1");
-    assert_eq!((whole.log().log_end_offset(), whole.manager.has_lost_records()), (Offset(40), false));
-    let disk = whole.disk.clone();
+    let intact = node.restart(Crash::Process, "boot-1");
+    assert_eq!((intact.log().log_end_offset(), intact.manager.has_lost_records()), (Offset(40), false));
+    let disk = intact.disk.clone();
     disk.crash(Crash::Process);
     let len = disk.read_file(&segment(0, "log")).unwrap().len() as u64;
     disk.corrupt(&segment(0, "log"), len - 5, 1).unwrap();
@@ -84,7 +84,7 @@ fn a_corrupt_segment_is_truncated_and_reported_after_a_process_crash() {
 
 /// Returns a disk with three single-record batches after a process kill, and their positions. With `is_checkpointed`, a
 /// checkpoint covers them.
-fn killed_with_three_batches(are_known: bool) -> (SimDisk, [u64; 3]) {
+fn killed_with_three_batches(is_checkpointed: bool) -> (SimDisk, [u64; 3]) {
     let node = Node::new(LogConfig::default());
     let log = node.log();
     let starts = ["first", "second", "third"].map(|value| {
@@ -92,7 +92,7 @@ fn killed_with_three_batches(are_known: bool) -> (SimDisk, [u64; 3]) {
         append(&log, batch(BASE_MS, &[value.as_bytes()])).unwrap();
         start
     });
-    if are_known {
+    if is_checkpointed {
         log.sync().unwrap();
         node.manager.maintain(now_at(10_000));
     }
@@ -101,8 +101,8 @@ fn killed_with_three_batches(are_known: bool) -> (SimDisk, [u64; 3]) {
 }
 
 /// Flips one bit in each of the next reads of a segment, at the given positions.
-fn misread(disk: &SimDisk, places: &[u64]) {
-    for &at in places {
+fn misread(disk: &SimDisk, positions: &[u64]) {
+    for &at in positions {
         let fault = Fault::FlipBit { position_bytes: usize::try_from(at).unwrap(), bit: 4 };
         disk.inject(FaultRule::once(Operation::Read, ".log", fault));
     }
@@ -145,8 +145,8 @@ fn a_log_that_reads_differently_each_time_is_left_unchanged() {
     let (disk, starts) = killed_with_three_batches(false);
     let before = disk.read_file(&segment(0, "log")).unwrap();
     // Every read returns a corrupt batch, with a different error than the previous read.
-    let places: Vec<u64> = (0..64).map(|at| starts[1] + 61 + at % 7).collect();
-    misread(&disk, &places);
+    let positions: Vec<u64> = (0..64).map(|at| starts[1] + 61 + at % 7).collect();
+    misread(&disk, &positions);
     let node = Node::on(disk, LogConfig::default(), "boot-1");
     assert!(node.manager.has_lost_records(), "the replica must not be trusted");
     let opened = node.manager.get_or_create(&partition(), TOPIC_ID, Arc::clone(&node.config));
@@ -187,7 +187,7 @@ fn a_hole_is_reported_until_the_log_is_truncated_there() {
             let (disk, _) = written(clean);
             let bases = bases(&disk);
             let expected = damage(&disk, &bases);
-            assert!(has_lost(&disk, "boot-1"), "{what}, clean {clean}");
+            assert!(reports_loss(&disk, "boot-1"), "{what}, clean {clean}");
             let mut node = Node::on(disk, small_segments(), "boot-1");
             for start in 0..3 {
                 let log = node.log();
@@ -236,8 +236,8 @@ fn a_hole_is_reported_until_the_log_is_truncated_there() {
 
 /// Starts a manager on the disk and returns whether it reports data loss. The report must come before any file is
 /// changed, so that the broker leaves the ISR first.
-fn has_lost(disk: &SimDisk, boot_id: &str) -> bool {
-    let told_at = Arc::new(AtomicUsize::new(usize::MAX));
+fn reports_loss(disk: &SimDisk, boot_id: &str) -> bool {
+    let reported_at = Arc::new(AtomicUsize::new(usize::MAX));
     let sizes = |disk: &SimDisk| -> usize {
         let entries = disk.read_dir(&partition_dir()).unwrap_or_default();
         entries.iter().map(|entry| usize::try_from(entry.len_bytes).unwrap()).sum()
@@ -252,12 +252,15 @@ fn has_lost(disk: &SimDisk, boot_id: &str) -> bool {
     )
     .unwrap();
     let before = sizes(disk);
-    let (slot, seen) = (Arc::clone(&told_at), disk.clone());
+    let (slot, seen) = (Arc::clone(&reported_at), disk.clone());
     starting.set_loss_listener(Box::new(move || slot.store(sizes(&seen), Ordering::SeqCst)));
     let manager = starting.finish(now_at(30_000));
-    let told_at = told_at.load(Ordering::SeqCst);
-    assert_eq!(manager.has_lost_records(), told_at != usize::MAX);
-    assert!(told_at == usize::MAX || told_at == before, "reported when {told_at} of {before} bytes were left");
+    let reported_at = reported_at.load(Ordering::SeqCst);
+    assert_eq!(manager.has_lost_records(), reported_at != usize::MAX);
+    assert!(
+        reported_at == usize::MAX || reported_at == before,
+        "reported when {reported_at} of {before} bytes were left"
+    );
     manager.has_lost_records()
 }
 
@@ -267,21 +270,21 @@ fn kip_966_startup_reports_whether_records_were_lost() {
         let check = |expected: bool, what: &str, damage: &dyn Fn(&SimDisk)| {
             let (disk, _) = written(clean);
             damage(&disk);
-            assert_eq!(has_lost(&disk, "boot-1"), expected, "{what}, clean {clean}");
+            assert_eq!(reports_loss(&disk, "boot-1"), expected, "{what}, clean {clean}");
         };
         let last = |disk: &SimDisk| -> PathBuf {
             let entries = disk.read_dir(&partition_dir()).unwrap();
             let held = entries.iter().filter(|entry| entry.len_bytes > 0).map(|entry| file(&entry.name));
             held.filter(|path| path.extension().is_some_and(|extension| extension == "log")).max().unwrap()
         };
-        let cut = |disk: &SimDisk, path: &PathBuf, by: u64| {
+        let shorten = |disk: &SimDisk, path: &PathBuf, by: u64| {
             let open = disk.open(path, OpenMode::ReadWrite).unwrap();
             open.truncate(open.len_bytes().unwrap() - by).unwrap();
         };
         check(false, "nothing", &|_| ());
         check(false, "an index", &|disk| disk.remove_file(&segment(0, "index")).unwrap());
-        check(clean, "a torn tail", &|disk| cut(disk, &last(disk), 5));
-        check(true, "a short segment", &|disk| cut(disk, &segment(0, "log"), 5));
+        check(clean, "a torn tail", &|disk| shorten(disk, &last(disk), 5));
+        check(true, "a short segment", &|disk| shorten(disk, &segment(0, "log"), 5));
         // A segment created since the checkpoint can be lost without a trace.
         check(clean, "the last segment", &|disk| disk.remove_file(&last(disk)).unwrap());
         check(true, "the directory", &|disk| {
@@ -449,10 +452,10 @@ fn a_failed_sync_is_never_reported_as_a_success() {
     let log = node.log();
     append(&log, batch(BASE_MS, &[b"a"])).unwrap();
     node.disk.inject(FaultRule::once(Operation::Sync, ".log", Fault::Io));
-    let told = Arc::new(AtomicUsize::new(0));
-    let told_count = Arc::clone(&told);
+    let calls = Arc::new(AtomicUsize::new(0));
+    let listener_calls = Arc::clone(&calls);
     node.manager.set_offline_listener(Box::new(move || {
-        told_count.fetch_add(1, Ordering::Relaxed);
+        listener_calls.fetch_add(1, Ordering::Relaxed);
     }));
     let failures = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&failures);
@@ -470,7 +473,7 @@ fn a_failed_sync_is_never_reported_as_a_success() {
     assert!(log.sync().is_err(), "LOG-3: a second sync would succeed without writing the data");
     assert!(append(&log, batch(BASE_MS, &[b"b"])).is_err());
     assert!(node.manager.shutdown(now_at(0)).is_err());
-    assert_eq!(told.load(Ordering::Relaxed), 1, "the listener is called once");
+    assert_eq!(calls.load(Ordering::Relaxed), 1, "the listener is called once");
 }
 
 /// After a failed sync the kernel marks the unwritten pages clean. The next process can read all the data, but its
@@ -497,8 +500,8 @@ fn data_of_a_failed_sync_is_rewritten_by_the_next_process() {
             // The next process trusts the recovery point in this checkpoint.
             node.manager.maintain(now_at(10_000));
         }
-        let mark = dir().join(".chronik_sync_failed");
-        assert!(!node.disk.exists(&mark).unwrap(), "{failing}: the marker is removed after the rewrite");
+        let marker = dir().join(".chronik_sync_failed");
+        assert!(!node.disk.exists(&marker).unwrap(), "{failing}: the marker is removed after the rewrite");
         let node = node.restart(Crash::PowerLoss { seed }, "boot-2");
         let other = node.manager.get_or_create(&partition(), TopicId(7), Arc::clone(&node.config));
         assert!(other.is_err(), "{failing}, power loss {seed}: the topic id survived");

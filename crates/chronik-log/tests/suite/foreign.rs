@@ -46,7 +46,7 @@ fn batches_at(offsets: &[i64]) -> Vec<u8> {
 fn old_format_records_are_never_truncated() {
     for (magic, message) in OLD_MESSAGES.iter().enumerate() {
         let message = from_hex(message);
-        for is_kafkas in [false, true] {
+        for is_written_by_kafka in [false, true] {
             // The old message comes before v2 batches in the same segment, after them, or alone.
             for (before, after) in [(&[][..], &[1, 2][..]), (&[0, 1], &[]), (&[], &[])] {
                 let disk = SimDisk::new();
@@ -58,17 +58,17 @@ fn old_format_records_are_never_truncated() {
                 );
                 write(&disk, &segment(0, "index"), &[0; 8]);
                 write(&disk, &file("00000000000000000000.log.deleted"), b"old");
-                if is_kafkas {
+                if is_written_by_kafka {
                     write(&disk, &dir().join("meta.properties"), b"version=1\nnode.id=1\n");
                 }
                 let found = contents(&disk, &partition_dir());
                 let node = Node::on(disk, LogConfig::default(), "boot-1");
                 let opened =
                     node.manager.get_or_create(&partition(), TOPIC_ID, node.config.clone()).map(|_| ());
-                let Err(LogError::OldFormat { position: at, magic: told, .. }) = opened else {
+                let Err(LogError::OldFormat { position: at, magic: found_magic, .. }) = opened else {
                     panic!("{magic}: {opened:?}")
                 };
-                assert_eq!((at, usize::try_from(told).unwrap()), (position, magic));
+                assert_eq!((at, usize::try_from(found_magic).unwrap()), (position, magic));
                 let log = segment(0, "log");
                 assert_eq!(node.disk.read_file(&log).unwrap(), found["00000000000000000000.log"]);
                 if before.is_empty() {
@@ -98,14 +98,14 @@ fn a_corrupt_batch_is_not_mistaken_for_an_old_format() {
 #[test]
 fn gaps_between_batches_are_accepted_if_the_log_may_be_compacted() {
     let offsets = [0, 5, 9];
-    let check = |is_kafkas: bool, is_topic_unknown: bool, expected_end: i64| {
+    let check = |is_written_by_kafka: bool, is_topic_unknown: bool, expected_end: i64| {
         let disk = SimDisk::new();
         write(&disk, &segment(0, "log"), &batches_at(&offsets));
-        if is_kafkas {
+        if is_written_by_kafka {
             write(&disk, &dir().join("meta.properties"), b"version=1\nnode.id=1\n");
         }
         let node = Node::on(disk, LogConfig { is_topic_unknown, ..LogConfig::default() }, "boot-1");
-        let what = format!("Kafka's {is_kafkas}, unknown {is_topic_unknown}");
+        let what = format!("Kafka's {is_written_by_kafka}, unknown {is_topic_unknown}");
         assert_eq!(node.log().log_end_offset(), Offset(expected_end), "{what}");
         if expected_end == 10 {
             let found: Vec<i64> =

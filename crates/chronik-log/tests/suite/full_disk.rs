@@ -26,7 +26,7 @@ fn other() -> TopicPartition {
 }
 
 /// A node with one log that cannot be recovered because the disk is full, and another log with 40 records.
-fn with_one_that_waits() -> Node {
+fn with_log_waiting_for_space() -> Node {
     let node = Node::new(LogConfig { retention_ms: None, ..config() });
     let waiting = node.log();
     append(&waiting, batch(BASE_MS, &[b"waits"])).unwrap();
@@ -50,26 +50,23 @@ fn full(disk: &SimDisk) {
     disk.set_capacity_bytes(Some(disk.used_bytes()));
 }
 
-fn little_room(disk: &SimDisk) {
+fn free_some_space(disk: &SimDisk) {
     disk.set_capacity_bytes(Some(disk.used_bytes() + LITTLE_BYTES));
 }
 
 /// A log's deletion must be journaled before another log with its name exists.
 #[test]
 fn a_deletion_on_a_full_disk_is_journaled_before_the_name_is_reused() {
-    for is_remade in [true, false] {
-        let node = with_one_that_waits();
+    for is_recreated in [true, false] {
+        let node = with_log_waiting_for_space();
         assert!(node.manager.delete(now_at(20_000), &other()).unwrap());
-        let remade = TopicId(10);
-        let open = || node.manager.get_or_create(&other(), remade, Arc::clone(&node.config));
-        if is_remade {
-            assert!(
-                matches!(open(), Err(LogError::DiskFull { .. })),
-                "the deletion is not journaled yet"
-            );
+        let recreated = TopicId(10);
+        let open = || node.manager.get_or_create(&other(), recreated, Arc::clone(&node.config));
+        if is_recreated {
+            assert!(matches!(open(), Err(LogError::DiskFull { .. })), "the deletion is not journaled yet");
         }
-        little_room(&node.disk);
-        if is_remade {
+        free_some_space(&node.disk);
+        if is_recreated {
             append(&open().unwrap(), batch(BASE_MS, &[b"new"])).unwrap();
         } else {
             node.manager.maintain(now_at(30_000));
@@ -77,24 +74,24 @@ fn a_deletion_on_a_full_disk_is_journaled_before_the_name_is_reused() {
         assert!(node.manager.waits_for_room(), "so that there is no checkpoint");
         let node = node.restart(Crash::Process, "boot-1");
         let log = node.manager.get(&other());
-        assert_eq!(log.as_ref().map(|log| log.topic_id()), is_remade.then_some(remade));
+        assert_eq!(log.as_ref().map(|log| log.topic_id()), is_recreated.then_some(recreated));
         if let Some(log) = log {
             assert_eq!(log.log_end_offset(), Offset(1));
         }
         node.disk.set_capacity_bytes(None);
         node.manager.maintain(now_at(60_000));
-        assert!(!node.manager.waits_for_room() && !node.manager.has_lost_records(), "{is_remade}");
+        assert!(!node.manager.waits_for_room() && !node.manager.has_lost_records(), "{is_recreated}");
     }
 }
 
 /// A full disk does not block `DeleteRecords`. The journal entry is written once there is space.
 #[test]
 fn records_deleted_on_a_full_disk_do_not_reappear() {
-    let node = with_one_that_waits();
+    let node = with_log_waiting_for_space();
     let log = node.manager.get(&other()).unwrap();
     log.set_high_watermark(log.log_end_offset());
     assert_eq!(log.delete_records(Offset(30)).unwrap(), Offset(30));
-    little_room(&node.disk);
+    free_some_space(&node.disk);
     node.manager.maintain(now_at(20_000));
     assert!(node.manager.waits_for_room(), "so that there is no checkpoint");
     drop(log);
@@ -105,7 +102,7 @@ fn records_deleted_on_a_full_disk_do_not_reappear() {
 /// Retention frees space on a full disk. After a crash, the deleted segments must not count as lost.
 #[test]
 fn segments_deleted_by_retention_on_a_full_disk_are_not_reported_as_lost() {
-    let node = with_one_that_waits();
+    let node = with_log_waiting_for_space();
     let log = node.manager.get(&other()).unwrap();
     log.set_high_watermark(log.log_end_offset());
     // Retention runs every five minutes, and files are removed a minute later.
@@ -150,9 +147,9 @@ fn truncation_on_a_full_disk_discards_the_epoch_and_the_producer_state() {
         }
         node.disk.inject(FaultRule::always(Operation::Write, EPOCHS, Fault::NoSpace));
         assert!(log.truncate_to(now_at(1), Offset(1)).unwrap(), "{what}");
-        let told =
+        let state =
             (log.log_end_offset(), log.latest_epoch(), log.knows_producer(ProducerId(5), ProducerEpoch(0)));
-        assert_eq!(told, (Offset(1), Some(LeaderEpoch(1)), true), "{what}");
+        assert_eq!(state, (Offset(1), Some(LeaderEpoch(1)), true), "{what}");
         assert!(!log.truncate_to(now_at(1), Offset(1)).unwrap(), "{what}");
         let again = || append_in(&log, epoch, idempotent(5, 0, 1, &[b"b"]));
         assert!(again().is_err(), "{what}: an epoch is in its file before a record of it is in the log");
@@ -200,9 +197,9 @@ fn a_truncation_that_fails_on_a_read_error_changes_nothing() {
     for skip_count in 0..20 {
         let (node, log) = two_epochs();
         node.disk.inject(FaultRule::once(Operation::Read, ".log", Fault::Io).after(skip_count));
-        let cut = log.truncate_to(now_at(1), Offset(1));
+        let truncated = log.truncate_to(now_at(1), Offset(1));
         node.disk.clear_faults();
-        if cut.is_err() {
+        if truncated.is_err() {
             stopped_count += 1;
             if log.check_usable().is_err() {
                 continue;
@@ -282,8 +279,8 @@ fn a_deferred_deletion_in_an_offline_directory_does_not_block_the_name() {
     assert_eq!(manager.offline_dirs().len(), 1);
     let journal = of_first.join("chronik-journal").to_str().unwrap().to_owned();
     disk.inject(FaultRule::always(Operation::Write, journal, Fault::Io));
-    let remade = open(&other(), TopicId(10)).unwrap();
-    assert_ne!(remade.log_dir(), of_first);
+    let recreated = open(&other(), TopicId(10)).unwrap();
+    assert_ne!(recreated.log_dir(), of_first);
 }
 
 #[test]
@@ -312,16 +309,19 @@ fn a_full_disk_rejects_appends_until_space_is_available() {
 
 #[test]
 fn the_log_survives_the_disk_filling_up_at_any_point() {
-    for room in (0..3000).step_by(37) {
+    for free_bytes in (0..3000).step_by(37) {
         let node = Node::new(small_segments());
         let log = node.log();
-        node.disk.set_capacity_bytes(Some(node.disk.used_bytes() + room));
+        node.disk.set_capacity_bytes(Some(node.disk.used_bytes() + free_bytes));
         let mut acknowledged = 0;
         for at in 0..20 {
             match append(&log, batch(BASE_MS, &[format!("value {at}").as_bytes()])) {
                 Ok(_) => acknowledged += 1,
                 Err(error) => {
-                    assert!(matches!(error, AppendError::Log(LogError::DiskFull { .. })), "{room}: {error}");
+                    assert!(
+                        matches!(error, AppendError::Log(LogError::DiskFull { .. })),
+                        "{free_bytes}: {error}"
+                    );
                     node.manager.maintain(now_at(10_000));
                     break;
                 }
@@ -339,7 +339,7 @@ fn the_log_survives_the_disk_filling_up_at_any_point() {
         node.manager.maintain(now_at(200_000));
         drop(log);
         let node = node.restart(Crash::Process, "boot-1");
-        assert_eq!(node.log().log_end_offset().get(), appended.first_offset.get() + 1, "{room}");
+        assert_eq!(node.log().log_end_offset().get(), appended.first_offset.get() + 1, "{free_bytes}");
     }
 }
 
@@ -361,9 +361,9 @@ fn an_empty_segment_after_a_gap_is_replaced_for_lower_offsets() {
     copy(log.log_end_offset().get(), &value[..60]).unwrap();
     let (end, count) = (log.log_end_offset(), log.segment_count());
     // The gap must overflow the relative offsets. After a smaller gap, the segment would start where the last one ends.
-    let behind = end.get() + i64::from(i32::MAX) + 2;
-    node.disk.inject(FaultRule::once(Operation::Write, format!("{behind:020}.log"), Fault::NoSpace));
-    copy(behind, &value).unwrap_err();
+    let after_gap = end.get() + i64::from(i32::MAX) + 2;
+    node.disk.inject(FaultRule::once(Operation::Write, format!("{after_gap:020}.log"), Fault::NoSpace));
+    copy(after_gap, &value).unwrap_err();
     assert_eq!((log.log_end_offset(), log.segment_count()), (end, count + 1));
     // The replica becomes the leader.
     log.begin_epoch(LeaderEpoch(1)).unwrap();
@@ -376,5 +376,5 @@ fn an_empty_segment_after_a_gap_is_replaced_for_lower_offsets() {
     let node = node.restart(Crash::Process, "boot-1");
     assert_eq!((node.log().log_end_offset(), node.log().hole()), (end, None));
     assert!(!node.manager.has_lost_records());
-    assert!(!bases(&node.disk).contains(&behind), "{:?}", bases(&node.disk));
+    assert!(!bases(&node.disk).contains(&after_gap), "{:?}", bases(&node.disk));
 }

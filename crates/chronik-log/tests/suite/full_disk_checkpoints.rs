@@ -52,8 +52,8 @@ fn truncation_works_after_the_disk_was_full_for_a_long_time() {
             node.manager.maintain(now_at(100_000 + pass * 5_000));
         }
         fill(&log, &mut sequence);
-        let cut = log.truncate_to(now_at(10_000_000), Offset(log.log_end_offset().get() - 1));
-        assert!(cut.is_ok(), "after {checkpoint_count} checkpoints: {cut:?}");
+        let truncated = log.truncate_to(now_at(10_000_000), Offset(log.log_end_offset().get() - 1));
+        assert!(truncated.is_ok(), "after {checkpoint_count} checkpoints: {truncated:?}");
         drop(log);
         let node = node.restart(Crash::PowerLoss { seed: checkpoint_count }, "boot-2");
         assert!(node.manager.failed().is_empty());

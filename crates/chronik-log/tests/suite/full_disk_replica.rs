@@ -31,8 +31,8 @@ fn a_checkpointed_empty_epoch_does_not_invalidate_records_of_an_earlier_epoch() 
             let boot = if crash == Crash::Process { "boot-1" } else { "boot-2" };
             let node = node.restart(crash, boot);
             let log = node.log();
-            let told = (log.log_end_offset(), log.latest_epoch(), node.manager.has_lost_records());
-            assert_eq!(told, (Offset(2), Some(LeaderEpoch(2)), false), "{is_full} {crash:?}");
+            let outcome = (log.log_end_offset(), log.latest_epoch(), node.manager.has_lost_records());
+            assert_eq!(outcome, (Offset(2), Some(LeaderEpoch(2)), false), "{is_full} {crash:?}");
             let file = node.disk.read_file(&file("leader-epoch-checkpoint")).unwrap();
             assert_eq!(file, b"0\n2\n1 0\n2 1\n", "{is_full} {crash:?}");
         }
@@ -55,10 +55,14 @@ fn batches_appended_before_a_disk_full_error_are_synced_if_flush_messages_is_set
     let first = stamped(1, 1);
     node.disk.set_capacity_bytes(Some(node.disk.used_bytes() + first.len() as u64));
     let records = [first, stamped(2, 2)].concat().into();
-    let told = log.append_as_follower(now_at(1), records, LeaderEpoch(2));
-    assert!(told.is_err(), "the leader epoch file does not fit");
+    let outcome = log.append_as_follower(now_at(1), records, LeaderEpoch(2));
+    assert!(outcome.is_err(), "the leader epoch file does not fit");
     node.manager.flush_queue().sync_batch();
-    assert_eq!(log.recovery_point(), log.log_end_offset(), "the next fetch acknowledges only durable records");
+    assert_eq!(
+        log.recovery_point(),
+        log.log_end_offset(),
+        "the next fetch acknowledges only durable records"
+    );
 }
 
 /// Replicas whose disks fill up at different points have different log end offsets, so some must truncate to match the
@@ -75,7 +79,7 @@ fn truncation_works_on_a_full_disk() {
 
 /// Truncates a log back into epoch 1, writes a checkpoint, restarts, and appends as a follower. With `is_full`, the
 /// leader epoch file cannot be written before the restart.
-fn cut_before_a_checkpoint(is_full: bool) -> Node {
+fn truncated_before_checkpoint(is_full: bool) -> Node {
     let node = Node::new(LogConfig::default());
     let log = node.log();
     append_in(&log, 1, batch(BASE_MS, &[b"a"])).unwrap();
@@ -96,7 +100,7 @@ fn cut_before_a_checkpoint(is_full: bool) -> Node {
 /// Kafka reads the file after a shutdown, and so does a recovery without a checkpoint.
 #[test]
 fn an_epoch_file_that_was_stale_at_a_checkpoint_is_rewritten_after_a_restart() {
-    let node = cut_before_a_checkpoint(true);
+    let node = truncated_before_checkpoint(true);
     node.manager.shutdown(now_at(3)).unwrap();
     assert_eq!(node.disk.read_file(&file("leader-epoch-checkpoint")).unwrap(), b"0\n1\n1 0\n");
 }
@@ -128,18 +132,18 @@ fn deferred_epoch_files_are_not_retried_for_every_log_at_every_checkpoint() {
 #[test]
 fn an_epoch_file_that_was_stale_at_a_checkpoint_loses_no_records() {
     for is_full in [false, true] {
-        goes_on_without_a_checkpoint(is_full);
+        check_recovery_without_checkpoint(is_full);
     }
 }
 
-fn goes_on_without_a_checkpoint(is_full: bool) {
-    let node = cut_before_a_checkpoint(is_full);
+fn check_recovery_without_checkpoint(is_full: bool) {
+    let node = truncated_before_checkpoint(is_full);
     let log = node.log();
     log.sync().unwrap();
     node.manager.maintain(now_at(100_000));
     drop(log);
     node.disk.remove_file(&dir().join("chronik-checkpoint")).unwrap();
     let node = node.restart(Crash::Process, "boot-1");
-    let told = (node.log().log_end_offset(), node.manager.has_lost_records());
-    assert_eq!(told, (Offset(2), false), "{is_full}");
+    let outcome = (node.log().log_end_offset(), node.manager.has_lost_records());
+    assert_eq!(outcome, (Offset(2), false), "{is_full}");
 }

@@ -25,7 +25,7 @@ const EPOCHS: &str = "leader-epoch-checkpoint";
 
 /// Returns a synced, checkpointed log of several segments in epoch 3, and its end offset. Its epoch 4 was truncated
 /// after the checkpoint, which rewrote the leader epoch file.
-fn cut_since_the_checkpoint() -> (Node, i64) {
+fn truncated_since_checkpoint() -> (Node, i64) {
     let node = Node::new(small_segments());
     let log = node.log();
     while log.segment_count() < 4 {
@@ -43,13 +43,13 @@ fn cut_since_the_checkpoint() -> (Node, i64) {
 }
 
 /// Verifies that the log has all records from 0 to `end`, before and after retention runs.
-fn check_whole(node: &Node, end: i64, what: &str) {
-    for life in ["before", "after"] {
+fn check_complete(node: &Node, end: i64, what: &str) {
+    for phase in ["before", "after"] {
         let log = node.log();
         let range = (log.log_start_offset(), log.log_end_offset(), log.hole());
-        assert_eq!(range, (Offset(0), Offset(end), None), "{what}, {life} retention");
+        assert_eq!(range, (Offset(0), Offset(end), None), "{what}, {phase} retention");
         let found = all_records(&log, 0, 500).into_iter().map(|(offset, _)| offset);
-        assert!(found.eq(0..end), "{what}, {life} retention");
+        assert!(found.eq(0..end), "{what}, {phase} retention");
         log.set_high_watermark(Offset(end));
         node.manager.maintain(now_at(RETENTION_MS));
     }
@@ -61,7 +61,7 @@ fn check_whole(node: &Node, end: i64, what: &str) {
 fn a_checkpointed_empty_epoch_causes_no_loss_of_records() {
     let crashes = (0..50).map(|seed| Crash::PowerLoss { seed });
     for crash in crashes.chain([Crash::Process]) {
-        for is_cut in [false, true] {
+        for is_truncated in [false, true] {
             let node = Node::new(LogConfig::default());
             let log = node.log();
             let follow_up_to = |end: i64| {
@@ -74,17 +74,17 @@ fn a_checkpointed_empty_epoch_causes_no_loss_of_records() {
             log.sync().unwrap();
             log.begin_epoch(LeaderEpoch(1)).unwrap();
             node.manager.maintain(now_at(60_000));
-            if is_cut {
+            if is_truncated {
                 assert!(!log.truncate_to(now_at(61_000), Offset(10)).unwrap());
             }
             follow_up_to(20);
             log.sync().unwrap();
-            let what = format!("{crash:?}, truncated: {is_cut}");
+            let what = format!("{crash:?}, truncated: {is_truncated}");
             drop(log);
             let boot_id = if matches!(crash, Crash::Process) { "boot-1" } else { "boot-2" };
             let node = node.restart(crash, boot_id);
             assert!(!node.manager.has_lost_records(), "{what}");
-            check_whole(&node, 20, &what);
+            check_complete(&node, 20, &what);
         }
     }
 }
@@ -104,7 +104,7 @@ fn records_before_a_truncation_survive_any_state_of_the_epoch_file() {
     for (what, contents) in damages {
         for is_killed_before in [false, true] {
             let what = format!("{what}, killed before {is_killed_before}");
-            let (mut node, end) = cut_since_the_checkpoint();
+            let (mut node, end) = truncated_since_checkpoint();
             match contents {
                 Some(contents) => node.disk.replace_file(&file(EPOCHS), contents).unwrap(),
                 None => node.disk.remove_file(&file(EPOCHS)).unwrap(),
@@ -116,7 +116,7 @@ fn records_before_a_truncation_survive_any_state_of_the_epoch_file() {
                 node.manager.maintain(now_at(20_000));
             }
             let node = node.restart(Crash::PowerLoss { seed: 1 }, "boot-2");
-            check_whole(&node, end, &what);
+            check_complete(&node, end, &what);
             let log = node.log();
             assert_eq!(log.epoch_before(Offset(1)), Some(LeaderEpoch(3)), "{what}");
             assert_eq!(log.end_offset_for_epoch(LeaderEpoch(3)).unwrap().end_offset, Offset(end), "{what}");
@@ -155,7 +155,7 @@ fn missing_leading_epochs_are_read_from_the_batches() {
         }
         for boot in ["boot-1", "boot-2"] {
             let node = Node::on(disk.clone(), small_segments(), boot);
-            check_whole(&node, 40, &format!("{is_in_checkpoint}, {boot}"));
+            check_complete(&node, 40, &format!("{is_in_checkpoint}, {boot}"));
             for (epoch, end) in [(0, 15), (1, 15), (2, 30), (3, 40)] {
                 let found = node.log().end_offset_for_epoch(LeaderEpoch(epoch)).unwrap();
                 assert_eq!(found.end_offset, Offset(end), "{is_in_checkpoint}, {boot}, epoch {epoch}");
@@ -177,7 +177,10 @@ fn with_epochs(checkpoint: &[u8], from: &[(i32, i64)], to: &[(i32, i64)]) -> Vec
         bytes
     };
     let (from, to) = (encode(from), encode(to));
-    let at = checkpoint.windows(from.len()).position(|window| window == from).expect("the checkpoint has these epochs");
+    let at = checkpoint
+        .windows(from.len())
+        .position(|window| window == from)
+        .expect("the checkpoint has these epochs");
     let mut changed = [&checkpoint[..at], &to, &checkpoint[at + from.len()..checkpoint.len() - 4]].concat();
     changed.extend(crc32c::crc32c(&changed).to_be_bytes());
     changed
@@ -203,7 +206,7 @@ fn offsets_of(log: &Log, from: i64) -> Vec<i64> {
 }
 
 /// Simulates kernel writeback: all data becomes durable without the log knowing.
-fn written_by_the_system(disk: &SimDisk) {
+fn simulate_writeback(disk: &SimDisk) {
     for entry in disk.read_dir(&partition_dir()).unwrap() {
         disk.open(&file(&entry.name), OpenMode::ReadWrite).unwrap().sync_data().unwrap();
     }
@@ -236,7 +239,7 @@ fn a_replica_of_a_compacted_log_keeps_its_start_after_a_power_loss() {
                     log.sync().unwrap();
                 }
                 node.manager.maintain(now_at(10_000));
-                written_by_the_system(&node.disk);
+                simulate_writeback(&node.disk);
                 drop(log);
                 let disk = node.disk.clone();
                 drop(node);
@@ -271,7 +274,7 @@ fn a_gap_at_the_log_start_is_not_a_hole_after_a_power_loss() {
         for offset in start + 7..start + 37 {
             follow(&log, offset);
         }
-        written_by_the_system(&node.disk);
+        simulate_writeback(&node.disk);
         drop(log);
         let node = node.restart(Crash::PowerLoss { seed: 1 }, "boot-2");
         let log = node.log();
@@ -310,19 +313,19 @@ fn synced_batches_with_gaps_survive_a_power_loss() {
 /// power loss.
 #[test]
 fn a_compacted_log_without_a_checkpoint_reports_a_gap_between_segments_as_a_hole() {
-    for is_damaged in [false, true] {
+    for is_corrupt in [false, true] {
         let node = Node::new(LogConfig { cleanup_policy: CleanupPolicy::COMPACT, ..small_segments() });
         let log = node.log();
         for offset in 0..37 {
             follow(&log, offset);
         }
-        written_by_the_system(&node.disk);
+        simulate_writeback(&node.disk);
         let closed = bases(&node.disk)[1];
         let path = segment(closed, "log");
         let bytes = node.disk.read_file(&path).unwrap();
         let batches: Vec<_> = BatchIter::new(&bytes).map(Result::unwrap).collect();
         let last = batches.last().unwrap();
-        if is_damaged {
+        if is_corrupt {
             let file = node.disk.open(&path, OpenMode::ReadWrite).unwrap();
             file.truncate((bytes.len() - last.bytes.len()) as u64).unwrap();
             file.sync_data().unwrap();
@@ -331,7 +334,7 @@ fn a_compacted_log_without_a_checkpoint_reports_a_gap_between_segments_as_a_hole
         let node = node.restart(Crash::PowerLoss { seed: 1 }, "boot-2");
         let log = node.log();
         assert_eq!(log.log_end_offset(), Offset(37));
-        assert_eq!(log.hole(), is_damaged.then_some(last.header.base_offset));
+        assert_eq!(log.hole(), is_corrupt.then_some(last.header.base_offset));
     }
 }
 
@@ -344,11 +347,11 @@ fn a_compacted_log_without_a_checkpoint_ends_after_its_last_record() {
     for offset in 0..37 {
         follow(&log, offset);
     }
-    written_by_the_system(&node.disk);
+    simulate_writeback(&node.disk);
     let [.., closed, last] = bases(&node.disk)[..] else { panic!("the log has several segments") };
     let bytes = node.disk.read_file(&segment(closed, "log")).unwrap();
-    let cut = BatchIter::new(&bytes).map(Result::unwrap).last().unwrap();
-    for (base_offset, len) in [(closed, bytes.len() - cut.bytes.len()), (last, 0)] {
+    let lost_tail = BatchIter::new(&bytes).map(Result::unwrap).last().unwrap();
+    for (base_offset, len) in [(closed, bytes.len() - lost_tail.bytes.len()), (last, 0)] {
         let file = node.disk.open(&segment(base_offset, "log"), OpenMode::ReadWrite).unwrap();
         file.truncate(len as u64).unwrap();
         file.sync_data().unwrap();
@@ -358,7 +361,7 @@ fn a_compacted_log_without_a_checkpoint_ends_after_its_last_record() {
     let log = node.log();
     log.forget_hole().unwrap();
     log.begin_epoch(LeaderEpoch(1)).unwrap();
-    assert_eq!(log.log_end_offset(), cut.header.base_offset, "the log ends after its last record");
+    assert_eq!(log.log_end_offset(), lost_tail.header.base_offset, "the log ends after its last record");
 }
 
 /// On a full disk, the new log start offset may not be journaled. The `.deleted` files are then the only evidence, and
@@ -407,16 +410,16 @@ fn segments_deleted_on_a_full_disk_are_never_reported_as_lost() {
             check(&node, start, &format!("after a failure and {kill_count} kills"));
         }
     }
-    for has_room in [false, true] {
+    for has_space in [false, true] {
         let (disk, start) = deleted_on_a_full_disk();
-        if has_room {
+        if has_space {
             disk.set_capacity_bytes(None);
         }
         let before = disk.used_bytes();
         let mut node = Node::on(disk, small_segments(), "boot-1");
         assert!(node.disk.used_bytes() < before, "the deleted segments' space is freed");
         for kill in 0..3 {
-            check(&node, start, &format!("space {has_room}, kill {kill}"));
+            check(&node, start, &format!("space {has_space}, kill {kill}"));
             node = node.restart(Crash::Process, "boot-1");
         }
         node.disk.set_capacity_bytes(None);
@@ -530,7 +533,7 @@ fn a_log_with_a_missing_start_also_reports_later_holes() {
         lose(&node.disk, bases[0]);
         lose_second(&node.disk, bases[2]);
         lose(&node.disk, bases[4]);
-        written_by_the_system(&node.disk);
+        simulate_writeback(&node.disk);
         let mut node = node.restart(Crash::PowerLoss { seed: 1 }, "boot-2");
         let (second, third) = (Offset(bases[2]), Offset(bases[4]));
         for boot in ["boot-2", "boot-3"] {
@@ -570,7 +573,7 @@ fn a_log_truncated_to_its_start_keeps_the_hole_before_it() {
     for lost in [bases[0], bases[2]] {
         node.disk.remove_file(&segment(lost, "log")).unwrap();
     }
-    written_by_the_system(&node.disk);
+    simulate_writeback(&node.disk);
     let node = node.restart(Crash::PowerLoss { seed: 1 }, "boot-2");
     let log = node.log();
     let hole = Offset(bases[2]);
@@ -615,7 +618,7 @@ fn the_hole_file_is_read_in_the_old_format_and_assumed_worst_case_if_corrupt() {
 
 /// Ways to corrupt the segment that contains the log start offset, which is after the fourth batch.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Damage {
+enum SegmentFault {
     /// The file ends after the fourth batch.
     EndsAtBatch,
     /// The file ends within the fifth batch.
@@ -626,8 +629,8 @@ enum Damage {
     Empty,
 }
 
-impl Damage {
-    fn strike(self, disk: &SimDisk, base: i64) {
+impl SegmentFault {
+    fn inject(self, disk: &SimDisk, base: i64) {
         let path = segment(base, "log");
         let header = disk.read_file(&path).unwrap()[8..12].try_into().unwrap();
         let fourth_end = 4 * (12 + u64::from(u32::from_be_bytes(header)));
@@ -651,14 +654,14 @@ impl Damage {
 fn corruption_before_the_log_start_is_a_hole_at_the_log_start() {
     let power_loss = Crash::PowerLoss { seed: 1 };
     for (damage, crash, has_checkpoint) in [
-        (Damage::EndsAtBatch, Crash::Process, true),
-        (Damage::EndsAtBatch, power_loss, true),
-        (Damage::EndsInBatch, Crash::Process, true),
-        (Damage::EndsInBatch, power_loss, true),
-        (Damage::EndsInBatch, Crash::Process, false),
-        (Damage::Byte, Crash::Process, false),
-        (Damage::Empty, Crash::Process, true),
-        (Damage::Empty, power_loss, true),
+        (SegmentFault::EndsAtBatch, Crash::Process, true),
+        (SegmentFault::EndsAtBatch, power_loss, true),
+        (SegmentFault::EndsInBatch, Crash::Process, true),
+        (SegmentFault::EndsInBatch, power_loss, true),
+        (SegmentFault::EndsInBatch, Crash::Process, false),
+        (SegmentFault::Byte, Crash::Process, false),
+        (SegmentFault::Empty, Crash::Process, true),
+        (SegmentFault::Empty, power_loss, true),
     ] {
         let what = format!("{damage:?}, {crash:?}, checkpoint {has_checkpoint}");
         let node = Node::new(small_segments());
@@ -674,18 +677,18 @@ fn corruption_before_the_log_start_is_a_hole_at_the_log_start() {
         drop(log);
         let disk = node.disk.clone();
         drop(node);
-        damage.strike(&disk, 0);
+        damage.inject(&disk, 0);
         disk.crash(crash);
         let boot = if crash == Crash::Process { "boot-1" } else { "boot-2" };
         // A compacted log keeps the data after the corruption, regardless of the checkpoint.
         let config = LogConfig { cleanup_policy: CleanupPolicy::COMPACT, ..small_segments() };
         let node = Node::on(disk, config, boot);
         let log = node.log();
-        let start = if damage == Damage::Empty { next } else { 6 };
+        let start = if damage == SegmentFault::Empty { next } else { 6 };
         let range = (log.log_start_offset(), log.log_end_offset());
         assert_eq!(range, (Offset(start), Offset(60)), "{what}");
         assert_eq!(log.hole(), Some(Offset(6)), "{what}");
-        if damage != Damage::Empty {
+        if damage != SegmentFault::Empty {
             // A follower does this once its leader's log start offset shows that nothing is missing at the start.
             log.forget_late_beginning().unwrap();
             assert_eq!(log.hole_within(), Some(Offset(6)), "{what}");
@@ -699,7 +702,7 @@ fn corruption_before_the_log_start_is_a_hole_at_the_log_start() {
 /// Deleted records do not count as lost, even if they are corrupt.
 #[test]
 fn corruption_in_a_fully_deleted_segment_is_not_a_hole() {
-    for damage in [Damage::EndsAtBatch, Damage::EndsInBatch, Damage::Byte] {
+    for damage in [SegmentFault::EndsAtBatch, SegmentFault::EndsInBatch, SegmentFault::Byte] {
         let node = Node::new(small_segments());
         let log = node.log();
         append_up_to(&log, 60, 0);
@@ -709,7 +712,7 @@ fn corruption_in_a_fully_deleted_segment_is_not_a_hole() {
         drop(log);
         let disk = node.disk.clone();
         drop(node);
-        damage.strike(&disk, 0);
+        damage.inject(&disk, 0);
         disk.crash(Crash::Process);
         let config = LogConfig { cleanup_policy: CleanupPolicy::COMPACT, ..small_segments() };
         let node = Node::on(disk, config, "boot-1");
@@ -727,7 +730,7 @@ fn with_a_gap_and_a_start() -> (SimDisk, i64, i64) {
     node.log().set_high_watermark(Offset(60));
     node.log().sync().unwrap();
     node.manager.maintain(now_at(10_000));
-    let (gap, behind) = (bases(&node.disk)[1], bases(&node.disk)[2]);
+    let (gap, gap_end) = (bases(&node.disk)[1], bases(&node.disk)[2]);
     node.disk.crash(Crash::Process);
     let disk = node.disk.clone();
     drop(node);
@@ -746,7 +749,7 @@ fn with_a_gap_and_a_start() -> (SimDisk, i64, i64) {
     let disk = node.disk.clone();
     drop((log, node));
     disk.crash(Crash::Process);
-    (disk, gap, behind)
+    (disk, gap, gap_end)
 }
 
 /// A failed recovery is retried with the same prior state: by this process once there is space, or by the next one,
@@ -759,12 +762,11 @@ fn a_retried_recovery_gives_the_same_result_as_an_immediate_one() {
         (Fault::Io, false, false),
         (Fault::Io, false, true),
     ] {
-        for life_count in if retried_here { 1..=1 } else { 1..=2 } {
-            let what =
-                format!("{fault:?}, here {retried_here}, shut down {is_shut_down}, {life_count} runs");
-            let (disk, gap, behind) = with_a_gap_and_a_start();
+        for run_count in if retried_here { 1..=1 } else { 1..=2 } {
+            let what = format!("{fault:?}, here {retried_here}, shut down {is_shut_down}, {run_count} runs");
+            let (disk, gap, gap_end) = with_a_gap_and_a_start();
             let mut node = None;
-            for _ in 0..life_count {
+            for _ in 0..run_count {
                 let operation = if fault == Fault::Io { Operation::Open } else { Operation::Write };
                 let path = if fault == Fault::Io { ".log" } else { ".index" };
                 disk.inject(FaultRule::once(operation, path, fault));
@@ -795,7 +797,7 @@ fn a_retried_recovery_gives_the_same_result_as_an_immediate_one() {
             let log = node.log();
             let range = (log.log_start_offset(), log.log_end_offset(), log.hole());
             assert_eq!(range, (Offset(5), Offset(100), None), "{what}");
-            let expected: Vec<i64> = (5..gap).chain(behind..100).collect();
+            let expected: Vec<i64> = (5..gap).chain(gap_end..100).collect();
             assert_eq!(offsets_of(&log, 5), expected, "{what}");
         }
     }
@@ -818,7 +820,7 @@ fn a_log_that_failed_to_recover_after_a_power_loss_is_not_trusted_by_the_next_pr
         drop(log);
         let disk = node.disk.clone();
         drop(node);
-        written_by_the_system(&disk);
+        simulate_writeback(&disk);
         disk.crash(Crash::PowerLoss { seed: 1 });
         // Unsynced data is corrupt, but has the same length.
         let lost = bases.iter().copied().find(|&base| synced.get() < base).unwrap();
@@ -855,19 +857,19 @@ fn an_interrupted_recovery_keeps_the_hole_that_it_created() {
             let base = bases(&node.disk)[base_at];
             let disk = node.disk.clone();
             drop(node);
-            Damage::Byte.strike(&disk, base);
+            SegmentFault::Byte.inject(&disk, base);
             disk.crash(Crash::Process);
             disk.stop_after(stop);
             let source_config = Arc::new(config.clone());
             let as_disk: Arc<dyn Disk> = Arc::new(disk.clone());
             let first = open_manager(&as_disk, &dir(), options("boot-1"), &source_config, now_at(0));
-            let is_whole = first.is_ok_and(|manager| manager.failed().is_empty());
+            let is_complete = first.is_ok_and(|manager| manager.failed().is_empty());
             disk.crash(Crash::Process);
             let node = Node::on(disk, config.clone(), "boot-1");
             let log = node.log();
             let range = (log.hole(), log.log_end_offset());
             assert_eq!(range, (Some(Offset(base + 4)), Offset(60)), "{base}, stopped after {stop}");
-            if is_whole {
+            if is_complete {
                 break;
             }
             stop += 1;
@@ -923,8 +925,8 @@ fn a_segment_found_shorter_is_not_trusted_by_its_checkpointed_size() {
     node.disk.open(&segment(0, "log"), OpenMode::ReadWrite).unwrap().truncate(len_bytes / 2).unwrap();
     let node = node.restart(Crash::Process, "boot-1");
     let log = node.log();
-    let cut = log.log_end_offset().get();
-    assert!(node.manager.has_lost_records() && 0 < cut && cut < 20);
+    let lost_tail = log.log_end_offset().get();
+    assert!(node.manager.has_lost_records() && 0 < lost_tail && lost_tail < 20);
     // Use a different batch size, so that no batch starts at the checkpointed end of the segment.
     while log.log_end_offset().get() < 40 {
         let another = batch(BASE_MS, &[b"another value"]);
@@ -940,14 +942,14 @@ fn a_segment_found_shorter_is_not_trusted_by_its_checkpointed_size() {
 /// in between. Later appends are acknowledged and synced, and must survive the next kill.
 #[test]
 fn a_log_that_lost_its_only_segment_does_not_reuse_checkpointed_offsets() {
-    for (cut_offset, expected) in [(None, 12), (Some(16), 12), (Some(5), 5)] {
+    for (truncation_offset, expected) in [(None, 12), (Some(16), 12), (Some(5), 5)] {
         let node = Node::new(LogConfig::default());
         let log = node.log();
         append_up_to(&log, 12, 0);
         node.manager.maintain(now_at(100_000));
-        if let Some(cut_offset) = cut_offset {
+        if let Some(truncation_offset) = truncation_offset {
             append_up_to(&log, 20, 0);
-            log.truncate_to(now_at(100_001), Offset(cut_offset)).unwrap();
+            log.truncate_to(now_at(100_001), Offset(truncation_offset)).unwrap();
         }
         append_up_to(&log, 16, 0);
         drop(log);
@@ -957,12 +959,16 @@ fn a_log_that_lost_its_only_segment_does_not_reuse_checkpointed_offsets() {
         disk.remove_file(&segment(0, "log")).unwrap();
         let node = Node::on(disk, (*config).clone(), "boot-1");
         let log = node.log();
-        assert_eq!(log.log_end_offset(), Offset(expected), "truncated to {cut_offset:?}");
+        assert_eq!(log.log_end_offset(), Offset(expected), "truncated to {truncation_offset:?}");
         append_up_to(&log, 50, 0);
         log.sync().unwrap();
         drop(log);
         let node = node.restart(Crash::Process, "boot-1");
-        assert!(node.manager.failed().is_empty(), "truncated to {cut_offset:?}: {:?}", node.manager.failed());
-        assert_eq!(node.log().log_end_offset(), Offset(50), "truncated to {cut_offset:?}");
+        assert!(
+            node.manager.failed().is_empty(),
+            "truncated to {truncation_offset:?}: {:?}",
+            node.manager.failed()
+        );
+        assert_eq!(node.log().log_end_offset(), Offset(50), "truncated to {truncation_offset:?}");
     }
 }

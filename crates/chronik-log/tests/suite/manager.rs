@@ -227,7 +227,7 @@ fn a_deleted_partition_disappears_immediately_and_its_directory_later() {
 }
 
 /// The id of the recreated topic that replaces [`TOPIC_ID`].
-const ANEW: TopicId = TopicId(77);
+const RECREATED_ID: TopicId = TopicId(77);
 
 fn append_old(log: &Log) {
     for _ in 0..5 {
@@ -236,9 +236,9 @@ fn append_old(log: &Log) {
 }
 
 /// Deletes the partition and recreates it with one record.
-fn make_anew(node: &Node, now_ms: u64) -> Arc<Log> {
+fn recreate(node: &Node, now_ms: u64) -> Arc<Log> {
     assert!(node.manager.delete(now_at(now_ms), &partition()).unwrap());
-    let log = node.manager.get_or_create(&partition(), ANEW, Arc::clone(&node.config)).unwrap();
+    let log = node.manager.get_or_create(&partition(), RECREATED_ID, Arc::clone(&node.config)).unwrap();
     append(&log, batch(BASE_MS, &[b"new"])).unwrap();
     log
 }
@@ -254,10 +254,10 @@ fn a_recreated_topic_is_not_mistaken_for_its_predecessor_after_a_power_loss() {
         // This checkpoint survives a power loss.
         node.manager.maintain(now_at(5_000));
         drop(log);
-        make_anew(&node, 5_000).sync().unwrap();
+        recreate(&node, 5_000).sync().unwrap();
         let node = node.restart(Crash::PowerLoss { seed }, "boot-2");
         let log = node.manager.get(&partition()).unwrap();
-        assert_eq!((log.topic_id(), log.log_end_offset()), (ANEW, Offset(1)), "seed {seed}");
+        assert_eq!((log.topic_id(), log.log_end_offset()), (RECREATED_ID, Offset(1)), "seed {seed}");
         assert_eq!(records_of(&bytes_of(&read_from(&log, 0, 100))), [(0, b"new".to_vec())], "seed {seed}");
     }
 }
@@ -271,9 +271,9 @@ fn a_deleted_log_does_not_reappear_as_its_successor() {
         let log = node.log();
         append_old(&log);
         drop(log);
-        drop(make_anew(&node, 0));
+        drop(recreate(&node, 0));
         let node = node.restart(Crash::PowerLoss { seed }, "boot-2");
-        if let Ok(log) = node.manager.get_or_create(&partition(), ANEW, Arc::clone(&node.config)) {
+        if let Ok(log) = node.manager.get_or_create(&partition(), RECREATED_ID, Arc::clone(&node.config)) {
             let found = all_records(&log, 0, 1000);
             assert!(found.iter().all(|(_, value)| value == b"new"), "seed {seed}: {found:?}");
         }
@@ -307,10 +307,10 @@ fn a_clean_checkpoint_is_not_trusted_once_another_process_has_run() {
         append_old(&node.log());
         node.manager.shutdown(now_at(0)).unwrap();
         let node = node.restart(Crash::Process, "boot-1");
-        make_anew(&node, 0).sync().unwrap();
+        recreate(&node, 0).sync().unwrap();
         let node = node.restart(Crash::PowerLoss { seed }, "boot-2");
         let log = node.manager.get(&partition()).unwrap();
-        assert_eq!((log.topic_id(), log.log_end_offset()), (ANEW, Offset(1)), "seed {seed}");
+        assert_eq!((log.topic_id(), log.log_end_offset()), (RECREATED_ID, Offset(1)), "seed {seed}");
     }
 }
 
@@ -387,13 +387,13 @@ fn a_new_topic_id_is_synced_between_the_logs_of_one_sync_batch() {
     let [first, second, new] = [open("first", 11), open("second", 12), open("new", 13)];
     let queue = node.manager.flush_queue();
     queue.set_waker(Box::new(|| {}));
-    let (told, order) = std::sync::mpsc::channel();
-    let (identified, same) = (told.clone(), Arc::clone(&node));
-    let ask = move |_| {
-        same.manager.flush_queue().identify(&new, Box::new(move |_| identified.send("new").unwrap()));
+    let (sender, order) = std::sync::mpsc::channel();
+    let (new_sender, same) = (sender.clone(), Arc::clone(&node));
+    let request_topic_id_sync = move |_| {
+        same.manager.flush_queue().identify(&new, Box::new(move |_| new_sender.send("new").unwrap()));
     };
-    queue.request(&first, Offset(0), Some(Box::new(ask)));
-    queue.request(&second, Offset(0), Some(Box::new(move |_| told.send("second").unwrap())));
+    queue.request(&first, Offset(0), Some(Box::new(request_topic_id_sync)));
+    queue.request(&second, Offset(0), Some(Box::new(move |_| sender.send("second").unwrap())));
     queue.sync_batch();
     assert_eq!(order.try_iter().collect::<Vec<_>>(), ["new", "second"]);
 }
@@ -489,9 +489,9 @@ fn changes_that_kafka_made_override_an_older_chronik_checkpoint() {
         node.disk.replace_file(&dir().join(name), contents.as_bytes()).unwrap();
     }
     // Repeat for a first startup that writes no checkpoint, and for a Kafka that was killed.
-    for kafka_ends_well in [true, true, false] {
+    for is_kafka_shutdown_clean in [true, true, false] {
         let clean_file = dir().join(".kafka_cleanshutdown");
-        if kafka_ends_well {
+        if is_kafka_shutdown_clean {
             node.disk.replace_file(&clean_file, b"").unwrap();
         }
         node = node.restart(Crash::Process, "boot-2");
@@ -560,17 +560,17 @@ fn many_partitions_are_listed_in_order() {
     assert_eq!(node.manager.get(&TopicPartition::new("t", 2)).unwrap().topic_id(), TOPIC_ID);
 }
 
-type Meanwhile = Arc<Mutex<Option<Box<dyn FnOnce() + Send>>>>;
+type SyncHook = Arc<Mutex<Option<Box<dyn FnOnce() + Send>>>>;
 
 /// A disk that runs a callback once, during the sync of a segment.
 struct SlowSync {
     disk: SimDisk,
-    meanwhile: Meanwhile,
+    on_sync: SyncHook,
 }
 
 struct SlowFile {
     file: Arc<dyn DiskFile>,
-    meanwhile: Meanwhile,
+    on_sync: SyncHook,
 }
 
 impl DiskLayer for SlowSync {
@@ -583,7 +583,7 @@ impl DiskLayer for SlowSync {
         if path.extension().is_none_or(|extension| extension != "log") {
             return Ok(file);
         }
-        Ok(Arc::new(SlowFile { file, meanwhile: Arc::clone(&self.meanwhile) }))
+        Ok(Arc::new(SlowFile { file, on_sync: Arc::clone(&self.on_sync) }))
     }
 }
 
@@ -593,9 +593,9 @@ impl FileLayer for SlowFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        let meanwhile = self.meanwhile.lock().take();
-        if let Some(meanwhile) = meanwhile {
-            meanwhile();
+        let on_sync = self.on_sync.lock().take();
+        if let Some(on_sync) = on_sync {
+            on_sync();
         }
         self.file.sync_data()
     }
@@ -606,24 +606,24 @@ impl FileLayer for SlowFile {
 #[test]
 fn deleting_a_topic_during_its_sync_keeps_the_directory_online() {
     let disk = SimDisk::new();
-    let meanwhile = Meanwhile::default();
+    let on_sync = SyncHook::default();
     let config = Arc::new(small_segments());
-    let slow: Arc<dyn Disk> = Arc::new(SlowSync { disk, meanwhile: Arc::clone(&meanwhile) });
+    let slow: Arc<dyn Disk> = Arc::new(SlowSync { disk, on_sync: Arc::clone(&on_sync) });
     let manager = open_manager(&slow, &dir(), options("boot-1"), &config, now_at(0)).unwrap();
-    for is_made_anew in [false, true] {
+    for is_recreated in [false, true] {
         let log = manager.get_or_create(&partition(), TOPIC_ID, Arc::clone(&config)).unwrap();
         for at in 0..40 {
             append(&log, idempotent(5, 0, at, &[b"value"])).unwrap();
         }
         let (deleting, config) = (Arc::clone(&manager), Arc::clone(&config));
-        *meanwhile.lock() = Some(Box::new(move || {
+        *on_sync.lock() = Some(Box::new(move || {
             assert!(deleting.delete(now_at(1), &partition()).unwrap());
-            if is_made_anew {
+            if is_recreated {
                 deleting.get_or_create(&partition(), TopicId(77), config).unwrap();
             }
         }));
-        assert_eq!(log.sync().is_err(), !is_made_anew);
-        assert!(manager.offline_dirs().is_empty(), "recreated: {is_made_anew}");
+        assert_eq!(log.sync().is_err(), !is_recreated);
+        assert!(manager.offline_dirs().is_empty(), "recreated: {is_recreated}");
     }
 }
 
@@ -641,12 +641,12 @@ fn kafkas_log_start_offset_is_not_applied_to_a_recreated_topic() {
                     .unwrap();
                 disk.inject(FaultRule::always(Operation::Read, "bad-0", Fault::Io));
             }
-            let node = kafka_knows_a_start(disk);
+            let node = with_kafka_log_start(disk);
             assert!(node.manager.delete(now_at(1), &partition()).unwrap());
             if seed % 2 == 0 {
                 node.manager.maintain(now_at(20_000));
             }
-            the_next_topic_keeps_its_records(node, seed);
+            check_recreated_topic_keeps_its_records(node, seed);
         }
     }
 }
@@ -665,7 +665,7 @@ fn delete_records_does_not_trigger_time_retention_while_deletions_are_paused() {
 
 /// A directory from Kafka whose checkpoints, which have no topic ids, give the log start offset of a log that the test
 /// deletes.
-fn kafka_knows_a_start(disk: SimDisk) -> Node {
+fn with_kafka_log_start(disk: SimDisk) -> Node {
     disk.create_dir_all(&partition_dir()).unwrap();
     let metadata = format!("version: 0\ntopic_id: {TOPIC_ID}\n");
     disk.replace_file(&file("partition.metadata"), metadata.as_bytes()).unwrap();
@@ -680,7 +680,7 @@ fn kafka_knows_a_start(disk: SimDisk) -> Node {
 }
 
 /// Recreates the topic, syncs some records, and verifies that they survive a power loss.
-fn the_next_topic_keeps_its_records(node: Node, seed: u64) {
+fn check_recreated_topic_keeps_its_records(node: Node, seed: u64) {
     let next = TopicId(77);
     let log = node.manager.get_or_create(&partition(), next, Arc::clone(&node.config)).unwrap();
     for _ in 0..30 {
@@ -696,25 +696,25 @@ fn the_next_topic_keeps_its_records(node: Node, seed: u64) {
 #[test]
 fn a_deferred_deletion_entry_is_durable_before_the_recreated_topic_is() {
     for seed in 0..60 {
-        let node = kafka_knows_a_start(SimDisk::new());
+        let node = with_kafka_log_start(SimDisk::new());
         node.disk.inject(FaultRule::always(Operation::Write, "chronik-journal", Fault::NoSpace));
         assert!(node.manager.delete(now_at(1), &partition()).unwrap());
         // Any sync that this causes does not include the deletion entry.
         let other = TopicPartition::new("other", 0);
         node.manager.get_or_create(&other, TopicId(3), Arc::clone(&node.config)).unwrap();
         node.disk.clear_faults();
-        the_next_topic_keeps_its_records(node, seed);
+        check_recreated_topic_keeps_its_records(node, seed);
     }
 }
 
 #[test]
 fn a_deletion_before_a_failed_checkpoint_is_durable_before_the_recreated_topic_is() {
     for seed in 0..60 {
-        let node = kafka_knows_a_start(SimDisk::new());
+        let node = with_kafka_log_start(SimDisk::new());
         assert!(node.manager.delete(now_at(1), &partition()).unwrap());
         node.disk.inject(FaultRule::always(Operation::Write, "chronik-checkpoint", Fault::NoSpace));
         node.manager.maintain(now_at(20_000));
         node.disk.clear_faults();
-        the_next_topic_keeps_its_records(node, seed);
+        check_recreated_topic_keeps_its_records(node, seed);
     }
 }

@@ -57,14 +57,14 @@ impl Model {
 
     fn truncate(&mut self, offset: i64) {
         // Truncation removes whole batches.
-        let cut = self
+        let end_offset = self
             .records
             .iter()
             .find(|record| record.offset >= offset)
             .map_or(offset, |r| r.batch.min(offset));
-        self.records.retain(|record| record.offset < cut);
-        self.end = cut.max(self.start);
-        if cut < self.start {
+        self.records.retain(|record| record.offset < end_offset);
+        self.end = end_offset.max(self.start);
+        if end_offset < self.start {
             self.records.clear();
         }
     }
@@ -116,7 +116,7 @@ impl History {
         self.node.as_ref().unwrap().log()
     }
 
-    fn some_batch(&mut self) -> (BytesMut, Vec<(Vec<u8>, i64)>) {
+    fn random_batch(&mut self) -> (BytesMut, Vec<(Vec<u8>, i64)>) {
         let count = 1 + self.random.below(4);
         let timestamp = BASE_MS + i64::try_from(self.random.below(10_000)).unwrap();
         let mut values = Vec::new();
@@ -132,7 +132,7 @@ impl History {
         (compressed(codec, timestamp, &slices), values)
     }
 
-    fn note_appended(&mut self, base: i64, values: Vec<(Vec<u8>, i64)>) {
+    fn record_appended(&mut self, base: i64, values: Vec<(Vec<u8>, i64)>) {
         for (value, timestamp) in values {
             let (offset, epoch) = (self.model.end, self.epoch);
             self.model.records.push(Record { offset, value, timestamp, epoch, batch: base });
@@ -141,25 +141,25 @@ impl History {
     }
 
     fn append(&mut self) {
-        let (batch, values) = self.some_batch();
+        let (batch, values) = self.random_batch();
         let log = self.log();
         let appended = log.append(self.now(), batch, AppendOrigin::Client, LeaderEpoch(self.epoch)).unwrap();
         assert_eq!(appended.first_offset.get(), self.model.end);
-        self.note_appended(appended.first_offset.get(), values);
+        self.record_appended(appended.first_offset.get(), values);
     }
 
     fn append_as_follower(&mut self) {
         let mut records = BytesMut::new();
         for _ in 0..=self.random.below(3) {
-            let (mut batch, values) = self.some_batch();
+            let (mut batch, values) = self.random_batch();
             let base = self.model.end;
             chronik_protocol::records::patch_append(&mut batch, Offset(base), LeaderEpoch(self.epoch));
             records.extend_from_slice(&batch);
-            self.note_appended(base, values);
+            self.record_appended(base, values);
         }
         let whole = records.len();
         // A partial batch at the end of a fetch is ignored.
-        let (torn, _) = self.some_batch();
+        let (torn, _) = self.random_batch();
         self.next_value += 1;
         records.extend_from_slice(&torn[..torn.len() / 2]);
         assert!(whole < records.len());
@@ -251,7 +251,7 @@ impl History {
         assert_eq!(log.log_end_offset().get(), self.model.end);
     }
 
-    fn start_anew(&mut self) {
+    fn truncate_fully(&mut self) {
         let offset = self.model.end + i64::try_from(self.random.below(100)).unwrap();
         self.log().truncate_fully_and_start_at(self.now(), Offset(offset)).unwrap();
         self.model = Model { records: Vec::new(), start: offset, end: offset };
@@ -303,7 +303,7 @@ impl History {
             80..=81 => self.look_up_ends(),
             82..=85 => self.truncate(),
             86..=87 => self.delete_records(),
-            88 => self.start_anew(),
+            88 => self.truncate_fully(),
             89..=94 => self.maintain(),
             95..=97 => self.restart(false),
             _ => self.restart(true),
@@ -313,7 +313,7 @@ impl History {
 
 #[test]
 fn histories_agree_with_the_model() {
-    for seed in (0..HISTORIES).step_by(each(5)) {
+    for seed in (0..HISTORIES).step_by(sample_step(5)) {
         let run = std::panic::catch_unwind(|| {
             let mut history = History::new(seed);
             for _ in 0..STEPS {
@@ -390,7 +390,8 @@ fn truncation_ends_the_log_after_its_last_remaining_batch() {
                 log.append_as_follower(now_at(0), bytes.freeze(), LeaderEpoch(i32::MAX)).unwrap();
             }
             assert!(log.truncate_to(now_at(0), Offset(to)).unwrap());
-            let at = format!("truncated to {to}, segments of {segment_bytes} bytes, index {index_interval_bytes}");
+            let at =
+                format!("truncated to {to}, segments of {segment_bytes} bytes, index {index_interval_bytes}");
             assert_eq!(log.log_end_offset(), Offset(end), "{at}");
             drop(log);
             let node = node.restart(Crash::Process, "boot-1");

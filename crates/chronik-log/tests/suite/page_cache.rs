@@ -16,45 +16,45 @@ const MIB: u64 = 1 << 20;
 
 /// Advice given to the kernel, for any file.
 #[derive(Debug, PartialEq, Eq)]
-enum Wish {
-    Forget(Range<u64>),
+enum Advice {
+    Evict(Range<u64>),
     ReadAhead(Range<u64>),
 }
 
-type Wishes = Arc<Mutex<Vec<Wish>>>;
+type AdviceLog = Arc<Mutex<Vec<Advice>>>;
 
-struct NotingDisk(SimDisk, Wishes);
+struct RecordingDisk(SimDisk, AdviceLog);
 
-struct NotingFile(Arc<dyn DiskFile>, Wishes);
+struct RecordingFile(Arc<dyn DiskFile>, AdviceLog);
 
-impl DiskLayer for NotingDisk {
+impl DiskLayer for RecordingDisk {
     fn below(&self) -> &dyn Disk {
         &self.0
     }
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(Arc::new(NotingFile(Disk::open(&self.0, path, mode)?, Arc::clone(&self.1))))
+        Ok(Arc::new(RecordingFile(Disk::open(&self.0, path, mode)?, Arc::clone(&self.1))))
     }
 }
 
-impl FileLayer for NotingFile {
+impl FileLayer for RecordingFile {
     fn below(&self) -> &dyn DiskFile {
         &*self.0
     }
 
     fn evict_from_cache(&self, offset_bytes: u64, len_bytes: u64) {
-        self.1.lock().push(Wish::Forget(offset_bytes..offset_bytes + len_bytes));
+        self.1.lock().push(Advice::Evict(offset_bytes..offset_bytes + len_bytes));
     }
 
     fn read_ahead(&self, offset_bytes: u64, len_bytes: u64) {
-        self.1.lock().push(Wish::ReadAhead(offset_bytes..offset_bytes + len_bytes));
+        self.1.lock().push(Advice::ReadAhead(offset_bytes..offset_bytes + len_bytes));
     }
 }
 
 #[test]
 fn the_last_page_stays_cached_until_the_next_eviction() {
-    let wishes = Wishes::default();
-    let disk: Arc<dyn Disk> = Arc::new(NotingDisk(SimDisk::new(), Arc::clone(&wishes)));
+    let advice = AdviceLog::default();
+    let disk: Arc<dyn Disk> = Arc::new(RecordingDisk(SimDisk::new(), Arc::clone(&advice)));
     let config = Arc::new(LogConfig::default());
     let manager = open_manager(&disk, &dir(), options("boot"), &config, now_at(0)).unwrap();
     let log = manager.get_or_create(&partition(), TopicId(1), config).unwrap();
@@ -65,27 +65,27 @@ fn the_last_page_stays_cached_until_the_next_eviction() {
     }
     log.forget_end(piece_bytes, 0);
     // A page is at most 2 MiB.
-    assert_eq!(*wishes.lock(), [Wish::Forget(3 * piece_bytes - 2 * MIB - 1..4 * piece_bytes - 1)]);
+    assert_eq!(*advice.lock(), [Advice::Evict(3 * piece_bytes - 2 * MIB - 1..4 * piece_bytes - 1)]);
     log.forget_end(piece_bytes, piece_bytes);
     assert_eq!(
-        wishes.lock()[1..],
-        [Wish::Forget(0..3 * piece_bytes)],
+        advice.lock()[1..],
+        [Advice::Evict(0..3 * piece_bytes)],
         "the next piece is not on the disk yet"
     );
 }
 
 #[test]
 fn a_sequential_read_prefetches_ahead_and_evicts_behind() {
-    let wishes = Wishes::default();
-    let disk = NotingDisk(SimDisk::new(), Arc::clone(&wishes));
+    let advice = AdviceLog::default();
+    let disk = RecordingDisk(SimDisk::new(), Arc::clone(&advice));
     let file = Disk::open(&disk, Path::new("/segment"), OpenMode::Create).unwrap();
     let after = |position: u64| {
         FileRegion::new(Arc::clone(&file), position, MIB).copy_through();
-        std::mem::take(&mut *wishes.lock())
+        std::mem::take(&mut *advice.lock())
     };
-    assert_eq!(after(0), [Wish::ReadAhead(MIB..7 * MIB), Wish::Forget(0..0)]);
+    assert_eq!(after(0), [Advice::ReadAhead(MIB..7 * MIB), Advice::Evict(0..0)]);
     assert_eq!(after(20 * MIB), []);
-    assert_eq!(after(21 * MIB), [Wish::ReadAhead(22 * MIB..28 * MIB), Wish::Forget(5 * MIB..21 * MIB)]);
+    assert_eq!(after(21 * MIB), [Advice::ReadAhead(22 * MIB..28 * MIB), Advice::Evict(5 * MIB..21 * MIB)]);
     FileRegion::new(Arc::clone(&file), 0, 10 * MIB).copy_through();
-    assert_eq!(wishes.lock()[0], Wish::ReadAhead(10 * MIB..30 * MIB), "all of the next fetch");
+    assert_eq!(advice.lock()[0], Advice::ReadAhead(10 * MIB..30 * MIB), "all of the next fetch");
 }

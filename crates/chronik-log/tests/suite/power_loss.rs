@@ -64,7 +64,7 @@ fn a_log_that_lost_its_first_segment_reports_its_former_start() {
 /// point. This also holds if the log was truncated at a later offset.
 #[test]
 fn a_log_that_ended_below_its_recovery_point_is_rescanned_after_the_next_power_loss() {
-    for was_cut in [false, true] {
+    for was_truncated in [false, true] {
         let node = Node::new(small_segments());
         let log = node.log();
         append_values(&log, 40);
@@ -72,7 +72,7 @@ fn a_log_that_ended_below_its_recovery_point_is_rescanned_after_the_next_power_l
         log.sync().unwrap();
         node.manager.maintain(now_at(10_000));
         let bases = bases(&node.disk);
-        if was_cut {
+        if was_truncated {
             log.truncate_to(now_at(11_000), Offset(bases[2] + 1)).unwrap();
         }
         drop(log);
@@ -83,9 +83,9 @@ fn a_log_that_ended_below_its_recovery_point_is_rescanned_after_the_next_power_l
         }
         node.disk.sync_dir(&partition_dir()).unwrap();
         let node = node.restart(Crash::PowerLoss { seed: 1 }, "boot-2");
-        assert!(node.manager.has_lost_records(), "truncated {was_cut}");
+        assert!(node.manager.has_lost_records(), "truncated {was_truncated}");
         let log = node.log();
-        assert_eq!(log.log_end_offset(), Offset(bases[1]), "truncated {was_cut}");
+        assert_eq!(log.log_end_offset(), Offset(bases[1]), "truncated {was_truncated}");
         for at in bases[1]..40 {
             append(&log, idempotent(6, 0, i32::try_from(at).unwrap(), &[format!("other {at}").as_bytes()]))
                 .unwrap();
@@ -94,7 +94,11 @@ fn a_log_that_ended_below_its_recovery_point_is_rescanned_after_the_next_power_l
         node.disk.crash(Crash::Process);
         node.disk.corrupt(&segment(bases[1], "log"), 70, 1).unwrap();
         let node = node.restart(Crash::Process, "boot-3");
-        assert_eq!(node.log().log_end_offset(), Offset(bases[1]), "the new data was never synced, truncated {was_cut}");
+        assert_eq!(
+            node.log().log_end_offset(),
+            Offset(bases[1]),
+            "the new data was never synced, truncated {was_truncated}"
+        );
     }
 }
 
@@ -169,8 +173,8 @@ fn a_log_does_not_start_after_a_segment_emptied_by_a_power_loss() {
 /// A power loss must not bring back a producer snapshot from before a truncation.
 #[test]
 fn producer_state_from_before_a_truncation_is_discarded_permanently() {
-    let mut whole_count = 0;
-    for seed in (0..300).step_by(each(7)) {
+    let mut intact_count = 0;
+    for seed in (0..300).step_by(sample_step(7)) {
         let node = Node::new(LogConfig::default());
         let log = node.log();
         for at in 0..10 {
@@ -198,20 +202,20 @@ fn producer_state_from_before_a_truncation_is_discarded_permanently() {
         if log.log_end_offset() < Offset(10) {
             continue;
         }
-        whole_count += 1;
+        intact_count += 1;
         // The replica becomes leader, and the first producer retries an unacknowledged batch.
         let again =
             log.append(now_at(0), idempotent(5, 0, 9, &[b"old"]), AppendOrigin::Client, LeaderEpoch(2));
         assert!(!again.is_ok_and(|sent| sent.is_duplicate), "seed {seed}");
     }
-    assert!(whole_count > 30 / each(7), "{whole_count}");
+    assert!(intact_count > 30 / sample_step(7), "{intact_count}");
 }
 
 /// The journal entries of a log that failed to recover are carried across checkpoints, and made durable once more when
 /// it recovers.
 #[test]
 fn the_truncation_of_a_log_with_a_delayed_recovery_survives_a_power_loss() {
-    for seed in (0..400).step_by(each(11)) {
+    for seed in (0..400).step_by(sample_step(11)) {
         let node = Node::new(LogConfig::default());
         let log = node.log();
         for _ in 0..60 {

@@ -15,19 +15,19 @@ use chronik_types::Offset;
 /// The events that may occur in addition to kills and power losses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Event {
-    Cut,
+    Truncation,
     Deletion,
-    EndInRecovery,
+    CrashInRecovery,
     LostFile,
 }
 
 /// A producer's sequence numbers in the log, in log order.
-fn held(log: &Log, producer: usize) -> Vec<i32> {
+fn stored_sequences(log: &Log, producer: usize) -> Vec<i32> {
     let own = |text: &str| {
         let (sender, sequence) = text.split_once(' ').unwrap();
         (sender.parse() == Ok(producer)).then(|| sequence.parse().unwrap())
     };
-    let seen = all_seen(log, 1_000);
+    let seen = all_consumed(log, 1_000);
     seen.into_iter().filter_map(|(_, seen)| own(std::str::from_utf8(&seen.value.unwrap()).unwrap())).collect()
 }
 
@@ -40,14 +40,14 @@ struct History {
     epoch: i32,
     /// The next sequence number of each producer.
     next: [i32; 3],
-    told: Vec<String>,
+    trace: Vec<String>,
 }
 
 impl History {
     fn new(seed: u64, events: &'static [Event]) -> Self {
-        let node = Some(filed_on(SimDisk::new(), small_segments(), "boot 0"));
-        let (rng, told) = (Rng(seed), vec![format!("seed {seed}")]);
-        Self { events, rng, node, now_ms: 0, boot: 0, epoch: 0, next: [0; 3], told }
+        let node = Some(file_backed_on(SimDisk::new(), small_segments(), "boot 0"));
+        let (rng, trace) = (Rng(seed), vec![format!("seed {seed}")]);
+        Self { events, rng, node, now_ms: 0, boot: 0, epoch: 0, next: [0; 3], trace }
     }
 
     fn log(&self) -> Arc<Log> {
@@ -66,26 +66,26 @@ impl History {
         self.now_ms += self.rng.below(3_000);
         let log = self.log();
         match self.rng.below(40) {
-            0 if self.has(Event::Cut) => {
+            0 if self.has(Event::Truncation) => {
                 let end = log.log_end_offset().get();
                 let most = if self.rng.one_in(2) { end } else { 15 };
                 let offset = (end - self.below(most)).max(0);
                 log.truncate_to(now_at(self.now_ms), Offset(offset)).unwrap();
-                self.told.push(format!("truncated to {offset}"));
+                self.trace.push(format!("truncated to {offset}"));
             }
             1 if self.has(Event::Deletion) => {
                 log.set_high_watermark(log.log_end_offset());
                 let offset = log.log_end_offset().get() - self.below(40);
                 let start = log.delete_records(Offset(offset.max(0))).unwrap();
-                self.told.push(format!("begins at {start}"));
+                self.trace.push(format!("begins at {start}"));
             }
             2 | 3 => {
                 self.node.as_ref().unwrap().manager.maintain(now_at(self.now_ms));
-                self.told.push("checkpoint".to_owned());
+                self.trace.push("checkpoint".to_owned());
             }
             4 => {
                 log.sync().unwrap();
-                self.told.push("sync".to_owned());
+                self.trace.push("sync".to_owned());
             }
             5 | 6 => {
                 drop(log);
@@ -100,14 +100,14 @@ impl History {
             if self.rng.one_in(2) { Crash::PowerLoss { seed: self.rng.next() } } else { Crash::Process };
         self.boot += u32::from(crash != Crash::Process);
         disk.crash(crash);
-        self.told.push(format!("{crash:?}"));
+        self.trace.push(format!("{crash:?}"));
     }
 
     fn restart(&mut self) {
         let Node { disk, config, manager } = self.node.take().unwrap();
         if self.rng.one_in(5) {
             manager.shutdown(now_at(self.now_ms)).unwrap();
-            self.told.push("clean shutdown".to_owned());
+            self.trace.push("clean shutdown".to_owned());
         }
         self.crash(&disk);
         drop(manager);
@@ -116,18 +116,18 @@ impl History {
             if !bases.is_empty() {
                 let lost = bases[self.rng.index(bases.len())];
                 disk.remove_file(&segment(lost, "log")).unwrap();
-                self.told.push(format!("{lost} is lost of {bases:?}"));
+                self.trace.push(format!("{lost} is lost of {bases:?}"));
             }
         }
-        while self.has(Event::EndInRecovery) && self.rng.one_in(2) {
+        while self.has(Event::CrashInRecovery) && self.rng.one_in(2) {
             disk.stop_after(self.rng.below(25));
             let as_disk: Arc<dyn Disk> = Arc::new(disk.clone());
             drop(open_manager(&as_disk, &dir(), options(&format!("boot {}", self.boot)), &config, now_at(0)));
-            self.told.push("within the recovery:".to_owned());
+            self.trace.push("within the recovery:".to_owned());
             self.crash(&disk);
         }
-        let node = filed_on(disk, (*config).clone(), &format!("boot {}", self.boot));
-        assert!(node.manager.failed().is_empty(), "{:?} after {:#?}", node.manager.failed(), self.told);
+        let node = file_backed_on(disk, (*config).clone(), &format!("boot {}", self.boot));
+        assert!(node.manager.failed().is_empty(), "{:?} after {:#?}", node.manager.failed(), self.trace);
         self.node = Some(node);
         self.epoch += 1;
     }
@@ -140,10 +140,10 @@ impl History {
         let sequences = first..first + 1 + i32::try_from(self.below(3)).unwrap();
         let values: Vec<String> = sequences.clone().map(|at| format!("{producer} {at}")).collect();
         let values: Vec<&[u8]> = values.iter().map(String::as_bytes).collect();
-        let before = held(log, producer);
+        let before = stored_sequences(log, producer);
         let batch = idempotent(i64::try_from(producer).unwrap(), 0, first, &values);
-        let answer = append_in(log, self.epoch, batch);
-        let is_wrong = match &answer {
+        let result = append_in(log, self.epoch, batch);
+        let is_wrong = match &result {
             // Deleted records cannot be verified.
             Ok(appended) if appended.is_duplicate => {
                 log.log_start_offset() == Offset(0) && !sequences.clone().all(|at| before.contains(&at))
@@ -154,16 +154,16 @@ impl History {
             }
             Err(_) => true,
         };
-        self.told.push(format!("{producer} sends {sequences:?}: {answer:?}"));
-        assert!(!is_wrong, "the log has {before:?} of the producer; {:#?}", self.told);
-        if answer.is_ok() {
+        self.trace.push(format!("{producer} sends {sequences:?}: {result:?}"));
+        assert!(!is_wrong, "the log has {before:?} of the producer; {:#?}", self.trace);
+        if result.is_ok() {
             self.next[producer] = self.next[producer].max(sequences.end);
         }
     }
 }
 
 fn histories(events: &'static [Event]) {
-    for seed in (0..300).step_by(each(37)) {
+    for seed in (0..300).step_by(sample_step(37)) {
         let mut history = History::new(seed, events);
         for _ in 0..150 {
             history.step();
@@ -178,15 +178,15 @@ fn producer_state_survives_kills_and_power_losses() {
 
 #[test]
 fn producer_state_survives_truncation_and_record_deletion() {
-    histories(&[Event::Cut, Event::Deletion]);
+    histories(&[Event::Truncation, Event::Deletion]);
 }
 
 #[test]
 fn producer_state_survives_interrupted_recoveries() {
-    histories(&[Event::Cut, Event::Deletion, Event::EndInRecovery]);
+    histories(&[Event::Truncation, Event::Deletion, Event::CrashInRecovery]);
 }
 
 #[test]
 fn producer_state_survives_lost_segments() {
-    histories(&[Event::Cut, Event::LostFile, Event::EndInRecovery]);
+    histories(&[Event::Truncation, Event::LostFile, Event::CrashInRecovery]);
 }

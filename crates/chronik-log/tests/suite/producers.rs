@@ -284,7 +284,11 @@ fn after_an_election_a_sequence_gap_gets_a_retriable_error() {
     };
     let wait = Err(ErrorCode::LeaderNotAvailable);
     assert_eq!(append_at(0, (1, 0), 0), Ok(false));
-    assert_eq!(append_at(0, (1, 0), 2), Err(ErrorCode::OutOfOrderSequenceNumber), "there was no earlier leader");
+    assert_eq!(
+        append_at(0, (1, 0), 2),
+        Err(ErrorCode::OutOfOrderSequenceNumber),
+        "there was no earlier leader"
+    );
     log.note_election(now_at(1_000));
     assert_eq!(append_at(1_000, (1, 0), 2), wait);
     assert_eq!(append_at(1_000, (1, 0), 1), Ok(false));

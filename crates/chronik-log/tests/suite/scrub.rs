@@ -110,8 +110,8 @@ fn a_mismatched_replacement_is_not_written() {
     let found = pass(&mut Scrubber::new(node.manager.clone(), scrubbing()), &mut 0);
     let (damage, log) = (&found[0], node.log());
     let good = theirs(&other, damage.offset);
-    let mut rotten = good.clone();
-    rotten[70] ^= 1;
+    let mut corrupt = good.clone();
+    corrupt[70] ^= 1;
     let longer = {
         let config = LogConfig { segment_bytes: 1_000, ..LogConfig::default() };
         let node = Node::new(config);
@@ -123,7 +123,7 @@ fn a_mismatched_replacement_is_not_written() {
     };
     let cases = [
         ("nothing", Vec::new()),
-        ("also corrupt", rotten),
+        ("also corrupt", corrupt),
         ("the next batch", theirs(&other, damage.offset.next())),
         ("the one before", theirs(&other, Offset(damage.offset.get() - 1))),
         ("half a batch", good[..50].to_vec()),
@@ -242,17 +242,14 @@ fn a_batch_that_contains_the_log_start_offset_can_be_fetched_for_repair() {
     let len = node.disk.read_file(&path).unwrap().len() as u64 / 10;
     node.disk.rot(&path, len * 2 + 70, 1).unwrap();
     let found = pass(&mut Scrubber::new(node.manager.clone(), scrubbing()), &mut 0);
-    let asked = ReadRequest {
+    let request = ReadRequest {
         start_offset: found[0].wanted_offset(0),
         max_bytes: 1 << 20,
         at_least_one_batch: true,
         upper_bound_offset: Offset(i64::MAX),
     };
-    let theirs = other.log().read(asked);
-    assert!(
-        theirs.is_ok(),
-        "clients can read records 12 to 14, but no replica can provide them: {theirs:?}"
-    );
+    let theirs = other.log().read(request);
+    assert!(theirs.is_ok(), "clients can read records 12 to 14, but no replica can provide them: {theirs:?}");
 }
 
 /// One segment has two corrupt batches: one below the log start offset, and one that clients read.
@@ -275,12 +272,7 @@ fn corruption_in_deleted_records_does_not_hide_later_corruption() {
         found.extend(pass(&mut scrubber, &mut (round * 1_000)).iter().map(|damage| damage.offset));
     }
     // No replica has offset 5 any more.
-    assert!(
-        found.contains(&Offset(50)),
-        "twenty passes reported only {:?}, {} times",
-        found[0],
-        found.len()
-    );
+    assert!(found.contains(&Offset(50)), "twenty passes reported only {:?}, {} times", found[0], found.len());
 }
 
 /// A corrupt header may claim all following offsets. If its batch is deleted it cannot be repaired, but the following
@@ -289,7 +281,7 @@ fn corruption_in_deleted_records_does_not_hide_later_corruption() {
 fn a_header_that_overstates_its_offsets_does_not_hide_later_batches() {
     // The base offset, and the offset of the last record.
     for position_bytes in [2, 23] {
-        for (rotten, start) in [(0, 1), (2, 0), (2, 2)] {
+        for (corrupt, start) in [(0, 1), (2, 0), (2, 2)] {
             let node = Node::new(LogConfig::default());
             append_values(&node.log(), 6);
             node.log().set_high_watermark(Offset(6));
@@ -297,12 +289,12 @@ fn a_header_that_overstates_its_offsets_does_not_hide_later_batches() {
             let node = node.restart(Crash::Process, "boot-1");
             let bytes = node.disk.read_file(&segment(0, "log")).unwrap();
             let sizes = BatchIter::new(&bytes).map(|batch| batch.unwrap().bytes.len() as u64);
-            let position = sizes.take(rotten).sum::<u64>() + position_bytes;
+            let position = sizes.take(corrupt).sum::<u64>() + position_bytes;
             node.disk.rot(&segment(0, "log"), position, 1).unwrap();
-            for offset in i64::try_from(rotten).unwrap() + 1..6 {
+            for offset in i64::try_from(corrupt).unwrap() + 1..6 {
                 let read = read_from(&node.log(), offset, 1);
                 let found = (read.first_offset, read.next_offset, read.is_held_back);
-                let what = format!("byte {position_bytes} of batch {rotten}, from {start}");
+                let what = format!("byte {position_bytes} of batch {corrupt}, from {start}");
                 assert_eq!(found, (Offset(offset), Offset(offset + 1), false), "{what}");
             }
         }
@@ -321,7 +313,7 @@ fn a_header_that_understates_its_offsets_is_not_skipped() {
     let position = starts(&node, &segment(0, "log"))[2] + 7;
     node.disk.rot(&segment(0, "log"), position, 2).unwrap();
     let read = read_from(&node.log(), 2, 1);
-    let told = (read.first_offset, read.next_offset, read.is_held_back);
-    assert!(read.first_offset < Offset(3), "{told:?}");
-    assert!(Offset(2) < read.next_offset, "the reader must advance: {told:?}");
+    let outcome = (read.first_offset, read.next_offset, read.is_held_back);
+    assert!(read.first_offset < Offset(3), "{outcome:?}");
+    assert!(Offset(2) < read.next_offset, "the reader must advance: {outcome:?}");
 }

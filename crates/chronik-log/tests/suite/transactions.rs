@@ -38,7 +38,7 @@ fn end(log: &Log, producer: i64, is_committed: bool) -> i64 {
 }
 
 /// Reads like a `read_committed` consumer. Returns the aborted transactions to skip and the next offset.
-fn read_decided(log: &Log, from: i64, max_bytes: usize) -> (Vec<AbortedTransaction>, i64) {
+fn consume_committed(log: &Log, from: i64, max_bytes: usize) -> (Vec<AbortedTransaction>, i64) {
     let (read, aborted) = log
         .read_decided(ReadRequest {
             start_offset: Offset(from),
@@ -62,7 +62,7 @@ fn all_aborted(log: &Log) -> Vec<(i64, i64, i64)> {
     let mut found = std::collections::BTreeSet::new();
     let mut offset = log.log_start_offset().get();
     while offset < log.log_end_offset().get() {
-        let (aborted, next) = read_decided(log, offset, 500);
+        let (aborted, next) = consume_committed(log, offset, 500);
         found.extend(brief(&aborted));
         offset = next;
     }
@@ -101,11 +101,11 @@ impl Model {
     }
 
     /// The last stable offset, considering only the records from `start` on.
-    fn first_undecided(&self, start: i64, high_watermark: i64) -> i64 {
+    fn last_stable_offset(&self, start: i64, high_watermark: i64) -> i64 {
         let model = Self { log: self.log.range(start..).map(|(offset, what)| (*offset, *what)).collect() };
         let all = model.transactions().1;
-        let undecided = all.iter().find(|(_, marker)| marker.is_none_or(|marker| high_watermark <= marker));
-        undecided.map_or(high_watermark, |(first, _)| *first).min(high_watermark)
+        let unstable = all.iter().find(|(_, marker)| marker.is_none_or(|marker| high_watermark <= marker));
+        unstable.map_or(high_watermark, |(first, _)| *first).min(high_watermark)
     }
 
     fn check(&self, log: &Log, rng: &mut Rng, at: &str) {
@@ -113,7 +113,7 @@ impl Model {
         let high_watermark = log.high_watermark().get();
         let found = log.last_stable_offset(log.high_watermark()).get();
         // A power loss may drop the state of a transaction whose records are all deleted.
-        let expected = [start, 0].map(|from| self.first_undecided(from, high_watermark).max(start));
+        let expected = [start, 0].map(|from| self.last_stable_offset(from, high_watermark).max(start));
         assert!(
             expected.contains(&found),
             "{at}: the last stable offset is {found}, expected one of {expected:?} at high watermark \
@@ -127,11 +127,11 @@ impl Model {
         };
         for _ in 0..6 {
             let from = start + i64::try_from(rng.below(u64::try_from(end - start).unwrap() + 1)).unwrap();
-            let (found, to) = read_decided(log, from, [1, 300, 5_000][rng.index(3)]);
-            let is_met = |abort: &&AbortedTransaction| {
+            let (found, to) = consume_committed(log, from, [1, 300, 5_000][rng.index(3)]);
+            let overlaps = |abort: &&AbortedTransaction| {
                 from < to && from <= abort.marker_offset.get() && abort.first_offset.get() < to
             };
-            let expected: Vec<_> = aborted.iter().filter(is_met).copied().map(from_start).collect();
+            let expected: Vec<_> = aborted.iter().filter(overlaps).copied().map(from_start).collect();
             let found: Vec<_> = found.into_iter().map(from_start).collect();
             assert_eq!(found, expected, "{at}: aborted transactions from {from} to {to}");
         }
@@ -142,11 +142,11 @@ impl Model {
 /// the log from its start.
 #[test]
 fn the_transaction_state_of_random_logs_matches_their_batches() {
-    for seed in (0..120).step_by(each(4)) {
+    for seed in (0..120).step_by(sample_step(4)) {
         let mut rng = Rng(seed);
-        let mut node = filed_on(SimDisk::new(), small_segments(), "boot 0");
+        let mut node = file_backed_on(SimDisk::new(), small_segments(), "boot 0");
         let mut model = Model::default();
-        let mut told = vec![format!("seed {seed}")];
+        let mut trace = vec![format!("seed {seed}")];
         for step in 0..250_u64 {
             let log = node.log();
             let now = now_at(step * 1_000);
@@ -154,20 +154,20 @@ fn the_transaction_state_of_random_logs_matches_their_batches() {
             match rng.below(30) {
                 0 => {
                     let most = log.log_end_offset().get() - log.high_watermark().get();
-                    let cut = i64::try_from(rng.below(u64::try_from(most).unwrap() + 1)).unwrap();
-                    let offset = log.log_end_offset().get() - cut;
+                    let removed_count = i64::try_from(rng.below(u64::try_from(most).unwrap() + 1)).unwrap();
+                    let offset = log.log_end_offset().get() - removed_count;
                     log.truncate_to(now, Offset(offset)).unwrap();
                     drop(model.log.split_off(&offset));
                     if offset <= log.log_start_offset().get() {
                         // The log is empty and has no producer state.
                         model.log.clear();
                     }
-                    told.push(format!("truncated to {offset}"));
+                    trace.push(format!("truncated to {offset}"));
                 }
                 1 => {
                     let start = log.high_watermark().get() - i64::try_from(rng.below(20)).unwrap();
                     log.delete_records(Offset(start.max(0))).unwrap();
-                    told.push(format!("begins at {}", log.log_start_offset()));
+                    trace.push(format!("begins at {}", log.log_start_offset()));
                 }
                 2 | 3 => {
                     let crash = [Crash::Process, Crash::PowerLoss { seed }][rng.index(2)];
@@ -191,32 +191,32 @@ fn the_transaction_state_of_random_logs_matches_their_batches() {
                     // Restore the high watermark, as the leader would.
                     log.set_high_watermark(high_watermark);
                     drop(model.log.split_off(&log.log_end_offset().get()));
-                    told.push(format!("{crash:?}, ends at {}", log.log_end_offset()));
+                    trace.push(format!("{crash:?}, ends at {}", log.log_end_offset()));
                 }
                 4 | 5 => {
                     node.manager.maintain(now);
-                    told.push("maintenance".to_owned());
+                    trace.push("maintenance".to_owned());
                 }
                 6..=9 => {
                     let (mark, end) = (log.high_watermark().get(), log.log_end_offset().get());
                     let more = i64::try_from(rng.below(u64::try_from(end - mark).unwrap() + 1)).unwrap();
                     log.set_high_watermark(Offset(mark + more));
-                    told.push(format!("committed up to {}", mark + more));
+                    trace.push(format!("committed up to {}", mark + more));
                 }
                 10..=14 => {
                     let is_committed = rng.one_in(2);
                     let offset = end(&log, producer, is_committed);
                     model.log.insert(offset, (producer, Some(is_committed)));
-                    told.push(format!("{producer} ends at {offset}"));
+                    trace.push(format!("{producer} ends at {offset}"));
                 }
                 15..=17 => drop(put(&log, batch(BASE_MS, &[b"outside of all transactions"]))),
                 _ => {
                     let offset = put(&log, within(producer, b"k"));
                     model.log.insert(offset, (producer, None));
-                    told.push(format!("{producer} writes {offset}"));
+                    trace.push(format!("{producer} writes {offset}"));
                 }
             }
-            model.check(&node.log(), &mut rng, &format!("{}, step {step}", told.join(", ")));
+            model.check(&node.log(), &mut rng, &format!("{}, step {step}", trace.join(", ")));
         }
     }
 }
@@ -241,15 +241,15 @@ fn a_follower_has_the_same_transaction_state_as_its_leader() {
     to.set_high_watermark(Offset(121));
     assert_eq!(to.first_unstable_offset(), None);
     for offset in 0..121 {
-        assert_eq!(read_decided(&to, offset, 1), read_decided(&from, offset, 1), "{offset}");
+        assert_eq!(consume_committed(&to, offset, 1), consume_committed(&from, offset, 1), "{offset}");
     }
-    assert_eq!(brief(&read_decided(&to, 119, 1).0), [(0, 117, 119), (7, 1, 120)]);
+    assert_eq!(brief(&consume_committed(&to, 119, 1).0), [(0, 117, 119), (7, 1, 120)]);
 }
 
 /// A lost transaction index is rebuilt from the batches. Otherwise consumers would treat aborted records as committed.
 #[test]
 fn a_lost_transaction_index_is_rebuilt() {
-    let node = filed(small_segments());
+    let node = file_backed(small_segments());
     let log = node.log();
     for round in 0..40 {
         put(&log, within(round % 3, b"k"));
@@ -284,7 +284,7 @@ fn compaction_drops_aborted_records_and_keeps_needed_markers() {
         delete_retention_ms: 5_000,
         ..small_segments()
     };
-    let node = filed(config);
+    let node = file_backed(config);
     let log = node.log();
     let mut worker = worker(&node.manager, small_steps());
     let fill = |log: &Arc<Log>, count: i32| {
@@ -296,7 +296,7 @@ fn compaction_drops_aborted_records_and_keeps_needed_markers() {
         }
     };
     let keys = |log: &Log| -> Vec<i64> {
-        all_seen(log, 1_000)
+        all_consumed(log, 1_000)
             .into_iter()
             .filter(|(_, seen)| seen.key.as_deref() == Some(b"k"))
             .map(|(offset, _)| offset)
@@ -319,7 +319,7 @@ fn compaction_drops_aborted_records_and_keeps_needed_markers() {
     log.set_high_watermark(Offset(open_marker));
     clean(&mut worker, now_at(20_000));
     assert_eq!(keys(&log), [kept, open]);
-    assert_eq!(brief(&read_decided(&log, open, 1).0), [(3, open, open_marker)]);
+    assert_eq!(brief(&consume_committed(&log, open, 1).0), [(3, open, open_marker)]);
     log.set_high_watermark(log.log_end_offset());
     clean(&mut worker, now_at(30_000));
     assert_eq!(keys(&log), [kept]);
@@ -351,10 +351,10 @@ fn sent(epoch: i16, sequence: i32) -> bytes::BytesMut {
 /// Appends a batch, with verification if needed. Returns whether it was needed, and the offset or the error.
 fn send(log: &Log, epoch: i16, sequence: i32) -> (bool, Result<i64, ErrorCode>) {
     let batch = sent(epoch, sequence);
-    let admission = log.needs_admission(&BatchHeader::parse(&batch).unwrap(), LeaderEpoch(0));
-    let origin = admission.map_or(AppendOrigin::Client, AppendOrigin::Admitted);
+    let guard = log.needs_admission(&BatchHeader::parse(&batch).unwrap(), LeaderEpoch(0));
+    let origin = guard.map_or(AppendOrigin::Client, AppendOrigin::Admitted);
     let appended = log.append(now_at(0), batch, origin, LeaderEpoch(0));
-    (admission.is_some(), outcome(appended))
+    (guard.is_some(), outcome(appended))
 }
 
 fn outcome(appended: Result<chronik_log::Appended, AppendError>) -> Result<i64, ErrorCode> {
@@ -362,7 +362,7 @@ fn outcome(appended: Result<chronik_log::Appended, AppendError>) -> Result<i64, 
 }
 
 /// Ends the producer's transaction as a coordinator does. Returns whether a marker was written.
-fn tell_end(
+fn write_marker(
     log: &Log,
     epoch: i16,
     coordinator_epoch: i32,
@@ -430,34 +430,34 @@ fn a_marker_ends_one_transaction_and_no_other() {
     let log = node.log();
     let numbered = |number| TransactionNumber { number, raises_epoch: false };
     assert_eq!(send(&log, 0, 0), (true, Ok(0)));
-    assert_eq!(tell_end(&log, 0, 5, numbered(1)), Ok(true));
-    assert_eq!(tell_end(&log, 0, 5, numbered(1)), Ok(false), "nothing is open");
+    assert_eq!(write_marker(&log, 0, 5, numbered(1)), Ok(true));
+    assert_eq!(write_marker(&log, 0, 5, numbered(1)), Ok(false), "nothing is open");
     assert_eq!(send(&log, 0, 1), (true, Ok(2)));
     // The marker is repeated while the next transaction is open.
-    assert_eq!(tell_end(&log, 0, 5, numbered(1)), Ok(false));
+    assert_eq!(write_marker(&log, 0, 5, numbered(1)), Ok(false));
     assert_eq!(log.first_unstable_offset(), Some(Offset(0)), "nothing is committed yet");
     log.set_high_watermark(Offset(3));
     assert_eq!(log.first_unstable_offset(), Some(Offset(2)));
     let fenced = Err(ErrorCode::TransactionCoordinatorFenced);
-    assert_eq!(tell_end(&log, 0, 4, numbered(9)), fenced);
-    assert_eq!(tell_end(&log, 0, 5, numbered(2)), Ok(true));
+    assert_eq!(write_marker(&log, 0, 4, numbered(9)), fenced);
+    assert_eq!(write_marker(&log, 0, 5, numbered(2)), Ok(true));
     // A marker with a later coordinator epoch is written even if no transaction is open.
-    assert_eq!(tell_end(&log, 0, 6, numbered(1)), Ok(true));
-    assert_eq!(tell_end(&log, 0, 5, numbered(3)), fenced);
+    assert_eq!(write_marker(&log, 0, 6, numbered(1)), Ok(true));
+    assert_eq!(write_marker(&log, 0, 5, numbered(3)), fenced);
     drop(log);
     node.manager.shutdown(now_at(0)).unwrap();
     let node = node.restart(Crash::Process, "boot-1");
     let log = node.log();
-    assert_eq!(tell_end(&log, 0, 5, numbered(3)), fenced, "after a restart too");
+    assert_eq!(write_marker(&log, 0, 5, numbered(3)), fenced, "after a restart too");
     // If the epoch is bumped with each transaction, a marker without a bump is stale. Markers from Kafka's admin client
     // never bump it.
     let raising = TransactionNumber { number: 0, raises_epoch: true };
     assert_eq!(send(&log, 1, 0), (true, Ok(5)));
-    assert_eq!(tell_end(&log, 1, 6, raising), Err(ErrorCode::InvalidProducerEpoch));
-    assert_eq!(tell_end(&log, 1, 6, TransactionNumber::default()), Ok(true));
+    assert_eq!(write_marker(&log, 1, 6, raising), Err(ErrorCode::InvalidProducerEpoch));
+    assert_eq!(write_marker(&log, 1, 6, TransactionNumber::default()), Ok(true));
     assert_eq!(send(&log, 1, 1), (true, Ok(7)));
-    assert_eq!(tell_end(&log, 2, 6, raising), Ok(true));
-    assert_eq!(tell_end(&log, 2, 6, raising), Ok(false));
+    assert_eq!(write_marker(&log, 2, 6, raising), Ok(true));
+    assert_eq!(write_marker(&log, 2, 6, raising), Ok(false));
     assert_eq!(send(&log, 1, 2), (false, Err(ErrorCode::InvalidProducerEpoch)));
 }
 
@@ -468,22 +468,22 @@ fn a_batch_opens_a_transaction_only_after_verification() {
     let node = Node::new(LogConfig::default());
     let log = node.log();
     let header = |epoch, sequence| BatchHeader::parse(&sent(epoch, sequence)).unwrap();
-    let refused = || outcome(append(&log, sent(0, 0)));
-    assert_eq!(refused(), Err(ErrorCode::NotEnoughReplicas));
+    let rejected = || outcome(append(&log, sent(0, 0)));
+    assert_eq!(rejected(), Err(ErrorCode::NotEnoughReplicas));
     let early = log.needs_admission(&header(0, 0), LeaderEpoch(0)).unwrap();
     // The transaction ends before the batch is appended.
-    assert_eq!(tell_end(&log, 0, 0, TransactionNumber::default()), Ok(true));
+    assert_eq!(write_marker(&log, 0, 0, TransactionNumber::default()), Ok(true));
     let late = log.append(now_at(0), sent(0, 0), AppendOrigin::Admitted(early), LeaderEpoch(0));
     assert_eq!(outcome(late), Err(ErrorCode::NotEnoughReplicas));
     // A marker invalidates the guard even if it is not written.
     let early = log.needs_admission(&header(0, 0), LeaderEpoch(0)).unwrap();
-    assert_eq!(tell_end(&log, 0, 0, TransactionNumber::default()), Ok(false));
+    assert_eq!(write_marker(&log, 0, 0, TransactionNumber::default()), Ok(false));
     let late = log.append(now_at(0), sent(0, 0), AppendOrigin::Admitted(early), LeaderEpoch(0));
     assert_eq!(outcome(late), Err(ErrorCode::NotEnoughReplicas));
     assert_eq!(send(&log, 0, 0), (true, Ok(1)));
     assert!(log.has_open_transaction(ProducerId(1), ProducerEpoch(0)));
     assert_eq!(send(&log, 0, 1), (false, Ok(2)));
-    assert_eq!(tell_end(&log, 0, 0, TransactionNumber::default()), Ok(true));
+    assert_eq!(write_marker(&log, 0, 0, TransactionNumber::default()), Ok(true));
     assert!(!log.has_open_transaction(ProducerId(1), ProducerEpoch(0)));
     // Duplicates and batches that will be rejected need no verification.
     assert_eq!(send(&log, 0, 1), (false, Ok(2)));
@@ -497,11 +497,11 @@ fn a_batch_opens_a_transaction_only_after_verification() {
         let options = BatchOptions { base_sequence: 3, is_transactional: true, ..of(2) };
         batch_with(options, BASE_MS, &[b"v"])
     };
-    let admission = log.needs_admission(&BatchHeader::parse(&of_other()).unwrap(), LeaderEpoch(2)).unwrap();
-    let at_zero = AppendOrigin::Admitted(admission.beginning_at_zero());
+    let guard = log.needs_admission(&BatchHeader::parse(&of_other()).unwrap(), LeaderEpoch(2)).unwrap();
+    let at_zero = AppendOrigin::Admitted(guard.beginning_at_zero());
     let appended = log.append(now_at(0), of_other(), at_zero, LeaderEpoch(2));
     assert_eq!(outcome(appended), Err(ErrorCode::OutOfOrderSequenceNumber));
-    let appended = log.append(now_at(0), of_other(), AppendOrigin::Admitted(admission), LeaderEpoch(2));
+    let appended = log.append(now_at(0), of_other(), AppendOrigin::Admitted(guard), LeaderEpoch(2));
     assert_eq!(outcome(appended), Ok(4));
 }
 

@@ -4,13 +4,13 @@ use chronik_replication::follower::{Answer, EpochEnd, OwnLog, Step, high_waterma
 use chronik_replication::{Effects, FollowerFetch, IsrProposal, Leader, LeaderTerm};
 use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, MonotonicMs, NodeId, Offset, PartitionEpoch};
 
-use crate::checks::Told;
+use crate::checks::ObservedProgress;
 use crate::mutation::Mutation;
 use crate::network::{Fetch, Message};
 use crate::world::World;
 
 /// The maximum number of records in one fetch response.
-const RECORDS_PER_ANSWER_MAX: usize = 3;
+const RECORDS_PER_RESPONSE_MAX: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
@@ -31,12 +31,12 @@ pub(crate) struct Node {
     /// The number of records that survive a power loss.
     pub(crate) synced: usize,
     pub(crate) hw: i64,
-    pub(crate) cuts: u64,
+    pub(crate) truncations: u64,
     pub(crate) deleted_logs: u64,
     pub(crate) image_version: usize,
     pub(crate) broker_epoch: i64,
     pub(crate) leader: Option<Leader>,
-    pub(crate) told: Told,
+    pub(crate) observed: ObservedProgress,
     /// The leader accepts no records before this time.
     pub(crate) held_until: u64,
     pub(crate) follows: Option<(i32, i32)>,
@@ -46,7 +46,7 @@ pub(crate) struct Node {
 
 impl Node {
     /// A deposed leader fails its waiting producers.
-    pub(crate) fn give_up_role(&mut self) {
+    pub(crate) fn resign(&mut self) {
         self.leader = None;
         self.follows = None;
         self.waiting.clear();
@@ -103,14 +103,15 @@ impl World {
             if follows != node.follows && self.mutation == Mutation::TruncateToHighWatermark {
                 node.truncate(usize::try_from(node.hw).expect("small"));
             }
-            node.give_up_role();
+            node.resign();
             node.follows = follows;
-            let is_to_go = image.moving.as_ref().is_some_and(|moving| !moving.target.contains(&id));
-            if is_to_go && self.mutation == Mutation::DeleteBeforeFinish {
+            let is_leaving =
+                image.reassignment.as_ref().is_some_and(|reassignment| !reassignment.target.contains(&id));
+            if is_leaving && self.mutation == Mutation::DeleteBeforeFinish {
                 self.delete_log(id);
             }
         } else {
-            node.give_up_role();
+            node.resign();
             self.delete_log(id);
         }
     }
@@ -121,7 +122,7 @@ impl World {
             node.truncate(0);
             node.deleted_logs += 1;
             self.tally.deleted_logs += 1;
-            self.note(format_args!("node {id} deletes its log"));
+            self.trace_line(format_args!("node {id} deletes its log"));
         }
     }
 
@@ -136,7 +137,11 @@ impl World {
             replicas: ids(&image.replicas),
             isr: ids(&image.isr),
             elr: ids(&image.elr),
-            copying: if self.mutation == Mutation::CountCopies { Vec::new() } else { ids(&image.copying()) },
+            copying: if self.mutation == Mutation::CountInitialSyncs {
+                Vec::new()
+            } else {
+                ids(&image.copying())
+            },
             is_recovering: false,
             leader_epoch: LeaderEpoch(image.leader_epoch),
             partition_epoch: PartitionEpoch(image.partition_epoch),
@@ -147,27 +152,27 @@ impl World {
             }
             Some(_) | None => {
                 let (end, hw) = (node.log_end_offset(), Offset(node.hw));
-                node.give_up_role();
-                node.told = Told::default();
+                node.resign();
+                node.observed = ObservedProgress::default();
                 let leader = Leader::new(now, NodeId(id), &term, &membership, end, hw, self.settings);
                 vec![node.leader.insert(leader).appended(now, end)]
             }
         };
         effects.push(node.leader.as_mut().expect("it leads").configure(now, self.settings));
-        node.told.image(image);
+        node.observed.image(image);
         for effects in effects {
-            self.follow_up(id, effects);
+            self.apply_effects(id, effects);
         }
-        self.check_copies(id);
+        self.check_initial_syncs(id);
     }
 
     /// Carries out the effects of a leader event.
-    fn follow_up(&mut self, id: i32, effects: Effects) {
+    fn apply_effects(&mut self, id: i32, effects: Effects) {
         if let Some(hw) = effects.high_watermark {
             self.advance(id, hw.get());
         }
         if let Some(proposal) = effects.propose {
-            self.note(format_args!("node {id} proposes {proposal:?}"));
+            self.trace_line(format_args!("node {id} proposes {proposal:?}"));
             self.node(id).proposed = Some(proposal.partition_epoch);
             self.network.push(Message::Propose { from: id, proposal });
         }
@@ -189,7 +194,7 @@ impl World {
         let waiting = std::mem::take(&mut node.waiting);
         let (done, rest): (Vec<_>, Vec<_>) = waiting.into_iter().partition(|waiting| waiting.offset < hw);
         node.waiting = rest;
-        self.note(format_args!("node {id} high watermark {hw}"));
+        self.trace_line(format_args!("node {id} high watermark {hw}"));
         for (offset, entry) in below {
             match self.committed.get(offset) {
                 None => self.committed.push(entry),
@@ -226,8 +231,8 @@ impl World {
         if self.mutation == Mutation::CommitAlone {
             effects.high_watermark = Some(Offset(offset + 1));
         }
-        self.follow_up(id, effects);
-        self.check_copies(id);
+        self.apply_effects(id, effects);
+        self.check_initial_syncs(id);
     }
 
     pub(crate) fn check_isr(&mut self, id: i32) {
@@ -245,19 +250,19 @@ impl World {
                 effects.propose = Some(again);
             }
         }
-        self.follow_up(id, effects);
-        self.check_copies(id);
+        self.apply_effects(id, effects);
+        self.check_initial_syncs(id);
     }
 
     /// `MetadataLog::propose` responds once, so a rejection never applies to a later proposal with the same partition
     /// epoch.
-    pub(crate) fn take_refusal(&mut self, id: i32, proposal: &IsrProposal) {
+    pub(crate) fn on_rejection(&mut self, id: i32, proposal: &IsrProposal) {
         let now = MonotonicMs(self.now);
         let Some(leader) = &mut self.node(id).leader else { return };
         if leader.again(proposal.partition_epoch).as_ref() == Some(proposal) {
             let effects = leader.refused(now, proposal.partition_epoch);
-            self.note(format_args!("the proposal of node {id} is rejected"));
-            self.follow_up(id, effects);
+            self.trace_line(format_args!("the proposal of node {id} is rejected"));
+            self.apply_effects(id, effects);
         }
     }
 
@@ -274,18 +279,18 @@ impl World {
         let diverging = (last_epoch >= 0)
             .then(|| ours.unwrap_or(EpochEnd { leader_epoch: LeaderEpoch(-1), end_offset: Offset(0) }))
             .filter(|ours| ours.leader_epoch.get() != last_epoch || ours.end_offset.get() < offset);
-        let mut answer = Answer { error: ErrorCode::None, log_start_offset: Offset(0), diverging: None };
+        let mut response = Answer { error: ErrorCode::None, log_start_offset: Offset(0), diverging: None };
         let mut records = Vec::new();
         match node.leader.as_mut().filter(|leader| leader.leader_epoch() == LeaderEpoch(leader_epoch)) {
-            None => answer.error = ErrorCode::NotLeaderOrFollower,
+            None => response.error = ErrorCode::NotLeaderOrFollower,
             Some(leader) if leader.replica(NodeId(from)).is_none() => {
-                answer.error = ErrorCode::UnknownLeaderEpoch;
+                response.error = ErrorCode::UnknownLeaderEpoch;
             }
-            Some(_) if diverging.is_some() => answer.diverging = diverging,
-            Some(_) if offset > end => answer.error = ErrorCode::OffsetOutOfRange,
+            Some(_) if diverging.is_some() => response.diverging = diverging,
+            Some(_) if offset > end => response.error = ErrorCode::OffsetOutOfRange,
             Some(leader) => {
                 let start = usize::try_from(offset).expect("small");
-                records = node.log[start..].iter().take(RECORDS_PER_ANSWER_MAX).copied().collect();
+                records = node.log[start..].iter().take(RECORDS_PER_RESPONSE_MAX).copied().collect();
                 let broker_epoch =
                     (self.mutation != Mutation::IgnoreBrokerEpochs).then_some(BrokerEpoch(broker_epoch));
                 let fetch = FollowerFetch {
@@ -295,12 +300,12 @@ impl World {
                     log_start_offset: Offset(0),
                 };
                 let effects = leader.fetched(MonotonicMs(self.now), fetch);
-                node.told.fetch(from, offset);
-                self.follow_up(to, effects);
+                node.observed.fetch(from, offset);
+                self.apply_effects(to, effects);
             }
         }
         let leaders_hw = self.nodes[&to].hw;
-        self.network.push(Message::Answer { fetch, answer, records, leaders_hw });
+        self.network.push(Message::Response { fetch, response, records, leaders_hw });
     }
 
     pub(crate) fn fetch(&mut self, id: i32) {
@@ -313,15 +318,15 @@ impl World {
             offset: node.log_end_offset().get(),
             last_epoch: node.log.last().map_or(-1, |entry| entry.epoch),
             broker_epoch: node.broker_epoch,
-            cuts: node.cuts,
+            truncations: node.truncations,
             deleted_logs: node.deleted_logs,
         }));
     }
 
-    pub(crate) fn take_answer(
+    pub(crate) fn on_response(
         &mut self,
         fetch: Fetch,
-        answer: &Answer,
+        response: &Answer,
         records: Vec<Entry>,
         leaders_hw: i64,
     ) {
@@ -329,10 +334,12 @@ impl World {
         let node = self.node(id);
         // `Fetcher` has one request in flight, so no response outlives a crash or a truncation caused by another
         // response.
-        if node.follows.is_none_or(|(_, epoch)| epoch != fetch.leader_epoch) || fetch.cuts != node.cuts {
+        if node.follows.is_none_or(|(_, epoch)| epoch != fetch.leader_epoch)
+            || fetch.truncations != node.truncations
+        {
             return;
         }
-        match next_step(node, Offset(fetch.offset), answer) {
+        match next_step(node, Offset(fetch.offset), response) {
             Step::Append => {
                 node.log.extend(records);
                 let hw = high_watermark(Offset(leaders_hw), node.log_end_offset()).get();
@@ -341,9 +348,9 @@ impl World {
                 }
             }
             Step::TruncateTo(offset) | Step::StartAt(offset) => {
-                node.cuts += 1;
+                node.truncations += 1;
                 node.truncate(usize::try_from(offset.get()).expect("small"));
-                self.note(format_args!("node {id} truncates to {offset}"));
+                self.trace_line(format_args!("node {id} truncates to {offset}"));
             }
             Step::Wait { .. } => {}
         }

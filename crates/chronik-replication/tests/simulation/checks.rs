@@ -11,12 +11,12 @@ use crate::world::World;
 
 /// The follower progress that a leader has seen in its epoch, recorded independently of the code under test.
 #[derive(Default)]
-pub(crate) struct Told {
+pub(crate) struct ObservedProgress {
     furthest_fetch_offsets: BTreeMap<i32, i64>,
     once_in_sync: BTreeSet<i32>,
 }
 
-impl Told {
+impl ObservedProgress {
     pub(crate) fn image(&mut self, image: &Image) {
         self.once_in_sync.extend(&image.isr);
     }
@@ -37,9 +37,9 @@ impl World {
         {
             self.violate(format!("MOVE-1: {image:?}"));
         } else if !image
-            .moving
+            .reassignment
             .iter()
-            .all(|moving| moving.origin.iter().chain(&moving.target).all(is_replica))
+            .all(|reassignment| reassignment.origin.iter().chain(&reassignment.target).all(is_replica))
         {
             self.violate(format!("MOVE-2: {image:?}"));
         }
@@ -67,11 +67,11 @@ impl World {
 
     /// Checks MOVE-4 on a leader that has just updated its high watermark: a replica in its initial sync does not count
     /// toward the minimum ISR, and is not awaited while it is far behind.
-    pub(crate) fn check_copies(&mut self, id: i32) {
+    pub(crate) fn check_initial_syncs(&mut self, id: i32) {
         let node = &self.nodes[&id];
         let Some(leader) = &node.leader else { return };
         let image = &self.images[node.image_version];
-        let origin = image.moving.as_ref().map_or(&image.replicas, |moving| &moving.origin);
+        let origin = image.reassignment.as_ref().map_or(&image.replicas, |reassignment| &reassignment.origin);
         let counts = |replica: &&i32| origin.contains(replica) || image.may_lead(**replica);
         let minimum = self.settings.min_insync.min(image.replicas.iter().filter(counts).count());
         if leader.min_insync() != minimum {
@@ -105,8 +105,8 @@ impl World {
             let next = leader.log.get(usize::try_from(*offset).expect("small"));
             next.is_some_and(|entry| entry.appended_at + self.settings.lag_ms_max < self.now)
         };
-        !leader.told.once_in_sync.contains(&follower)
-            && leader.told.furthest_fetch_offsets.get(&follower).is_none_or(lacks_old_record)
+        !leader.observed.once_in_sync.contains(&follower)
+            && leader.observed.furthest_fetch_offsets.get(&follower).is_none_or(lacks_old_record)
     }
 
     fn holds_committed(&self, id: i32) -> bool {
@@ -118,7 +118,7 @@ impl World {
     pub(crate) fn has_converged(&self) -> bool {
         let image = self.newest();
         let Some(leader) = image.leader.map(|id| &self.nodes[&id]) else { return false };
-        image.moving.is_none()
+        image.reassignment.is_none()
             && image.isr.len() == image.replicas.len()
             && self.nodes.values().all(|node| node.image_version + 1 == self.images.len())
             && image

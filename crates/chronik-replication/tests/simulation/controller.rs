@@ -3,7 +3,7 @@
 use chronik_replication::IsrProposal;
 use chronik_types::{BrokerEpoch, NodeId};
 
-use crate::image::{Image, those};
+use crate::image::{Image, filtered};
 use crate::mutation::Mutation;
 use crate::network::Message;
 use crate::world::World;
@@ -16,16 +16,16 @@ impl World {
     /// Accepts an ISR change if its leader, partition and broker epochs are current.
     pub(crate) fn decide(&mut self, from: i32, proposal: &IsrProposal) {
         let image = self.newest();
-        let is_live = proposal.isr.iter().zip(&proposal.broker_epochs).all(|(node, told)| {
+        let is_live = proposal.isr.iter().zip(&proposal.broker_epochs).all(|(node, reported)| {
             let live = image.live.get(&node.get()).copied().map(BrokerEpoch);
-            live.is_some_and(|live| told.is_none_or(|told| told == live))
+            live.is_some_and(|live| reported.is_none_or(|reported| reported == live))
         });
         if image.partition_epoch != proposal.partition_epoch.get()
             || image.leader_epoch != proposal.leader_epoch.get()
             || !is_live && self.mutation != Mutation::IgnoreBrokerEpochs
         {
             if !self.chance(20) {
-                self.network.push(Message::Refused {
+                self.network.push(Message::Rejected {
                     to: from,
                     proposal: proposal.clone(),
                     image_version: self.images.len() - 1,
@@ -43,7 +43,7 @@ impl World {
     pub(crate) fn publish(&mut self, mut image: Image) {
         self.elect(&mut image);
         if image != *self.newest() {
-            self.note(format_args!("{image:?}"));
+            self.trace_line(format_args!("{image:?}"));
             self.images.push(image);
             self.check_image();
         }
@@ -77,20 +77,20 @@ impl World {
 
     /// The leader comes from the ISR, or else from the ELR. Fenced brokers leave the ISR, unless none would remain.
     fn elect(&self, image: &mut Image) {
-        let live = those(&image.replicas, |node| image.live.contains_key(node));
-        let in_service = those(&live, |node| image.isr.contains(node));
+        let live = filtered(&image.replicas, |node| image.live.contains_key(node));
+        let active_isr = filtered(&live, |node| image.isr.contains(node));
         if image.leader.is_none_or(|leader| !live.contains(&leader)) {
             let eligible = live.iter().find(|node| image.elr.contains(node));
             let is_unclean = self.mutation == Mutation::ElectAnyone;
             let unclean = live.iter().find(|node| is_unclean && !image.may_lead(**node));
-            let leader = unclean.or(in_service.first()).or(eligible).copied();
+            let leader = unclean.or(active_isr.first()).or(eligible).copied();
             if leader != image.leader {
                 image.set_leader(leader);
             }
         }
-        if !in_service.is_empty() && in_service.len() < image.isr.len() {
-            let elr = image.elr_after(&in_service, self.settings.min_insync);
-            image.update_isr(in_service, elr);
+        if !active_isr.is_empty() && active_isr.len() < image.isr.len() {
+            let elr = image.elr_after(&active_isr, self.settings.min_insync);
+            image.update_isr(active_isr, elr);
         }
     }
 }

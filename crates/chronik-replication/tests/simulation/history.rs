@@ -31,10 +31,10 @@ impl World {
             0..18 => self.produce(id),
             18..43 => self.fetch(id),
             43..76 => {
-                self.some_message();
-                self.some_message();
+                self.deliver_random_message();
+                self.deliver_random_message();
             }
-            76..80 => self.some_straggler(),
+            76..80 => self.deliver_random_straggler(),
             80..87 => {
                 self.check_isr(id);
                 self.propose_finish(id);
@@ -66,13 +66,13 @@ impl World {
 
     /// Makes the operator's next request. Most reassignments get time to finish.
     fn operate(&mut self) {
-        if !self.has_moves {
+        if !self.has_reassignments {
             return;
         }
-        let is_moving = self.newest().moving.is_some();
+        let is_reassigning = self.newest().reassignment.is_some();
         match self.rng.random_range(0..100) {
-            0..15 if is_moving => self.cancel(),
-            30.. if is_moving => {}
+            0..15 if is_reassigning => self.cancel(),
+            30.. if is_reassigning => {}
             // The rollback brings dropped replicas back.
             _ if self.chance(35) => self.reassign(self.last_origin.clone()),
             _ => {
@@ -94,11 +94,11 @@ impl World {
         let image = self.newest();
         let may_lose = image.isr.len() > 1 && image.replicas.iter().all(|id| self.nodes[id].is_up);
         let kept = if may_lose && self.chance(60) { self.rng.random_range(synced..=len) } else { len };
-        self.note(format_args!("node {id} crashes and keeps {kept} of {len}"));
+        self.trace_line(format_args!("node {id} crashes and keeps {kept} of {len}"));
         let node = self.node(id);
         node.is_up = false;
-        node.give_up_role();
-        node.cuts += 1;
+        node.resign();
+        node.truncations += 1;
         node.truncate(kept);
         if kept < len && self.mutation != Mutation::TrustUncleanRestart {
             self.fence_after_loss(id);
@@ -121,7 +121,7 @@ impl World {
 
     /// Runs the fault-free phase: all nodes are up, and the network delivers every message.
     fn heal(&mut self) {
-        self.note(format_args!("faults stop"));
+        self.trace_line(format_args!("faults stop"));
         for id in NODES {
             self.restart(id);
         }

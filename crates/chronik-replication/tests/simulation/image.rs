@@ -17,7 +17,7 @@ pub(crate) struct Image {
     pub(crate) replicas: Vec<i32>,
     pub(crate) isr: Vec<i32>,
     pub(crate) elr: Vec<i32>,
-    pub(crate) moving: Option<Reassignment>,
+    pub(crate) reassignment: Option<Reassignment>,
     /// The nodes that were removed from the replicas in this leader epoch.
     pub(crate) dropped: Vec<i32>,
     /// The active brokers, with their broker epochs.
@@ -25,7 +25,7 @@ pub(crate) struct Image {
 }
 
 /// The nodes that meet a condition, in their order.
-pub(crate) fn those(nodes: &[i32], condition: impl Fn(&i32) -> bool) -> Vec<i32> {
+pub(crate) fn filtered(nodes: &[i32], condition: impl Fn(&i32) -> bool) -> Vec<i32> {
     nodes.iter().copied().filter(condition).collect()
 }
 
@@ -37,8 +37,8 @@ impl Image {
 
     /// The new replicas that are still in their initial sync.
     pub(crate) fn copying(&self) -> Vec<i32> {
-        let Some(moving) = &self.moving else { return Vec::new() };
-        those(&self.replicas, |node| !moving.origin.contains(node) && !self.may_lead(*node))
+        let Some(reassignment) = &self.reassignment else { return Vec::new() };
+        filtered(&self.replicas, |node| !reassignment.origin.contains(node) && !self.may_lead(*node))
     }
 
     /// The ELR once the ISR is `isr`.
@@ -46,14 +46,15 @@ impl Image {
         if min_insync.min(self.replicas.len() - self.copying().len()) <= isr.len() {
             return Vec::new();
         }
-        those(&self.replicas, |node| self.may_lead(*node) && !isr.contains(node))
+        filtered(&self.replicas, |node| self.may_lead(*node) && !isr.contains(node))
     }
 
     /// `SetPartitionLeader`. A leader from outside the ISR becomes its only member.
     pub(crate) fn set_leader(&mut self, leader: Option<i32>) {
         if let Some(leader) = leader.filter(|leader| !self.isr.contains(leader)) {
             let is_eligible = self.elr.contains(&leader);
-            self.elr = those(&self.replicas, |node| is_eligible && *node != leader && self.may_lead(*node));
+            self.elr =
+                filtered(&self.replicas, |node| is_eligible && *node != leader && self.may_lead(*node));
             self.isr = vec![leader];
         }
         self.leader = leader;
@@ -70,16 +71,16 @@ impl Image {
     }
 
     /// `SetReplicas`.
-    pub(crate) fn set_replicas(&mut self, replicas: Vec<i32>, moving: Option<Reassignment>) {
-        if self.replicas == replicas && self.moving == moving {
+    pub(crate) fn set_replicas(&mut self, replicas: Vec<i32>, reassignment: Option<Reassignment>) {
+        if self.replicas == replicas && self.reassignment == reassignment {
             return;
         }
         // MOVE-3.
         if self.dropped.iter().any(|node| replicas.contains(node)) {
             self.begin_leader_epoch();
         }
-        self.dropped.extend(those(&self.replicas, |node| !replicas.contains(node)));
-        (self.replicas, self.moving) = (replicas, moving);
+        self.dropped.extend(filtered(&self.replicas, |node| !replicas.contains(node)));
+        (self.replicas, self.reassignment) = (replicas, reassignment);
         self.partition_epoch += 1;
     }
 
@@ -88,7 +89,7 @@ impl Image {
         if self.leader == Some(id) {
             self.set_leader(None);
         }
-        self.update_isr(those(&self.isr, |node| *node != id), those(&self.elr, |node| *node != id));
+        self.update_isr(filtered(&self.isr, |node| *node != id), filtered(&self.elr, |node| *node != id));
     }
 
     fn begin_leader_epoch(&mut self) {

@@ -9,9 +9,9 @@ mod checks;
 mod controller;
 mod history;
 mod image;
-mod moves;
 mod mutation;
 mod network;
+mod reassignment;
 mod world;
 
 use crate::mutation::Mutation;
@@ -77,7 +77,7 @@ fn every_planted_bug_is_detected() {
         Mutation::KeepEpochOnReturn,
         Mutation::FinishBeforeInSync,
         Mutation::FinishBelowMinimum,
-        Mutation::CountCopies,
+        Mutation::CountInitialSyncs,
         Mutation::DeleteBeforeFinish,
     ];
     for mutation in mutations {

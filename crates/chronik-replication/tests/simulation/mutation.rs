@@ -23,7 +23,7 @@ pub(crate) enum Mutation {
     /// A finish may take the ISR below its minimum (KAFKA-15665).
     FinishBelowMinimum,
     /// A replica in its initial sync counts toward the minimum ISR (MOVE-4).
-    CountCopies,
+    CountInitialSyncs,
     /// A follower that is not in the target deletes its log as soon as it learns of the reassignment.
     DeleteBeforeFinish,
 }

@@ -5,7 +5,7 @@ use chronik_replication::follower::Answer;
 use rand::RngExt;
 
 use crate::broker::Entry;
-use crate::moves::Finish;
+use crate::reassignment::Finish;
 use crate::world::World;
 
 #[derive(Clone, Copy, Debug)]
@@ -17,7 +17,7 @@ pub(crate) struct Fetch {
     pub(crate) last_epoch: i32,
     pub(crate) broker_epoch: i64,
     /// How many times the sender had crashed or truncated its log.
-    pub(crate) cuts: u64,
+    pub(crate) truncations: u64,
     /// How many logs the sender had deleted. Only the tally reads it.
     pub(crate) deleted_logs: u64,
 }
@@ -25,14 +25,14 @@ pub(crate) struct Fetch {
 #[derive(Clone, Debug)]
 pub(crate) enum Message {
     Fetch(Fetch),
-    Answer { fetch: Fetch, answer: Answer, records: Vec<Entry>, leaders_hw: i64 },
+    Response { fetch: Fetch, response: Answer, records: Vec<Entry>, leaders_hw: i64 },
     Propose { from: i32, proposal: IsrProposal },
-    Refused { to: i32, proposal: IsrProposal, image_version: usize },
+    Rejected { to: i32, proposal: IsrProposal, image_version: usize },
     Finish(Finish),
 }
 
 impl World {
-    pub(crate) fn some_message(&mut self) {
+    pub(crate) fn deliver_random_message(&mut self) {
         if self.network.is_empty() {
             return;
         }
@@ -52,7 +52,7 @@ impl World {
     }
 
     /// Delivers a delayed fetch, which may predate a reassignment. Half of them stay queued for another delivery.
-    pub(crate) fn some_straggler(&mut self) {
+    pub(crate) fn deliver_random_straggler(&mut self) {
         if self.stragglers.is_empty() {
             return;
         }
@@ -65,16 +65,16 @@ impl World {
     pub(crate) fn deliver(&mut self, message: Message) {
         match message {
             Message::Fetch(fetch) => self.serve(fetch),
-            Message::Answer { fetch, answer, records, leaders_hw } => {
-                self.take_answer(fetch, &answer, records, leaders_hw);
+            Message::Response { fetch, response, records, leaders_hw } => {
+                self.on_response(fetch, &response, records, leaders_hw);
             }
             Message::Propose { from, proposal } => self.decide(from, &proposal),
-            Message::Refused { to, proposal, image_version } => {
+            Message::Rejected { to, proposal, image_version } => {
                 // As with `MetadataLog::propose`, a node applies all earlier entries before it sees a rejection.
                 for _ in self.nodes[&to].image_version..image_version {
                     self.catch_up_with_metadata(to);
                 }
-                self.take_refusal(to, &proposal);
+                self.on_rejection(to, &proposal);
             }
             Message::Finish(finish) => self.decide_finish(finish),
         }

@@ -16,7 +16,7 @@ use crate::network::Message;
 pub(crate) const NODES: [i32; 5] = [1, 2, 3, 4, 5];
 const LAG_MS_MAX: u64 = 200;
 /// One in this many seeds has no reassignments.
-const SEEDS_PER_STILL_HISTORY: u64 = 4;
+const SEEDS_PER_STATIC_HISTORY: u64 = 4;
 
 /// Counts the events of a history, to verify coverage.
 #[derive(Clone, Copy, Debug, Default)]
@@ -42,7 +42,7 @@ pub(crate) struct World {
     pub(crate) now: u64,
     pub(crate) mutation: Mutation,
     pub(crate) settings: LeaderSettings,
-    pub(crate) has_moves: bool,
+    pub(crate) has_reassignments: bool,
     pub(crate) images: Vec<Image>,
     pub(crate) nodes: BTreeMap<i32, Node>,
     pub(crate) network: Vec<Message>,
@@ -82,7 +82,7 @@ impl World {
             replicas: replicas.clone(),
             isr: replicas.clone(),
             elr: Vec::new(),
-            moving: None,
+            reassignment: None,
             dropped: Vec::new(),
             live: NODES.iter().map(|id| (*id, i64::from(*id))).collect(),
         };
@@ -92,7 +92,7 @@ impl World {
             now: 0,
             mutation,
             settings: LeaderSettings { min_insync, lag_ms_max: LAG_MS_MAX },
-            has_moves: !seed.is_multiple_of(SEEDS_PER_STILL_HISTORY),
+            has_reassignments: !seed.is_multiple_of(SEEDS_PER_STATIC_HISTORY),
             images: vec![image],
             nodes: NODES.iter().map(|id| (*id, node(*id))).collect(),
             network: Vec::new(),
@@ -123,14 +123,14 @@ impl World {
         self.nodes.get_mut(&id).expect("known")
     }
 
-    pub(crate) fn note(&mut self, line: Arguments<'_>) {
+    pub(crate) fn trace_line(&mut self, line: Arguments<'_>) {
         if let Some(trace) = &mut self.trace {
             writeln!(trace, "{:>6} {line}", self.now).expect("writing to a String cannot fail");
         }
     }
 
     pub(crate) fn violate(&mut self, line: String) {
-        self.note(format_args!("VIOLATION {line}"));
+        self.trace_line(format_args!("VIOLATION {line}"));
         self.violation.get_or_insert(line);
     }
 

@@ -42,7 +42,7 @@ impl Rng {
 
 /// One record as a consumer sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Seen {
+pub(crate) struct ConsumedRecord {
     pub(crate) key: Option<Vec<u8>>,
     pub(crate) value: Option<Vec<u8>>,
     pub(crate) headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
@@ -52,7 +52,7 @@ pub(crate) struct Seen {
 /// All records that were or may have been appended, by offset.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct History {
-    pub(crate) records: BTreeMap<i64, Seen>,
+    pub(crate) records: BTreeMap<i64, ConsumedRecord>,
     /// Appends below this were acknowledged.
     pub(crate) acknowledged: i64,
     /// The next sequence number of each producer.
@@ -125,23 +125,20 @@ impl History {
     }
 
     /// Verifies the readable records against the model, given that the log is clean below `cleaned_up_to`.
-    pub(crate) fn check(&self, found: &[(i64, Seen)], cleaned_up_to: i64, at: &str) {
-        self.check_true(found, at);
+    pub(crate) fn check(&self, found: &[(i64, ConsumedRecord)], cleaned_up_to: i64, at: &str) {
+        self.check_invariants(found, at);
         self.check_clean_below(found, cleaned_up_to, at);
         let with_value = |offset: &i64| self.records[offset].value.is_some();
         let last = self.last_below(cleaned_up_to).into_values().filter(with_value);
         let above = self.records.range(cleaned_up_to..).map(|(offset, _)| *offset);
         for offset in last.chain(above) {
-            let there = found.binary_search_by_key(&offset, |(offset, _)| *offset).is_ok();
-            assert!(
-                there,
-                "{at}: offset {offset} is missing; the log is clean up to {cleaned_up_to}"
-            );
+            let present = found.binary_search_by_key(&offset, |(offset, _)| *offset).is_ok();
+            assert!(present, "{at}: offset {offset} is missing; the log is clean up to {cleaned_up_to}");
         }
     }
 
     /// Verifies that no superseded record remains below `cleaned_up_to`.
-    pub(crate) fn check_clean_below(&self, found: &[(i64, Seen)], cleaned_up_to: i64, at: &str) {
+    pub(crate) fn check_clean_below(&self, found: &[(i64, ConsumedRecord)], cleaned_up_to: i64, at: &str) {
         let last = self.last_below(cleaned_up_to);
         for (offset, record) in found.iter().take_while(|(offset, _)| *offset < cleaned_up_to) {
             let is_last = record.key.as_ref().is_some_and(|key| last[key] == *offset);
@@ -157,7 +154,7 @@ impl History {
 
     /// Verifies the invariants that always hold: the log has only appended records, in order, and a consumer that reads
     /// all of them gets the last value of each key.
-    pub(crate) fn check_true(&self, found: &[(i64, Seen)], at: &str) {
+    pub(crate) fn check_invariants(&self, found: &[(i64, ConsumedRecord)], at: &str) {
         assert!(found.is_sorted_by(|a, b| a.0 < b.0), "{at}: LOG-1: offsets do not increase");
         let mut state = BTreeMap::new();
         for (offset, record) in found {
@@ -181,7 +178,7 @@ fn live(state: BTreeMap<Vec<u8>, Option<Vec<u8>>>) -> BTreeMap<Vec<u8>, Vec<u8>>
     state.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
 }
 
-fn random_record(rng: &mut Rng, shape: Shape, now_ms: i64) -> Seen {
+fn random_record(rng: &mut Rng, shape: Shape, now_ms: i64) -> ConsumedRecord {
     let key = match rng.below(shape.key_count) {
         0 if shape.without_key => None,
         1 => Some(Vec::new()),
@@ -196,7 +193,7 @@ fn random_record(rng: &mut Rng, shape: Shape, now_ms: i64) -> Seen {
         .map(|_| (vec![0xff, b'h'], (!rng.one_in(3)).then(|| rng.next().to_be_bytes().to_vec())))
         .collect();
     let jitter = i64::try_from(rng.below(2_000)).unwrap() - 1_000;
-    Seen { key, value, headers, timestamp: now_ms + jitter }
+    ConsumedRecord { key, value, headers, timestamp: now_ms + jitter }
 }
 
 /// All batches of a log, each with its bytes.
@@ -222,7 +219,7 @@ pub(crate) fn all_batches(log: &Log, max_bytes: usize) -> Vec<Vec<u8>> {
 }
 
 /// All records that can be read.
-pub(crate) fn all_seen(log: &Log, max_bytes: usize) -> Vec<(i64, Seen)> {
+pub(crate) fn all_consumed(log: &Log, max_bytes: usize) -> Vec<(i64, ConsumedRecord)> {
     let mut found = Vec::new();
     for batch in all_batches(log, max_bytes) {
         let mut records = RecordIter::new(&batch, 1 << 24).unwrap();
@@ -230,7 +227,7 @@ pub(crate) fn all_seen(log: &Log, max_bytes: usize) -> Vec<(i64, Seen)> {
         while let Some(record) = records.next_record().unwrap() {
             let headers =
                 record.headers.iter().map(|h| (h.key.to_vec(), h.value.map(<[u8]>::to_vec))).collect();
-            let seen = Seen {
+            let seen = ConsumedRecord {
                 key: record.key.map(<[u8]>::to_vec),
                 value: record.value.map(<[u8]>::to_vec),
                 headers,
@@ -243,12 +240,12 @@ pub(crate) fn all_seen(log: &Log, max_bytes: usize) -> Vec<(i64, Seen)> {
 }
 
 /// A node without a tail ring, so that all reads come from the files.
-pub(crate) fn filed_on(disk: SimDisk, config: LogConfig, boot_id: &str) -> Node {
+pub(crate) fn file_backed_on(disk: SimDisk, config: LogConfig, boot_id: &str) -> Node {
     Node::with_options(disk, config, ManagerOptions { tail_ring_bytes_max: 0, ..options(boot_id) })
 }
 
-pub(crate) fn filed(config: LogConfig) -> Node {
-    filed_on(SimDisk::new(), config, "boot-1")
+pub(crate) fn file_backed(config: LogConfig) -> Node {
+    file_backed_on(SimDisk::new(), config, "boot-1")
 }
 
 /// Simulates a crash and restarts the node.
@@ -256,7 +253,7 @@ pub(crate) fn restart(node: Node, crash: Crash, boot_id: &str) -> Node {
     node.disk.crash(crash);
     let Node { disk, config, manager } = node;
     drop(manager);
-    filed_on(disk, (*config).clone(), boot_id)
+    file_backed_on(disk, (*config).clone(), boot_id)
 }
 
 pub(crate) fn worker(manager: &Arc<LogManager>, options: CleanerOptions) -> CleanerWorker {

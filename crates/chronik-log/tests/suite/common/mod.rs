@@ -23,7 +23,7 @@ pub(crate) const TOPIC_ID: TopicId = TopicId(0x1234_5678);
 pub(crate) const BASE_MS: i64 = 1_700_000_000_000;
 
 /// The step for sampling test cases: 1 under `scripts/test --long`, and `short` otherwise.
-pub(crate) fn each(short: usize) -> usize {
+pub(crate) fn sample_step(short: usize) -> usize {
     if std::env::var_os("CHRONIK_EVERY_CASE").is_some() { 1 } else { short }
 }
 

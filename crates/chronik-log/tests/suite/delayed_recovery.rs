@@ -16,7 +16,7 @@ use chronik_types::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use parking_lot::{Condvar, Mutex};
 
 /// A timeout that no non-blocking operation reaches on any machine.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Blocks the reads of the log under test, or the writes of the journal.
 #[derive(Default)]
@@ -57,7 +57,7 @@ impl Gate {
     fn wait_for_reader(&self) {
         let mut state = self.state.lock();
         while state.waiting_count == 0 {
-            assert!(!self.changed.wait_for(&mut state, PATIENCE).timed_out(), "no thread reached the gate");
+            assert!(!self.changed.wait_for(&mut state, TIMEOUT).timed_out(), "no thread reached the gate");
         }
     }
 
@@ -138,7 +138,7 @@ fn waiting() -> (Node, Arc<Gate>) {
 }
 
 /// Runs `callback` while the log's recovery is blocked in a read.
-fn while_recovering(node: &Node, gate: &Arc<Gate>, meanwhile: impl FnOnce(&Node) + Send + 'static) {
+fn while_recovering(node: &Node, gate: &Arc<Gate>, callback: impl FnOnce(&Node) + Send + 'static) {
     gate.shut();
     let maintained = Arc::clone(&node.manager);
     let maintenance = thread::spawn(move || maintained.maintain(now_at(10_000)));
@@ -149,15 +149,15 @@ fn while_recovering(node: &Node, gate: &Arc<Gate>, meanwhile: impl FnOnce(&Node)
         manager: Arc::clone(&node.manager),
         config: Arc::clone(&node.config),
     };
-    let doing = thread::spawn(move || {
-        meanwhile(&seen);
+    let caller = thread::spawn(move || {
+        callback(&seen);
         sender.send(()).unwrap();
     });
-    let is_done = done.recv_timeout(PATIENCE);
+    let is_done = done.recv_timeout(TIMEOUT);
     gate.open();
     maintenance.join().unwrap();
     assert_ne!(is_done, Err(mpsc::RecvTimeoutError::Timeout), "the callback blocked on the recovery");
-    doing.join().unwrap();
+    caller.join().unwrap();
 }
 
 fn names(node: &Node) -> Vec<String> {
@@ -329,7 +329,10 @@ fn a_recovery_that_failed_on_a_full_disk_succeeds_once_there_is_space() {
     for _ in 0..2 {
         assert!(matches!(open(), Err(LogError::DiskFull { .. })));
         assert_eq!(node.manager.failed().len(), 1);
-        assert!(node.manager.waits_for_room() && !node.manager.has_lost_records(), "any data loss is still unknown");
+        assert!(
+            node.manager.waits_for_room() && !node.manager.has_lost_records(),
+            "any data loss is still unknown"
+        );
     }
     node.disk.set_capacity_bytes(None);
     node.manager.maintain(now_at(1_000));
@@ -368,21 +371,21 @@ fn an_empty_epoch_does_not_block_recovery_on_a_full_disk() {
 /// recover it, even if they had enough for everything else.
 #[test]
 fn a_delayed_recovery_reports_data_loss_if_and_only_if_there_was_any() {
-    for is_damaged in [false, true] {
+    for is_corrupt in [false, true] {
         let (disk, records) = written(false);
         disk.remove_file(&file("partition.metadata")).unwrap();
-        if is_damaged {
+        if is_corrupt {
             disk.remove_file(&segment(0, "log")).unwrap();
         }
         let mut node = None;
         disk.reserve_nothing();
-        for life in 0..3 {
+        for run in 0..3 {
             disk.set_capacity_bytes(Some(disk.used_bytes()));
             let waiting = Node::on(disk.clone(), small_segments(), "boot-1");
             assert_eq!(
                 (waiting.manager.waits_for_room(), waiting.manager.has_lost_records()),
                 (true, false),
-                "run {life}, {is_damaged}: {:?}",
+                "run {run}, {is_corrupt}: {:?}",
                 waiting.manager.failed()
             );
             // Free enough space for other logs, but not for this recovery.
@@ -390,12 +393,12 @@ fn a_delayed_recovery_reports_data_loss_if_and_only_if_there_was_any() {
             let other = TopicPartition::new("other", 0);
             let log = waiting.manager.get_or_create(&other, TopicId(9), Arc::clone(&waiting.config)).unwrap();
             append(&log, batch(BASE_MS, &[b"more"])).unwrap();
-            waiting.manager.maintain(now_at(40_000 + life * 20_000));
-            assert!(waiting.manager.waits_for_room(), "run {life}");
-            if life == 1 {
+            waiting.manager.maintain(now_at(40_000 + run * 20_000));
+            assert!(waiting.manager.waits_for_room(), "run {run}");
+            if run == 1 {
                 assert!(matches!(waiting.manager.shutdown(now_at(70_000)), Err(LogError::DiskFull { .. })));
             }
-            if life < 2 {
+            if run < 2 {
                 disk.crash(Crash::Process);
             }
             node = Some(waiting);
@@ -404,10 +407,10 @@ fn a_delayed_recovery_reports_data_loss_if_and_only_if_there_was_any() {
         disk.set_capacity_bytes(None);
         node.manager.maintain(now_at(120_000));
         assert!(!node.manager.waits_for_room());
-        assert_eq!(node.manager.has_lost_records(), is_damaged);
+        assert_eq!(node.manager.has_lost_records(), is_corrupt);
         let log = node.log();
-        assert_eq!(log.hole().is_some(), is_damaged);
-        if !is_damaged {
+        assert_eq!(log.hole().is_some(), is_corrupt);
+        if !is_corrupt {
             assert_eq!(all_records(&log, 0, 1_000), records);
         }
     }

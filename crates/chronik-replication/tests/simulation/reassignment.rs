@@ -2,7 +2,7 @@
 
 use chronik_replication::follower::OwnLog as _;
 
-use crate::image::{Image, Reassignment, those};
+use crate::image::{Image, Reassignment, filtered};
 use crate::mutation::Mutation;
 use crate::network::Message;
 use crate::world::World;
@@ -22,50 +22,52 @@ impl World {
     /// Starts a reassignment, or retargets the one in progress. Requests are planned on the newest image, as they are
     /// after a read barrier.
     pub(crate) fn reassign(&mut self, target: Vec<i32>) {
-        self.note(format_args!("reassign to {target:?}"));
+        self.trace_line(format_args!("reassign to {target:?}"));
         self.tally.requests += 1;
         let image = self.newest();
-        let origin = image.moving.as_ref().map_or(&image.replicas, |moving| &moving.origin).clone();
-        if image.moving.is_none() {
+        let origin =
+            image.reassignment.as_ref().map_or(&image.replicas, |reassignment| &reassignment.origin).clone();
+        if image.reassignment.is_none() {
             self.last_origin = self.last_target.clone();
         } else if self.last_target != target {
             self.tally.retargeted += 1;
         }
         self.last_target.clone_from(&target);
-        self.set_out(&Reassignment { origin, target });
+        self.publish_target(&Reassignment { origin, target });
     }
 
     /// Cancels a reassignment by retargeting it to its origin. Does nothing while no replica of the origin is in sync.
     pub(crate) fn cancel(&mut self) {
         let image = self.newest();
-        let Some(Reassignment { origin, target }) = image.moving.clone() else { return };
+        let Some(Reassignment { origin, target }) = image.reassignment.clone() else { return };
         if !origin.iter().any(|node| image.isr.contains(node)) {
             return;
         }
-        self.note(format_args!("cancel"));
+        self.trace_line(format_args!("cancel"));
         self.tally.cancelled += u64::from(target != origin);
         self.last_target = self.last_origin.clone();
-        self.set_out(&Reassignment { target: origin.clone(), origin });
+        self.publish_target(&Reassignment { target: origin.clone(), origin });
     }
 
     /// Publishes a new target. A replica in neither the origin nor the target is removed immediately, unless it is
     /// eligible to lead. A reassignment that is already complete and keeps its leader finishes in the same entry.
-    fn set_out(&mut self, moving: &Reassignment) {
+    fn publish_target(&mut self, reassignment: &Reassignment) {
         let mut image = self.newest().clone();
-        let mut others = those(&image.replicas, |node| {
-            !moving.target.contains(node) && (moving.origin.contains(node) || image.may_lead(*node))
+        let mut others = filtered(&image.replicas, |node| {
+            !reassignment.target.contains(node)
+                && (reassignment.origin.contains(node) || image.may_lead(*node))
         });
         others.sort_unstable();
-        let replicas = [moving.target.clone(), others].concat();
-        let begun = Image { replicas, moving: Some(moving.clone()), ..image.clone() };
-        if let Some(finish) = self.end_of_move(&begun).filter(|finish| finish.successor.is_none()) {
-            self.finish(moving, finish);
+        let replicas = [reassignment.target.clone(), others].concat();
+        let begun = Image { replicas, reassignment: Some(reassignment.clone()), ..image.clone() };
+        if let Some(finish) = self.plan_finish(&begun).filter(|finish| finish.successor.is_none()) {
+            self.finish(reassignment, finish);
             return;
         }
         if self.mutation == Mutation::KeepEpochOnReturn {
             image.dropped.clear();
         }
-        image.set_replicas(begun.replicas, begun.moving);
+        image.set_replicas(begun.replicas, begun.reassignment);
         self.tally.returned += u64::from(self.newest().leader_epoch < image.leader_epoch);
         self.publish(image);
     }
@@ -76,7 +78,7 @@ impl World {
         if node.leader.is_none() {
             return;
         }
-        let Some(finish) = self.end_of_move(&self.images[node.image_version]) else { return };
+        let Some(finish) = self.plan_finish(&self.images[node.image_version]) else { return };
         if finish.successor.is_some() {
             let is_all_committed = node.log_end_offset().get() <= node.hw;
             self.node(id).held_until = self.now + HELD_MS;
@@ -91,33 +93,34 @@ impl World {
     pub(crate) fn decide_finish(&mut self, finish: Finish) {
         let image = self.newest();
         if image.partition_epoch == finish.partition_epoch {
-            let moving = image.moving.clone().expect("the finish was planned on this state");
-            self.tally.finished += u64::from(moving.origin != moving.target);
+            let reassignment = image.reassignment.clone().expect("the finish was planned on this state");
+            self.tally.finished += u64::from(reassignment.origin != reassignment.target);
             self.tally.handed_over += u64::from(finish.successor.is_some());
-            self.finish(&moving, finish);
+            self.finish(&reassignment, finish);
         }
     }
 
-    fn finish(&mut self, moving: &Reassignment, finish: Finish) {
+    fn finish(&mut self, reassignment: &Reassignment, finish: Finish) {
         let mut image = self.newest().clone();
         if finish.successor.is_some() {
             image.set_leader(finish.successor);
         }
-        let staying = |nodes: &[i32]| those(&moving.target, |node| nodes.contains(node));
+        let staying = |nodes: &[i32]| filtered(&reassignment.target, |node| nodes.contains(node));
         let (isr, elr) = (staying(&image.isr), staying(&image.elr));
         if isr.len() < image.isr.len() || elr.len() < image.elr.len() {
             image.update_isr(isr, elr);
         }
-        image.set_replicas(moving.target.clone(), None);
+        image.set_replicas(reassignment.target.clone(), None);
         self.check_finish(&image);
         self.publish(image);
     }
 
-    fn end_of_move(&self, image: &Image) -> Option<Finish> {
-        let moving = image.moving.as_ref().filter(|moving| self.is_due(moving, &image.isr))?;
+    fn plan_finish(&self, image: &Image) -> Option<Finish> {
+        let reassignment =
+            image.reassignment.as_ref().filter(|reassignment| self.is_due(reassignment, &image.isr))?;
         let may_succeed = |node: &i32| image.isr.contains(node) && image.live.contains_key(node);
-        let successor = if image.leader.is_some_and(|leader| !moving.target.contains(&leader)) {
-            Some(moving.target.iter().copied().find(may_succeed)?)
+        let successor = if image.leader.is_some_and(|leader| !reassignment.target.contains(&leader)) {
+            Some(reassignment.target.iter().copied().find(may_succeed)?)
         } else {
             None
         };

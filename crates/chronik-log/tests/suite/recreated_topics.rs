@@ -17,7 +17,7 @@ fn append_up_to(log: &chronik_log::Log, end: i64) {
 }
 
 /// Applies `change` to a log and deletes it. Then recreates the topic and syncs some records.
-fn made_anew(change: impl Fn(&chronik_log::Log)) -> Node {
+fn recreated_after(change: impl Fn(&chronik_log::Log)) -> Node {
     let node = Node::new(small_segments());
     let log = node.log();
     append_up_to(&log, 40);
@@ -32,8 +32,8 @@ fn made_anew(change: impl Fn(&chronik_log::Log)) -> Node {
 }
 
 fn check(change: impl Fn(&chronik_log::Log) + Copy, what: &str) {
-    for seed in (0..SEEDS).step_by(each(7)) {
-        let node = made_anew(change).restart(Crash::PowerLoss { seed }, "boot-2");
+    for seed in (0..SEEDS).step_by(sample_step(7)) {
+        let node = recreated_after(change).restart(Crash::PowerLoss { seed }, "boot-2");
         let log = match node.manager.get_or_create(&partition(), NEXT_TOPIC, node.config.clone()) {
             Ok(log) => log,
             Err(LogError::InconsistentTopicId { .. }) => {
@@ -84,7 +84,7 @@ fn a_lost_topic_id_is_restored_from_the_checkpoint() {
 /// offset.
 #[test]
 fn a_log_restarted_before_its_first_batch_keeps_its_start_offset() {
-    for seed in (0..SEEDS).step_by(each(7)) {
+    for seed in (0..SEEDS).step_by(sample_step(7)) {
         let node = Node::new(small_segments());
         node.log().truncate_fully_and_start_at(now_at(5), Offset(50)).unwrap();
         let node = node.restart(Crash::PowerLoss { seed }, "boot-2");
@@ -97,7 +97,7 @@ fn a_log_restarted_before_its_first_batch_keeps_its_start_offset() {
 /// be.
 #[test]
 fn the_topic_id_of_a_checkpointed_log_survives_a_power_loss() {
-    for seed in (0..SEEDS * 2).step_by(each(7)) {
+    for seed in (0..SEEDS * 2).step_by(sample_step(7)) {
         let node = Node::new(LogConfig::default());
         let other = TopicPartition::new("other", 0);
         node.manager.get_or_create(&other, TopicId(3), node.config.clone()).unwrap();

@@ -30,18 +30,13 @@ fn a_large_corrupt_batch_counts_as_new_only_once() {
         attempts
             .extend(pass(&mut scrubber, &mut now_ms).iter().map(|damage| (damage.offset, damage.attempt)));
     }
-    let news = attempts.iter().filter(|(_, attempt)| *attempt == 0).count();
+    let new_count = attempts.iter().filter(|(_, attempt)| *attempt == 0).count();
     assert_eq!(attempts[0], (Offset(10), 0));
-    assert_eq!(
-        news,
-        1,
-        "of {} reports within ten seconds, exactly one is new",
-        attempts.len()
-    );
+    assert_eq!(new_count, 1, "of {} reports within ten seconds, exactly one is new", attempts.len());
 }
 
 /// A log of 20 MB in one segment, with a corrupt batch at offset 5.
-fn damaged() -> Node {
+fn corrupt_node() -> Node {
     let manager_options = ManagerOptions { tail_ring_bytes_max: 0, ..options("boot-1") };
     let node = Node::with_options(SimDisk::new(), LogConfig::default(), manager_options);
     let value = vec![7; 100_000];
@@ -57,44 +52,44 @@ fn damaged() -> Node {
 
 /// Runs a minute of steps at 16 MB/s, with a false report before each, as when two consumers read the same old records
 /// one after the other. Returns the time and attempt of each finding.
-fn minute_of_doubts(node: &Node, scrubber: &mut Scrubber, mut now_ms: u64) -> Vec<(u64, u32)> {
-    let mut told = Vec::new();
+fn run_minute_with_false_reports(node: &Node, scrubber: &mut Scrubber, mut now_ms: u64) -> Vec<(u64, u32)> {
+    let mut findings = Vec::new();
     for at in 0..60_000 / 31 {
         node.log().suspect(Offset(20 + at % 150));
         let step = scrubber.step(now_at(now_ms));
-        told.extend(step.damage.map(|damage| (now_ms, damage.attempt)));
+        findings.extend(step.damage.map(|damage| (now_ms, damage.attempt)));
         now_ms += 31;
     }
-    told
+    findings
 }
 
 #[test]
 fn the_regular_pass_progresses_despite_constant_reports() {
-    let node = damaged();
+    let node = corrupt_node();
     let mut scrubber = Scrubber::new(node.manager.clone(), scrubbing());
     assert!(
-        !minute_of_doubts(&node, &mut scrubber, 0).is_empty(),
+        !run_minute_with_false_reports(&node, &mut scrubber, 0).is_empty(),
         "20 MB were not scrubbed in a minute"
     );
 }
 
 #[test]
 fn corruption_is_rechecked_despite_constant_reports() {
-    let node = damaged();
+    let node = corrupt_node();
     let mut scrubber =
         Scrubber::new(node.manager.clone(), ScrubberOptions { interval_ms: 1 << 40, ..scrubbing() });
     let mut now_ms = 0;
     assert!(!pass(&mut scrubber, &mut now_ms).is_empty());
     // The first replica could not help. The next one is tried only when the corruption is reported again.
-    let told = minute_of_doubts(&node, &mut scrubber, now_ms);
-    assert!(told.len() > 2, "reported only {} times in a minute", told.len());
+    let findings = run_minute_with_false_reports(&node, &mut scrubber, now_ms);
+    assert!(findings.len() > 2, "reported only {} times in a minute", findings.len());
 }
 
 /// Two followers catch up at 100 MB/s from disk, and each fetches the data that the other just got. The scrubber's
 /// thread runs when it is woken and at the time that it requested.
 #[test]
 fn reads_for_reports_count_toward_the_rate_limit() {
-    let node = damaged();
+    let node = corrupt_node();
     node.disk.restore();
     let woken = Arc::new(AtomicBool::new(false));
     let wakes = Arc::clone(&woken);
