@@ -69,15 +69,18 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Apply the `long` and `chronik_only` markers. Tests that use `old_binary` are long unless it is given."""
+    """Apply the `long` and `chronik_only` markers, and skip upgrade tests unless an earlier release is given.
+
+    A test that is selected by its node id always runs.
+    """
     is_long = config.getoption("long")
-    named = {argument.rsplit("::", 1)[1] for argument in config.args if "::" in argument}
+    named = {argument.split("::", 1)[1] for argument in config.args if "::" in argument}
+
+    def is_required(item: pytest.Item) -> bool:
+        return is_long or item.name in named or getattr(item, "originalname", None) in named
 
     def is_selected(item: pytest.Item) -> bool:
-        lacks_old_binary = "old_binary" in getattr(item, "fixturenames", ()) and not config.getoption("old_binary")
-        if is_long or not (lacks_old_binary or item.get_closest_marker("long")):
-            return True
-        return item.name in named or getattr(item, "originalname", None) in named
+        return is_required(item) or not item.get_closest_marker("long")
 
     config.hook.pytest_deselected(items=[item for item in items if not is_selected(item)])
     items[:] = filter(is_selected, items)
@@ -86,6 +89,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             item.add_marker(pytest.mark.timeout(LONG_TIMEOUT_S))
         if config.getoption("kafka") and item.get_closest_marker("chronik_only"):
             item.add_marker(pytest.mark.skip(reason="tests Chronik only"))
+        needs_old_binary = "old_binary" in getattr(item, "fixturenames", ())
+        if needs_old_binary and not config.getoption("old_binary") and not is_required(item):
+            item.add_marker(pytest.mark.skip(reason="upgrade tests run with --long or CHRONIK_OLD_BINARY"))
 
 
 @pytest.hookimpl(wrapper=True)

@@ -1,9 +1,11 @@
 #!/usr/bin/env bash
-# What the gate compiles the workspace's crates with, as RUSTC_WORKSPACE_WRAPPER (ADR 28). Clippy's driver is rustc with
-# lints. The libraries that nodes and simulations spend their time in are optimized a little; tests and tools are not.
-BUSY="broker|controller|coordinator|log|metadata|node|protocol|raft|replication|server|sim|types"
-if [[ " $* " =~ \ --crate-name\ chronik_($BUSY)\ .*\ --crate-type\ lib\  ]]; then
-    # Any level above 0 turns asserts and overflow checks off, unless they are asked for.
+# Compiles the workspace's crates in the default test run, as RUSTC_WORKSPACE_WRAPPER (ADR 28).
+#
+# clippy-driver is rustc with Clippy's lints, so one build serves both linting and testing. The libraries in which nodes
+# and the simulator spend their time get light optimization. Tests and tools get none.
+HOT_CRATES="broker|controller|coordinator|log|metadata|net|protocol|raft|replication|server|sim|types"
+if [[ " $* " =~ \ --crate-name\ chronik_($HOT_CRATES)\ .*\ --crate-type\ lib\  ]]; then
+    # Any level above 0 disables debug assertions and overflow checks by default.
     exec clippy-driver "$@" -C opt-level=1 -C debug-assertions=on -C overflow-checks=on
 fi
 exec clippy-driver "$@"

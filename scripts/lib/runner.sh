@@ -1,153 +1,169 @@
 # shellcheck shell=bash
-# Runs units side by side, and notes how each has ended.
+# Runs suites in parallel and records their outcomes.
 
-# One line for each unit that has ended: passed, failed or skipped, and its name.
+# One line for each finished suite: passed, failed or skipped, then its name.
 OUTCOMES=$LOGS/outcomes
+# Matches the log lines that name a failure: from pytest, the test programs, the compiler and Rust tests.
+FAILURE_LINE='^(FAILED|ERROR) |^not ok|^error|\.\.\. FAILED$'
 
-# How many units have ended so.
+# Prints the number of suites with an outcome: count OUTCOME
 count() { grep -c "^$1 " "$OUTCOMES" || true; }
 
-# Whether /dev/shm has room for the data of all clusters that run at once.
+# Succeeds if /dev/shm has space for the data of all clusters that run at the same time.
 has_memory_for_clusters() {
     local free_kib
     free_kib=$(df --output=avail /dev/shm 2>/dev/null | tail -n 1)
     [ -w /dev/shm ] && [ "${free_kib:-0}" -ge $((2 << 20)) ]
 }
 
-# Say once more, in short, which units and cases have failed: a CI may show only the end of a long output.
-repeat_failures() {
+# Lists the failed suites and tests again, because a CI system may show only the end of the output.
+summarize_failures() {
     local name
     while read -r _ name; do
         echo "FAILED $name"
-        { grep -E -m 4 '^not ok|^error|\.\.\. FAILED$' "$LOGS/$name.log" || tail -n 4 "$LOGS/$name.log"; } | cut -c1-300 | sed 's/^/    /'
+        { grep -E -m 4 "$FAILURE_LINE" "$LOGS/$name.log" || tail -n 4 "$LOGS/$name.log"; } | cut -c1-300 | sed 's/^/    /'
     done < <(grep '^failed ' "$OUTCOMES")
 }
 
-# Run the build, then the units that need it side by side, then what looks at what those have left.
-run_units() {
-    local unit computing=() clusters=() others=() last=()
+# Runs the build, then the other suites in parallel, then dump-log, which reads the data that they wrote.
+run_suites() {
+    local suite cpu_bound=() clusters=() others=() last=()
     : >"$OUTCOMES"
-    trap 'end_all $(jobs -p); exit 143' TERM INT
-    for unit in "$@"; do
-        case $unit in
+    trap 'kill_trees $(jobs -p); exit 143' TERM INT
+    for suite in "$@"; do
+        case $suite in
             build) ;;
-            # Figures are taken one after the other.
-            clippy | cargo-test | simulation | *-figures) computing+=("$unit") ;;
-            dump-log) last+=("$unit") ;;
-            chaos | cluster-* | console | monitoring | security | rights | transactions-failover | cli-nodes) clusters+=("$unit") ;;
-            *) others+=("$unit") ;;
+            # These run one at a time, which benchmarks require.
+            clippy | cargo-test | simulation | *-figures) cpu_bound+=("$suite") ;;
+            dump-log) last+=("$suite") ;;
+            chaos | cluster-* | console | monitoring | security | rights | transactions-failover | cli-nodes) clusters+=("$suite") ;;
+            *) others+=("$suite") ;;
         esac
     done
-    # Clusters on a disk are slow to sync where others write to it: they get no company.
+    # On a disk, other writers slow down a cluster's fsyncs. Use a single queue then, to halve the parallelism.
     if [ -z "${CLUSTERS_IN:-}" ]; then
         others=("${clusters[@]}" "${others[@]}")
         clusters=()
     fi
-    # Downloads go on beside the build.
+    # Download prerequisites during the build.
     install_early "${clusters[@]}" "${others[@]}" &
     if is_in build "$*"; then
-        run_unit build &
+        run_suite build &
         wait $!
         if grep -q "^failed build" "$OUTCOMES"; then
-            echo "There is nothing to test: the other units are left out."
+            echo "The build failed, so the other suites were not run."
             return
         fi
     fi
-    # What computes gives way to what waits for a broker.
-    (renice -n 10 -p $BASHPID >/dev/null && at_once 1 "${computing[@]}") &
-    # Clusters keep the processors busy, and the others mostly wait: side by side they leave no core idle.
-    at_once "$SUITES_AT_ONCE" "${clusters[@]}" &
+    # CPU-bound suites get a lower priority than suites that wait for a broker.
+    (renice -n 10 -p $BASHPID >/dev/null && run_parallel 1 "${cpu_bound[@]}") &
+    # Cluster suites keep the CPUs busy and the others mostly wait, so together they leave no core idle.
+    run_parallel "$SUITES_AT_ONCE" "${clusters[@]}" &
     (
-        # Not joined by "&&", behind which bash would go on after commands that fail.
-        at_once "$SUITES_AT_ONCE" "${others[@]}"
-        at_once 1 "${last[@]}"
+        # Do not join these with "&&": that would disable `set -e` inside the first call.
+        run_parallel "$SUITES_AT_ONCE" "${others[@]}"
+        run_parallel 1 "${last[@]}"
     ) &
     wait
 }
 
-# Install what units need, quietly: they do it again when they run, and fail where it fails.
+# Installs the prerequisites of suites and ignores errors. Each suite installs them again and reports any error.
 install_early() {
-    local unit
-    for unit in "$@"; do
-        (install_for "$unit") </dev/null >/dev/null 2>&1 || true
+    local suite
+    for suite in "$@"; do
+        # A background job, because `|| true` on the subshell itself would disable `set -e` inside it.
+        (install_for "$suite") </dev/null >/dev/null 2>&1 &
+        wait $! || true
     done
 }
 
-# Run units, so many at once: at_once COUNT UNIT…
-at_once() {
-    local room=$1 unit
+# Runs suites, at most COUNT at a time: run_parallel COUNT SUITE...
+run_parallel() {
+    local free_slots=$1 suite
     shift
-    for unit in "$@"; do
-        if [ "$room" = 0 ]; then
+    for suite in "$@"; do
+        if [ "$free_slots" = 0 ]; then
             wait -n || true
-            room=1
+            free_slots=1
         fi
-        room=$((room - 1))
-        run_unit "$unit" &
+        free_slots=$((free_slots - 1))
+        run_suite "$suite" &
     done
     wait
 }
 
-# End processes and all that they have started, the first ones first, since they would start more.
-end_all() {
-    local process below
+# Terminates processes and their descendants. Parents go first, so that they cannot start more children.
+kill_trees() {
+    local process children
     for process in "$@"; do
-        below=$(ps -o pid= --ppid "$process" || true)
+        children=$(ps -o pid= --ppid "$process" || true)
         kill "$process" 2>/dev/null || true
-        # shellcheck disable=SC2086 # These are several.
-        end_all $below
+        # shellcheck disable=SC2086 # A list of process ids.
+        kill_trees $children
     done
 }
 
-# Print what a unit has measured, and keep it by commit.
+# Prints the results of a benchmark, and saves them under the date and commit.
 record_figures() {
     mkdir -p "$CACHE/figures"
     cp "$LOGS/$1.log" "$CACHE/figures/$(date +%Y-%m-%d-%H%M)-$(git describe --always --dirty)-$1"
     sed 's/^/    /' "$LOGS/$1.log"
 }
 
-# Run one unit: one line with its outcome and what it took, and the end of its log if it failed.
-run_unit() {
-    local name=$1 log="$LOGS/$1.log" started=$SECONDS code=0 skips user system took TIMEFORMAT="%0U %0S"
-    if [ "$BROKER" = kafka ] && [[ $name = crash || $name = stored || $name = chaos || $name = cluster-* || $name = cli-nodes || $name = docs || $name = foreign-directories || $name = metrics || $name = docker ]]; then
+# Succeeds if a suite can only run Chronik's own nodes, so that --kafka does not apply.
+is_chronik_only() {
+    case $1 in
+        crash | stored | chaos | cluster-* | cli-nodes | docs | foreign-directories | metrics | docker) ;;
+        *) return 1 ;;
+    esac
+}
+
+# Prints the totals of the last pytest run in a log, such as "20 passed, 1 skipped". Prints nothing for other logs.
+pytest_totals() { sed -nE 's/^=+ ([0-9]+ [a-z]+.*) in [0-9.]+s.* =+$/\1/p' "$1" | tail -n 1; }
+
+# Runs one suite. Prints a line with its outcome and duration, and the end of its log if it failed.
+run_suite() {
+    local name=$1 log="$LOGS/$1.log" started=$SECONDS code=0 totals user system duration TIMEFORMAT="%0U %0S"
+    if [ "$BROKER" = kafka ] && is_chronik_only "$name"; then
         echo "SKIP $name (it starts and kills Chronik's own nodes)"
         echo "skipped $name" >>"$OUTCOMES"
         return
     fi
-    # Not behind "||" or "if", where bash would go on after commands that fail.
+    # Do not use "||" or "if" here: they would disable `set -e` inside the subshell.
     set +e
     {
         time {
             (
                 set -euo pipefail
                 install_for "$name"
-                execute_unit "$name"
+                execute_suite "$name"
             ) </dev/null >"$log" 2>&1
         }
-    } 2>"$log.processor"
+    } 2>"$log.cpu"
     code=$?
     set -e
-    read -r user system <"$log.processor"
-    rm "$log.processor"
-    took="$((SECONDS - started)) s, $((user + system)) s of a processor"
-    if [ $code = 77 ]; then
-        echo "SKIP $name ($(grep '^skip' "$log" | tail -n 1))"
+    read -r user system <"$log.cpu"
+    rm "$log.cpu"
+    duration="$((SECONDS - started)) s, CPU $((user + system)) s"
+    totals=$(pytest_totals "$log")
+    # A program exits with code 77 if it cannot apply, after a line that starts with "skip".
+    if [ $code = 77 ] || [[ $code = 0 && -n $totals && $totals != *passed* ]]; then
+        echo "SKIP $name ($(sed -nE 's/^(skip|SKIPPED \[[0-9]+\] [^ ]+) //p' "$log" | tail -n 1))"
         echo "skipped $name" >>"$OUTCOMES"
         return
     fi
     if [ $code = 0 ]; then
-        skips=$(grep -c '^skip ' "$log" || true)
-        [ "$skips" = 0 ] && skips="" || skips=", $skips skipped"
-        echo "PASS $name ($took$skips)"
+        echo "PASS $name ($duration${totals:+; $totals})"
         if [[ $name = *-figures ]]; then record_figures "$name"; fi
         echo "passed $name" >>"$OUTCOMES"
         return
     fi
-    # In one piece, since others end meanwhile: the cases that failed, then the end, which is where a crash or a time
-    # limit shows.
+    # pytest exits with code 5 if the selection is empty.
+    if [ $code = 5 ] && grep -q '^=* test session starts' "$log"; then echo "error: no test was selected" >>"$log"; fi
+    # Print the report in one write, because other suites print too. A crash or a timeout shows at the end of the log.
     printf '%s\n' "$(
-        echo "FAIL $name (exit code $code after $took; $log)"
-        grep '^not ok' "$log" | cut -c1-600 | sed 's/^/    /'
+        echo "FAIL $name (exit code $code after $duration; $log)"
+        grep -E -m 40 "$FAILURE_LINE" "$log" | cut -c1-600 | sed 's/^/    /'
         echo "    --- end of the log"
         tail -n 40 "$log" | cut -c1-600 | sed 's/^/    /'
     )"

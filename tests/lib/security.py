@@ -16,7 +16,7 @@ from ports import free_port
 import wire
 from cluster import Cluster, eventually
 from daemon import Chronik
-from report import expect
+from checks import expect
 
 SECRET = "a secret of the tests that is long enough for a cluster"
 PASSWORD = "correct-horse-battery-staple"

@@ -1,4 +1,4 @@
-"""A data directory on a file system of its own, which a test can fill."""
+"""A data directory on its own file system, which a test can fill."""
 
 from __future__ import annotations
 
@@ -6,24 +6,24 @@ import os
 import subprocess
 from pathlib import Path
 
-from report import Skip
+from prerequisites import MissingPrerequisite
 
-# What a node may keep in memory in a long run.
+# Enough for the data of one node in a long run.
 DISK_BYTES = 8 << 30
-# What is left free of a full disk: not even a page, since sizes are rounded up.
+# The margin above the used space of a full disk. Sizes are rounded up, so less than a page stays free.
 PAGE_BYTES = 4096
 
 
 def _mount(*arguments: str) -> None:
-    done = subprocess.run(["mount", *arguments], capture_output=True, text=True, check=False, timeout=60)
-    if done.returncode:
-        raise OSError(f"mount {' '.join(arguments)}: {done.stderr.strip()}")
+    result = subprocess.run(["mount", *arguments], capture_output=True, text=True, check=False, timeout=60)
+    if result.returncode:
+        raise OSError(f"mount {' '.join(arguments)}: {result.stderr.strip()}")
 
 
 class SmallDisk:
     """A tmpfs in place of a node's data directory. It is filled by removing its free space.
 
-    Enter it before the node starts. The case is skipped if this process may not mount file systems.
+    Enter it before the node starts. The process needs the privilege to mount file systems.
     """
 
     def __init__(self, directory: Path, size_bytes: int = DISK_BYTES) -> None:
@@ -35,30 +35,30 @@ class SmallDisk:
             _mount("-t", "tmpfs", "-o", f"size={self.size_bytes}", "tmpfs", str(self.directory))
         except (OSError, subprocess.TimeoutExpired) as error:
             self.directory.rmdir()
-            raise Skip(f"cannot mount a tmpfs: {error}") from error
+            raise MissingPrerequisite(f"cannot mount a tmpfs ({error}); run as root") from error
         return self
 
     def __exit__(self, kind: object, *_: object) -> None:
-        # The data of a failed case is kept with its cluster.
+        # The data of a failed test is kept with its cluster.
         if kind is None or not os.environ.get("KEEP_CLUSTERS"):
             subprocess.run(["umount", "--lazy", str(self.directory)], capture_output=True, check=False, timeout=60)
 
     def resize(self, size_bytes: int) -> None:
-        """Change the size, at once."""
+        """Change the size immediately."""
         _mount("-o", f"remount,size={size_bytes}", str(self.directory))
 
     def fill(self) -> None:
         """Leave no free space."""
-        # Files may grow between the check and the change, which then is refused.
+        # The resize fails if files grow after the check, so retry.
         for _ in range(50):
-            seen = os.statvfs(self.directory)
-            used_bytes = (seen.f_blocks - seen.f_bfree) * seen.f_frsize
+            usage = os.statvfs(self.directory)
+            used_bytes = (usage.f_blocks - usage.f_bfree) * usage.f_frsize
             try:
                 self.resize(used_bytes + PAGE_BYTES)
                 return
             except OSError:
                 continue
-        raise AssertionError("the disk does not become full")
+        raise AssertionError("could not fill the disk")
 
     def empty(self) -> None:
         """Restore the original size."""
