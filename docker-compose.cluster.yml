@@ -1,14 +1,16 @@
-# A cluster of three nodes, for docker-compose 1.29 and docker compose:
+# A three-node cluster, for docker-compose 1.29 or docker compose:
 #
 #   docker-compose -f docker-compose.cluster.yml up -d
 #
-# Clients on this machine connect to localhost:9092, 9093 and 9094. Containers on the network chronik connect to
-# chronik-node-1:9092, chronik-node-2:9092 and chronik-node-3:9092. Each is told the addresses that it can reach: the
-# published ports lead to a listener of their own, EXTERNAL, with addresses of its own. For clients on other machines
-# set CHRONIK_HOST to this machine's name. Health and metrics are at http://localhost:9644, 9645 and 9646, and with
-# CHRONIK_CONSOLE=read the console, which asks for a log-in where a secret is set.
-# KAFKA_PORT_1 to 4 and HTTP_PORT_1 to 4 publish other ports.
+# Clients on the host connect to localhost:9092, 9093 and 9094. The published ports lead to the EXTERNAL listener, which
+# advertises these addresses. For clients on other machines, set CHRONIK_HOST to this machine's name. Containers on the
+# chronik network connect to chronik-node-1:9092, chronik-node-2:9092 and chronik-node-3:9092.
 #
+# Health checks and metrics are at http://localhost:9644, 9645 and 9646. CHRONIK_CONSOLE=read enables the console on the
+# same ports; it requires authentication if a cluster secret is set. KAFKA_PORT_1 to KAFKA_PORT_4 and HTTP_PORT_1 to
+# HTTP_PORT_4 change the published ports.
+#
+# To add a fourth node, which receives its share of the partitions, and then decommission it:
 # A fourth node joins, gets its share of the partitions, and leaves again:
 #
 #   docker-compose -f docker-compose.cluster.yml up -d chronik-node-4
@@ -35,7 +37,7 @@ x-environment: &environment
   CHRONIK_CLUSTER_PEERS: chronik-node-1:9092:9093,chronik-node-2:9092:9093,chronik-node-3:9092:9093
   CHRONIK_KAFKA_PORT: "9092"
   CHRONIK_CONSOLE: ${CHRONIK_CONSOLE:-}
-  # Secures nodes and clients (docs/security.md): echo "CHRONIK_CLUSTER_SECRET=$(openssl rand -base64 32)" >> .env
+  # Enables authentication (docs/security.md): echo "CHRONIK_CLUSTER_SECRET=$(openssl rand -base64 32)" >> .env
   CHRONIK_CLUSTER_SECRET: ${CHRONIK_CLUSTER_SECRET:-}
 
 services:
@@ -72,7 +74,7 @@ services:
     ports: ["${KAFKA_PORT_3:-9094}:19092", "${HTTP_PORT_3:-9646}:9644"]
     volumes: ["chronik-data-3:/var/lib/chronik"]
 
-  # Only this one is told whom to ask: what all have in common stays as it is, so that no other container is made anew.
+  # Only this node sets CHRONIK_CLUSTER_JOIN. Changing the shared environment would recreate the other containers.
   chronik-node-4:
     <<: *node
     profiles: [grow]

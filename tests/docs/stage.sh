@@ -20,6 +20,8 @@ kafka_tool() { java -XX:TieredStopAtLevel=1 -Dorg.slf4j.simpleLogger.defaultLogL
 kafka-acls.sh() { kafka_tool org.apache.kafka.tools.AclCommand "$@"; }
 kafka-configs.sh() { kafka_tool kafka.admin.ConfigCommand "$@"; }
 kafka-features.sh() { kafka_tool org.apache.kafka.tools.FeatureCommand "$@"; }
+kafka-leader-election.sh() { kafka_tool org.apache.kafka.tools.LeaderElectionCommand "$@"; }
+kafka-reassign-partitions.sh() { kafka_tool org.apache.kafka.tools.reassign.ReassignPartitionsCommand "$@"; }
 kafka-topics.sh() { kafka_tool org.apache.kafka.tools.TopicCommand "$@"; }
 kafka-transactions.sh() { kafka_tool org.apache.kafka.tools.TransactionsCommand "$@"; }
 
@@ -123,3 +125,32 @@ console_at() {
     background "exec curl -fsN -o news '$1/api/v1/live?want=overview'"
     await grep -q '"nodes"' news
 }
+
+# Start a new cluster whose topic `orders` has 100 records on every node.
+three_nodes_with_records() {
+    three_nodes
+    chronik topic create orders -p 3 -r 3 min.insync.replicas=2
+    chronik status --wait 2m
+    seq 100 | chronik produce orders -p 0
+}
+
+# Check that consumers can read those records.
+has_all_records() { chronik consume orders --from start | diff - <(seq 100); }
+
+# Check that the data directory of node N holds those records.
+node_has_all_records() { [ "$(chronik log dump ".cache/cluster/node-$1/orders-0" --format json | wc -l)" = 100 ]; }
+
+# Kill these nodes and delete their data directories.
+lose_disks() {
+    local node
+    for node in "$@"; do scripts/cluster kill "$node"; done
+    for node in "$@"; do rm -r ".cache/cluster/node-$node"; done
+}
+
+# Create a self-signed certificate NAME.pem with the key NAME.key.
+certificate() {
+    openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout "$1.key" -out "$1.pem" -subj "/CN=$1"
+}
+
+# Check that the node at port 9092 presents the certificate NAME.pem.
+presents_certificate() { openssl s_client -connect localhost:9092 </dev/null | openssl x509 | cmp - "$1.pem"; }
