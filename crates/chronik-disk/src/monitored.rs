@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::{DirEntry, Disk, DiskFile, DiskLock, DiskSpace, FileSystem, OpenMode, is_disk_full};
 
-/// Operations in flight, in two generations. New operations join the current generation, so the previous one drains unless an
-/// operation hangs.
+/// Operations in flight, in two generations. New operations join the current generation, so the previous one drains
+/// unless an operation hangs.
 #[derive(Debug, Default)]
 pub(crate) struct InFlight {
     is_odd: AtomicBool,

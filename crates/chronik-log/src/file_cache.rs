@@ -101,7 +101,8 @@ impl FileCache {
         Ok(file)
     }
 
-    /// Keeps `file`, which was opened under `key`, open for a response. Returns `None` if too many other files are pinned.
+    /// Keeps `file`, which was opened under `key`, open for a response. Returns `None` if too many other files are
+    /// pinned.
     pub(crate) fn pin(&self, key: FileKey, file: &Arc<dyn DiskFile>) -> Option<Arc<dyn DiskFile>> {
         let mut inner = self.inner.lock();
         let slot = inner.files.get_mut(&key);

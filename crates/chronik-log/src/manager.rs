@@ -127,7 +127,7 @@ impl LogManager {
         }
     }
 
-    /// Suspends time and size retention and compaction until [`allow_deletions`](Self::allow_deletions). Use this while
+    /// Suspends time and size retention and compaction until [`Self::allow_deletions`]. Use this while
     /// the logs' settings may be stale.
     pub fn hold_deletions(&self) {
         self.holds_deletions.store(true, Ordering::Release);

@@ -152,7 +152,7 @@ impl ProducerEntry {
     }
 
     /// Whether the open transaction has batches before `batch`. Producers do not retry batches of an ended transaction,
-    /// and a producer that reuses their sequence numbers must not be told that it succeeded.
+    /// and a producer that reuses their sequence numbers must not get a success response.
     fn has_open_transaction_before(&self, batch: &BatchMetadata) -> bool {
         self.current_txn_first_offset.is_some_and(|first| first < batch.first_offset())
     }

@@ -14,8 +14,8 @@ use crate::{LogConfig, LogError};
 /// The maximum number of logs for which one run logs its deletions or warnings. A run may affect thousands.
 const LINES_MAX: usize = 256;
 
-/// Deletes the segments below the log start offset from a directory's logs. With `apply_retention`, also applies time and
-/// size retention. Only segments below the high watermark are deleted.
+/// Deletes the segments below the log start offset from a directory's logs. With `apply_retention`, also applies time
+/// and size retention. Only segments below the high watermark are deleted.
 ///
 /// This first advances every log's start offset, then syncs the journal once, and only then deletes the segments.
 /// Otherwise a power loss could leave an older log start offset, and recovery would report the missing segments as data

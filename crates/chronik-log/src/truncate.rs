@@ -219,8 +219,9 @@ impl Log {
 
     /// Finds the end of the last batch below `offset`. `None` if no batch at or above the log start offset is left.
     ///
-    /// The log must not end in a gap that compaction has left: a fetch from within that gap would be below the log end offset and
-    /// still return nothing. So a segment that is left empty only stays if the batch before it ends at its base offset.
+    /// The log must not end in a gap that compaction has left: a fetch from within that gap would be below the log end
+    /// offset and still return nothing. So a segment that is left empty only stays if the batch before it ends at its
+    /// base offset.
     fn find_new_end(&self, offset: i64) -> Result<Option<NewEnd>, LogError> {
         let mut emptied: Option<NewEnd> = None;
         let mut below = offset;

@@ -114,7 +114,7 @@ impl Log {
         self.read_decided_from(request, crate::ReadSource::Any)
     }
 
-    /// Like [`read_decided`](Self::read_decided), from the given source.
+    /// Like [`Self::read_decided`], from the given source.
     pub fn read_decided_from(
         &self,
         request: ReadRequest,

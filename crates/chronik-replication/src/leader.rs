@@ -358,7 +358,8 @@ impl Leader {
         let leader_end = self.log_end_offset;
         let Some(progress) = self.followers.get_mut(&fetch.node) else { return Effects::default() };
         if fetch.broker_epoch == Some(INELIGIBLE_EPOCH) {
-            // The fetch names no incarnation, so it acknowledges nothing. DeleteRecords still waits for this replica's log start.
+            // The fetch names no incarnation, so it acknowledges nothing. DeleteRecords still waits for this replica's
+            // log start.
             progress.is_self_excluded = true;
             progress.caught_up_at = None;
             progress.leader_end_at_last_fetch = Offset(i64::MAX);

@@ -8,7 +8,8 @@ use crate::{ErrorCode, MonotonicMs};
 
 /// The minimum time between two logged rejections for one limit, in milliseconds.
 const LOG_INTERVAL_MS: u64 = 10_000;
-/// A group or transactional id counts once more for each multiple of this length, so that a limit on ids also bounds their memory.
+/// A group or transactional id counts once more for each multiple of this length, so that a limit on ids also bounds
+/// their memory.
 const ID_BYTES_PER_COUNT: u64 = 512;
 
 /// The resource that a [`Limit`] bounds.

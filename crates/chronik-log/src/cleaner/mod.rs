@@ -173,7 +173,8 @@ impl Cleaner {
         self.state.lock().uncleanable.keys().cloned().collect()
     }
 
-    /// Requests new removal bounds for the logs that wait for a replica, once per backoff. Returns whether responses are pending.
+    /// Requests new removal bounds for the logs that wait for a replica, once per backoff. Returns whether responses
+    /// are pending.
     fn refresh_removal_bounds(&self, now: MonotonicMs, backoff_ms: u64) -> bool {
         let mut is_pending = false;
         self.state.lock().retained.retain(|partition, retained| {

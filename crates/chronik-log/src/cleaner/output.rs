@@ -23,7 +23,7 @@ pub(super) struct Output {
     file: Arc<dyn DiskFile>,
     pub(super) segment: Segment,
     buffer: Vec<u8>,
-    /// Bytes in the file; what is in `buffer` comes after them.
+    /// The bytes written to the file. The contents of `buffer` follow them.
     written_bytes: u64,
     synced_bytes: u64,
     index_interval_bytes: u64,

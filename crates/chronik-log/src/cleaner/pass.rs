@@ -209,8 +209,8 @@ impl Pass {
         Ok(Progress { io_bytes: self.read_bytes + self.written_bytes - before, is_done, is_waiting: false })
     }
 
-    /// Continues with the first remaining segment if retention has deleted the one in progress, and returns whether it has. Starting
-    /// over would never finish on a log that loses a segment more often than a pass takes.
+    /// Continues with the first remaining segment if retention has deleted the one in progress, and returns whether it
+    /// has. Starting over would never finish on a log that loses a segment more often than a pass takes.
     fn skip_deleted_segments(&mut self) -> bool {
         let first = self.log.view.lock().segments.first().map_or(i64::MAX, |segment| segment.base_offset);
         let remaining = self.segments.partition_point(|segment| segment.base_offset < first);
@@ -477,7 +477,8 @@ impl Pass {
     }
 }
 
-/// Adds a batch's keys from `first_offset` on to the map. Returns the offset of the first record whose key does not fit.
+/// Adds a batch's keys from `first_offset` on to the map. Returns the offset of the first record whose key does not
+/// fit.
 fn index_keys(map: &mut KeyMap, batch: &[u8], first_offset: i64) -> Result<Option<i64>, BatchError> {
     let mut records = RecordIter::new(batch, INFLATED_BYTES_MAX)?;
     while let Some(record) = records.next_record()? {

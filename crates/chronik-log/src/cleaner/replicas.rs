@@ -13,12 +13,12 @@ use chronik_types::{MonotonicMs, Offset, TopicId};
 
 use crate::Log;
 
-/// How long the cleaner waits for the other replicas, in milliseconds. Without their responses a pass still compacts, but removes
-/// no tombstone or marker.
+/// How long the cleaner waits for the other replicas, in milliseconds. Without their responses a pass still compacts,
+/// but removes no tombstone or marker.
 pub(super) const QUERY_WAIT_MS: u64 = 250;
 
-/// Called once with the lowest [`Log::compacted_offset`] of the other replicas: 0 if one of them is unknown, and the largest
-/// offset if there are none.
+/// Called once with the lowest [`Log::compacted_offset`] of the other replicas: 0 if one of them is unknown, and the
+/// largest offset if there are none.
 pub type CompactedOffsetDone = Box<dyn FnOnce(Offset) + Send + Sync>;
 
 /// The other replicas of this broker's partitions.
@@ -49,7 +49,8 @@ impl RemovalBound {
             return Self { offset: Arc::new(i64::MAX.into()), requested_at: now };
         };
         let offset = Arc::new(OnceLock::new());
-        // This replica counts too: a batch that it has fetched may have expired before its older values are removed here.
+        // This replica counts too: a batch that it has fetched may have expired before its older values are removed
+        // here.
         let (result, own) = (Arc::clone(&offset), log.compacted_offset());
         let done = move |others: Offset| {
             result.get_or_init(|| others.min(own).get());

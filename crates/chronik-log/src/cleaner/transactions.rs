@@ -45,8 +45,8 @@ impl AbortedTransactions {
     }
 }
 
-/// Verifies the transaction index against the markers in the dirty part. The index has no checksum, and a wrong entry would make
-/// compaction delete committed records.
+/// Verifies the transaction index against the markers in the dirty part. The index has no checksum, and a wrong entry
+/// would make compaction delete committed records.
 #[derive(Debug, Default)]
 pub(super) struct ExpectedMarkers {
     /// By producer id, whether the index lists its current transaction as aborted.

@@ -25,8 +25,8 @@ impl Default for ProducerLimits {
 }
 
 impl ProducerLimits {
-    /// Counts the producers of a log. Recovery and truncation build a state that is not counted yet, so every append and every expiry
-    /// calls this.
+    /// Counts the producers of a log. Recovery and truncation build a state that is not counted yet, so every append
+    /// and every expiry calls this.
     pub(crate) fn count(&self, producers: &mut ProducerState) {
         producers.count_toward(&self.node);
         self.partition.record_peak(producers.len() as u64);

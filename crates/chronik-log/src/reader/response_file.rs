@@ -13,8 +13,8 @@ use crate::Log;
 use crate::file_cache::FileKey;
 
 impl Log {
-    /// Prepares a region of this log to be held until a client has read it. If too many files are held open already, the region
-    /// releases its file, and reading it fails once the segment is deleted or replaced.
+    /// Prepares a region of this log to be held until a client has read it. If too many files are held open already,
+    /// the region releases its file, and reading it fails once the segment is deleted or replaced.
     pub fn hold_for_response(self: &Arc<Self>, region: &mut FileRegion) {
         let Some(key) = region.key else { return };
         let pinned = self.dir.shared.files.pin(key, &region.file);

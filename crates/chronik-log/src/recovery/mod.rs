@@ -303,7 +303,7 @@ impl Recovery<'_> {
     /// segments, and a follower's segments are contiguous even if the leader's log has gaps.
     ///
     /// A gap before the first segment does not count. The log is kept, and the leader determines whether its
-    /// [start](Self::missing_beginning) was lost.
+    /// [start](Self::missing_start) was lost.
     ///
     /// Without a checkpoint the expected segments are unknown. Gaps are then accepted only in logs that may be
     /// compacted, and in those that Kafka wrote, which have Kafka's checkpoints.

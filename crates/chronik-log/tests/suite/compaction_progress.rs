@@ -94,7 +94,8 @@ fn a_transaction_whose_marker_is_in_the_active_segment_is_compacted_and_survives
     }
 }
 
-/// After a partial pass the segment counts as both clean and dirty, so its dirty ratio never exceeds the default of 0.5.
+/// After a partial pass the segment counts as both clean and dirty, so its dirty ratio never exceeds the default of
+/// 0.5.
 #[test]
 fn a_batch_with_more_keys_than_the_buffer_holds_is_compacted_at_the_default_dirty_ratio() {
     let node = file_backed(LogConfig { min_cleanable_dirty_ratio: 0.5, segment_bytes: 3_000, ..config() });

@@ -71,7 +71,8 @@ impl Replica {
     }
 }
 
-/// Leaves a tombstone at offset 1, an abort marker at 3, and at 5 the commit marker of a transaction that is overwritten at 6.
+/// Leaves a tombstone at offset 1, an abort marker at 3, and at 5 the commit marker of a transaction that is
+/// overwritten at 6.
 fn write_history(log: &Log) {
     append_keyed(log, None, &["deleted"], Some("value"));
     append_keyed(log, None, &["deleted"], None);

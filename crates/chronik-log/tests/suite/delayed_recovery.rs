@@ -66,7 +66,8 @@ impl Gate {
     }
 }
 
-/// A disk on which reads of the segments of [`partition()`] go through a gate, and writes of the journal through another.
+/// A disk on which reads of the segments of [`partition()`] go through a gate, and writes of the journal through
+/// another.
 struct GatedDisk {
     inner: SimDisk,
     gate: Arc<Gate>,

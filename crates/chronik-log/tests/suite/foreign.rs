@@ -10,7 +10,8 @@ use chronik_types::{LeaderEpoch, Offset, TopicPartition};
 
 use crate::common::*;
 
-/// A message with key `k` and value `value` at offset 0, in the formats 0 and 1, made with another implementation of CRC-32.
+/// A message with key `k` and value `value` at offset 0, in the formats 0 and 1, made with another implementation of
+/// CRC-32.
 const OLD_MESSAGES: [&str; 2] = [
     "0000000000000000000000148faa55880000000000016b0000000576616c7565",
     "00000000000000000000001c817899cb01000000018bcfe56800000000016b0000000576616c7565",

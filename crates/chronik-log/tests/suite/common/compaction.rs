@@ -285,7 +285,8 @@ pub(crate) fn control_batch(options: BatchOptions, timestamp: i64, commit: bool)
     builder.finish().unwrap()
 }
 
-/// Appends and commits one batch that gives each key the same value, in the producer's transaction if there is a producer.
+/// Appends and commits one batch that gives each key the same value, in the producer's transaction if there is a
+/// producer.
 pub(crate) fn append_keyed(log: &Log, producer: Option<i64>, keys: &[impl AsRef<[u8]>], value: Option<&str>) {
     let mut builder = BatchBuilder::new(producer.map_or_else(BatchOptions::default, transactional));
     for key in keys {
