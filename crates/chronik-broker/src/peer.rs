@@ -31,7 +31,7 @@ pub enum Lane {
     Markers,
     /// Transaction markers for partitions that are slow to commit them.
     LateMarkers,
-    /// Verification requests from partition leaders to a transaction coordinator. There are [`VERIFICATION_CHANNELS`]
+    /// Verification requests from partition leaders to a transaction coordinator. There are `VERIFICATION_CHANNELS`
     /// of these.
     Questions(u8),
 }

@@ -96,10 +96,10 @@ fn entry(spec: ApiSpec) -> ApiVersion {
 }
 
 /// Applies Kafka's rule for client software names and versions: alphanumeric, with dots and dashes allowed inside.
-fn is_valid_software_field(word: &str) -> bool {
+fn is_valid_software_field(field: &str) -> bool {
     let is_inner = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'.';
     let is_end = |byte: Option<u8>| byte.is_some_and(|byte| byte.is_ascii_alphanumeric());
-    word.bytes().all(is_inner) && is_end(word.bytes().next()) && is_end(word.bytes().last())
+    field.bytes().all(is_inner) && is_end(field.bytes().next()) && is_end(field.bytes().last())
 }
 
 #[cfg(test)]

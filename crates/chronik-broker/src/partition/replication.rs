@@ -7,7 +7,7 @@ use bytes::Bytes;
 use chronik_log::{AppendError, Log, LogError};
 use chronik_metadata::MetadataImage;
 use chronik_protocol::records::BatchHeader;
-use chronik_replication::follower::{self, Answer, BACKOFF_MS, EpochEnd, OwnLog, STORAGE_BACKOFF_MS, Step};
+use chronik_replication::follower::{self, BACKOFF_MS, EpochEnd, OwnLog, STORAGE_BACKOFF_MS, Step};
 use chronik_replication::{
     Effects, FetchPosition, FollowerFetch, IsrProposal, Leader, LeaderSettings, Membership,
 };
@@ -79,9 +79,9 @@ impl Membership for LeaderContext<'_> {
 }
 
 /// Adapts a log to the follower state machine.
-struct Own<'a>(&'a Log);
+struct LogView<'a>(&'a Log);
 
-impl OwnLog for Own<'_> {
+impl OwnLog for LogView<'_> {
     fn log_end_offset(&self) -> Offset {
         self.0.log_end_offset()
     }
@@ -373,7 +373,7 @@ impl Partition {
 
     fn apply_in_order(&self, now: Now, response: LeaderResponse) -> Result<u64, AppendError> {
         self.log.check_usable()?;
-        let summary = Answer {
+        let summary = follower::Answer {
             error: response.error,
             log_start_offset: response.log_start_offset,
             diverging: response.diverging,
@@ -382,7 +382,7 @@ impl Partition {
             self.settle_hole(now, &summary)?;
             return Ok(if self.log.hole().is_some() { BACKOFF_MS } else { 0 });
         }
-        match follower::next_step(&Own(&self.log), response.fetched_from, &summary) {
+        match follower::next_step(&LogView(&self.log), response.fetched_from, &summary) {
             Step::Wait { delay_ms } => Ok(delay_ms),
             Step::Append => {
                 if !response.records.is_empty() {
@@ -455,7 +455,7 @@ impl Partition {
 
     /// Resolves a hole with the leader's log start offset. If this log starts later than it used to but no later than
     /// the leader's, nothing is missing at the start. A hole further on remains, and is truncated if that is allowed.
-    fn settle_hole(&self, now: Now, response: &Answer) -> Result<(), LogError> {
+    fn settle_hole(&self, now: Now, response: &follower::Answer) -> Result<(), LogError> {
         let is_served = response.error.is_none() || response.error == ErrorCode::OffsetOutOfRange;
         if !is_served || response.log_start_offset < Offset::ZERO {
             return Ok(());

@@ -2,7 +2,7 @@
 //!
 //! The Raft thread publishes each image and adds its delta to this queue. The apply thread takes all queued deltas as one,
 //! applies them to partitions, fetchers and coordinators, and then runs the queued callbacks of proposals and barriers. So a
-//! request that is answered from a callback sees the effect of its proposal, and the Raft thread never waits for a partition.
+//! request that is completed by a callback sees the effect of its proposal, and the Raft thread never waits for a partition.
 //!
 //! [`MetadataLog::image`] is always the newest image, and may be many entries ahead of the partitions.
 

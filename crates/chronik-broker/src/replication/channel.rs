@@ -41,7 +41,7 @@ pub(super) struct ChannelState {
     pub(super) throttled: BTreeMap<Key, Rates>,
     /// The throttled partitions whose last response did not reduce their lag.
     not_gaining: BTreeSet<Key>,
-    pub(super) rates_known_at: Option<MonotonicMs>,
+    pub(super) rates_cached_at: Option<MonotonicMs>,
     /// The partitions that are not fetched until their flush completes.
     syncing: BTreeSet<Key>,
     /// When the last request was sent.
@@ -90,7 +90,7 @@ impl ChannelState {
 
     /// Returns the size limit for the response to the current request, if all its partitions are throttled. Other
     /// responses are not limited, because producers may wait for them.
-    fn copied_bytes_max(&self) -> Option<i32> {
+    fn throttled_bytes_max(&self) -> Option<i32> {
         let bytes_max = self.fetcher.asked().try_fold(0, |most: u64, key| {
             Some(most.max(response_bytes_max(self.throttled.get(&key)?, self.round_trip_ms.unwrap_or(0))?))
         });
@@ -208,7 +208,7 @@ impl Followers {
                 return;
             };
             state.requested_at = now.monotonic;
-            bounds.max_bytes = bounds.max_bytes.min(state.copied_bytes_max().unwrap_or(i32::MAX));
+            bounds.max_bytes = bounds.max_bytes.min(state.throttled_bytes_max().unwrap_or(i32::MAX));
             match encode(self.cluster.node_id(), self.cluster.fetch_epoch(own.epoch), bounds, &plan) {
                 Ok(frame) => frame,
                 Err(error) => {
@@ -325,7 +325,7 @@ impl Followers {
         let image = self.cluster.metadata.image();
         let mut named = BTreeSet::new();
         let mut fallen_behind = Vec::new();
-        let mut copied = Vec::new();
+        let mut synced = Vec::new();
         for (key, data) in decoded.partitions {
             if channel != Lane::Main {
                 named.insert(key);
@@ -365,10 +365,10 @@ impl Followers {
             if channel == Lane::Moves && 0 < size_bytes {
                 let record_count = end.saturating_sub(requested.fetch_offset.get());
                 let gained_bytes = self.initial_syncs.gained_bytes(&key, size_bytes, record_count, missing);
-                self.count_gained(now.monotonic, &state, key, gained_bytes);
+                self.charge_gained(now.monotonic, &state, key, gained_bytes);
             }
             let mut state = state.lock();
-            self.count_copied(now.monotonic, &image, &mut state, &key, size_bytes);
+            self.charge_fetched(now.monotonic, &image, &mut state, &key, size_bytes);
             if is_syncing {
                 state.wait_for_sync(key);
             }
@@ -394,7 +394,7 @@ impl Followers {
                         }
                         Lane::Moves => {
                             state.behind.remove(&key);
-                            copied.push(key);
+                            synced.push(key);
                         }
                         Lane::Newcomers => {
                             state.behind.remove(&key);
@@ -438,13 +438,13 @@ impl Followers {
                 state.fetcher.asked().filter(|key| !named.contains(key) && !state.behind.contains(key));
             let silent: Vec<Key> = silent.collect();
             if channel == Lane::Moves {
-                copied.extend(silent);
+                synced.extend(silent);
             } else {
                 state.caught_up.extend(silent);
             }
         }
-        if !copied.is_empty() {
-            self.promote_synced(leader, &copied);
+        if !synced.is_empty() {
+            self.promote_synced(leader, &synced);
         }
         if !fallen_behind.is_empty() {
             self.demote_lagging(leader, &fallen_behind);

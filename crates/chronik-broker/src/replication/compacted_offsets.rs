@@ -1,7 +1,7 @@
 //! How far the other replicas have compacted a partition. The cleaner keeps tombstones and transaction markers until all of them
 //! are past (ADR 34).
 //!
-//! Each replica asks the others directly, so followers know as much as the leader, and a leader change loses nothing. The request
+//! Each replica queries the others directly, so followers know as much as the leader, and a leader change loses nothing. The request
 //! is a `ListOffsets` with a timestamp of Chronik's own. A broker that does not know it returns an error, which counts as unknown.
 
 use std::collections::BTreeMap;

@@ -43,7 +43,7 @@ struct State {
     waiting: BTreeSet<(usize, Key)>,
     in_sync: BTreeMap<Key, usize>,
     /// The partitions that have caught up once.
-    arrived: BTreeSet<Key>,
+    completed: BTreeSet<Key>,
     /// Whether the lack of disk space has been logged.
     is_low_disk_logged: bool,
 }
@@ -69,10 +69,10 @@ impl InitialSyncs {
     pub(super) fn enter(&self, key: Key, state: &PartitionImage, own: NodeId) -> Placement {
         let mut syncs = self.0.lock();
         if !state.is_copying(own) {
-            syncs.arrived.remove(&key);
+            syncs.completed.remove(&key);
             return Placement::Into(Lane::Newcomers);
         }
-        if syncs.arrived.contains(&key) {
+        if syncs.completed.contains(&key) {
             return Placement::Into(Lane::Newcomers);
         }
         syncs.waiting.insert((state.isr.len(), key));
@@ -96,14 +96,14 @@ impl InitialSyncs {
 
     /// Forgets that a partition has caught up, when this broker no longer replicates it.
     pub(super) fn forget(&self, key: &Key) {
-        self.0.lock().arrived.remove(key);
+        self.0.lock().completed.remove(key);
     }
 
     /// Marks a sync as complete.
-    fn arrived(&self, key: Key) {
+    fn completed(&self, key: Key) {
         let mut syncs = self.0.lock();
         if syncs.running.remove(&key).is_some() {
-            syncs.arrived.insert(key);
+            syncs.completed.insert(key);
         }
     }
 
@@ -162,7 +162,7 @@ fn has_disk_space(space: DiskSpace) -> bool {
 
 impl Followers {
     /// Starts queued syncs while slots are free. Returns the leaders to fetch from.
-    pub(super) fn begin_waiting(&self, image: &MetadataImage) -> BTreeSet<NodeId> {
+    pub(super) fn start_queued_syncs(&self, image: &MetadataImage) -> BTreeSet<NodeId> {
         let mut leaders = BTreeSet::new();
         while let Some(key) = self.initial_syncs.next() {
             let followed = self.followed.lock().get(&key).copied();
@@ -192,11 +192,11 @@ impl Followers {
             }
         });
         for key in keys {
-            self.initial_syncs.arrived(*key);
+            self.initial_syncs.completed(*key);
         }
         let now = self.cluster.clock.now();
         self.send_next(now, leader, Lane::Newcomers);
-        for other in self.begin_waiting(&self.cluster.metadata.image()) {
+        for other in self.start_queued_syncs(&self.cluster.metadata.image()) {
             if other != leader {
                 self.send_next(now, other, Lane::Moves);
             }
@@ -290,7 +290,7 @@ mod tests {
         let (now, later) = (Placement::Into(Lane::Moves), Placement::Later);
         assert_eq!(entries, [now, now, now, now, later, later, later]);
         assert_eq!(syncs.next(), None);
-        syncs.arrived(key(0));
+        syncs.completed(key(0));
         assert_eq!((syncs.next(), syncs.next()), (Some(key(6)), None), "it has a single replica in sync");
         syncs.leave(&key(1));
         syncs.leave(&key(4));

@@ -157,7 +157,7 @@ impl Followers {
             // This broker may have just registered, which allows it to fetch.
             touched.extend(self.channels.lock().keys().map(|(leader, _)| *leader));
         }
-        touched.extend(self.begin_waiting(image));
+        touched.extend(self.start_queued_syncs(image));
         self.fetch_at_once(touched);
     }
 
@@ -245,7 +245,7 @@ impl Followers {
         key: Key,
         position: FetchPosition,
     ) {
-        let rates = self.copy_rates(image, key);
+        let rates = self.throttle_rates(image, key);
         let state = self.channel(leader, channel);
         let mut state = state.lock();
         if channel == Lane::Moves || !rates.is_empty() {
@@ -335,7 +335,7 @@ impl Expire for ReplicaCheck {
             }
         }
         fetchers.follow_blocked();
-        let waited = fetchers.begin_waiting(&fetchers.cluster.metadata.image());
+        let waited = fetchers.start_queued_syncs(&fetchers.cluster.metadata.image());
         fetchers.fetch_at_once(waited);
         fetchers.warn_of_unreachable_leaders(now);
         fetchers.partitions.first_batches.forget_old(now.monotonic);

@@ -32,7 +32,7 @@ const SENT_RATE: &str = "leader.replication.throttled.rate";
 /// The longest delay before a throttle is checked again, in milliseconds. A changed rate takes effect within this time.
 const PAUSE_MS_MAX: u64 = 10_000;
 /// How long the rates and the counts of syncing brokers are cached, in milliseconds.
-const RATES_KNOWN_MS: u64 = 1_000;
+const RATES_CACHE_MS: u64 = 1_000;
 /// A response holds the data that the rate allows in this many milliseconds, or in two round trips if that is longer.
 const RESPONSE_MS: u64 = 5;
 /// Smaller responses would not reduce producer latency, and would need more requests.
@@ -58,7 +58,7 @@ pub(super) type Rates = BTreeMap<Account, u64>;
 pub(super) struct Throttle {
     /// In microseconds, because a small response costs less than a millisecond.
     free_at_us: Mutex<BTreeMap<(Account, u64), u64>>,
-    copiers: Mutex<Option<(MonotonicMs, BTreeMap<NodeId, u64>)>>,
+    syncing_brokers: Mutex<Option<(MonotonicMs, BTreeMap<NodeId, u64>)>>,
 }
 
 impl Throttle {
@@ -87,11 +87,11 @@ impl Throttle {
     }
 
     /// Returns the number of brokers that are syncing reassigned partitions from `leader`.
-    fn copier_count(&self, now: MonotonicMs, image: &MetadataImage, leader: NodeId) -> u64 {
-        let mut known = self.copiers.lock();
-        let is_old = |at: MonotonicMs| RATES_KNOWN_MS <= now.since_ms(at);
+    fn syncing_broker_count(&self, now: MonotonicMs, image: &MetadataImage, leader: NodeId) -> u64 {
+        let mut known = self.syncing_brokers.lock();
+        let is_old = |at: MonotonicMs| RATES_CACHE_MS <= now.since_ms(at);
         if known.as_ref().is_none_or(|(at, _)| is_old(*at)) {
-            *known = Some((now, copiers(image)));
+            *known = Some((now, syncing_brokers(image)));
         }
         known.as_ref().and_then(|(_, counts)| counts.get(&leader)).copied().unwrap_or(1).max(1)
     }
@@ -109,7 +109,7 @@ pub(super) fn response_bytes_max(rates: &Rates, round_trip_ms: u64) -> Option<u6
     Some((rates.values().min()?.saturating_mul(ms) / 1_000).max(RESPONSE_BYTES_MIN))
 }
 
-fn copiers(image: &MetadataImage) -> BTreeMap<NodeId, u64> {
+fn syncing_brokers(image: &MetadataImage) -> BTreeMap<NodeId, u64> {
     let copying = image.moving().flat_map(|(_, _, state)| {
         let to = state.replicas.iter().copied().filter(|node| state.is_copying(*node));
         state.leader.into_iter().flat_map(move |leader| to.clone().map(move |to| (leader, to)))
@@ -143,7 +143,7 @@ pub(super) fn throttle_name(image: &MetadataImage, (topic_id, _): Key) -> &'stat
 impl Followers {
     /// Returns the throttle rates for a partition that is out of sync on this broker. A partition that is not being
     /// reassigned is throttled only by an explicit Kafka throttle.
-    pub(super) fn copy_rates(&self, image: &MetadataImage, (topic_id, index): Key) -> Rates {
+    pub(super) fn throttle_rates(&self, image: &MetadataImage, (topic_id, index): Key) -> Rates {
         let own = self.cluster.node_id();
         let topic = image.topic_by_id(topic_id);
         let state = topic.and_then(|topic| topic.partition(index)).filter(|state| !state.isr.contains(&own));
@@ -164,27 +164,27 @@ impl Followers {
         let sent = of_topic(SENT_REPLICAS)
             .filter(|list| names(list, index, leader))
             .and_then(|_| rate_of(leader, SENT_RATE));
-        let usual = (received.is_none() && sent.is_none()).then(|| self.usual_rate(state)).flatten();
+        let default = (received.is_none() && sent.is_none()).then(|| self.default_rate(state)).flatten();
         let share = |rate: u64| {
             let now = self.cluster.clock.now().monotonic;
-            (rate / self.throttle.copier_count(now, image, leader)).max(1)
+            (rate / self.throttle.syncing_broker_count(now, image, leader)).max(1)
         };
         let rates = [
-            (Account::Received, received.or(usual)),
-            (Account::Sent(leader), sent.or(usual).map(share)),
-            (Account::Cores, usual),
+            (Account::Received, received.or(default)),
+            (Account::Sent(leader), sent.or(default).map(share)),
+            (Account::Cores, default),
         ];
         rates.into_iter().filter_map(|(account, rate)| Some((account, rate?))).collect()
     }
 
     /// Returns the default rate for a replica that is being added, which applies if no Kafka throttle is set.
-    fn usual_rate(&self, state: &PartitionImage) -> Option<u64> {
+    fn default_rate(&self, state: &PartitionImage) -> Option<u64> {
         let is_added = state.is_copying(self.cluster.node_id());
         is_added.then(|| self.cluster.balance_config().move_bytes_per_second)
     }
 
     /// Charges the fetched bytes of a throttled partition.
-    pub(super) fn count_copied(
+    pub(super) fn charge_fetched(
         &self,
         now: MonotonicMs,
         image: &MetadataImage,
@@ -200,7 +200,7 @@ impl Followers {
 
     /// Charges the CPU account for the part of a response that reduced a sync's lag. A sync that gained nothing is
     /// exempt from that account, or it would keep falling behind its producers while other syncs gain.
-    pub(super) fn count_gained(
+    pub(super) fn charge_gained(
         &self,
         now: MonotonicMs,
         channel: &Mutex<ChannelState>,
@@ -223,14 +223,14 @@ impl Followers {
     }
 
     fn look_up_rates(&self, now: MonotonicMs, image: &MetadataImage, state: &mut ChannelState) {
-        let is_known = |at: MonotonicMs| now.since_ms(at) < RATES_KNOWN_MS;
-        if state.throttled.is_empty() || state.rates_known_at.is_some_and(is_known) {
+        let is_known = |at: MonotonicMs| now.since_ms(at) < RATES_CACHE_MS;
+        if state.throttled.is_empty() || state.rates_cached_at.is_some_and(is_known) {
             return;
         }
         for (key, rates) in &mut state.throttled {
-            *rates = self.copy_rates(image, *key);
+            *rates = self.throttle_rates(image, *key);
         }
-        state.rates_known_at = Some(now);
+        state.rates_cached_at = Some(now);
     }
 
     /// Delays each throttled partition that has used up its rate.
