@@ -2,12 +2,13 @@
 
 `scripts/test` builds the server, installs the prerequisites and runs pytest. After that, pytest also works directly:
 
-    .cache/venv/tests/bin/pytest tests/clients/kcat -k headers
+    .cache/venv/tests/bin/pytest tests/clients/kcat -k header
 """
 
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import tempfile
 from collections.abc import Callable, Generator, Iterator
@@ -74,7 +75,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     A test that is selected by its node id always runs.
     """
     is_long = config.getoption("long")
-    named = {argument.split("::", 1)[1] for argument in config.args if "::" in argument}
+    named = {re.sub(r"^[^[]*::", "", argument) for argument in config.args if "::" in argument}
 
     def is_required(item: pytest.Item) -> bool:
         return is_long or item.name in named or getattr(item, "originalname", None) in named

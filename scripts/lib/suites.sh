@@ -177,7 +177,7 @@ pytest_suite kafkajs "kafkajs" 1 tests/clients/kafkajs/test_kafkajs.py
 pytest_suite go "go" 1 tests/clients/go/test_go.py
 pytest_suite rskafka "rskafka" 1 tests/clients/rust/test_rskafka.py
 pytest_suite kcat "kcat" 1 tests/clients/kcat
-pytest_suite java-tools "kafka" 1 tests/clients/java/test_java_tools.py
+pytest_suite java-tools "kafka" 2 tests/clients/java/test_java_tools.py
 pytest_suite log-compaction-tester "kafka" 1 tests/clients/java/test_log_compaction_tester.py
 pytest_suite dump-log "kafka" 1 tests/clients/java/test_dump_log.py
 
@@ -186,7 +186,7 @@ pytest_suite groups-confluent-kafka "" 1 tests/clients/confluent-kafka/test_conf
 pytest_suite groups-aiokafka "" 1 tests/clients/aiokafka/test_aiokafka_groups.py
 pytest_suite groups-kafkajs "kafkajs" 1 tests/clients/kafkajs/test_kafkajs_groups.py
 pytest_suite groups-go "go" 1 tests/clients/go/test_go_groups.py
-pytest_suite groups-java-tools "kafka" 1 tests/clients/java/test_java_groups.py
+pytest_suite groups-java-tools "kafka" 2 tests/clients/java/test_java_groups.py
 
 pytest_suite transactions-kafka-python "" 1 tests/clients/kafka-python/test_kafka_python_transactions.py
 pytest_suite transactions-confluent-kafka "" 1 tests/clients/confluent-kafka/test_confluent_kafka_transactions.py
@@ -198,8 +198,8 @@ pytest_suite transactions-streams "streams" 1 tests/clients/java/test_streams.py
 
 # The command-line tool and the manual
 
-pytest_suite cli "" 1 tests/cli/test_cli.py tests/cli/test_cli_clusters.py
-pytest_suite cli-nodes "" 1 tests/cli/test_cli_nodes.py
+pytest_suite cli "" 3 tests/cli/test_cli.py tests/cli/test_cli_clusters.py
+pytest_suite cli-nodes "" 3 tests/cli/test_cli_nodes.py
 pytest_suite docs "iproute2 curl kcat openssl ${is_long:+kafka kafkajs go ssh nginx}" 3 tests/docs
 
 cli_figures() { limited "$PYTHON" tests/cli/cli_figures.py --binary "$BINARY"; }

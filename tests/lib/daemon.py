@@ -1,29 +1,18 @@
-"""Starts, stops and kills one broker on loopback: Chronik, or Apache Kafka as the oracle.
-
-As a program it runs a command against a fresh broker and passes on the command's exit code:
-
-    daemon.py chronik --binary target/release/chronik-server -- COMMAND {bootstrap}
-    daemon.py kafka --libs DIRECTORY-OF-JARS -- COMMAND {bootstrap}
-"""
+"""Starts, stops and kills one broker on loopback: Chronik, or Apache Kafka as the oracle."""
 
 from __future__ import annotations
 
 import argparse
 import contextlib
 import os
-import shutil
 import signal
 import socket
 import struct
 import subprocess
-import sys
-import tempfile
 import time
 from pathlib import Path
 
 from ports import free_port
-
-from checks import unwind_when_terminated
 
 READY_TIMEOUT_S = 180.0
 # It syncs every partition, one after the other: 500 of them have taken 18 s on a disk that others used too.
@@ -259,39 +248,3 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--binary", default="target/release/chronik-server", help="the chronik-server to run")
     parser.add_argument("--libs", default=os.environ.get("KAFKA_LIBS", ""), help="directory of Kafka's jars")
     parser.add_argument("--set", action="append", default=[], metavar="CONFIG=VALUE", help="a broker config")
-
-
-def main() -> int:
-    """Run one command against a fresh broker."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    add_arguments(parser)
-    parser.add_argument("--keep", metavar="DIRECTORY", help="where to leave the broker's data")
-    parser.add_argument("--log", metavar="FILE", help="where to leave the broker's log")
-    parser.add_argument("command", nargs="+", help="{bootstrap}, {data} and {log} are filled in")
-    options = parser.parse_args()
-    directory = Path(tempfile.mkdtemp(prefix="chronik-test-"))
-    daemon = from_arguments(options, directory / "data")
-    unwind_when_terminated()
-    try:
-        daemon.start()
-        places = {"bootstrap": daemon.bootstrap, "data": daemon.data_dir, "log": daemon.log_path}
-        filled = [part.format(**places) for part in options.command]
-        code = subprocess.run(filled, check=False).returncode
-        if not daemon.alive():
-            print(f"not ok daemon: the broker ended by itself\n{daemon.log_tail()}")
-            return 1
-        if (stopped := daemon.stop()) != 0 and options.broker == "chronik":
-            print(f"not ok daemon: exit code {stopped} after SIGTERM, want 0\n{daemon.log_tail()}")
-            return 1
-        return code
-    finally:
-        daemon.kill()
-        if options.log and daemon.log_path.exists():
-            shutil.copy(daemon.log_path, options.log)
-        if options.keep and daemon.data_dir.exists():
-            shutil.move(daemon.data_dir, options.keep)
-        shutil.rmtree(directory, ignore_errors=True)
-
-
-if __name__ == "__main__":
-    sys.exit(main())

@@ -1,16 +1,12 @@
-"""Kafka's own DumpLogSegments over every file of data directories: it must find nothing wrong.
-
-dumplog.py DIRECTORY…     (KAFKA_LIBS names the directory with Kafka's jars)
-"""
+"""Checks every log file of a data directory with Kafka's DumpLogSegments tool."""
 
 from __future__ import annotations
 
-import os
 import re
-import sys
 from pathlib import Path
 
 import kafka_tools
+from prerequisites import kafka_libs
 
 # One JVM reads this many files: a command line is limited, and starting a JVM is what costs.
 FILES_PER_RUN = 400
@@ -27,7 +23,7 @@ WRONG = re.compile(
 def dump(files: list[Path]) -> str:
     """What the tool prints about these files, with errors."""
     asked = ["--deep-iteration", "--files", ",".join(map(str, files))]
-    code, output, errors = kafka_tools.call(Path(os.environ["KAFKA_LIBS"]), kafka_tools.DUMP_LOG, *asked)
+    code, output, errors = kafka_tools.call(kafka_libs(), kafka_tools.DUMP_LOG, *asked)
     return output + errors if code == 0 else f"{output}{errors}\nException: exit code {code}"
 
 
@@ -60,17 +56,3 @@ def check(directories: list[Path]) -> list[str]:
     if not any(group for group in groups):
         complaints.append(f"no log file under {', '.join(map(str, directories))}")
     return complaints
-
-
-def main() -> int:
-    """Check the directories of the command line."""
-    complaints = check([Path(argument) for argument in sys.argv[1:]])
-    for complaint in complaints[:50]:
-        print(f"not ok dump-log: {complaint}")
-    if not complaints:
-        print("ok dump-log")
-    return 1 if complaints else 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())

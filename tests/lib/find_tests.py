@@ -21,7 +21,8 @@ from prerequisites import ROOT
 
 def is_named(node_id: str, name: str) -> bool:
     """Return whether `name` refers to the test with this node id."""
-    function, _, parameters = node_id.split("::", 1)[1].partition("[")
+    qualified, _, parameters = node_id.partition("[")
+    function = qualified.rpartition("::")[2]
     parameters = parameters.removesuffix("]")
     return name in (function, f"{function}[{parameters}]", parameters)
 
@@ -55,13 +56,12 @@ def find(name: str, options: list[str]) -> list[str]:
     """Return the matching node ids. A test marked `long` matches its own name even without `--long`."""
     if "/" in name and Path(name.split("::", 1)[0]).exists():
         return _collect(name, *options)
-    # Collecting every module takes seconds, so first look for a function of that name.
+    # Collecting every module takes seconds, so first search the sources. Tests in tests/lib are inherited by others.
     function = name.partition("[")[0]
-    if modules := _files_defining(function, "tests/*/test_*.py", "tests/*/*/test_*.py"):
-        return [node_id for node_id in _collect("--long", *map(str, modules)) if is_named(node_id, name)]
-    if _files_defining(name.rpartition("::")[2], "crates/**/*.rs"):
-        return []
-    return [node_id for node_id in _collect("--long") if is_named(node_id, name)]
+    modules = []
+    if function.startswith("test_") and not _files_defining(function, "tests/lib/*.py"):
+        modules = _files_defining(function, "tests/*/test_*.py", "tests/*/*/test_*.py")
+    return [node_id for node_id in _collect("--long", *map(str, modules)) if is_named(node_id, name)]
 
 
 if __name__ == "__main__":

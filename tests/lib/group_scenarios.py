@@ -12,11 +12,13 @@ from collections.abc import Callable
 from functools import partial
 from typing import Protocol
 
+from checks import expect
 from data import topic_name
-from report import Case, expect
 
 WAIT_S = 180.0
 PARTITION_COUNT = 6
+# Kafka's default is 3 s. Setting it makes both brokers form groups equally fast.
+GROUP_CONFIGS = {"group.initial.rebalance.delay.ms": "500"}
 
 Place = tuple[int, int]
 """Partition and offset."""
@@ -129,74 +131,68 @@ def shared_out(workers: list[Worker]) -> bool:
     return all(owned) and sorted(p for one in owned for p in one) == list(range(PARTITION_COUNT))
 
 
-def one_member_goes_on_where_it_was(client: GroupAdapter) -> None:
-    topic = topic_name("group-one")
-    client.create_topic(topic, PARTITION_COUNT)
-    seen = Seen()
-    for each in (100, 200):
-        client.produce(topic, 100 * PARTITION_COUNT)
-        worker = Worker(lambda: client.member(topic, topic, client.assignors[0]), seen)
-        until("all records", partial(seen.all_came, each), [worker])
-        worker.leave()
-        wanted = dict.fromkeys(range(PARTITION_COUNT), each)
-        expect("committed", client.committed(topic, topic, PARTITION_COUNT), wanted)
-    expect("deliveries of each record", set(seen.times.values()), {1})
+class GroupTests:
+    """A client's test module subclasses this and defines two fixtures: `client` (a `GroupAdapter`) and `assignor`."""
 
+    def test_member_resumes_from_committed_offsets(self, client: GroupAdapter) -> None:
+        topic = topic_name("group-one")
+        client.create_topic(topic, PARTITION_COUNT)
+        seen = Seen()
+        for each in (100, 200):
+            client.produce(topic, 100 * PARTITION_COUNT)
+            worker = Worker(lambda: client.member(topic, topic, client.assignors[0]), seen)
+            until("all records", partial(seen.all_came, each), [worker])
+            worker.leave()
+            wanted = dict.fromkeys(range(PARTITION_COUNT), each)
+            expect("committed", client.committed(topic, topic, PARTITION_COUNT), wanted)
+        expect("deliveries of each record", set(seen.times.values()), {1})
 
-def members_come_and_go(client: GroupAdapter, assignor: str) -> None:
-    topic = topic_name("group-many")
-    client.create_topic(topic, PARTITION_COUNT)
-    seen = Seen()
+    def test_partitions_keep_one_owner_as_members_join_and_leave(self, client: GroupAdapter, assignor: str) -> None:
+        topic = topic_name("group-many")
+        client.create_topic(topic, PARTITION_COUNT)
+        seen = Seen()
 
-    def join() -> Worker:
-        return Worker(lambda: client.member(topic, topic, assignor), seen)
+        def join() -> Worker:
+            return Worker(lambda: client.member(topic, topic, assignor), seen)
 
-    workers = [join()]
-    before = dict.fromkeys(range(PARTITION_COUNT), -1)
-    each = 0
-    for step in ("join", "join", "leave", "join", "leave"):
-        if step == "join":
-            workers.append(join())
-        else:
-            workers.pop(0).leave()
-        client.produce(topic, 50 * PARTITION_COUNT)
-        each += 50
-        until(f"one owner each after a {step}", lambda: shared_out(workers), workers)
-        until(f"all records after a {step}", partial(seen.all_came, each), workers)
-        now = client.committed(topic, topic, PARTITION_COUNT)
-        expect("committed offsets that went back", {p: o for p, o in now.items() if o < before[p]}, {})
-        before = now
-    for worker in workers:
-        worker.leave()
-    expect("committed", client.committed(topic, topic, PARTITION_COUNT), dict.fromkeys(range(PARTITION_COUNT), each))
+        workers = [join()]
+        before = dict.fromkeys(range(PARTITION_COUNT), -1)
+        each = 0
+        for step in ("join", "join", "leave", "join", "leave"):
+            if step == "join":
+                workers.append(join())
+            else:
+                workers.pop(0).leave()
+            client.produce(topic, 50 * PARTITION_COUNT)
+            each += 50
+            until(f"one owner each after a {step}", lambda: shared_out(workers), workers)
+            until(f"all records after a {step}", partial(seen.all_came, each), workers)
+            now = client.committed(topic, topic, PARTITION_COUNT)
+            expect("committed offsets that went back", {p: o for p, o in now.items() if o < before[p]}, {})
+            before = now
+        for worker in workers:
+            worker.leave()
+        expect(
+            "committed", client.committed(topic, topic, PARTITION_COUNT), dict.fromkeys(range(PARTITION_COUNT), each)
+        )
 
+    def test_restarted_static_member_keeps_its_partitions(self, client: GroupAdapter) -> None:
+        # A static member that restarts within its session gets its partitions back; the other one keeps its own.
+        topic = topic_name("group-static")
+        client.create_topic(topic, PARTITION_COUNT)
+        seen = Seen()
 
-def static_member_returns(client: GroupAdapter) -> None:
-    # A static member that restarts within its session gets its partitions back; the other one keeps its own.
-    topic = topic_name("group-static")
-    client.create_topic(topic, PARTITION_COUNT)
-    seen = Seen()
+        def join(instance: str) -> Worker:
+            return Worker(lambda: client.member(topic, topic, client.assignors[0], instance), seen)
 
-    def join(instance: str) -> Worker:
-        return Worker(lambda: client.member(topic, topic, client.assignors[0], instance), seen)
-
-    stays, restarts = join("stays"), join("restarts")
-    until("one owner each", lambda: shared_out([stays, restarts]), [stays, restarts])
-    kept, had = set(stays.owned), set(restarts.owned)
-    restarts.leave()
-    expect("partitions of the one that stays, while the other is away", stays.owned, kept)
-    restarts = join("restarts")
-    until("the partitions of before", lambda: restarts.owned == had and stays.owned == kept, [stays, restarts])
-    client.produce(topic, 20 * PARTITION_COUNT)
-    until("all records", partial(seen.all_came, 20), [stays, restarts])
-    for worker in (stays, restarts):
-        worker.leave()
-
-
-def cases(client: GroupAdapter) -> list[tuple[str, Case]]:
-    """All group scenarios, bound to one client."""
-    return [
-        ("one_member_goes_on_where_it_was", partial(one_member_goes_on_where_it_was, client)),
-        *[(f"members_come_and_go_{a}", partial(members_come_and_go, client, a)) for a in client.assignors],
-        ("static_member_returns", partial(static_member_returns, client)),
-    ]
+        stays, restarts = join("stays"), join("restarts")
+        until("one owner each", lambda: shared_out([stays, restarts]), [stays, restarts])
+        kept, had = set(stays.owned), set(restarts.owned)
+        restarts.leave()
+        expect("partitions of the one that stays, while the other is away", stays.owned, kept)
+        restarts = join("restarts")
+        until("the partitions of before", lambda: restarts.owned == had and stays.owned == kept, [stays, restarts])
+        client.produce(topic, 20 * PARTITION_COUNT)
+        until("all records", partial(seen.all_came, 20), [stays, restarts])
+        for worker in (stays, restarts):
+            worker.leave()

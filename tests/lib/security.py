@@ -14,9 +14,9 @@ from pathlib import Path
 from ports import free_port
 
 import wire
+from checks import expect
 from cluster import Cluster, eventually
 from daemon import Chronik
-from checks import expect
 
 SECRET = "a secret of the tests that is long enough for a cluster"
 PASSWORD = "correct-horse-battery-staple"

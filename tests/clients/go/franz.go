@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-func franzCases() []namedCase {
+func franzTests() []namedTest {
 	codecs := []struct {
 		name  string
 		codec kgo.CompressionCodec
@@ -22,25 +22,25 @@ func franzCases() []namedCase {
 		{"lz4", kgo.Lz4Compression()},
 		{"zstd", kgo.ZstdCompression()},
 	}
-	var cases []namedCase
+	var cases []namedTest
 	for _, c := range codecs {
 		cases = append(cases,
-			namedCase{"franz_carries_everything_" + c.name, func(b string) error {
-				return franzCarries(b, kgo.ProducerBatchCompression(c.codec))
+			namedTest{"franz_round_trip_" + c.name, func(b string) error {
+				return franzRoundTrip(b, kgo.ProducerBatchCompression(c.codec))
 			}},
-			namedCase{"franz_plain_producer_" + c.name, func(b string) error {
-				return franzCarries(b, kgo.ProducerBatchCompression(c.codec), kgo.DisableIdempotentWrite(),
+			namedTest{"franz_plain_producer_" + c.name, func(b string) error {
+				return franzRoundTrip(b, kgo.ProducerBatchCompression(c.codec), kgo.DisableIdempotentWrite(),
 					kgo.MaxProduceRequestsInflightPerBroker(1))
 			}},
 		)
 	}
 	return append(cases,
-		namedCase{"franz_many_partitions", franzManyPartitions},
-		namedCase{"franz_large_records", franzLarge},
-		namedCase{"franz_auto_creation", franzAutoCreation},
-		namedCase{"franz_offsets", franzOffsets},
-		namedCase{"franz_delete_and_recreate", franzRecreate},
-		namedCase{"franz_refusals", franzRefusals},
+		namedTest{"franz_many_partitions", franzManyPartitions},
+		namedTest{"franz_large_records", franzLarge},
+		namedTest{"franz_auto_creation", franzAutoCreation},
+		namedTest{"franz_offsets", franzOffsets},
+		namedTest{"franz_delete_and_recreate", franzRecreate},
+		namedTest{"franz_invalid_requests", franzInvalidRequests},
 	)
 }
 
@@ -88,7 +88,7 @@ func franzRead(bootstrap, topic string, partition int32, from int64, count int) 
 	return records, err
 }
 
-func franzCarries(bootstrap string, options ...kgo.Opt) error {
+func franzRoundTrip(bootstrap string, options ...kgo.Opt) error {
 	topic := topicName("codec")
 	want := varied(1000)
 	err := withFranz(bootstrap, func(ctx context.Context, client *kgo.Client, admin *kadm.Client) error {
@@ -280,7 +280,7 @@ func franzRecreate(bootstrap string) error {
 	})
 }
 
-func franzRefusals(bootstrap string) error {
+func franzInvalidRequests(bootstrap string) error {
 	return withFranz(bootstrap, func(ctx context.Context, _ *kgo.Client, admin *kadm.Client) error {
 		topic := topicName("refused")
 		if _, err := admin.CreateTopic(ctx, 1, 1, nil, topic); err != nil {

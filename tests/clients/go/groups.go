@@ -28,15 +28,15 @@ var saramaBalancers = map[string]func() sarama.BalanceStrategy{
 	"sticky":     sarama.NewBalanceStrategySticky,
 }
 
-func groupCases() []namedCase {
-	var cases []namedCase
+func groupTests() []namedTest {
+	var cases []namedTest
 	for _, name := range []string{"range", "roundrobin", "sticky", "cooperative-sticky"} {
-		cases = append(cases, namedCase{"franz_group_" + name, func(b string) error { return franzGroup(b, name) }})
+		cases = append(cases, namedTest{"franz_group_" + name, func(b string) error { return franzGroup(b, name) }})
 	}
 	for _, name := range []string{"range", "roundrobin", "sticky"} {
-		cases = append(cases, namedCase{"sarama_group_" + name, func(b string) error { return saramaGroup(b, name) }})
+		cases = append(cases, namedTest{"sarama_group_" + name, func(b string) error { return saramaGroup(b, name) }})
 	}
-	return append(cases, namedCase{"franz_static_member", franzStaticMember})
+	return append(cases, namedTest{"franz_static_member", franzStaticMember})
 }
 
 // groupTopic makes a topic with numbered records in every partition.

@@ -7,7 +7,6 @@ import (
 	"math/rand"
 	"os"
 	"slices"
-	"strings"
 	"time"
 )
 
@@ -78,14 +77,14 @@ func topicName(purpose string) string {
 	return fmt.Sprintf("go-%s-%x", purpose, time.Now().UnixNano())
 }
 
-type namedCase struct {
+type namedTest struct {
 	name string
 	run  func(bootstrap string) error
 }
 
 func main() {
-	if len(os.Args) < 2 {
-		fmt.Println("usage: suite HOST:PORT [PART-OF-A-CASE-NAME]")
+	if len(os.Args) < 3 {
+		fmt.Println("usage: go-suite HOST:PORT TEST | list GROUP | member ... | secured ... | load ...")
 		os.Exit(2)
 	}
 	if os.Args[1] == "member" && len(os.Args) == 10 {
@@ -109,28 +108,29 @@ func main() {
 		}
 		return
 	}
-	only := strings.Join(os.Args[2:], " ")
-	cases := append(franzCases(), saramaCases()...)
-	if slices.Contains(os.Args[2:], "groups") {
-		cases, only = groupCases(), ""
+	groups := map[string][]namedTest{
+		"clients":      append(franzTests(), saramaTests()...),
+		"groups":       groupTests(),
+		"transactions": transactionTests(),
 	}
-	if slices.Contains(os.Args[2:], "transactions") {
-		cases, only = transactionCases(), ""
-	}
-	failed := false
-	for _, c := range cases {
-		if !strings.Contains(c.name, only) {
-			continue
+	if os.Args[1] == "list" {
+		for _, test := range groups[os.Args[2]] {
+			fmt.Println(test.name)
 		}
-		started := time.Now()
-		if err := c.run(os.Args[1]); err != nil {
-			failed = true
-			fmt.Printf("not ok %s: %v\n", c.name, err)
-			continue
+		return
+	}
+	for _, tests := range groups {
+		for _, test := range tests {
+			if test.name != os.Args[2] {
+				continue
+			}
+			if err := test.run(os.Args[1]); err != nil {
+				fmt.Fprintln(os.Stderr, err)
+				os.Exit(1)
+			}
+			return
 		}
-		fmt.Printf("ok %s (%.1f s)\n", c.name, time.Since(started).Seconds())
 	}
-	if failed {
-		os.Exit(1)
-	}
+	fmt.Fprintf(os.Stderr, "no test is named %q\n", os.Args[2])
+	os.Exit(2)
 }

@@ -8,19 +8,19 @@ import (
 	"github.com/IBM/sarama"
 )
 
-func saramaCases() []namedCase {
+func saramaTests() []namedTest {
 	codecs := []sarama.CompressionCodec{
 		sarama.CompressionNone, sarama.CompressionGZIP, sarama.CompressionSnappy, sarama.CompressionLZ4, sarama.CompressionZSTD,
 	}
-	var cases []namedCase
+	var cases []namedTest
 	for _, codec := range codecs {
-		cases = append(cases, namedCase{"sarama_carries_everything_" + codec.String(), func(b string) error {
-			return saramaCarries(b, codec, false)
+		cases = append(cases, namedTest{"sarama_round_trip_" + codec.String(), func(b string) error {
+			return saramaRoundTrip(b, codec, false)
 		}})
 	}
 	return append(cases,
-		namedCase{"sarama_idempotent", func(b string) error { return saramaCarries(b, sarama.CompressionZSTD, true) }},
-		namedCase{"sarama_admin", saramaAdmin},
+		namedTest{"sarama_idempotent", func(b string) error { return saramaRoundTrip(b, sarama.CompressionZSTD, true) }},
+		namedTest{"sarama_admin", saramaAdmin},
 	)
 }
 
@@ -81,7 +81,7 @@ func saramaRead(bootstrap, topic string, partition int32, from int64, count int)
 	return records, nil
 }
 
-func saramaCarries(bootstrap string, codec sarama.CompressionCodec, idempotent bool) error {
+func saramaRoundTrip(bootstrap string, codec sarama.CompressionCodec, idempotent bool) error {
 	config := saramaConfig()
 	config.Producer.Compression = codec
 	config.Producer.Idempotent = idempotent

@@ -12,12 +12,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-func transactionCases() []namedCase {
-	return []namedCase{
+func transactionTests() []namedTest {
+	return []namedTest{
 		{"franz_transactions", franzTransactions},
-		{"franz_copies_in_a_group", franzCopies},
+		{"franz_consume_transform_produce", franzConsumeTransformProduce},
 		{"sarama_transactions", saramaTransactions},
-		{"sarama_copies_in_a_group", saramaCopies},
+		{"sarama_consume_transform_produce", saramaConsumeTransformProduce},
 	}
 }
 
@@ -90,8 +90,8 @@ func franzTransactions(bootstrap string) error {
 	return nil
 }
 
-// franzCopies has a member of a group copy records with their offsets, with some aborts.
-func franzCopies(bootstrap string) error {
+// franzConsumeTransformProduce has a member of a group copy records with their offsets, with some aborts.
+func franzConsumeTransformProduce(bootstrap string) error {
 	const count = 500
 	source, err := groupTopic(bootstrap, 1, count)
 	if err != nil {
@@ -257,8 +257,8 @@ func (c saramaCopier) run(bootstrap, source string) error {
 	return errors.Join(ctx.Err(), err)
 }
 
-// saramaCopies has a member of a group copy records with their offsets, in sarama's newest versions.
-func saramaCopies(bootstrap string) error {
+// saramaConsumeTransformProduce has a member of a group copy records with their offsets, in sarama's newest versions.
+func saramaConsumeTransformProduce(bootstrap string) error {
 	const count = 10
 	source, err := groupTopic(bootstrap, 1, count)
 	if err != nil {

@@ -13,7 +13,7 @@ async function until(what, holds) {
   }
 }
 
-function groupCases(kafka, { createTopic, produce, withAdmin }) {
+function groupTests(kafka, { createTopic, produce, withAdmin }) {
   const numbered = (count, partitions) =>
     Array.from({ length: count }, (_, index) => ({ partition: index % partitions, value: String(index) }))
 
@@ -68,4 +68,4 @@ function groupCases(kafka, { createTopic, produce, withAdmin }) {
   return { reads_and_commits: readsAndCommits, two_members_share: twoMembersShare }
 }
 
-module.exports = { groupCases }
+module.exports = { groupTests }

@@ -1,8 +1,7 @@
-// kafkajs: produce with every codec, read back with kafkajs's own fetch decoder, admin calls.
+// Tests with KafkaJS: produce with every codec, fetch the records back, and make admin calls. pytest runs them.
 //
-// kafkajs consumes in groups only, so the reading here goes through its cluster object, one layer
-// below its public consumer; `node suite.js HOST:PORT groups` runs the public one, and
-// `transactions` the producer's.
+// The public KafkaJS consumer works only in groups, so these tests fetch through its internal cluster object.
+// groups.js tests the public consumer, and transactions.js the transactional producer.
 'use strict'
 
 const assert = require('node:assert')
@@ -10,11 +9,12 @@ const { randomUUID } = require('node:crypto')
 const { Kafka, CompressionTypes, CompressionCodecs, KafkaJSProtocolError, logLevel } = require('kafkajs')
 const SnappyCodec = require('kafkajs-snappy')
 const { ZstdCodec } = require('zstd-codec')
-const { groupCases } = require('./groups')
-const { transactionCases } = require('./transactions')
+const { groupTests } = require('./groups')
+const { transactionTests } = require('./transactions')
 
 const TIMEOUT_MS = 30_000
-const [bootstrap, only = ''] = process.argv.slice(2)
+// The arguments are HOST:PORT TEST, or list GROUP.
+const [bootstrap, name] = process.argv.slice(2)
 const baseTimestampMs = Date.now() - 3_600_000
 
 CompressionCodecs[CompressionTypes.Snappy] = SnappyCodec
@@ -107,7 +107,7 @@ async function produce(topic, messages, compression, settings = {}) {
   }
 }
 
-async function carriesEverything(compression, settings) {
+async function roundTrip(compression, settings) {
   const topic = await createTopic('codec')
   const wanted = varied(600)
   for (let first = 0; first < wanted.length; first += 200) {
@@ -200,12 +200,12 @@ async function autoCreation() {
   assert.strictEqual(got.value.toString(), 'x')
 }
 
-const cases = {
+const clientTests = {
   ...Object.fromEntries(
     // No maintained pure JavaScript package writes LZ4 frames that Kafka itself accepts.
-    Object.entries(CompressionTypes).filter(([name]) => name !== 'LZ4').map(([name, type]) => [`carries_everything_${name}`, () => carriesEverything(type)]),
+    Object.entries(CompressionTypes).filter(([name]) => name !== 'LZ4').map(([name, type]) => [`round_trip_${name}`, () => roundTrip(type)]),
   ),
-  idempotent: () => carriesEverything(CompressionTypes.GZIP, { idempotent: true, maxInFlightRequests: 1 }),
+  idempotent: () => roundTrip(CompressionTypes.GZIP, { idempotent: true, maxInFlightRequests: 1 }),
   large_messages: largeMessages,
   many_partitions: manyPartitions,
   offsets,
@@ -214,22 +214,22 @@ const cases = {
 }
 
 async function main() {
-  const others = { groups: groupCases, transactions: transactionCases }
-  const chosen = others[only]?.(kafka, { createTopic, produce, withAdmin }) ?? cases
-  let failed = false
-  for (const [name, run] of Object.entries(chosen)) {
-    if (!(only in others) && !name.includes(only)) continue
-    const started = Date.now()
-    try {
-      await run()
-      console.log(`ok ${name} (${((Date.now() - started) / 1000).toFixed(1)} s)`)
-    } catch (error) {
-      failed = true
-      console.log(`not ok ${name}: ${String(error.message).split(/\s+/).join(' ')}`)
-      console.error(error)
-    }
+  const helpers = { createTopic, produce, withAdmin }
+  const groups = { clients: clientTests, groups: groupTests(kafka, helpers), transactions: transactionTests(kafka, helpers) }
+  if (bootstrap === 'list') {
+    console.log(Object.keys(groups[name]).join('\n'))
+    return
   }
-  process.exit(failed ? 1 : 0)
+  const test = Object.assign({}, ...Object.values(groups))[name]
+  assert.ok(test, `no test is named '${name}'`)
+  await test()
 }
 
-main()
+// Exit explicitly: connections that are still open would keep the process alive.
+main().then(
+  () => process.exit(0),
+  (error) => {
+    console.error(error)
+    process.exit(1)
+  },
+)

@@ -3,7 +3,7 @@
 
 const assert = require('node:assert')
 
-function transactionCases(kafka, { createTopic, produce, withAdmin }) {
+function transactionTests(kafka, { createTopic, produce, withAdmin }) {
   // kafkajs reads what is committed unless it is told otherwise.
   async function committed(topic, last) {
     const values = []
@@ -85,4 +85,4 @@ function transactionCases(kafka, { createTopic, produce, withAdmin }) {
   return { commits_and_aborts: commitsAndAborts }
 }
 
-module.exports = { transactionCases }
+module.exports = { transactionTests }

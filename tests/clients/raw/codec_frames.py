@@ -7,14 +7,12 @@ which Java consumers stop for ever.
 from __future__ import annotations
 
 import struct
-import time
 import zlib
 from collections.abc import Iterator
 
-from record_checks import CODECS, GOOD, produce_v8, topic_with
+from record_helpers import GOOD
 
-from report import expect
-from wire import Batch, Connection, fetch, record, uvarint
+from wire import record, uvarint
 
 MASK = 0xFFFFFFFF
 PRIMES = 2654435761, 2246822519, 3266489917, 668265263, 374761393
@@ -250,24 +248,6 @@ def zstd_cases() -> Iterator[Case]:
 
 CASES = {"gzip": gzip_cases, "snappy": snappy_cases, "lz4": lz4_cases, "zstd": zstd_cases}
 
-
-def batch_of(codec: str, stream: bytes) -> bytes:
-    now_ms = int(time.time() * 1000)
-    return Batch(stream, 2, CODECS[codec], base_timestamp_ms=now_ms, max_timestamp_ms=now_ms).encode()
-
-
-def streams_as_kafka_reads_them(bootstrap: str) -> None:
-    with Connection(bootstrap) as connection:
-        topic = topic_with(connection)
-        for codec, cases in CASES.items():
-            for what, stream, is_taken in cases():
-                before = fetch(connection, topic)[1]
-                code, _, _ = produce_v8(connection, topic, batch_of(codec, stream))
-                expect(f"{codec}: {what}: taken", code == 0, is_taken)
-                expect(f"{codec}: {what}: records", fetch(connection, topic)[1] - before, 2 if is_taken else 0)
-
-
-ATTACKS = [streams_as_kafka_reads_them]
 
 if __name__ == "__main__":
     # The same table for the tests of crates/chronik-protocol, which have long blocks of their own.

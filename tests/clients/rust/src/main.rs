@@ -5,11 +5,9 @@
 mod secured;
 
 use std::collections::BTreeMap;
-use std::future::Future;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
 
 use chrono::{DateTime, TimeDelta, Utc};
 use rskafka::client::error::{Error, ProtocolError};
@@ -21,6 +19,14 @@ type Outcome = Result<(), Box<dyn std::error::Error>>;
 
 const TIMEOUT_MS: i32 = 20_000;
 const FETCH_BYTES: std::ops::Range<i32> = 1..4_000_000;
+const CODECS: [(&str, Compression); 5] = [
+    ("round_trip_none", Compression::NoCompression),
+    ("round_trip_gzip", Compression::Gzip),
+    ("round_trip_snappy", Compression::Snappy),
+    ("round_trip_lz4", Compression::Lz4),
+    ("round_trip_zstd", Compression::Zstd),
+];
+const OTHER_TESTS: [&str; 3] = ["offsets", "many_partitions", "admin"];
 
 struct Suite {
     client: Client,
@@ -68,7 +74,7 @@ impl Suite {
             .collect()
     }
 
-    async fn carries_everything(&self, compression: Compression) -> Outcome {
+    async fn round_trip(&self, compression: Compression) -> Outcome {
         let topic = self.create("codec", 1).await?;
         let partition = self.partition(&topic, 0).await?;
         let records = self.varied(600);
@@ -156,50 +162,38 @@ fn refused(what: &str, got: Result<(), Error>, want: ProtocolError) -> Outcome {
     }
 }
 
-async fn case(name: &str, run: impl Future<Output = Outcome>) -> bool {
-    let started = Instant::now();
-    match run.await {
-        Ok(()) => println!("ok {name} ({:.1} s)", started.elapsed().as_secs_f32()),
-        Err(error) => {
-            println!("not ok {name}: {error}");
-            return false;
-        }
+async fn run_test(bootstrap: &str, name: &str) -> Outcome {
+    let client = ClientBuilder::new(vec![bootstrap.to_owned()]).build().await?;
+    let suite = Suite { client, started: Utc::now(), topic_count: AtomicU64::new(0) };
+    if let Some((_, compression)) = CODECS.into_iter().find(|(test, _)| *test == name) {
+        return suite.round_trip(compression).await;
     }
-    true
+    match name {
+        "offsets" => suite.offsets().await,
+        "many_partitions" => suite.many_partitions().await,
+        "admin" => suite.admin().await,
+        _ => Err(format!("no test is named {name:?}").into()),
+    }
 }
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    let Some(bootstrap) = std::env::args().nth(1) else {
-        println!("usage: rskafka-suite HOST:PORT");
-        return ExitCode::from(2);
-    };
-    if bootstrap == "secured" {
-        let Err(error) = secured::run().await else { return ExitCode::SUCCESS };
-        eprintln!("{error}");
-        return ExitCode::FAILURE;
-    }
-    let client = match ClientBuilder::new(vec![bootstrap]).build().await {
-        Ok(client) => client,
-        Err(error) => {
-            println!("not ok connect: {error}");
-            return ExitCode::FAILURE;
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let outcome = match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        ["secured", ..] => secured::run().await,
+        ["list", "clients"] => {
+            for name in CODECS.map(|(name, _)| name).into_iter().chain(OTHER_TESTS) {
+                println!("{name}");
+            }
+            Ok(())
+        }
+        [bootstrap, name] => run_test(bootstrap, name).await,
+        _ => {
+            eprintln!("usage: rskafka-suite HOST:PORT TEST | list clients | secured");
+            return ExitCode::from(2);
         }
     };
-    let suite = Suite { client, started: Utc::now(), topic_count: AtomicU64::new(0) };
-    let mut good = true;
-    for compression in [
-        Compression::NoCompression,
-        Compression::Gzip,
-        Compression::Snappy,
-        Compression::Lz4,
-        Compression::Zstd,
-    ] {
-        let name = format!("carries_everything_{compression:?}");
-        good &= case(&name, suite.carries_everything(compression)).await;
-    }
-    good &= case("offsets", suite.offsets()).await;
-    good &= case("many_partitions", suite.many_partitions()).await;
-    good &= case("admin", suite.admin()).await;
-    if good { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    let Err(error) = outcome else { return ExitCode::SUCCESS };
+    eprintln!("{error}");
+    ExitCode::FAILURE
 }

@@ -1,0 +1,164 @@
+"""Runs the command line tool as people and scripts do: in a pipe, and on a terminal."""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import os
+import pty
+import re
+import select
+import struct
+import subprocess
+import tempfile
+import termios
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+from checks import expect
+
+TIMEOUT_S = 150
+PRINTED_MAX = 2000
+# For a command that makes a new cluster do something for the first time.
+PATIENT = ("--timeout", "60s")
+
+
+class Tool:
+    """The tool under its own name, asking one cluster."""
+
+    def __init__(self, binary: Path, bootstrap: str, settings: dict[str, str] | None = None) -> None:
+        self.directory = tempfile.TemporaryDirectory(prefix="chronik-cli-")
+        self.path = Path(self.directory.name) / "chronik"
+        self.path.symlink_to(binary.resolve())
+        inherited = {name: value for name, value in os.environ.items() if not name.startswith("CHRONIK_")}
+        # No profile of whoever runs the tests may count.
+        self.environment = inherited | {
+            "HOME": self.directory.name,
+            "XDG_CONFIG_HOME": self.directory.name,
+            "PATH": f"{self.directory.name}:{inherited.get('PATH', '')}",
+            "CHRONIK_BOOTSTRAP": bootstrap,
+            **(settings or {}),
+        }
+
+    def end(self, *arguments: str, given: bytes = b"") -> subprocess.CompletedProcess[bytes]:
+        """Run it to its end, whatever that is."""
+        return subprocess.run(
+            [self.path, *arguments],
+            input=given,
+            capture_output=True,
+            env=self.environment,
+            timeout=TIMEOUT_S,
+            check=False,
+        )
+
+    def raw(self, *arguments: str, given: bytes = b"", code: int = 0) -> bytes:
+        """What it prints on standard output, where it ends with that code."""
+        done = self.end(*arguments, given=given)
+        expect(f"exit code of chronik {' '.join(arguments)} ({printed(done)})", done.returncode, code)
+        return done.stdout
+
+    def text(self, *arguments: str, given: bytes = b"", code: int = 0) -> str:
+        """The same as text."""
+        return self.raw(*arguments, given=given, code=code).decode()
+
+    def meanwhile(self, repeated: Callable[[], object], *arguments: str, code: int = 0) -> str:
+        """The same, while something else is done again and again."""
+        with ThreadPoolExecutor() as pool:
+            run = pool.submit(self.text, *arguments, code=code)
+            while wait([run], timeout=0.3).not_done:
+                repeated()
+        return run.result()
+
+    def json(self, *arguments: str, given: bytes = b"", code: int = 0) -> Any:
+        """The one document that it prints."""
+        return json.loads(self.raw(*arguments, "--format", "json", given=given, code=code))
+
+    def json_lines(self, *arguments: str) -> list[Any]:
+        """The documents that it prints, one a line."""
+        return [json.loads(line) for line in self.raw(*arguments, "--format", "json").splitlines()]
+
+    def refusal(self, *arguments: str, given: bytes = b"", code: int = 1) -> str:
+        """What it says on standard error, where it prints no data and ends with that code."""
+        done = self.end(*arguments, given=given)
+        words = done.stderr.decode()
+        expect(
+            f"exit code and data of chronik {' '.join(arguments)} ({words})",
+            (done.returncode, done.stdout),
+            (code, b""),
+        )
+        return words
+
+    def shell(self, line: str) -> subprocess.CompletedProcess[bytes]:
+        """Run a line as it stands in the help."""
+        return subprocess.run(
+            ["bash", "-o", "pipefail", "-c", line],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            cwd=self.directory.name,
+            env=self.environment,
+            timeout=TIMEOUT_S,
+            check=False,
+        )
+
+    @contextmanager
+    def streaming(self, *arguments: str) -> Iterator[Callable[[], Any]]:
+        """Run a command without an end, with JSON on a terminal; the function gives its next document."""
+        terminal, end = pty.openpty()
+        process = subprocess.Popen([self.path, *arguments, "--format", "json"], stdout=end, env=self.environment)
+        os.close(end)
+        with os.fdopen(terminal, "rb", buffering=0) as lines:
+
+            def document() -> Any:
+                expect(f"chronik {' '.join(arguments)} prints", select.select([lines], [], [], TIMEOUT_S)[0], [lines])
+                return json.loads(lines.readline())
+
+            try:
+                yield document
+            finally:
+                process.kill()
+                process.wait()
+
+    def on_terminal(self, *arguments: str, width: int = 80, typed: bytes = b"", code: int = 0) -> str:
+        """What a terminal of that width is sent. `typed` is answered to the first question."""
+        terminal, end = pty.openpty()
+        fcntl.ioctl(end, termios.TIOCSWINSZ, struct.pack("HHHH", 50, width, 0, 0))
+        process = subprocess.Popen(
+            [self.path, *arguments], stdin=end, stdout=end, stderr=end, env=self.environment, start_new_session=True
+        )
+        os.close(end)
+        sent = b""
+        deadline = time.monotonic() + TIMEOUT_S
+        try:
+            while time.monotonic() < deadline:
+                if not select.select([terminal], [], [], 1)[0]:
+                    continue
+                try:
+                    chunk = os.read(terminal, 65536)
+                except OSError:
+                    # The end of a terminal whose last process has ended.
+                    break
+                sent += chunk
+                if typed and sent.rstrip().endswith((b"]", b":")):
+                    os.write(terminal, typed + b"\n")
+                    typed = b""
+            what = f"exit code of chronik {' '.join(arguments)} on a terminal ({sent[-PRINTED_MAX:]!r})"
+            expect(what, process.wait(TIMEOUT_S), code)
+        finally:
+            process.kill()
+            process.wait()
+            os.close(terminal)
+        return sent.decode().replace("\r\n", "\n")
+
+
+def printed(done: subprocess.CompletedProcess[bytes]) -> str:
+    """Both outputs of a run, for the message of a failure."""
+    return (done.stderr[:PRINTED_MAX] + done.stdout[:PRINTED_MAX]).decode(errors="replace")
+
+
+def rows(table: str) -> list[list[str]]:
+    """The cells of a table without its head. Two blanks part them."""
+    return [re.split(r" {2,}", line.strip()) for line in table.splitlines()[1:]]

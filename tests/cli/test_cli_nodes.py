@@ -1,0 +1,415 @@
+"""The command-line tool against nodes that are offline, hung or misconfigured."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import shutil
+import signal
+import socket
+import socketserver
+import tempfile
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from cli_tool import PATIENT, Tool, printed
+from namespaces import unshare
+from ports import free_port
+
+from checks import expect
+from cluster import Cluster, eventually
+from daemon import Chronik
+from prerequisites import ROOT
+
+# How a request for ApiVersions begins, and the row of Produce in its answer: key 0, from version 0, up to a last byte.
+API_VERSIONS, PRODUCE_UP_TO = bytes([0, 18]), bytes(5)
+
+
+@contextmanager
+def listener(answer: bytes | None) -> Iterator[int]:
+    """A port that gives everybody the same answer, or none."""
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        held = list[socket.socket]()
+
+        def serve() -> None:
+            while True:
+                try:
+                    connection = server.accept()[0]
+                except OSError:
+                    return
+                held.append(connection)
+                if answer is not None:
+                    connection.recv(4096)
+                    connection.sendall(answer)
+
+        threading.Thread(target=serve, daemon=True).start()
+        try:
+            yield server.getsockname()[1]
+        finally:
+            server.shutdown(socket.SHUT_RDWR)
+            for connection in held:
+                connection.close()
+
+
+def own_http_port() -> dict[str, str]:
+    """Settings for an HTTP port that no other test takes: the ten default ones may all be in use."""
+    return {"CHRONIK_HTTP_PORT": str(free_port()), "CHRONIK_HTTP_BIND": "127.0.0.1"}
+
+
+@contextmanager
+def one_node(binary: Path, kind: type[Chronik] = Chronik, **settings: str) -> Iterator[tuple[Chronik, Tool]]:
+    """A node with some settings, and the tool for it."""
+    with tempfile.TemporaryDirectory(prefix="chronik-cli-") as directory:
+        node = kind(binary, Path(directory) / "data")
+        node.settings |= own_http_port() | settings
+        try:
+            node.start()
+            yield node, Tool(binary, node.bootstrap)
+        finally:
+            node.kill()
+
+
+def found(tool: Tool, *checks: str) -> list[tuple[str, str]]:
+    """Check and level of the findings of doctor, once it has reached the HTTP port in time."""
+    examination: dict[str, Any] = {}
+
+    def is_complete() -> bool:
+        examination.update({"skipped": []} | tool.json("doctor", *checks))
+        expect("checks that were skipped", examination["skipped"], [])
+        return True
+
+    eventually("doctor runs its checks", is_complete)
+    return [(finding["check"], finding["level"]) for finding in examination["findings"]]
+
+
+class InMemory(Chronik):
+    """A node whose data directory is a small tmpfs."""
+
+    def command(self) -> list[str]:
+        mounted = 'mkdir "$1" && mount -t tmpfs -o size=256m tmpfs "$1" && exec "$0"'
+        return [*unshare(), "sh", "-c", mounted, str(self.binary), str(self.data_dir)]
+
+
+# The slowest test comes first, so that the others run beside it.
+def test_status_follows_a_node_that_fails_and_recovers(binary: Path) -> None:
+    """One node after the other: may it stop, is it away, is all well again."""
+    with Cluster(binary) as cluster:
+        for each in cluster.nodes:
+            each.settings |= own_http_port()
+        cluster.start()
+        tool = Tool(binary, cluster.bootstrap)
+        tool.text("topic", "create", "orders", "-p", "6", "-r", "3", "min.insync.replicas=2")
+        tool.text("topic", "create", "notes", "-p", "3", "-r", "1")
+        cluster.catch_up()
+        tool.text("produce", "orders", given=b"x\n" * 600)
+        tool.text("group", "reset", "billing", "--topic", "orders", "--to", "start", "--yes", *PATIENT)
+        overview = tool.json("status", "--wait", "60s")
+        expect("three nodes", [node["state"] for node in overview["nodes"]], ["ready"] * 3)
+        expect("one controller", sum(node["is_controller"] for node in overview["nodes"]), 1)
+        eventually("notes has no other copy", lambda: "notes-" in tool.text("status", "--without", "2", code=10))
+        tool.text("topic", "alter", "notes", "replicas=2", "--yes")
+
+        def replicas() -> list[int]:
+            (topic,) = tool.json("topic", "describe", "notes")["topics"]
+            return [len(partition["in_sync"]) for partition in topic["partitions"]]
+
+        eventually("each partition has another copy", lambda: replicas() == [2] * 3)
+        eventually("nothing moves any more", lambda: tool.json("move", "list") == [])
+        expect("nothing to cancel", tool.text("move", "cancel", "--all"), "")
+
+        def is_told_once() -> bool:
+            told = [event["text"] for event in tool.json_lines("events", "orders", "-n", "1000")]
+            expect("what happened", sum(text.startswith("Created topic 'orders'") for text in told), 1)
+            return True
+
+        # The events of a node whose HTTP port answers late are left out.
+        eventually("the topic's creation is told", is_told_once)
+        expect("to nothing", tool.text("events", "nobody"), "")
+        clients = tool.json("clients", "chronik")["clients"]
+        expect("who is connected", {client["client_id"] for client in clients}, {"chronik"})
+        tool.text("topic", "alter", "notes", "unclean.leader.election.enable=true", "--yes")
+        eventually("doctor warns", lambda: "notes: unclean.leader" in tool.text("doctor", "loss", "--strict", code=10))
+        tool.text("topic", "delete", "notes", "--yes")
+        cluster.catch_up()
+        expect("it may stop", tool.json("status", "--without", "2", "--wait", "60s")["is_well"], True)
+
+        node = cluster.nodes[1]
+        node.kill()
+        eventually("it is named", lambda: "node 2 is away" in tool.text("status", code=10))
+        expect("nobody else may stop", tool.json("status", "--without", "3", code=10)["is_well"], False)
+        cluster.catch_up()
+        lag_and_records_are_complete(tool)
+        node.start()
+        expect("all is well again", tool.json("status", "--wait", "90s")["is_well"], True)
+
+        # One that hangs accepts connections, and must not keep back what the others say.
+        node.fall_asleep()
+        try:
+            eventually("it is told apart", lambda: re.search("node 2 is (silent|away)", tool.text("status", code=10)))
+            eventually("the others lead", lambda: tool.json("group", "describe", "billing")["lag"] == 600)
+        finally:
+            assert node.process is not None
+            node.process.send_signal(signal.SIGCONT)
+        expect("and again", tool.json("status", "--wait", "90s")["is_well"], True)
+
+
+def test_doctor_reports_tmpfs_and_the_fastest_growing_topic(binary: Path) -> None:
+    """Data in memory is named, and so is the topic that fills the disk."""
+    with one_node(binary, InMemory, CHRONIK_BIND="127.0.0.1") as (_, tool):
+        expect("findings", found(tool, "data", "exposed"), [("data", "warning")])
+        tool.text("topic", "create", "clicks", "-p", "1")
+        write = partial(tool.text, "produce", "clicks", given=b"x" * 300_000)
+        eventually("the topic is named", lambda: "clicks grows most" in tool.meanwhile(write, "doctor", "disks"))
+
+
+def test_exposed_port_is_only_a_note(binary: Path) -> None:
+    """An open port is a note, which changes no exit code. Each check has its paragraph."""
+    with one_node(binary) as (_, tool):
+        expect("findings", found(tool, "exposed", "--strict"), [("exposed", "note")])
+        checks = re.findall(r"\w+", tool.text("doctor", "--help").split("Only these checks:")[1].split("Options")[0])
+        manual = (ROOT / "docs/troubleshooting.md").read_text()
+        expect(
+            "checks, and those without an anchor",
+            (len(checks), [it for it in checks if f'id="{it}"' not in manual]),
+            (15, []),
+        )
+
+
+def test_profile_authenticates_in_any_file_encoding(binary: Path) -> None:
+    """A profile logs in, however its files were saved; doctor says that it lacks the token."""
+    password, token = "größe-of-a-password", "a-token-for-the-metrics"
+    with one_node(binary, CHRONIK_ADMIN_PASSWORD=password, CHRONIK_METRICS_TOKEN=token) as (node, tool):
+        home = Path(tool.directory.name) / "home"
+        config = home / ".config/chronik"
+        config.mkdir(parents=True)
+        tool.environment |= {"HOME": str(home), "XDG_CONFIG_HOME": "", "CHRONIK_COMMAND_CONFIG": "of-another-cluster"}
+        login = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-512\n"
+        login += f"sasl.username=admin\nsasl.password={password}\n"
+        for encoding, addresses, path in [
+            ("utf-16", f'"{node.bootstrap}"', "login"),
+            ("utf-8-sig", f'["{node.bootstrap}"]', "~/.config/chronik/login"),
+            ("latin-1", f'"{node.bootstrap}"', f"{config}/login"),
+        ]:
+            (config / "login").write_text(login, encoding, newline="\r\n")
+            profile = f'[prod]\nbootstrap = {addresses}\nproperties = "{path}"\nproduction = true\n'
+            (config / "profiles.toml").write_text(profile, encoding, newline="\r\n")
+            tool.text("topic", "create", encoding, "--profile", "prod")
+        slip = tool.end("topic", "delete", "utf-16", "--yes", "--profile", "prod", "-b", node.bootstrap)
+        expect(f"-b keeps log-in and guard ({printed(slip)})", b"was not typed" in slip.stderr, True)
+        doctor = ("exposed", "--command-config", f"{config}/login")
+        eventually("the token is asked for", lambda: "CHRONIK_METRICS_TOKEN" in str(tool.json("doctor", *doctor)))
+        tool.environment["CHRONIK_METRICS_TOKEN"] = token
+        expect("a port with a log-in", found(tool, *doctor), [])
+        (config / "profiles.toml").write_text("[prod]\nbootstrap = 9092\n")
+        expect("a mistake", "line 2" in tool.refusal("status", "--profile", "prod", code=2), True)
+
+
+def test_events_follow_continues_after_a_restart(binary: Path) -> None:
+    """A node that restarts numbers its events anew, and they are shown all the same."""
+    with one_node(binary) as (node, tool):
+        tool.text("topic", "create", *(f"other-{number}" for number in range(20)), "-p", "1")
+        with tool.streaming("events", "--follow") as event:
+            event()
+            node.kill()
+            node.start()
+            tool.text("topic", "create", "later")
+            eventually("the new topic", lambda: "'later'" in event()["text"])
+
+
+def test_wrong_address_error_gives_the_cause_and_source(binary: Path) -> None:
+    """A wrong address ends with the reason, and with who gave it."""
+    closed = f"127.0.0.1:{free_port()}"
+    tool = Tool(binary, closed)
+    words = tool.refusal("status", code=3)
+    expect("nobody listens", f"{closed} cannot be reached: connection refused" in words, True)
+    expect("who said so", "CHRONIK_BOOTSTRAP" in words, True)
+    expect("a flag comes first", "from -b" in tool.refusal("status", "-b", closed, code=3), True)
+    # Too long for any name server to be asked.
+    expect("a name", "is not known here" in tool.refusal("topic", "list", "-b", "x" * 64, code=3), True)
+    for answer, wanted in [
+        (b"HTTP/1.1 400 Bad Request\r\n\r\n", "speaks HTTP"),
+        (b"\x15\x03\x01\x00\x02\x02\x16", "speaks TLS"),
+        (b"", "did not answer ApiVersions within 1 s"),
+        (b"\x7f\xff\xff\xff", "which cannot be"),
+        (b"\x00\x00\x00\x05\x00\x00\x00\x01\x00", "do not understand each other"),
+    ]:
+        with listener(answer or None) as port:
+            address = f"127.0.0.1:{port}"
+            done = tool.end("group", "list", "-b", address, "--timeout", "60s" if answer else "1s")
+            expect(
+                f"{wanted} ({done.stderr.decode()})",
+                (address in done.stderr.decode(), wanted in done.stderr.decode()),
+                (True, True),
+            )
+            expect(f"data and exit code where it {wanted}", (done.stdout, done.returncode in (1, 3)), (b"", True))
+
+
+def test_unreachable_advertised_address_is_reported(binary: Path) -> None:
+    """Nodes are listed and nothing loads: the advertised address is not reachable, and the tool says so."""
+    closed = free_port()
+    with tempfile.TemporaryDirectory(prefix="chronik-cli-") as directory:
+        node = Chronik(binary, Path(directory) / "data")
+        # What is for the tool does not keep a node from starting.
+        node.settings |= {"CHRONIK_ADVERTISE": f"127.0.0.1:{closed}", "CHRONIK_BOOTSTRAP": "x", "CHRONIK_PROFILE": "x"}
+        try:
+            node.start()
+            tool = Tool(binary, node.bootstrap)
+            tool.text("topic", "create", "orders", "-p", "1")
+            wanted = f"node 1 cannot be reached at 127.0.0.1:{closed}"
+            expect("reading", wanted in tool.refusal("consume", "orders", code=3), True)
+            overview = tool.json("status", code=10)
+            expect("the rest is shown", [node["state"] for node in overview["nodes"]], ["silent"])
+            expect("and why", wanted in overview["findings"][0]["sentence"], True)
+        finally:
+            node.kill()
+
+
+def lag_and_records_are_complete(tool: Tool) -> None:
+    """While the others load a dead node's groups the lag is unknown, and never wrong."""
+    eventually("lag is known", lambda: tool.json("group", "describe", "billing")["lag"] is not None)
+    expect("lag is complete", tool.json("group", "describe", "billing")["lag"], 600)
+    expect("records are there", len(tool.text("consume", "orders", "--from", "start").splitlines()), 600)
+
+
+def test_doctor_reports_a_duplicate_advertised_address(binary: Path) -> None:
+    """A node that sends its clients to another one is found out."""
+    with Cluster(binary) as cluster:
+        third = f"localhost:{cluster.nodes[2].port}"
+        cluster.nodes[1].settings["CHRONIK_ADVERTISE"] = third
+        cluster.start()
+        tool = Tool(binary, cluster.nodes[0].bootstrap)
+        wanted = [f"nodes 2, 3 all say {third}, and one address leads to one node"]
+
+        def is_found() -> bool:
+            findings = [finding["sentence"] for finding in tool.json("doctor", "advertised", code=10)["findings"]]
+            expect("findings", findings, [*wanted, "behind the address of node 2 answers another node"])
+            return True
+
+        eventually("doctor names both", is_found)
+
+
+class AtSecondAddress(Chronik):
+    """A node that listens at 127.0.0.2 alone."""
+
+    def start(self) -> None:
+        self.host = "127.0.0.2"
+        self.settings |= {"CHRONIK_BIND": self.host, "CHRONIK_ADVERTISE": self.host}
+        super().start()
+
+
+def test_doctor_reports_an_unreachable_bootstrap_address(binary: Path) -> None:
+    """One of the given addresses works, and doctor names what is wrong with the other."""
+    with one_node(binary, AtSecondAddress) as (node, tool):
+        closed = f"127.0.0.1:{free_port()}"
+        findings = tool.json("doctor", "reach", "-b", f"{node.bootstrap},{closed}", code=10)["findings"]
+        expect("findings", [it["sentence"] for it in findings], [f"nobody listens at {closed}"])
+        (Path(tool.directory.name) / "hosts").write_text("127.0.0.1 broker\n127.0.0.2 broker\n")
+        doctor = f"mount --bind hosts /etc/hosts && chronik doctor reach -b broker:{node.port}"
+        told = tool.shell(shlex.join([*unshare(), "sh", "-c", doctor])).stdout.decode()
+        for words in ["broker is 127.0.0.1 first, and nobody listens there", "use 127.0.0.2 instead of broker"]:
+            expect(f"{words!r} in {told!r}", words in told, True)
+
+
+def test_doctor_reports_addresses_of_different_clusters(binary: Path) -> None:
+    """Addresses of two clusters are an error, also if one cluster is a copy of the other. Two listeners are not."""
+
+    def sentences(tool: Tool, *addresses: str, code: int) -> list[str]:
+        findings = tool.json("doctor", "reach", "-b", ",".join(addresses), code=code)["findings"]
+        return [it["sentence"] for it in findings if it["level"] == "error"]
+
+    outer = f"127.0.0.1:{free_port()}"
+    listeners = f"OUTER:{outer.split(':')[1]}={outer}"
+    with one_node(binary, CHRONIK_EXTERNAL_LISTENERS=listeners) as (first, tool), one_node(binary) as (second, _):
+        expect("two listeners of one node", sentences(tool, first.bootstrap, outer, code=0), [])
+        (sentence,) = sentences(tool, first.bootstrap, second.bootstrap, code=10)
+        for words in ["2 different clusters", first.bootstrap, second.bootstrap]:
+            expect(f"{words!r} in {sentence!r}", words in sentence, True)
+
+        first.stop()
+        second.stop()
+        shutil.rmtree(second.data_dir)
+        shutil.copytree(first.data_dir, second.data_dir)
+        first.start()
+        second.start()
+        (sentence,) = sentences(tool, first.bootstrap, second.bootstrap, code=10)
+        expect(f"a copy in {sentence!r}", "different clusters" in sentence, True)
+
+
+@contextmanager
+def older_node(node_port: int) -> Iterator[int]:
+    """A port before a node, by which it seems to lack the newest version of Produce."""
+
+    class Relay(socketserver.StreamRequestHandler):
+        def handle(self) -> None:
+            with suppress(OSError), socket.create_connection(("127.0.0.1", node_port)) as node:
+                answers = node.makefile("rb")
+                while length := self.rfile.read(4):
+                    request = self.rfile.read(int.from_bytes(length))
+                    node.sendall(length + request)
+                    length = answers.read(4)
+                    answer = answers.read(int.from_bytes(length))
+                    if request.startswith(API_VERSIONS):
+                        answer = answer.replace(PRODUCE_UP_TO + bytes([13]), PRODUCE_UP_TO + bytes([12]), 1)
+                    self.wfile.write(length + answer)
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Relay) as server:
+        server.daemon_threads = True
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        try:
+            yield server.server_address[1]
+        finally:
+            server.shutdown()
+
+
+def test_doctor_reports_an_unfinished_upgrade(binary: Path) -> None:
+    """An upgrade that has left a node out is found."""
+    with Cluster(binary) as cluster, older_node(cluster.nodes[1].port) as port:
+        cluster.nodes[1].settings["CHRONIK_ADVERTISE"] = f"127.0.0.1:{port}"
+        cluster.start()
+        tool = Tool(binary, cluster.nodes[0].bootstrap)
+
+        def is_found() -> bool:
+            findings = [finding["sentence"] for finding in tool.json("doctor", "versions")["findings"]]
+            expect("findings", findings, ["node 2 is older: the upgrade is not finished"])
+            return True
+
+        eventually("doctor names it", is_found)
+
+
+def test_doctor_reports_when_a_node_went_offline(binary: Path) -> None:
+    """doctor says since when a node is away."""
+    with Cluster(binary) as cluster:
+        cluster.start()
+        tool = Tool(binary, cluster.bootstrap)
+
+        def is_dated() -> bool:
+            for node in cluster.nodes:
+                if not node.alive():
+                    node.start()
+            nodes = tool.json("status", "--wait", "60s")["nodes"]
+            cluster.nodes[next(it["node"] for it in nodes if not it["is_controller"]) - 1].kill()
+            eventually("it is away", lambda: " is away" in tool.text("status", code=10))
+            return " is away since 20" in tool.text("doctor", "nodes", code=10)
+
+        # A leader that is elected after the kill does not know the time.
+        eventually("the time is told", is_dated)
+
+
+def test_status_works_without_a_quorum(binary: Path) -> None:
+    """What one node of three still knows is shown."""
+    with Cluster(binary) as cluster:
+        cluster.start()
+        tool = Tool(binary, cluster.bootstrap)
+        tool.text("topic", "create", "orders", "-p", "6", "-r", "3")
+        tool.text("status", "--wait", "60s")
+        for node in cluster.nodes[1:]:
+            node.kill()
+        eventually(
+            "the last node answers", lambda: "nobody leads the metadata log" in tool.end("status").stdout.decode()
+        )
+        overview = tool.json("status", code=10)
+        expect("it is there", overview["nodes"][0]["node"], 1)

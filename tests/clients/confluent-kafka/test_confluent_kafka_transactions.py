@@ -1,0 +1,172 @@
+"""confluent-kafka (librdkafka) with transactions: all of one is read, or nothing."""
+
+from __future__ import annotations
+
+import random
+import uuid
+from collections import Counter
+
+import pytest
+from confluent_kafka import Consumer, IsolationLevel, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka.admin import OffsetSpec
+from confluent_kafka_adapter import TIMEOUT_S, Confluent, asked
+
+from checks import expect
+from data import topic_name
+
+PARTITIONS = 3
+
+
+def producer(bootstrap: str, transactional_id: str) -> Producer:
+    """A producer that has taken over its id."""
+    made = Producer({"bootstrap.servers": bootstrap, "transactional.id": transactional_id, "linger.ms": 0})
+    made.init_transactions(TIMEOUT_S)
+    return made
+
+
+def consumer(bootstrap: str, isolation: str, group: str | None = None) -> Consumer:
+    """A consumer that begins where nothing is committed at the beginning."""
+    return Consumer(
+        {
+            "bootstrap.servers": bootstrap,
+            "group.id": group or topic_name("readers"),
+            "isolation.level": isolation,
+            "auto.offset.reset": "earliest",
+            "enable.auto.commit": False,
+            "enable.partition.eof": True,
+        }
+    )
+
+
+def read_all(bootstrap: str, topic: str, isolation: str) -> Counter[bytes]:
+    """How often each value can be read."""
+    reader = consumer(bootstrap, isolation)
+    reader.assign([TopicPartition(topic, partition, 0) for partition in range(PARTITIONS)])
+    found: Counter[bytes] = Counter()
+    ended: set[int] = set()
+    while len(ended) < PARTITIONS:
+        for message in reader.consume(500, timeout=1.0):
+            error = message.error()
+            if error is None:
+                found[message.value()] += 1
+            elif error.code() == KafkaError._PARTITION_EOF:
+                ended.add(message.partition())
+            else:
+                raise KafkaException(error)
+    reader.close()
+    return found
+
+
+@pytest.fixture(scope="module")
+def admin(bootstrap: str) -> Confluent:
+    return Confluent(bootstrap)
+
+
+def new_topic(client: Confluent, purpose: str) -> str:
+    """A topic of this suite."""
+    topic = topic_name(purpose)
+    client.create_topic(topic, PARTITIONS, 1, {})
+    return topic
+
+
+def end_offset(client: Confluent, topic: str, partition: int, isolation: IsolationLevel) -> int:
+    """Where a partition ends for such consumers."""
+    place = TopicPartition(topic, partition)
+    (told,) = client.admin.list_offsets({place: OffsetSpec.latest()}, isolation_level=isolation).values()
+    return int(asked(lambda: told.result(TIMEOUT_S)).offset)
+
+
+def test_read_committed_hides_aborted_transactions(bootstrap: str, admin: Confluent) -> None:
+    """Of thirty transactions over all partitions every third one is aborted."""
+    topic = new_topic(admin, "transactions")
+    client = producer(bootstrap, topic)
+    committed: Counter[bytes] = Counter()
+    everything: Counter[bytes] = Counter()
+    for number in range(30):
+        values = [f"{number} {index}".encode() for index in range(2 * PARTITIONS)]
+        client.begin_transaction()
+        for index, value in enumerate(values):
+            client.produce(topic, value, partition=index % PARTITIONS)
+        everything.update(values)
+        if number % 3 == 1:
+            client.flush(TIMEOUT_S)
+            client.abort_transaction(TIMEOUT_S)
+        else:
+            client.commit_transaction(TIMEOUT_S)
+            committed.update(values)
+    expect("what is committed", read_all(bootstrap, topic, "read_committed"), committed)
+    expect("what is there", read_all(bootstrap, topic, "read_uncommitted"), everything)
+
+
+def test_open_transaction_holds_back_the_last_stable_offset(bootstrap: str, admin: Confluent) -> None:
+    """The last stable offset stands at the first open transaction, and goes on with its end."""
+    topic = new_topic(admin, "open")
+    first, second = producer(bootstrap, f"{topic}-1"), producer(bootstrap, f"{topic}-2")
+    for client in (first, second):
+        client.begin_transaction()
+        client.produce(topic, b"value", partition=0)
+        expect("records that are not sent", client.flush(TIMEOUT_S), 0)
+    ends = [
+        end_offset(admin, topic, 0, level) for level in (IsolationLevel.READ_COMMITTED, IsolationLevel.READ_UNCOMMITTED)
+    ]
+    expect("stable and high watermark", ends, [0, 2])
+    second.commit_transaction(TIMEOUT_S)
+    expect("with the first one open", end_offset(admin, topic, 0, IsolationLevel.READ_COMMITTED), 0)
+    first.abort_transaction(TIMEOUT_S)
+    expect("read", read_all(bootstrap, topic, "read_committed"), Counter({b"value": 1}))
+
+
+def test_new_producer_fences_the_old_one(bootstrap: str, admin: Confluent) -> None:
+    """Whoever takes over an id aborts what was open, and keeps its producer out."""
+    topic = new_topic(admin, "fenced")
+    older = producer(bootstrap, topic)
+    older.begin_transaction()
+    older.produce(topic, b"older", partition=0)
+    older.flush(TIMEOUT_S)
+    newer = producer(bootstrap, topic)
+    try:
+        older.commit_transaction(TIMEOUT_S)
+    except KafkaException as error:
+        expect("fatal", error.args[0].fatal(), True)
+    else:
+        raise AssertionError("a producer that was fenced has committed")
+    newer.begin_transaction()
+    newer.produce(topic, b"newer", partition=0)
+    newer.commit_transaction(TIMEOUT_S)
+    expect("read", read_all(bootstrap, topic, "read_committed"), Counter({b"newer": 1}))
+
+
+def test_consume_transform_produce_is_exactly_once(bootstrap: str, admin: Confluent) -> None:
+    """Records are copied with their offsets in one transaction, of which every fourth is aborted."""
+    source, target, group = new_topic(admin, "source"), new_topic(admin, "target"), topic_name("copiers")
+    values = [f"record {index}".encode() for index in range(600)]
+    filler = Producer({"bootstrap.servers": bootstrap})
+    for index, value in enumerate(values):
+        filler.produce(source, value, partition=index % PARTITIONS)
+    expect("records that are not sent", filler.flush(TIMEOUT_S), 0)
+    chance = random.Random(7)
+    client = producer(bootstrap, f"{target}-{uuid.uuid4().hex[:6]}")
+    reader = consumer(bootstrap, "read_committed", group)
+    reader.subscribe([source])
+    copied = 0
+    while copied < len(values):
+        messages = [message for message in reader.consume(50, timeout=1.0) if message.error() is None]
+        if not messages:
+            continue
+        client.begin_transaction()
+        for message in messages:
+            client.produce(target, message.value(), partition=message.partition())
+        places = reader.position(reader.assignment())
+        client.send_offsets_to_transaction(places, reader.consumer_group_metadata(), TIMEOUT_S)
+        if chance.randrange(4) == 0:
+            client.abort_transaction(TIMEOUT_S)
+            # What is committed tells where to go on.
+            for place in reader.committed(reader.assignment(), TIMEOUT_S):
+                reader.seek(TopicPartition(source, place.partition, max(place.offset, 0)))
+        else:
+            client.commit_transaction(TIMEOUT_S)
+            copied += len(messages)
+    places = reader.committed([TopicPartition(source, partition) for partition in range(PARTITIONS)], TIMEOUT_S)
+    expect("offsets", [place.offset for place in places], [len(values) // PARTITIONS] * PARTITIONS)
+    reader.close()
+    expect("copies", read_all(bootstrap, target, "read_committed"), Counter(values))
