@@ -7,7 +7,7 @@ use chronik_protocol::messages::DescribeLogDirsRequest;
 use chronik_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use chronik_types::TopicPartition;
 
-use crate::error::{error_of, reason};
+use crate::error::{error_of, node_failure, not_responding, reason};
 use crate::layout::Layout;
 
 /// The disk usage of one node.
@@ -48,9 +48,9 @@ pub fn disks(
     let answers = client.each(requests, deadline).into_iter();
     answers
         .map(|(id, answer)| {
-            let described = answer.map_err(|error| error.to_string()).and_then(|answer| {
+            let described = answer.map_err(|error| node_failure(id, &error)).and_then(|answer| {
                 if error_of(answer.error_code).is_some() {
-                    return Err(reason(answer.error_code, None));
+                    return Err(not_responding(id, reason(answer.error_code, None)));
                 }
                 Ok(read(answer.results))
             });

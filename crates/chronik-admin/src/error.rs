@@ -70,3 +70,18 @@ pub(crate) fn error_of(code: i16) -> Option<ErrorCode> {
         None => Some(ErrorCode::UnknownServerError),
     }
 }
+
+/// Describes a failed request in a sentence that names the node exactly once.
+pub(crate) fn node_failure(node: i32, error: &ClientError) -> String {
+    if let ClientError::Again(first) = error {
+        node_failure(node, first)
+    } else if matches!(error, ClientError::Advertised { .. } | ClientError::NodeAway(_)) {
+        error.to_string()
+    } else {
+        not_responding(node, error)
+    }
+}
+
+pub(crate) fn not_responding(node: i32, cause: impl std::fmt::Display) -> String {
+    format!("node {node} is unreachable: {cause}")
+}

@@ -1,29 +1,73 @@
-//! Events of the cluster with their causes, as its nodes have them in their logs.
+//! Recent cluster events, collected from the nodes' logs.
 
 use chronik_client::{Client, Deadline};
+use chronik_types::log_event::RebalanceCause;
 use serde::{Deserialize, Serialize};
 
 use crate::error::AdminError;
 use crate::ports::gather;
 
-/// Something that has happened.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+/// How the text of a rebalance event starts on nodes that report no [`EventKind`].
+const UNTYPED_REBALANCE_PREFIX: &str = "preparing to rebalance: ";
+
+/// One event in a node's log.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Event {
-    /// When, by the clock of the node that tells it.
+    /// When it happened, by the clock of the reporting node.
     pub time: String,
-    /// The node that tells it.
+    /// The reporting node.
     pub node: i32,
-    /// How it counts among the node's events.
+    /// Its sequence number on that node.
     pub number: u64,
-    /// Whether the node has logged the event as a warning.
+    /// Whether the node logged it as a warning or an error.
     pub is_warning: bool,
-    /// The group or topic that it is about, where it is about one alone.
+    /// The group or topic that it concerns, if there is exactly one.
     pub about: Option<String>,
-    /// Whether `about` names a group, and not a topic.
+    /// Whether `about` is a group rather than a topic.
     #[serde(default)]
     pub is_about_group: bool,
-    /// The event and its cause, in words.
+    /// The description for people. Programs use `kind` and `cause` instead.
     pub text: String,
+    /// What happened. Older nodes do not report it.
+    pub kind: Option<EventKind>,
+    /// The cause of a rebalance.
+    #[serde(default, with = "cause_label")]
+    pub cause: Option<RebalanceCause>,
+    /// The cause of a rebalance in detail, with member ids and the client's reason.
+    pub reason: Option<String>,
+}
+
+/// The type of an [`Event`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum EventKind {
+    /// A consumer group started to rebalance.
+    RebalanceStarted,
+    /// Any other event, including kinds that only newer nodes know.
+    #[serde(other)]
+    Other,
+}
+
+/// Serializes a [`RebalanceCause`] as its label.
+mod cause_label {
+    use serde::{Deserialize as _, Deserializer, Serialize as _, Serializer};
+
+    use super::RebalanceCause;
+
+    #[expect(
+        clippy::ref_option,
+        clippy::trivially_copy_pass_by_ref,
+        reason = "serde requires this signature"
+    )]
+    pub(super) fn serialize<S: Serializer>(cause: &Option<RebalanceCause>, to: S) -> Result<S::Ok, S::Error> {
+        cause.map(RebalanceCause::label).serialize(to)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+        from: D,
+    ) -> Result<Option<RebalanceCause>, D::Error> {
+        Ok(Option::<String>::deserialize(from)?.as_deref().map(RebalanceCause::from_label))
+    }
 }
 
 /// What nodes tell of their events.
@@ -37,6 +81,15 @@ pub struct Events {
 }
 
 impl Event {
+    /// The coordinator's reason, if this event is the start of a rebalance.
+    pub fn rebalance_reason(&self) -> Option<&str> {
+        match self.kind {
+            Some(EventKind::RebalanceStarted) => Some(self.reason.as_deref().unwrap_or(&self.text)),
+            Some(EventKind::Other) => None,
+            None => self.text.strip_prefix(UNTYPED_REBALANCE_PREFIX),
+        }
+    }
+
     /// Whether it has to do with something of that name.
     pub fn mentions(&self, name: &str) -> bool {
         let is_part = |char: char| char.is_alphanumeric() || "._".contains(char);
@@ -65,18 +118,51 @@ pub fn events_by_query(client: &Client, query: &str, deadline: Deadline) -> Resu
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
+
+    /// Parses an event in the format of older nodes, extended by `fields`.
+    fn parse(text: &str, fields: &Value) -> Event {
+        let mut event =
+            json!({"time": "", "node": 1, "number": 1, "is_warning": false, "about": "g", "text": text});
+        event.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+        serde_json::from_value(event).unwrap()
+    }
+
+    #[test]
+    fn typed_rebalance_is_recognized_whatever_its_text() {
+        let fields = json!({"kind": "rebalance_started", "cause": "left", "reason": "members left: m"});
+        let event = parse("reworded", &fields);
+        assert_eq!(
+            (event.rebalance_reason(), event.cause),
+            (Some("members left: m"), Some(RebalanceCause::Left))
+        );
+        let written = serde_json::to_value(&event).unwrap();
+        for name in ["kind", "cause", "reason"] {
+            assert_eq!(written[name], fields[name]);
+        }
+    }
+
+    #[test]
+    fn text_identifies_a_rebalance_only_if_the_node_reports_no_kind() {
+        let text = "preparing to rebalance: member m joined";
+        assert_eq!(parse(text, &json!({})).rebalance_reason(), Some("member m joined"));
+        assert_eq!(parse(text, &json!({"kind": "other"})).rebalance_reason(), None);
+    }
+
+    #[test]
+    fn unknown_kind_and_cause_are_read_as_other() {
+        let event = parse("", &json!({"kind": "future", "cause": "future"}));
+        assert_eq!((event.kind, event.cause), (Some(EventKind::Other), Some(RebalanceCause::Other)));
+    }
 
     #[test]
     fn names_are_found_as_words() {
         let event = |about: Option<&str>, text: &str| Event {
-            time: String::new(),
-            node: 1,
-            number: 1,
-            is_warning: false,
             about: about.map(ToOwned::to_owned),
-            is_about_group: false,
             text: text.to_owned(),
+            ..Event::default()
         };
         assert!(event(Some("billing"), "x").mentions("billing"));
         for (text, wanted) in [

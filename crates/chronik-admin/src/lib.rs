@@ -30,13 +30,13 @@ mod topics;
 pub use changes::{
     NewTopic, add_partitions, commit_offsets, create_topics, delete_group, delete_topics, trim,
 };
-pub use checks::{Finding, Level, Subject, check, check_without, rebalance_cause};
+pub use checks::{Finding, Level, Subject, check, check_without};
 pub use clients::{ClientSummary, Clients, Connected, NodeClients, clients, summarize_clients};
 pub use configs::{Config, Resource, Source, alter_configs, describe_configs};
 pub use disks::{NodeDisks, copy_bytes, disks};
 pub use doctor::{CHECKS, Examination, doctor};
 pub use error::{AdminError, reason};
-pub use events::{Event, Events, events, events_by_query};
+pub use events::{Event, EventKind, Events, events, events_by_query};
 pub use groups::{
     Gathered, GatheredGroup, GroupDetail, GroupPartition, GroupSummary, Member, describe_group,
     gather_groups, members_refusal,

@@ -1,113 +1,132 @@
-//! The HTTP ports of Chronik's nodes, for what Kafka's protocol does not tell: events, limits, clocks.
+//! Queries the nodes' HTTP ports for data that the Kafka protocol does not carry: events, limits and clocks.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc;
 use std::thread;
 
-use chronik_client::{Address, Client, Deadline, HttpAnswer, Node, http_get};
+use chronik_client::{Address, Client, ClientError, Deadline, HttpAnswer, Node, http_get};
 use chronik_protocol::messages::DescribeConfigsRequest;
 use chronik_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use serde::de::DeserializeOwned;
+use thiserror::Error;
 
 use crate::error::{AdminError, error_of, reason};
 
-/// The config that names the port, also where the node has chosen it itself.
+/// The broker config that holds the bound HTTP port, even if the node picked the port itself.
 const HTTP_PORT: &str = "http.port";
-const NODE: i8 = 4;
+/// Kafka's config resource type for a broker.
+const BROKER_RESOURCE: i8 = 4;
 
-/// Where the nodes have their HTTP ports. Apache Kafka has none, and says so by not knowing the config.
-fn ports(client: &Client, deadline: Deadline) -> BTreeMap<i32, Result<Address, String>> {
+/// Why a node's HTTP port could not be queried.
+#[derive(Debug, Error)]
+pub(crate) enum PortError {
+    /// The `DescribeConfigs` request failed.
+    #[error(transparent)]
+    Lookup(ClientError),
+    #[error("node {node} did not report its HTTP port: {reason}")]
+    LookupRejected { node: i32, reason: String },
+    /// The node is an Apache Kafka broker, or its HTTP port is disabled.
+    #[error("node {0} has no HTTP port")]
+    NoPort(i32),
+    #[error("the HTTP port of node {node} is closed, or accepts only local connections: {error}")]
+    Unreachable { node: i32, error: ClientError },
+    #[error("cannot start a thread for the HTTP request")]
+    NoThread,
+}
+
+/// Looks up each node's HTTP address. Apache Kafka does not know the config, which yields [`PortError::NoPort`].
+fn http_addresses(client: &Client, deadline: Deadline) -> BTreeMap<i32, Result<Address, PortError>> {
     let nodes: BTreeMap<i32, Node> = client.nodes().into_iter().map(|node| (node.id, node)).collect();
-    let question = |id: i32| DescribeConfigsRequest {
+    let request = |id: i32| DescribeConfigsRequest {
         resources: vec![DescribeConfigsResource {
-            resource_type: NODE,
+            resource_type: BROKER_RESOURCE,
             resource_name: id.to_string(),
             configuration_keys: Some(vec![HTTP_PORT.to_owned()]),
         }],
         ..DescribeConfigsRequest::default()
     };
-    let questions = nodes.keys().map(|id| (*id, question(*id))).collect();
-    let answers = client.each(questions, deadline).into_iter().map(|(id, answer)| {
-        let described = answer.map_err(|error| error.to_string()).and_then(|answer| {
-            if let Some(refused) = answer.results.iter().find(|result| error_of(result.error_code).is_some())
+    let requests = nodes.keys().map(|id| (*id, request(*id))).collect();
+    let addresses = client.each(requests, deadline).into_iter().map(|(id, response)| {
+        let address = response.map_err(PortError::Lookup).and_then(|response| {
+            if let Some(failed) = response.results.iter().find(|result| error_of(result.error_code).is_some())
             {
-                let why = reason(refused.error_code, refused.error_message.as_deref());
-                return Err(format!("node {id} does not tell where its HTTP port is: {why}"));
+                let reason = reason(failed.error_code, failed.error_message.as_deref());
+                return Err(PortError::LookupRejected { node: id, reason });
             }
-            let configs = answer.results.into_iter().flat_map(|result| result.configs);
+            let configs = response.results.into_iter().flat_map(|result| result.configs);
             let port = configs
                 .filter(|config| config.name == HTTP_PORT)
                 .find_map(|config| config.value?.parse().ok());
             let host = nodes.get(&id).map(|node| node.address.host.clone()).unwrap_or_default();
-            port.map(|port| Address { host, port }).ok_or_else(|| format!("node {id} has no HTTP port"))
+            port.map(|port| Address { host, port }).ok_or(PortError::NoPort(id))
         });
-        (id, described)
+        (id, address)
     });
-    answers.collect()
+    addresses.collect()
 }
 
-/// Asks every node's HTTP port for the same path, all at once. A node that cannot be asked has its reason in the result.
-pub(crate) fn ask_ports(
+/// Sends `GET path` to every node's HTTP port in parallel.
+pub(crate) fn get_from_all(
     client: &Client,
     path: &str,
     deadline: Deadline,
-) -> BTreeMap<i32, Result<HttpAnswer, String>> {
-    let (sender, answers) = mpsc::channel();
-    let mut told = BTreeMap::new();
-    for (id, port) in ports(client, deadline) {
-        let address = match port {
+) -> BTreeMap<i32, Result<HttpAnswer, PortError>> {
+    let (sender, responses) = mpsc::channel();
+    let mut results = BTreeMap::new();
+    for (node, address) in http_addresses(client, deadline) {
+        let address = match address {
             Ok(address) => address,
-            Err(reason) => {
-                told.insert(id, Err(reason));
+            Err(error) => {
+                results.insert(node, Err(error));
                 continue;
             }
         };
         let (sender, path, client) = (sender.clone(), path.to_owned(), client.clone());
-        let ask = move || {
-            let answer = http_get(&address, &path, client.security(), deadline).map_err(|error| {
-                format!("the HTTP port of node {id} is told to its own machine alone, or is closed: {error}")
-            });
-            // Nobody may be waiting any more.
-            drop(sender.send((id, answer)));
+        let get = move || {
+            let response = http_get(&address, &path, client.security(), deadline)
+                .map_err(|error| PortError::Unreachable { node, error });
+            // The receiver may be gone.
+            drop(sender.send((node, response)));
         };
-        if thread::Builder::new().name("asker".to_owned()).spawn(ask).is_err() {
-            told.insert(id, Err("there is no thread to ask with".to_owned()));
+        if thread::Builder::new().name("http-get".to_owned()).spawn(get).is_err() {
+            results.insert(node, Err(PortError::NoThread));
         }
     }
     drop(sender);
-    told.extend(answers);
-    told
+    results.extend(responses);
+    results
 }
 
-/// Asks all nodes for what only Chronik's tell; and why some do not tell it.
+/// Fetches a JSON document from every node. Returns the documents, and a message for each node that provided none.
+///
+/// `subject` is a plural noun for those messages, such as `events`. Fails if no node has an HTTP port.
 pub(crate) fn gather<T: DeserializeOwned>(
     client: &Client,
     path: &str,
-    what: &str,
+    subject: &str,
     deadline: Deadline,
 ) -> Result<(Vec<T>, Vec<String>), AdminError> {
-    let answers = ask_ports(client, path, deadline);
-    let has_port = |answer: &Result<HttpAnswer, String>| {
-        !answer.as_ref().is_err_and(|reason| reason.ends_with("has no HTTP port"))
-    };
-    if !answers.values().any(has_port) {
-        let words = format!("the {what} are told by the HTTP ports of Chronik's nodes, and these have none");
-        return Err(AdminError::Wrong(words));
+    let responses = get_from_all(client, path, deadline);
+    if responses.values().all(|response| matches!(response, Err(PortError::NoPort(_)))) {
+        let message =
+            format!("listing {subject} requires Chronik's HTTP port, and no node of this cluster has one");
+        return Err(AdminError::Wrong(message));
     }
-    let (mut told, mut missing) = (Vec::new(), Vec::new());
-    for (node, answer) in answers {
-        match answer.map(|answer| (answer.status, serde_json::from_str(&answer.body))) {
-            Ok((200, Ok(answer))) => told.push(answer),
+    let (mut documents, mut missing) = (Vec::new(), Vec::new());
+    for (node, response) in responses {
+        match response.map(|response| (response.status, serde_json::from_str(&response.body))) {
+            Ok((200, Ok(document))) => documents.push(document),
             Ok((401, _)) => missing.push(format!(
-                "node {node} tells its {what} for CHRONIK_METRICS_TOKEN, or for a password over TLS"
+                "node {node} requires CHRONIK_METRICS_TOKEN, or a password over TLS, to list its {subject}"
             )),
             Ok((403, _)) => {
-                missing
-                    .push(format!("node {node} shows no {what} here: its console is off (CHRONIK_CONSOLE)"));
+                missing.push(format!(
+                    "node {node} does not list its {subject}: its console is off (CHRONIK_CONSOLE)"
+                ));
             }
-            Ok(_) => missing.push(format!("node {node} is of a version that does not tell its {what}")),
-            Err(reason) => missing.push(reason),
+            Ok(_) => missing.push(format!("node {node} runs a version that cannot list its {subject}")),
+            Err(error) => missing.push(error.to_string()),
         }
     }
-    Ok((told, missing))
+    Ok((documents, missing))
 }

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use chronik_client::{Address, Client, Deadline};
 use chronik_protocol::messages::{DescribeClusterRequest, MetadataRequest};
 
+use crate::error::node_failure;
+
 /// The operations that the user is authorized for on a resource, as a bit field (KIP-430). If the broker does not
 /// report them, all operations are assumed to be allowed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -67,5 +69,7 @@ pub(crate) fn probe(
 ) -> impl Iterator<Item = (i32, Result<(), String>)> {
     let request = MetadataRequest { topics: Some(Vec::new()), ..MetadataRequest::default() };
     let answers = client.each(nodes.map(|node| (node, request.clone())).collect(), deadline);
-    answers.into_iter().map(|(node, answer)| (node, answer.map(drop).map_err(|error| error.to_string())))
+    answers
+        .into_iter()
+        .map(|(node, answer)| (node, answer.map(drop).map_err(|error| node_failure(node, &error))))
 }

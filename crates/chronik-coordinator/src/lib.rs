@@ -49,7 +49,7 @@ mod runtime;
 mod transactions;
 
 pub use group::{
-    GroupConfig, GroupCoordinator, GroupLimits, GroupStats, ReplayError, Response, Topics,
+    GroupConfig, GroupCoordinator, GroupLimits, GroupStats, RebalanceCounts, ReplayError, Response, Topics,
     offset_fetch_groups, offset_fetch_response, refuse_offset_fetch,
 };
 pub use partition::partition_for;

@@ -1,10 +1,13 @@
-//! The newest lines of this process's log that tell what has happened to the cluster, for the console and `chronik events`.
+//! The node's event list: recent log events that matter to the cluster, for the console and `chronik events`.
+//!
+//! Events are classified by name and fields ([`chronik_types::log_event`]), never by message text or module path.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use chronik_admin::{Event, iso_time};
+use chronik_admin::{Event, EventKind, iso_time};
+use chronik_types::log_event::{PROGRESS, REBALANCE_STARTED, RebalanceCause};
 use parking_lot::Mutex;
 use tracing::field::{Field, Visit};
 use tracing::{Level, Subscriber};
@@ -13,107 +16,102 @@ use tracing_subscriber::layer::Context;
 
 use crate::clock::Clock;
 
-/// Events that are kept: some 400 kB.
+/// The capacity of the list, which then takes about 400 kB.
 pub const EVENTS_MAX: usize = 2_000;
-/// Bytes of one event's text.
+/// The maximum length of an event's text, and of its reason.
 const TEXT_BYTES_MAX: usize = 1_000;
-/// Modules that tell of each step where others tell the outcome.
-const STEPS: [&str; 3] = [
-    "chronik_broker::controller::log_lines",
-    "chronik_broker::controller::initialization",
-    "chronik_server::process",
-];
 
-/// How such lines of other modules begin.
-const STEPS_BEGIN: [&str; 2] = ["Topic '", "Auto-creating topic"];
-/// What the coordinator says where a client has given no reason for joining or leaving.
-const NO_REASON: &str = "; client reason: not provided";
-
-/// What has happened lately.
-#[derive(Debug)]
+/// A ring buffer of the newest events.
+#[derive(Debug, Default)]
 pub struct RecentEvents {
-    kept: Mutex<Kept>,
+    buffer: Mutex<Buffer>,
 }
 
-#[derive(Debug)]
-struct Kept {
+#[derive(Debug, Default)]
+struct Buffer {
     events: VecDeque<Event>,
+    /// Events added since startup, including evicted ones.
     count: u64,
 }
 
 impl RecentEvents {
-    /// None yet.
-    pub const fn new() -> Self {
-        Self { kept: Mutex::new(Kept { events: VecDeque::new(), count: 0 }) }
-    }
-
-    /// The events, the oldest first, as those of a node.
+    /// Returns the events, oldest first, labelled with the id of this node.
     pub fn of_node(&self, node: i32) -> Vec<Event> {
-        self.kept.lock().events.iter().map(|event| Event { node, ..event.clone() }).collect()
+        self.buffer.lock().events.iter().map(|event| Event { node, ..event.clone() }).collect()
     }
 
     fn add(&self, event: Event) {
-        let mut kept = self.kept.lock();
-        kept.count += 1;
-        let number = kept.count;
-        if kept.events.len() == EVENTS_MAX {
-            kept.events.pop_front();
+        let mut buffer = self.buffer.lock();
+        buffer.count += 1;
+        let number = buffer.count;
+        if buffer.events.len() == EVENTS_MAX {
+            buffer.events.pop_front();
         }
-        kept.events.push_back(Event { number, ..event });
+        buffer.events.push_back(Event { number, ..event });
     }
 }
 
-impl Default for RecentEvents {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
-/// Takes events out of the log.
+/// The `tracing` layer that copies log events into [`RecentEvents`].
 #[derive(Debug)]
-pub(crate) struct Keeper {
+pub(crate) struct EventRecorder {
     pub(crate) clock: Clock,
     pub(crate) events: Arc<RecentEvents>,
 }
 
-impl<S: Subscriber> Layer<S> for Keeper {
+impl<S: Subscriber> Layer<S> for EventRecorder {
     fn on_event(&self, event: &tracing::Event<'_>, _context: Context<'_, S>) {
         let metadata = event.metadata();
         let target = metadata.target();
-        // Of the audit log, changes of topics and configs are events; log-ins, users and ACLs are not.
-        let is_ours = target.starts_with("chronik_") || target.starts_with("audit::");
-        if *metadata.level() > Level::INFO || !is_ours || STEPS.contains(&target) {
+        // The audit loggers below `audit::` report topic and config changes. Plain `audit` reports authentication,
+        // users and ACLs, which the list must not show.
+        let is_listed = target.starts_with("chronik_") || target.starts_with("audit::");
+        if *metadata.level() > Level::INFO || !is_listed || metadata.name() == PROGRESS {
             return;
         }
-        let mut fields = Fields::default();
+        let is_rebalance = metadata.name() == REBALANCE_STARTED;
+        let mut fields = Fields { is_rebalance, ..Fields::default() };
         event.record(&mut fields);
-        if STEPS_BEGIN.iter().any(|begin| fields.message.starts_with(begin)) {
-            return;
-        }
-        let is_about_group = fields.is_about_group;
-        let (mut text, about) = fields.into_text();
-        text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
+        let reason = fields.full_reason();
+        let text = match (&reason, fields.others.as_slice()) {
+            // `preparing to rebalance: member a-1 joined`
+            (Some(reason), _) => format!("{}: {reason}", fields.message),
+            (None, []) => fields.message,
+            // `group is stable (generation 4, members 2)`
+            (None, others) => format!("{} ({})", fields.message, others.join(", ")),
+        };
         self.events.add(Event {
             time: iso_time(self.clock.now().wall).unwrap_or_default(),
             node: 0,
             number: 0,
             is_warning: *metadata.level() <= Level::WARN,
-            about,
-            is_about_group,
-            text,
+            about: fields.about,
+            is_about_group: fields.is_about_group,
+            text: truncated(text),
+            kind: Some(if is_rebalance { EventKind::RebalanceStarted } else { EventKind::Other }),
+            cause: fields.cause,
+            reason: reason.filter(|_| is_rebalance).map(truncated),
         });
     }
 }
 
+fn truncated(mut text: String) -> String {
+    text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
+    text.shrink_to_fit();
+    text
+}
+
+/// The fields of one log event.
 #[derive(Default)]
 struct Fields {
+    is_rebalance: bool,
     message: String,
     /// The group or topic.
     about: Option<String>,
     is_about_group: bool,
-    /// Why it has happened, where the line tells.
+    cause: Option<RebalanceCause>,
     reason: Option<String>,
-    /// Everything else.
+    client_reason: Option<String>,
+    /// The remaining fields, as `name value`.
     others: Vec<String>,
 }
 
@@ -124,19 +122,20 @@ impl Fields {
             name @ ("group" | "topic") => {
                 (self.about, self.is_about_group) = (Some(value.to_owned()), name == "group");
             }
-            "reason" => self.reason = Some(value.trim_end_matches(NO_REASON).to_owned()),
+            "cause" if self.is_rebalance => self.cause = Some(RebalanceCause::from_label(value)),
+            "reason" => self.reason = Some(value.to_owned()),
+            "client_reason" => self.client_reason = Some(value.to_owned()),
             name => self.others.push(format!("{} {value}", name.replace('_', " "))),
         }
     }
 
-    /// `preparing to rebalance: member a-1 joined`, or `group is stable (generation 4, members 2)`.
-    fn into_text(self) -> (String, Option<String>) {
-        let text = match (self.reason, self.others.as_slice()) {
-            (Some(reason), _) => format!("{}: {reason}", self.message),
-            (None, []) => self.message,
-            (None, others) => format!("{} ({})", self.message, others.join(", ")),
-        };
-        (text, self.about)
+    /// The reason, followed by the client's reason if there is one.
+    fn full_reason(&self) -> Option<String> {
+        let reason = self.reason.as_ref()?;
+        Some(match &self.client_reason {
+            Some(client_reason) => format!("{reason}; client reason: {client_reason}"),
+            None => reason.clone(),
+        })
     }
 }
 
@@ -156,29 +155,50 @@ mod tests {
 
     use super::*;
 
+    fn recorded(log: impl FnOnce()) -> Vec<Event> {
+        let events = Arc::new(RecentEvents::default());
+        let recorder = EventRecorder { clock: Clock::start(), events: Arc::clone(&events) };
+        tracing::subscriber::with_default(tracing_subscriber::registry().with(recorder), log);
+        events.of_node(7)
+    }
+
     #[test]
-    fn the_newest_are_kept_with_what_they_are_about() {
-        let events = Arc::new(RecentEvents::new());
-        let keeper = Keeper { clock: Clock::start(), events: Arc::clone(&events) };
-        tracing::subscriber::with_default(tracing_subscriber::registry().with(keeper), || {
+    fn full_list_evicts_the_oldest_event() {
+        let events = recorded(|| {
             tracing::info!("the first");
             tracing::debug!("a step");
             for number in 1..EVENTS_MAX {
                 tracing::warn!(group = "billing", members = 2, "rebalance {number}");
             }
             tracing::info!(target: "other_crate", "not ours");
-            tracing::info!("Topic 'x' not found, attempting auto-creation");
+            tracing::info!(name: PROGRESS, "Topic 'x' not found, attempting auto-creation");
             tracing::info!("the last {}", "ö".repeat(TEXT_BYTES_MAX));
         });
-        let kept = events.of_node(7);
-        assert_eq!(kept.len(), EVENTS_MAX);
-        let first = &kept[0];
-        assert_eq!((first.node, first.number, first.is_warning), (7, 2, true), "the first is gone");
+        assert_eq!(events.len(), EVENTS_MAX);
+        let first = &events[0];
+        assert_eq!((first.node, first.number, first.is_warning), (7, 2, true), "the first was evicted");
         assert_eq!(
             (first.about.as_deref(), first.text.as_str()),
             (Some("billing"), "rebalance 1 (members 2)")
         );
-        let last = kept.last().unwrap();
+        let last = events.last().unwrap();
         assert!(last.text.starts_with("the last ö") && last.text.len() <= TEXT_BYTES_MAX, "{last:?}");
+    }
+
+    #[test]
+    fn event_name_decides_the_kind_and_wording_does_not() {
+        let events = recorded(|| {
+            tracing::info!(name: REBALANCE_STARTED, cause = "left", reason = "m left", client_reason = "closing", "any");
+            tracing::info!(reason = "m joined", "preparing to rebalance");
+            tracing::info!(cause = "disk", "Topic 'x' is offline");
+        });
+        let [rebalance, lookalike, topic] = events.as_slice() else { panic!("{events:?}") };
+        assert_eq!(
+            (rebalance.cause, &*rebalance.text),
+            (Some(RebalanceCause::Left), "any: m left; client reason: closing")
+        );
+        assert_eq!(rebalance.rebalance_reason(), Some("m left; client reason: closing"));
+        assert_eq!(lookalike.rebalance_reason(), None);
+        assert_eq!((topic.cause, &*topic.text), (None, "Topic 'x' is offline (cause disk)"));
     }
 }

@@ -19,7 +19,7 @@ use tracing_subscriber::{Layer, Registry, reload};
 
 use crate::clock::Clock;
 use crate::config::{LogFilter, LogFormat};
-use crate::events::{Keeper, RecentEvents};
+use crate::events::{EventRecorder, RecentEvents};
 use crate::log_output::{LogOutput, write_to};
 use crate::loggers::ProcessLoggers;
 
@@ -98,7 +98,7 @@ fn reloadable<W: Fn(String) + Send + Sync + 'static>(
     lines: Lines<W>,
 ) -> (impl Subscriber + Send + Sync + 'static, ProcessLoggers) {
     let (filter_layer, handle) = reload::Layer::<_, Registry>::new(filter.0.clone());
-    let events = Keeper { clock: lines.clock, events: Arc::clone(recent_events()) };
+    let events = EventRecorder { clock: lines.clock, events: Arc::clone(recent_events()) };
     let subscriber = tracing_subscriber::registry()
         .with(lines.with_filter(filter_layer))
         .with(events.with_filter(LevelFilter::INFO));

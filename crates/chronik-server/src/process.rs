@@ -13,6 +13,7 @@ use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
 use chronik_types::Now;
+use chronik_types::log_event::PROGRESS;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
@@ -244,19 +245,21 @@ fn start_and_wait(
     let clock = Clock::start();
     let loggers = Some(logging::start(&config.log, config.log_format, clock)?);
     tracing::info!(
+        name: PROGRESS,
         "Chronik {} starts as node {}; all times in this log are UTC",
         env!("CARGO_PKG_VERSION"),
         config.node_id
     );
-    tracing::info!("Memory budget: {} MiB, from {memory_source}", memory.total / MIB);
+    tracing::info!(name: PROGRESS, "Memory budget: {} MiB, from {memory_source}", memory.total / MIB);
     for warning in config.values.warnings() {
-        tracing::warn!("{warning}");
+        tracing::warn!(name: PROGRESS, "{warning}");
     }
     if config.security_mode() != SecurityMode::Off
         && config.tls_cert.is_none()
         && config.ssl_keystore_location.is_none()
     {
         tracing::warn!(
+            name: PROGRESS,
             "Clients log in without TLS: passwords do not travel, but records can be read and changed on the way. Set CHRONIK_TLS_CERT \
              and CHRONIK_TLS_KEY"
         );
@@ -355,7 +358,7 @@ fn start_and_wait(
     });
     let failed = Arc::clone(&on_failure);
     let on_panic: OnPanic = Arc::new(move |name, text| {
-        tracing::error!("Thread '{name}' panicked and this node cannot go on without it: {text}");
+        tracing::error!(name: PROGRESS, "Thread '{name}' panicked and this node cannot go on without it: {text}");
         failed();
     });
     let telemetry = Telemetry::new(clock, threads);
@@ -378,7 +381,7 @@ fn start_and_wait(
             let key = site.key.as_ref().map(|key| format!("/{}", key.query())).unwrap_or_default();
             console_url = http.url().filter(|_| site.console.is_some()).map(|url| url + &key);
             let worker = http.serve(site, Arc::clone(&on_panic))?;
-            tracing::info!("Health and metrics over HTTP on {}", listening.join(", "));
+            tracing::info!(name: PROGRESS, "Health and metrics over HTTP on {}", listening.join(", "));
             Some(worker)
         }
     };
@@ -455,7 +458,7 @@ fn start_and_wait(
         end_at_last(ended, code, stop_ms_max)?;
         telemetry.health.enter(Step::Stopping);
     }
-    tracing::info!("Shutting down: {reason}");
+    tracing::info!(name: PROGRESS, "Shutting down: {reason}");
     if listener.is_some() && reason != Stop::Removed {
         // Told to end once more, it ends at once.
         runtime.block_on(async {
@@ -471,6 +474,7 @@ fn start_and_wait(
         let cut_off = runtime.block_on(listener.shut_down(Duration::from_millis(DRAIN_MS_MAX)));
         if cut_off > 0 {
             tracing::info!(
+                name: PROGRESS,
                 "Closed {cut_off} connections with requests that did not finish in {DRAIN_MS_MAX} ms"
             );
         }
@@ -486,7 +490,7 @@ fn start_and_wait(
     drop(http_worker);
     runtime.shutdown_background();
     cluster_runtimes.into_iter().flatten().for_each(tokio::runtime::Runtime::shutdown_background);
-    tracing::info!("Shut down");
+    tracing::info!(name: PROGRESS, "Shut down");
     Ok(ExitCode::from(code))
 }
 
@@ -507,7 +511,7 @@ fn end_at_last(ended: std::sync::mpsc::Receiver<()>, code: u8, stop_ms_max: u64)
     let patience = Duration::from_millis(stop_ms_max.saturating_add(LAST_MS));
     std::thread::Builder::new().name("last-resort".to_owned()).spawn(move || {
         if ended.recv_timeout(patience) == Err(RecvTimeoutError::Timeout) {
-            tracing::warn!("The disk keeps this process from ending in good order; it ends without");
+            tracing::warn!(name: PROGRESS, "The disk keeps this process from ending in good order; it ends without");
             logging::flush();
             std::process::exit(i32::from(code));
         }
@@ -537,6 +541,7 @@ fn end_within(
         Err(RecvTimeoutError::Disconnected) => Err("a panic has kept the logs from being closed".into()),
         Err(RecvTimeoutError::Timeout) => {
             tracing::warn!(
+                name: PROGRESS,
                 "The logs could not be closed within {stop_ms_max} ms: the next start checks what was written last"
             );
             Ok(())
@@ -609,6 +614,7 @@ impl StartUp {
                 logging::print(block);
             }
             LogFormat::Json => tracing::info!(
+                name: PROGRESS,
                 node_id,
                 address = listening.as_str(),
                 console = console_url.as_deref(),
@@ -618,6 +624,7 @@ impl StartUp {
         }
         // The words that Testcontainers and others wait for.
         tracing::info!(
+            name: PROGRESS,
             "[BrokerLifecycleManager id={node_id}] The broker has been unfenced. Transitioning from RECOVERY to \
              RUNNING."
         );

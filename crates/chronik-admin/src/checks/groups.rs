@@ -88,11 +88,6 @@ pub(super) fn check_movement(snapshot: &Snapshot, second: &SecondLook) -> Vec<Fi
     findings
 }
 
-/// The coordinator's reason, where an event is the beginning of a rebalance.
-pub fn rebalance_cause(event: &Event) -> Option<&str> {
-    event.text.strip_prefix("preparing to rebalance: ")
-}
-
 /// Groups that rebalance again and again, or at both looks.
 pub(super) fn check_rebalances(snapshot: &Snapshot, second: &SecondLook) -> Vec<Finding> {
     let since = second.began.0.saturating_sub(RECENT_MINUTES * 60_000);
@@ -105,7 +100,7 @@ pub(super) fn check_rebalances(snapshot: &Snapshot, second: &SecondLook) -> Vec<
             event.about.as_ref() == Some(id)
                 && parse_moment(&event.time, second.began).is_some_and(|time| time.0 >= since)
         });
-        let causes: Vec<&str> = recent.filter_map(rebalance_cause).collect();
+        let causes: Vec<&str> = recent.filter_map(Event::rebalance_reason).collect();
         let trouble = if causes.len() >= REBALANCES_MIN && causes.len() > 2 * group.members.len() {
             format!("has rebalanced {} times in {RECENT_MINUTES} minutes", causes.len())
         } else if is_rebalancing(group)

@@ -18,16 +18,17 @@ mod retention;
 mod scrape;
 mod versions;
 
+use std::collections::BTreeMap;
+
 use chronik_client::{Bootstrap, Client, Deadline};
 use chronik_types::TimestampMs;
 use serde::Serialize;
 
 use crate::doctor::SecondLook;
-use crate::ports::ask_ports;
+use crate::ports::get_from_all;
 use crate::snapshot::Snapshot;
 
 pub(crate) use clusters::check as examine_clusters;
-pub use groups::rebalance_cause;
 
 /// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -144,7 +145,10 @@ pub(crate) fn examine_machines(
     deadline: Deadline,
 ) -> (Vec<Finding>, Option<String>) {
     let asked_at = now();
-    let mut answers = ask_ports(client, "/metrics", deadline);
+    let mut answers: BTreeMap<_, _> = get_from_all(client, "/metrics", deadline)
+        .into_iter()
+        .map(|(node, result)| (node, result.map_err(|error| error.to_string())))
+        .collect();
     for (node, answer) in &mut answers {
         match answer.as_ref().map(|answer| answer.status) {
             Ok(200) | Err(_) => {}

@@ -25,10 +25,8 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
         several => findings.push(Finding::error(CHECK, format!("nodes {} are offline", some_of(several)))),
     }
     for (id, disks) in &snapshot.disks {
-        if let Err(why) = disks {
-            let is_named = why.starts_with(&format!("node {id} "));
-            let sentence = if is_named { why.clone() } else { format!("node {id} is unreachable: {why}") };
-            findings.push(Finding::error(CHECK, sentence).about(Subject::Node(*id)));
+        if let Err(failure) = disks {
+            findings.push(Finding::error(CHECK, failure.clone()).about(Subject::Node(*id)));
         }
     }
     findings

@@ -8,8 +8,8 @@ mod reply;
 use std::sync::Arc;
 
 use chronik_coordinator::{
-    Effects, GroupConfig, GroupCoordinator, GroupStats, RequestContext as GroupContext, RequestId, Response,
-    Topics,
+    Effects, GroupConfig, GroupCoordinator, GroupStats, RebalanceCounts, RequestContext as GroupContext,
+    RequestId, Response, Topics,
 };
 use chronik_log::AppendOrigin;
 use chronik_metadata::{Delta, MetadataImage};
@@ -160,6 +160,11 @@ impl Groups {
     /// Returns the current group settings.
     pub fn config(&self) -> GroupConfig {
         self.shards.config()
+    }
+
+    /// The rebalances that this broker has started, by cause. Takes no lock.
+    pub fn rebalance_counts(&self) -> &RebalanceCounts {
+        &self.partitions.cluster.config.groups.rebalances
     }
 
     /// Returns statistics of this broker's groups, ordered by shard and then by group id. Does not create missing

@@ -1,6 +1,7 @@
 //! The settings of the group coordinator, under Kafka's names and with Kafka's defaults.
 
 use crate::group::limits::GroupLimits;
+use crate::group::rebalance::RebalanceCounts;
 
 /// Limits and delays of the group coordinator. Each field names the broker config that it carries.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,6 +27,8 @@ pub struct GroupConfig {
     pub new_member_join_timeout_ms: u64,
     /// The limits that all group coordinators of the node share.
     pub limits: GroupLimits,
+    /// The rebalance counters that all group coordinators of the node share.
+    pub rebalances: RebalanceCounts,
 }
 
 impl Default for GroupConfig {
@@ -41,6 +44,7 @@ impl Default for GroupConfig {
             offsets_retention_check_interval_ms: 600_000,
             new_member_join_timeout_ms: 300_000,
             limits: GroupLimits::default(),
+            rebalances: RebalanceCounts::default(),
         }
     }
 }

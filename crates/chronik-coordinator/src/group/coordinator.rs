@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use chronik_protocol::messages::JoinGroupResponse;
 use chronik_protocol::records::{ControlType, EndTxnMarker};
+use chronik_types::log_event::RebalanceCause;
 use chronik_types::{ErrorCode, MonotonicMs, Now, Offset, ProducerEpoch, ProducerId};
 
 use crate::group::classic::{Group, State, complete_join, complete_sync_error};
@@ -13,6 +14,7 @@ use crate::group::config::{GroupConfig, PENDING_WRITES_MAX};
 use crate::group::env::{Change, Changes, Effects, Env, PendingWrite};
 use crate::group::member_id::MemberIds;
 use crate::group::offsets::{Offsets, Value};
+use crate::group::rebalance::Trigger;
 use crate::group::records::{ReplayError, Replayed, read_record};
 use crate::group::response::Response;
 use crate::group::timers::Timer;
@@ -136,7 +138,7 @@ impl Coordinator for GroupCoordinator {
             }
             if group.member_count() > env.config.group_max_size {
                 let reason = format!("the loaded group has more than {} members", env.config.group_max_size);
-                group.prepare_rebalance(&mut env, &reason);
+                group.prepare_rebalance(&mut env, &Trigger::new(RebalanceCause::Other, reason));
             }
         }
         fx
@@ -316,7 +318,8 @@ impl GroupCoordinator {
                 }
                 match group.state() {
                     State::CompletingRebalance | State::Stable => {
-                        group.prepare_rebalance(&mut env, "the group's first record could not be written");
+                        let reason = "the group's first record could not be written";
+                        group.prepare_rebalance(&mut env, &Trigger::new(RebalanceCause::Other, reason));
                     }
                     State::PreparingRebalance | State::Empty => {
                         group.maybe_complete_join_phase(&mut env);
@@ -488,7 +491,8 @@ pub(crate) fn join_refusal(member_id: &str, error: ErrorCode) -> JoinGroupRespon
 /// Ends a generation without an assignment, and starts the next rebalance.
 pub(crate) fn refuse_assignment(group: &mut Group, env: &mut Env<'_>, error: ErrorCode) {
     group.abandon_assignment(env, error);
-    group.prepare_rebalance(env, &format!("{error} when the group's assignment was stored"));
+    let reason = format!("{error} while storing the group's assignment");
+    group.prepare_rebalance(env, &Trigger::new(RebalanceCause::Other, reason));
 }
 
 /// Answers a static member that has taken its old place. From version 9 on a leading member's client is told not to assign

@@ -11,6 +11,7 @@ mod limits;
 mod members;
 mod moves;
 mod offsets;
+mod rebalance_counts;
 mod static_members;
 mod sync;
 mod transactions;

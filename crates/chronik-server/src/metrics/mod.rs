@@ -35,7 +35,6 @@ use chronik_disk::DiskState;
 use chronik_log::LogManager;
 use chronik_raft::RaftHandle;
 use chronik_security::Secret;
-use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::registry::Registry;
@@ -54,7 +53,6 @@ pub use rows::SeriesLimits;
 use bounds::RemoteBounds;
 use exposition::Exposition;
 use idle::Idle;
-use rebalances::Rebalances;
 use rows::Omitted;
 
 /// The parts of a node that are asked at each scrape.
@@ -84,7 +82,6 @@ pub struct Telemetry {
     clock: Clock,
     limits: SeriesLimits,
     host: OnceLock<(Host, Idle)>,
-    rebalances: Mutex<Rebalances>,
     node: OnceLock<NodeSources>,
     sockets: OnceLock<Gauges>,
     certificates: OnceLock<Vec<Arc<LiveTls>>>,
@@ -111,7 +108,6 @@ impl Telemetry {
             clock,
             limits,
             host: OnceLock::new(),
-            rebalances: Mutex::default(),
             node: OnceLock::new(),
             sockets: OnceLock::new(),
             certificates: OnceLock::new(),
@@ -214,7 +210,7 @@ impl Collector for NodeCollector {
             host::tell(&mut into, host)?;
             idle.tell(&mut into, telemetry.clock.monotonic())?;
         }
-        telemetry.rebalances.lock().tell(&mut into)?;
+        rebalances::tell(&mut into, telemetry.node())?;
         sockets::tell(&mut into, &telemetry.requests, telemetry.sockets.get())?;
         security::tell(
             &mut into,

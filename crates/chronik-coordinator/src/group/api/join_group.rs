@@ -10,15 +10,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_protocol::messages::JoinGroupRequest;
+use chronik_types::log_event::RebalanceCause;
 use chronik_types::{ErrorCode, Now};
 
 use crate::group::classic::{
     Group, Member, Protocol, State, complete_join, join_answer, member_bytes, protocols_bytes,
 };
-use crate::group::config::{PENDING_MEMBERS_MAX, REASON_CHARS_MAX};
+use crate::group::config::PENDING_MEMBERS_MAX;
 use crate::group::coordinator::{GroupCoordinator, env, join_refusal};
 use crate::group::env::{Change, Effects, Env};
 use crate::group::member_id::MemberIds;
+use crate::group::rebalance::{Trigger, client_reason};
 use crate::group::records::{group_metadata_record, new_group_record};
 use crate::runtime::RequestContext;
 
@@ -197,19 +199,24 @@ impl Join<'_> {
             return self.refuse(env, member_id, error);
         }
         let is_unchanged = group.member(member_id).is_some_and(|member| member.protocols == self.protocols);
-        let reason = match group.state() {
+        let (cause, reason) = match group.state() {
             State::Empty => return self.refuse(env, member_id, ErrorCode::UnknownMemberId),
-            State::PreparingRebalance => String::new(),
+            // A rebalance is in progress, so this trigger is never used.
+            State::PreparingRebalance => (RebalanceCause::Rejoined, String::new()),
             // Its last JoinGroup's answer may have been lost; the generation is still the one to be in.
             State::CompletingRebalance if is_unchanged => return self.repeat(group, env),
             State::Stable if is_unchanged && !group.is_leader(member_id) => return self.repeat(group, env),
-            State::Stable if group.is_leader(member_id) => format!("leader {member_id} joined again"),
-            State::CompletingRebalance | State::Stable => format!("member {member_id} changed its metadata"),
+            State::Stable if group.is_leader(member_id) => {
+                (RebalanceCause::Rejoined, format!("leader {member_id} joined again"))
+            }
+            State::CompletingRebalance | State::Stable => {
+                (RebalanceCause::Subscription, format!("member {member_id} changed its metadata"))
+            }
         };
-        let reason = self.with_client_reason(&reason);
+        let trigger = self.trigger(cause, reason);
         let member_id = member_id.to_owned();
         self.update(group, env, &member_id);
-        group.rebalance_or_complete(env, &reason);
+        group.rebalance_or_complete(env, &trigger);
     }
 
     /// Tells a member of the current generation once more that it is in it.
@@ -227,7 +234,7 @@ impl Join<'_> {
             Some(instance) => format!("static member {member_id} of instance {instance} joined"),
             None => format!("member {member_id} joined"),
         };
-        let reason = self.with_client_reason(&reason);
+        let trigger = self.trigger(RebalanceCause::Joined, reason);
         if group.member_count() == 0 {
             group.protocol_type = Some(request.protocol_type.clone());
         }
@@ -248,7 +255,7 @@ impl Join<'_> {
         });
         let deadline = env.now.monotonic.plus_ms(env.config.new_member_join_timeout_ms);
         env.timers.schedule(group.session_timer(member_id), deadline);
-        group.rebalance_or_complete(env, &reason);
+        group.rebalance_or_complete(env, &trigger);
     }
 
     /// Lets a static member take over the place of its instance id.
@@ -258,8 +265,8 @@ impl Join<'_> {
         let leader = group.leader.as_deref().unwrap_or_default().to_owned();
         let Some(before) = group.replace_static(env, old_id, new_id) else { return };
         group.refresh_session(env, new_id);
-        let reason =
-            self.with_client_reason(&format!("static member {new_id} of instance {instance} joined"));
+        let reason = format!("static member {new_id} of instance {instance} joined");
+        let trigger = self.trigger(RebalanceCause::Joined, reason);
         self.update(group, env, new_id);
         match group.state() {
             State::Stable if group.select_protocol() == group.protocol_name => {
@@ -274,7 +281,7 @@ impl Join<'_> {
                 env.write(vec![record], vec![change]);
             }
             State::Stable | State::CompletingRebalance => {
-                group.prepare_rebalance(env, &reason);
+                group.prepare_rebalance(env, &trigger);
             }
             State::PreparingRebalance | State::Empty => {
                 group.maybe_complete_join_phase(env);
@@ -302,12 +309,9 @@ impl Join<'_> {
         }
     }
 
-    /// What the coordinator saw, and what the client says about it (KIP-800).
-    fn with_client_reason(&self, reason: &str) -> String {
-        let client_reason = self.request.reason.as_deref().filter(|reason| !reason.is_empty());
-        let client_reason: String =
-            client_reason.unwrap_or("not provided").chars().take(REASON_CHARS_MAX).collect();
-        format!("{reason}; client reason: {client_reason}")
+    /// Builds a rebalance trigger that includes the client's own reason (KIP-800).
+    fn trigger(&self, cause: RebalanceCause, reason: String) -> Trigger {
+        Trigger { cause, reason, client_reason: client_reason(self.request.reason.as_deref()) }
     }
 
     fn refuse(&self, env: &mut Env<'_>, member_id: &str, error: ErrorCode) {

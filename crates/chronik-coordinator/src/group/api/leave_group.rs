@@ -6,12 +6,13 @@ use std::sync::Arc;
 use chronik_protocol::messages::leave_group_request::MemberIdentity;
 use chronik_protocol::messages::leave_group_response::MemberResponse;
 use chronik_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
+use chronik_types::log_event::RebalanceCause;
 use chronik_types::{ErrorCode, Now};
 
 use crate::group::classic::{Group, State};
-use crate::group::config::REASON_CHARS_MAX;
 use crate::group::coordinator::{GroupCoordinator, env};
 use crate::group::env::{Effects, Env};
+use crate::group::rebalance::{Trigger, client_reason};
 use crate::group::response::Response;
 use crate::runtime::{RequestContext, WriteId};
 
@@ -71,9 +72,8 @@ fn leave(
                 ErrorCode::None
             }
             Ok(id) => {
-                let reason = member.reason.as_deref().filter(|reason| !reason.is_empty());
-                let reason: String =
-                    reason.unwrap_or("not provided").chars().take(REASON_CHARS_MAX).collect();
+                let reason = client_reason(member.reason.as_deref());
+                let reason = reason.as_deref().unwrap_or("not provided");
                 left.push(format!("{id} (client reason: {reason})"));
                 ErrorCode::None
             }
@@ -85,7 +85,8 @@ fn leave(
     let write = match group.state() {
         State::Stable | State::CompletingRebalance if left.is_empty() => None,
         State::Stable | State::CompletingRebalance => {
-            group.prepare_rebalance(env, &format!("members left: {}", left.join(", ")))
+            let reason = format!("members left: {}", left.join(", "));
+            group.prepare_rebalance(env, &Trigger::new(RebalanceCause::Left, reason))
         }
         State::PreparingRebalance => {
             if !left.is_empty() {

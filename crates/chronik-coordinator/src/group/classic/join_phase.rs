@@ -6,10 +6,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_protocol::messages::SyncGroupResponse;
 use chronik_types::ErrorCode;
+use chronik_types::log_event::{REBALANCE_STARTED, RebalanceCause};
 
 use super::{Group, InitialDelay, Member, State, complete_sync_error, join_answer};
 use crate::group::config::EMPTY_METADATA_RETRY_MS;
 use crate::group::env::{Change, Env};
+use crate::group::rebalance::Trigger;
 use crate::group::records::group_metadata_record;
 use crate::group::response::Response;
 use crate::group::timers::Timer;
@@ -17,17 +19,17 @@ use crate::runtime::WriteId;
 
 impl Group {
     /// Starts a rebalance where none is running, else sees whether the running one is complete.
-    pub(crate) fn rebalance_or_complete(&mut self, env: &mut Env<'_>, reason: &str) -> Option<WriteId> {
+    pub(crate) fn rebalance_or_complete(&mut self, env: &mut Env<'_>, trigger: &Trigger) -> Option<WriteId> {
         if self.is(State::PreparingRebalance) {
             self.maybe_complete_join_phase(env)
         } else {
-            self.prepare_rebalance(env, reason)
+            self.prepare_rebalance(env, trigger)
         }
     }
 
     /// Opens the join phase. An empty group waits for its initial delay, so that members which start together
     /// end up in one generation; any other goes on as soon as all of its members have joined again.
-    pub(crate) fn prepare_rebalance(&mut self, env: &mut Env<'_>, reason: &str) -> Option<WriteId> {
+    pub(crate) fn prepare_rebalance(&mut self, env: &mut Env<'_>, trigger: &Trigger) -> Option<WriteId> {
         if self.is(State::CompletingRebalance) {
             self.abandon_assignment(env, ErrorCode::RebalanceInProgress);
         }
@@ -35,8 +37,13 @@ impl Group {
         env.timers.cancel(&self.sync_timer());
         let from = self.state;
         self.transition(env, State::PreparingRebalance);
+        env.config.rebalances.increment(trigger.cause);
+        // Keep this message: `chronik doctor` of releases without typed events matches on it.
         tracing::info!(
-            group = %self.id, state = %from, generation = self.generation, members = self.members.len(), reason,
+            name: REBALANCE_STARTED,
+            group = %self.id, state = %from, generation = self.generation, members = self.members.len(),
+            cause = trigger.cause.label(), reason = trigger.reason,
+            client_reason = trigger.client_reason.as_deref(),
             "preparing to rebalance"
         );
         if from == State::Empty {
@@ -233,7 +240,8 @@ impl Group {
         for id in &late {
             self.remove(env, id, ErrorCode::UnknownMemberId);
         }
-        self.prepare_rebalance(env, &format!("members {late:?} did not sync in time"));
+        let reason = format!("members {late:?} did not sync in time");
+        self.prepare_rebalance(env, &Trigger::new(RebalanceCause::Timeout, reason));
     }
 
     /// A session timer has gone off.
@@ -248,7 +256,8 @@ impl Group {
                 tracing::info!(group = %self.id, member = member_id, "a member's session has ended in a rebalance");
                 self.maybe_complete_join_phase_after_removal(env);
             } else {
-                self.prepare_rebalance(env, &format!("the session of member {member_id} has ended"));
+                let reason = format!("the session of member {member_id} expired");
+                self.prepare_rebalance(env, &Trigger::new(RebalanceCause::Timeout, reason));
             }
         }
     }
