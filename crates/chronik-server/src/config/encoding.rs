@@ -1,55 +1,23 @@
-//! The text of a configuration file, whatever its editor has saved it as.
-//!
-//! | bytes | read as |
-//! |---|---|
-//! | a mark of UTF-16 in front, or a NUL among the first two | UTF-16, which Windows calls Unicode |
-//! | valid UTF-8, with or without a mark | UTF-8 |
-//! | anything else in a property file | ISO-8859-1, as Java reads them |
-//! | anything else | refused: each code page makes other letters of it |
+//! Decodes configuration files with [`chronik_cli::text_file`], and adds the path to its errors.
 
 use std::path::Path;
 
+use chronik_cli::text_file::{EncodingError, decode_properties, decode_unicode};
+
 use super::load::ConfigError;
 
-/// The text of a TOML file, which is Unicode.
+/// Decodes a TOML file, which must be Unicode.
 pub(super) fn toml_text(path: &Path, bytes: &[u8]) -> Result<String, ConfigError> {
-    unicode(path, bytes)?.map_err(|valid_bytes| {
-        let (before, rest) = bytes.split_at(valid_bytes);
-        let line = before.split(|byte| *byte == b'\n').count();
-        let byte = rest.first().copied().unwrap_or_default();
-        refused(path, &format!("has a byte in line {line}, {byte:#04x}, that is not UTF-8 but of a code page such as Windows-1252"))
-    })
+    decode_unicode(bytes).map_err(|cause| error(path, cause))
 }
 
-/// The text of a property file. In ISO-8859-1 each byte is the character of its number: f6 is ö, U+00F6.
+/// Decodes a Java properties file, which may also be ISO-8859-1.
 pub(super) fn properties_text(path: &Path, bytes: &[u8]) -> Result<String, ConfigError> {
-    Ok(unicode(path, bytes)?.unwrap_or_else(|_| bytes.iter().copied().map(char::from).collect()))
+    decode_properties(bytes).map_err(|cause| error(path, cause))
 }
 
-/// The text of a file in UTF-16 or UTF-8, or else how many bytes of it are valid UTF-8.
-fn unicode(path: &Path, bytes: &[u8]) -> Result<Result<String, usize>, ConfigError> {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, rest) = bytes.as_chunks();
-        let units = pairs.iter().copied().map(unit);
-        let text: Result<String, _> = char::decode_utf16(units).collect();
-        // What is left over, and NULs, are signs of UTF-32 or of no text at all.
-        let text = text.ok().filter(|text| rest.is_empty() && !text.contains('\0'));
-        text.map(Ok).ok_or_else(|| refused(path, "begins like UTF-16 and does not go on as that"))
-    };
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        [_, 0, ..] => utf16(bytes, u16::from_le_bytes),
-        [0, ..] => utf16(bytes, u16::from_be_bytes),
-        _ => {
-            let text = str::from_utf8(bytes).map_err(|error| error.valid_up_to());
-            Ok(text.map(|text| text.strip_prefix('\u{feff}').unwrap_or(text).to_owned()))
-        }
-    }
-}
-
-fn refused(path: &Path, found: &str) -> ConfigError {
-    ConfigError::Encoding { path: path.to_owned(), found: found.to_owned() }
+fn error(path: &Path, cause: EncodingError) -> ConfigError {
+    ConfigError::Encoding { path: path.to_owned(), cause }
 }
 
 #[cfg(test)]
@@ -81,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_unicode_is_latin_1_in_properties_and_refused_elsewhere() {
+    fn invalid_utf8_is_latin_1_in_properties_and_rejected_in_toml() {
         let latin1 = b"a=1\nrack=gr\xf6\xdfe\n";
         assert_eq!(properties_text(Path::new("x"), latin1).expect("text"), "a=1\nrack=größe\n");
         let error = toml_text(Path::new("x.toml"), latin1).expect_err("a code page").to_string();

@@ -107,12 +107,12 @@ pub enum ConfigError {
         source: std::io::Error,
     },
     /// A file in an encoding that nothing tells.
-    #[error("the configuration file {} {found}; save it as UTF-8", path.display())]
+    #[error("cannot decode {}: {cause}; save it as UTF-8", path.display())]
     Encoding {
         /// The file.
         path: PathBuf,
-        /// What it has that text does not have.
-        found: String,
+        /// Why decoding failed.
+        cause: chronik_cli::text_file::EncodingError,
     },
     /// A file that is no TOML.
     #[error("{}{}: {message}; a line should look like num.partitions = 3", path.display(), line.map(|line| format!(", line {line}")).unwrap_or_default())]
@@ -468,42 +468,15 @@ fn is_service_link(variable: &str, value: &str) -> bool {
 pub(super) fn nearest(name: &str, candidates: impl Iterator<Item = String>) -> Option<String> {
     let distance_max = (name.len() / 4).clamp(2, 6);
     candidates
-        .map(|candidate| (distance(name, &candidate), candidate))
+        .map(|candidate| (strsim::levenshtein(name, &candidate), candidate))
         .filter(|(distance, _)| *distance <= distance_max)
         .min()
         .map(|(_, candidate)| candidate)
 }
 
-/// Insertions, deletions and replacements between two texts (Levenshtein), row by row.
-fn distance(from: &str, to: &str) -> usize {
-    let mut row: Vec<usize> = (0..=to.chars().count()).collect();
-    for (i, from_char) in from.chars().enumerate() {
-        let mut diagonal = i;
-        let mut left = i + 1;
-        let mut next = vec![left];
-        for (above, to_char) in row.iter().skip(1).zip(to.chars()) {
-            let replaced = diagonal + usize::from(from_char != to_char);
-            left = replaced.min(above + 1).min(left + 1);
-            diagonal = *above;
-            next.push(left);
-        }
-        row = next;
-    }
-    row.last().copied().unwrap_or_default()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn distances() {
-        for (from, to, expected) in
-            [("", "", 0), ("", "abc", 3), ("abc", "", 3), ("kitten", "sitting", 3), ("flaw", "lawn", 2)]
-        {
-            assert_eq!(distance(from, to), expected, "{from} {to}");
-        }
-    }
 
     #[test]
     fn names_with_dots_need_no_quotes() {
