@@ -3,7 +3,12 @@
 //! `[2025-04-02 16:59:09,621] INFO Created topic 'orders' topic=orders (chronik_broker::api::create_topics)`
 //!
 //! Times are UTC. Lines go to standard output, where containers and service managers collect them, by a thread of its own
-//! (`log_output.rs`).
+//! (`output.rs`).
+
+mod events;
+mod loggers;
+mod output;
+mod renamed;
 
 use std::fmt::{self, Write as _};
 use std::io;
@@ -11,6 +16,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use chronik_types::TimestampMs;
+use jiff::Timestamp;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Subscriber};
 use tracing_subscriber::filter::LevelFilter;
@@ -19,9 +25,13 @@ use tracing_subscriber::{Layer, Registry, reload};
 
 use crate::clock::Clock;
 use crate::config::{LogFilter, LogFormat};
-use crate::events::{EventRecorder, RecentEvents};
-use crate::log_output::{LogOutput, write_to};
-use crate::loggers::ProcessLoggers;
+
+pub use events::RecentEvents;
+pub use loggers::ProcessLoggers;
+pub(crate) use output::write_to;
+
+use events::EventRecorder;
+use output::LogOutput;
 
 /// How long the end of the process waits for who reads its log, in milliseconds.
 pub const FLUSH_MS_MAX: u64 = 1_000;
@@ -77,7 +87,7 @@ pub(crate) fn dropped_line_count() -> u64 {
 
 /// The line that stands where so many are missing.
 fn dropped_line(format: LogFormat, now: TimestampMs, count: u64) -> String {
-    let time = DateTime::of(now);
+    let time = LogTime::of(now);
     let message = format!("{count} lines were dropped here, because nobody was reading this log");
     let target = module_path!();
     match format {
@@ -97,7 +107,7 @@ fn reloadable<W: Fn(String) + Send + Sync + 'static>(
     filter: &LogFilter,
     lines: Lines<W>,
 ) -> (impl Subscriber + Send + Sync + 'static, ProcessLoggers) {
-    let (filter_layer, handle) = reload::Layer::<_, Registry>::new(filter.0.clone());
+    let (filter_layer, handle) = reload::Layer::<_, Registry>::new(renamed::expand(&filter.0));
     let events = EventRecorder { clock: lines.clock, events: Arc::clone(recent_events()) };
     let subscriber = tracing_subscriber::registry()
         .with(lines.with_filter(filter_layer))
@@ -131,7 +141,7 @@ fn text_line(now: TimestampMs, event: &Event<'_>) -> String {
     let mut fields = TextFields::default();
     event.record(&mut fields);
     let metadata = event.metadata();
-    let time = DateTime::of(now);
+    let time = LogTime::of(now);
     // One event is one line, whatever clients put into the names that it shows.
     let message = fields.message.replace(['\n', '\r'], " ");
     format!("[{time}] {} {message}{} ({})\n", metadata.level(), fields.others, metadata.target())
@@ -166,7 +176,7 @@ impl Visit for TextFields {
 
 fn json_line(now: TimestampMs, event: &Event<'_>) -> String {
     let metadata = event.metadata();
-    let time = DateTime::of(now);
+    let time = LogTime::of(now);
     let mut fields = JsonFields(serde_json::Map::new());
     fields.0.insert("timestamp".to_owned(), time.rfc3339().into());
     fields.0.insert("level".to_owned(), metadata.level().as_str().into());
@@ -205,53 +215,26 @@ impl Visit for JsonFields {
     }
 }
 
-/// A moment in UTC, by the Gregorian calendar.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct DateTime {
-    year: i64,
-    month: i64,
-    day: i64,
-    ms_of_day: i64,
-}
+/// The UTC time of a log line, with millisecond precision.
+struct LogTime(Timestamp);
 
-const DAY_MS: i64 = 86_400_000;
-
-impl DateTime {
+impl LogTime {
+    /// A time outside the years -9999 to 9999 is clamped.
     fn of(time: TimestampMs) -> Self {
-        let days = time.0.div_euclid(DAY_MS);
-        // Counting years from March puts the leap day at the end of a year, and eras of 400 years are all of the
-        // same length. 719,468 days lie between 0000-03-01 and 1970-01-01.
-        let days = days + 719_468;
-        let era = days.div_euclid(146_097);
-        let day_of_era = days.rem_euclid(146_097);
-        let year_of_era =
-            (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-        let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-        let month_from_march = (5 * day_of_year + 2) / 153;
-        let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
-        let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
-        let year = era * 400 + year_of_era + i64::from(month <= 2);
-        Self { year, month, day, ms_of_day: time.0.rem_euclid(DAY_MS) }
+        let limit = if time.0 < 0 { Timestamp::MIN } else { Timestamp::MAX };
+        Self(Timestamp::from_millisecond(time.0).unwrap_or(limit))
     }
 
-    fn time(self) -> (i64, i64, i64, i64) {
-        let ms = self.ms_of_day;
-        (ms / 3_600_000, ms / 60_000 % 60, ms / 1_000 % 60, ms % 1_000)
-    }
-
-    fn rfc3339(self) -> String {
-        let Self { year, month, day, .. } = self;
-        let (hour, minute, second, ms) = self.time();
-        format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z")
+    fn rfc3339(&self) -> String {
+        format!("{:.3}", self.0)
     }
 }
 
-/// As Kafka writes it.
-impl fmt::Display for DateTime {
+/// Kafka's log layout.
+impl fmt::Display for LogTime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { year, month, day, .. } = self;
-        let (hour, minute, second, ms) = self.time();
-        write!(f, "{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02},{ms:03}")
+        let time = jiff::tz::Offset::UTC.to_datetime(self.0);
+        write!(f, "{},{:03}", time.strftime("%Y-%m-%d %H:%M:%S"), time.millisecond())
     }
 }
 
@@ -277,9 +260,9 @@ mod tests {
             (1_735_689_599_000, "2024-12-31 23:59:59,000"),
             (-1, "1969-12-31 23:59:59,999"),
         ] {
-            assert_eq!(DateTime::of(TimestampMs(ms)).to_string(), expected);
+            assert_eq!(LogTime::of(TimestampMs(ms)).to_string(), expected);
         }
-        assert_eq!(DateTime::of(TimestampMs(1_743_613_149_621)).rfc3339(), "2025-04-02T16:59:09.621Z");
+        assert_eq!(LogTime::of(TimestampMs(1_743_613_149_621)).rfc3339(), "2025-04-02T16:59:09.621Z");
     }
 
     fn logged(format: LogFormat, filter: &str, log: impl FnOnce()) -> Vec<String> {
@@ -348,6 +331,28 @@ mod tests {
             set("chronik_broker", None);
             log();
             assert_eq!(shown(), 0);
+        });
+    }
+
+    #[test]
+    fn former_logger_name_works_at_startup_and_at_runtime() {
+        let count = Arc::new(Mutex::new(0));
+        let sink = Arc::clone(&count);
+        let write = move |line: String| *sink.lock() += usize::from(line.contains("probe"));
+        let filter = LogFilter("off,chronik_node::exit=debug".parse().expect("a filter"));
+        let (subscriber, loggers) =
+            reloadable(&filter, Lines { format: LogFormat::Text, clock: Clock::start(), write });
+        tracing::subscriber::with_default(subscriber, || {
+            let is_logged = || {
+                tracing::debug!(target: "chronik_broker::node::shutdown", "probe");
+                std::mem::take(&mut *count.lock()) == 1
+            };
+            assert!(is_logged());
+            loggers.set(&[("chronik_node::exit".to_owned(), None)]);
+            assert!(!is_logged());
+            assert!(loggers.exists("chronik_node"));
+            loggers.set(&[("chronik_node".to_owned(), Some(LogLevel::Debug))]);
+            assert!(is_logged());
         });
     }
 

@@ -10,12 +10,18 @@ use chronik_broker::config::{LogLevel, Loggers, ROOT_LOGGER};
 use parking_lot::Mutex;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 
-/// The crates that log.
-const CRATES: &[&str] = &[
+use super::renamed;
+
+/// The top-level loggers: `audit` and every crate of the server that logs. `chronik_disk` and `chronik_protocol` log
+/// nothing at present, but remain valid names.
+const TOP_LEVEL: &[&str] = &[
+    "audit",
     "chronik_broker",
+    "chronik_controller",
     "chronik_coordinator",
     "chronik_disk",
     "chronik_log",
+    "chronik_net",
     "chronik_protocol",
     "chronik_raft",
     "chronik_server",
@@ -47,21 +53,21 @@ impl ProcessLoggers {
 impl Loggers for ProcessLoggers {
     fn levels(&self) -> BTreeMap<String, LogLevel> {
         let set = self.0.set.lock();
-        // Filters compare the beginnings of names, and the longest that fits counts.
-        let in_force = |name: &str| {
-            let fits = set.iter().filter(|(target, _)| name.starts_with(target.as_str()));
-            let longest = fits.max_by_key(|(target, _)| target.len());
-            longest.or_else(|| set.get_key_value(ROOT_LOGGER)).map_or(LogLevel::Off, |(_, level)| *level)
-        };
-        let mut levels: BTreeMap<String, LogLevel> =
-            CRATES.iter().map(|name| ((*name).to_owned(), in_force(name))).collect();
+        let filter = to_targets(&set);
+        let mut levels: BTreeMap<String, LogLevel> = TOP_LEVEL
+            .iter()
+            .map(|name| ((*name).to_owned(), from_filter(renamed::effective_level(&filter, name))))
+            .collect();
         levels.extend(set.iter().map(|(name, level)| (name.clone(), *level)));
         levels
     }
 
     fn exists(&self, name: &str) -> bool {
         let first = name.split("::").next().unwrap_or(name);
-        name == ROOT_LOGGER || CRATES.contains(&first) || self.0.set.lock().contains_key(name)
+        name == ROOT_LOGGER
+            || TOP_LEVEL.contains(&first)
+            || renamed::is_former_name(first)
+            || self.0.set.lock().contains_key(name)
     }
 
     fn set(&self, changes: &[(String, Option<LogLevel>)]) {
@@ -72,17 +78,20 @@ impl Loggers for ProcessLoggers {
                 None => set.remove(name),
             };
         }
-        let root = set.get(ROOT_LOGGER).map_or(LevelFilter::OFF, |level| to_filter(*level));
-        let others = set.iter().filter(|(name, _)| *name != ROOT_LOGGER);
-        let filter = Targets::new()
-            .with_default(root)
-            .with_targets(others.map(|(name, level)| (name.clone(), to_filter(*level))));
-        (self.0.reload)(filter);
+        (self.0.reload)(renamed::expand(&to_targets(&set)));
         for (name, level) in changes {
             let level = level.map_or("that of the logger above", LogLevel::name);
             tracing::info!("The level of logger {name} is now {level}");
         }
     }
+}
+
+fn to_targets(levels: &BTreeMap<String, LogLevel>) -> Targets {
+    let root = levels.get(ROOT_LOGGER).map_or(LevelFilter::OFF, |level| to_filter(*level));
+    let others = levels.iter().filter(|(name, _)| *name != ROOT_LOGGER);
+    Targets::new()
+        .with_default(root)
+        .with_targets(others.map(|(name, level)| (name.clone(), to_filter(*level))))
 }
 
 fn from_filter(level: LevelFilter) -> LogLevel {
@@ -110,7 +119,46 @@ fn to_filter(level: LogLevel) -> LevelFilter {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
+    use regex::Regex;
+
     use super::*;
+
+    /// Concatenates the files below `directory`, without their unit tests.
+    #[expect(clippy::disallowed_methods, reason = "the test reads the workspace's sources")]
+    fn sources(directory: &Path) -> String {
+        let paths = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+        let read = |path: &Path| {
+            let text = std::fs::read_to_string(path).unwrap_or_default();
+            text.split("#[cfg(test)]\nmod tests {").next().unwrap().to_owned()
+        };
+        paths.map(|path| if path.is_dir() { sources(&path) } else { read(&path) }).collect()
+    }
+
+    #[test]
+    #[expect(clippy::disallowed_methods, reason = "the test reads the workspace's sources")]
+    fn every_crate_and_target_that_logs_is_listed() {
+        let call =
+            Regex::new(r#"\b(?:error|warn|info|debug|trace)!\(\s*(?:name: \w+,\s*)?(?:target: "(\w+))?"#)
+                .unwrap();
+        let mut call_count = 0;
+        for entry in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).unwrap() {
+            let entry = entry.unwrap();
+            let name = entry.file_name().to_string_lossy().replace('-', "_");
+            let src = entry.path().join("src");
+            // The simulator is not part of the server.
+            if name == "chronik_sim" || !src.is_dir() {
+                continue;
+            }
+            for found in call.captures_iter(&sources(&src)) {
+                let logger = found.get(1).map_or(name.as_str(), |target| target.as_str());
+                assert!(TOP_LEVEL.contains(&logger), "{name} logs to {logger}; add it to TOP_LEVEL");
+                call_count += 1;
+            }
+        }
+        assert!(call_count > 100, "found only {call_count} log calls");
+    }
 
     #[test]
     fn levels_follow_the_filter_and_the_filter_follows_them() {

@@ -17,7 +17,7 @@ use tracing_subscriber::layer::Context;
 use crate::clock::Clock;
 
 /// The capacity of the list, which then takes about 400 kB.
-pub const EVENTS_MAX: usize = 2_000;
+const EVENTS_MAX: usize = 2_000;
 /// The maximum length of an event's text, and of its reason.
 const TEXT_BYTES_MAX: usize = 1_000;
 
