@@ -286,7 +286,7 @@ def test_leader_change_must_be_logged_once_with_a_valid_cause(run: RunFiles) -> 
     run.log(3, line)
     assert run.check().errors == ["leader epoch 1 of chaos-1 is told more than once"]
     # A repetition is allowed for a recreated topic, or if the line is marked as one.
-    again = f"{line} (written by the controller of term 2, which may have told it)"
+    again = f"{line} (written by the controller of term 2, which may have logged it)"
     run.log(3, "Leader of side-1 is now 2 (leader epoch 1): broker 1 is fenced", again)
     run.log(2, "Leader of side-1 is now 2 (leader epoch 1): broker 1 is fenced")
     assert run.check().errors == []
@@ -320,7 +320,7 @@ def test_leader_change_that_no_node_logged_is_reported(tmp_path: Path) -> None:
 
 
 FIRST = f"{ISR_LINE} (some::module)"
-REPEATED = f"{ISR_LINE} (written by the controller of term 2, which may have told it) (some::module)"
+REPEATED = f"{ISR_LINE} (written by the controller of term 2, which may have logged it) (some::module)"
 TWICE_BY_ONE_NODE = "partition epoch 4 of chaos-1 is told more than once by one node"
 INCONSISTENT = "partition epoch 4 of chaos-1 is told in more than one way"
 

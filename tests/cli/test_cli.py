@@ -100,7 +100,7 @@ def test_status_shows_the_verdict_and_nodes(tool: Tool) -> None:
     expect("then the nodes", [row[1:3] for row in table], [[node["address"], "ready"] for node in nodes])
     expect("other names", tool.text("cluster", "health")[: len(verdict)], verdict)
     words = tool.refusal("status", "--without", "77", code=2)
-    expect("a node that is not there", "no such node" in words, True)
+    expect("a node that is not there", "node 77 does not exist" in words, True)
     if len(nodes) == 1:
         make_topic(tool, "cli-status", "-p", "1")
         stopped = tool.json("status", "--without", "1", code=10)
@@ -135,7 +135,7 @@ def test_every_help_example_works(tool: Tool) -> None:
             tool.text("status", "--wait", "60s")
         # Nobody has to stop here, and with one node nobody could.
         done = tool.shell(line.replace("--without 2", ""))
-        if line.startswith(("chronik events", "chronik clients")) and b"HTTP ports of Chronik's nodes" in done.stderr:
+        if line.startswith(("chronik events", "chronik clients")) and b"requires Chronik's HTTP port" in done.stderr:
             # Apache Kafka tells of neither.
             continue
         expect(f"exit code of {line} ({printed(done)})", done.returncode, 0)
@@ -159,7 +159,7 @@ def test_group_lag_includes_uncommitted_partitions(tool: Tool) -> None:
     expect("by partition", seen, [(0, 10, 30, 20), (1, None, 12, 12)])
     text = tool.text("group", "describe", group).splitlines()
     expect("a sentence first", text[0], f"{group} has no members. Its lag is 32.")
-    expect("and why", text[3].endswith("auto.offset.reset decides where it begins"), True)
+    expect("and why", text[3].endswith("auto.offset.reset applies"), True)
     expect("too much", tool.end("group", "describe", group, "--max-lag", "31").returncode, 10)
     expect("not too much", tool.end("group", "describe", group, "--max-lag", "32").returncode, 0)
     listed = next(each for each in tool.json("group", "list", group)["groups"] if each["group"] == group)
@@ -178,7 +178,9 @@ def test_production_profile_requires_typing_the_topic_name(tool: Tool) -> None:
     profile = f'[prod]\nbootstrap = "{tool.environment["CHRONIK_BOOTSTRAP"]}"\nproduction = true\n'
     (config / "chronik" / "profiles.toml").write_text(profile)
     slip = production.end("topic", "delete", name, "--yes", given=b"y\n")
-    expect("--yes is not enough in production", (slip.returncode, b"was not typed" in slip.stderr), (2, True))
+    expect(
+        "--yes is not enough in production", (slip.returncode, b"confirmation did not match" in slip.stderr), (2, True)
+    )
     expect("it is still there", tool.text("topic", "list", name) != "", True)
     production.text("topic", "delete", name, given=f"{name}\n".encode())
     eventually("it is gone", lambda: tool.text("topic", "list", name) == "")
@@ -188,7 +190,7 @@ def test_doctor_reports_records_that_expire_on_arrival(tool: Tool) -> None:
     """Records that vanish soon after they were sent, as their times are old: `doctor` says so."""
     name = make_topic(tool, "cli-old", "-p", "1", "retention=7d")
     record = {"value": "x", "time": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() - 12 * 86400))}
-    wanted = f"{name}: records arrive 12 days old and go at once, since retention.ms is 7 days"
+    wanted = f"{name}: records are 12 days old on arrival and expire immediately, because retention.ms is 7 days"
     write = partial(tool.json, "produce", name, json.dumps(record))
     eventually(wanted, lambda: wanted in tool.meanwhile(write, "doctor", "retention", code=10))
 
@@ -221,14 +223,14 @@ def test_node_describe_shows_its_topics(tool: Tool) -> None:
     expect("the only node", (node["state"], node["may_stop"]), ("ready", False))
     (share,) = [share for share in node["topics"] if share["topic"] == name]
     expect("its share", (share["leader_count"], share["in_sync_count"], share["size_bytes"] // 1000), (2, 2, 1))
-    expect("a wrong id", "there is no node 77" in tool.refusal("node", "describe", "77"), True)
+    expect("a wrong id", "node 77 does not exist" in tool.refusal("node", "describe", "77"), True)
 
 
 def test_log_verify_locates_corruption(tool: Tool) -> None:
     """The files hold what consumers get, and damage is found with its place."""
     name, file = stored(tool, "damaged")
     expect("records", tool.json_lines("log", "dump", str(file.parents[1])), tool.json_lines("consume", name))
-    expect("verdict", tool.text("log", "verify", str(file)), "No damage in 1 segment, with 2 sound records.\n")
+    expect("verdict", tool.text("log", "verify", str(file)), "No corruption in 1 segment, with 2 valid records.\n")
     whole = file.read_bytes()
     first = whole[: len(whole) // 2]
     for damaged in (whole[:-1], whole[:-1] + b"2", first + first, first + b"\xff" * 99, first + b"\0"):
@@ -254,7 +256,7 @@ def test_produce_shows_progress_on_a_terminal(tool: Tool) -> None:
             producer.stdin.write(b"x\n")
             if select.select([terminal], [], [], 0.1)[0]:
                 shown.extend(os.read(terminal, 4096))
-            return bool(re.search(rb"\d+ records?, \d+ a second", shown))
+            return bool(re.search(rb"\d+ records?, \d+/s", shown))
 
         eventually("a line of progress", is_shown)
     expect("exit code", producer.returncode, 0)
@@ -275,11 +277,11 @@ def test_topic_list_and_describe(tool: Tool) -> None:
     line = rows(tool.text("topics", "ls", name))[0]
     expect("in a table", (line[:2], line[3:5], line[6:]), ([name, "3"], ["all", "1,000"], [group]))
     text = tool.text("topic", "describe", name)
-    expect("own settings first", "retention.ms 30d; the rest as the cluster has it" in text.splitlines()[0], True)
+    expect("own settings first", "retention.ms 30d; other settings use cluster defaults" in text.splitlines()[0], True)
     partitions = tool.json("topic", "describe", name)["topics"][0]["partitions"]
     expect("records by partition", sum(partition["end"] for partition in partitions), 1000)
     words = tool.refusal("topic", "describe", "no-such-topic")
-    expect("a wrong name", "there is no topic no-such-topic" in words, True)
+    expect("a wrong name", "topic no-such-topic does not exist" in words, True)
     eventually("a question creates nothing", lambda: "no-such-topic" not in tool.text("topic", "list", "--all"))
 
 
@@ -297,7 +299,7 @@ def test_topic_alter_applies_only_after_confirmation(tool: Tool) -> None:
     change = ["topic", "alter", name, "retention=1d", "partitions=4"]
     partitions = lambda: len(tool.json("topic", "describe", name)["topics"][0]["partitions"])  # noqa: E731
     expect("a rehearsal", tool.json(*change, "--dry-run")["is_applied"], False)
-    expect("needs an answer", "--yes agrees" in tool.end(*change).stderr.decode(), True)
+    expect("needs an answer", "use --yes" in tool.end(*change).stderr.decode(), True)
     expect("no", "Nothing was changed." in tool.on_terminal(*change, typed=b"n"), True)
     expect("still the same", partitions(), 2)
     applied = tool.json(*change, "--yes")
@@ -315,7 +317,11 @@ def test_topic_alter_applies_only_after_confirmation(tool: Tool) -> None:
 def test_topic_trim_deletes_records(tool: Tool) -> None:
     name = make_topic(tool, "cli-trim", "-p", "1")
     tool.text("produce", name, given=b"x\n" * 10)
-    expect("nothing is so old", "nothing that old" in tool.text("topic", "trim", name, "--before", "1d"), True)
+    expect(
+        "nothing is so old",
+        "no records before that position" in tool.text("topic", "trim", name, "--before", "1d"),
+        True,
+    )
     tool.text("topic", "trim", name, "--before", "4", "--yes")
     expect("what is left", [record["offset"] for record in tool.json_lines("consume", name)], list(range(4, 10)))
 
@@ -452,12 +458,12 @@ def test_group_reset_is_rejected_while_it_has_members(tool: Tool) -> None:
     group = topic_name("cli-running")
     with member(tool.environment["CHRONIK_BOOTSTRAP"], group, name) as consumer:
         words = tool.refusal("group", "reset", group, "--to", "start", "--yes")
-        expect("who is in the way", "1 member, which must stop first: reader-1 at" in words, True)
+        expect("who is in the way", "1 member; stop its consumers first: reader-1 at" in words, True)
         described = tool.json("group", "describe", group)
         expect("who reads", [each["partitions"] for each in described["members"]], [[f"{name}-0"]])
         expect("by name", rows("\n".join(tool.text("group", "describe", group).splitlines()[1:]))[0][5], "reader-1")
         clients = tool.end("clients", "--topic", name, "--format", "json")
-        if b"HTTP ports of Chronik's nodes" not in clients.stderr:
+        if b"requires Chronik's HTTP port" not in clients.stderr:
             expect("its clients", {it["client_id"] for it in json.loads(clients.stdout)["clients"]}, {"reader-1"})
         consumer.commit(asynchronous=False)
     eventually("the member has left", lambda: tool.json("group", "describe", group)["members"] == [])
@@ -466,7 +472,7 @@ def test_group_reset_is_rejected_while_it_has_members(tool: Tool) -> None:
     expect("it goes on there", tool.json("group", "describe", group)["lag"], 5)
     tool.text("group", "delete", group, "--yes")
     words = tool.refusal("group", "describe", group)
-    expect("it is forgotten", f"there is no group {group}" in words, True)
+    expect("it is forgotten", f"group {group} does not exist" in words, True)
 
 
 def test_config_set_and_unset(tool: Tool) -> None:
@@ -474,9 +480,7 @@ def test_config_set_and_unset(tool: Tool) -> None:
     value = lambda: tool.json("config", "get", setting)["configs"][0]["value"]  # noqa: E731
     tool.text("config", "set", f"{setting}=20s", "--yes")
     eventually("it is set", lambda: value() == "20000")
-    expect(
-        "for people", rows(tool.text("config", "get", setting).split("\n", 1)[1])[0], [setting, "20s", "the cluster"]
-    )
+    expect("for people", rows(tool.text("config", "get", setting).split("\n", 1)[1])[0], [setting, "20s", "cluster"])
     tool.text("config", "unset", setting, "--yes")
     eventually("it is as before", lambda: value() == "15000")
     name = make_topic(tool, "cli-configs", "retention=1d")

@@ -139,7 +139,7 @@ def test_status_follows_a_node_that_fails_and_recovers(binary: Path) -> None:
 
         node = cluster.nodes[1]
         node.kill()
-        eventually("it is named", lambda: "node 2 is away" in tool.text("status", code=10))
+        eventually("it is named", lambda: "node 2 is offline" in tool.text("status", code=10))
         expect("nobody else may stop", tool.json("status", "--without", "3", code=10)["is_well"], False)
         cluster.catch_up()
         lag_and_records_are_complete(tool)
@@ -149,7 +149,9 @@ def test_status_follows_a_node_that_fails_and_recovers(binary: Path) -> None:
         # One that hangs accepts connections, and must not keep back what the others say.
         node.fall_asleep()
         try:
-            eventually("it is told apart", lambda: re.search("node 2 is (silent|away)", tool.text("status", code=10)))
+            eventually(
+                "it is told apart", lambda: re.search("node 2 is (unreachable|offline)", tool.text("status", code=10))
+            )
             eventually("the others lead", lambda: tool.json("group", "describe", "billing")["lag"] == 600)
         finally:
             assert node.process is not None
@@ -163,14 +165,16 @@ def test_doctor_reports_tmpfs_and_the_fastest_growing_topic(binary: Path) -> Non
         expect("findings", found(tool, "data", "exposed"), [("data", "warning")])
         tool.text("topic", "create", "clicks", "-p", "1")
         write = partial(tool.text, "produce", "clicks", given=b"x" * 300_000)
-        eventually("the topic is named", lambda: "clicks grows most" in tool.meanwhile(write, "doctor", "disks"))
+        eventually(
+            "the topic is named", lambda: "clicks is growing fastest" in tool.meanwhile(write, "doctor", "disks")
+        )
 
 
 def test_exposed_port_is_only_a_note(binary: Path) -> None:
     """An open port is a note, which changes no exit code. Each check has its paragraph."""
     with one_node(binary) as (_, tool):
         expect("findings", found(tool, "exposed", "--strict"), [("exposed", "note")])
-        checks = re.findall(r"\w+", tool.text("doctor", "--help").split("Only these checks:")[1].split("Options")[0])
+        checks = re.findall(r"\w+", tool.text("doctor", "--help").split("only these checks:")[1].split("Options")[0])
         manual = (ROOT / "docs/troubleshooting.md").read_text()
         expect(
             "checks, and those without an anchor",
@@ -199,7 +203,7 @@ def test_profile_authenticates_in_any_file_encoding(binary: Path) -> None:
             (config / "profiles.toml").write_text(profile, encoding, newline="\r\n")
             tool.text("topic", "create", encoding, "--profile", "prod")
         slip = tool.end("topic", "delete", "utf-16", "--yes", "--profile", "prod", "-b", node.bootstrap)
-        expect(f"-b keeps log-in and guard ({printed(slip)})", b"was not typed" in slip.stderr, True)
+        expect(f"-b keeps log-in and guard ({printed(slip)})", b"confirmation did not match" in slip.stderr, True)
         doctor = ("exposed", "--command-config", f"{config}/login")
         eventually("the token is asked for", lambda: "CHRONIK_METRICS_TOKEN" in str(tool.json("doctor", *doctor)))
         tool.environment["CHRONIK_METRICS_TOKEN"] = token
@@ -225,17 +229,17 @@ def test_wrong_address_error_gives_the_cause_and_source(binary: Path) -> None:
     closed = f"127.0.0.1:{free_port()}"
     tool = Tool(binary, closed)
     words = tool.refusal("status", code=3)
-    expect("nobody listens", f"{closed} cannot be reached: connection refused" in words, True)
+    expect("nobody listens", f"cannot connect to {closed}: connection refused" in words, True)
     expect("who said so", "CHRONIK_BOOTSTRAP" in words, True)
     expect("a flag comes first", "from -b" in tool.refusal("status", "-b", closed, code=3), True)
     # Too long for any name server to be asked.
-    expect("a name", "is not known here" in tool.refusal("topic", "list", "-b", "x" * 64, code=3), True)
+    expect("a name", "cannot resolve host name" in tool.refusal("topic", "list", "-b", "x" * 64, code=3), True)
     for answer, wanted in [
         (b"HTTP/1.1 400 Bad Request\r\n\r\n", "speaks HTTP"),
         (b"\x15\x03\x01\x00\x02\x02\x16", "speaks TLS"),
-        (b"", "did not answer ApiVersions within 1 s"),
-        (b"\x7f\xff\xff\xff", "which cannot be"),
-        (b"\x00\x00\x00\x05\x00\x00\x00\x01\x00", "do not understand each other"),
+        (b"", "did not respond to ApiVersions within 1 s"),
+        (b"\x7f\xff\xff\xff", "invalid length"),
+        (b"\x00\x00\x00\x05\x00\x00\x00\x01\x00", "protocol error"),
     ]:
         with listener(answer or None) as port:
             address = f"127.0.0.1:{port}"
@@ -259,7 +263,7 @@ def test_unreachable_advertised_address_is_reported(binary: Path) -> None:
             node.start()
             tool = Tool(binary, node.bootstrap)
             tool.text("topic", "create", "orders", "-p", "1")
-            wanted = f"node 1 cannot be reached at 127.0.0.1:{closed}"
+            wanted = f"cannot connect to node 1 at its advertised address 127.0.0.1:{closed}"
             expect("reading", wanted in tool.refusal("consume", "orders", code=3), True)
             overview = tool.json("status", code=10)
             expect("the rest is shown", [node["state"] for node in overview["nodes"]], ["silent"])
@@ -282,11 +286,11 @@ def test_doctor_reports_a_duplicate_advertised_address(binary: Path) -> None:
         cluster.nodes[1].settings["CHRONIK_ADVERTISE"] = third
         cluster.start()
         tool = Tool(binary, cluster.nodes[0].bootstrap)
-        wanted = [f"nodes 2, 3 all say {third}, and one address leads to one node"]
+        wanted = [f"nodes 2, 3 all advertise {third}, but each node needs its own address"]
 
         def is_found() -> bool:
             findings = [finding["sentence"] for finding in tool.json("doctor", "advertised", code=10)["findings"]]
-            expect("findings", findings, [*wanted, "behind the address of node 2 answers another node"])
+            expect("findings", findings, [*wanted, "the advertised address of node 2 leads to a different node"])
             return True
 
         eventually("doctor names both", is_found)
@@ -306,11 +310,14 @@ def test_doctor_reports_an_unreachable_bootstrap_address(binary: Path) -> None:
     with one_node(binary, AtSecondAddress) as (node, tool):
         closed = f"127.0.0.1:{free_port()}"
         findings = tool.json("doctor", "reach", "-b", f"{node.bootstrap},{closed}", code=10)["findings"]
-        expect("findings", [it["sentence"] for it in findings], [f"nobody listens at {closed}"])
+        expect("findings", [it["sentence"] for it in findings], [f"nothing is listening on {closed}"])
         (Path(tool.directory.name) / "hosts").write_text("127.0.0.1 broker\n127.0.0.2 broker\n")
         doctor = f"mount --bind hosts /etc/hosts && chronik doctor reach -b broker:{node.port}"
         told = tool.shell(shlex.join([*unshare(), "sh", "-c", doctor])).stdout.decode()
-        for words in ["broker is 127.0.0.1 first, and nobody listens there", "use 127.0.0.2 instead of broker"]:
+        for words in [
+            "broker resolves to 127.0.0.1 first, but nothing is listening there",
+            "use 127.0.0.2 instead of broker",
+        ]:
             expect(f"{words!r} in {told!r}", words in told, True)
 
 
@@ -374,7 +381,7 @@ def test_doctor_reports_an_unfinished_upgrade(binary: Path) -> None:
 
         def is_found() -> bool:
             findings = [finding["sentence"] for finding in tool.json("doctor", "versions")["findings"]]
-            expect("findings", findings, ["node 2 is older: the upgrade is not finished"])
+            expect("findings", findings, ["node 2 runs an older version: the upgrade is not finished"])
             return True
 
         eventually("doctor names it", is_found)
@@ -392,8 +399,8 @@ def test_doctor_reports_when_a_node_went_offline(binary: Path) -> None:
                     node.start()
             nodes = tool.json("status", "--wait", "60s")["nodes"]
             cluster.nodes[next(it["node"] for it in nodes if not it["is_controller"]) - 1].kill()
-            eventually("it is away", lambda: " is away" in tool.text("status", code=10))
-            return " is away since 20" in tool.text("doctor", "nodes", code=10)
+            eventually("it is away", lambda: " is offline" in tool.text("status", code=10))
+            return " is offline since 20" in tool.text("doctor", "nodes", code=10)
 
         # A leader that is elected after the kill does not know the time.
         eventually("the time is told", is_dated)
@@ -409,7 +416,7 @@ def test_status_works_without_a_quorum(binary: Path) -> None:
         for node in cluster.nodes[1:]:
             node.kill()
         eventually(
-            "the last node answers", lambda: "nobody leads the metadata log" in tool.end("status").stdout.decode()
+            "the last node answers", lambda: "the metadata quorum has no leader" in tool.end("status").stdout.decode()
         )
         overview = tool.json("status", code=10)
         expect("it is there", overview["nodes"][0]["node"], 1)

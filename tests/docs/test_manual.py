@@ -34,7 +34,7 @@ chronik status --wait 2m
 """
 # Good ends beside 0 and 10: a change that has come to its question, a command that is only named, and the removal of a
 # node that the three replicas need.
-GOOD_ENDS = "yes agrees|required arguments|^Commands:|nodes would remain"
+GOOD_ENDS = "use --yes|required arguments|^Commands:|nodes would remain"
 
 # Where it stands, a command, and the output that is shown.
 Step = tuple[str, str, str]

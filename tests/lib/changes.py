@@ -16,7 +16,7 @@ LINE = re.compile(
     r" \(leader epoch (?P<leader_epoch>\d+)\)"
     r"|ISR of (?P<in_sync>\S+) is now \[[\d, ]+\] \(partition epoch (?P<partition_epoch>\d+)\)): (?P<cause>.*?)"
     # Of a change that was under way when a controller failed, the next one says so: it cannot know how far that came.
-    r"(?P<again> \(written by the controller of term \d+, which may have told it\))?"
+    r"(?P<again> \(written by the controller of term \d+, which may have logged it\))?"
     # The module that says so.
     r"(?: \([\w:]+\))?\s*$"
 )
