@@ -1,4 +1,4 @@
-"""The code blocks of the manual, each with what blocks.toml says of it."""
+"""Parses the code blocks of the manual, and attaches to each its rule from blocks.toml."""
 
 from __future__ import annotations
 
@@ -14,17 +14,17 @@ FOR_DEVELOPERS = {"ARCHITECTURE.md", "performance.md", "reliability.md"}
 PAGES = ["README.md", *sorted(f"docs/{it.name}" for it in ROOT.glob("docs/*.md") if it.name not in FOR_DEVELOPERS)]
 SHELL = {"", "sh", "bash", "console"}
 NO_COMMANDS = {"text", "toml", "yaml", "json", "properties", "ini", "nginx"}
-# Fenced, or indented behind an empty line.
+# A fenced block, or an indented block after an empty line.
 BLOCK = re.compile(r"^ *```(\w*)\n((?s:.*?))^ *```$|(?<=\n\n)((?:    .*\n)+)", re.M)
-# These would reach beyond the directory and the network of the test, unless the rule has prepared for them.
+# Commands that would reach outside the test's directory and network, unless their rule prepares for them.
 BEYOND = re.compile(r"\b(?:docker|ssh|sudo|systemctl|kubectl|cargo|pip|npm|scripts/test)\b|~/| /(?:usr|etc|var)/")
 
 
 @dataclass
 class Rule:
-    """An entry of blocks.toml, which explains the fields."""
+    """An entry of blocks.toml. That file documents the fields."""
 
-    unit: str = ""
+    suite: str = ""
     file: str = ""
     before: str = ""
     after: str = ""
@@ -45,27 +45,27 @@ class Block:
     rule: Rule
 
     def is_left_out(self) -> bool:
-        """Whether the suite has nothing to do with it."""
-        return bool(self.rule.unit) or (self.language in NO_COMMANDS and not self.rule.file)
+        """Whether this suite ignores the block."""
+        return bool(self.rule.suite) or (self.language in NO_COMMANDS and not self.rule.file)
 
     def lacks_rule(self) -> bool:
-        """Whether it cannot be run, and no other unit stands in."""
+        """Whether the block can neither run here nor is assigned to another suite."""
         can_run = self.language in SHELL and (self.rule.beyond or not BEYOND.search(self.text))
         return not (can_run or self.rule.file or self.is_left_out())
 
     def is_long(self) -> bool:
-        """Whether it is too slow for the gate, as the start of a JVM is."""
+        """Whether the block is too slow for the default test run, for example because it starts a JVM."""
         return self.rule.long or bool(re.search(r"kafka-[a-z-]+\.sh", self.text))
 
     def commands(self) -> list[tuple[str, str]]:
-        """Its commands, each with the output that is shown below it."""
+        """Return each command with the output shown below it."""
         if self.language != "console":
             return [(self.text, "")]
         return re.findall(r"^\$ ((?:.*\\\n)*.*\n)((?:(?!\$ ).*\n)*)", self.text, re.M) or [(self.text, "")]
 
 
 def blocks(page: str) -> list[Block]:
-    """The blocks of a page, in their order."""
+    """Return the blocks of a page, in order."""
     source, rules, found = (ROOT / page).read_text(), RULES.get(page, {}), []
     for match in BLOCK.finditer(source):
         text = textwrap.dedent(match[2] or match[3] or "")
@@ -84,7 +84,7 @@ def prose(page: str) -> str:
 
 
 def is_as_shown(shown: str, printed: str) -> bool:
-    """Whether output is the same but for numbers, sizes, dates and the width of columns. `…` stands for anything."""
+    """Whether the output matches, ignoring numbers, sizes, dates and column widths. `…` matches anything."""
 
     def plain(text: str) -> str:
         text = re.sub(r"(?:\d{4}-\d\d-\d\d )?\d+(?:[,.]\d+)*(?: [kMGT]?B\b|\*)?", "#", text)

@@ -21,9 +21,9 @@ from checks import expect
 from prerequisites import CACHE, kafka_libs, program
 
 PAGE_S_MAX = 900
-# Printed before each step, to tell their outputs apart.
+# Printed before each step, to separate their outputs.
 MARK = "\x1e"
-# What stands for a name in the commands of sentences and tables.
+# Values for the placeholders in inline commands.
 EXAMPLES = {"TOPIC": "orders", "GROUP": "billing", "NODE": "3", "N": "12", "DIRECTORY": ".cache/cluster/node-1"}
 SCENE = """three_nodes
 chronik topic create orders copy -p 6 -r 3
@@ -32,16 +32,16 @@ await chronik produce orders paid
 await chronik group reset billing --topic orders --to start --yes
 chronik status --wait 2m
 """
-# Good ends beside 0 and 10: a change that has come to its question, a command that is only named, and the removal of a
-# node that the three replicas need.
+# Acceptable errors, besides exit codes 0 and 10: a change that stops at its confirmation prompt, a command that is
+# named without its arguments, and the removal of a node that a topic with three replicas needs.
 GOOD_ENDS = "use --yes|required arguments|^Commands:|nodes would remain"
 
-# Where it stands, a command, and the output that is shown.
+# A location in the manual, a command, and the output that the manual shows.
 Step = tuple[str, str, str]
 
 
 def on_terminal(command: list[str], environment: dict[str, str]) -> tuple[int, str]:
-    """Exit code and output of a command that runs in an empty directory. Its questions are answered with y."""
+    """Run a command in an empty directory, confirming each prompt with y. Return its exit code and output."""
     terminal, end = pty.openpty()
     sent, deadline = b"", time.monotonic() + PAGE_S_MAX
     with tempfile.TemporaryDirectory(prefix="chronik-docs-") as directory:
@@ -60,12 +60,12 @@ def on_terminal(command: list[str], environment: dict[str, str]) -> tuple[int, s
             process.wait()
             os.close(end)
             os.close(terminal)
-    # A line of progress is written over.
+    # Remove progress lines, which a terminal would overwrite.
     return process.returncode, re.sub(f"[^\n{MARK}]*\r\x1b\\[K", "", sent.decode(errors="replace"))
 
 
 def run_steps(steps: list[Step], environment: dict[str, str]) -> None:
-    """Run steps in one shell. All that they have started ends with it."""
+    """Run steps in one shell. Every process that they start is killed when the shell exits."""
     script = "".join(f"printf '{MARK}'\n{command}\n" for _, command, _ in steps)
     apart = unshare("--net", "--pid", "--kill-child", "--mount-proc")
     code, sent = on_terminal([*apart, "bash", "-c", f'source "$ROOT/tests/docs/stage.sh"\n{script}'], environment)
@@ -80,7 +80,7 @@ def run_steps(steps: list[Step], environment: dict[str, str]) -> None:
 
 
 def steps_of(chosen: list[Block]) -> list[Step]:
-    """What runs the blocks of a page."""
+    """Return the steps that run the blocks of a page."""
     first = chosen[0]
     steps = [] if first.rule.before or first.rule.background else [(first.place, "one_node", "")]
     for block in chosen:
@@ -116,14 +116,14 @@ def environment(binary: Path, is_long: bool) -> dict[str, str]:
 
 
 def test_inline_commands_run(environment: dict[str, str]) -> None:
-    """Each `chronik …` of a sentence or a table runs against three nodes; changes stop at their question."""
+    """Run each `chronik …` in a sentence or table against three nodes. Changes stop at their confirmation prompt."""
     found = {" ".join(line.split()): page for page in PAGES for line in re.findall(r"`(chronik\s[^`…]+)`", prose(page))}
-    expect("there are such commands", len(found) > 20, True)
+    expect("inline commands were found", len(found) > 20, True)
     steps = [("the cluster", SCENE, "")]
     for line, page in found.items():
         command = re.sub(r"\b[A-Z]+\b", lambda word: EXAMPLES.get(word[0], word[0]), line).replace(" --yes", "")
         if re.search(r"--watch|--follow| -F|^chronik (console|server)", command):
-            # It has no end, so only its arguments are checked.
+            # These commands never exit, so check only their arguments.
             command += " --help"
         attempt = f"{{ {command}; }} </dev/null >out 2>&1 || [ $? = 10 ] || grep -E '{GOOD_ENDS}' out || ! cat out"
         # A loaded machine may have an election at any time.
@@ -145,13 +145,13 @@ def test_page_runs_as_shown(environment: dict[str, str], is_long: bool, page: st
 
 
 def test_every_block_is_run_or_assigned_to_a_suite() -> None:
-    """A block that cannot be run has a unit or a file, and blocks.toml has no entry too many."""
-    units = subprocess.run([ROOT / "scripts/test", "--list"], capture_output=True, text=True, check=True).stdout.split()
+    """A block that cannot run has a `suite` or `file` rule, and blocks.toml has no unused entry."""
+    suites = subprocess.run([ROOT / "scripts/test", "--list"], capture_output=True, text=True, check=True).stdout.split()
     wrong = [f"there is no page {page}" for page in RULES if page not in PAGES]
     for page in PAGES:
         found = blocks(page)
-        wrong += [f"{it.place} needs a unit or a file: {it.text[:50]!r}" for it in found if it.lacks_rule()]
-        wrong += [f"{it.place}: there is no unit {it.rule.unit}" for it in found if it.rule.unit not in ["", *units]]
+        wrong += [f"{it.place} needs a `suite` or `file` rule: {it.text[:50]!r}" for it in found if it.lacks_rule()]
+        wrong += [f"{it.place}: there is no suite {it.rule.suite}" for it in found if it.rule.suite not in ["", *suites]]
         wrong += [f"{page} has no block with {key!r}" for key in RULES.get(page, {}).keys() - {it.key for it in found}]
     assert not wrong, "\n".join(["tests/docs/blocks.toml:", *wrong])
 
@@ -170,7 +170,7 @@ def test_links_resolve() -> None:
 
 
 def test_output_comparison_ignores_only_numbers() -> None:
-    """The comparison notices other words, and lines that are missing or too many."""
+    """The comparison detects different words, and missing or extra lines."""
     shown = "…\nNODE  SIZE\n1*  85 B\n"
     expect("other numbers", is_as_shown(shown, "waiting\nNODE    SIZE\r\n12  1.5 kB\r\n"), True)
     for printed in ("NODE  BYTES\n1  85 B\n", "NODE  SIZE\n", "NODE  SIZE\n1  85 B\n2  85 B\n"):

@@ -1,7 +1,7 @@
-// Writes what Apache Kafka itself makes of every message in every version: see the head of messages.txt.
+// Encodes every message in every version with Apache Kafka's own classes. The header of messages.txt gives the format.
 //
-// Arguments: the directory of Chronik's schemas, which names the messages to cover, and the file to write.
-// Everything else (versions, fields, types) comes from the schemas and classes in Kafka's own jars.
+// Arguments: the directory of Chronik's schemas, which lists the messages to cover, and the output file. Versions,
+// fields and types come from the schemas and classes in Kafka's jars.
 
 import com.fasterxml.jackson.core.json.JsonReadFeature;
 import com.fasterxml.jackson.databind.JsonNode;
@@ -52,7 +52,7 @@ public class GoldenMessages {
     static final String[] WORDS = {
         "a", "orders", "group-1", "x.y_z", "\u00fcml\u00e4ut", "\u4e2d\u6587", "\ud83d\ude80", "\"q\\", "0"};
 
-    /** How a generated value leans. */
+    /** Whether generated values are random, minimal or maximal. */
     enum Lean { RANDOM, LOW, HIGH }
 
     /** An inclusive range of versions, empty when first > last. */
@@ -155,7 +155,7 @@ public class GoldenMessages {
             if (type.startsWith("[]")) {
                 int count = lean == Lean.LOW ? 0 : lean == Lean.HIGH ? 2 : random.nextInt(4);
                 String element = type.substring(2);
-                // Now and then more elements than one byte of a varint counts.
+                // Sometimes use a length whose varint needs two bytes.
                 if (lean == Lean.RANDOM && !structs.containsKey(element) && random.nextInt(60) == 0) count = 130;
                 ArrayNode array = NODES.arrayNode();
                 for (int i = 0; i < count; i++) array.add(value(element, version));
@@ -310,14 +310,14 @@ public class GoldenMessages {
         }
     }
 
-    /** The same value with a tagged field that nobody knows. */
+    /** The same value with an unknown tagged field. */
     static void unknownTags(PrintWriter out, Subject subject, int version, Message message, JsonNode printed) throws Exception {
         if (!Versions.parse(subject.schema.get("flexibleVersions")).has(version)) return;
         message.unknownTaggedFields().add(new RawTaggedField(9999, new byte[] {1, 2, 3}));
         line(out, subject, version, "unknown-tag", hex(bytes(message, (short) version)), MAPPER.writeValueAsString(printed));
     }
 
-    /** What a decoded message says in the last version, where fields that its own version lacks show their defaults. */
+    /** A decoded message printed in the last version, which shows the defaults of fields that its own version lacks. */
     static void absent(PrintWriter out, Subject subject, int version, Message decoded, JsonNode input) throws Exception {
         short last = subject.fresh().highestSupportedVersion();
         if (version == last) return;
@@ -348,13 +348,13 @@ public class GoldenMessages {
                 value(out, subject, version, lean.name().toLowerCase(), values.object(name, version));
             }
             if (version == last) continue;
-            // A value with everything that the last version has, in a version that may lack some of it.
+            // Encode a value with all fields of the last version in a version that may lack some of them.
             for (Lean lean : List.of(Lean.LOW, Lean.RANDOM)) {
                 values.lean = lean;
                 ofLast(out, subject, version, last, values.object(name, last));
             }
         }
-        // One by one, every field that a later version brought or dropped, in the version beside that change.
+        // Encode each field that a later version added, alone, in the version just before its addition.
         values.lean = Lean.HIGH;
         for (Map.Entry<String, JsonNode> struct : values.structs.entrySet()) {
             for (JsonNode field : struct.getValue()) {

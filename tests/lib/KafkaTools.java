@@ -23,15 +23,15 @@ import java.util.List;
 import org.apache.kafka.common.utils.Exit;
 
 /**
- * Runs the main classes of Kafka's command line tools in one JVM, several at a time: starting a JVM costs more than
- * nearly all that a tool does.
+ * Runs the main classes of Kafka's command line tools in one JVM, several at a time: starting a JVM takes longer than
+ * most tools do.
  *
  * <p>{@code KafkaTools SOCKET TOOLS_JAR} listens on a Unix socket until its standard input ends. Each connection runs
  * one tool. The request is the main class and its arguments as a count and that many byte strings, then the bytes of
- * standard input; the answer is the exit code and the bytes of standard output and of standard error. All numbers are
+ * standard input; the response is the exit code and the bytes of standard output and of standard error. All numbers are
  * 32 bits, and each byte string has its length before it.
  *
- * <p>The classes of the tools' own jar are loaded anew for each run, because the tools keep state in static fields:
+ * <p>The classes of the tools' own jar are loaded again for each run, because the tools keep state in static fields:
  * ConsoleConsumer counts its messages in one. The jar must not be on the class path for that.
  */
 public final class KafkaTools {
@@ -65,7 +65,7 @@ public final class KafkaTools {
         try (InputStream own = new java.io.FileInputStream(java.io.FileDescriptor.in)) {
             while (own.read() >= 0) { }
         } catch (IOException error) {
-            // It is closed as well.
+            // Treat an error like end of input.
         }
         Runtime.getRuntime().halt(0);
     }
@@ -80,14 +80,14 @@ public final class KafkaTools {
             Run run = new Run(readBytes(request));
             RUN.set(run);
             int code = run.execute(jar, words.get(0), words.subList(1, words.size()).toArray(new String[0]));
-            ByteArrayOutputStream answer = new ByteArrayOutputStream();
-            DataOutputStream fields = new DataOutputStream(answer);
+            ByteArrayOutputStream response = new ByteArrayOutputStream();
+            DataOutputStream fields = new DataOutputStream(response);
             fields.writeInt(code);
             writeBytes(fields, run.output);
             writeBytes(fields, run.errors);
-            Channels.newOutputStream(connection).write(answer.toByteArray());
+            Channels.newOutputStream(connection).write(response.toByteArray());
         } catch (IOException error) {
-            // The caller has gone away and waits for nothing.
+            // The caller has disconnected.
         }
     }
 
@@ -97,20 +97,20 @@ public final class KafkaTools {
         return bytes;
     }
 
-    private static void writeBytes(DataOutputStream answer, ByteArrayOutputStream said) throws IOException {
-        byte[] bytes = said.toByteArray();
-        answer.writeInt(bytes.length);
-        answer.write(bytes);
+    private static void writeBytes(DataOutputStream response, ByteArrayOutputStream output) throws IOException {
+        byte[] bytes = output.toByteArray();
+        response.writeInt(bytes.length);
+        response.write(bytes);
     }
 
-    /** One tool from its start to its end. */
+    /** One invocation of a tool. */
     private static final class Run {
         final InputStream input;
         final ByteArrayOutputStream output = new ByteArrayOutputStream();
         final ByteArrayOutputStream errors = new ByteArrayOutputStream();
         private final List<Runnable> hooks = new ArrayList<>();
         private Integer exitCode;
-        // From its exit on nothing that the tool says counts: its own `catch (Throwable)` meets the Ended of `exit`.
+        // Discards output after the tool exits: its own `catch (Throwable)` would report the Ended that `exit` throws.
         volatile boolean isSilent;
 
         Run(byte[] input) {
@@ -147,7 +147,7 @@ public final class KafkaTools {
             throw new Ended();
         }
 
-        /** What a JVM does at its end: the first exit code counts, and shutdown hooks run. */
+        /** Imitates JVM shutdown: the first exit code wins, and shutdown hooks run. */
         private void end(int code) {
             synchronized (this) {
                 if (exitCode != null) {

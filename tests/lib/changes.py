@@ -1,4 +1,4 @@
-"""What the nodes' logs say of leaders and ISRs: each change once, with a cause."""
+"""Checks that the nodes log each leader change and ISR change once, with a cause."""
 
 from __future__ import annotations
 
@@ -15,19 +15,20 @@ LINE = re.compile(
     r"(?P<what>(?:Leader of (?P<led>\S+) is now \d+|(?P<unled>\S+) has no leader)"
     r" \(leader epoch (?P<leader_epoch>\d+)\)"
     r"|ISR of (?P<in_sync>\S+) is now \[[\d, ]+\] \(partition epoch (?P<partition_epoch>\d+)\)): (?P<cause>.*?)"
-    # Of a change that was under way when a controller failed, the next one says so: it cannot know how far that came.
+    # A new controller marks changes that were in flight when its predecessor failed: it cannot know if they were
+    # logged.
     r"(?P<again> \(written by the controller of term \d+, which may have logged it\))?"
-    # The module that says so.
+    # The logger name.
     r"(?: \([\w:]+\))?\s*$"
 )
 
 
 @dataclass
 class Line:
-    """A change as one node tells it."""
+    """A change as one node logged it."""
 
     node: int
-    # What its epoch makes one of a kind: "leader epoch 7 of orders-0".
+    # Identifies the change, for example "leader epoch 7 of orders-0".
     change: str
     # The partition.
     name: str
@@ -40,7 +41,7 @@ class Line:
 
 
 def told(logs: dict[int, Path]) -> Iterator[Line]:
-    """All that the nodes tell."""
+    """Yield the changes in the nodes' logs."""
     for node, path in logs.items():
         with path.open(errors="replace") as log:
             for line in log:
@@ -67,10 +68,10 @@ def told(logs: dict[int, Path]) -> Iterator[Line]:
 
 
 def told_wrongly(logs: dict[int, Path], topics: list[str] | None = None) -> list[str]:
-    """Changes that stand in the logs more than once, and partitions that nobody leads since somebody was elected.
+    """Report changes that are logged more than once, and leaderless partitions whose logged cause is an election.
 
-    A controller may tell again what an earlier one has written, if it says so and says the same. Only of topics that
-    are never made anew: their epochs begin again.
+    A controller may log a change of an earlier controller again, if it marks the line and the text is the same. This
+    check is valid only for topics that are never recreated, because their epochs would restart.
     """
     changes: defaultdict[str, list[Line]] = defaultdict(list)
     errors = []
@@ -81,7 +82,7 @@ def told_wrongly(logs: dict[int, Path], topics: list[str] | None = None) -> list
         if "has no leader" in line.what and line.cause.startswith("it was elected"):
             errors.append(f"node {line.node} tells that {line.name} has no leader, for somebody was elected")
     if not any(line.is_leaders for lines in changes.values() for line in lines):
-        # All is well with lines that are not found.
+        # Without this check, a changed log format would make every other check pass.
         errors.append("no node tells of any leader")
     for change, lines in sorted(changes.items()):
         nodes = [line.node for line in lines]
@@ -95,10 +96,10 @@ def told_wrongly(logs: dict[int, Path], topics: list[str] | None = None) -> list
 
 
 def untold(logs: dict[int, Path], leaders: dict[str, int]) -> list[str]:
-    """Changes of leaders that nobody tells of, though there is one before and one behind, or though others lead now.
+    """Report gaps in the logged leader epochs, and partitions whose last logged leader is not their current leader.
 
-    Only where all nodes never ended at once, and of topics that are never made anew. `leaders` are those that metadata
-    tell, by partition.
+    This check is valid only if the nodes were never all down at once, and for topics that are never recreated.
+    `leaders` has the current leader of each partition, from Metadata.
     """
     seen: defaultdict[str, dict[int, str]] = defaultdict(dict)
     for line in told(logs):

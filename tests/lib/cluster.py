@@ -1,4 +1,4 @@
-"""Clusters of Chronik on loopback: real processes on ports of their own, started as a user would start them."""
+"""Chronik clusters on loopback: real processes on their own ports, started as a user would start them."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ from ports import free_ports
 import wire
 from daemon import STOP_TIMEOUT_S, Chronik, answers
 
-# Cases with clusters of their own that run side by side: most of the time they wait.
+# How many clusters may run in parallel. They mostly wait.
 CLUSTERS_AT_ONCE = 4
-# Where the clusters' data lies, if not in the directory for temporary files. On a disk that a build writes to, one sync
-# can outlast the election timeout of 500 ms, and the cluster then rightly elects another controller amid a case.
+# The directory for cluster data, instead of the temporary directory. On a disk that a build writes to, one fsync can
+# outlast the election timeout of 500 ms, and the cluster then correctly elects another controller during a test.
 CLUSTERS_IN = os.environ.get("CLUSTERS_IN") or None
 FORBIDDEN = ("Failed to elect leader", "Failed to propose", "panicked")
 
@@ -31,7 +31,7 @@ Answer = TypeVar("Answer")
 
 
 def eventually(what: str, check: Callable[[], object], timeout_s: float = 90.0) -> None:
-    """Wait until `check` gives something true; what it raises counts as false until the time is up."""
+    """Wait until `check` returns a true value. Until the timeout, I/O errors and failed assertions count as false."""
     deadline = time.monotonic() + timeout_s
     last: object = None
     while True:
@@ -47,7 +47,7 @@ def eventually(what: str, check: Callable[[], object], timeout_s: float = 90.0) 
 
 
 def retried(call: Callable[[], Answer], is_retriable: Callable[[Exception], bool], timeout_s: float = 90.0) -> Answer:
-    """What `call` gives, asked again after retriable errors. Any other error ends it at once."""
+    """Return the result of `call`, retrying after retriable errors. Any other error is raised immediately."""
     deadline = time.monotonic() + timeout_s
     while True:
         try:
@@ -59,9 +59,9 @@ def retried(call: Callable[[], Answer], is_retriable: Callable[[Exception], bool
 
 
 def catch_up(addresses: list[str]) -> None:
-    """Wait until these nodes have applied all metadata that any node has answered for.
+    """Wait until these nodes have applied every metadata change that any node has acknowledged.
 
-    Metadata and most descriptions tell a node's image as it is. DescribeClientQuotas waits for the newest.
+    Metadata and most Describe requests read a node's current image. DescribeClientQuotas waits for the latest one.
     """
 
     def is_answered(address: str) -> bool:
@@ -76,7 +76,7 @@ def catch_up(addresses: list[str]) -> None:
 
 @dataclass
 class Partition:
-    """One partition as Metadata tells it."""
+    """One partition in a Metadata response."""
 
     error: int
     leader: int
@@ -86,7 +86,7 @@ class Partition:
 
 @dataclass
 class Metadata:
-    """An answer to Metadata v2."""
+    """A Metadata v2 response."""
 
     brokers: dict[int, tuple[str, int]] = field(default_factory=dict)
     cluster_id: str | None = None
@@ -96,7 +96,7 @@ class Metadata:
 
 
 def metadata(connection: wire.Connection, topics: list[str] | None = None) -> Metadata:
-    """Metadata v2 of some topics, which creates those that are missing, or of all."""
+    """Send Metadata v2 for all topics, or for the given topics, which creates those that are missing."""
     body = wire.i32(-1) if topics is None else wire.array(*[wire.string(topic) for topic in topics])
     reader = connection.ask(wire.METADATA, 2, body)
     answer = Metadata()
@@ -121,13 +121,13 @@ def metadata(connection: wire.Connection, topics: list[str] | None = None) -> Me
 
 @dataclass
 class Described:
-    """One partition as DescribeTopicPartitions tells it."""
+    """One partition in a DescribeTopicPartitions response."""
 
     error: int
     leader: int
     replicas: list[int]
     isr: list[int]
-    # Who may lead though it is not in sync, by KIP-966.
+    # Eligible leader replicas (KIP-966): replicas outside the ISR that may still be elected.
     elr: list[int]
     last_known_elr: list[int]
 
@@ -182,7 +182,7 @@ def describe_topic(connection: wire.Connection, topic: str) -> list[Described]:
 def create_topics(
     connection: wire.Connection, topics: dict[str, tuple[int, int]], timeout_ms: int = 30_000
 ) -> dict[str, tuple[int, str | None]]:
-    """CreateTopics v2: partitions and replication factors by name; error codes and texts by name."""
+    """Send CreateTopics v2 with (partitions, replication factor) by topic. Return (error code, message) by topic."""
     wanted = [
         wire.string(name) + wire.i32(partitions) + wire.i16(factor) + wire.array() + wire.array()
         for name, (partitions, factor) in topics.items()
@@ -249,7 +249,7 @@ class Node(Chronik):
         return {**inherited, "CHRONIK_KAFKA_PORT": str(self.port), **self.settings}
 
     def spawn(self) -> None:
-        """Start the process in the cluster's directory, where its data goes by default."""
+        """Start the process in the cluster's directory, which is the default parent of its data directory."""
         with self.log_path.open("ab") as log:
             self.process = subprocess.Popen(
                 self.command(),
@@ -262,7 +262,7 @@ class Node(Chronik):
             )
 
     def pid(self) -> int:
-        """The number of the process."""
+        """Return the process id."""
         if self.process is None:
             raise AssertionError(f"node {self.node_id} was not started")
         return self.process.pid
@@ -272,17 +272,17 @@ class Node(Chronik):
         return wire.Connection(self.bootstrap, timeout_s)
 
     def metadata(self, topics: list[str] | None = None) -> Metadata:
-        """What this node tells of the cluster."""
+        """Return this node's Metadata response."""
         with self.connect() as connection:
             return metadata(connection, topics)
 
     def in_service(self) -> list[int]:
-        """The nodes that are not fenced, by what this one knows. Metadata names others for some seconds more."""
+        """Return the unfenced nodes, according to this node. Metadata lists fenced nodes for a few seconds longer."""
         with self.connect() as connection:
             return in_service(connection)
 
     def describe(self, topic: str) -> list[Described]:
-        """What this node tells of a topic's partitions, and who else may lead them."""
+        """Return this node's description of a topic's partitions, including their eligible leader replicas."""
         with self.connect() as connection:
             return describe_topic(connection, topic)
 
@@ -291,26 +291,26 @@ class Node(Chronik):
         return sorted((self.data_dir / f"{topic}-{index}").glob("*.log"))
 
     def segments(self, topic: str, index: int) -> bytes:
-        """The records of a partition as they lie on this node's disk."""
+        """Return the concatenated segment files of a partition on this node."""
         return b"".join(path.read_bytes() for path in self.segment_files(topic, index))
 
     def log(self) -> str:
-        """All that this node has written, over all its lives."""
+        """Return the node's log output, across all restarts."""
         return self.log_path.read_text(errors="replace")
 
     def log_size(self) -> int:
-        """Where the log ends now, for `log_since`."""
+        """Return the current size of the log output, for `log_since`."""
         return self.log_path.stat().st_size
 
     def log_since(self, position: int) -> str:
-        """What this node has written from a place on."""
+        """Return the log output from a position on."""
         with self.log_path.open("rb") as log:
             log.seek(position)
             return log.read().decode(errors="replace")
 
 
 class Cluster:
-    """Some nodes that know of each other."""
+    """Nodes that are configured as each other's peers."""
 
     def __init__(
         self,
@@ -356,16 +356,16 @@ class Cluster:
                 print(f"# kept {self.directory}", flush=True)
 
     def start(self) -> None:
-        """Start all nodes and wait until each of them answers."""
+        """Start all nodes and wait until each responds."""
         for node in self.nodes:
             node.spawn()
         for node in self.nodes:
-            # One that has ended by itself is not overlooked.
+            # This also detects a node that has exited.
             node.wait_until_ready()
         self.wait_until_ready()
 
     def wait_until_ready(self) -> None:
-        """Wait until all nodes that run answer, and see all nodes that run."""
+        """Wait until every running node responds and sees all running nodes as unfenced."""
         for node in self.running():
             node.wait_until_ready()
         ids = sorted(node.node_id for node in self.running())
@@ -377,56 +377,56 @@ class Cluster:
             eventually(f"node {node.node_id} sees {ids}", sees_all)
 
     def catch_up(self) -> None:
-        """Wait until all nodes that run know of every change that was answered: clients ask any of them."""
+        """Wait until every running node has applied all acknowledged changes, because a client may contact any node."""
         catch_up([node.bootstrap for node in self.running()])
 
     @property
     def bootstrap(self) -> str:
-        """What a client is given: all nodes."""
+        """The bootstrap servers: all nodes."""
         return ",".join(node.bootstrap for node in self.nodes)
 
     def stop(self) -> None:
-        """SIGTERM to all, together."""
+        """Send SIGTERM to all nodes at once, and wait for them to exit."""
         for node in self.nodes:
             if node.process is not None and node.alive():
                 node.process.terminate()
         for node in self.nodes:
-            # A second signal would end it at once.
+            # Only wait here: a second signal would abort the graceful shutdown.
             if node.process is not None and (code := node.process.wait(timeout=STOP_TIMEOUT_S)) != 0:
-                raise AssertionError(f"node {node.node_id} ended with code {code}\n{node.log_tail()}")
+                raise AssertionError(f"node {node.node_id} exited with code {code}\n{node.log_tail()}")
 
     def running(self) -> Iterator[Node]:
-        """The nodes whose process lives."""
+        """Return the running nodes."""
         return (node for node in self.nodes if node.alive())
 
     def leader(self) -> Node:
-        """The node that leads the metadata log, by its own log."""
+        """Return the leader of the metadata quorum, according to the nodes' log output."""
         newest: tuple[int, Node] | None = None
         for node in self.running():
             terms = [int(term) for term in re.findall(r"became leader at term (\d+)", node.log())]
             if terms and (newest is None or newest[0] < max(terms)):
                 newest = (max(terms), node)
         if newest is None:
-            raise AssertionError("no node leads")
+            raise AssertionError("the metadata quorum has no leader")
         return newest[1]
 
     def followers(self) -> list[Node]:
-        """The other nodes that run."""
+        """Return the running nodes other than the metadata leader."""
         leader = self.leader()
         return [node for node in self.running() if node is not leader]
 
     def check_logs(self) -> None:
-        """No node may have written what must never be written."""
+        """Fail if a node has logged a forbidden message."""
         for node in self.nodes:
             if not node.log_path.exists():
                 continue
             for words in FORBIDDEN:
                 if words in node.log():
-                    raise AssertionError(f"node {node.node_id} has written {words!r}\n{node.log_tail()}")
+                    raise AssertionError(f"node {node.node_id} logged {words!r}\n{node.log_tail()}")
 
 
 def await_same_segments(nodes: list[Node], topic: str, index: int) -> None:
-    """REPL-3, with nothing under way: wait until the segments of these replicas are equal byte for byte."""
+    """Wait until the segments of these replicas are identical (REPL-3). No write may be in flight."""
 
     def are_equal() -> bool:
         copies = [node.segments(topic, index) for node in nodes]
@@ -436,12 +436,12 @@ def await_same_segments(nodes: list[Node], topic: str, index: int) -> None:
 
 
 def write_everywhere(cluster: Cluster, topic: str, through: Node | None = None) -> None:
-    """Write a record to each partition, at the leader that one node names, and see it on all replicas."""
+    """Produce a record to each partition, at the leader that one node reports, and wait for it on all replicas."""
     asked = through or next(cluster.running())
     by_id = {node.node_id: node for node in cluster.nodes}
 
     def is_written(index: int) -> bool:
-        # A node in service may lead nothing yet, and may hand a partition back to its preferred leader at any time.
+        # An unfenced node may not lead anything yet, and leadership may return to the preferred leader at any time.
         with await_leader(cluster, asked, topic, index).connect() as connection:
             return wire.produce(connection, topic, wire.batch(b"value").encode(), partition=index, acks=-1)[0] == 0
 
@@ -452,7 +452,7 @@ def write_everywhere(cluster: Cluster, topic: str, through: Node | None = None) 
 
 
 def await_leader(cluster: Cluster, asked: Node, topic: str, index: int) -> Node:
-    """The leader of a partition, once a node names one: a leader without contact to its cluster names none."""
+    """Wait until a node reports a partition's leader, and return it. A leader without a quorum lease reports none."""
     by_id = {node.node_id: node for node in cluster.nodes}
     return retried(
         lambda: by_id[asked.metadata([topic]).topics[topic][index].leader], lambda error: isinstance(error, LookupError)
@@ -460,7 +460,7 @@ def await_leader(cluster: Cluster, asked: Node, topic: str, index: int) -> Node:
 
 
 def is_up(node: Node) -> bool:
-    """Whether a node answers requests."""
+    """Whether a node responds to requests."""
     with contextlib.suppress(OSError):
         return answers(node.host, node.port, 0.5)
     return False

@@ -1,4 +1,4 @@
-"""Starts, stops and kills one broker on loopback: Chronik, or Apache Kafka as the oracle."""
+"""Starts, stops and kills one broker on loopback: Chronik, or Apache Kafka as the reference."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from pathlib import Path
 from ports import free_port
 
 READY_TIMEOUT_S = 180.0
-# It syncs every partition, one after the other: 500 of them have taken 18 s on a disk that others used too.
+# A broker fsyncs its partitions one by one at shutdown. On a shared disk, 500 partitions can take 18 s.
 STOP_TIMEOUT_S = 120.0
 
 
 def answers(host: str, port: int, timeout_s: float = 2.0) -> bool:
-    """Whether the broker answers an ApiVersions v0 request: listening alone is not being ready."""
+    """Whether the broker responds to ApiVersions v0. A broker listens before it is ready."""
     request = struct.pack(">hhih", 18, 0, 7, -1)
     try:
         with socket.create_connection((host, port), timeout=timeout_s) as connection:
@@ -33,7 +33,7 @@ def answers(host: str, port: int, timeout_s: float = 2.0) -> bool:
 
 
 class Daemon:
-    """One broker process with a data directory of its own."""
+    """One broker process with its own data directory."""
 
     def __init__(self, data_dir: Path, port: int | None = None) -> None:
         self.data_dir = data_dir
@@ -41,12 +41,12 @@ class Daemon:
         self.port = port or free_port()
         self.log_path = data_dir.parent / f"{data_dir.name}.log"
         self.process: subprocess.Popen[bytes] | None = None
-        # Broker configs by Kafka's names, beside those that every test has.
+        # Broker configs by their Kafka names, in addition to those that every test uses.
         self.configs: dict[str, str] = {}
 
     @property
     def bootstrap(self) -> str:
-        """What a client is given."""
+        """The broker's `host:port`."""
         return f"{self.host}:{self.port}"
 
     def command(self) -> list[str]:
@@ -58,15 +58,15 @@ class Daemon:
         return dict(os.environ)
 
     def prepare(self) -> None:
-        """What comes before the first start."""
+        """Prepare the data directory before a start."""
 
     def start(self) -> None:
-        """Start the process and wait until it answers."""
+        """Start the process and wait until it responds."""
         self.spawn()
         self.wait_until_ready()
 
     def spawn(self) -> None:
-        """Start the process and return at once."""
+        """Start the process without waiting."""
         self.prepare()
         with self.log_path.open("ab") as log:
             self.process = subprocess.Popen(
@@ -79,20 +79,20 @@ class Daemon:
             )
 
     def wait_until_ready(self) -> None:
-        """Wait until the process answers; one that ends or stays silent is an error with its log."""
+        """Wait until the process responds. If it exits or times out, raise an error with the end of its log."""
         deadline = time.monotonic() + READY_TIMEOUT_S
         while time.monotonic() < deadline:
             if self.process is None or self.process.poll() is not None:
                 code = self.process.returncode if self.process else None
-                raise RuntimeError(f"the broker ended with code {code} at start\n{self.log_tail()}")
+                raise RuntimeError(f"the broker exited with code {code} during startup\n{self.log_tail()}")
             if answers(self.host, self.port):
                 return
             time.sleep(0.05)
         self.kill()
-        raise RuntimeError(f"the broker did not answer within {READY_TIMEOUT_S:.0f} s\n{self.log_tail()}")
+        raise RuntimeError(f"the broker did not respond within {READY_TIMEOUT_S:.0f} s\n{self.log_tail()}")
 
     def alive(self) -> bool:
-        """Whether the process runs."""
+        """Whether the process is running."""
         return self.process is not None and self.process.poll() is None
 
     def memory_bytes(self, field: str = "VmHWM") -> int:
@@ -103,20 +103,20 @@ class Daemon:
         return int(status.split(f"{field}:")[1].split()[0]) * 1024
 
     def kill(self) -> None:
-        """SIGKILL, as a crash would."""
+        """Send SIGKILL, to simulate a crash."""
         if self.process is not None:
             self.process.kill()
             self.process.wait()
 
     def fall_asleep(self) -> None:
-        """SIGSTOP, and wait until every thread has heard of it: on a busy machine some go on for a while."""
+        """Send SIGSTOP and wait until every thread has stopped. On a busy machine, some threads run on for a while."""
         if self.process is None:
             return
         self.process.send_signal(signal.SIGSTOP)
         tasks = Path(f"/proc/{self.process.pid}/task")
 
         def is_awake(task: Path) -> bool:
-            # A thread may end while it is looked at.
+            # A thread may exit during the check.
             with contextlib.suppress(OSError):
                 return (task / "stat").read_text().rsplit(")", 1)[1].split()[0] != "T"
             return False
@@ -124,11 +124,11 @@ class Daemon:
         deadline = time.monotonic() + STOP_TIMEOUT_S
         while any(is_awake(task) for task in tasks.iterdir()):
             if time.monotonic() > deadline:
-                raise RuntimeError("the broker does not fall asleep")
+                raise RuntimeError("the broker did not stop after SIGSTOP")
             time.sleep(0.001)
 
     def stop(self) -> int:
-        """SIGTERM and wait; the exit code. One that does not end in time is killed and is an error."""
+        """Send SIGTERM and return the exit code. If the process does not exit in time, kill it and raise an error."""
         if self.process is None:
             return 0
         if self.process.poll() is None:
@@ -137,10 +137,10 @@ class Daemon:
             return self.process.wait(timeout=STOP_TIMEOUT_S)
         except subprocess.TimeoutExpired:
             self.kill()
-            raise RuntimeError(f"the broker did not end within {STOP_TIMEOUT_S:.0f} s of SIGTERM") from None
+            raise RuntimeError(f"the broker did not exit within {STOP_TIMEOUT_S:.0f} s of SIGTERM") from None
 
     def log_tail(self, line_count: int = 40) -> str:
-        """The last lines of what the process wrote."""
+        """Return the last lines of the process's output."""
         with contextlib.suppress(OSError):
             lines = self.log_path.read_text(errors="replace").splitlines()
             return "\n".join(lines[-line_count:])
@@ -170,7 +170,7 @@ class Chronik(Daemon):
 
 
 class Kafka(Daemon):
-    """Apache Kafka in KRaft mode with one node: what it does is what the suites expect."""
+    """Apache Kafka as a single KRaft node. Its behaviour defines what the suites expect."""
 
     def __init__(self, libs: Path, data_dir: Path, port: int | None = None) -> None:
         super().__init__(data_dir, port)
@@ -193,7 +193,7 @@ class Kafka(Daemon):
             )
 
     def _java(self, main: str, *arguments: str) -> list[str]:
-        # Tests are over before the optimizing compiler has paid for itself.
+        # Tests are too short to benefit from the optimizing compiler.
         return [
             "java",
             "-Xmx768m",
@@ -225,14 +225,14 @@ class Kafka(Daemon):
                 "share.coordinator.state.topic.replication.factor=1",
                 "share.coordinator.state.topic.min.isr=1",
                 "group.initial.rebalance.delay.ms=500",
-                # Of two lines with one name the later counts.
+                # If a property appears twice, the later line wins.
                 *own,
             ]
         )
 
 
 def from_arguments(options: argparse.Namespace, data_dir: Path) -> Daemon:
-    """The broker that the command line asks for."""
+    """Return the broker that the command line selects."""
     daemon: Daemon
     if options.broker == "kafka":
         daemon = Kafka(Path(options.libs), data_dir)

@@ -1,4 +1,4 @@
-"""Records that every client must carry without a change: made from a seed, compared field by field."""
+"""Seeded test records that every client must produce and consume unchanged."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 Headers = list[tuple[str, bytes | None]]
 
-# A fixed moment near today: far from it, a broker may refuse the timestamp.
+# One hour ago. A broker may reject timestamps that are far from the present.
 BASE_TIMESTAMP_MS = int(time.time() * 1000) - 3_600_000
 
 NOT_UTF8 = b"\xff\xfe\x00\x80"
@@ -17,7 +17,7 @@ NOT_UTF8 = b"\xff\xfe\x00\x80"
 
 @dataclass
 class Record:
-    """One record as the tests see it, whatever the client calls its parts."""
+    """A record, independent of any client library."""
 
     value: bytes | None
     key: bytes | None = None
@@ -27,12 +27,12 @@ class Record:
 
 
 def topic_name(purpose: str) -> str:
-    """A topic that no other test uses."""
+    """Return a unique topic name."""
     return f"{purpose}-{uuid.uuid4().hex[:10]}"
 
 
 def varied(count: int, seed: int, null_header: bool = True, both_null: bool = True) -> list[Record]:
-    """Nulls, empties, repeats that compress well, noise that does not, headers with doubled keys."""
+    """Return records with null, empty, compressible and random values, and with duplicate header keys."""
     noise = random.Random(seed)
     keys: list[bytes | None] = [None, b"", b"key", "ключ".encode(), NOT_UTF8]
     headers: list[Headers] = [
@@ -68,7 +68,7 @@ def varied(count: int, seed: int, null_header: bool = True, both_null: bool = Tr
 
 
 def plain(count: int, size_bytes: int = 20) -> list[Record]:
-    """Small numbered records, for tests of order and number."""
+    """Return small numbered records, for checking order and count."""
     return [
         Record(value=f"{index:0{size_bytes}d}".encode(), timestamp_ms=BASE_TIMESTAMP_MS + index)
         for index in range(count)

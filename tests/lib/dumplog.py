@@ -8,11 +8,11 @@ from pathlib import Path
 import kafka_tools
 from prerequisites import kafka_libs
 
-# One JVM reads this many files: a command line is limited, and starting a JVM is what costs.
+# Files per invocation: a command line has a limited length, and each invocation is expensive.
 FILES_PER_RUN = 400
 SUFFIXES = [".log", ".index", ".timeindex", ".txnindex", ".snapshot"]
-# The tool prints no payload, so a match is its own word. It calls every segment that does not begin at
-# offset 0 non-consecutive ("-1 is followed by 20"): a gap counts only between two real offsets.
+# The tool prints no payloads, so any match is its own message. It reports every segment that does not start at offset 0
+# as non-consecutive ("-1 is followed by 20"), so only a gap between two real offsets counts.
 WRONG = re.compile(
     r"isvalid: false|timestamp mismatch|out of order|Mismatches in|^\s*\d+ is followed by|"
     r"Exception|corrupt|Unexpected|invalid bytes|does not match|not found",
@@ -21,28 +21,28 @@ WRONG = re.compile(
 
 
 def dump(files: list[Path]) -> str:
-    """What the tool prints about these files, with errors."""
+    """Return the tool's standard output and standard error for these files."""
     asked = ["--deep-iteration", "--files", ",".join(map(str, files))]
     code, output, errors = kafka_tools.call(kafka_libs(), kafka_tools.DUMP_LOG, *asked)
     return output + errors if code == 0 else f"{output}{errors}\nException: exit code {code}"
 
 
 def check(directories: list[Path]) -> list[str]:
-    """Complaints of the tool, with the file that each is about."""
+    """Return the tool's complaints, each prefixed with its file."""
     complaints: list[str] = []
     groups = []
     for suffix in SUFFIXES:
-        # Snapshots of the metadata log have names and contents of their own.
+        # Snapshots of the metadata log have their own names and format.
         files = sorted(
             path
             for directory in directories
             for path in directory.rglob(f"*{suffix}")
             if path.name.removesuffix(suffix).isdigit()
             and "cluster_metadata" not in str(path)
-            # A deleted partition's files are on their way out, as they were when it was deleted.
+            # The files of a deleted partition are left as they were, awaiting removal.
             and not path.parent.name.endswith("-delete")
         )
-        # An index is preallocated: an empty one has nothing to say and the tool stumbles over it.
+        # Indexes are preallocated. An empty one has no entries, and the tool fails on it.
         files = [path for path in files if path.stat().st_size > 0 or suffix == ".log"]
         print(f"{len(files)} files *{suffix}")
         groups += [files[first : first + FILES_PER_RUN] for first in range(0, len(files), FILES_PER_RUN)]

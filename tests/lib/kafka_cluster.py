@@ -1,4 +1,4 @@
-"""Three combined nodes of Apache Kafka on loopback, to measure beside three nodes of Chronik."""
+"""Three Apache Kafka nodes in combined mode on loopback, for comparison with three Chronik nodes."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ wire.FIRST_FLEXIBLE[DESCRIBE_QUORUM] = 0
 
 
 def quorum_leader(connection: wire.Connection) -> int:
-    """The node that leads the metadata log, by DescribeQuorum v0."""
+    """Return the leader of the metadata quorum, using DescribeQuorum v0."""
     partition = wire.i32(0) + wire.NO_TAGS
     topic = wire.compact_string("__cluster_metadata") + wire.compact_array(partition) + wire.NO_TAGS
     reader = connection.ask(DESCRIBE_QUORUM, 0, wire.compact_array(topic) + wire.NO_TAGS)
@@ -46,19 +46,19 @@ class KafkaNode(Kafka):
         return wire.Connection(self.bootstrap, timeout_s)
 
     def metadata(self, topics: list[str] | None = None) -> Metadata:
-        """What this node tells of the cluster."""
+        """Return this node's Metadata response."""
         with self.connect() as connection:
             return metadata(connection, topics)
 
     def pid(self) -> int:
-        """The number of the process."""
+        """Return the process id."""
         if self.process is None:
             raise AssertionError(f"node {self.node_id} was not started")
         return self.process.pid
 
 
 class KafkaCluster:
-    """Three nodes that know of each other."""
+    """A Kafka cluster of three nodes."""
 
     def __init__(self, libs: Path, configs: dict[str, str] | None = None) -> None:
         self.directory = Path(tempfile.mkdtemp(prefix="kafka-cluster-"))
@@ -78,16 +78,16 @@ class KafkaCluster:
 
     @property
     def bootstrap(self) -> str:
-        """What a client is given: all nodes."""
+        """The bootstrap servers: all nodes."""
         return ",".join(node.bootstrap for node in self.nodes)
 
     def prepare(self) -> None:
-        """Format the directories, which Chronik does not ask for and is not part of a start."""
+        """Format the data directories. Chronik needs no such step, so benchmarks do not count it as startup time."""
         for node in self.nodes:
             node.prepare()
 
     def start(self) -> None:
-        """Start all nodes and wait until each of them answers."""
+        """Start all nodes and wait until each responds."""
         self.prepare()
         for node in self.nodes:
             node.spawn()
@@ -95,7 +95,7 @@ class KafkaCluster:
             node.wait_until_ready()
 
     def leader(self) -> KafkaNode:
-        """The node that leads the metadata log."""
+        """Return the leader of the metadata quorum."""
         for node in self.nodes:
             if node.alive():
                 with node.connect() as connection:

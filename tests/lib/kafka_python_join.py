@@ -1,4 +1,4 @@
-"""What kafka-python 3.0 needs from whoever polls in short steps."""
+"""A workaround for kafka-python 3.0 consumers that poll with a short timeout."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ from typing import Any
 
 
 def take_up_join(consumer: Any) -> None:
-    """Let the next poll finish a join that ended just as the time of the last one was up.
+    """Make the next poll complete a join that finished just as the previous poll timed out.
 
-    kafka-python 3.0.13 forgets it otherwise: the member is never told its partitions, sends no heartbeats, and does not
-    join again.
+    Otherwise kafka-python 3.0.13 loses the join: the member never gets its assignment, sends no heartbeats, and does
+    not rejoin.
     """
     coordinator = consumer._coordinator
     task = getattr(coordinator, "_join_task", None)

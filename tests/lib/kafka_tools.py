@@ -1,7 +1,6 @@
-"""Runs the command line tools of Apache Kafka 4.3.1, as the scripts in its bin directory do.
+"""Runs the command-line tools of Apache Kafka 4.3.1, as the scripts in its bin directory do.
 
-All tools of a suite run in one JVM (see KafkaTools.java), but for those that end their process themselves, and those
-that the caller wants to end.
+Tools share one JVM (see KafkaTools.java), except for those that call System.exit or that the caller must terminate.
 """
 
 from __future__ import annotations
@@ -14,7 +13,7 @@ import time
 from pathlib import Path
 from typing import BinaryIO
 
-# For a machine with too much to do, which may take a minute for the start of a JVM.
+# An overloaded machine may take a minute to start a JVM.
 TIMEOUT_S = 300
 JAVA = ["java", "-Xmx768m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto"]
 JAVA += ["-Dorg.slf4j.simpleLogger.defaultLogLevel=error"]
@@ -29,14 +28,14 @@ METADATA_QUORUM = "org.apache.kafka.tools.MetadataQuorumCommand"
 DUMP_LOG = "org.apache.kafka.tools.DumpLogSegments"
 VERIFIABLE_PRODUCER = "org.apache.kafka.tools.VerifiableProducer"
 VERIFIABLE_CONSUMER = "org.apache.kafka.tools.VerifiableConsumer"
-# The console producer gives a request 1.5 s, and a record four requests.
+# By default the console producer allows 1.5 s per request and four attempts per record.
 PATIENT_PRODUCER = ["--request-timeout-ms", "60000"]
-# They call System.exit, and say the last things in shutdown hooks of the JVM.
+# These tools call System.exit and print their last output from JVM shutdown hooks.
 OWN_PROCESS = {VERIFIABLE_PRODUCER, VERIFIABLE_CONSUMER}
 
 
 class Jvm:
-    """The process in which tools run; it ends with this one, because its standard input does."""
+    """The JVM in which the tools run. It exits with this process, when its standard input closes."""
 
     def __init__(self, libs: Path) -> None:
         self.directory = tempfile.TemporaryDirectory(prefix="chronik-tools-")
@@ -52,7 +51,7 @@ class Jvm:
         )
 
     def connect(self) -> socket.socket:
-        """A connection for one tool, as soon as the JVM listens."""
+        """Wait until the JVM listens, and return a connection for running one tool."""
         deadline = time.monotonic() + TIMEOUT_S
         while True:
             connection = socket.socket(socket.AF_UNIX)
@@ -68,24 +67,24 @@ class Jvm:
             return connection
 
 
-# By the directory of the jars.
+# The running JVMs, by jar directory.
 JVMS: dict[Path, Jvm] = {}
 
 
 def start(libs: Path) -> Jvm:
-    """Start the JVM unless it runs. Suites that run cases side by side do so before, and have one for all."""
+    """Return the shared JVM, starting it if necessary."""
     if libs not in JVMS:
         JVMS[libs] = Jvm(libs)
     return JVMS[libs]
 
 
 def command(libs: Path, main: str, *arguments: str) -> list[str]:
-    """The command line that runs a tool in a process of its own."""
+    """Return the command line that runs a tool in its own process."""
     return [*JAVA, "-cp", f"{libs}/*", main, *arguments]
 
 
 def call(libs: Path, main: str, *arguments: str, given: str = "") -> tuple[int, str, str]:
-    """Run one tool with some standard input; its exit code, standard output and standard error."""
+    """Run one tool with `given` as standard input. Return its exit code, standard output and standard error."""
     if main in OWN_PROCESS:
         done = subprocess.run(
             command(libs, main, *arguments), input=given, capture_output=True, text=True, timeout=TIMEOUT_S, check=False
@@ -101,19 +100,19 @@ def call(libs: Path, main: str, *arguments: str, given: str = "") -> tuple[int, 
             output, errors = _text(answer), _text(answer)
         except (TimeoutError, struct.error) as error:
             asked = f"{main} {' '.join(arguments)}"
-            raise AssertionError(f"{asked}: no answer from the JVM for Kafka's tools: {error!r}") from error
+            raise AssertionError(f"{asked}: no response from the JVM for Kafka's tools: {error!r}") from error
     return code, output, errors
 
 
 def _text(answer: BinaryIO) -> str:
-    """A byte string of an answer."""
+    """Read a length-prefixed string from a response."""
     (size,) = struct.unpack(">i", answer.read(4))
     return answer.read(size).decode(errors="replace")
 
 
 def run(libs: Path, main: str, bootstrap: str, *arguments: str, code: int = 0) -> str:
-    """Run one tool against a cluster, which must end with this exit code; what it says, errors too."""
+    """Run one tool against a cluster and check its exit code. Return its standard output and standard error."""
     ended, output, errors = call(libs, main, "--bootstrap-server", bootstrap, *arguments)
     if ended != code:
-        raise AssertionError(f"{main} {arguments} at {bootstrap} ended with {ended}: {(output + errors)[-1000:]}")
+        raise AssertionError(f"{main} {arguments} at {bootstrap} exited with code {ended}: {(output + errors)[-1000:]}")
     return output + errors

@@ -1,22 +1,22 @@
-"""Ports of loopback for the processes that tests start."""
+"""Allocates loopback ports for the processes that tests start."""
 
 from __future__ import annotations
 
 import random
 import socket
 
-# Below the ports that the system gives to outgoing connections: one of a node to its peers must not be given the port
-# of a node that is to start yet, or to start again.
+# Below the ephemeral range, so that a node's outgoing connection cannot take the port of a node that is about to start
+# or restart.
 FIRST_PORT, LAST_PORT = 20_000, 32_000
-# Sockets whose names say what this process has claimed. The kernel takes the names back when the process ends.
+# Sockets whose names record this process's claims. The kernel releases the names when the process exits.
 CLAIMS: dict[str, socket.socket] = {}
 
 
 def claim(name: str) -> bool:
-    """Whether this process now has something, such as a port, that other tests on this machine leave alone."""
+    """Try to reserve a resource, such as a port, against other tests on this machine. Return whether it worked."""
     holder = socket.socket(socket.AF_UNIX)
     try:
-        # A name that begins with zero is no file, and has one owner.
+        # A leading zero byte selects the abstract namespace: the name is not a file, and only one socket can bind it.
         holder.bind(f"\0chronik-test-{name}")
     except OSError:
         holder.close()
@@ -26,7 +26,7 @@ def claim(name: str) -> bool:
 
 
 def free_row(count: int) -> int:
-    """The first of so many ports in a row that are free, and that are given to no other test."""
+    """Reserve `count` consecutive free ports and return the first."""
     while True:
         first = random.randrange(FIRST_PORT, LAST_PORT - count)
         row = range(first, first + count)
@@ -35,12 +35,12 @@ def free_row(count: int) -> int:
 
 
 def free_port() -> int:
-    """A port that is free, and that is given to no other test."""
+    """Reserve a free port."""
     return free_row(1)
 
 
 def free_ports(count: int) -> list[int]:
-    """Several of them, in no order."""
+    """Reserve several free ports, not necessarily consecutive."""
     return [free_port() for _ in range(count)]
 
 

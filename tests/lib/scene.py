@@ -1,4 +1,4 @@
-"""A small shop on a cluster: topics that are written to, a group that reads, and one that has stopped."""
+"""A sample shop workload: topics with live traffic, an active consumer group, and a stopped one."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from cluster import catch_up, retried
 
-# Beyond what a float holds exactly.
+# Too large for a float to represent exactly.
 LARGE_NUMBER = 1152921504606846977
 LARGE_VALUE_BYTES = 900_000
 TOPICS = {
@@ -20,7 +20,8 @@ TOPICS = {
     "payments": (3, 3, {"cleanup.policy": "compact"}),
     "kinds": (1, 3, {}),
 }
-# While leaders and coordinators are found librdkafka gives up ListOffsets at once, and OffsetCommit after a few tries.
+# While leaders and coordinators are being elected, librdkafka fails ListOffsets immediately, and OffsetCommit after a
+# few attempts.
 RETRIABLE = {
     KafkaError.LEADER_NOT_AVAILABLE,
     KafkaError.NOT_LEADER_FOR_PARTITION,
@@ -31,7 +32,7 @@ RETRIABLE = {
 
 
 def is_retriable(error: Exception) -> bool:
-    """Whether an application asks again after this error."""
+    """Whether an application should retry after this error."""
     return isinstance(error, KafkaException) and error.args[0].code() in RETRIABLE
 
 
@@ -44,7 +45,7 @@ def order(number: int) -> tuple[str, str]:
 
 
 class Scene:
-    """What happens on the cluster while somebody looks; it ends with the block."""
+    """A context manager that runs the workload in the background."""
 
     def __init__(self, bootstrap: str, records_per_s: int = 40) -> None:
         self.bootstrap = bootstrap
@@ -80,12 +81,12 @@ class Scene:
             thread.join()
 
     def send(self, topic: str, key: str | bytes | None, value: str | bytes | None, **more: object) -> None:
-        """Hand a record to the producer, and wait where it has too many."""
+        """Queue a record in the producer."""
         self.producer.produce(topic, key=key, value=value, **more)
         self.producer.poll(0)
 
     def leave_behind(self, group: str) -> None:
-        """A group that has read the first half of the orders, and nothing since."""
+        """Create a stopped group that has consumed the first half of the orders."""
         consumer = Consumer({"bootstrap.servers": self.bootstrap, "group.id": group, "enable.auto.commit": False})
 
         def commit() -> None:
@@ -98,7 +99,7 @@ class Scene:
         consumer.close()
 
     def write(self) -> None:
-        """Write orders and clicks until the end."""
+        """Produce orders and clicks until stopped."""
         number = 3_000
         while not self.stopped.wait(self.pause_s):
             number += 1
@@ -108,7 +109,7 @@ class Scene:
         self.producer.flush(10)
 
     def read(self) -> None:
-        """Read clicks and orders until the end."""
+        """Consume clicks and orders until stopped."""
         consumer = Consumer(
             {
                 "bootstrap.servers": self.bootstrap,
@@ -123,6 +124,6 @@ class Scene:
             try:
                 consumer.consume(500, timeout=0.2)
             except KafkaException:
-                # A node that is killed takes its partitions along for a moment.
+                # The partitions of a killed node are briefly unavailable.
                 self.stopped.wait(0.2)
         consumer.close()

@@ -1,4 +1,4 @@
-"""Certificates, secured nodes, and a log-in on a raw connection."""
+"""Certificates, secured nodes, and SASL authentication on a raw connection."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def certificate(directory: Path, name: str) -> None:
 
 @contextmanager
 def authority(*names: str) -> Iterator[Path]:
-    """A temporary directory with a new authority, ca.pem, and certificates of these names."""
+    """Yield a temporary directory with a new CA (ca.pem) and a certificate for each name."""
     with tempfile.TemporaryDirectory(prefix="chronik-security-") as path:
         directory = Path(path)
         openssl(directory, f"req -x509 {NEW_KEY} -days 9 -keyout ca.key -out ca.pem -subj /CN=ca")
@@ -54,13 +54,13 @@ def authority(*names: str) -> Iterator[Path]:
 
 
 def tls_settings(directory: Path) -> dict[str, str]:
-    """The settings of a node that shows the certificate `server`."""
+    """Return the settings of a node that presents the certificate `server`."""
     return {"CHRONIK_TLS_CERT": str(directory / "server.pem"), "CHRONIK_TLS_KEY": str(directory / "server.key")}
 
 
 @contextmanager
 def broker(binary: Path, directory: Path, settings: dict[str, str], port: int | None = None) -> Iterator[Chronik]:
-    """A node without others, whatever its listeners speak."""
+    """Run a single node, with any security protocol on its listeners."""
     node = Chronik(binary, directory / "data", port)
     node.settings |= {"CHRONIK_HTTP_PORT": str(free_port()), "CHRONIK_METRICS_TOKEN": METRICS_TOKEN, **settings}
     node.spawn()
@@ -115,17 +115,17 @@ def metric(node: Chronik, sample: str) -> float:
 
 
 def log_ins(node: Chronik, mechanism: str, result: str) -> float:
-    """How many log-ins have ended with `success`, or with `failure`."""
+    """Return the number of authentications with a result: `success` or `failure`."""
     return metric(node, f'chronik_authentication_total{{mechanism="{mechanism}",result="{result}"}}')
 
 
 def sized(data: bytes) -> bytes:
-    """Bytes behind their length."""
+    """Prefix bytes with their length."""
     return wire.i32(len(data)) + data
 
 
 def log_in(connection: wire.Connection, user: str, password: str) -> int:
-    """Log in by PLAIN; the error code."""
+    """Authenticate with SASL/PLAIN and return the error code."""
     code = connection.ask(SASL_HANDSHAKE, 1, wire.string("PLAIN")).i16()
     return code or connection.ask(SASL_AUTHENTICATE, 1, sized(f"\0{user}\0{password}".encode())).i16()
 
@@ -140,7 +140,7 @@ def create_acl(connection: wire.Connection, user: str, topic: str) -> int:
 
 
 def set_quota(connection: wire.Connection, kind: str, name: str | None, key: str, value: float) -> int:
-    """AlterClientQuotas v0, where no name stands for the default; the error code."""
+    """Send AlterClientQuotas v0 and return the error code. A name of `None` means the default entity."""
     entity = wire.array(wire.string(kind) + wire.string(name))
     change = wire.array(wire.string(key) + struct.pack(">d", value) + wire.i8(0))
     reader = connection.ask(ALTER_CLIENT_QUOTAS, 0, wire.array(entity + change) + wire.i8(0))
@@ -149,6 +149,6 @@ def set_quota(connection: wire.Connection, kind: str, name: str | None, key: str
 
 
 def java_log_in(mechanism: str, user: str, password: str) -> str:
-    """The lines with which a Java client logs in."""
+    """Return the SASL properties for a Java client."""
     module = JAAS.format("plain.PlainLoginModule" if mechanism == "PLAIN" else "scram.ScramLoginModule")
     return f'sasl.mechanism={mechanism}\nsasl.jaas.config={module} username="{user}" password="{password}";\n'

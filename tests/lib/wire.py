@@ -1,4 +1,4 @@
-"""Just enough of Kafka's wire protocol to say wrong things on purpose: no client would."""
+"""A minimal implementation of Kafka's wire protocol that can also send invalid requests."""
 
 from __future__ import annotations
 
@@ -98,7 +98,7 @@ NO_TAGS = uvarint(0)
 
 
 class Reader:
-    """Takes an answer apart, from the front."""
+    """Decodes a response sequentially."""
 
     def __init__(self, data: bytes) -> None:
         self.data = data
@@ -107,7 +107,7 @@ class Reader:
     def take(self, count: int) -> bytes:
         part = self.data[self.at : self.at + count]
         if len(part) != count:
-            raise AssertionError(f"the answer ends {count - len(part)} bytes too early: {self.data.hex()}")
+            raise AssertionError(f"the response ends {count - len(part)} bytes too early: {self.data.hex()}")
         self.at += count
         return part
 
@@ -185,7 +185,7 @@ def record(delta: int, value: bytes, key: bytes | None = b"k") -> bytes:
 
 
 def batch(*values: bytes, **fields: int) -> Batch:
-    """A good batch of these values, with a timestamp of now, but for the fields given."""
+    """Return a valid batch of these values with the current time. `fields` overrides header fields."""
     now_ms = int(time.time() * 1000)
     records = b"".join(record(delta, value) for delta, value in enumerate(values))
     settings = {"count": len(values), "base_timestamp_ms": now_ms, "max_timestamp_ms": now_ms, **fields}
@@ -208,7 +208,7 @@ class Connection:
         self.socket.close()
 
     def raw(self, data: bytes) -> None:
-        """Bytes as they are; a broker that closes in between is met at the next read."""
+        """Send bytes without framing. If the broker closes the connection, the next read reports it."""
         with contextlib.suppress(ConnectionError):
             self.socket.sendall(data)
 
@@ -216,7 +216,7 @@ class Connection:
         self.raw(i32(len(data)) + data)
 
     def send(self, key: int, version: int, body: bytes) -> int:
-        """A request with a good header; the result is its correlation id."""
+        """Send a request with a valid header and return its correlation id."""
         self.correlation_id += 1
         header = i16(key) + i16(version) + i32(self.correlation_id) + string("raw-suite")
         if version >= FIRST_FLEXIBLE.get(key, 1 << 15):
@@ -237,11 +237,11 @@ class Connection:
         return data
 
     def answer(self) -> Reader:
-        """The next frame."""
+        """Read the next frame."""
         return Reader(self._exactly(struct.unpack(">i", self._exactly(4))[0]))
 
     def ask(self, key: int, version: int, body: bytes) -> Reader:
-        """One request and its answer, behind the response header."""
+        """Send a request and return its response, positioned after the response header."""
         wanted = self.send(key, version, body)
         reader = self.answer()
         if (got := reader.i32()) != wanted:
@@ -283,9 +283,9 @@ def produce(
 def fetch(
     connection: Connection, topic: str, partition: int = 0, offset: int = 0, **settings: int
 ) -> tuple[int, int, bytes]:
-    """Fetch v10 of one partition; error code, high watermark and records.
+    """Send Fetch v10 for one partition. Return the error code, high watermark and records.
 
-    An error of the whole request stands in the place of the partition's.
+    A top-level error replaces the partition's error.
     """
     reader = connection.ask(FETCH, 10, fetch_body(topic, partition, offset, **settings))
     reader.i32()
@@ -320,7 +320,7 @@ def delete_topic(connection: Connection, topic: str) -> int:
 
 
 def new_topic(connection: Connection, topic: str, partitions: int = 1) -> None:
-    """Create a topic and wait until each of its partitions has a leader that answers."""
+    """Create a topic and wait until each partition has a leader that serves fetches."""
     if (code := create_topic(connection, topic, partitions)) != 0:
         raise AssertionError(f"create {topic}: error {code}")
     deadline = time.monotonic() + TIMEOUT_S
@@ -332,7 +332,7 @@ def new_topic(connection: Connection, topic: str, partitions: int = 1) -> None:
 
 
 def advertised_keys(bootstrap: str) -> set[int]:
-    """The API keys that the broker says it answers."""
+    """Return the API keys that the broker advertises."""
     with Connection(bootstrap) as connection:
         reader = connection.ask(API_VERSIONS, 0, b"")
         code = reader.i16()
@@ -346,7 +346,7 @@ def advertised_keys(bootstrap: str) -> set[int]:
 
 
 def codecs_of_batches(bootstrap: str, topic: str, partition: int = 0) -> set[int]:
-    """The compressions that the stored batches really have: 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd."""
+    """Return the codecs of the stored batches: 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd."""
     with Connection(bootstrap) as connection:
         code, _, records = fetch(connection, topic, partition)
     if code != 0:

@@ -1,4 +1,4 @@
-"""aiokafka writes one record and prints what it reads back. tests/security/protocols.py describes the variables."""
+"""aiokafka writes one record and prints what it reads back. See tests/security/test_security_protocols.py."""
 
 import asyncio
 from os import environ

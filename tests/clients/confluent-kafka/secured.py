@@ -1,4 +1,4 @@
-"""confluent-kafka writes one record and prints what it reads back, for tests/security/protocols.py.
+"""confluent-kafka writes one record and prints what it reads back. See tests/security/test_security_protocols.py.
 
 secured.py TOPIC SETTING=VALUE…
 """

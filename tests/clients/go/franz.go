@@ -257,7 +257,7 @@ func franzRecreate(bootstrap string) error {
 			if round > 0 && ids[round] == ids[round-1] {
 				return fmt.Errorf("the recreated topic has the old id %v", created.ID)
 			}
-			// A client of its own: one that knew the old topic may hold on to it for a while.
+			// Use a new client: the old one may still have the deleted topic cached.
 			err = withFranz(bootstrap, func(ctx context.Context, client *kgo.Client, _ *kadm.Client) error {
 				r := Record{Value: []byte(fmt.Sprint(round)), Timestamp: baseTimestampMs}
 				return client.ProduceSync(ctx, toFranz(topic, 0, r)).FirstErr()

@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// How long one wait for a group may take: longer than a session and a rebalance on a busy machine.
+// The limit of each wait for a group: longer than a session timeout plus a rebalance on a busy machine.
 const groupTimeout = 60 * time.Second
 
 var franzBalancers = map[string]func() kgo.GroupBalancer{
@@ -58,7 +58,7 @@ func moreRecords(ctx context.Context, client *kgo.Client, topic string, partitio
 	return client.ProduceSync(ctx, batch...).FirstErr()
 }
 
-// deliveries counts how often each place was delivered, to whichever member, and who owns what now.
+// deliveries counts the deliveries of each record to any member, and tracks the current assignment.
 type deliveries struct {
 	lock  sync.Mutex
 	times map[string]int
@@ -76,7 +76,7 @@ func (d *deliveries) saw(partition int32, offset int64) {
 	d.times[fmt.Sprintf("%d/%d", partition, offset)]++
 }
 
-// owns notes how many partitions a member has.
+// owns records how many partitions a member has.
 func (d *deliveries) owns(member string, change int) {
 	d.lock.Lock()
 	defer d.lock.Unlock()
@@ -89,7 +89,7 @@ func (d *deliveries) failed(err error) {
 	d.err = errors.Join(d.err, err)
 }
 
-// until waits for so many places, and for so many members that share so many partitions.
+// until waits for a number of delivered records, and for a number of members that share a number of partitions.
 func (d *deliveries) until(places, members, partitions int) error {
 	deadline := time.Now().Add(groupTimeout)
 	for {
@@ -115,7 +115,7 @@ func (d *deliveries) until(places, members, partitions int) error {
 	}
 }
 
-// twice is the first place that was delivered more than once.
+// twice returns the first record that was delivered more than once.
 func (d *deliveries) twice() error {
 	d.lock.Lock()
 	defer d.lock.Unlock()
@@ -127,7 +127,7 @@ func (d *deliveries) twice() error {
 	return nil
 }
 
-// franzMember polls and commits until it is told to leave. No rebalance comes between a poll and its commit, so that a
+// franzMember polls and commits until it is stopped. It blocks rebalances between a poll and its commit, so each
 // record is delivered once however often partitions move.
 type franzMember struct {
 	client *kgo.Client
@@ -167,14 +167,14 @@ func joinFranz(bootstrap, topic, name string, seen *deliveries, options ...kgo.O
 	return member, nil
 }
 
-// close ends the member; a static one stays in its group until its session ends.
+// close stops the member. A static member stays in its group until its session expires.
 func (m *franzMember) close() {
 	m.stop()
 	<-m.ended
 	m.client.CloseAllowingRebalance()
 }
 
-// franzGroup reads a topic with members that join and leave while records come: every record, none twice.
+// franzGroup checks that every record is delivered exactly once while members join and leave.
 func franzGroup(bootstrap, balancer string) error {
 	const partitions, each = 6, 50
 	topic, err := groupTopic(bootstrap, partitions, each)
@@ -268,7 +268,7 @@ func franzStaticMember(bootstrap string) error {
 	return committedEverywhere(bootstrap, topic, partitions, each)
 }
 
-// saramaHandler commits whenever nothing more is at hand, and notes what it saw.
+// saramaHandler records the deliveries, and commits whenever no more messages are buffered.
 type saramaHandler struct {
 	name string
 	seen *deliveries
@@ -310,7 +310,7 @@ func saramaGroupConfig(balancer string) *sarama.Config {
 	return config
 }
 
-// joinSarama runs one member; the result makes it leave.
+// joinSarama starts one member and returns a function that makes it leave.
 func joinSarama(bootstrap, topic, name, balancer string, seen *deliveries) (func(), error) {
 	group, err := sarama.NewConsumerGroup([]string{bootstrap}, topic, saramaGroupConfig(balancer))
 	if err != nil {
@@ -338,7 +338,7 @@ func joinSarama(bootstrap, topic, name, balancer string, seen *deliveries) (func
 	}, nil
 }
 
-// saramaGroup reads a topic with two members, one of which leaves: every record, and all committed.
+// saramaGroup checks that two members, one of which leaves, consume and commit every record.
 func saramaGroup(bootstrap, balancer string) error {
 	const partitions, each = 6, 50
 	topic, err := groupTopic(bootstrap, partitions, each)

@@ -13,9 +13,9 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 )
 
-// runLoad is the client of chronik-bench's case franz-go: it writes or reads so many records, and prints the seconds that this took.
-// Its arguments are produce or consume, HOST:PORT, the topic, the bytes of a record, and the count. With KAFKA_CA it speaks TLS and
-// logs in as KAFKA_USER. All else is franz-go's default, but for compression: its cost would be the client's alone.
+// runLoad is the client of chronik-bench's franz-go case: it produces or consumes records and prints the elapsed seconds.
+// Arguments: produce or consume, HOST:PORT, topic, record size in bytes, count. If KAFKA_CA is set, it uses TLS and
+// authenticates as KAFKA_USER. It keeps franz-go's defaults except for compression, which would only load the client.
 func runLoad(arguments []string) error {
 	direction, address, topic := arguments[0], arguments[1], arguments[2]
 	recordBytes, err := strconv.Atoi(arguments[3])

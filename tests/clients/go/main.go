@@ -1,4 +1,4 @@
-// Two Go clients, franz-go and sarama, against one broker: what one writes, both must read back unchanged.
+// Tests with two Go clients, franz-go and sarama. Both must read back unchanged what either writes. pytest runs them.
 package main
 
 import (
@@ -18,7 +18,7 @@ type Header struct {
 	Value []byte
 }
 
-// Record is one record as the tests see it, whatever a client calls its parts.
+// Record is a record, independent of any client library.
 type Record struct {
 	Offset    int64
 	Key       []byte
@@ -29,7 +29,7 @@ type Record struct {
 
 var baseTimestampMs = time.Now().Add(-time.Hour).UnixMilli()
 
-// varied makes records with nulls, empties, noise, doubled header keys and bytes that are not UTF-8.
+// varied returns records with null, empty, random and non-UTF-8 bytes, and with duplicate header keys.
 func varied(count int) []Record {
 	noise := rand.New(rand.NewSource(int64(count)))
 	keys := [][]byte{nil, {}, []byte("key"), {0xff, 0xfe, 0x00}}

@@ -16,13 +16,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// sayLock keeps lines whole: sarama calls its handler from many threads.
-var sayLock sync.Mutex
+// printLock keeps lines whole: sarama calls its handler from many goroutines.
+var printLock sync.Mutex
 
-// say writes one event for tests/groups/load.py, a JSON object a line.
-func say(name string, fields map[string]any) {
-	sayLock.Lock()
-	defer sayLock.Unlock()
+// printEvent writes one event for tests/groups/group_driver.py, as a line of JSON.
+func printEvent(name string, fields map[string]any) {
+	printLock.Lock()
+	defer printLock.Unlock()
 	fields["name"] = name
 	fields["time_ns"] = time.Now().UnixNano()
 	line, err := json.Marshal(fields)
@@ -50,7 +50,7 @@ func runMember(arguments []string) error {
 
 func franzLoadMember(ctx context.Context, bootstrap, topic, group, assignor, name string, session time.Duration, instance string) error {
 	revoked := func(_ context.Context, _ *kgo.Client, p map[string][]int32) {
-		say("revoked", map[string]any{"partitions": p[topic]})
+		printEvent("revoked", map[string]any{"partitions": p[topic]})
 	}
 	options := []kgo.Opt{
 		kgo.SeedBrokers(bootstrap), kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.ClientID(name),
@@ -59,7 +59,7 @@ func franzLoadMember(ctx context.Context, bootstrap, topic, group, assignor, nam
 		kgo.HeartbeatInterval(400 * time.Millisecond), kgo.RebalanceTimeout(20 * time.Second),
 		kgo.OnPartitionsAssigned(func(_ context.Context, client *kgo.Client, p map[string][]int32) {
 			_, generation := client.GroupMetadata()
-			say("assigned", map[string]any{"partitions": p[topic], "generation": generation})
+			printEvent("assigned", map[string]any{"partitions": p[topic], "generation": generation})
 		}),
 		kgo.OnPartitionsRevoked(revoked), kgo.OnPartitionsLost(revoked),
 	}
@@ -79,35 +79,35 @@ func franzLoadMember(ctx context.Context, bootstrap, topic, group, assignor, nam
 			}
 		})
 		if len(ranges) > 0 {
-			say("consumed", map[string]any{"ranges": ranges})
-			// What cannot be committed is read again by whoever has the partition then.
+			printEvent("consumed", map[string]any{"ranges": ranges})
+			// If the commit fails, the partition's next owner consumes the records again.
 			if err := client.CommitUncommittedOffsets(context.Background()); err != nil {
-				say("not committed", map[string]any{"why": err.Error()})
+				printEvent("not committed", map[string]any{"why": err.Error()})
 			}
 		}
 		client.AllowRebalance()
 	}
 	client.CloseAllowingRebalance()
-	say("left", map[string]any{})
+	printEvent("left", map[string]any{})
 	return nil
 }
 
-// loadHandler says what a sarama member is given.
+// loadHandler reports the assignments and records of a sarama member.
 type loadHandler struct{ topic string }
 
 func (h loadHandler) Setup(session sarama.ConsumerGroupSession) error {
-	say("assigned", map[string]any{"partitions": session.Claims()[h.topic], "generation": session.GenerationID()})
+	printEvent("assigned", map[string]any{"partitions": session.Claims()[h.topic], "generation": session.GenerationID()})
 	return nil
 }
 
 func (h loadHandler) Cleanup(session sarama.ConsumerGroupSession) error {
-	say("revoked", map[string]any{"partitions": session.Claims()[h.topic]})
+	printEvent("revoked", map[string]any{"partitions": session.Claims()[h.topic]})
 	return nil
 }
 
 func (h loadHandler) ConsumeClaim(session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim) error {
 	for message := range claim.Messages() {
-		say("consumed", map[string]any{"ranges": [][3]int64{{int64(message.Partition), message.Offset, message.Offset}}})
+		printEvent("consumed", map[string]any{"ranges": [][3]int64{{int64(message.Partition), message.Offset, message.Offset}}})
 		session.MarkMessage(message, "")
 		if len(claim.Messages()) == 0 {
 			session.Commit()
@@ -130,7 +130,7 @@ func saramaLoadMember(ctx context.Context, bootstrap, topic, group, assignor, na
 		}
 		for ctx.Err() == nil {
 			if err := consumer.Consume(ctx, []string{topic}, loadHandler{topic}); err != nil && ctx.Err() == nil {
-				say("not consumed", map[string]any{"why": err.Error()})
+				printEvent("not consumed", map[string]any{"why": err.Error()})
 				time.Sleep(200 * time.Millisecond)
 			}
 		}
@@ -138,6 +138,6 @@ func saramaLoadMember(ctx context.Context, bootstrap, topic, group, assignor, na
 			fmt.Fprintln(os.Stderr, err)
 		}
 	}
-	say("left", map[string]any{})
+	printEvent("left", map[string]any{})
 	return nil
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 )
 
-// runSecured writes one record and prints what it reads back. tests/security/protocols.py describes the variables.
+// runSecured writes one record and prints what it reads back. See tests/security/test_security_protocols.py.
 func runSecured(client string) error {
 	encryption, err := tlsOfEnvironment()
 	if err != nil {

@@ -21,7 +21,7 @@ func transactionTests() []namedTest {
 	}
 }
 
-// committed reads what is committed in a partition, up to the last record that will come.
+// committed reads the committed values of a partition, up to the value `last`.
 func committed(bootstrap, topic string, partition int32, last string) ([]string, error) {
 	var values []string
 	err := withFranz(bootstrap, func(ctx context.Context, client *kgo.Client, _ *kadm.Client) error {
@@ -90,7 +90,7 @@ func franzTransactions(bootstrap string) error {
 	return nil
 }
 
-// franzConsumeTransformProduce has a member of a group copy records with their offsets, with some aborts.
+// franzConsumeTransformProduce copies records and commits their offsets in transactions, some of which it aborts.
 func franzConsumeTransformProduce(bootstrap string) error {
 	const count = 500
 	source, err := groupTopic(bootstrap, 1, count)
@@ -236,7 +236,7 @@ func (c saramaCopier) copy(message *sarama.ConsumerMessage, member *sarama.Consu
 	return end()
 }
 
-// run is a member of the group that is named like the target, until the last record is copied.
+// run consumes in the group named after the target topic, until the last record is copied.
 func (c saramaCopier) run(bootstrap, source string) error {
 	config := saramaGroupConfig("range")
 	config.Consumer.IsolationLevel = sarama.ReadCommitted
@@ -257,7 +257,7 @@ func (c saramaCopier) run(bootstrap, source string) error {
 	return errors.Join(ctx.Err(), err)
 }
 
-// saramaConsumeTransformProduce has a member of a group copy records with their offsets, in sarama's newest versions.
+// saramaConsumeTransformProduce copies records and commits their offsets in transactions, with sarama's newest versions.
 func saramaConsumeTransformProduce(bootstrap string) error {
 	const count = 10
 	source, err := groupTopic(bootstrap, 1, count)
@@ -287,7 +287,7 @@ func saramaConsumeTransformProduce(bootstrap string) error {
 		return errors.Join(err, fmt.Errorf("got %v, want %v", got, want))
 	}
 	return withFranz(bootstrap, func(ctx context.Context, _ *kgo.Client, admin *kadm.Client) error {
-		// The last marker may be under way.
+		// The last marker may still be in flight.
 		for ; ; time.Sleep(50 * time.Millisecond) {
 			offsets, err := admin.FetchOffsets(ctx, target)
 			if found, _ := offsets.Lookup(source, 0); err != nil || found.At == count {

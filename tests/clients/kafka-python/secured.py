@@ -1,4 +1,4 @@
-"""kafka-python writes one record and prints what it reads back. tests/security/protocols.py describes the variables."""
+"""kafka-python writes one record and prints what it reads back. See tests/security/test_security_protocols.py."""
 
 from os import environ
 

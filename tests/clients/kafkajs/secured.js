@@ -1,4 +1,4 @@
-// kafkajs writes one record and prints what it reads back. tests/security/protocols.py describes the variables.
+// kafkajs writes one record and prints what it reads back. See tests/security/test_security_protocols.py.
 'use strict'
 
 const { readFileSync } = require('node:fs')

@@ -51,7 +51,7 @@ async function createTopic(purpose, numPartitions = 1, configEntries = []) {
   return topic
 }
 
-// Nulls, empties, bytes that are not UTF-8, doubled header keys.
+// Nulls, empties, bytes that are not UTF-8, duplicate header keys.
 function varied(count) {
   const keys = [null, Buffer.alloc(0), Buffer.from('key'), Buffer.from([0xff, 0xfe, 0])]
   const headers = [
@@ -84,11 +84,11 @@ async function read(topic, partition, from, count) {
     const deadline = Date.now() + TIMEOUT_MS
     while (messages.length < count && Date.now() < deadline) {
       const fetchOffset = String(from + messages.length)
-      const answer = await broker.fetch({
+      const response = await broker.fetch({
         topics: [{ topic, partitions: [{ partition, fetchOffset, maxBytes: 1 << 20 }] }],
         maxWaitTime: 1000,
       })
-      const fetched = answer.responses[0].partitions[0].messages
+      const fetched = response.responses[0].partitions[0].messages
       messages.push(...fetched.filter((message) => BigInt(message.offset) >= BigInt(fetchOffset)))
     }
     return messages.slice(0, count)
@@ -111,9 +111,9 @@ async function roundTrip(compression, settings) {
   const topic = await createTopic('codec')
   const wanted = varied(600)
   for (let first = 0; first < wanted.length; first += 200) {
-    const [answer] = await produce(topic, wanted.slice(first, first + 200), compression, settings)
-    assert.strictEqual(answer.errorCode, 0)
-    assert.strictEqual(answer.baseOffset, String(first))
+    const [response] = await produce(topic, wanted.slice(first, first + 200), compression, settings)
+    assert.strictEqual(response.errorCode, 0)
+    assert.strictEqual(response.baseOffset, String(first))
   }
   const got = await read(topic, 0, 0, wanted.length)
   assert.strictEqual(got.length, wanted.length)
@@ -125,7 +125,7 @@ async function roundTrip(compression, settings) {
   })
 }
 
-async function refused(type, attempt) {
+async function expectError(type, attempt) {
   await assert.rejects(attempt, (error) => {
     const causes = [error, error.originalError, error.cause, ...(error.errors ?? [])]
     const found = causes.find((cause) => cause instanceof KafkaJSProtocolError)
@@ -140,7 +140,7 @@ async function largeMessages() {
   await produce(topic, [message])
   const [got] = await read(topic, 0, 0, 1)
   assert.ok(got.value.equals(message.value))
-  await refused('MESSAGE_TOO_LARGE', () => produce(topic, [{ ...message, value: Buffer.alloc(1_048_600) }]))
+  await expectError('MESSAGE_TOO_LARGE', () => produce(topic, [{ ...message, value: Buffer.alloc(1_048_600) }]))
 }
 
 async function manyPartitions() {
@@ -182,14 +182,14 @@ async function adminCalls() {
       resources: [{ type: 2, name: topic, configNames: ['retention.ms'] }],
     })
     assert.strictEqual(resources[0].configEntries[0].configValue, '7200000')
-    await refused('INVALID_TOPIC_EXCEPTION', () => admin.createTopics({ topics: [{ topic: 'a b' }] }))
-    await refused('INVALID_REPLICATION_FACTOR', () =>
+    await expectError('INVALID_TOPIC_EXCEPTION', () => admin.createTopics({ topics: [{ topic: 'a b' }] }))
+    await expectError('INVALID_REPLICATION_FACTOR', () =>
       admin.createTopics({ topics: [{ topic: topicName('rf'), replicationFactor: 3 }] }),
     )
     assert.strictEqual(await admin.createTopics({ topics: [{ topic }] }), false)
     await admin.deleteTopics({ topics: [topic] })
     assert.ok(!(await admin.listTopics()).includes(topic))
-    await refused('UNKNOWN_TOPIC_OR_PARTITION', () => admin.deleteTopics({ topics: [topicName('none')] }))
+    await expectError('UNKNOWN_TOPIC_OR_PARTITION', () => admin.deleteTopics({ topics: [topicName('none')] }))
   })
 }
 

@@ -4,7 +4,7 @@
 const assert = require('node:assert')
 
 function transactionTests(kafka, { createTopic, produce, withAdmin }) {
-  // kafkajs reads what is committed unless it is told otherwise.
+  // KafkaJS uses read_committed by default.
   async function committed(topic, last) {
     const values = []
     const consumer = kafka.consumer({ groupId: `${topic}-readers`, sessionTimeout: 10_000, heartbeatInterval: 500, maxWaitTimeInMs: 100 })
@@ -75,7 +75,7 @@ function transactionTests(kafka, { createTopic, produce, withAdmin }) {
     await producer.disconnect()
     const wanted = Array.from({ length: 10 }, (_, index) => `copy of ${index}`)
     assert.deepStrictEqual(await committed(target, wanted.at(-1)), wanted)
-    // kafkajs does not ask for stable offsets, and the last marker may be under way.
+    // KafkaJS does not request stable offsets, and the last marker may still be in flight.
     const deadline = Date.now() + 40_000
     while ((await coordinated(target, source))[0].partitions[0].offset !== '10') {
       assert.ok(Date.now() < deadline, 'the last offset is not committed within 40 s')

@@ -52,7 +52,7 @@ public final class Copy {
         configuration.setString("execution.checkpointing.interval", "3 s");
         configuration.setString("execution.checkpointing.dir", Path.of(directory, "checkpoints").toUri().toString());
         configuration.setString("execution.checkpointing.externalized-checkpoint-retention", "RETAIN_ON_CANCELLATION");
-        // As many as the suite may ask for: a job that keeps failing ends its process.
+        // Allow only as many restarts as the test triggers, so that a job that keeps failing exits.
         configuration.setString("restart-strategy.type", "fixed-delay");
         configuration.setString("restart-strategy.fixed-delay.attempts", "6");
         for (String key : new String[] {"rest.bind-address", "jobmanager.bind-host", "taskmanager.bind-host"}) {

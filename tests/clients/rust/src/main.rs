@@ -1,6 +1,6 @@
 //! rskafka, a client in Rust that shares no code with Chronik: every codec, offsets, admin calls.
 //!
-//! Its records keep headers in a map, so doubled header keys are left to the other suites.
+//! rskafka keeps headers in a map, so only the other suites test duplicate header keys.
 
 mod secured;
 
