@@ -152,7 +152,7 @@ def test_roll_restarts_every_node_and_needs_all_nodes_running(launcher: Launcher
     expect("last line", output.splitlines()[-1], "all nodes are restarted, and all replicas in sync")
     after = [launcher.pid(node) for node in NODES]
     expect("every process is new", [old != new for old, new in zip(before, after, strict=True)], [True] * 3)
-    expect("handed over", launcher.ok("logs", "1").count("Handed over everything") >= 1, True)
+    expect("handed over", launcher.ok("logs", "1").count("Handed over all leaderships") >= 1, True)
     launcher.ok("stop", "3")
     code, output = launcher.call("roll")
     expect("roll with a stopped node", (code, "node 3 does not run" in output), (1, True))

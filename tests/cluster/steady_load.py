@@ -288,7 +288,7 @@ def replica_sets(node: Node) -> dict[str, list[list[int]]]:
 
 def logged_moves(cluster: Cluster) -> int:
     """Return the number of reassignments that the controllers have logged as started."""
-    return sum(node.log().count(" moves from ") for node in cluster.nodes)
+    return sum(node.log().count(" Reassigning ") for node in cluster.nodes)
 
 
 def is_balancer_idle(cluster: Cluster) -> bool:

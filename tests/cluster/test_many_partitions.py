@@ -25,7 +25,9 @@ pytestmark = pytest.mark.chronik_only
 
 TOPIC = "many"
 PROBE = "probe"
-LOST_CONTACT = "has no contact with a majority"
+# The second wording of each is that of the older release in the upgrade test.
+LOST_CONTACT = re.compile("lost contact with the metadata quorum|has no contact with a majority")
+HANDED_OVER = r"Handed over (?:all leaderships|everything that this node led) in (\d+) ms"
 FENCED = re.compile(r"broker (\d+) is fenced")
 RECORD = wire.batch(b"value").encode()
 
@@ -137,7 +139,7 @@ def others_stay_active(cluster: Cluster, stopped: Node) -> Iterator[None]:
     yield
     for node, position in positions.items():
         log = node.log_since(position)
-        expect(f"node {node.node_id} has lost quorum contact", LOST_CONTACT in log, False)
+        expect(f"node {node.node_id} has lost quorum contact", bool(LOST_CONTACT.search(log)), False)
         expect("healthy nodes that were fenced", set(FENCED.findall(log)) - {str(stopped.node_id)}, set())
 
 
@@ -193,7 +195,7 @@ def test_rolling_restart_hands_over_all_partitions(
                 position, began = node.log_size(), time.monotonic()
                 expect(f"the exit code of node {node.node_id}", node.stop(), 0)
                 log = node.log_since(position)
-                handover = re.search(r"Handed over everything that this node led in (\d+) ms", log)
+                handover = re.search(HANDED_OVER, log)
                 if handover is None:
                     raise AssertionError(f"node {node.node_id} has not handed over\n{node.log_tail()}")
                 print(f"# handover: {handover[1]} ms; shutdown: {time.monotonic() - began:.1f} s", flush=True)
@@ -214,7 +216,7 @@ def test_longer_session_timeout_delays_fencing(binary: Path) -> None:
         for node in (paused, other):
             node.fall_asleep()
         time.sleep(3.6)
-        expect("the controller has lost its lease", LOST_CONTACT in controller.log(), False)
+        expect("the controller has lost its lease", bool(LOST_CONTACT.search(controller.log())), False)
         assert other.process is not None
         other.process.send_signal(signal.SIGCONT)
         cluster_ids = [node.node_id for node in cluster.nodes]

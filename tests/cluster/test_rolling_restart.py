@@ -53,7 +53,7 @@ def test_rolling_restart_loses_no_record_and_logs_each_change_once(binary: Path)
         for node in cluster.nodes:
             position = node.log_size()
             node.stop()
-            result = re.search(r"Handed over everything that this node led in (\d+) ms", node.log_since(position))
+            result = re.search(r"Handed over all leaderships in (\d+) ms", node.log_since(position))
             expect("the node logs its handover", result is not None, True)
             print(f"# node {node.node_id} handed over in {result.group(1) if result else '?'} ms", flush=True)
             # Two nodes have committed the handover; the third may apply it a moment later.

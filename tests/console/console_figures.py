@@ -155,7 +155,7 @@ def measure(cluster: Cluster, binary: Path, port: int) -> None:
         expect("a record", wire.produce(connection, "t-7", wire.batch(b"x").encode()), (0, 0))
         timed(
             "lag moves on a group's page",
-            lambda: eventually("the change", lambda: b"1 record waits" in stream.readline()),
+            lambda: eventually("the change", lambda: b"The lag is 1 record" in stream.readline()),
             5,
         )
     with get("live?want=overview") as stream:

@@ -214,11 +214,11 @@ def test_records_are_selected_by_offset_time_partition_and_filter(console: Conso
     first = api(port, "topics/orders/records?from=start&limit=1")["records"][0]
     expect("the first offset", first["offset"], 0)
     with console.page("topics/orders?x") as page:
-        page.get_by_label("Where to begin").select_option("time")
+        page.get_by_label("Start position").select_option("time")
         page.get_by_label("Time, UTC").fill("1d")
         page.keyboard.press("Enter")
         page.get_by_role("button", name=re.compile("record 0 of")).first.wait_for()
-        page.get_by_label("Where to begin").select_option("offset")
+        page.get_by_label("Start position").select_option("offset")
         page.get_by_label("Offset", exact=True).fill("7")
         page.keyboard.press("Enter")
         page.get_by_role("button", name=re.compile("record 7 of")).first.wait_for()
@@ -272,8 +272,8 @@ def test_search_results_are_exported_and_can_be_produced_again(cluster: Cluster,
 
 def test_committed_offset_links_to_its_record(console: Console) -> None:
     with console.page("groups/billing") as page:
-        page.get_by_text("It has no members, so nobody reads").wait_for()
-        link = page.get_by_title("The record that comes next").first
+        page.get_by_text("It has no members. Start its consumers").wait_for()
+        link = page.get_by_title("Show the next record to be consumed").first
         offset = link.inner_text().replace(",", "")
         link.click()
         page.get_by_role("button", name=re.compile(f"record {offset} of partition 0")).wait_for()
@@ -355,7 +355,7 @@ def test_console_works_under_a_proxy_path_without_configuration(browser: Browser
         console = Console(browser, f"http://127.0.0.1:{server.server_port}/some/path/")
         with console.page("topics/orders") as page:
             page.locator("tr.row").first.wait_for()
-            page.get_by_text("live, by node 1").wait_for()
+            page.get_by_text("live, via node 1").wait_for()
     finally:
         server.shutdown()
 
@@ -370,7 +370,7 @@ def test_topic_list_shows_consuming_groups_and_bounds(console: Console, port: in
 
 def test_lag_of_an_empty_group_updates_without_a_reload(console: Console) -> None:
     with console.page("groups/billing") as page:
-        sentence = page.get_by_text("records wait")
+        sentence = page.get_by_text("The lag is")
         first = sentence.inner_text()
         eventually("another lag", lambda: sentence.inner_text() != first)
 
@@ -389,7 +389,7 @@ def test_entered_and_displayed_times_use_the_same_zone(console: Console, cluster
         page.on("request", lambda sent: requested.append(sent.url))
         page.keyboard.press("z")
         page.get_by_role("columnheader", name=ZONE).wait_for()
-        page.get_by_label("Where to begin").select_option("time")
+        page.get_by_label("Start position").select_option("time")
         page.get_by_label(f"Time, {ZONE}").fill("2020-01-01T12:00")
         page.keyboard.press("Enter")
         eventually("the first record", lambda: column(page, 5)[:1] == ["hour 3"])
@@ -408,7 +408,7 @@ def test_large_records_are_truncated_and_can_be_downloaded(console: Console, clu
         producer.flush()
     with console.page("topics/large") as page:
         page.locator("tr.row button").first.click()
-        page.get_by_text("This is the beginning. The whole value has 5.0 MB").wait_for()
+        page.get_by_text("The value is truncated. Its full size is 5.0 MB").wait_for()
     expect("a small list", len(json.dumps(api(port, "topics/large/records"))) < count * 5_000, True)
     for offset in range(count):
         expect("download", request(port, f"/api/v1/topics/large/records/0/{offset}/value")[2] == value, True)
@@ -440,9 +440,9 @@ def test_reset_of_an_active_group_is_rejected_and_names_its_members(
     eventually("a member", lambda: api(port, "groups/search")["members"])
     with reset_form(browser, cluster, "search") as page:
         page.keyboard.press("Enter")
-        page.get_by_role("alert").get_by_text("must stop first: search-1").wait_for()
+        page.get_by_role("alert").get_by_text("stop its consumers first: search-1").wait_for()
         check_both_themes(page, "a form with an error")
-        expect("success messages", page.get_by_text("goes on at").count(), 0)
+        expect("success messages", page.get_by_text("Reset search to").count(), 0)
 
 
 def test_group_page_shows_the_cause_of_a_rebalance(console: Console) -> None:
@@ -454,7 +454,7 @@ def test_group_can_be_reset_on_a_topic_that_it_never_consumed(browser: Browser, 
     with reset_form(browser, cluster, "billing") as page:
         page.get_by_label("Topic", exact=True).fill("payments")
         page.keyboard.press("Enter")
-        page.get_by_text("billing goes on at start in 3 partitions").wait_for()
+        page.get_by_text("Reset billing to start in 3 partitions").wait_for()
         page.get_by_role("link", name="payments").first.wait_for()
 
 
@@ -478,7 +478,7 @@ def test_open_page_reports_a_killed_node_and_keeps_working(console: Console, clu
         page.get_by_role("heading", name="All 3 nodes are ready").wait_for()
         began = time.monotonic()
         cluster.nodes[2].kill()
-        page.get_by_role("heading", name="node 3 is away").wait_for()
+        page.get_by_role("heading", name="node 3 is offline").wait_for()
         print(f"# a dead node was reported after {time.monotonic() - began:.1f} s", flush=True)
         screenshot(page, "offline")
         console.open(page, "topics/orders")
@@ -490,6 +490,6 @@ def test_pages_show_the_last_known_state_without_a_quorum(console: Console, clus
         node.kill()
     with console.page() as page:
         page.get_by_role("heading", name="1 of 3 nodes").wait_for()
-        page.get_by_text("until a majority of the voters is back").wait_for()
+        page.get_by_text("until a majority of the voters is online").wait_for()
         console.open(page, "topics")
         page.get_by_role("link", name="payments").wait_for()

@@ -251,7 +251,7 @@ def test_user_sees_only_resources_that_acls_allow(secured: Secured) -> None:
 def test_changes_need_both_an_acl_and_write_mode(secured: Secured) -> None:
     expect("read only", secured.client().log_in("admin").send("topics", {"topic": "shop-b"}).status, 405)
     alice = secured.client(1).log_in("alice")
-    expect("an allowed topic", json.loads(alice.text("topics", {"topic": "shop-b"})), {"done": "shop-b is there."})
+    expect("an allowed topic", json.loads(alice.text("topics", {"topic": "shop-b"})), {"done": "Created topic shop-b."})
     for path, body in [
         ("topics", {"topic": "other"}),
         ("topics/vault/records", {"value": "x"}),
@@ -295,7 +295,7 @@ def test_failed_logins_are_throttled_and_logged(secured: Secured) -> None:
     guesser, node = replace(secured.client(2), address=OTHER), secured.cluster.nodes[2]
     eventually("throttling", lambda: guesser.try_login("admin", "a guess") == 429)
     expect("from another address", secured.client(2).try_login("admin"), 200)
-    eventually("the log", lambda: f"log-in as 'admin' by PLAIN from {OTHER} on the console" in node.log())
+    eventually("the log", lambda: f"authentication as 'admin' with PLAIN from {OTHER} on the console" in node.log())
     expect("passwords in the log", ("a guess" in node.log(), PASSWORD in node.log()), (False, False))
     wrong = [("", ""), ("admin", ""), ("admin\0admin", PASSWORD), ("ANONYMOUS", "x"), ("x" * 2_000, "x")]
     expect(

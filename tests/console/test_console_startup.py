@@ -83,4 +83,4 @@ def test_standalone_console_reports_an_unreachable_advertised_address(
         stack.callback(stack.enter_context(subprocess.Popen(command, stderr=subprocess.DEVNULL)).kill)
         eventually("the console", lambda: request(port, "/")[0] == 200)
         with Console(browser, f"http://127.0.0.1:{port}/").page() as page:
-            page.get_by_label("Findings").get_by_text(f"cannot be reached at 127.0.0.1:{closed}").first.wait_for()
+            page.get_by_label("Findings").get_by_text(f"at its advertised address 127.0.0.1:{closed}").first.wait_for()

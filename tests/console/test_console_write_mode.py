@@ -99,7 +99,7 @@ def test_changes_need_the_key_from_the_startup_message(binary: Path, browser: Br
                 page.get_by_role("button", name="Write…").click()
                 page.get_by_label("Value", exact=True).fill("the first note")
                 page.get_by_role("button", name="Write", exact=True).click()
-                page.get_by_text("The record is at offset 0").wait_for()
+                page.get_by_text("Wrote the record to offset 0").wait_for()
                 page.locator("tr.row", has_text="the first note").wait_for()
                 console.open(page, "topics/notes/settings")
                 page.locator("tr", has_text="retention.ms").last.get_by_role("button").click()
@@ -121,7 +121,7 @@ def test_changes_need_the_key_from_the_startup_message(binary: Path, browser: Br
                 )
                 page.get_by_label("Name").fill("notes")
                 page.get_by_role("button", name="Delete topic").click()
-                page.get_by_text("There are no topics yet").wait_for()
+                page.get_by_text("No topics yet").wait_for()
         finally:
             node.stop()
 
@@ -149,7 +149,7 @@ def test_changes_to_replicas_records_partitions_and_groups_take_effect(binary: P
                 eventually("a record is written", lambda: wire.produce(leader, TOPIC, batch)[0] == 0)
             client.change(f"topics/{TOPIC}/replicas", {"count": 2}, lambda: len(partitions()[0].replicas) == 2)
             with Console(browser, f"{client.url}/").page("nodes") as page:
-                page.get_by_role("heading", name="1 partition on the way").wait_for()
+                page.get_by_role("heading", name="1 reassignment in progress").wait_for()
                 check_both_themes(page, "the table of reassignments")
             client.change("moves/cancel", {}, lambda: len(partitions()[0].replicas) == 1)
             expect(

@@ -31,7 +31,10 @@ def cpu_s(broker: daemon.Daemon) -> float:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    daemon.add_arguments(parser)
+    parser.add_argument("broker", choices=["chronik", "kafka"])
+    parser.add_argument("--binary", type=Path, default="target/release/chronik-server", help="the server to run")
+    parser.add_argument("--libs", type=Path, default=os.environ.get("KAFKA_LIBS", ""), help="directory of Kafka's jars")
+    parser.add_argument("--set", action="append", default=[], metavar="CONFIG=VALUE", help="a broker config")
     parser.add_argument("--groups", type=int, default=1000)
     parser.add_argument("--offsets", type=int, default=100_000)
     parser.add_argument("--rounds", type=int, default=1, help="how often each offset is committed")
@@ -40,7 +43,10 @@ def main() -> int:
     groups = [f"group-{number}" for number in range(options.groups)]
     partitions = options.offsets // options.groups
     directory = Path(tempfile.mkdtemp(prefix="chronik-replay-"))
-    broker = daemon.from_arguments(options, directory / "data")
+    data_dir = directory / "data"
+    is_kafka = options.broker == "kafka"
+    broker = daemon.Kafka(options.libs, data_dir) if is_kafka else daemon.Chronik(options.binary, data_dir)
+    broker.configs.update(setting.split("=", 1) for setting in options.set)
     unwind_when_terminated()
     try:
         broker.start()

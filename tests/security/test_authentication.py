@@ -274,7 +274,7 @@ def test_security_stays_off_once_it_is_disabled(binary: Path) -> None:
             node.settings["CHRONIK_SECURITY"] = mode
             node.spawn()
             security.await_ready(node, start_count)
-            await_line(node, "not secured any more")
+            await_line(node, "no longer secured")
             with connect(node) as anonymous:
                 expect(
                     f"unauthenticated CreateTopics with mode {mode!r}",
@@ -327,7 +327,7 @@ def test_log_names_the_setting_that_a_misconfigured_client_lacks(binary: Path) -
         await_line(node, r"from 127\.0\.0\.1:.*set security.protocol=SASL_PLAINTEXT in")
         with connect(node) as connection:
             connection.raw(metadata_request)
-            await_line(node, r"from 127\.0\.0\.1:.*security.protocol should be .*sasl.mechanism")
+            await_line(node, r"from 127\.0\.0\.1:.*set its security.protocol to .*sasl.mechanism")
     with security.authority("server") as directory, secured_node(binary, **security.tls_settings(directory)) as node:
         send_and_close(node.bootstrap, metadata_request)
         await_line(node, r"from 127\.0\.0\.1:.*set security.protocol=SASL_SSL in")
@@ -418,7 +418,7 @@ def test_changes_and_denials_are_in_the_audit_log(binary: Path) -> None:
         changes += ["Created topic", "Extended topic", "Deleted topic", "Config retention.ms", "producer_byte_rate"]
         for change in changes:
             await_line(node, rf"{change}.* User:admin, client 'raw-suite' at 127\.0\.0\.1:.*\(audit")
-        await_line(node, r"Refused a log-in as 'eve\?forged' by PLAIN from 127\.0\.0\.1 .*\(audit")
+        await_line(node, r"Failed authentication as 'eve\?forged' with PLAIN from 127\.0\.0\.1 .*\(audit")
         await_line(node, r"(?i)User:alice at 127\.0\.0\.1 is denied create on topic 'hers'.*\(audit")
 
 
@@ -452,7 +452,7 @@ def test_secrets_appear_in_no_log_metric_response_or_file(binary: Path) -> None:
             seen |= {path: security.page(node, path).encode() for path in ("/metrics", "/cluster")}
             node.stop()
             seen |= {str(path): path.read_bytes() for path in node.data_dir.parent.rglob("*") if path.is_file()}
-            expect("the log is searched", b"has logged in" in seen[str(node.log_path)], True)
+            expect("the log is searched", b"authenticated with" in seen[str(node.log_path)], True)
     texts = [SECRET, PASSWORD, security.METRICS_TOKEN, alice_password, wrong, key.splitlines()[2]]
     for secret in [salted, *(text.encode() for text in texts)]:
         forms = [secret, secret.hex().encode(), base64.b64encode(secret), str(list(secret))[1:-1].encode()]

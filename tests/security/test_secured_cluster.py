@@ -140,7 +140,7 @@ def test_cluster_secured_by_one_secret_survives_a_controller_kill(binary: Path) 
         for node in cluster.nodes:
             node.settings["CHRONIK_SECURITY"] = "off"
             node.spawn()
-        eventually("security is disabled", lambda: any("not secured any more" in node.log() for node in cluster.nodes))
+        eventually("security is disabled", lambda: any("no longer secured" in node.log() for node in cluster.nodes))
         eventually(
             "an unauthenticated client reads every record",
             lambda: not running.missing_from(read_all(cluster.bootstrap, running.topic, PARTITIONS, {})),
